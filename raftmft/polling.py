@@ -104,8 +104,12 @@ class Watch:
     """The registration of one descriptor with a Poller."""
 
     def __init__(self, poller: Poller, epoll: select.epoll, fd: int, on_readable: Callback) -> None:
-        self._poller, self._epoll, self.fd, self.on_readable = poller, epoll, fd, on_readable
-        self.is_reading, self.is_stopped = True, False
+        self._poller = poller
+        self._epoll = epoll
+        self.fd = fd
+        self.on_readable = on_readable
+        self.is_reading = True
+        self.is_stopped = False
         self._stopped = trio.Event()
         self._error: Exception | None = None
 

@@ -80,7 +80,8 @@ class Story:
     """The development cluster of one run, and the processes to stop afterwards."""
 
     def __init__(self, folder: Path) -> None:
-        self.folder, self.cluster = folder, {}
+        self.folder = folder
+        self.cluster = {}
         self.processes: list[subprocess.Popen] = []
 
     def start(self) -> None:
@@ -175,7 +176,8 @@ def run_demo(story: Story, folder: Path) -> None:
     first = story.status(n1)
     say(f"the cluster is ready: {first['leader']} is the leader in term {first['term']}; user demo can log in anywhere")
 
-    tree, back = folder / "tree", folder / "back"
+    tree = folder / "tree"
+    back = folder / "back"
     size = make_tree(tree, seed=1)
     begun = time.monotonic()
     story.sftp(n1, f"put -r {tree} first\n")
@@ -253,7 +255,8 @@ def main() -> int:
     parser.add_argument("--keep", action="store_true", help="keep the directory with the data and logs")
     options = parser.parse_args()
     folder = Path(tempfile.mkdtemp(prefix="raftmft-demo-"))
-    story, code = Story(folder), 0
+    story = Story(folder)
+    code = 0
     try:
         run_demo(story, folder)
         say("done: nothing was lost")

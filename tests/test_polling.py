@@ -33,7 +33,8 @@ def readable() -> Iterator[Pair]:
 
 
 async def test_a_batch_is_followed_by_its_hooks_and_then_by_deferred_steps(readable: Pair) -> None:
-    poller, seen = Poller(), []
+    poller = Poller()
+    seen = []
     (one, _), (two, _) = readable(), readable()
 
     def read(sock: socket.socket) -> None:
@@ -70,7 +71,8 @@ async def test_an_error_ends_only_its_own_watch(readable: Pair, in_hook: bool) -
 
 
 async def test_a_descriptor_reused_within_a_batch_gets_no_event_of_its_predecessor(readable: Pair) -> None:
-    poller, calls = Poller(), []
+    poller = Poller()
+    calls = []
     socks = [readable()[0], readable()[0]]
     silent, _ = readable()
     silent.recv(1)
@@ -94,7 +96,8 @@ async def test_a_descriptor_reused_within_a_batch_gets_no_event_of_its_predecess
 
 
 async def test_a_descriptor_that_stays_readable_starves_no_timer_and_leaves_nothing_open(readable: Pair) -> None:
-    poller, calls = Poller(), []
+    poller = Poller()
+    calls = []
     sock, _ = readable()
     before = set(os.listdir("/proc/self/fd"))
     for _ in range(2):

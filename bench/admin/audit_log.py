@@ -37,16 +37,24 @@ from raftmft.store.disk import SegmentStore
 from tests.support.core.machine_world import HOUR_MS, World
 from tests.support.database_images import copy_state
 
-USERS, FOLDERS, SESSIONS_AT_ONCE, ROUNDS, ENOUGH_MS = 1000, 100, 100, 5, 500
+USERS = 1000
+FOLDERS = 100
+SESSIONS_AT_ONCE = 100
+ROUNDS = 5
+ENOUGH_MS = 500
 
 
 class Log:
     """A replicated state with an audit log, and the chunk store that contains its packs."""
 
     def __init__(self, folder: str, store: SegmentStore) -> None:
-        self.folder, self.store, self.world = folder, store, World(f"{folder}/state.db")
+        self.folder = folder
+        self.store = store
+        self.world = World(f"{folder}/state.db")
         self.world.rise()
-        self.state, self.random, self.packing_s = self.world.machine._state, random.Random(1), 0.0
+        self.state = self.world.machine._state
+        self.random = random.Random(1)
+        self.packing_s = 0.0
         self.audit = AuditLog(self.state.db, lambda chunk_id: store.read(store.index.get(chunk_id), chunk_id))
 
     def grow(self, records: int, keep: int) -> None:
@@ -62,7 +70,8 @@ class Log:
                 self.packing_s += once_ms(lambda: self._pack(keep)) / 1000
 
     def _session(self, writer: AuditWriter) -> None:
-        state, pick = self.state, self.random.randrange
+        state = self.state
+        pick = self.random.randrange
         user = pick(USERS)
         who = {
             "user": f"partner{user}",
@@ -98,7 +107,9 @@ class Log:
         self.world.ok(AuditPack(made.records, made.head, made.root, made.bloom, content, self.world.placement))
 
     def measure(self, verifies: bool) -> dict[str, Any]:
-        audit, now, copy = self.audit, self.state.now_ms, f"{self.folder}/copy.db"
+        audit = self.audit
+        now = self.state.now_ms
+        copy = f"{self.folder}/copy.db"
         self.store.sync()
         began = time.perf_counter()
         index = copy_state(self.world.machine.path, copy)

@@ -196,7 +196,8 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 def run(options: argparse.Namespace) -> None:
     with tempfile.TemporaryDirectory(prefix="raftmft-hardening-") as name:
         folder = Path(name)
-        cluster, sshd = Cluster(folder / "c", 1), None
+        cluster = Cluster(folder / "c", 1)
+        sshd = None
         try:
             cluster.start()
             sshd = Sshd(folder / "sshd")

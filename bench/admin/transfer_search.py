@@ -37,8 +37,13 @@ from raftmft.features.transfers.api import TransfersApi
 from raftmft.features.transfers.service import MAX_QUERY_BACKLOG, Transfers
 from tests.support.node.api_world import MEMBERS, NOW_MS, Client, World
 
-USERS, FOLDERS, UNPACKED, ROUNDS, ENOUGH_S = 1000, 100, 20_000, 5, 1.0
-RARE_USER, RARE_NAME = "auditor", "Annual Report.pdf"
+USERS = 1000
+FOLDERS = 100
+UNPACKED = 20_000
+ROUNDS = 5
+ENOUGH_S = 1.0
+RARE_USER = "auditor"
+RARE_NAME = "Annual Report.pdf"
 SEARCHES: dict[str, dict[str, str]] = {
     "newest": {},
     "common user": {"user": "bulk"},
@@ -80,16 +85,20 @@ Fields = tuple[Any, ...]
 
 def sessions(index: int, rare_at: int) -> Iterator[Fields]:
     """Yields records from a Raft index on. The session that begins at or after `rare_at` has the rare values."""
-    rng, time_ms = random.Random(1), NOW_MS
+    rng = random.Random(1)
+    time_ms = NOW_MS
     while True:
-        number, is_bulk, is_rare = rng.randrange(USERS), rng.random() < 1 / 3, 0 < rare_at <= index
+        number = rng.randrange(USERS)
+        is_bulk = rng.random() < 1 / 3
+        is_rare = 0 < rare_at <= index
         user = RARE_USER if is_rare else "bulk" if is_bulk else f"partner{number}"
         who = (MEMBERS[number % 3].id, f"10.0.{number >> 8}.{number & 255}:{32768 + rng.getrandbits(14)}", index + 1)
         steps: list[Fields] = [("login", None, "publickey", None, None, "ok")]
         for _ in range(2):
             name = ("invoice-{}.xml" if is_bulk else "order-{}.csv").format(rng.getrandbits(30))
             path = f"/orders/{RARE_NAME if is_rare else name}"
-            size, digest = rng.getrandbits(22), rng.randbytes(32).hex()
+            size = rng.getrandbits(22)
+            digest = rng.randbytes(32).hex()
             label = f"/:folder{number % FOLDERS}{path}" if not is_bulk and number < USERS // 4 else None
             steps.append(("open", path, label, 0, None, "ok, to write"))
             steps.append(
@@ -104,22 +113,29 @@ def sessions(index: int, rare_at: int) -> Iterator[Fields]:
         ]
         rare_at *= not is_rare
         for kind, its_path, target, *rest in steps:
-            index, time_ms = index + 1, time_ms + rng.getrandbits(12)
+            index = index + 1
+            time_ms = time_ms + rng.getrandbits(12)
             yield (index, time_ms, kind, user, its_path, target, *who, *rest)
 
 
 def write_log(world: World, records: int, folder: Path) -> None:
     """Extends the world's audit log to this many records. Each pack is a file in `folder`, named by its id."""
-    state, db = world.machine._state, world.machine._db
+    state = world.machine._state
+    db = world.machine._db
     earlier = [tuple(record[name] for name in FIELDS) for record in world.machine.audit.query()]
     new = sessions(state.applied, records // 3)
-    count, head, last = 0, bytes(32), earlier[-1]
+    count = 0
+    head = bytes(32)
+    last = earlier[-1]
     db.execute("BEGIN")
     db.execute("DELETE FROM audit")
     while count < records:
         is_packed = records - count >= UNPACKED + packs.MAX_RECORDS
         batch = [*earlier, *islice(new, (packs.MAX_RECORDS if is_packed else records - count) - len(earlier))]
-        lines, previous, earlier, last = [line_of(fields) for fields in batch], head, [], batch[-1]
+        lines = [line_of(fields) for fields in batch]
+        previous = head
+        earlier = []
+        last = batch[-1]
         hashes = [head := sha256(head + line).digest() for line in lines]
         if is_packed:
             data = packs.encode(lines) or b""
@@ -149,7 +165,8 @@ def write_log(world: World, records: int, folder: Path) -> None:
                 [(*fields, chained) for fields, chained in zip(batch, hashes, strict=True)],
             )
         count += len(batch)
-    state.audit_count, state.audit_head = count, head
+    state.audit_count = count
+    state.audit_head = head
     state.applied, state.now_ms = last[:2]
     state.save()
     db.execute("COMMIT")
@@ -166,12 +183,14 @@ async def usual_ms(work: Callable[[], Awaitable[object]]) -> float:
 
 async def search_audit(client: Client, **query: Any) -> None:
     """Searches like the panel, until it has one page of records."""
-    missing, before = 100, {}
+    missing = 100
+    before = {}
     while missing > 0:
         step = await client.get("/api/v1/audit/search", **query, **before, limit=missing)
         if step["next"] is None:
             return
-        missing, before = missing - len(step["records"]), {"before": step["next"]}
+        missing = missing - len(step["records"])
+        before = {"before": step["next"]}
 
 
 async def time_audit(client: Client) -> dict[str, float]:
@@ -198,7 +217,8 @@ async def measure(folder: Path, records: int, compares: bool) -> dict[str, Any]:
         world.ok(MemberBoot(member.id, b"nonce", "1", LEVELS[-1].number))
     world.ok(FeatureRaise(LEVELS[-1].number))
     write_log(world, records, folder)
-    reader, path = AuditReader(world.machine.path, fetch), folder / "transfers.db"
+    reader = AuditReader(world.machine.path, fetch)
+    path = folder / "transfers.db"
     transfers = Transfers(path, world.state, world.barrier, reader)
     client = Client(
         [
@@ -207,7 +227,8 @@ async def measure(folder: Path, records: int, compares: bool) -> dict[str, Any]:
         ]
     )
     without = await time_audit(client) if compares else None
-    began_s, began_cpu_s = time.perf_counter(), cpu_s()
+    began_s = time.perf_counter()
+    began_cpu_s = cpu_s()
     async with trio.open_nursery() as nursery:
         if records > MAX_QUERY_BACKLOG:
             nursery.start_soon(transfers.run)
@@ -215,7 +236,8 @@ async def measure(folder: Path, records: int, compares: bool) -> dict[str, Any]:
             assert not progress["error"], progress
         build_s = time.perf_counter() - began_s
         nursery.cancel_scope.cancel()
-    build_cpu_s, size = cpu_s() - began_cpu_s, sum(file.stat().st_size for file in folder.glob("transfers.db*"))
+    build_cpu_s = cpu_s() - began_cpu_s
+    size = sum(file.stat().st_size for file in folder.glob("transfers.db*"))
     (rare,) = (await client.get("/api/v1/transfers", user=RARE_USER, kind="download"))["transfers"]
     searches = {**SEARCHES, "absent name, since a time": {"name": "*nowhere*", "since": rare["time"]}}
     return {

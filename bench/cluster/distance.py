@@ -35,14 +35,18 @@ from tests.support.cluster.released import LATEST, VERSIONS
 CASES = ("far-follower", "far-leader", "slow-follower", "slow-leader")
 WORKLOADS = ("small-uploads", "large-uploads", "downloads", "logins")
 UPLOAD_BYTES = {"small-uploads": 4096, "inline-uploads": 60_000, "large-uploads": 8 * MIB}
-ROUND_TRIP_S, LINE_BYTES_PER_S = 0.1, 10e6 / 8
-CLIENTS, SETTLE_S, TARGET_RATIO = 4, 15.0, 0.8
+ROUND_TRIP_S = 0.1
+LINE_BYTES_PER_S = 10e6 / 8
+CLIENTS = 4
+SETTLE_S = 15.0
+TARGET_RATIO = 0.8
 CHECKOUT = "checkout"
 
 
 def client_rate(server: Server, local: Path, workload: str, seconds: float) -> float:
     """Returns the operations per second of one client in a new session, or 0.0 if one fails."""
-    name, count = secrets.token_hex(6), 0
+    name = secrets.token_hex(6)
+    count = 0
     with closing(Sftp(server, 0, local)) as session:
         try:
             session.run(["pwd"])

@@ -35,7 +35,9 @@ class Writer:
     """One session on `member`, with the times at which its writes were acknowledged."""
 
     def __init__(self, member: str, connection: asyncssh.SSHClientConnection, sftp: asyncssh.SFTPClient) -> None:
-        self.member, self.connection, self._sftp = member, connection, sftp
+        self.member = member
+        self.connection = connection
+        self._sftp = sftp
         self.times: list[float] = []
         self.failures: list[str] = []
 

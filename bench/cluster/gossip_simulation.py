@@ -31,7 +31,9 @@ LOAD = Load(
     room_mib=1 << 20,
     activity=Activity(20, 20, 3, 30, 30, 30, 0, 1, 1 << 31),
 )
-LOAD_EVERY_S, SETTLE_S, GIVE_UP_S = 0.25, 10.0, 30.0
+LOAD_EVERY_S = 0.25
+SETTLE_S = 10.0
+GIVE_UP_S = 30.0
 WEIGHED_EVERY = 97
 AROUND_BYTES = 28 + BOOT_SIZE + 2 * TOKEN_SIZE
 """The size of the IP and UDP headers, plus the boot id and tokens that members add to each datagram."""
@@ -41,14 +43,17 @@ class Network:
     """A simulated network of members. `load_of` returns the load that a member reports."""
 
     def __init__(self, count: int, loss: float, seed: int) -> None:
-        self.chance, self._loss, self.now = random.Random(seed), loss, 0.0
+        self.chance = random.Random(seed)
+        self._loss = loss
+        self.now = 0.0
         self.names = [f"{number:016x}" for number in range(count)]
         self.members: dict[str, Membership] = {}
         self.load_of: Callable[[str], Load] = lambda name: LOAD
         self.sent = self.bytes = self.false_deaths = 0
         self._reported = dict.fromkeys(self.names, 0.0)
         self._due: list[tuple[float, int, str, str, Message | None]] = []
-        self._order, self._codec = itertools.count(), GossipCodec(self.names[0], b"")
+        self._order = itertools.count()
+        self._codec = GossipCodec(self.names[0], b"")
         for name in self.names:
             self.start(name)
             heapq.heappush(self._due, (self.chance.uniform(0, 3 * TICK_S), next(self._order), name, "", None))
@@ -91,7 +96,8 @@ class Network:
     def death(self) -> float:
         """Kills a member and returns the seconds until all others have declared it dead. Restarts it afterwards."""
         self.run(self.chance.uniform(3, 4))
-        name, began = self.chance.choice(self.names), self.now
+        name = self.chance.choice(self.names)
+        began = self.now
         del self.members[name]
         while any(m.state_of(name) != "dead" for m in self.members.values()) and self.now < began + GIVE_UP_S:
             self.run(0.02)

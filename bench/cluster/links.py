@@ -155,10 +155,14 @@ async def send(subject: str, address: tuple[str, int], files: CertificateFiles, 
     """Sends the chunks and returns (seconds, CPU seconds) until all were acknowledged."""
     if subject == "link":
         return await send_by_pool(address, files, chunks)
-    data, chunk_id = os.urandom(CHUNK), os.urandom(32)
+    data = os.urandom(CHUNK)
+    chunk_id = os.urandom(32)
     send_all, fill = await opened(subject, socket.create_connection(address), files, is_server=False)
-    cipher, answer = CIPHERS[subject]() if subject in CIPHERS else None, memoryview(bytearray(len(ANSWER)))
-    begun, cpu, unanswered = time.perf_counter(), time.process_time(), 0
+    cipher = CIPHERS[subject]() if subject in CIPHERS else None
+    answer = memoryview(bytearray(len(ANSWER)))
+    begun = time.perf_counter()
+    cpu = time.process_time()
+    unanswered = 0
     for number in range(chunks):
         if cipher is not None:
             cipher.passes(data)
@@ -184,7 +188,9 @@ async def secured(sock: socket.socket, files: CertificateFiles, *, is_server: bo
 
 async def send_by_pool(address: tuple[str, int], files: CertificateFiles, chunks: int) -> tuple[float, float]:
     """Like `send`, but through BulkPool, which opens as many connections as it needs."""
-    data, chunk_id, left = os.urandom(CHUNK), os.urandom(32), chunks
+    data = os.urandom(CHUNK)
+    chunk_id = os.urandom(32)
+    left = chunks
     pool = BulkPool(lambda member: secured(socket.create_connection(address), files, is_server=False))
 
     async def put_some() -> None:
@@ -195,7 +201,8 @@ async def send_by_pool(address: tuple[str, int], files: CertificateFiles, chunks
 
     async with trio.open_nursery() as nursery:
         await nursery.start(pool.run)
-        begun, cpu = time.perf_counter(), time.process_time()
+        begun = time.perf_counter()
+        cpu = time.process_time()
         async with trio.open_nursery() as putters:
             for _ in range(WINDOW):
                 putters.start_soon(put_some)
@@ -206,7 +213,8 @@ async def send_by_pool(address: tuple[str, int], files: CertificateFiles, chunks
 
 async def receive_by_server(listening: socket.socket, files: CertificateFiles) -> float:
     """Like `receive`, but through BulkServer. Returns when the first connection ends."""
-    accepting, server = trio.socket.from_stdlib_socket(listening), BulkServer(NoStore())  # type: ignore[arg-type]
+    accepting = trio.socket.from_stdlib_socket(listening)
+    server = BulkServer(NoStore())  # type: ignore[arg-type]
 
     async def serve() -> None:
         sock = (await accepting.accept())[0]
@@ -226,7 +234,8 @@ async def receive(subject: str, listening: socket.socket, files: CertificateFile
         return await receive_by_server(listening, files)
     sock = (await trio.socket.from_stdlib_socket(listening).accept())[0]
     send_all, fill = await opened(subject, socket.socket(fileno=sock.detach()), files, is_server=True)
-    cipher, body = CIPHERS[subject]() if subject in CIPHERS else None, bytearray(CHUNK)
+    cipher = CIPHERS[subject]() if subject in CIPHERS else None
+    body = bytearray(CHUNK)
     head = memoryview(bytearray(len(peer.encode_bulk(peer.Put(0, bytes(32)), CHUNK)) + 8))
     cpu = time.process_time()
     for number in range(chunks):

@@ -23,7 +23,8 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 
 
 def run(options: argparse.Namespace) -> None:
-    choices, detections = {}, []
+    choices = {}
+    detections = []
     print(f"{'':32}", *(f"{way:>13}" for way in (*routing_simulation.WAYS, "relayed", "to last")), file=sys.stderr)
     for name, case in routing_simulation.CASES.items():
         choices[name] = routing_simulation.measure(case, options.minutes)

@@ -29,7 +29,8 @@ Keep = Callable[[memoryview], Awaitable[None]]
 
 def appender(path: Path) -> Keep:
     """Returns a function that appends chunks to a new file and syncs it in a thread."""
-    file, count = os.open(path, os.O_RDWR | os.O_CREAT | os.O_TRUNC, 0o600), 0
+    file = os.open(path, os.O_RDWR | os.O_CREAT | os.O_TRUNC, 0o600)
+    count = 0
 
     async def keep(chunk: memoryview) -> None:
         nonlocal count
@@ -45,7 +46,9 @@ class Next:
     """The connection to the next process in the pipeline."""
 
     def __init__(self, stream: TlsStream) -> None:
-        self._stream, self._unanswered, self._answer = stream, 0, memoryview(bytearray(len(ANSWER)))
+        self._stream = stream
+        self._unanswered = 0
+        self._answer = memoryview(bytearray(len(ANSWER)))
 
     async def send(self, chunk_id: bytes, chunk: memoryview) -> None:
         """Sends a chunk, and waits while WINDOW chunks are unacknowledged."""
@@ -67,9 +70,11 @@ async def dialled(address: tuple[str, int], files: CertificateFiles) -> Next:
 
 async def make(path: Path, address: tuple[str, int], files: CertificateFiles, chunks: int) -> tuple[float, float]:
     """Runs the first process. Returns (seconds until all chunks were acknowledged, CPU seconds)."""
-    keep, then = appender(path), await dialled(address, files)
+    keep = appender(path)
+    then = await dialled(address, files)
     data = bytearray(os.urandom(CHUNK))
-    begun, cpu = time.perf_counter(), time.process_time()
+    begun = time.perf_counter()
+    cpu = time.process_time()
     for number in range(chunks):
         data[:8] = number.to_bytes(8, "big")
         chunk_id = blake3(data).digest()
@@ -85,8 +90,10 @@ async def take(
     """Runs a receiving process, which forwards to `address` if there is one. Returns its CPU seconds."""
     sock = (await trio.socket.from_stdlib_socket(listening).accept())[0]
     stream = await secured(socket.socket(fileno=sock.detach()), files, is_server=True)
-    keep, then = appender(path), None if address is None else await dialled(address, files)
-    chunk_id, chunk = memoryview(bytearray(ID)), memoryview(bytearray(CHUNK))
+    keep = appender(path)
+    then = None if address is None else await dialled(address, files)
+    chunk_id = memoryview(bytearray(ID))
+    chunk = memoryview(bytearray(CHUNK))
     cpu = time.process_time()
     for _ in range(chunks):
         await exactly(stream.receive_into, chunk_id)

@@ -66,7 +66,8 @@ def measure(cluster: Cluster, clients: int, minutes: float) -> dict[str, Any]:
     cluster.settle()
     changes = Changes(cluster)
     load = UploadLoad(cluster, SIZES, timeout_s=60, files_per_session=200, overwrites=True)
-    began, idle_before_s = time.monotonic(), idle_s()
+    began = time.monotonic()
+    idle_before_s = idle_s()
     with load.running(cluster.names * clients):
         while (elapsed_s := time.monotonic() - began) < 60 * minutes:
             time.sleep(SAMPLE_EVERY_S)

@@ -28,14 +28,18 @@ from tests.support.cluster.host_steps import sftp_port
 from tests.support.cluster.hosts import Host, Hosts
 
 MIB = 1 << 20
-FILE_MIB, CLIENT_MIB = 16, 16
+FILE_MIB = 16
+CLIENT_MIB = 16
 
 
 class Client:
     """An OpenSSH client with its own key. Inside a `with` block, it uploads and downloads continuously."""
 
     def __init__(self, hosts: Hosts, host: Host, folder: Path) -> None:
-        self.key, self.port, self.source, self.moved = folder / "key", sftp_port(host), folder / "source", 0
+        self.key = folder / "key"
+        self.port = sftp_port(host)
+        self.source = folder / "source"
+        self.moved = 0
         subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", str(self.key)], check=True)
         done = hosts.run("user", "add", "ann", "--key", f"{self.key}.pub", "--data-dir", str(host.data_dir))
         assert done.returncode == 0, done.stderr.decode()
@@ -129,7 +133,8 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 
 def run(options: argparse.Namespace) -> None:
     with tempfile.TemporaryDirectory(dir=options.dir) as name:
-        folder, hosts = Path(name), Hosts(Path(name))
+        folder = Path(name)
+        hosts = Hosts(Path(name))
         try:
             a = hosts.init("a", "--name", "a")
             hosts.start(a)
@@ -139,7 +144,8 @@ def run(options: argparse.Namespace) -> None:
                 others.append(hosts.join(other, hosts.token(a)))
                 hosts.start(others[-1])
                 hosts.wait_members(a, 1 + len(others))
-            client, c = Client(hosts, a, folder), others[1]
+            client = Client(hosts, a, folder)
+            c = others[1]
             for number in range(options.mib // FILE_MIB):
                 client.put(f"file{number}", FILE_MIB)
             wanted = options.mib * MIB

@@ -36,10 +36,12 @@ def ingest(nodes: list[Handle], mib: int, *, chained: bool) -> dict[str, Any]:
     for node in nodes:
         node.ask("forget_pages")
     left = settled(nodes[0])
-    before, begun = [cpu_s([node.process.pid]) for node in nodes], time.monotonic()
+    before = [cpu_s([node.process.pid]) for node in nodes]
+    begun = time.monotonic()
     took = nodes[0].ask("ingest", mib=mib, chained=chained)
     after = settled(nodes[0])
-    lasted, gigabytes = time.monotonic() - begun, mib * (1 << 20) / 1e9
+    lasted = time.monotonic() - begun
+    gigabytes = mib * (1 << 20) / 1e9
     return {
         "mb_per_s": gigabytes * 1e3 / took,
         "s_per_gb": lasted / gigabytes,
@@ -50,7 +52,8 @@ def ingest(nodes: list[Handle], mib: int, *, chained: bool) -> dict[str, Any]:
 
 def idle(nodes: list[Handle], seconds: float) -> float:
     """Returns the total CPU seconds per second of idle nodes, which are polled as often as in `settled`."""
-    before, begun = sum(cpu_s([node.process.pid]) for node in nodes), time.monotonic()
+    before = sum(cpu_s([node.process.pid]) for node in nodes)
+    begun = time.monotonic()
     while time.monotonic() - begun < seconds:
         nodes[0].ask("replicated")
         time.sleep(0.1)

@@ -33,8 +33,11 @@ from tests.support.cluster.harness import Cluster
 from tests.support.cluster.lines import Lines
 from tests.support.cluster.released import LATEST, VERSIONS
 
-SMALL_BYTES, MEDIUM_BYTES = 4000, 100_000
-SIMULTANEOUS, IN_FLIGHT, EMPTY_FILES = 16, 200, 10_000
+SMALL_BYTES = 4000
+MEDIUM_BYTES = 100_000
+SIMULTANEOUS = 16
+IN_FLIGHT = 200
+EMPTY_FILES = 10_000
 MAX_LOGINS = 30
 ROLES = ("leader", "follower")
 OTHER_CLIENTS = ("openssh", "scp", "ftps", "https")
@@ -47,13 +50,17 @@ class Clients:
     """Sessions of each protocol that one member serves. `stack` closes them."""
 
     def __init__(self, cluster: Cluster, member: str, stack: AsyncExitStack) -> None:
-        self._cluster, self._member, self._stack = cluster, member, stack
-        self._user, self._source = cluster.about["users"][0], cluster.folder.with_name("source")
+        self._cluster = cluster
+        self._member = member
+        self._stack = stack
+        self._user = cluster.about["users"][0]
+        self._source = cluster.folder.with_name("source")
         self._host, self._port = cluster.node(member)["sftp"].rsplit(":", 1)
 
     async def connect(self) -> None:
         """Logs in. Raises RuntimeError if the cluster keeps relaying the sessions to other members."""
-        cluster, stack = self._cluster, self._stack
+        cluster = self._cluster
+        stack = self._stack
         self._ssh = await stack.enter_async_context((await self._log_in())[0])
         self._sftp, self._busy = [await self._ssh.start_sftp_client() for _ in range(2)]
         for _ in range(MAX_LOGINS):
@@ -106,7 +113,8 @@ class Clients:
 
     async def empty_files_per_s(self, seconds: float) -> float:
         """Creates EMPTY_FILES in one session, or as many as the time allows."""
-        began_s, created = time.monotonic(), 0
+        began_s = time.monotonic()
+        created = 0
 
         async def create() -> None:
             nonlocal created
@@ -220,7 +228,8 @@ async def measure(cluster: Cluster, lines: Lines, member: str, options: argparse
         return min(times)
 
     async with AsyncExitStack() as stack:
-        clients, delay_s = Clients(cluster, member, stack), options.delay_ms / 1000
+        clients = Clients(cluster, member, stack)
+        delay_s = options.delay_ms / 1000
         await clients.connect()
         rows = clients.operations(options.clients).items()
         near_s = {label: await fastest_s(label, operation, 0) for label, operation in rows}

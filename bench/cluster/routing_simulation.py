@@ -22,9 +22,11 @@ from raftmft.coordination import routing
 from raftmft.coordination.swim import Activity, Load
 from raftmft.node.workers.pressure import SAMPLE_EVERY_S, SMOOTHING
 
-STEP_S, WARM_S = 0.02, 90.0
+STEP_S = 0.02
+WARM_S = 90.0
 SESSIONS_EACH = 50
-CPU_NOISE, RELAY_COST = 0.05, 0.1
+CPU_NOISE = 0.05
+RELAY_COST = 0.1
 WAYS = ("raftmft", "round robin", "random", "power of two")
 
 
@@ -83,7 +85,9 @@ CASES = {
 
 def _arrivals(case: Case, seconds: float, seed: int) -> list[tuple[float, int, float]]:
     """Returns (time, member that accepts it, duration) for each connection, latest first."""
-    chance, units, count = random.Random(seed), sum(case.weights) // 100, len(case.weights)
+    chance = random.Random(seed)
+    units = sum(case.weights) // 100
+    count = len(case.weights)
     per_s = SESSIONS_EACH * units * len(case.lives_s) / sum(case.lives_s)
     times = [chance.uniform(0, seconds) for _ in range(round(per_s * seconds))]
     times += [at + chance.random() for at in range(0, int(seconds), 30) for _ in range(case.burst * units)]
@@ -99,11 +103,15 @@ def _arrivals(case: Case, seconds: float, seed: int) -> list[tuple[float, int, f
 
 class _Cluster:
     def __init__(self, case: Case, seed: int) -> None:
-        self.case, self.network = case, Network(len(case.weights), case.loss, seed)
+        self.case = case
+        self.network = Network(len(case.weights), case.loss, seed)
         names = self.network.names
-        self.members, self.last = list(map(Member, names, case.weights)), names[-1]
-        self.sessions, self.relays = Counter[str](), Counter[str]()
-        self._sampled, self._cpu = dict.fromkeys(names, 0.0), dict.fromkeys(names, 0.0)
+        self.members = list(map(Member, names, case.weights))
+        self.last = names[-1]
+        self.sessions = Counter[str]()
+        self.relays = Counter[str]()
+        self._sampled = dict.fromkeys(names, 0.0)
+        self._cpu = dict.fromkeys(names, 0.0)
         self._routers = {name: routing.Router(name, lambda name=name: self.network.announce(name)) for name in names}
         self.network.load_of = self._load_of
 
@@ -129,7 +137,8 @@ class _Cluster:
             self._cpu[name] += SMOOTHING * STEP_S / SAMPLE_EVERY_S * (self._sampled[name] - self._cpu[name])
 
     def listener(self, way: str, me: str) -> Callable[[], str]:
-        weights, chance = {m.id: m.weight for m in self.members}, random.Random(me)
+        weights = {m.id: m.weight for m in self.members}
+        chance = random.Random(me)
         lots = [m.id for m in self.members for _ in range(m.weight // 100)]
         turns = itertools.cycle(chance.sample(lots, len(lots)))
 
@@ -157,7 +166,8 @@ def simulate(case: Case, seconds: float, way: str = "raftmft", seed: int = 1, wa
     cluster = _Cluster(case, seed)
     names = cluster.network.names
     listeners = [cluster.listener(way, name) for name in names]
-    arrivals, ends = _arrivals(case, warm_s + seconds, seed), list[tuple[float, str, str]]()
+    arrivals = _arrivals(case, warm_s + seconds, seed)
+    ends = list[tuple[float, str, str]]()
     busiest = average = 0.0
     counts = Counter[str]()
     cluster.network.run(2)
@@ -171,7 +181,8 @@ def simulate(case: Case, seconds: float, way: str = "raftmft", seed: int = 1, wa
             cluster.relays[entry] -= chosen != entry
         while arrivals and arrivals[-1][0] <= now:
             _, number, life_s = arrivals.pop()
-            entry, chosen = names[number], listeners[number]()
+            entry = names[number]
+            chosen = listeners[number]()
             cluster.sessions[chosen] += 1
             cluster.relays[entry] += chosen != entry
             heapq.heappush(ends, (now + life_s, entry, chosen))

@@ -59,7 +59,9 @@ WORKLOADS = [
 ]
 MACHINE_SHARE = 0.54
 """The default share of this machine for the largest cluster. Clients that download need most of the rest."""
-IDLE_S, WARM_UP_S, MAX_WARM_UP_S = 2.0, 2.0, 10.0
+IDLE_S = 2.0
+WARM_UP_S = 2.0
+MAX_WARM_UP_S = 10.0
 """Timing starts after WARM_UP_S and one more file or visit for each session."""
 MIX_FACTOR = 2
 """The mix is timed this many times as long, because its visits are few and unequal."""
@@ -94,7 +96,8 @@ def usage_during(cluster: Cluster, seconds: float) -> Usage:
     """Measures the CPU usage of the nodes for this long."""
     families = {name: processes.family(cluster.pid(name)) for name in cluster.names}
     before_ms = {pid: processes.cpu_ms(pid) for family in families.values() for pid in family}
-    began, idle_s = time.monotonic(), _idle_machine_s()
+    began = time.monotonic()
+    idle_s = _idle_machine_s()
     time.sleep(seconds)
     ended = time.monotonic()
     used = {pid: max(0.0, processes.cpu_ms(pid) - ms) / 1e3 / (ended - began) for pid, ms in before_ms.items()}
@@ -216,7 +219,8 @@ def summarize(results: list[dict[str, Any]]) -> list[dict[str, Any]]:
     grouped = defaultdict(list)
     for result in results:
         grouped[tuple(result[name] for name in names)].append(result)
-    rows, smallest = [], dict[tuple[str, str], float]()
+    rows = []
+    smallest = dict[tuple[str, str], float]()
     for key, rounds in grouped.items():
         row = dict(zip(names, key, strict=True))
         row |= {name: statistics.median(one[name] for one in rounds) for name in MEDIANS}

@@ -58,7 +58,8 @@ class Load:
 
     def await_progress(self, count: int, limit_s: float) -> None:
         """Waits for `count` further files or visits, but at most for `limit_s`."""
-        goal, deadline = len(self.spans) + count, time.monotonic() + limit_s
+        goal = len(self.spans) + count
+        deadline = time.monotonic() + limit_s
         while len(self.spans) < goal and time.monotonic() < deadline:
             time.sleep(0.1)
 
@@ -79,7 +80,8 @@ class Sessions:
     """
 
     def __init__(self, server: Server, stack: ExitStack) -> None:
-        self._server, self._stack = server, stack
+        self._server = server
+        self._stack = stack
         self._local = Path(stack.enter_context(tempfile.TemporaryDirectory(dir="/dev/shm")))
         self._opened: list[Sftp] = []
         self._stored: dict[int, list[str]] = defaultdict(list)
@@ -96,7 +98,8 @@ class Sessions:
 
         Missing sessions are opened in waves of one per node while the others transfer, so routing sees their load.
         """
-        stopping, starts = threading.Event(), [math.inf] * workload.sessions
+        stopping = threading.Event()
+        starts = [math.inf] * workload.sessions
         transfer = self._upload if workload.is_upload else self._download
         load = Load([], 1 if workload.unit == "files" else workload.size / 1e6, lambda: min(starts))
 

@@ -6,9 +6,16 @@ from collections.abc import Iterator
 from html import escape
 from typing import Any
 
-PANEL_WIDTH, PANEL_HEIGHT, COLUMNS, LEGEND_HEIGHT = 360, 230, 2, 30
-LEFT, RIGHT, TOP, BOTTOM = 45, 315, 45, 195
-COLORS, GRAY = ("#1565c0", "#b45309"), "#767676"
+PANEL_WIDTH = 360
+PANEL_HEIGHT = 230
+COLUMNS = 2
+LEGEND_HEIGHT = 30
+LEFT = 45
+RIGHT = 315
+TOP = 45
+BOTTOM = 195
+COLORS = ("#1565c0", "#b45309")
+GRAY = "#767676"
 
 
 def _text(x: float, y: float, text: str, color: str = "#222") -> str:
@@ -25,7 +32,8 @@ def _panel(rows: list[dict[str, Any]], versions: list[str]) -> Iterator[str]:
         across = (nodes - sizes[0]) / max(1, sizes[-1] - sizes[0])
         return LEFT + across * (RIGHT - LEFT), BOTTOM - per_s / highest * (BOTTOM - TOP)
 
-    sizes, first = sorted({row["nodes"] for row in rows}), rows[0]
+    sizes = sorted({row["nodes"] for row in rows})
+    first = rows[0]
     linear = first["per_s"] * sizes[-1] / sizes[0]
     highest = max(linear, *(row["per_s"] for row in rows))
     yield _text(PANEL_WIDTH / 2, 25, f"{first['workload'].capitalize()}, {first['unit']} per second")
@@ -45,7 +53,8 @@ def _panel(rows: list[dict[str, Any]], versions: list[str]) -> Iterator[str]:
 def svg(rows: list[dict[str, Any]]) -> str:
     """Returns the image. The rows of each workload are ordered by version and then by the number of nodes."""
     workloads, versions = (list(dict.fromkeys(row[key] for row in rows)) for key in ("workload", "version"))
-    width, height = COLUMNS * PANEL_WIDTH, -(-len(workloads) // COLUMNS) * PANEL_HEIGHT + LEGEND_HEIGHT
+    width = COLUMNS * PANEL_WIDTH
+    height = -(-len(workloads) // COLUMNS) * PANEL_HEIGHT + LEGEND_HEIGHT
     parts = [
         f'<svg xmlns="http://www.w3.org/2000/svg" width="{width}" height="{height}" viewBox="0 0 {width} {height}"'
         ' font-family="sans-serif" font-size="13" text-anchor="middle">',

@@ -33,7 +33,8 @@ DELAYS_S = {"slow": 3.0, "hung": host_faults.FOREVER_S}
 SIZES = (4096, 70_000) * 5 + (1_100_000,)
 CLIENTS = 4
 PAUSE_S = 2.0
-TARGET_S, TARGET_RATIO = 10.0, 0.8
+TARGET_S = 10.0
+TARGET_RATIO = 0.8
 
 
 def served_again_s(uploads: Sequence[Upload], fault: float, end: float) -> float | None:
@@ -47,7 +48,8 @@ def served_again_s(uploads: Sequence[Upload], fault: float, end: float) -> float
 
 def rate(load: UploadLoad, seconds: float) -> float:
     """Returns the files per second during the next seconds."""
-    before, began = len(load.acknowledged), time.monotonic()
+    before = len(load.acknowledged)
+    began = time.monotonic()
     time.sleep(seconds)
     return round((len(load.acknowledged) - before) / (time.monotonic() - began), 1)
 
@@ -71,7 +73,8 @@ def measure(cluster: Cluster, case: str, seconds: float) -> dict[str, Any]:
         host_faults.HostFaults(cluster.folder / faulty).slow_syncs(DELAYS_S[kind])
         time.sleep(TARGET_S)
         with_fault = rate(load, seconds)
-        served_s, failures = served_again_s(load.acknowledged, fault, time.monotonic()), len(load.failures)
+        served_s = served_again_s(load.acknowledged, fault, time.monotonic())
+        failures = len(load.failures)
         cluster.kill(faulty)
         cluster.settle(*others, copies=False)
         wait_for_clients(load)

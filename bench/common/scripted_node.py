@@ -54,7 +54,8 @@ class ScriptedNode(Node):
             do = order.pop("do")
             print(json.dumps([do, await getattr(self, f"do_{do}")(**order)]), flush=True)
 
-        lines, buffer = trio.lowlevel.FdStream(os.dup(0)), b""
+        lines = trio.lowlevel.FdStream(os.dup(0))
+        buffer = b""
         async with trio.open_nursery() as nursery:
             while data := await lines.receive_some(65536):
                 *whole, buffer = (buffer + data).split(b"\n")
@@ -125,7 +126,8 @@ class ScriptedNode(Node):
 
     async def do_bound(self, keep_bytes: int, segment_bytes: int) -> dict[str, Any]:
         """Reduces how much log is kept, so that a stopped follower soon needs a snapshot."""
-        compaction.KEEP_BYTES, journal.SEGMENT_BYTES = keep_bytes, segment_bytes
+        compaction.KEEP_BYTES = keep_bytes
+        journal.SEGMENT_BYTES = segment_bytes
         return {}
 
     async def do_snapshot(self) -> dict[str, Any]:
@@ -139,7 +141,8 @@ class ScriptedNode(Node):
 
         A failed publish is counted with the time that it took.
         """
-        me, epoch = self.me, self.epoch.number
+        me = self.me
+        epoch = self.epoch.number
         credential = self.state.machine.users.get("demo").credential
         login = c.Login(me, epoch, "demo", "127.0.0.1:1", "bench", credential)
         session = value_of(await self.epoch.execute(login))["session"]
@@ -176,14 +179,17 @@ class ScriptedNode(Node):
     async def do_ingest(self, mib: int, chained: bool) -> float:
         """Stores and publishes a file of new chunks as a worker would, without SSH. Returns the seconds taken."""
         self.replicator.chains = chained
-        execute, name = self.epoch.execute, f"worker{time.time_ns():x}"
+        execute = self.epoch.execute
+        name = f"worker{time.time_ns():x}"
         login = c.Login(
             self.me, self.epoch.number, "demo", "127.0.0.1:1", "bench", self.state.machine.users.get("demo").credential
         )
         session = value_of(await execute(login))["session"]
         worker: Any = SimpleNamespace(name=name, sessions={session: "demo"})
         writer = SegmentWriter(self.data_dir.chunks, name, self.settings.segment_bytes)
-        data, ids, window = bytearray(os.urandom(CHUNK_SIZE)), [b""] * mib, trio.Semaphore(WINDOW_CHUNKS)
+        data = bytearray(os.urandom(CHUNK_SIZE))
+        ids = [b""] * mib
+        window = trio.Semaphore(WINDOW_CHUNKS)
         begun = time.monotonic()
         request = BeginUpload(session, (b"ingest",), create=True, truncate=True)
         upload = (await self.files._begin(worker, request)).upload

@@ -175,7 +175,8 @@ def distant_cluster(
 
 def server_of(cluster: Cluster) -> Server:
     """Describes a running cluster. The leader comes last, so that a single session uses a follower, as most do."""
-    about, leader = cluster.about, cluster.leader()
+    about = cluster.about
+    leader = cluster.leader()
     nodes = sorted(about["nodes"], key=lambda node: node["name"] == leader)
     return Server(
         "demo",

@@ -61,7 +61,8 @@ def run(options: argparse.Namespace) -> None:
     folder = Path(tempfile.mkdtemp(prefix="raftmft-etcd-", dir=options.dir))
     subjects: list[Subject] = []
     try:
-        ours, theirs = Raftmft(folder / "raftmft"), None
+        ours = Raftmft(folder / "raftmft")
+        theirs = None
         subjects.append(ours)
         theirs = Etcd(folder / "etcd")
         subjects.append(theirs)

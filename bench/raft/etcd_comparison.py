@@ -63,15 +63,18 @@ class ServedMember(Member):
             length = int(head.lower().split(b"content-length:", 1)[1].split(b"\r\n", 1)[0])
             while len(buffer) < end + 4 + length:
                 buffer += await stream.receive_some(65536)
-            body, buffer = buffer[end + 4 : end + 4 + length], buffer[end + 4 + length :]
-            order, status = json.loads(body), b"200 OK"
+            body = buffer[end + 4 : end + 4 + length]
+            buffer = buffer[end + 4 + length :]
+            order = json.loads(body)
+            status = b"200 OK"
             try:
                 if head.startswith(b"POST /put "):
                     answer = await self._put(base64.b64decode(order["key"]), base64.b64decode(order["value"]))
                 else:
                     answer = await self._get(base64.b64decode(order["key"]))
             except RaftmftError as error:
-                answer, status = {"error": str(error)}, b"503 Service Unavailable"
+                answer = {"error": str(error)}
+                status = b"503 Service Unavailable"
             out = json.dumps(answer).encode()
             head = b"HTTP/1.1 %s\r\nContent-Type: application/json\r\nContent-Length: %d\r\n\r\n" % (status, len(out))
             await stream.send_all(head + out)
@@ -95,7 +98,8 @@ class Raftmft:
     """Three raftmft members, each in its own process."""
 
     name = "raftmft"
-    put, get = "/put", "/get"
+    put = "/put"
+    get = "/get"
 
     def __init__(self, folder: Path) -> None:
         folder.mkdir()
@@ -129,7 +133,8 @@ class Etcd:
     """Three etcd members with default settings, except for mutual TLS between peers."""
 
     name = "etcd"
-    put, get = "/v3/kv/put", "/v3/kv/range"
+    put = "/v3/kv/put"
+    get = "/v3/kv/range"
 
     def __init__(self, folder: Path) -> None:
         if shutil.which("etcd") is None:
@@ -140,14 +145,16 @@ class Etcd:
         authority = trustme.CA()
         authority.cert_pem.write_to_path(str(folder / "ca.pem"))
         ports = free_ports(6)
-        self._ports, peers = ports[:3], ports[3:]
+        self._ports = ports[:3]
+        peers = ports[3:]
         cluster = ",".join(f"e{n}=https://127.0.0.1:{port}" for n, port in enumerate(peers))
         self._processes: list[subprocess.Popen[bytes]] = []
         for n in range(3):
             pair = authority.issue_cert("127.0.0.1", "localhost")
             pair.private_key_pem.write_to_path(str(folder / f"e{n}.key"))
             pair.cert_chain_pems[0].write_to_path(str(folder / f"e{n}.pem"))
-            client, peer = f"http://127.0.0.1:{self._ports[n]}", f"https://127.0.0.1:{peers[n]}"
+            client = f"http://127.0.0.1:{self._ports[n]}"
+            peer = f"https://127.0.0.1:{peers[n]}"
             options = {
                 "name": f"e{n}",
                 "data-dir": str(folder / f"e{n}"),
@@ -287,7 +294,8 @@ def show_ratios(rows: list[dict[str, Any]]) -> list[dict[str, Any]]:
     ratios = []
     for (role, connections), pair in found.items():
         if set(pair) == {"raftmft", "etcd"}:
-            ours, theirs = pair["raftmft"], pair["etcd"]
+            ours = pair["raftmft"]
+            theirs = pair["etcd"]
             keys = ("per_s", "p50_ms", "p99_ms", "servers_ms_per_1k")
             ratio = {key: round(ours[key] / theirs[key], 2) for key in keys if theirs[key]}
             print(f"raftmft / etcd, {role}, {connections} at once: {ratio}", file=sys.stderr)

@@ -34,7 +34,8 @@ def main() -> None:
         selector.register(connection, selectors.EVENT_READ)
         answers[connection] = b""
     took: list[float] = []
-    before, start = resource.getrusage(resource.RUSAGE_SELF), clock()
+    before = resource.getrusage(resource.RUSAGE_SELF)
+    start = clock()
     deadline = start + order["seconds"]
     for connection in answers:
         begun[connection] = clock()
@@ -59,7 +60,8 @@ def main() -> None:
                 continue
             begun[connection] = now
             connection.sendall(request)
-    elapsed, after = clock() - start, resource.getrusage(resource.RUSAGE_SELF)
+    elapsed = clock() - start
+    after = resource.getrusage(resource.RUSAGE_SELF)
     took.sort()
     print(
         json.dumps(

@@ -40,11 +40,13 @@ class Member:
     def __init__(self, path: str) -> None:
         self.data_dir = DataDir(path)
         self.seed = self.data_dir.read_seed()
-        journal, snapshots = Journal(str(self.data_dir.journal)), SnapshotFolder(str(self.data_dir.snapshots))
+        journal = Journal(str(self.data_dir.journal))
+        snapshots = SnapshotFolder(str(self.data_dir.snapshots))
         prepare_state(self.data_dir, journal, snapshots)
         self.state = open_state(self.data_dir)
         replica = Replica(self.seed.me, [m.id for m in self.seed.members], journal, self.state)
-        files, members = self.data_dir.certificates, self.seed.members
+        files = self.data_dir.certificates
+        members = self.seed.members
         me = LocalIdentity(self.seed.me, self.seed.cluster_id, server_context(files), client_context(files))
 
         def directory() -> dict[str, str]:

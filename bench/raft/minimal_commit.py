@@ -39,11 +39,15 @@ def _follow(listener: socket.socket, context: ssl.SSLContext, path: Path) -> Non
 def commits(folder: Path, count: int) -> tuple[float, float]:
     """Commits `count` entries. Returns the median seconds per commit, and the CPU seconds per commit of all three."""
     authority = trustme.CA()
-    server, client = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    server = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    client = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     server.num_tickets = 0
     authority.issue_cert("floor").configure_cert(server)
     authority.configure_trust(client)
-    followers, links, took, committed = [], [], [], 0
+    followers = []
+    links = []
+    took = []
+    committed = 0
     with selectors.DefaultSelector() as answers, open(folder / "floor", "wb") as journal:
         try:
             for name in ("floor-1", "floor-2"):

@@ -95,12 +95,15 @@ def fill(state: Path, files: int) -> tuple[int, int]:
     row = db.execute("SELECT * FROM inodes WHERE size=?", (len(CHUNK),)).fetchone()
     home, uid = db.execute("SELECT home, uid FROM users WHERE name='demo'").fetchone()
     folder = db.execute("SELECT * FROM inodes WHERE id=?", (home,)).fetchone()
-    inodes, names, records = [], [], []
+    inodes = []
+    names = []
+    records = []
     index = applied
     for number in range(files):
         if number % PER_FOLDER == 0:
             index += 1
-            parent, name = index, b"folder-%06d" % (number // PER_FOLDER)
+            parent = index
+            name = b"folder-%06d" % (number // PER_FOLDER)
             inodes.append((parent, *folder[1:]))
             names.append((home, name, parent, folder[1]))
         index += 1
@@ -159,7 +162,8 @@ class Bench:
     """The running nodes and the rows measured so far."""
 
     def __init__(self, folders: list[Path], options: argparse.Namespace) -> None:
-        self.options, self.rows = options, list[dict[str, Any]]()
+        self.options = options
+        self.rows = list[dict[str, Any]]()
         self.nodes = [Handle(folder) for folder in folders]
         wait("ready nodes", lambda: all(node.ask("look")["ready"] for node in self.nodes))
         self.leader = wait("a leader", self._leader)

@@ -49,8 +49,12 @@ from tests.support.repository.servers import Target
 
 PARTS = ("large", "small", "clients", "site")
 CHANGED_SHARE = 0.01
-FIRST, CHANGED, UNCHANGED = "first backup", "1% changed", "unchanged"
-UNCHANGED_RATIO, MAX_EXTRA_MIB, KEPT_PERCENT = 0.1, 150, 80
+FIRST = "first backup"
+CHANGED = "1% changed"
+UNCHANGED = "unchanged"
+UNCHANGED_RATIO = 0.1
+MAX_EXTRA_MIB = 150
+KEPT_PERCENT = 80
 """The aims. All other steps should take no longer than with restic."""
 Row = dict[str, Any]
 
@@ -143,7 +147,9 @@ def compared(data: str, step: str, ours: Cost, theirs: Cost, extra_mib: float | 
 
 
 def backups(data: str, setting: Setting, tree: Tree, target: Target, restic: Restic) -> Iterator[Row]:
-    cluster, nodes, stores = setting.cluster, setting.server.pids, setting.stores
+    cluster = setting.cluster
+    nodes = setting.server.pids
+    stores = setting.stores
     for step in (FIRST, CHANGED, UNCHANGED):
         if step == CHANGED:
             tree.change(setting.server, CHANGED_SHARE)
@@ -158,7 +164,9 @@ def backups(data: str, setting: Setting, tree: Tree, target: Target, restic: Res
 
 
 def restores(data: str, setting: Setting, tree: Tree, target: Target, restic: Restic, sample: int) -> Iterator[Row]:
-    meter, stores, copy = setting.meter, setting.stores, setting.folder / "copy"
+    meter = setting.meter
+    stores = setting.stores
+    copy = setting.folder / "copy"
     destroy(setting.cluster)
     with meter.step([restic.cache, stores.files_of(restic.target)]) as theirs:
         restic.run("restore", "latest", "--target", copy)
@@ -199,7 +207,8 @@ def aims(results: Row) -> Iterator[Row]:
     rows = results["rows"]
     first_s = {row["data"]: row["restic_seconds"] for row in rows if row["step"] == FIRST}
     for row in rows:
-        name, ratio = f"{row['data']}, {row['step']}", row["ratio"]
+        name = f"{row['data']}, {row['step']}"
+        ratio = row["ratio"]
         yield aim(f"{name}: no slower than restic (ratio)", ratio, ratio <= 1)
         if row["step"] == UNCHANGED:
             of_first = round(row["seconds"] / first_s[row["data"]], 3)
@@ -234,7 +243,8 @@ def run(options: argparse.Namespace) -> None:
     }
     note(f"target: {options.target}; page cache: {options.cache}; {version or 'no comparison'}")
     for data, size in sizes.items():
-        is_compared, has_clients = data in options.only, data == "large" and "clients" in options.only
+        is_compared = data in options.only
+        has_clients = data == "large" and "clients" in options.only
         if not (is_compared or has_clients):
             continue
         with new_cluster(options) as setting:

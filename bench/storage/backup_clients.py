@@ -25,9 +25,12 @@ from raftmft.cli.common.client import Client
 from tests.support.cluster.harness import wait_for
 
 SESSIONS = 3
-WARM_UP_S, POLL_MS = 0.5, 250
-INTERVAL_S, SCHEDULE = 60, "* * * * *"
-SITE_FILE_BYTES, SITE_PAUSE_S = 128 << 10, 0.1
+WARM_UP_S = 0.5
+POLL_MS = 250
+INTERVAL_S = 60
+SCHEDULE = "* * * * *"
+SITE_FILE_BYTES = 128 << 10
+SITE_PAUSE_S = 0.1
 Span = tuple[float, float]
 """A beginning and an end, in seconds of the monotonic clock."""
 
@@ -51,7 +54,8 @@ WORKLOADS = (
 @contextmanager
 def _running(server: Server, workload: Workload, local: Path) -> Iterator[list[Span]]:
     """Yields a list that gets the span of each transfer. It is complete after the block."""
-    over, transfers = threading.Event(), list[Span]()
+    over = threading.Event()
+    transfers = list[Span]()
 
     def work(number: int, session: Sftp) -> None:
         for file in takewhile(lambda _: not over.is_set(), count()):
@@ -157,7 +161,8 @@ def second_site(server: Server, stores: Targets, folder: Path) -> dict[str, Any]
     cluster = server.cluster
     assert cluster is not None
     (local := folder / "uploads").mkdir()
-    api, acknowledged = Client(cluster.node("n1")["data_dir"], None), list[float]()
+    api = Client(cluster.node("n1")["data_dir"], None)
+    acknowledged = list[float]()
 
     def jobs() -> list[dict[str, Any]]:
         return sorted(api.get(f"{TARGETS}/site/jobs")["jobs"], key=lambda job: job["id"])

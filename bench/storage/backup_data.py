@@ -21,7 +21,8 @@ class Tree:
     """Files of random content below `folder`, which neither tool can compress or deduplicate."""
 
     def __init__(self, folder: Path, files: int, file_bytes: int) -> None:
-        self.folder, self.file_bytes = folder, file_bytes
+        self.folder = folder
+        self.file_bytes = file_bytes
         self.names = [f"d{number // FILES_PER_DIRECTORY}/f{number}" for number in range(files)]
         self._write(self.names)
 

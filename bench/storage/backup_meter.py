@@ -31,7 +31,8 @@ class Meter:
     """Measures steps whose files are below `folder`. With `is_cold`, none of them starts in the page cache."""
 
     def __init__(self, folder: Path, is_cold: bool) -> None:
-        self._folder, self._is_cold = folder, is_cold
+        self._folder = folder
+        self._is_cold = is_cold
 
     @contextmanager
     def step(self, inputs: Sequence[Path], nodes: Callable[[], Sequence[int]] = tuple) -> Iterator[Cost]:

@@ -31,7 +31,8 @@ from tests.support.repository.servers import (
     private_file,
 )
 
-NODES, PATIENCE_S = 3, 3600
+NODES = 3
+PATIENCE_S = 3600
 
 
 def execute(command: Sequence[Any], **options: Any) -> str:
@@ -51,7 +52,8 @@ class Targets:
     """Creates empty targets below `folder`, as directories or as buckets of one MinIO server."""
 
     def __init__(self, folder: Path, minio: Minio | None) -> None:
-        self.folder, self._minio = folder, minio
+        self.folder = folder
+        self._minio = minio
         self.passphrase_file = private_file(folder / "passphrase", secrets.token_hex(16))
 
     def new(self) -> Target:
@@ -88,7 +90,9 @@ class Restic:
     """A new repository with restic's default settings. Its cache is in `cache`."""
 
     def __init__(self, program: str, stores: Targets, cache: Path) -> None:
-        self._program, self.target, self.cache = program, stores.new(), cache
+        self._program = program
+        self.target = stores.new()
+        self.cache = cache
         self._env = {
             "PATH": os.defpath,
             "RESTIC_CACHE_DIR": str(cache),

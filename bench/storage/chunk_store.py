@@ -36,7 +36,8 @@ MAX_BYTES = 512 << 20
 
 def timed(step: Callable[[int], None], budget_s: float) -> float:
     """Repeats the step for `budget_s`, and returns steps per second."""
-    count, began = 0, time.perf_counter()
+    count = 0
+    began = time.perf_counter()
     while time.perf_counter() - began < budget_s:
         step(count)
         count += 1
@@ -54,7 +55,8 @@ def take_turns(
 
     Returns each method's puts per second, and the number of puts per method.
     """
-    spent, done = dict.fromkeys(ways, 0.0), 0
+    spent = dict.fromkeys(ways, 0.0)
+    done = 0
     while sum(spent.values()) < budget_s * len(ways) and done + sync_every <= most:
         for name in chance.sample(list(ways), len(ways)):
             put, sync = ways[name]
@@ -71,7 +73,8 @@ def one_round(folder: Path, size: int, budget_s: float, sync_every: int, seed: i
     """Measures each method once, and empties the directory afterwards."""
     chance = random.Random(seed)
     contents = [bytearray(chance.randbytes(size)) for _ in range(VARIANTS)]
-    store, ids = SegmentStore(folder / "store"), []
+    store = SegmentStore(folder / "store")
+    ids = []
 
     def put(n: int) -> None:
         data = contents[n % VARIANTS]
@@ -93,7 +96,10 @@ def one_round(folder: Path, size: int, budget_s: float, sync_every: int, seed: i
         os.writev(hashed_fd, (header, data))
 
     least_fd = os.open(folder / "least", os.O_RDWR | os.O_CREAT)
-    codec, entries, places, end = format.RecordCodec(bytes(format.SALT_SIZE)), bytearray(), dict[bytes, int](), 0
+    codec = format.RecordCodec(bytes(format.SALT_SIZE))
+    entries = bytearray()
+    places = dict[bytes, int]()
+    end = 0
 
     def least_put(n: int) -> None:
         nonlocal end

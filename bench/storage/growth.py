@@ -35,7 +35,9 @@ from bench.storage.growth_site import LIMIT_S, Cost, Site, populated_site
 from tests.support.cluster.populate import path_of
 from tests.support.suite import forked
 
-FILE_BYTES, BATCH, SESSIONS = 16, 1000, 10
+FILE_BYTES = 16
+BATCH = 1000
+SESSIONS = 10
 REPAIR_AFTER_S = 5
 CONSTANT = (
     "upload one file",
@@ -47,8 +49,11 @@ CONSTANT = (
     "backup of one new file",
 )
 """The operations that may cost at most MAX_RATIO times as much at ten times the files."""
-MAX_RATIO, MAX_STEP_MS, MAX_MIB = 2, 50, 400
-MIN_FILES_PER_ROUND_TRIP, MIN_CLIENT_SHARE = 50, 0.8
+MAX_RATIO = 2
+MAX_STEP_MS = 50
+MAX_MIB = 400
+MIN_FILES_PER_ROUND_TRIP = 50
+MIN_CLIENT_SHARE = 0.8
 
 
 def upload(site: Site, count: int) -> None:
@@ -95,7 +100,8 @@ def changes(site: Site, options: argparse.Namespace) -> None:
 
 
 def backup(site: Site, _: argparse.Namespace) -> None:
-    target, passphrase = site.cluster.folder.with_name("target"), site.cluster.folder.with_name("passphrase")
+    target = site.cluster.folder.with_name("target")
+    passphrase = site.cluster.folder.with_name("passphrase")
     target.mkdir()
     passphrase.touch(0o600)
     passphrase.write_text(os.urandom(16).hex())
@@ -134,7 +140,8 @@ def missed_targets(costs: dict[int, dict[str, Cost]], repair: dict[str, dict[str
     missed = []
     for (_, smaller), (files, larger) in pairwise(costs.items()):
         for operation in filter(larger.__contains__, CONSTANT):
-            before, after = asdict(smaller[operation]), asdict(larger[operation])
+            before = asdict(smaller[operation])
+            after = asdict(larger[operation])
             missed += [
                 f"{operation}, {files:,} files: {key} grows from {before[key]} to {after[key]}"
                 for key in ("cpu_s", "written_mb")
@@ -187,7 +194,9 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 
 def run(options: argparse.Namespace) -> None:
     parts = [part for name, part in PARTS.items() if name in options.only]
-    costs, sizes, repair = {}, {}, {}
+    costs = {}
+    sizes = {}
+    repair = {}
     for files in () if options.only == ["repair"] else options.files:
         with data_folder(options, files) as folder, ExitStack() as stack:
             start = "later start" if (folder / "c").exists() else "first start"

@@ -17,15 +17,18 @@ from raftmft.server.offline.disk_replacement import accept_disks
 from tests.support.cluster.harness import wait_for
 from tests.support.cluster.lines import Lines
 
-ROUND_TRIP_S, FILE_BYTES = 0.02, 4096
-BASELINE_S, LONGEST_REPAIR_S = 15.0, 120.0
+ROUND_TRIP_S = 0.02
+FILE_BYTES = 4096
+BASELINE_S = 15.0
+LONGEST_REPAIR_S = 120.0
 CLIENTS = {"no client": ["!sleep 0.5"], "small uploads": ["put small"] * 8, "large downloads": ["get /big /dev/null"]}
 """The commands that one session repeats."""
 
 
 def batches_per_s(session: Sftp, commands: list[str], goes_on: Callable[[], bool], limit_s: float) -> float:
     """Repeats the commands for `limit_s`, or while `goes_on`."""
-    began, batches = time.monotonic(), 0
+    began = time.monotonic()
+    batches = 0
     while not batches or (goes_on() and time.monotonic() - began < limit_s):
         session.run(commands)
         batches += 1
@@ -45,7 +48,8 @@ def repair_beside(site: Site, session: Sftp, commands: list[str], files: int) ->
     accept_disks(DataDir(chunks.parent))
     site.cluster.restart("n3")
     wait_for("n3 to rejoin", lambda: site.metric("has_quorum", "n3"), LONGEST_REPAIR_S)
-    began, before = time.monotonic(), repaired()
+    began = time.monotonic()
+    before = repaired()
     client_per_s = batches_per_s(session, commands, lambda: repaired() < files, LONGEST_REPAIR_S)
     return (repaired() - before) / (time.monotonic() - began), client_per_s
 
@@ -54,7 +58,8 @@ def compare_clients(site: Site, files: int, local: Path) -> dict[str, dict[str, 
     """Measures each of CLIENTS at the leader, first in the healthy cluster and then during a repair."""
     if site.cluster.leader() != "n1":
         site.cluster.run("member", "transfer-leader", "n1")
-    server, found = server_of(site.cluster), {}
+    server = server_of(site.cluster)
+    found = {}
     with sessions(replace(server, ports=server.ports[-1:]), 1, local) as (session,):
         # The baseline polls n3 too, so that this costs the client equally in both measurements.
         healthy = {

@@ -23,7 +23,8 @@ from tests.support.cluster.hosts import Host, Hosts
 from tests.support.cluster.populate import populate
 
 LIMIT_S = 7200.0
-QUIET_S, QUIET_SHARE = 8, 0.06
+QUIET_S = 8
+QUIET_SHARE = 0.06
 """Background work is over when a node has used less than this share of a core in each of so many seconds."""
 
 
@@ -96,7 +97,8 @@ class Site:
 
     def join(self, name: str) -> None:
         """Adds a member, and waits until it has the state."""
-        folder, hosts = self.cluster.folder, Hosts(self.cluster.folder)
+        folder = self.cluster.folder
+        hosts = Hosts(self.cluster.folder)
         hosts.join(name, hosts.token(Host("n1", folder / "n1")))
         (port,) = re.findall(r"(?m)^admin_port = (\d+)", (folder / name / "raftmft.toml").read_text())
         self.cluster.about["nodes"].append(
@@ -112,7 +114,8 @@ class Site:
     def wait_quiet(self) -> None:
         """Waits until the background work of the first node is over."""
         pid = self.cluster.pid("n1")
-        quiet_s, deadline = 0, time.monotonic() + LIMIT_S
+        quiet_s = 0
+        deadline = time.monotonic() + LIMIT_S
         while quiet_s < QUIET_S:
             if time.monotonic() > deadline:
                 raise SystemExit("the node does not become idle")
@@ -128,8 +131,10 @@ class Site:
             log.unlink()
         for name in cluster.running():
             Path(f"/proc/{cluster.pid(name)}/clear_refs").write_text("5")  # resets the peak of resident memory
-        pid, began = cluster.pid_or("n1"), time.monotonic()
-        cpu_before, written_before = _cpu_s(pid), _written_mb(pid)
+        pid = cluster.pid_or("n1")
+        began = time.monotonic()
+        cpu_before = _cpu_s(pid)
+        written_before = _written_mb(pid)
         yield
         seconds = time.monotonic() - began
         self.wait_quiet()

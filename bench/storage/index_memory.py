@@ -22,7 +22,8 @@ from raftmft.store import files, format
 from raftmft.store.format import Location
 from raftmft.store.index import ChunkIndex
 
-PER_SEGMENT, LOOKUPS = 50_000, 10_000
+PER_SEGMENT = 50_000
+LOOKUPS = 10_000
 WAYS = ("load", "add")
 
 
@@ -33,7 +34,9 @@ def counter(file: str, name: str) -> int:
 
 def write_segment(folder: str, number: int, chunks: int) -> tuple[str, bytearray]:
     """Creates a finished segment, and returns its name and its hint entries."""
-    chance, name, entries = random.Random(number), format.segment_name("w", number), bytearray()
+    chance = random.Random(number)
+    name = format.segment_name("w", number)
+    entries = bytearray()
     for at in range(chunks):
         entries += format.pack_entry(chance.randbytes(32), 80 + 4144 * at, 4096)
     with open(os.path.join(folder, name), "wb", buffering=0) as file:
@@ -55,7 +58,9 @@ def add_segment(index: ChunkIndex, name: str, entries: bytearray) -> None:
 
 def fill(way: str, chunks: int, folder: str) -> dict[str, Any]:
     """Fills an index in this process and returns its figures."""
-    resident_kib, written, begun = counter("status", "VmRSS"), counter("io", "wchar"), time.process_time()
+    resident_kib = counter("status", "VmRSS")
+    written = counter("io", "wchar")
+    begun = time.process_time()
     index = ChunkIndex(folder, persistent=True)
     for number, first in enumerate(range(0, chunks, PER_SEGMENT)):
         segment = write_segment(folder, number, min(PER_SEGMENT, chunks - first))
@@ -68,7 +73,9 @@ def fill(way: str, chunks: int, folder: str) -> dict[str, Any]:
     written = counter("io", "wchar") - written - chunks * format.HINT_ENTRY
     del index  # as if the process had been killed
     index = ChunkIndex(folder, persistent=True)
-    started, chance, lookups = time.process_time(), random.Random(0), min(chunks, LOOKUPS)
+    started = time.process_time()
+    chance = random.Random(0)
+    lookups = min(chunks, LOOKUPS)
     assert len(index) == chunks and all(index.get(chance.randbytes(32)) for _ in range(lookups))
     return {
         "way": way,

@@ -19,7 +19,9 @@ from pathlib import Path
 
 from tests.support.cluster.harness import Cluster, wait_for
 
-MIB, LOOK_EVERY_S, QUIET = 1 << 20, 5.0, 1.25
+MIB = 1 << 20
+LOOK_EVERY_S = 5.0
+QUIET = 1.25
 
 
 def taken(cluster: Cluster) -> list[int]:
@@ -48,9 +50,12 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 
 
 def run(options: argparse.Namespace) -> None:
-    live, over = options.files * options.mib * MIB, threading.Event()
+    live = options.files * options.mib * MIB
+    over = threading.Event()
     with tempfile.TemporaryDirectory(dir=options.dir) as name:
-        source, cluster, written = Path(name) / "source", Cluster(Path(name) / "c"), 0
+        source = Path(name) / "source"
+        cluster = Cluster(Path(name) / "c")
+        written = 0
 
         def overwrite() -> None:
             nonlocal written
@@ -64,7 +69,9 @@ def run(options: argparse.Namespace) -> None:
         try:
             cluster.start()
             cluster.settle()
-            client, ratios, began = threading.Thread(target=overwrite), list[float](), time.monotonic()
+            client = threading.Thread(target=overwrite)
+            ratios = list[float]()
+            began = time.monotonic()
             client.start()
             while time.monotonic() < began + options.seconds:
                 time.sleep(LOOK_EVERY_S)
@@ -73,7 +80,8 @@ def run(options: argparse.Namespace) -> None:
                     print(round(time.monotonic() - began), round(ratios[-1], 2), file=sys.stderr)
             over.set()
             client.join()
-            rate, began = written * options.mib / (time.monotonic() - began), time.monotonic()
+            rate = written * options.mib / (time.monotonic() - began)
+            began = time.monotonic()
             wait_for("quiet", lambda: max(taken(cluster)) <= QUIET * live, 600)
             found = {
                 "mib_s": round(rate, 1),

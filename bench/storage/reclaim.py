@@ -31,7 +31,8 @@ RUN = 8
 
 def fill(store: SegmentStore, size: int, total: int) -> list[tuple[bytes, Location]]:
     """Writes `total` bytes into finished segments."""
-    data, chunks = bytearray(os.urandom(size)), []
+    data = bytearray(os.urandom(size))
+    chunks = []
     for number in range(total // size):
         data[:8] = number.to_bytes(8, "big")
         chunk_id = blake3(data).digest()
@@ -46,16 +47,19 @@ def reclaim(folder: Path, size: int, total: int, kept: float, punches: bool) -> 
     for number, (chunk_id, place) in enumerate(fill(store, size, total)):
         if (number // RUN * 7919 % 100) >= kept * 100:
             store.drop(chunk_id, place)
-    before, rewritten = store.usage(), 0
+    before = store.usage()
+    rewritten = 0
 
     def count(length: int) -> None:
         nonlocal rewritten
         rewritten += length
 
-    began, worked = time.perf_counter(), time.process_time()
+    began = time.perf_counter()
+    worked = time.process_time()
     while store.reclaim(count):
         pass
-    took, worked = time.perf_counter() - began, time.process_time() - worked
+    took = time.perf_counter() - began
+    worked = time.process_time() - worked
     after = store.usage()
     store.close()
     gb = (before.on_disk - after.on_disk) / 1e9

@@ -56,7 +56,8 @@ def fill(folder: Path, size: int, total: int) -> SegmentStore:
 
 def cached_bytes(folder: Path) -> int:
     """Returns how many bytes of the segments are in the page cache."""
-    found, buffer = 0, bytearray(64 << 10)
+    found = 0
+    buffer = bytearray(64 << 10)
     for path in folder.glob("*.seg"):
         with open(path, "rb") as file:
             for at in range(0, path.stat().st_size, len(buffer)):
@@ -79,11 +80,13 @@ async def scrub(store: SegmentStore, folder: Path) -> dict[str, float]:
     )
     async with trio.open_nursery() as nursery:
         await nursery.start(scrubber.run)
-        began, cpu = time.perf_counter(), time.process_time()
+        began = time.perf_counter()
+        cpu = time.process_time()
         scrubber.begin()
         while not scrubber.standing()["last"]["ended_ms"]:
             await trio.sleep(0.01)
-        took, used = time.perf_counter() - began, time.process_time() - cpu
+        took = time.perf_counter() - began
+        used = time.process_time() - cpu
         nursery.cancel_scope.cancel()
     gigabytes = scrubber.standing()["last"]["bytes"] / 1e9
     return {"gb_per_s": round(gigabytes / took, 3), "cpu_s_per_gb": round(used / gigabytes, 2)}

@@ -33,7 +33,8 @@ GARBAGE = 100
 
 def fill(path: str, chunks: int, a_file: int) -> ChunkTable:
     """Creates the state at `path` and returns the matching index."""
-    chance, table = random.Random(1), ChunkTable()
+    chance = random.Random(1)
+    table = ChunkTable()
     db = database.open_state(path)
     db.execute("BEGIN")
     for file in range(chunks // a_file):
@@ -43,7 +44,8 @@ def fill(path: str, chunks: int, a_file: int) -> ChunkTable:
         )
     db.execute("COMMIT")
     db.close()
-    chance, others = random.Random(1), random.Random(2)
+    chance = random.Random(1)
+    others = random.Random(2)
     for number, first in enumerate(range(0, chunks, PER_SEGMENT)):
         ids = chance.randbytes(32 * min(PER_SEGMENT, chunks - first)) + others.randbytes(32 * PER_SEGMENT // GARBAGE)
         table.load(
@@ -61,7 +63,8 @@ def measure(chunks: int, a_file: int, folder: str) -> dict[str, Any]:
     sweeper: Any = SimpleNamespace(
         _state=SimpleNamespace(machine=SimpleNamespace(path=path)), _storage=SimpleNamespace(index=table), _turn=0
     )
-    marks, began = Marks(len(table)), time.process_time()
+    marks = Marks(len(table))
+    began = time.process_time()
     Sweeper._mark_contents(sweeper, marks)
     marked = time.process_time()
     found = Sweeper._unmarked(sweeper, marks)

@@ -20,7 +20,8 @@ from typing import Any
 from tests.support.accounts.slapd import HOST, Slapd, slowed
 from tests.support.cluster.harness import Cluster
 
-DELAY_S, HEAD_START_S = 0.5, 1.0
+DELAY_S = 0.5
+HEAD_START_S = 1.0
 
 
 def measure(cluster: Cluster, case: str) -> dict[str, Any]:

@@ -60,7 +60,8 @@ def timed(what: str, work: Callable[[], object]) -> None:
 
 async def logins(cluster: Cluster, users: int) -> list[float]:
     """Returns the milliseconds from connecting until the root directory is listed, for one user after another."""
-    key, times = asyncssh.read_private_key(cluster.about["users"][0]["key"]), []
+    key = asyncssh.read_private_key(cluster.about["users"][0]["key"])
+    times = []
     for n in range(LOGINS):
         host, port = cluster.node(cluster.names[n % 3])["sftp"].rsplit(":", 1)
         began = time.monotonic()
@@ -79,7 +80,8 @@ def grow(cluster: Cluster, users: int, groups: int) -> None:
     term = cluster.status()["term"]
     timed("apply --dry-run", lambda: cluster.run("apply", "-f", str(file), "--dry-run"))
     with ThreadPoolExecutor(1) as pool:
-        applying, pause = pool.submit(timed, "apply", lambda: cluster.run("apply", "-f", str(file))), 0.0
+        applying = pool.submit(timed, "apply", lambda: cluster.run("apply", "-f", str(file)))
+        pause = 0.0
         while not wait([applying], 0.02).done:
             began = time.monotonic()
             Client(cluster.node("n2")["data_dir"], None).call("PATCH", "/api/v1/users/demo", {"read_only": False})

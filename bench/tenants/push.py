@@ -41,7 +41,8 @@ def measure(subject: str, sshd: Sshd, files: list[Path], send: Callable[[], obje
 
     (directory := Path(sshd.server.home, subject)).mkdir()
     targets = [directory / file.name for file in files]
-    logins_before, began_s = logins(), time.time()
+    logins_before = logins()
+    began_s = time.time()
     send()
     for target in targets:
         wait_for(target.name, target.exists)

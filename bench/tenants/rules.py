@@ -33,7 +33,9 @@ class Run:
     """The clients and the webhook receiver."""
 
     def __init__(self, cluster: Cluster) -> None:
-        self.cluster, self.numbers, self.slow_s = cluster, itertools.count(), 0.0
+        self.cluster = cluster
+        self.numbers = itertools.count()
+        self.slow_s = 0.0
         self.closed: dict[str, float] = {}
         self.heard: dict[str, float] = {}
         self.keys: defaultdict[str, Counter[str]] = defaultdict(Counter)
@@ -78,7 +80,8 @@ class Run:
                 except (OSError, asyncssh.Error):
                     await asyncio.sleep(0.2)
 
-        end, began = len(self.closed) + count, time.monotonic()
+        end = len(self.closed) + count
+        began = time.monotonic()
         await asyncio.gather(*map(session, range(sessions)))
         return count / (time.monotonic() - began)
 
@@ -109,7 +112,8 @@ class Run:
 
     async def burst(self, count: int) -> None:
         self.slow_s = 2.0
-        rate, waiting = await self.put(count), self.ask("GET", "rules/r")["waiting"]
+        rate = await self.put(count)
+        waiting = self.ask("GET", "rules/r")["waiting"]
         self.slow_s = 0.0
         print(
             f"{count} files at a receiver that takes 2 s: {rate:.0f} puts/s, {waiting} events waited; delivered "
@@ -122,7 +126,8 @@ class Run:
         def totals() -> tuple[int, int]:
             return self.ask("GET", "users/demo")["files"], self.ask("GET", "rules/r")["done"]
 
-        before, putting = totals(), asyncio.create_task(self.put(count))
+        before = totals()
+        putting = asyncio.create_task(self.put(count))
         for turn in range(1, kills + 1):
             while len(self.closed) < turn * count / (kills + 1):
                 await asyncio.sleep(0.1)
@@ -133,7 +138,8 @@ class Run:
         await asyncio.to_thread(self.cluster.wait_ready)
         await self.delivered()
         files, events = (now - then for now, then in zip(totals(), before, strict=True))
-        missing, twice = len(self.closed.keys() - self.keys), sum(len(keys) > 1 for keys in self.keys.values())
+        missing = len(self.closed.keys() - self.keys)
+        twice = sum(len(keys) > 1 for keys in self.keys.values())
         print(
             f"{kills} kills, {rate:.0f} puts/s: {len(self.closed)} acknowledged, {files} published, {events} events, "
             f"{missing} not delivered, {twice} with two keys, "

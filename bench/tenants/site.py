@@ -60,7 +60,8 @@ from bench.tenants.site_mix import (
 from bench.tenants.site_servers import Subject, commit_index, recorded_since
 from tests.support.cluster.released import LATEST, VERSIONS
 
-PARTS, SUBJECTS = ["kinds", "mix", "slow", "rush"], ["checkout", "release", "sshd"]
+PARTS = ["kinds", "mix", "slow", "rush"]
+SUBJECTS = ["checkout", "release", "sshd"]
 COSTS = (
     "cpu_ms",
     "of_key",
@@ -82,8 +83,10 @@ COLUMNS = {
     "slow": ("per_member", "cpu_ms", "entries", "syncs"),
     "rush": ("at_once", "retried", "denied", "unserved", "transfers_cut", "seconds", "p50_ms", "p99_ms", "cpu_ms"),
 }
-IDLE_S, AFTERMATH_S = 3.0, 0.3
-REGULARS, MIX_ROUNDS = 3, 3
+IDLE_S = 3.0
+AFTERMATH_S = 0.3
+REGULARS = 3
+MIX_ROUNDS = 3
 Row = dict[str, Any]
 
 
@@ -102,7 +105,9 @@ class Meter:
         cluster = self.subject.site.cluster
         self.subject.write_back()
         index = commit_index(cluster) if cluster else 0
-        before, began, client_began = self.subject.counters(), time.monotonic(), time.process_time()
+        before = self.subject.counters()
+        began = time.monotonic()
+        client_began = time.process_time()
         yield
         self.totals["client_ms"] += 1000 * (time.process_time() - client_began)
         time.sleep(AFTERMATH_S)
@@ -135,7 +140,9 @@ class Comparison:
     """Gives running subjects the same load in turn."""
 
     def __init__(self, subjects: list[Subject], options: argparse.Namespace) -> None:
-        self._subjects, self._options, self._partners = subjects, options, subjects[0].site.partners
+        self._subjects = subjects
+        self._options = options
+        self._partners = subjects[0].site.partners
         # Starts the processes and loads the modules that each kind of visit needs.
         self._warm_up(
             [
@@ -205,7 +212,8 @@ class Comparison:
             [Visit(PASSWORD_POLL, partner) for partner in with_password.values()]
             + [Visit(PUT, partner) for partner in partners_for(PUT, self._partners)[-MIX[PUT] :]]
         )
-        meters, per_round = self._meters(), math.ceil(len(visits) / MIX_ROUNDS)
+        meters = self._meters()
+        per_round = math.ceil(len(visits) / MIX_ROUNDS)
         for start in range(0, len(visits), per_round):
             for meter in meters:
                 meter.visit(visits[start : start + per_round], self._options.rate)
@@ -306,7 +314,9 @@ def run(options: argparse.Namespace) -> None:
         print("sshd is omitted: it must be installed, and needs root and mount namespaces", file=sys.stderr)
     _, most_files = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (most_files, most_files))
-    partners, rows, idle = make_partners(options.partners), [], {}
+    partners = make_partners(options.partners)
+    rows = []
+    idle = {}
     if subjects and set(options.only) != {"rush"}:
         with ExitStack() as stack:
             running = [stack.enter_context(_started(name, partners, options)) for name in subjects]

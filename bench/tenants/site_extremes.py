@@ -19,7 +19,9 @@ from bench.tenants.site_mix import KEY_POLL, PUT, VISIT_LIMIT_S, Kind, Outcomes,
 BLOCK_BYTES = 32768
 SLOW_BYTES_PER_S = 50_000
 RETRY_AFTER_S = (5.0, 15.0)
-TRANSFERS, TRANSFER_PAUSE_S, DOWNLOAD_BLOCKS = 6, 0.2, 64
+TRANSFERS = 6
+TRANSFER_PAUSE_S = 0.2
+DOWNLOAD_BLOCKS = 64
 PASSWORD_PROTOCOLS = ("sftp", "sftp", "sftp", "ftps", "https")
 
 

@@ -31,7 +31,8 @@ from tests.support.cluster.harness import Cluster, wait_for
 
 PASSWORD = secrets.token_urlsafe(12)
 """Each partner's hash has its own salt, so a server cannot tell that they share it."""
-VISIT_LIMIT_S, ADMIN_LIMIT_S = 120.0, 600.0
+VISIT_LIMIT_S = 120.0
+ADMIN_LIMIT_S = 600.0
 SMALL_BYTES = 4096
 
 
@@ -47,8 +48,10 @@ class Kind:
         return f"{self.protocol} {self.action} by {self.credential}"
 
 
-KEY_POLL, PASSWORD_POLL = Kind("sftp", "poll", "key"), Kind("sftp", "poll", "password")
-PUT, GET = Kind("sftp", "put", "key"), Kind("sftp", "get", "key")
+KEY_POLL = Kind("sftp", "poll", "key")
+PASSWORD_POLL = Kind("sftp", "poll", "password")
+PUT = Kind("sftp", "put", "key")
+GET = Kind("sftp", "get", "key")
 MIX = {
     KEY_POLL: 30,
     PASSWORD_POLL: 24,
@@ -116,7 +119,8 @@ class Visit:
 
 
 def _shuffled(shares: dict[Any, int]) -> Iterator[Any]:
-    deck, order = list(Counter(shares).elements()), random.Random(0)
+    deck = list(Counter(shares).elements())
+    order = random.Random(0)
     while True:
         order.shuffle(deck)
         yield from deck
@@ -124,7 +128,8 @@ def _shuffled(shares: dict[Any, int]) -> Iterator[Any]:
 
 def mix(partners: Sequence[Partner]) -> Iterator[Visit]:
     """Yields visits without end. The partners take turns, and each 100 visits have exactly the shares of MIX."""
-    sizes, turns = _shuffled(SIZES), Counter[tuple[str, int]]()
+    sizes = _shuffled(SIZES)
+    turns = Counter[tuple[str, int]]()
     groups = {kind: partners_for(kind, partners) for kind in MIX}
     for kind in _shuffled(MIX):
         group = groups[kind]
@@ -145,7 +150,8 @@ class Site:
 
     def login(self, visit: Visit) -> Login:
         """Returns the address and the credentials for a visit."""
-        partner, ports = visit.partner, self.ports[self._protocol(visit)]
+        partner = visit.partner
+        ports = self.ports[self._protocol(visit)]
         api_key = self.api_keys.get(partner.name) if visit.kind.protocol == "https" else None
         return Login(
             ports[(partner.number // 2 + visit.next_node) % len(ports)],
@@ -266,7 +272,8 @@ class Outcomes:
 
     async def at_rate(self, site: Site, visits: Iterable[Visit], per_s: float) -> None:
         """Begins visits at random intervals, however slow the server is. Each counts from when it was due."""
-        due, intervals = time.monotonic(), random.Random(0)
+        due = time.monotonic()
+        intervals = random.Random(0)
         async with asyncio.TaskGroup() as tasks:
             for visit in visits:
                 await asyncio.sleep(due - time.monotonic())
@@ -293,7 +300,8 @@ def warm_up(site: Site, visits: Iterable[Visit]) -> None:
 @contextmanager
 def saturated(site: Site, concurrency: int) -> Iterator[Outcomes]:
     """Keeps `concurrency` visits of the mix in progress, in a thread. Leaving waits for the last of them."""
-    outcomes, stop = Outcomes(), threading.Event()
+    outcomes = Outcomes()
+    stop = threading.Event()
     visits = itertools.takewhile(lambda _: not stop.is_set(), mix(site.partners))
     with ThreadPoolExecutor(1) as thread:
         running = thread.submit(asyncio.run, outcomes.at_once(site, visits, concurrency))

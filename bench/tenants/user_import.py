@@ -57,7 +57,8 @@ def csv(folder: Path, keys: dict[str, str]) -> str:
 
 def timed(file: Path, data_dir: Path | None, users: int) -> tuple[float, float]:
     """Returns the wall-clock seconds and CPU seconds of one import."""
-    began, cpu_s = time.monotonic(), sum(os.times()[2:4])
+    began = time.monotonic()
+    cpu_s = sum(os.times()[2:4])
     result = subprocess.check_output(
         python_command("-m", "raftmft", "user", "import", str(file), "--data-dir", str(data_dir), "-o", "json")
     )

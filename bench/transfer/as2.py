@@ -40,8 +40,11 @@ from tests.support.as2.cms import key_pair
 from tests.support.as2.setup import as2_url, enable_as2, our_certificate
 from tests.support.cluster.harness import Cluster
 
-SAMPLE_S, POLL_S = 0.1, 3
-UPLOAD, RECEIVING, SENDING = "HTTPS upload", "AS2, receiving", "AS2, sending"
+SAMPLE_S = 0.1
+POLL_S = 3
+UPLOAD = "HTTPS upload"
+RECEIVING = "AS2, receiving"
+SENDING = "AS2, sending"
 
 
 class Cost(NamedTuple):
@@ -62,7 +65,9 @@ def memory_mib(pids: list[int]) -> float:
 
 def cost_of(cluster: Cluster, size: int, work: Callable[[], object]) -> Cost:
     """Runs the work, which transfers `size` bytes. CPU time is sampled too, because a push's process exits."""
-    server, ended, growth_mib = server_of(cluster), threading.Event(), [0.0]
+    server = server_of(cluster)
+    ended = threading.Event()
+    growth_mib = [0.0]
     os.sync()
     idle_mib = {node: memory_mib(processes.family(node)) for node in server.pids}
     used_ms = {pid: processes.cpu_ms(pid) for node in server.pids for pid in processes.family(node)}
@@ -86,7 +91,8 @@ def cost_of(cluster: Cluster, size: int, work: Callable[[], object]) -> Cost:
 
 def write_message(file: Path, message: Path, receiver: Cluster, signing: str) -> list[str]:
     """Writes the body of a message from a new partner, and returns curl's options for its headers."""
-    signer, recipient = key_pair("sender"), x509.load_pem_x509_certificate(our_certificate(receiver).encode())
+    signer = key_pair("sender")
+    recipient = x509.load_pem_x509_certificate(our_certificate(receiver).encode())
     add_partner(receiver, "CURL", signer.certificate.public_bytes(Encoding.PEM))
     writer = MessageWriter(
         MessageHeaders("CURL", "RECEIVER", "<1@example.com>", MdnRequest(signed=True)),
@@ -124,7 +130,8 @@ def add_partner(cluster: Cluster, as2_id: str, certificate: bytes) -> None:
 
 def connect(sender: Cluster, receiver: Cluster, signing: str) -> None:
     """Lets `sender` push its uploads to `receiver`, through a connection that is still paused."""
-    sender_certificate, receiver_certificate = enable_as2(sender, "SENDER"), enable_as2(receiver, "RECEIVER")
+    sender_certificate = enable_as2(sender, "SENDER")
+    receiver_certificate = enable_as2(receiver, "RECEIVER")
     add_partner(sender, "RECEIVER", receiver_certificate.encode())
     add_partner(receiver, "SENDER", sender_certificate.encode())
     sender.run("config", "set", "rules.allowed_hosts", "127.0.0.1")
@@ -156,11 +163,14 @@ def deliver(sender: Cluster) -> None:
 def one_round(folder: Path, options: argparse.Namespace) -> dict[str, Cost]:
     """Returns the cost of each subject."""
     size = round(options.gb * 1e9 / MIB) * MIB
-    file, message, back = folder / "file", folder / "message", folder / "back"
+    file = folder / "file"
+    message = folder / "message"
+    back = folder / "back"
     write_new(file, size)
     with dev_cluster(folder / "a", options.nodes) as sender, dev_cluster(folder / "b", options.nodes) as receiver:
         connect(sender, receiver, options.signing)
-        first, second = web_of(sender), web_of(receiver)
+        first = web_of(sender)
+        second = web_of(receiver)
         post = [*write_message(file, message, receiver, options.signing), "--request", "POST", as2_url(receiver)]
         costs = {
             UPLOAD: cost_of(sender, size, lambda: first.curl("--upload-file", str(file), f"{first.url}/files/")),
@@ -176,7 +186,9 @@ def one_round(folder: Path, options: argparse.Namespace) -> dict[str, Cost]:
 
 def digest_s_per_gb(algorithm: str) -> float:
     """Returns the CPU time of the signature's hash alone. It is far lower on a processor with SHA instructions."""
-    digest, block, began_s = hashlib.new(algorithm), bytes(10**6), time.process_time()
+    digest = hashlib.new(algorithm)
+    block = bytes(10**6)
+    began_s = time.process_time()
     for _ in range(1000):
         digest.update(block)
     return time.process_time() - began_s

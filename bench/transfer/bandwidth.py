@@ -24,8 +24,12 @@ from typing import Any
 from raftmft.cli.common.client import Client, Conflict
 from tests.support.cluster.harness import Cluster, wait_for
 
-CLIENTS, USERS = 6, ("anna", "bert")
-WARM_S, SAMPLE_S, WINDOW_SAMPLES, PARTITION_S = 2.0, 0.1, 20, 10
+CLIENTS = 6
+USERS = ("anna", "bert")
+WARM_S = 2.0
+SAMPLE_S = 0.1
+WINDOW_SAMPLES = 20
+PARTITION_S = 10
 CASES = (
     ("user", "steady"),
     ("group", "steady"),
@@ -43,9 +47,11 @@ class Transfer:
     """One client that transfers the file `name` once."""
 
     def __init__(self, cluster: Cluster, number: int, user: str, way: str, name: str, is_scp: bool) -> None:
-        self._way, self._moved = way, 0
+        self._way = way
+        self._moved = 0
         self._local = cluster.folder.parent / (name if way == "upload" else f"got{number}")
-        host, remote = f"{user}@{cluster.names[number % 3]}", f"put{number}" if way == "upload" else name
+        host = f"{user}@{cluster.names[number % 3]}"
+        remote = f"put{number}" if way == "upload" else name
         ends = [str(self._local), f"{host}:{remote}"]
         if way == "download":
             self._local.write_bytes(b"")
@@ -114,7 +120,9 @@ def measure(cluster: Cluster, scope: str, case: str, way: str, rate: int, second
         return Transfer(cluster, number, user, way, "small" if is_short else "large", case == "scp -O")
 
     set_limit(cluster, scope, way, rate)
-    transfers, done, samples = [begin(number) for number in range(CLIENTS)], 0, []
+    transfers = [begin(number) for number in range(CLIENTS)]
+    done = 0
+    samples = []
     try:
         wait_for("all clients", lambda: all(transfer.moved() for transfer in transfers))
         nodes = {session["member"] for session in json.loads(cluster.run("sessions", "list", "-o", "json").stdout)}
@@ -140,7 +148,8 @@ def measure(cluster: Cluster, scope: str, case: str, way: str, rate: int, second
     def percent(first: tuple[float, int], last: tuple[float, int]) -> float:
         return round(100 * (last[1] - first[1]) / (last[0] - first[0]) / rate, 1)
 
-    mean, windows = percent(samples[0], samples[-1]), list(map(percent, samples, samples[WINDOW_SAMPLES:]))
+    mean = percent(samples[0], samples[-1])
+    windows = list(map(percent, samples, samples[WINDOW_SAMPLES:]))
     return {
         "limit": scope,
         "case": case,

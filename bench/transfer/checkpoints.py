@@ -23,7 +23,9 @@ MIB = 1 << 20
 
 async def measure(gib: int, every: int) -> dict[str, Any]:
     """Returns the figures for one file of `gib` GiB."""
-    chunks, stored, most = gib * 1024, 0, 0
+    chunks = gib * 1024
+    stored = 0
+    most = 0
     nothing: Any = None
 
     async def store_index(content: bytes) -> bytes:

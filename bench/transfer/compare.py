@@ -162,7 +162,8 @@ def configured(server: Server, settings: Sequence[tuple[str, str]]) -> Iterator[
 
 def measure(row: Row, subjects: dict[str, Any], rounds: int, scale: float) -> Iterator[dict[str, Any]]:
     """Yields the medians and the rounds of each operation of a row. The client's local files are kept in memory."""
-    sides, waiting = list(subjects), list[float]()
+    sides = list(subjects)
+    waiting = list[float]()
     seen: dict[str, list[Figures]] = defaultdict(list)
     with ExitStack() as stack:
         if row.settings:
@@ -180,7 +181,8 @@ def measure(row: Row, subjects: dict[str, Any], rounds: int, scale: float) -> It
                     if other != side and isinstance(subject, Server)
                     for pid in subject.pids
                 ]
-                others_s, began = cpu_s(others), time.perf_counter()
+                others_s = cpu_s(others)
+                began = time.perf_counter()
                 seen[side].append(one_round[side]())
                 waiting.append((cpu_s(others) - others_s) / (time.perf_counter() - began))
     for what in seen["ours"][0]:
@@ -199,7 +201,8 @@ def print_result(result: dict[str, Any]) -> None:
     """Prints the medians and ratios of one operation. A figure that a subject does not have is shown as a dash."""
     line = f"{result['row']}: {result['what']}".ljust(26)
     for column in COLUMNS:
-        ours, decimals = result["ours"][column], 2 if column.endswith("_ms") else 0
+        ours = result["ours"][column]
+        decimals = 2 if column.endswith("_ms") else 0
         line += f"{ours:11.{decimals}f}" if ours else f"{'-':>11}"
         for side in ("release", "theirs"):
             other = result[side][column] if side in result else 0

@@ -32,7 +32,8 @@ SETTLE_S = 1.0
 
 def cpu_s(cluster: Cluster) -> float:
     """Returns the total CPU seconds of all nodes and their workers."""
-    nodes, total = {cluster.pid(name) for name in cluster.names}, 0
+    nodes = {cluster.pid(name) for name in cluster.names}
+    total = 0
     for path in Path("/proc").glob("[0-9]*/stat"):
         try:
             fields = path.read_text().rpartition(")")[2].split()
@@ -45,7 +46,8 @@ def cpu_s(cluster: Cluster) -> float:
 
 def written(cluster: Cluster) -> int:
     """Returns the total bytes that all nodes and their workers have written."""
-    nodes, total = {cluster.pid(name) for name in cluster.names}, 0
+    nodes = {cluster.pid(name) for name in cluster.names}
+    total = 0
     for path in Path("/proc").glob("[0-9]*/stat"):
         try:
             parent = int(path.read_text().rpartition(")")[2].split()[1])
@@ -75,7 +77,8 @@ def run(options: argparse.Namespace) -> None:
 
 def measure(folder: Path, size_mb: int, rounds: int) -> list[dict[str, object]]:
     """Returns one row for each kind of file."""
-    cluster, found = Cluster(folder / "c"), dict[str, list[tuple[float, float, float]]]()
+    cluster = Cluster(folder / "c")
+    found = dict[str, list[tuple[float, float, float]]]()
     source = folder / "source"
     try:
         cluster.start()

@@ -35,7 +35,8 @@ def run(options: argparse.Namespace) -> None:
     found: dict[str, list[tuple[float, float]]] = defaultdict(list)
     gb = options.mib * MIB / 1e9
     with tempfile.TemporaryDirectory(dir=options.dir) as name:
-        source, cluster = Path(name) / "source", Cluster(Path(name) / "c", options.nodes)
+        source = Path(name) / "source"
+        cluster = Cluster(Path(name) / "c", options.nodes)
         try:
             cluster.start()
             cluster.settle()
@@ -44,7 +45,8 @@ def run(options: argparse.Namespace) -> None:
                     cluster.run("config", "set", "content.encryption", mode)
                     source.write_bytes(os.urandom(options.mib * MIB))
                     for what, batch in (("up", f"put {source} file\n"), ("down", "get file /dev/null\n")):
-                        cpu, began = sum(cpu_s([cluster.pid(n)]) for n in cluster.names), time.monotonic()
+                        cpu = sum(cpu_s([cluster.pid(n)]) for n in cluster.names)
+                        began = time.monotonic()
                         cluster.sftp(cluster.names[0], batch, "-c", "aes128-gcm@openssh.com")
                         took = time.monotonic() - began
                         cpu = sum(cpu_s([cluster.pid(n)]) for n in cluster.names) - cpu

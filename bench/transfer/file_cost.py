@@ -42,7 +42,9 @@ from bench.common.sftp import Sftp, relayed, run_together, sessions, write_new
 from tests.support.cluster.harness import Cluster, wait_for
 
 CALL_COUNTER = Path(servers.__file__).with_name("call_counter")
-SIZE, WARM_UP_FILES, IDLE_S = 4096, 16, 2.0
+SIZE = 4096
+WARM_UP_FILES = 16
+IDLE_S = 2.0
 DEFERRED_S = {"put": 2.5, "get": 1.0}
 """How long deferred work is awaited. The repairer checks new files after 2 s, and reads are recorded within 0.5 s."""
 COLUMNS = {
@@ -75,7 +77,8 @@ class Process:
 
 def processes_of(cluster: Cluster) -> list[Process]:
     """Returns the nodes' processes and their descendants."""
-    found, leader = [], cluster.leader()
+    found = []
+    leader = cluster.leader()
     for node in cluster.names:
         pid, *children = processes.family(cluster.pid(node))
         kind = "leader" if node == leader else "follower"
@@ -119,7 +122,8 @@ def call_counts(running: list[Process], reports: Path) -> Counts:
 
 def counted_during(work: Callable[[], object], read: Callable[[], Counts]) -> tuple[Counts, float]:
     """Returns how much each count grew during the work, and the seconds that passed."""
-    before, began = read(), time.monotonic()
+    before = read()
+    began = time.monotonic()
     work()
     elapsed_s = time.monotonic() - began
     return {key: count - before.get(key, 0) for key, count in read().items()}, elapsed_s
@@ -129,7 +133,8 @@ class Transfers:
     """Uploads and downloads sets of new files in open sessions."""
 
     def __init__(self, opened: list[Sftp], local: Path, put: str) -> None:
-        self._opened, self._local = opened, local
+        self._opened = opened
+        self._local = local
         self._commands = {"put": put + " {0}", "get": "get {0} {0}.back"}
         self._names: list[list[str]] = []
         self._sets = 0
@@ -165,7 +170,8 @@ def one_pass(cluster: Cluster, transfers: Transfers, files: int, read: Callable[
     def commit_index() -> int:
         return int(cluster.status(leader)["commit_index"])
 
-    leader, files = cluster.leader(), transfers.prepare(files)
+    leader = cluster.leader()
+    files = transfers.prepare(files)
     idle, idle_s = counted_during(partial(time.sleep, IDLE_S), read)
     found = {"idle": {key: count / idle_s for key, count in idle.items()}}
     for way in DEFERRED_S:
@@ -250,7 +256,9 @@ def measure(cluster: Cluster, reports: Path, options: argparse.Namespace) -> dic
         transfers.prepare(WARM_UP_FILES)
         for way in DEFERRED_S:
             transfers.run(way)
-        running, relayed_sessions, leader = processes_of(cluster), relayed(server), cluster.leader()
+        running = processes_of(cluster)
+        relayed_sessions = relayed(server)
+        leader = cluster.leader()
         timed = one_pass(cluster, transfers, options.files, partial(kernel_counts, running))
         profiled = one_pass(cluster, transfers, options.files, partial(call_counts, running, reports))
     if cluster.leader() != leader:
@@ -258,7 +266,8 @@ def measure(cluster: Cluster, reports: Path, options: argparse.Namespace) -> dic
     rows = []
     for way in DEFERRED_S:
         counts = profiled[way] | timed[way]
-        each, entries = {process.name: sums(counts, process.name) for process in running}, counts["", "entries", ""]
+        each = {process.name: sums(counts, process.name) for process in running}
+        entries = counts["", "entries", ""]
         waits = {
             name: round(sum(count for key, count in counts.items() if re.fullmatch(function, key[2])), 2)
             for name, function in _COUNTED.items()

@@ -44,7 +44,9 @@ def imported(cluster: Cluster, node: str, tree: Path) -> dict[str, Any]:
     cluster.settle()
     nodes = [cluster.pid(name) for name in cluster.names]
     memory.forget_peaks(nodes)
-    began, cpu_before_ms, command_mib = time.monotonic(), sum(map(cpu_ms, nodes)), 0.0
+    began = time.monotonic()
+    cpu_before_ms = sum(map(cpu_ms, nodes))
+    command_mib = 0.0
     words = ["file", "import", str(tree), f"/demo/{tree.name}", "--data-dir", cluster.node(node)["data_dir"]]
     with subprocess.Popen(python_command("-m", "raftmft", *words, "-o", "json"), stdout=subprocess.PIPE) as command:
         while True:
@@ -86,7 +88,8 @@ def run(options: argparse.Namespace) -> None:
         os.sync()
         with dev_cluster(folder / "cluster", options.nodes) as cluster:
             cluster.wait_upgraded()
-            server, leader = server_of(cluster), cluster.leader()
+            server = server_of(cluster)
+            leader = cluster.leader()
             node = min(cluster.names, key=lambda one: one == leader)
             small, first, repeat = (imported(cluster, node, tree) for tree in (tenth, whole, whole))
             cluster.settle()

@@ -81,7 +81,8 @@ def search_by_page_ms(page: Page, layout: str, word: str) -> float:
 
 def delays_ms(cluster: Cluster, searches: int, seconds: float) -> list[float]:
     """Returns the time of each request of one connection, while others search."""
-    stop, delays = threading.Event(), []
+    stop = threading.Event()
+    delays = []
 
     def keep_searching() -> None:
         with Session(cluster) as session:
@@ -117,7 +118,8 @@ def fill(cluster: Cluster, tree: Path, files: int) -> None:
 
 def measure(cluster: Cluster, tree: Path, options: argparse.Namespace) -> dict[str, float]:
     words = {"every name": "invoice", "last name": f"invoice-{options.files - 1:08}", "no name": ABSENT}
-    rounds, rows = range(options.rounds), {}
+    rounds = range(options.rounds)
+    rows = {}
     with Session(cluster) as session, chromium() as browser, client_tab(browser, cluster.https_url()) as page:
         sign_in(page, *demo_login(cluster))
         session.get("/files/first?stat").raise_for_status()
@@ -144,7 +146,8 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 
 def run(options: argparse.Namespace) -> None:
     with tempfile.TemporaryDirectory(dir=options.dir) as folder:
-        cluster, tree = Cluster(Path(folder, "c"), 1), Path(folder, "tree")
+        cluster = Cluster(Path(folder, "c"), 1)
+        tree = Path(folder, "tree")
         try:
             fill(cluster, tree, options.files)
             rows = {name: round(value, 1) for name, value in measure(cluster, tree, options).items()}

@@ -70,7 +70,9 @@ def by_ftps(ftps: Ftps, files: Files) -> Figures:
     def transfer(command: str, paths: list[Path]) -> None:
         ftps.lftp(files.large.parent, [command.format(path.name) for path in paths])
 
-    server, count, get = ftps.server, len(files.small), f"get {{}} -o {os.devnull}"
+    server = ftps.server
+    count = len(files.small)
+    get = f"get {{}} -o {os.devnull}"
     found = {
         "put, MB": timed(server, files.mb, lambda: transfer("put {}", [files.large])),
         "get, MB": timed(server, files.mb, lambda: transfer(get, [files.large])),

@@ -42,7 +42,8 @@ from tests.support.cluster.gateways import HOST, Gateway
 from tests.support.cluster.haproxy import running_haproxy
 from tests.support.cluster.harness import Cluster, wait_for
 
-MAX_CPU_RATIO, MAX_MEMORY_MIB = 1.5, 100
+MAX_CPU_RATIO = 1.5
+MAX_MEMORY_MIB = 100
 PROXY_SOURCE = "127.0.0.9"
 ROW = (
     "{operation:10} gateway {gateway_cpu_s:6.3f}, HAProxy {haproxy_cpu_s:6.3f} CPU s per GB: {ratio:4.2f} times; "
@@ -72,7 +73,8 @@ def in_front(node: Web, pid: int, sftp_port: int, https_port: int, known_hosts: 
 @contextmanager
 def haproxy(cluster: Cluster, folder: Path) -> Iterator[Web]:
     """Runs HAProxy in front of the node."""
-    ports, node = free_ports(2), cluster.node("n1")
+    ports = free_ports(2)
+    node = cluster.node("n1")
     config = HAPROXY_CONFIG + "".join(
         f"listen port{port}\n    bind {HOST}:{port}\n    server n1 {target.removeprefix('https://')} send-proxy\n"
         for port, target in zip(ports, (node["sftp"], node["https"]), strict=True)
@@ -118,7 +120,9 @@ def transfer(web: Web, folder: Path, mib: int) -> dict[str, tuple[float, float]]
     (pid,), source, back = web.server.pids, folder / "large", folder / "back"
 
     def timed(work: Callable[[], object]) -> tuple[float, float]:
-        before_ms, began, mb = processes.cpu_ms(pid), time.perf_counter(), mib * MIB / 1e6
+        before_ms = processes.cpu_ms(pid)
+        began = time.perf_counter()
+        mb = mib * MIB / 1e6
         work()
         return (processes.cpu_ms(pid) - before_ms) / mb, mb / (time.perf_counter() - began)
 
@@ -162,7 +166,8 @@ def memory_mib(pid: int, key: str) -> float:
 
 def hold_connections(added: Gateway, pid: int, count: int) -> dict[str, float]:
     """Returns the gateway's memory before the connections, and its peak once it reports all of them."""
-    context, before_mib = ssl.create_default_context(cafile=added.cluster.ca), memory_mib(pid, "VmRSS")
+    context = ssl.create_default_context(cafile=added.cluster.ca)
+    before_mib = memory_mib(pid, "VmRSS")
     login = base64.b64encode(":".join(demo_login(added.cluster)).encode()).decode()
     used: deque[tuple[float, http.client.HTTPSConnection]] = deque()
 

@@ -115,7 +115,8 @@ class Files:
 
     def __init__(self, local: Path, mib: int, count: int) -> None:
         prefix = secrets.token_hex(4)
-        self.large, self.back = local / f"{prefix}-large", local / "back"
+        self.large = local / f"{prefix}-large"
+        self.back = local / "back"
         self.small = [local / f"{prefix}-{number}" for number in range(count)]
         self.mb = mib * MIB / 1e6
         write_new(self.large, mib * MIB)
@@ -139,7 +140,8 @@ def by_https(web: Web, files: Files) -> Figures:
     def get(paths: list[Path]) -> None:
         web.curl(config=[f'url = "{web.url}/files/{path.name}"' for path in paths])
 
-    server, count = web.server, len(files.small)
+    server = web.server
+    count = len(files.small)
     found = {
         "put, MB": timed(server, files.mb, lambda: put([files.large])),
         "get, MB": timed(server, files.mb, lambda: get([files.large])),
@@ -152,7 +154,8 @@ def by_https(web: Web, files: Files) -> Figures:
 
 def by_tus(web: Web, files: Files) -> Figures:
     """Uploads the large file in several PATCH requests."""
-    size, tus = files.large.stat().st_size, ("--header", "Tus-Resumable: 1.0.0")
+    size = files.large.stat().st_size
+    tus = ("--header", "Tus-Resumable: 1.0.0")
     parts = {offset: files.large.with_suffix(f".{offset}") for offset in range(0, size, PATCH_BYTES)}
     with open(files.large, "rb") as source:
         for part in parts.values():
@@ -209,7 +212,8 @@ def by_sftp(server: Server, files: Files) -> Figures:
         def transfer(command: str, paths: list[Path]) -> None:
             session.run([command.format(path.name) for path in paths])
 
-        count, get = len(files.small), f"get {{}} {os.devnull}"
+        count = len(files.small)
+        get = f"get {{}} {os.devnull}"
         found = {
             "put, MB": timed(server, files.mb, lambda: transfer("put {}", [files.large])),
             "get, MB": timed(server, files.mb, lambda: transfer(get, [files.large])),
@@ -262,7 +266,8 @@ def peak_memory(folder: Path, gb: float) -> list[dict[str, object]]:
     """Returns the peak memory during an upload and a zip download, for a tenth of the size and for all of it."""
     rows: list[dict[str, object]] = []
     with dev_cluster(folder / "memory", 1) as cluster:
-        web, block = web_of(cluster), os.urandom(MIB - 16)
+        web = web_of(cluster)
+        block = os.urandom(MIB - 16)
         (node,) = web.server.pids
         for mib in (max(1, round(gb * 1e8 / MIB)), max(2, round(gb * 1e9 / MIB))):
             memory.forget(node)

@@ -28,7 +28,8 @@ from tests.support.cluster import memory
 from tests.support.cluster.harness import Cluster
 from tests.support.worker.raw_client import PUT, RawSftp
 
-MIB, GIB = 1 << 20, 1 << 30
+MIB = 1 << 20
+GIB = 1 << 30
 PING_S = 0.005
 R_PLUS = p.FXF_READ | p.FXF_WRITE
 APPEND = p.FXF_WRITE | p.FXF_APPEND
@@ -55,7 +56,8 @@ class Steps:
     """Runs steps and records the cost of each."""
 
     def __init__(self, cluster: Cluster, ping: RawSftp) -> None:
-        self._cluster, self._ping = cluster, ping
+        self._cluster = cluster
+        self._ping = ping
         self.rows: list[dict[str, Any]] = []
 
     async def run(self, name: str, step: Callable[[], Awaitable[Any]]) -> Any:
@@ -103,7 +105,8 @@ async def life(cluster: Cluster, size: int, user: str, key: str, *, is_short: bo
 
     `is_short` omits the copy to another offset, whose cost is proportional to the number of chunks.
     """
-    first, other = cluster.names[0], cluster.names[-1]
+    first = cluster.names[0]
+    other = cluster.names[-1]
     w, r, ping = [await connect(cluster, node, user, key) for node in (first, other, first)]
     steps = Steps(cluster, ping)
     marks = {0: b"begin", size // 3: b"third", size - 5: b"ends."}
@@ -121,13 +124,15 @@ async def life(cluster: Cluster, size: int, user: str, key: str, *, is_short: bo
         await sftp.close_handle(handle)
 
     async def copy() -> None:
-        source, target = await w.open_file("renamed", p.FXF_READ), await w.open_file("copy", PUT)
+        source = await w.open_file("renamed", p.FXF_READ)
+        target = await w.open_file("copy", PUT)
         await w.copy(source, target)
         await w.close_handle(target)
         await w.close_handle(source)
 
     async def copy_shifted() -> None:
-        source, target = await w.open_file("renamed", p.FXF_READ), await w.open_file("shifted", PUT)
+        source = await w.open_file("renamed", p.FXF_READ)
+        target = await w.open_file("shifted", PUT)
         await w.copy(source, target, 0, 0, 7 * MIB)
         await w.close_handle(target)
         await w.close_handle(source)

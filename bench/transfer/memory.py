@@ -65,7 +65,8 @@ def forget(node: int) -> None:
 
 def measure(folder: Path, files: int, mib: int, limit_mib: int) -> list[dict[str, object]]:
     """Returns one row for uploads and one for downloads."""
-    source, rows = folder / "source", list[dict[str, object]]()
+    source = folder / "source"
+    rows = list[dict[str, object]]()
     with open(source, "wb") as file:
         file.writelines(os.urandom(1 << 20) for _ in range(mib))
     with limited(limit_mib) as group:

@@ -48,7 +48,9 @@ def upload(cluster: Cluster, protocol: str, rate: int, file: Path) -> None:
 
 
 def _upload_by_curl(cluster: Cluster, protocol: str, rate: int, file: Path) -> None:
-    content, url, step = file.read_bytes(), cluster.https_url("n1"), rate // WRITES_PER_S
+    content = file.read_bytes()
+    url = cluster.https_url("n1")
+    step = rate // WRITES_PER_S
     target = {
         "ftps": ["--ssl-reqd", f"ftp://{cluster.node('n1')['ftp']}/{file.name}"],
         "put": [f"{url}/files/{file.name}"],

@@ -51,7 +51,8 @@ class Raftmft:
 
     def __init__(self, folder: Path) -> None:
         self.cluster = Cluster(folder).start()
-        self.user, self.key = "demo", self.cluster.about["users"][0]["key"]
+        self.user = "demo"
+        self.key = self.cluster.about["users"][0]["key"]
 
     def ports(self) -> list[int]:
         """Returns the SFTP ports."""
@@ -102,7 +103,8 @@ class Plain(Sshd):
 
     def pids(self) -> list[int]:
         """Returns the ids of all server processes."""
-        todo, found = [self.process.pid], []
+        todo = [self.process.pid]
+        found = []
         while todo:
             found.append(todo.pop())
             todo += children(found[-1])
@@ -115,7 +117,11 @@ class Subject:
     def __init__(
         self, name: str, server: Raftmft | Plain, folder: str = "", opens: str = "", fsyncs: bool = False
     ) -> None:
-        self.name, self.server, self.folder, self.opens, self.fsyncs = name, server, folder, opens, fsyncs
+        self.name = name
+        self.server = server
+        self.folder = folder
+        self.opens = opens
+        self.fsyncs = fsyncs
 
     def prepare(self) -> None:
         """Applies the settings."""
@@ -141,7 +147,9 @@ def children(pid: int) -> list[int]:
 
 async def sessions(subject: Subject, count: int) -> list[RawSftp]:
     """Opens `count` sessions. The cluster decides which node serves each."""
-    ports, found, at_once = subject.server.ports(), list[RawSftp](), asyncio.Semaphore(LOGINS_AT_ONCE)
+    ports = subject.server.ports()
+    found = list[RawSftp]()
+    at_once = asyncio.Semaphore(LOGINS_AT_ONCE)
 
     async def one(number: int) -> None:
         async with at_once:
@@ -182,7 +190,10 @@ async def get(_: Subject, sftp: RawSftp, path: str, __: int) -> None:
 async def phase(subject: Subject, clients: list[RawSftp], what: Any, seconds: float) -> dict[str, float]:
     """Runs the operation in all sessions for `seconds`. Returns the rate, latencies and CPU times."""
     took: list[float] = []
-    commits, cpu, mine, begun = subject.commits(), subject.cpu(), time.process_time(), time.perf_counter()
+    commits = subject.commits()
+    cpu = subject.cpu()
+    mine = time.process_time()
+    begun = time.perf_counter()
     deadline = begun + seconds
 
     async def one(sftp: RawSftp, me: int) -> None:
@@ -202,8 +213,10 @@ async def phase(subject: Subject, clients: list[RawSftp], what: Any, seconds: fl
 
     await asyncio.gather(*(one(sftp, me) for me, sftp in enumerate(clients)))
     seconds = time.perf_counter() - begun
-    mine, after = time.process_time() - mine, subject.cpu()
-    thousand, ordered = len(took) / 1000, sorted(took)
+    mine = time.process_time() - mine
+    after = subject.cpu()
+    thousand = len(took) / 1000
+    ordered = sorted(took)
     return {
         "per_s": len(took) / seconds,
         "p50_ms": 1e3 * statistics.median(ordered),

@@ -27,12 +27,16 @@ from bench.raft.members import Handle
 from raftmft.bench.cpu import cpu_s
 from raftmft.bench.session import Session
 
-SMALL, LARGE_MIB = 4096, 128
+SMALL = 4096
+LARGE_MIB = 128
 ROUND_S = 1.5
 """How long small files are transferred in each direction. Their number follows from the previous round's rate."""
-WARM_UP_FILES, DOWNLOAD_ONLY_FILES = 200, 1000
-QUIET_STEP_S, MAX_QUIET_STEPS = 0.1, 10
-QUIET_CORES, QUIET_CORES_PER_NODE = 0.2, 0.05
+WARM_UP_FILES = 200
+DOWNLOAD_ONLY_FILES = 1000
+QUIET_STEP_S = 0.1
+MAX_QUIET_STEPS = 10
+QUIET_CORES = 0.2
+QUIET_CORES_PER_NODE = 0.05
 """After the work, a server's CPU time is counted until its usage during one step is below this."""
 
 
@@ -59,7 +63,8 @@ def timed(server: Server, units: float, work: Callable[[], object]) -> Figure:
     """Times the work. The disk is synced first, so that earlier unwritten data does not slow it down."""
     subprocess.run(["sync", "--file-system", server.key], check=True)  # the key is on the servers' disk
     nodes_ms = {pid: processes.cpu_ms(pid) for pid in server.pids if server.cluster}
-    before_s, began = cpu_s(server.pids), time.perf_counter()
+    before_s = cpu_s(server.pids)
+    began = time.perf_counter()
     work()
     elapsed_s = time.perf_counter() - began
     used_s = _cpu_s_when_quiet(server) - before_s
@@ -74,10 +79,12 @@ def timed(server: Server, units: float, work: Callable[[], object]) -> Figure:
 
 def _cpu_s_when_quiet(server: Server) -> float:
     """Waits for work that follows the last reply, such as third copies, so that it does not slow the next subject."""
-    used_s, quiet_cores = cpu_s(server.pids), QUIET_CORES + QUIET_CORES_PER_NODE * len(server.pids)
+    used_s = cpu_s(server.pids)
+    quiet_cores = QUIET_CORES + QUIET_CORES_PER_NODE * len(server.pids)
     for _ in range(MAX_QUIET_STEPS):
         time.sleep(QUIET_STEP_S)
-        previous_s, used_s = used_s, cpu_s(server.pids)
+        previous_s = used_s
+        used_s = cpu_s(server.pids)
         if used_s - previous_s < quiet_cores * QUIET_STEP_S:
             return previous_s
     return used_s
@@ -87,7 +94,9 @@ class _Files:
     """The files that open sessions transfer. `uploaded` has a list of names for each session."""
 
     def __init__(self, server: Server, opened: list[Sftp], local: Path) -> None:
-        self._server, self._opened, self._local = server, opened, local
+        self._server = server
+        self._opened = opened
+        self._local = local
         self.uploaded: list[list[str]] = [[] for _ in opened]
 
     def put(self, command: str, each: int, size: int, units: float) -> Figure:
@@ -129,7 +138,8 @@ def small_files(
         return figure
 
     with sessions(server, count, local) as opened:
-        files, rates = _Files(server, opened, local), dict[str, float]()
+        files = _Files(server, opened, local)
+        rates = dict[str, float]()
         transfer("put", WARM_UP_FILES if "put" in ways else DOWNLOAD_ONLY_FILES)
         transfer("get", WARM_UP_FILES)
         yield lambda: {f"{way}, files": transfer(way, rates[way] * ROUND_S) for way in ways}
@@ -184,8 +194,10 @@ def first_bytes(server: Server, local: Path, scale: float) -> Figures:
             ["ssh", *server.options(), "-s", "127.0.0.1", "sftp"],
             lambda name, seconds, _: took.append(seconds) if name in ("open to read", "read") else None,
         )
-        path, count = f"{server.home}/{secrets.token_hex(4)}", int(500 * scale)
-        stored, cpu = await session.put(path, SMALL), cpu_s(server.pids)
+        path = f"{server.home}/{secrets.token_hex(4)}"
+        count = int(500 * scale)
+        stored = await session.put(path, SMALL)
+        cpu = cpu_s(server.pids)
         for _ in range(count):
             await session.get(path, stored)
         found = Figure(count / sum(took), 1e3 * (cpu_s(server.pids) - cpu) / count)
@@ -223,5 +235,6 @@ def commits(subject: list[Handle] | Path, local: Path, scale: float) -> Figures:
         return {"commits": Figure(1 / p50_s, 1e3 * each_s)}
     leader = next(member for member in subject if member.ask("look")["role"] == "leader")
     pids = [member.process.pid for member in subject]
-    cpu, done = cpu_s(pids), leader.ask("load", proposers=1, seconds=2 * scale, kind="command")
+    cpu = cpu_s(pids)
+    done = leader.ask("load", proposers=1, seconds=2 * scale, kind="command")
     return {"commits": Figure(1e3 / done["p50_ms"], 1e3 * (cpu_s(pids) - cpu) / done["count"])}

@@ -19,9 +19,18 @@ T = TypeVar("T")
 Reading: TypeAlias = Generator[None, None, T]
 Content: TypeAlias = Iterator[Buffer | None]
 
-INTEGER, OCTETS, NULL, OID, SEQUENCE, SET = 0x02, 0x04, 0x05, 0x06, 0x30, 0x31
-CONSTRUCTED, IMPLICIT_0, CONTEXT_0, CONTEXT_1 = 0x20, 0x80, 0xA0, 0xA1
-LONG_TAG, INDEFINITE = 0x1F, 0x80
+INTEGER = 0x02
+OCTETS = 0x04
+NULL = 0x05
+OID = 0x06
+SEQUENCE = 0x30
+SET = 0x31
+CONSTRUCTED = 0x20
+IMPLICIT_0 = 0x80
+CONTEXT_0 = 0xA0
+CONTEXT_1 = 0xA1
+LONG_TAG = 0x1F
+INDEFINITE = 0x80
 END_OF_CONTENTS = b"\0\0"
 
 # The content types, as encoded object identifiers.
@@ -191,7 +200,8 @@ class Reader:
 
     def _collect_run(self, fragments: list[Buffer]) -> bool:
         """The fast path for consecutive fragments of one size, which is how streaming senders write content."""
-        data, start = self._data, self._at
+        data = self._data
+        start = self._at
         if data[start] != OCTETS or len(data) - start < MIN_FRAGMENT_BYTES:
             return False
         first = data[start + 1]

@@ -277,7 +277,8 @@ def _decrypt_all_but_last(content: ber.Content, context: ciphers.CipherContext) 
             continue
         if len(piece) < TAG_BYTES:
             joined = held + piece
-            held, piece = joined[:-TAG_BYTES], joined[-TAG_BYTES:]
+            held = joined[:-TAG_BYTES]
+            piece = joined[-TAG_BYTES:]
         yield context.update(held)  # Holding back a whole piece avoids a copy.
         held = bytes(piece)
     yield context.update(memoryview(held)[:-TAG_BYTES])

@@ -190,13 +190,15 @@ def parse_mdn(raw: RawMdn) -> Mdn:
     """Parses an MDN without verifying it. Raises As2Error if it is malformed, or is not an MDN."""
     if len(raw.body) > MAX_MDN_BYTES:
         raise LimitExceeded(f"the MDN exceeds {MAX_MDN_BYTES} bytes")
-    headers, body = mime.header_map(raw.headers.items()), raw.body
+    headers = mime.header_map(raw.headers.items())
+    body = raw.body
     signed_part = signature = None
     if mime.media_type(headers) == "multipart/signed":
         parts = _parts(headers, body)
         if len(parts) != 2:
             raise As2Error(f"a signed MDN must have 2 parts, but this one has {len(parts)}")
-        signed_part, signature = parts[0], signature_in(parts[1])
+        signed_part = parts[0]
+        signature = signature_in(parts[1])
         headers, body = mime.split_entity(signed_part)
     if mime.media_type(headers) != "multipart/report":
         raise As2Error(f"an MDN was expected, but the content has the type {mime.media_type(headers)}")

@@ -191,5 +191,6 @@ class _Compression:
         self._deflater = compression.Deflater()
 
     def encode(self, data: Buffer, last: bool) -> bytes:
-        prefix, self._prefix = self._prefix, b""
+        prefix = self._prefix
+        self._prefix = b""
         return prefix + self._deflater.compress(data) + (self._deflater.flush() if last else b"")

@@ -12,8 +12,14 @@ from typing import Any
 
 SATURATED = 0.85
 """The utilization from which a resource counts as saturated."""
-NODE, WORKER, GENERATOR, HOST, GENERATOR_HOST, DISK = "node", "worker", "generator", "host", "generator-host", "disk"
-LATENCY, UNKNOWN = "latency", "unknown"
+NODE = "node"
+WORKER = "worker"
+GENERATOR = "generator"
+HOST = "host"
+GENERATOR_HOST = "generator-host"
+DISK = "disk"
+LATENCY = "latency"
+UNKNOWN = "unknown"
 _PRECEDENCE = ((NODE, WORKER, GENERATOR), (HOST,), (GENERATOR_HOST,), (DISK,))
 """A saturated process would not gain from more cores. A disk comes last, because a busy SSD may have capacity left."""
 _VERDICTS = {
@@ -115,7 +121,8 @@ def _of_member(first: Mapping[str, Any], last: Mapping[str, Any]) -> Iterator[tu
     def disks(row: Mapping[str, Any]) -> dict[str, float | None]:
         return {"log": row["log_disk_busy_s"], "content": row["content_disk_busy_s"]}
 
-    name, elapsed_s = last["name"], last["clock_s"] - first["clock_s"]
+    name = last["name"]
+    elapsed_s = last["clock_s"] - first["clock_s"]
     yield NODE, name, _rate(first["node_cpu_s"], last["node_cpu_s"], elapsed_s)
     yield WORKER, name, _highest_rate(workers(first), workers(last), elapsed_s)
     yield HOST, name, _rate(first["host_busy_s"], last["host_busy_s"], elapsed_s)

@@ -11,7 +11,8 @@ _TICKS = os.sysconf("SC_CLK_TCK")
 
 def cpu_s(pids: Iterable[int]) -> float:
     """Returns the CPU seconds that these processes and their children have used. Skips any that have exited."""
-    total, todo = 0, list(pids)
+    total = 0
+    todo = list(pids)
     while todo:
         pid = todo.pop()
         try:

@@ -10,7 +10,8 @@ from typing import Any
 
 from raftmft.bench.latencies import Latencies
 
-UP, DOWN = "write", "read"
+UP = "write"
+DOWN = "read"
 
 
 class Member:
@@ -24,7 +25,8 @@ class Figures:
     """Counts operations between `begin` and `end`, and all logins. `cpu_s()` is the servers' CPU time, if known."""
 
     def __init__(self, cpu_s: Callable[[], float]) -> None:
-        self._cpu_s, self._used_s = cpu_s, 0.0
+        self._cpu_s = cpu_s
+        self._used_s = 0.0
         self.members: dict[str, Member] = defaultdict(Member)
         self.latencies: dict[str, Latencies] = defaultdict(Latencies)
         self.errors: dict[str, int] = defaultdict(int)
@@ -38,7 +40,8 @@ class Figures:
     def begin(self, open_sessions: int) -> None:
         """Starts counting."""
         self._sessions_at_start = open_sessions
-        self._began, self._used_s = time.monotonic(), -self._cpu_s()
+        self._began = time.monotonic()
+        self._used_s = -self._cpu_s()
 
     def end(self) -> None:
         """Stops counting. A transfer in progress counts with its acknowledged bytes, but not as a file."""
@@ -78,7 +81,8 @@ class Figures:
             self.latencies[operation].add(seconds)
         if operation == "login" or not self.is_counting:  # the member of a login is not known yet
             return
-        row, now = self.members[member], self.seconds[int(self.elapsed_s)]
+        row = self.members[member]
+        now = self.seconds[int(self.elapsed_s)]
         if operation == UP:
             row.up += size
             now[0] += size
@@ -101,7 +105,8 @@ class Figures:
 
     def document(self) -> dict[str, Any]:
         """Returns the result document."""
-        elapsed, rows = max(self.elapsed_s, 1e-9), self.members.values()
+        elapsed = max(self.elapsed_s, 1e-9)
+        rows = self.members.values()
 
         def rates(up: int, down: int, puts: int, gets: int) -> dict[str, float]:
             return {

@@ -9,7 +9,8 @@ from raftmft.core.manifest import MAX_FILE_SIZE
 from raftmft.text.amounts import size_of
 
 DEFAULT = "4k:80,1m:15,100m:5"
-MAX_KINDS, MAX_WEIGHT = 20, 1_000_000
+MAX_KINDS = 20
+MAX_WEIGHT = 1_000_000
 
 
 @dataclass(frozen=True, slots=True)
@@ -25,7 +26,8 @@ class Mix:
         parts = [part.strip() for part in text.split(",") if part.strip()]
         if not 1 <= len(parts) <= MAX_KINDS:
             raise ValueError(f"give 1 to {MAX_KINDS} sizes, like {DEFAULT}")
-        sizes, weights = [], []
+        sizes = []
+        weights = []
         for part in parts:
             size, _, weight = part.partition(":")
             if weight and not (weight.isascii() and weight.isdigit() and 1 <= int(weight) <= MAX_WEIGHT):

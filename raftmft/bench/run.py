@@ -25,13 +25,17 @@ KEPT = 4
 """The number of files that each session keeps for downloading. Older ones are overwritten."""
 PAUSE_S = 0.5
 """The delay before a lost session is reopened."""
-LOGINS_SHARE, LEAST_LOGINS_S = 0.25, 5.0
+LOGINS_SHARE = 0.25
+LEAST_LOGINS_S = 5.0
 """The measurement waits for the logins for at most this share of its duration. Later sessions join while it runs."""
-WARM_UP_SHARE, MAX_WARM_UP_S = 0.1, 2.0
+WARM_UP_SHARE = 0.1
+MAX_WARM_UP_S = 2.0
 """The load runs for this share of the duration before it is measured, so that the servers' buffers are already full."""
 ANSWER_LIMIT_S = 10.0
 """How long a request to create or remove something may take. A node that is running responds within 5 s."""
-FILES_PER_CLEANER, MAX_CLEANERS, CLEAN_ATTEMPTS = 32, 8, 3
+FILES_PER_CLEANER = 32
+MAX_CLEANERS = 8
+CLEAN_ATTEMPTS = 3
 TELL_EVERY_S = 0.5
 
 
@@ -65,10 +69,17 @@ class Load:
     """One run of a plan. `samples` are the usage counters at the start and at the end of the measurement."""
 
     def __init__(self, plan: Plan, observer: Observer, tell: Callable[[str], None]) -> None:
-        self._plan, self._observer, self._tell = plan, observer, tell
-        self._figures, self._addresses, self._opening = Figures(observer.cpu_s), count(), asyncio.Lock()
-        self._started, self._all_tried = asyncio.Event(), asyncio.Event()
-        self._tried, self._paths, self._open = set[int](), set[str](), set[Session]()
+        self._plan = plan
+        self._observer = observer
+        self._tell = tell
+        self._figures = Figures(observer.cpu_s)
+        self._addresses = count()
+        self._opening = asyncio.Lock()
+        self._started = asyncio.Event()
+        self._all_tried = asyncio.Event()
+        self._tried = set[int]()
+        self._paths = set[str]()
+        self._open = set[Session]()
         self.samples: list[Sample] = []
 
     async def run(self) -> Figures:
@@ -91,7 +102,8 @@ class Load:
         return self._figures
 
     async def _measure(self) -> None:
-        figures, duration_s = self._figures, self._plan.duration_s
+        figures = self._figures
+        duration_s = self._plan.duration_s
         await self._sample()
         figures.begin(len(self._open))
         while figures.elapsed_s < duration_s:
@@ -147,7 +159,8 @@ class Load:
             self._all_tried.set()
 
     async def _transfer(self, session: Session, member: str, prefix: str, chance: random.Random) -> None:
-        stored, numbers = dict[str, Stored](), count()
+        stored = dict[str, Stored]()
+        numbers = count()
         while True:
             if stored and chance.random() < self._plan.read_share:
                 path = chance.choice(list(stored))

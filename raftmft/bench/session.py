@@ -20,8 +20,11 @@ from raftmft.core.manifest import CHUNK_SIZE
 from raftmft.errors import RaftmftError
 from raftmft.protocols.ssh.sftp import packets, status
 
-PIECE, UNDER_WAY = 32 << 10, 64
-START_LIMIT_S, END_LIMIT_S, STALL_LIMIT_S = 30.0, 5.0, 600.0
+PIECE = 32 << 10
+UNDER_WAY = 64
+START_LIMIT_S = 30.0
+END_LIMIT_S = 5.0
+STALL_LIMIT_S = 600.0
 STAMP = struct.Struct(">QQ")
 MAX_REPLY = 1 << 20
 _BYTES = os.urandom(PIECE)
@@ -57,7 +60,10 @@ class Session:
 
     def __init__(self, process: asyncio.subprocess.Process, took: Took) -> None:
         assert process.stdin is not None and process.stdout is not None
-        self._process, self._stdin, self._stdout, self._took = process, process.stdin, process.stdout, took
+        self._process = process
+        self._stdin = process.stdin
+        self._stdout = process.stdout
+        self._took = took
         self._number = self._stamps = 0
         self._mark = int.from_bytes(os.urandom(8), "big")
 
@@ -125,7 +131,8 @@ class Session:
         """Uploads a file."""
         stamp = self._stamp()
         handle = await self._timed("open to write", packets.OPEN, _text(path), _TO_WRITE)
-        offset, sent = 0, deque[tuple[float, int]]()
+        offset = 0
+        sent = deque[tuple[float, int]]()
         while offset < size or sent:
             while offset < size and len(sent) < UNDER_WAY:
                 length = min(PIECE, size - offset)
@@ -176,7 +183,8 @@ class Session:
 
     async def read(self, path: str) -> bytes:
         """Downloads a whole file, one piece at a time."""
-        handle, data = _text(await self._call(packets.OPEN, _text(path), _TO_READ)), bytearray()
+        handle = _text(await self._call(packets.OPEN, _text(path), _TO_READ))
+        data = bytearray()
         try:
             while piece := await self._call(packets.READ, handle, struct.pack(">QI", len(data), PIECE)):
                 data += piece
@@ -189,8 +197,11 @@ class Session:
     async def stream(self, path: bytes, consume: Callable[[bytes], object]) -> int:
         """Downloads a file of any size, passes its pieces to `consume` in order, and returns the number of bytes."""
         handle = _text(await self._call(packets.OPEN, _text(path), _TO_READ))
-        sent, replies = deque[int](), dict[int, bytes]()
-        offset, size, window = 0, 0, 2
+        sent = deque[int]()
+        replies = dict[int, bytes]()
+        offset = 0
+        size = 0
+        window = 2
         end: bytes | None = None
         while sent or end is None:
             while end is None and len(sent) < window:
@@ -205,7 +216,8 @@ class Session:
                 end = reply
             elif end is None:
                 consume(reply[9:])
-                size, window = size + len(reply) - 9, min(window + 1, UNDER_WAY)
+                size = size + len(reply) - 9
+                window = min(window + 1, UNDER_WAY)
         await self._call(packets.CLOSE, handle)
         if (refusal := _refusal(end)).code != status.EOF:
             raise refusal

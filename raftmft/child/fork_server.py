@@ -33,7 +33,8 @@ from raftmft.child import link
 STARTED = b"."
 MAX_PACKET_BYTES = 4096
 MAX_DESCRIPTORS = 4
-MIN_REAP_PAUSE_S, MAX_REAP_PAUSE_S = 0.002, 1.0
+MIN_REAP_PAUSE_S = 0.002
+MAX_REAP_PAUSE_S = 1.0
 
 
 class Request(NamedTuple):
@@ -80,7 +81,8 @@ class ForkServer:
         return None if self._children else max_idle_s
 
     def _start(self, request: Request, descriptors: list[int]) -> None:
-        lifeline, answer = socket.socket(fileno=descriptors.pop(0)), STARTED
+        lifeline = socket.socket(fileno=descriptors.pop(0))
+        answer = STARTED
         try:
             _load(request.modules)
             if not (pid := os.fork()):

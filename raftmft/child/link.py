@@ -49,7 +49,8 @@ class Link:
 
     def __init__(self, node: socket.socket, sockets: Sequence[socket.socket] = ()) -> None:
         self.sockets = sockets
-        self._node, self._sending = node, threading.Lock()
+        self._node = node
+        self._sending = threading.Lock()
         self._received: queue.SimpleQueue[list[Any]] = queue.SimpleQueue()
         for one in (node, *sockets):
             one.setblocking(True)

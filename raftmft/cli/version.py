@@ -19,7 +19,8 @@ def version(output: str) -> None:
 
     A cluster enables a feature level once all its members support it.
     """
-    level, python = levels.CURRENT.newest, platform.python_version()
+    level = levels.CURRENT.newest
+    python = platform.python_version()
     build = build_name()
     say(
         output,

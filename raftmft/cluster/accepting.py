@@ -64,7 +64,9 @@ class Listener(trio.abc.Listener[trio.SocketStream]):
     """Adapts `accept` for `trio.serve_listeners`."""
 
     def __init__(self, listening: socket.socket, says: LimitedLog, where: str) -> None:
-        self._listening, self._says, self._where = trio.socket.from_stdlib_socket(listening), says, where
+        self._listening = trio.socket.from_stdlib_socket(listening)
+        self._says = says
+        self._where = where
 
     async def accept(self) -> trio.SocketStream:
         """Returns the next connection."""

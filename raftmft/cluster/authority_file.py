@@ -14,7 +14,9 @@ from collections.abc import Iterable
 from cryptography import x509
 from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 
-_PLAIN, _FORMER, _CROSS = b" CERTIFICATE-----", b" RAFTMFT FORMER CA-----", b" RAFTMFT CROSS CA-----"
+_PLAIN = b" CERTIFICATE-----"
+_FORMER = b" RAFTMFT FORMER CA-----"
+_CROSS = b" RAFTMFT CROSS CA-----"
 
 
 def encode(for_clients: Iterable[bytes], former: Iterable[bytes], crosses: Iterable[bytes]) -> bytes:

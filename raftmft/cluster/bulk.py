@@ -85,8 +85,10 @@ class BulkPool:
         window_bytes: Callable[[str], int] = lambda member: 0,
     ) -> None:
         self._window_bytes = window_bytes
-        self._dial, self._is_link_broken = dial, is_link_broken
-        self.progress_limit_s, self.progress_look_s = progress_limit_s, progress_look_s
+        self._dial = dial
+        self._is_link_broken = is_link_broken
+        self.progress_limit_s = progress_limit_s
+        self.progress_look_s = progress_look_s
         self._peers: dict[str, _Peer] = {}
         self._nursery: trio.Nursery | None = None
 
@@ -186,7 +188,8 @@ class BulkPool:
                 try:
                     stream = await self._dial(member)
                 except (PeerUnreachable, PeerRefused) as error:
-                    known.dial_again_at, known.complaint = trio.current_time() + DIAL_PAUSE_S, str(error)
+                    known.dial_again_at = trio.current_time() + DIAL_PAUSE_S
+                    known.complaint = str(error)
                 else:
                     if self._nursery is None:
                         stream.close()
@@ -212,7 +215,8 @@ class _Peer:
         self.budget = ByteBudget(MAX_IN_FLIGHT_BYTES)
         self.dialling = trio.Lock()
         self.connections: list[_Connection] = []
-        self.dial_again_at, self.complaint = float("-inf"), ""
+        self.dial_again_at = float("-inf")
+        self.complaint = ""
 
     def least_busy(self) -> tuple[_Connection | None, bool]:
         """Returns the least busy connection, and whether to use it instead of dialing another one."""
@@ -231,10 +235,13 @@ class _Request:
     def __init__(
         self, member: str, message: Request, size: int, release: Callable[[], None], on_result: OnResult
     ) -> None:
-        self.size, self.release, self.on_result = size, release, on_result
+        self.size = size
+        self.release = release
+        self.on_result = on_result
         self.responses = _RESPONSES[type(message)]
         self.waits_for = {member, *message.then} if isinstance(message, peer.Put) else {member}
-        self.done, self.body = trio.Event(), bytearray()
+        self.done = trio.Event()
+        self.body = bytearray()
         self.error: RaftmftError | None = None
 
     def answered(self, member: str, first: str, refusal: str) -> bool:
@@ -261,8 +268,10 @@ class _Connection:
     def __init__(
         self, member: str, stream: TlsStream, limit_s: float, look_s: float, window_bytes: Callable[[str], int]
     ) -> None:
-        self.member, self._stream = member, stream
-        self.limit_s, self.look_s = limit_s, look_s
+        self.member = member
+        self._stream = stream
+        self.limit_s = limit_s
+        self.look_s = look_s
         self._requests: dict[int, _Request] = {}
         self._queue: deque[tuple[bytes, Buffer]] = deque()
         self._wake = trio.Event()
@@ -271,7 +280,9 @@ class _Connection:
         self._unanswered = 0
         self.waiting_bytes = 0
         self._scope = trio.CancelScope()
-        self._window_bytes, self._window, self._is_outgrown = window_bytes, 0, False
+        self._window_bytes = window_bytes
+        self._window = 0
+        self._is_outgrown = False
         self._trickled_bytes = 0
         self._moved_before_body: int | None = None
 
@@ -287,7 +298,8 @@ class _Connection:
     def start(self, message: Request, body: Buffer, release: Callable[[], None], on_result: OnResult) -> _Request:
         if self._failed:
             raise PeerUnreachable(f"the connection to {self.member} broke")
-        seq, self._next_seq = self._next_seq, self._next_seq + 1
+        seq = self._next_seq
+        self._next_seq = self._next_seq + 1
         request = _Request(self.member, message, len(body), release, on_result)
         self._requests[seq] = request
         self._unanswered += 1
@@ -322,7 +334,8 @@ class _Connection:
         self._stream.close()
         self._scope.cancel()
         self._queue.clear()
-        requests, self._requests = self._requests, {}
+        requests = self._requests
+        self._requests = {}
         if requests:
             log.info(
                 "bulk connection to %s failed with %d requests in progress: %s",
@@ -347,18 +360,23 @@ class _Connection:
                     batch += (head, body) if len(body) > SMALL_BYTES else (b"".join((head, body)),)
                     size += len(body)
                 await self._stream.send_all(*batch)
-                batch, body = [], b""  # an idle connection must not keep the buffers in use
+                # An idle connection must not keep the buffers in use.
+                batch = []
+                body = b""
 
     async def _watch(self) -> None:
-        moved, moved_at = -1, 0.0
+        moved = -1
+        moved_at = 0.0
         while True:
             now = trio.current_time()
             if moved != self._stream.moved_bytes or not self._unanswered:
-                moved, moved_at = self._stream.moved_bytes, now
+                moved = self._stream.moved_bytes
+                moved_at = now
             elif now - moved_at > self.limit_s:
                 raise trio.BrokenResourceError(f"no progress for {self.limit_s:g} s")
             if (window := self._window_bytes(self.member)) != self._window and not self._failed:
-                self._window, self._is_outgrown = window, not window
+                self._window = window
+                self._is_outgrown = not window
                 if window:
                     self._stream.limit_window(window)
                 elif not self._requests:
@@ -366,7 +384,8 @@ class _Connection:
             await trio.sleep(self.look_s)
 
     async def _receive_body(self, body: bytearray) -> bool:
-        began, self._moved_before_body = trio.current_time(), self._stream.moved_bytes
+        began = trio.current_time()
+        self._moved_before_body = self._stream.moved_bytes
         is_complete = await self._stream.receive_exactly_into(memoryview(body))
         self._moved_before_body = None
         if trio.current_time() - began >= SLOW_BODY_S:
@@ -374,10 +393,12 @@ class _Connection:
         return is_complete
 
     async def _read(self) -> None:
-        stream, prefix = self._stream, memoryview(bytearray(peer.BULK_PREFIX.size))
+        stream = self._stream
+        prefix = memoryview(bytearray(peer.BULK_PREFIX.size))
         while await stream.receive_exactly_into(prefix):
             header_length, body_length = peer.bulk_lengths(prefix)
-            header, body = bytearray(header_length), bytearray(body_length)
+            header = bytearray(header_length)
+            body = bytearray(body_length)
             if not (
                 await stream.receive_exactly_into(memoryview(header)) and (not body or await self._receive_body(body))
             ):
@@ -411,7 +432,8 @@ class ByteBudget:
     """
 
     def __init__(self, limit: int) -> None:
-        self.limit, self.used = limit, 0
+        self.limit = limit
+        self.used = 0
         self._queue: deque[tuple[int, trio.Event]] = deque()
 
     async def take(self, size: int) -> None:

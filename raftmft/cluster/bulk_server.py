@@ -54,7 +54,10 @@ class BulkServer:
         shares: Callable[[], bool] = lambda: False,
         forwarding: Forwarding | None = None,
     ) -> None:
-        self._local_chunks, self._on_damaged, self._other, self._shares = local_chunks, on_damaged, other, shares
+        self._local_chunks = local_chunks
+        self._on_damaged = on_damaged
+        self._other = other
+        self._shares = shares
         self.forwarding = forwarding
         self.counts: Counter[str] = Counter()
 
@@ -65,7 +68,8 @@ class BulkServer:
     # --- store operations for a connection ----------------------------------------------------------------------------
     async def keep(self, served: _Served, put: peer.Put, data: memoryview) -> None:
         """Stores one chunk and acknowledges it once it is durable, or sends a refusal."""
-        seq, size = put.seq, len(data)
+        seq = put.seq
+        size = len(data)
 
         def acknowledge(refusal: str) -> None:
             served.acknowledge(seq, size, refusal)
@@ -121,7 +125,9 @@ class _Served:
     """A bulk connection that a peer dialed."""
 
     def __init__(self, server: BulkServer, member: str, stream: TlsStream) -> None:
-        self._server, self._member, self._stream = server, member, stream
+        self._server = server
+        self._member = member
+        self._stream = stream
         self._buffers = trio.Semaphore(RECEIVE_BUFFERS)
         self._gets = trio.Semaphore(MAX_GETS)
         self._out: list[_Outgoing] = []
@@ -156,7 +162,8 @@ class _Served:
         nursery.cancel_scope.cancel()
 
     async def _read(self, nursery: trio.Nursery) -> None:
-        stream, prefix = self._stream, memoryview(bytearray(peer.BULK_PREFIX.size))
+        stream = self._stream
+        prefix = memoryview(bytearray(peer.BULK_PREFIX.size))
         while await stream.receive_exactly_into(prefix):
             header_length, body_length = peer.bulk_lengths(prefix)
             header = memoryview(bytearray(header_length))
@@ -248,7 +255,8 @@ class _Served:
             await self._wake.wait()
             self._wake = trio.Event()
             while self._out or not self._stream.idle:
-                batch, self._out = self._out, []
+                batch = self._out
+                self._out = []
                 await self._stream.send_all(*_gathered(batch))
                 for _, _, sent in batch:
                     if sent is not None:

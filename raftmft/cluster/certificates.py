@@ -82,7 +82,8 @@ def make_authority(cluster: str, *, now: datetime | None = None) -> Issued:
 
 def succeed_authority(old: Issued, now: datetime) -> tuple[Issued, bytes]:
     """Returns a CA with a new key and the name of `old`, and the PEM cross-certificate that `old` issues for it."""
-    former, signer = x509.load_pem_x509_certificate(old.certificate), load_key(old.key)
+    former = x509.load_pem_x509_certificate(old.certificate)
+    signer = load_key(old.key)
     key = ec.generate_private_key(ec.SECP256R1())
     fields = former.subject, key.public_key(), *_authority_period(now)
     return (
@@ -155,7 +156,8 @@ def sign_member(authority: Issued, member: str, public_key: bytes, *, now: datet
 
 def sign_server(authority: Issued, key: bytes, names: list[x509.GeneralName]) -> bytes:
     """Issues a PEM certificate for a web server with this private key and these names, valid for NODE_DAYS."""
-    signer, issuer = load_key(authority.key), x509.load_pem_x509_certificate(authority.certificate)
+    signer = load_key(authority.key)
+    issuer = x509.load_pem_x509_certificate(authority.certificate)
     certificate = (
         certificate_builder(
             common_name("raftmft admin port"),
@@ -311,7 +313,8 @@ def seal(cluster_key: bytes, name: str, plaintext: bytes) -> bytes:
 def unseal(cluster_key: bytes, name: str, sealed: bytes) -> bytes:
     """Decrypts a sealed secret. Raises SealBroken if the key or the name is wrong, or the data was modified."""
     if sealed[:1] == _SEAL_VERSION and len(sealed) > 1 + _NONCE_SIZE:
-        nonce, text = sealed[1 : 1 + _NONCE_SIZE], sealed[1 + _NONCE_SIZE :]
+        nonce = sealed[1 : 1 + _NONCE_SIZE]
+        text = sealed[1 + _NONCE_SIZE :]
         try:
             return _cipher(cluster_key).decrypt(nonce, text, name.encode())
         except InvalidTag:

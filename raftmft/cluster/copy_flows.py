@@ -13,13 +13,15 @@ from raftmft.cluster.line_meter import PROBE_BYTES, LineMeter
 
 LATE_S = 0.25
 """A copy that takes this much longer than a round trip has its line measured."""
-TOGETHER_S, CLEARED_S = 0.005, 1.0
+TOGETHER_S = 0.005
+CLEARED_S = 1.0
 """Two large copies that are acknowledged within the first time clear their line of suspicion for the second."""
 STUCK_BYTES = 16 << 20
 """A member that pauses with this much on its way is holding uploads up, so its line is measured again soon."""
 SENT_AHEAD_S = 0.5
 """How much traffic may wait for a slow line. It must arrive before the owner's repairer looks for it."""
-OVERFLOW_S, MAX_LAG_S = 1.0, 5.0
+OVERFLOW_S = 1.0
+MAX_LAG_S = 5.0
 """A slow line is left to repair for the first time after it was full, and while repair needs more than the second."""
 
 
@@ -55,7 +57,8 @@ class CopyFlows:
         flow = self.to[member]
         if size >= PROBE_BYTES and now - flow.acknowledged_at < TOGETHER_S:
             flow.cleared_at = now
-        flow.acknowledged_at, flow.acknowledged_start_at = now, started_at
+        flow.acknowledged_at = now
+        flow.acknowledged_start_at = started_at
         if now - started_at >= LATE_S and now - started_at >= LATE_S + self.meter.map.line(member).round_trip_s:
             self.waits_for(member, now)
 
@@ -73,7 +76,8 @@ class CopyFlows:
 
     def defers(self, member: str, size: int, most_bytes: int) -> bool:
         """Returns whether a copy that may lag should be left to the member's repairer."""
-        flow, now = self.to[member], trio.current_time()
+        flow = self.to[member]
+        now = trio.current_time()
         line = self.meter.map.line(member)
         if not line.chunk_s:
             return flow.sending_bytes + size > most_bytes
@@ -83,7 +87,8 @@ class CopyFlows:
 
     def deferred(self, member: str, size: int) -> None:
         """Records a copy that was left to the member's repairer."""
-        flow, self.deferred_at = self.to[member], trio.current_time()
+        flow = self.to[member]
+        self.deferred_at = trio.current_time()
         flow.deferred_chunks += 1
         flow.deferred_bytes += size
         self.deferred_total += 1

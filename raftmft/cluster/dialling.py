@@ -14,7 +14,8 @@ from collections.abc import Callable, Iterable
 
 ALONE_S = 3.0
 """Long enough for a normal start, even of all members together, and for a broken link to be restored."""
-MAX_BACKOFF_S, MAX_ALONE_BACKOFF_S = 0.5, 5.0
+MAX_BACKOFF_S = 0.5
+MAX_ALONE_BACKOFF_S = 5.0
 
 log = logging.getLogger(__name__)
 
@@ -23,7 +24,8 @@ class DialSchedule:
     """Decides which members `me` dials. Call `wanted` at short intervals, because it tracks the time in isolation."""
 
     def __init__(self, me: str, voters: Callable[[], Iterable[str]] = tuple, *, alone_s: float = ALONE_S) -> None:
-        self._me, self._voters = me, voters
+        self._me = me
+        self._voters = voters
         self.alone_s = alone_s
         self._alone_since: float | None = None
         self._is_told = False
@@ -36,10 +38,12 @@ class DialSchedule:
         """Returns the `known` members that should be dialed. Members that are already linked are not dialed out of
         turn.
         """
-        others, up = set(known) - {self._me}, set(linked)
+        others = set(known) - {self._me}
+        up = set(linked)
         groups = (others | {self._me}, set(self._voters()))
         if all(2 * len(group & (up | {self._me})) > len(group) for group in groups if group):
-            self._alone_since, self._is_told = None, False
+            self._alone_since = None
+            self._is_told = False
         elif self._alone_since is None:
             self._alone_since = now
         is_alone = self._alone_since is not None and now - self._alone_since >= self.alone_s

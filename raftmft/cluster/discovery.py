@@ -24,7 +24,8 @@ from raftmft.cluster.certificates import SealBroken, seal, unseal
 from raftmft.wire.frames import FrameError, unpack
 
 MAGIC = b"\x8bRMFTS1\n"
-NONCE_BYTES, MAX_BYTES = 32, 8192
+NONCE_BYTES = 32
+MAX_BYTES = 8192
 LIMIT_S = 5.0
 DISCOVERY_ERRORS = (OSError, FrameError, trio.BrokenResourceError, trio.TooSlowError)
 

@@ -12,7 +12,8 @@ from raftmft.errors import RaftmftError
 from raftmft.text.addresses import address_text
 
 WORD_BYTES = 16
-LIMIT_S, PAUSE_S = 3.0, 0.02
+LIMIT_S = 3.0
+PAUSE_S = 0.02
 
 
 async def say(listening: socket.socket, word: bytes) -> NoReturn:

@@ -32,7 +32,8 @@ ANSWER_TIMEOUT_S = 5.0
 """The time that one member may take to send one chunk."""
 PATIENCE_S = 1.0
 """After this long without a response, the next member is asked too, because the first one's disk may hang."""
-BATCH_TIMEOUT_S, DEMOTED_S = 10.0, 120.0
+BATCH_TIMEOUT_S = 10.0
+DEMOTED_S = 120.0
 """The time that one member may take to send a batch, and for how long it is asked last after it has exceeded that."""
 DIAL_ROUND_TRIPS = 4
 MAX_TRICKLE_S = 600.0
@@ -87,12 +88,19 @@ class Fetcher:
         lines: LineMeter | None = None,
         trickled_bytes: Callable[[str], int] = lambda member: 0,
     ) -> None:
-        self._lines, self._trickled_bytes = lines or LineMeter(), trickled_bytes
-        self._get_many, self._all_own_all = get_many, all_own_all
+        self._lines = lines or LineMeter()
+        self._trickled_bytes = trickled_bytes
+        self._get_many = get_many
+        self._all_own_all = all_own_all
         self.batch_timeout_s = batch_timeout_s
         self._demoted_until: dict[str, float] = {}
-        self._me, self._get_from, self._local_chunks = me, get_from, local_chunks
-        self._alive, self._ranking, self._on_damaged, self.has_space = alive, ranking, on_damaged, has_space
+        self._me = me
+        self._get_from = get_from
+        self._local_chunks = local_chunks
+        self._alive = alive
+        self._ranking = ranking
+        self._on_damaged = on_damaged
+        self.has_space = has_space
         self._limit = trio.CapacityLimiter(MAX_FETCHES)
         self._under_way: dict[bytes, _Transfer] = {}
         self._backup = backup
@@ -264,7 +272,8 @@ class Fetcher:
 
     async def _wait_for(self, member: str, over: trio.Event, limit_s: float) -> None:
         """Waits for the event, or for a period of `limit_s` in which no response of the member has trickled in."""
-        give_up, line = trio.current_time() + MAX_TRICKLE_S, self._lines.map.line(member)
+        give_up = trio.current_time() + MAX_TRICKLE_S
+        line = self._lines.map.line(member)
         while trio.current_time() < give_up:
             before = self._trickled_bytes(member)
             with trio.move_on_after(limit_s + DIAL_ROUND_TRIPS * line.round_trip_s + line.chunk_s):
@@ -276,7 +285,8 @@ class Fetcher:
     @asynccontextmanager
     async def _time_limit(self, member: str, limit_s: float) -> AsyncIterator[trio.CancelScope]:
         """Like trio.move_on_after, with the limit of `_wait_for`."""
-        over, scope = trio.Event(), trio.CancelScope()
+        over = trio.Event()
+        scope = trio.CancelScope()
 
         async def watch() -> None:
             await self._wait_for(member, over, limit_s)
@@ -313,4 +323,5 @@ class Fetcher:
 
 class _Transfer:
     def __init__(self) -> None:
-        self.done, self.failure = trio.Event(), ""
+        self.done = trio.Event()
+        self.failure = ""

@@ -27,7 +27,9 @@ class Forwarding:
     """Forwards chunks with `chain` (BulkPool.chain), provided that `is_listed(member)` is true for each recipient."""
 
     def __init__(self, me: str, chain: Along, is_listed: Callable[[str], bool]) -> None:
-        self._me, self._chain, self._is_listed = me, chain, is_listed
+        self._me = me
+        self._chain = chain
+        self._is_listed = is_listed
         self.held_bytes = 0
         self.counts: Counter[str] = Counter()
 
@@ -50,7 +52,8 @@ class Forwarding:
 
         After cancellation, some results may be missing and the chunk may still be sent, so `data` must not change.
         """
-        left, why = set(put.then), ""
+        left = set(put.then)
+        why = ""
 
         def one(member: str, refusal: str) -> None:
             left.discard(member)

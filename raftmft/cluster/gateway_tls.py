@@ -36,7 +36,8 @@ def new_identity(common_name: str) -> tuple[bytes, bytes]:
 def gateway_context(certificate: bytes, key: bytes, member_certificate: bytes) -> ssl.SSLContext:
     """Returns the context of a gateway's member port. It has no tickets, which would skip the check of a member."""
     context = _context(ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), certificate, key)
-    context.verify_mode, context.num_tickets = ssl.CERT_REQUIRED, 0
+    context.verify_mode = ssl.CERT_REQUIRED
+    context.num_tickets = 0
     context.verify_flags |= VERIFY_NO_CHECK_TIME
     context.load_verify_locations(cadata=member_certificate)
     return context

@@ -37,7 +37,9 @@ from raftmft.wire.gossip import MAX_DATAGRAM, GossipCodec
 log = logging.getLogger(__name__)
 
 TICK_S = 0.1
-RESOLVE_EVERY_S, RESOLVE_FAILED_EVERY_S, RESOLVE_TIMEOUT_S = 30.0, 1.0, 5.0
+RESOLVE_EVERY_S = 30.0
+RESOLVE_FAILED_EVERY_S = 1.0
+RESOLVE_TIMEOUT_S = 5.0
 BLOCKED_AFTER = 10
 """UDP is reported as blocked after this many consecutive responses that arrived only over the control link."""
 BURST = 64
@@ -46,7 +48,8 @@ ERROR_PAUSE_S = 0.05
 BUFFER_BYTES = 1 << 20
 MAX_WAITED_S = 5.0
 """A datagram that seems older is assumed to show a step of the clock."""
-_SO_TIMESTAMP, _TIMEVAL = 29, struct.Struct("ll")  # Python does not export Linux's constant
+_SO_TIMESTAMP = 29  # Python does not export Linux's constant
+_TIMEVAL = struct.Struct("ll")
 _STAMP_BYTES = socket.CMSG_SPACE(_TIMEVAL.size)
 _CLOSED = {errno.EBADF, errno.ENOTSOCK, errno.EINVAL}
 
@@ -74,8 +77,12 @@ class Gossip:
         resolve_failed_every_s: float = RESOLVE_FAILED_EVERY_S,
     ) -> None:
         """`bind` is the host and UDP port to listen on (0 for any free port, see `port`). `key` is the cluster key."""
-        self._me, self._bind, self._directory, self._by_link = me, bind, directory, by_link
-        self.tick_s, self.resolve_failed_every_s = tick_s, resolve_failed_every_s
+        self._me = me
+        self._bind = bind
+        self._directory = directory
+        self._by_link = by_link
+        self.tick_s = tick_s
+        self.resolve_failed_every_s = resolve_failed_every_s
         self.is_cut_off = False  # in a drill
         self._unanswered: set[str] = set()
         self._answers_by_link: Counter[str] = Counter()
@@ -218,7 +225,8 @@ class Gossip:
             await trio.lowlevel.checkpoint()
 
     def _take(self, datagram: bytes, *, by_link: bool = False, waited_s: float = 0.0) -> None:
-        now, send = trio.current_time(), self._by_link if by_link else self._send_datagram
+        now = trio.current_time()
+        send = self._by_link if by_link else self._send_datagram
         received = self._codec.decode(datagram, self._addresses, now)
         for to, reply in received.replies:
             send(to, reply)
@@ -248,7 +256,8 @@ class Gossip:
 
     def _send(self, outgoing: Outgoing) -> None:
         for to, message in outgoing:
-            datagram, now = self._codec.encode(to, message), trio.current_time()
+            datagram = self._codec.encode(to, message)
+            now = trio.current_time()
             self._send_datagram(to, datagram)
             if message.kind is Kind.PING:
                 self.round_trips.sent(to, message.number, now)

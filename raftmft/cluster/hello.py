@@ -27,9 +27,11 @@ from raftmft.wire.peer import Chain
 
 HANDSHAKE_TIMEOUT_S = 5.0
 DIAL_TIMEOUT_S = 2.0
-CONTROL_BUFFER_BYTES, CONTROL_USER_TIMEOUT_S = 256 << 10, 3.0
+CONTROL_BUFFER_BYTES = 256 << 10
+CONTROL_USER_TIMEOUT_S = 3.0
 # A bulk peer may stop reading for as long as its disk stalls. The control link detects a dead peer.
-BULK_BUFFER_BYTES, BULK_USER_TIMEOUT_S = 256 << 10, 20.0
+BULK_BUFFER_BYTES = 256 << 10
+BULK_USER_TIMEOUT_S = 20.0
 
 Directory = Callable[[], Mapping[str, str]]
 """Returns the current members, as a mapping from certificate fingerprint to member id."""
@@ -137,7 +139,8 @@ async def dial(
             if check is not None:
                 await check(partial(_exchange, stream) if welcome.checks_history else None)
             _suit(stream, channel)
-        opened, stream = stream, None
+        opened = stream
+        stream = None
         return opened
     except trio.TooSlowError:
         raise PeerUnreachable(f"{member} at {address_text(*address)} did not answer in {timeout_s:g} s") from None

@@ -100,8 +100,10 @@ def issue_rsa(template: Template, pem: bytes) -> Issued:
 
 def issue_for(template: Template, key: ServerKey, serial: int) -> Issued:
     """Returns the certificate for a key. The same arguments give the same bytes."""
-    authority, names = template.authority, template.names
-    signer, is_rsa = load_key(authority.key), isinstance(key, rsa.RSAPrivateKey)
+    authority = template.authority
+    names = template.names
+    signer = load_key(authority.key)
+    is_rsa = isinstance(key, rsa.RSAPrivateKey)
     issuer = x509.load_pem_x509_certificate(authority.certificate).subject
     certificate = (
         certificate_builder(

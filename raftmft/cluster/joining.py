@@ -36,7 +36,8 @@ MAX_ANSWERING = 8
 ANSWER_LIMIT_S = 8.0
 CONNECT_LIMIT_S = 3.0
 ANSWER_WAIT_S = ANSWER_LIMIT_S + 2.0
-NO_QUORUM_LIMIT_S, UNKNOWN_LIMIT_S = 6.0, 45.0
+NO_QUORUM_LIMIT_S = 6.0
+UNKNOWN_LIMIT_S = 45.0
 """How long a join is retried, measured from its start. The first limit outlasts an election. The second applies once an
 outcome is unknown, and is longer because only a response shows whether this host was admitted.
 """
@@ -59,7 +60,9 @@ class JoinServer:
         handlers: Mapping[str, Handler],
         cluster_key: Callable[[], bytes],
     ) -> None:
-        self._cluster_id, self._handlers, self._cluster_key = cluster_id, handlers, cluster_key
+        self._cluster_id = cluster_id
+        self._handlers = handlers
+        self._cluster_key = cluster_key
         self._certificate = files.certificate
         self._context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         self._context.minimum_version = ssl.TLSVersion.TLSv1_3
@@ -151,7 +154,9 @@ async def ask_to_join(
 
     addresses = list(dict.fromkeys(([first] if first else []) + list(token.addresses)))
     began = trio.current_time()
-    unknown, lacking, unreachable = "", "", ""
+    unknown = ""
+    lacking = ""
+    unreachable = ""
     while True:
         reached = False
         for address in addresses:
@@ -161,7 +166,8 @@ async def ask_to_join(
                 )
             except (OSError, trio.BrokenResourceError, trio.TooSlowError, Lost) as error:
                 if isinstance(error, Lost):
-                    unknown, reached = f"{address} did not answer the request", True
+                    unknown = f"{address} did not answer the request"
+                    reached = True
                 else:
                     unreachable = f"{address}: {getattr(error, 'strerror', None) or error or 'no answer in time'}"
                 continue
@@ -217,7 +223,9 @@ async def ask(
         await opened.send_all(joining.MAGIC)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.minimum_version = ssl.TLSVersion.TLSv1_3
-    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE  # verified below, against the token
+    # Verified below, against the token.
+    context.check_hostname = False
+    context.verify_mode = ssl.CERT_NONE
     sock = socket.socket(opened.socket.family, socket.SOCK_STREAM, fileno=opened.socket.detach())
     stream = TlsStream(sock, context, server_side=False)
     try:

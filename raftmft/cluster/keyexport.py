@@ -29,15 +29,20 @@ from raftmft.errors import ConfigError, CorruptFile, RaftmftError
 from raftmft.text.encodings import line_of, text_of_bytes
 from raftmft.wire.frames import FrameError, unpack
 
-MAGIC, VERSION = b"RMFTKEXP", 1
-SCRYPT_N, SCRYPT_R, SCRYPT_P = 1 << 17, 8, 1
+MAGIC = b"RMFTKEXP"
+VERSION = 1
+SCRYPT_N = 1 << 17
+SCRYPT_R = 8
+SCRYPT_P = 1
 """Each attempt at a passphrase costs 128 MiB and about half a second."""
 LEAST_PASSPHRASE_CHARS = 12
 MAX_PASSPHRASE_BYTES = 1 << 12
 MAX_FILE_BYTES = 1 << 16
 _HEAD = struct.Struct(">8sI")
 _CRC = struct.Struct(">I")
-_SALT_SIZE, _NONCE_SIZE, _TAG_SIZE = 16, 12, 16
+_SALT_SIZE = 16
+_NONCE_SIZE = 12
+_TAG_SIZE = 16
 
 
 class WrongPassphrase(RaftmftError):
@@ -128,7 +133,8 @@ def encode_export(export: KeyExport, passphrase: str) -> bytes:
         [export.cluster, export.cluster_id, export.made_ms, [[key.name, key.base, key.key] for key in export.keys]]
     )
     head = _HEAD.pack(MAGIC, VERSION)
-    salt, nonce = secrets.token_bytes(_SALT_SIZE), secrets.token_bytes(_NONCE_SIZE)
+    salt = secrets.token_bytes(_SALT_SIZE)
+    nonce = secrets.token_bytes(_NONCE_SIZE)
     rest = salt + nonce + _cipher(password_of(passphrase), salt).encrypt(nonce, body, head + salt + nonce)
     return head + _CRC.pack(zlib.crc32(rest)) + rest
 
@@ -137,7 +143,8 @@ def decode_export(name: str, data: bytes, passphrase: str) -> KeyExport:
     """Decodes the output of `encode_export` from the file `name`. Raises CorruptFile or WrongPassphrase."""
     if len(data) < _HEAD.size or data[: len(MAGIC)] != MAGIC:
         raise CorruptFile(f"{name} is not a key export: use a file that raftmft key export wrote")
-    head, rest = data[: _HEAD.size], data[_HEAD.size + _CRC.size :]
+    head = data[: _HEAD.size]
+    rest = data[_HEAD.size + _CRC.size :]
     _, version = _HEAD.unpack(head)
     if version != VERSION:
         raise CorruptFile(
@@ -171,7 +178,8 @@ def _opened(passphrase: str, head: bytes, rest: bytes) -> bytes | None:
 
     The last form covers exports by earlier versions, which included a file's byte order mark in the passphrase.
     """
-    salt, nonce = rest[:_SALT_SIZE], rest[_SALT_SIZE : _SALT_SIZE + _NONCE_SIZE]
+    salt = rest[:_SALT_SIZE]
+    nonce = rest[_SALT_SIZE : _SALT_SIZE + _NONCE_SIZE]
     for form in (*password_forms(passphrase), f"\ufeff{passphrase}"):
         try:
             return _cipher(form, salt).decrypt(nonce, rest[_SALT_SIZE + _NONCE_SIZE :], head + salt + nonce)

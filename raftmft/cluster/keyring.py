@@ -24,7 +24,8 @@ from raftmft.cluster.certificates import CLUSTER_KEY_SIZE, write_file
 from raftmft.errors import ConfigError, CorruptFile, RaftmftError
 from raftmft.wire.frames import FrameError, unpack
 
-MAGIC, VERSION = b"RMFTKEYS", 1
+MAGIC = b"RMFTKEYS"
+VERSION = 1
 FIRST = ""
 """The name of the key that the cluster was created with. Later keys are named by `name_of`."""
 NO_BASE = "-"
@@ -64,7 +65,8 @@ class KeyRing:
     """The keys, in one file with mode 0600. A change is durable when its method returns. OSError changes nothing."""
 
     def __init__(self, path: Path, keys: Iterable[RingKey]) -> None:
-        self._path, self._keys = path, {key.name: key for key in keys}
+        self._path = path
+        self._keys = {key.name: key for key in keys}
 
     @classmethod
     def make(cls, path: Path, key: bytes, name: str = FIRST) -> KeyRing:

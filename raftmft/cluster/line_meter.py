@@ -21,18 +21,23 @@ from raftmft.logs.lines import fields
 from raftmft.wire import peer
 from raftmft.wire.frames import FrameError
 
-PROBE_BYTES, PROBES = 128 << 10, 2
+PROBE_BYTES = 128 << 10
+PROBES = 2
 """A train has an empty probe and then these. The peer receives them without a thread."""
-MIN_TRAINS, MIN_SLOW_S = 3, 0.6
+MIN_TRAINS = 3
+MIN_SLOW_S = 0.6
 """A line counts as slow only after this many trains and this much time."""
 LIMIT_S = 60.0
-SUSPECT_AGAIN_S, MAX_SUSPECT_AGAIN_S = 3.0, 120.0
+SUSPECT_AGAIN_S = 3.0
+MAX_SUSPECT_AGAIN_S = 120.0
 """The shortest pause between measurements of a fast line. It grows, because all copies are late under overload."""
-CHECK_AGAIN_S, MAX_CHECK_AGAIN_S = 15.0, 300.0
+CHECK_AGAIN_S = 15.0
+MAX_CHECK_AGAIN_S = 300.0
 """The pause between measurements of a slow line. It doubles without traffic."""
 LOOP_TURNS = 4
 """A train may need this many turns of both event loops. If their lag explains its time, the line counts as fast."""
-SILENT_CHUNKS, UNDECIDED_S = 16, 3.0
+SILENT_CHUNKS = 16
+UNDECIDED_S = 3.0
 """The connections on a slow line share it, so it may carry this many chunks before one of them is complete."""
 
 log = logging.getLogger(__name__)
@@ -55,7 +60,8 @@ class LineMeter:
 
     def suspect(self, member: str, *, is_urgent: bool = False) -> None:
         """Has the line to a member measured, unless that was done recently."""
-        now, pause_s = trio.current_time(), SUSPECT_AGAIN_S if is_urgent else self._pauses_s.get(member, 0.0)
+        now = trio.current_time()
+        pause_s = SUSPECT_AGAIN_S if is_urgent else self._pauses_s.get(member, 0.0)
         if self._is_limited(member):
             pause_s = CHECK_AGAIN_S
         if self._measured_at.get(member, -math.inf) + pause_s <= now < self._due_at.get(member, math.inf):
@@ -105,7 +111,9 @@ class LineMeter:
         samples: list[float] = []
         try:
             with trio.move_on_after(LIMIT_S), closing(await dial(member)) as stream:
-                self.undecided, stream.uses_threads, began = member, False, trio.current_time()
+                self.undecided = member
+                stream.uses_threads = False
+                began = trio.current_time()
                 while not (rate := conclude(samples, trio.current_time() - began, self.rates.get(member, math.inf))):
                     samples.append(await _send_train(stream))
                 if rate >= FAST_BYTES_PER_S or PROBES * PROBE_BYTES / rate > LOOP_TURNS * self.loop_lag_s(member):

@@ -122,10 +122,16 @@ class PeerLinks:
         alone_s: float = ALONE_S,
     ) -> None:
         self._poller = poller or Poller()
-        self.dial_timeout_s, self.look_at_keys_s = dial_timeout_s, look_at_keys_s
+        self.dial_timeout_s = dial_timeout_s
+        self.look_at_keys_s = look_at_keys_s
         self.linger_s = linger_s
-        self._me, self._addresses, self._directory = me, addresses, directory
-        self._on_up, self._on_down, self._dial_all, self._on_removed = on_up, on_down, dial_all, on_removed
+        self._me = me
+        self._addresses = addresses
+        self._directory = directory
+        self._on_up = on_up
+        self._on_down = on_down
+        self._dial_all = dial_all
+        self._on_removed = on_removed
         self._links: dict[str, _Link] = {}
         self._dialling: dict[str, trio.CancelScope] = {}
         self._callbacks: dict[str, OnMessage] = {}
@@ -183,11 +189,13 @@ class PeerLinks:
         been executed.
         """
         link = self._links.get(member)
-        seq, self._next_seq = self._next_seq, self._next_seq + 1
+        seq = self._next_seq
+        self._next_seq = self._next_seq + 1
         if link is None or not link.send(peer.encode_control(peer.ASK, peer.encode_ask(seq, op, args or {}))):
             problem = "behind a congested link" if link is not None and link.is_congested else "not connected"
             raise PeerUnreachable(f"{member} is {problem}: see `raftmft status`")
-        done, answer = trio.Event(), list[Any]()
+        done = trio.Event()
+        answer = list[Any]()
         self._asked[seq] = (link, done, answer)
         try:
             with trio.move_on_after(timeout_s):
@@ -271,7 +279,8 @@ class PeerLinks:
     async def _keep_dialling(self, member: str, scope: trio.CancelScope) -> None:
         is_in_turn = self._turns.is_mine(member)
         with scope:
-            backoff_s, complaint = BACKOFF_MIN_S, ""
+            backoff_s = BACKOFF_MIN_S
+            complaint = ""
             try:
                 while (address := self._addresses().get(member)) is not None:
                     if member in self._links:  # already linked, so there is no need to dial
@@ -291,7 +300,8 @@ class PeerLinks:
                         await trio.sleep(backoff_s * random.uniform(0.5, 1.0))
                         backoff_s = min(backoff_s * 2, self._turns.backoff_max_s(member, is_moved=self._dial_all()))
                         continue
-                    backoff_s, complaint = BACKOFF_MIN_S, ""
+                    backoff_s = BACKOFF_MIN_S
+                    complaint = ""
                     await self._serve_dialled(member, stream, is_in_turn)
                     if not is_in_turn:
                         return  # `run` restarts this task if it is still needed
@@ -321,7 +331,8 @@ class PeerLinks:
         while not is_over.is_set():
             with trio.move_on_at(next_beat(self.look_at_keys_s)):
                 await is_over.wait()
-            link, address = self._links.get(member), self._addresses().get(member)
+            link = self._links.get(member)
+            address = self._addresses().get(member)
             if (
                 is_over.is_set()
                 or stream.moved_bytes < RETIRE_BYTES
@@ -472,7 +483,8 @@ class _Together:
         self.links = {}
 
     def __exit__(self, *_: object) -> None:
-        links, self.links = self.links or {}, None
+        links = self.links or {}
+        self.links = None
         self._frames.clear()
         for link in links:
             link.flush()
@@ -482,7 +494,9 @@ class _Link:
     """The outgoing queue and the liveness of one connection."""
 
     def __init__(self, member: str, stream: TlsStream, is_in_turn: bool) -> None:
-        self.member, self.stream, self.is_in_turn = member, stream, is_in_turn
+        self.member = member
+        self.stream = stream
+        self.is_in_turn = is_in_turn
         self.fingerprint = stream.peer_fingerprint()
         self.scope = trio.CancelScope()
         self.clock = trio.lowlevel.current_clock()
@@ -504,7 +518,8 @@ class _Link:
 
     def hand_over(self, heir: _Link, linger_s: float) -> None:
         """Switches to the successor `heir`. Only responses and pings continue to use this link."""
-        self.heir, heir.older = heir, self
+        self.heir = heir
+        heir.older = self
         self.retire_at = trio.current_time() + linger_s
         self.send(_LAST)
 

@@ -94,12 +94,17 @@ class PeerListener:
     ) -> None:
         self._on_data = on_data
         self.handshake_timeout_s = handshake_timeout_s
-        self._join_server, self._on_secret = join_server, on_secret
-        self._me, self._directory = me, directory
-        self._on_control, self._on_bulk, self._on_relay = on_control, on_bulk, on_relay
+        self._join_server = join_server
+        self._on_secret = on_secret
+        self._me = me
+        self._directory = directory
+        self._on_control = on_control
+        self._on_bulk = on_bulk
+        self._on_relay = on_relay
         self._undecided: dict[trio.CancelScope, None] = {}
         self._members: dict[str, dict[trio.CancelScope, str]] = {}
-        self._logged_at, self._unlogged = float("-inf"), 0
+        self._logged_at = float("-inf")
+        self._unlogged = 0
         self._unaccepted = LimitedLog(log)
         self.counts: Counter[str] = Counter()
         self.is_cut_off = False  # in a drill
@@ -226,7 +231,8 @@ class PeerListener:
             return
         more = f" ({self._unlogged} more refused since the last such line)" if self._unlogged else ""
         log.warning("peer port: %s %s%s", address, reason, more, extra=fields(address=address, reason=reason))
-        self._logged_at, self._unlogged = now, 0
+        self._logged_at = now
+        self._unlogged = 0
 
 
 async def _first_byte(sock: socket.socket) -> bytes:

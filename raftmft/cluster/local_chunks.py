@@ -197,11 +197,14 @@ class LocalChunks:
 
     async def durable(self, *places: Place) -> None:
         """Waits until all `places` are durable, or raises RaftmftError. Cancellation does not stop the sync."""
-        left, refusal, done = len(places), "", trio.Event()
+        left = len(places)
+        refusal = ""
+        done = trio.Event()
 
         def one(text: str) -> None:
             nonlocal left, refusal
-            left, refusal = left - 1, refusal or text
+            left = left - 1
+            refusal = refusal or text
             if not left:
                 done.set()
 
@@ -260,7 +263,8 @@ class LocalChunks:
             while True:
                 await self._wake.wait()
                 self._wake = trio.Event()
-                batch, self._waiting = self._waiting, []
+                batch = self._waiting
+                self._waiting = []
                 segments = tuple(dict.fromkeys(place.segment for place, _ in batch))
                 self._sync_began = trio.current_time()
                 try:
@@ -274,7 +278,8 @@ class LocalChunks:
                     callback("")
         finally:
             self._broken = "this member's disk failed to sync, or the member is stopping: the chunk is not durable"
-            waiting, self._waiting = self._waiting, []
+            waiting = self._waiting
+            self._waiting = []
             for _, callback in waiting:
                 callback(self._broken)
 

@@ -46,7 +46,9 @@ class PrefaceGuard:
     def __init__(
         self, cluster_key: bytes, member: str, *, clock_ms: Callable[[], int] = lambda: int(time.time() * 1000)
     ) -> None:
-        self._key, self._member, self._clock_ms = wire.preface_key(cluster_key), member, clock_ms
+        self._key = wire.preface_key(cluster_key)
+        self._member = member
+        self._clock_ms = clock_ms
         self._seen: OrderedDict[bytes, int] = OrderedDict()
 
     def rekey(self, cluster_key: bytes) -> None:
@@ -111,7 +113,8 @@ class RelayServer:
     """
 
     def __init__(self, guard: PrefaceGuard, on_client: Callable[[socket.socket, Preface], Awaitable[None]]) -> None:
-        self._guard, self._on_client = guard, on_client
+        self._guard = guard
+        self._on_client = on_client
         self._refusals = LimitedLog(log)
         self.counts: Counter[str] = Counter()
 

@@ -24,7 +24,8 @@ class RepairIntake:
     _nursery: trio.Nursery
 
     def __init__(self, queue: RepairQueue, copies: Copies | None) -> None:
-        self._queue, self._copies = queue, copies
+        self._queue = queue
+        self._copies = copies
         self._found: list[Wanted] = []
         self._requests = 0
         self._answered = trio.lowlevel.ParkingLot()
@@ -53,7 +54,8 @@ class RepairIntake:
     def clear(self) -> None:
         """Forgets all chunks. No request may be in progress."""
         assert not self._requests
-        self._found, self.chunks = [], 0
+        self._found = []
+        self.chunks = 0
 
     async def _ask_while(self, least: int) -> None:
         while len(self._found) >= least:

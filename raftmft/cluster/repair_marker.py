@@ -22,10 +22,12 @@ class Marker:
     """
 
     _LAYOUT = struct.Struct(">8sHQQ")
-    _MAGIC, _VERSION = b"RMFTHELD", 1
+    _MAGIC = b"RMFTHELD"
+    _VERSION = 1
 
     def __init__(self, path: Path) -> None:
-        self._path, self._lock = path, threading.Lock()
+        self._path = path
+        self._lock = threading.Lock()
         self.index, self.placement = self._load()
         self.losses = 0
         """The number of calls to `reset`."""
@@ -57,7 +59,8 @@ class Marker:
     def _write(self, index: int, placement: int) -> None:
         body = self._LAYOUT.pack(self._MAGIC, self._VERSION, index, placement)
         write_file(self._path, body + struct.pack(">I", crc32(body)))
-        self.index, self.placement = index, placement
+        self.index = index
+        self.placement = placement
 
     def _load(self) -> tuple[int, int]:
         try:

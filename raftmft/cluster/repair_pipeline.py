@@ -28,7 +28,8 @@ BUSY_ENTRIES_S = 4.0
 """Clients count as busy above this many log entries per second. It is low because a session needs two round trips
 between members per small file, and repair itself slows it down further.
 """
-SHORTEST_WORK_S, LONGEST_REST_S = 0.05, 5.0
+SHORTEST_WORK_S = 0.05
+LONGEST_REST_S = 5.0
 BURST_S = 0.5
 """How long batches are started between two rests. Each burst loses a round trip, so it must last for many of them."""
 MAX_HOLD_S = 60.0
@@ -41,7 +42,8 @@ class RateBudget:
 
     def __init__(self, rate: Callable[[], int] = lambda: 0) -> None:
         self._rate = rate
-        self._debt, self._at = 0.0, float("-inf")
+        self._debt = 0.0
+        self._at = float("-inf")
         self._turn = trio.Lock()
         self.held_until = float("-inf")
         """The trio time until which copies are known to be on their way over a slow line."""
@@ -57,7 +59,8 @@ class RateBudget:
         async with self._turn:
             while rate := self._rate():
                 now = trio.current_time()
-                self._debt, self._at = max(0.0, self._debt - (now - self._at) * rate), now
+                self._debt = max(0.0, self._debt - (now - self._at) * rate)
+                self._at = now
                 if self._debt < 1:
                     self._debt += size
                     return
@@ -74,7 +77,10 @@ class RepairPipeline:
     def __init__(
         self, local_chunks: LocalChunks, fetcher: Fetcher, budget: RateBudget, is_busy: Callable[[], bool]
     ) -> None:
-        self._local_chunks, self._fetcher, self._budget, self._is_busy = local_chunks, fetcher, budget, is_busy
+        self._local_chunks = local_chunks
+        self._fetcher = fetcher
+        self._budget = budget
+        self._is_busy = is_busy
         self._singles = trio.CapacityLimiter(MAX_BATCHES)
         self._unsynced: dict[str, Place] = {}
         """For each segment, the last chunk in it that has to be synced."""
@@ -109,7 +115,9 @@ class RepairPipeline:
         """Fetches those of the chunks that are not stored here, given their approximate sizes. Returns the ones that
         remain absent, because they failed or because `is_obsolete()` ended the work.
         """
-        absent, batches, slots = set(sizes), _batches(sizes), trio.Semaphore(MAX_BATCHES)
+        absent = set(sizes)
+        batches = _batches(sizes)
+        slots = trio.Semaphore(MAX_BATCHES)
 
         async def run(ids: list[bytes], charged: int) -> None:
             places = await self._fetch_batch(ids, is_obsolete)
@@ -179,13 +187,15 @@ class RepairPipeline:
 
 def _batches(sizes: Mapping[bytes, int]) -> Iterator[list[bytes]]:
     """Splits the chunks into batches that each fit into one response."""
-    batch, total = list[bytes](), 0
+    batch = list[bytes]()
+    total = 0
     overhead = ENCRYPTION_BYTES + peer.CHUNK_LENGTH.size
     for chunk_id, size in sizes.items():
         sent = size + overhead
         if batch and (total + sent > CHUNK_SIZE or len(batch) == peer.MAX_GET_MANY):
             yield batch
-            batch, total = [], 0
+            batch = []
+            total = 0
         batch.append(chunk_id)
         total += sent
     if batch:

@@ -30,12 +30,15 @@ log = logging.getLogger(__name__)
 
 MAGIC = b"RMFTRPRQ\0\1"
 BLOCK_CHUNKS = 4096
-MAX_PEEKED_BLOCKS, MAX_PEEKED_BYTES = 4, 128 << 20
+MAX_PEEKED_BLOCKS = 4
+MAX_PEEKED_BYTES = 128 << 20
 """Limits the blocks that are fetched together, without a gap between them, and the size of their content."""
 MAX_UNSAVED_CHUNKS = 1 << 16
 """The number of chunks (44 bytes each) from which the queue must be saved or drained before it grows."""
 HEAD = "head"
-_WANTED, _BLOCK, _OWED = struct.Struct(">Q32sI"), struct.Struct(">6Q"), struct.Struct(">QQ")
+_WANTED = struct.Struct(">Q32sI")
+_BLOCK = struct.Struct(">6Q")
+_OWED = struct.Struct(">QQ")
 _HEAD = struct.Struct(">QqQQI")
 
 Wanted = tuple[int, bytes, int]
@@ -140,7 +143,8 @@ class RepairQueue:
 
     def clear(self) -> None:
         """Removes all blocks."""
-        self._blocks, self._open = [], {}
+        self._blocks = []
+        self._open = {}
         self.chunks = self.bytes = self._unsaved = 0
 
     async def load(self) -> Progress | None:

@@ -67,7 +67,8 @@ MAX_TAIL_PAGES = 16
 SAVE_EVERY_S = 5.0
 MAX_UNSAVED_BYTES = 16 << 20
 """A queue with more content than this is saved before it is drained."""
-SAMPLES, SAMPLE_REFERENCES = 32, 8
+SAMPLES = 32
+SAMPLE_REFERENCES = 8
 MAX_OWED = 10_000
 MAX_DAMAGED = 10_000
 """The number of damaged copies that are tracked individually. Beyond it, a full walk finds the missing chunks."""
@@ -131,9 +132,13 @@ class Repairer:
         self._left_to_restore = left_to_restore
         self.save_every_s = save_every_s
         self.on_pass: Callable[[], None] = lambda: None
-        self._manifests_since, self._owned = manifests_since, owned
-        self._applied, self._placement = applied, placement
-        self._local_chunks, self._fetcher, self._marker = local_chunks, fetcher, marker
+        self._manifests_since = manifests_since
+        self._owned = owned
+        self._applied = applied
+        self._placement = placement
+        self._local_chunks = local_chunks
+        self._fetcher = fetcher
+        self._marker = marker
         self._stores = stores
         self._queue = queue or RepairQueue()
         self._pipeline = RepairPipeline(local_chunks, fetcher, budget or RateBudget(), is_busy)
@@ -141,19 +146,24 @@ class Repairer:
         self._fetched_before: tuple[int, int] | None = None
         """While blocks of the queue are being fetched, `repaired` and `repaired_bytes` at their start."""
         self._saved_at = self._owed_since_s = 0.0
-        self._period_s, self._settle_s, self._retry_s = period_s, settle_s, retry_s
-        self._position, self._walked = self._marker.index, self._marker.placement
+        self._period_s = period_s
+        self._settle_s = settle_s
+        self._retry_s = retry_s
+        self._position = self._marker.index
+        self._walked = self._marker.placement
         self._owed: dict[int, int] = {}
         self._damaged: dict[bytes, None] = {}
         self._nowhere: dict[bytes, None] = {}
         self._is_from_start = self._has_resumed = False
         self._must_reach_end = True
         """Whether content that is missing on this node may have moved beyond the horizon."""
-        self._logged, self._walked_gap = logged, -1
+        self._logged = logged
+        self._walked_gap = -1
         """`_walked_gap` is the latest `last_gap` after which a walk has reached the last reference."""
         self._asked: list[trio.Event] = []
         self._whole: dict[bytes, None] = {}
-        self._dropped, self._losses = 0, marker.losses
+        self._dropped = 0
+        self._losses = marker.losses
         self._wake = trio.Event()
         self._stayed = 0
         self._walk = Walk()
@@ -270,7 +280,8 @@ class Repairer:
         """Runs a pass after each `kick`, and periodically in the absence of one, until cancelled."""
         task_status.started()
         while True:
-            horizon, horizon_at = self._applied(), trio.current_time()
+            horizon = self._applied()
+            horizon_at = trio.current_time()
             if self.caught_up:
                 await trio.sleep(self._settle_s)
             await self.look(horizon)
@@ -310,16 +321,20 @@ class Repairer:
             self.kick()
         except RaftmftError as error:
             log.error("chunks were not made durable: %s", error)
-            self._position, self._must_reach_end = self._marker.index, True
+            self._position = self._marker.index
+            self._must_reach_end = True
 
     async def _look(self, horizon: int) -> None:
         if not self._has_resumed:
             self._has_resumed = True
             await self._resume()
-        placement, losses, before = self._placement(), self._marker.losses, self.missing
+        placement = self._placement()
+        losses = self._marker.losses
+        before = self.missing
         asked = list(self._asked)
         if placement != self._walked or losses != self._losses:
-            self._walked, self._losses = placement, losses
+            self._walked = placement
+            self._losses = losses
             self._owed.clear()
             self._start_over()
         if self._dropped != self._local_chunks.dropped:  # a copy was damaged or deleted
@@ -383,7 +398,8 @@ class Repairer:
         """Continues from the saved progress if that still applies, and otherwise from the marker."""
         saved = await self._queue.load()
         if saved is not None and (saved.stamp, saved.placement) == (self._marker.stamp(), self._placement()):
-            self._walked, self._position = saved.placement, saved.position
+            self._walked = saved.placement
+            self._position = saved.position
             self._owe(saved.owed)
         else:
             await self._queue.delete()

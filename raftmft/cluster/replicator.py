@@ -78,10 +78,13 @@ REMOTE_PATIENCE = 3
 """The patience is this many times as long if the copies would cross a worse line for a second time."""
 SLOW_FIRST_S = 5.0
 """How long a member is not used to start a chain after it was silent for CHAIN_PATIENCE_S."""
-USUAL_COPY_S, MAX_SLOWDOWN = 0.25, 4.0
+USUAL_COPY_S = 0.25
+MAX_SLOWDOWN = 4.0
 """If the fastest copies take longer than this, the waits before further copies grow in proportion, up to the factor."""
-LATENCY_SAMPLES, LATENCY_KEPT_S = 16, 10.0
-TOLD_S, MAX_TOLD = 10.0, 10_000
+LATENCY_SAMPLES = 16
+LATENCY_KEPT_S = 10.0
+TOLD_S = 10.0
+MAX_TOLD = 10_000
 """How long a copy that was left to its owner's repairer counts as `owed`, and how many such copies are tracked. After
 that time, the repairer reports the copy itself.
 """
@@ -121,8 +124,10 @@ class _InMemory:
     """The Source for data in this process."""
 
     def __init__(self, chain: Chain, chunk_id: bytes, data: Buffer) -> None:
-        self._chain, self._data = chain, data
-        self.id, self.size = chunk_id, len(data)
+        self._chain = chain
+        self._data = data
+        self.id = chunk_id
+        self.size = len(data)
 
     def send(self, members: Sequence[str], on_result: OnResult) -> Awaitable[None]:
         return self._chain(members, self.id, self._data, on_result)
@@ -173,9 +178,14 @@ class Replicator:
         lines: LineMeter | None = None,
     ) -> None:
         self.flows = CopyFlows(lines or LineMeter())
-        self._me, self._chain, self._ranking, self._is_avoided = me, chain, ranking, is_avoided
+        self._me = me
+        self._chain = chain
+        self._ranking = ranking
+        self._is_avoided = is_avoided
         self.timings = timings or PutTimings()
-        self._alive, self._reachable, self._has_space = alive, reachable, has_space
+        self._alive = alive
+        self._reachable = reachable
+        self._has_space = has_space
         self._nursery: trio.Nursery | None = None
         self._background: Counter[str] = Counter()
         self._shrank = trio.Event()
@@ -248,7 +258,8 @@ class Replicator:
     async def _gather(self, job: _Job, owners: list[str], wanted: Callable[[], int]) -> None:
         """Starts copies, to stand-ins if necessary, until enough are stored. This method makes the put's decisions."""
         started = trio.current_time()
-        alone, full = ShortageTimer(started), ShortageTimer(started)
+        alone = ShortageTimer(started)
+        full = ShortageTimer(started)
         job.targets = [
             owner
             for owner in self._with_space(job.chunk_id, owners)
@@ -529,7 +540,8 @@ class ShortageTimer:
     """Measures how long too few members have been available, excluding pauses of this process."""
 
     def __init__(self, now: float) -> None:
-        self._looked_at, self._alone_s = now, 0.0
+        self._looked_at = now
+        self._alone_s = 0.0
 
     def look(self, now: float, is_alone: bool) -> float:
         """Returns that time in seconds, or 0.0 if `is_alone` is false. Each call adds at most MAX_LOOK_S."""
@@ -543,7 +555,8 @@ class _Route:
     """The path of a chunk to one member or along a chain. `left` contains the members without a result yet."""
 
     def __init__(self, members: tuple[str, ...], started_at: float) -> None:
-        self.members, self.started_at = members, started_at
+        self.members = members
+        self.started_at = started_at
         self.left = set(members)
         self.scope = trio.CancelScope()
 
@@ -552,16 +565,23 @@ class _Copy:
     """The latest attempt to send the chunk to one member."""
 
     def __init__(self, route: _Route) -> None:
-        self.route, self.started_at, self.failed_at = route, route.started_at, float("-inf")
-        self.running, self.background = True, False
+        self.route = route
+        self.started_at = route.started_at
+        self.failed_at = float("-inf")
+        self.running = True
+        self.background = False
 
 
 class _Job:
     """The state of one put, which lasts as long as any of its copies is in progress."""
 
     def __init__(self, source: Source, need: int, retry_s: float, spare_owners: int) -> None:
-        self.source, self.chunk_id, self.size, self.need = source, source.id, source.size, need
-        self._retry_s, self.spare_owners = retry_s, spare_owners
+        self.source = source
+        self.chunk_id = source.id
+        self.size = source.size
+        self.need = need
+        self._retry_s = retry_s
+        self.spare_owners = spare_owners
         self.targets: list[str] = []
         """The other owners that work, and the stand-ins for full ones."""
         self.deferred: list[str] = []

@@ -22,7 +22,8 @@ from raftmft.core.levels import BASELINE, RELEASE_0_5
 from raftmft.core.members.rsa_keys import RSA_MIGRATED_MS
 from raftmft.core.settings import Settings
 
-PRIME_BITS, EXPONENT = 1024, 65537
+PRIME_BITS = 1024
+EXPONENT = 65537
 _CONTEXT = "raftmft 2026-12 rsa key v1"
 _SIEVE_LIMIT = 10_000
 _PAUSE_S = 0.005
@@ -47,7 +48,8 @@ def issue(template: Template) -> Issued:
 def _key_of(secret: bytes) -> rsa.RSAPrivateKey:
     """Returns a key of 2048 bits, whose primes OpenSSL has verified."""
     primes = _probable_primes(secret)
-    p, q = next(primes), next(primes)
+    p = next(primes)
+    q = next(primes)
     d = pow(EXPONENT, -1, math.lcm(p - 1, q - 1))
     return rsa.RSAPrivateNumbers(
         p,
@@ -62,7 +64,8 @@ def _key_of(secret: bytes) -> rsa.RSAPrivateKey:
 
 def _probable_primes(secret: bytes) -> Iterator[int]:
     """The candidates are independent of each other, so the duration of the search reveals nothing about its result."""
-    stream, size = blake3(secret, derive_key_context=_CONTEXT), PRIME_BITS // 8
+    stream = blake3(secret, derive_key_context=_CONTEXT)
+    size = PRIME_BITS // 8
     small_factors = math.lcm(*range(3, _SIEVE_LIMIT, 2))
     for offset in count(0, size):
         candidate = int.from_bytes(stream.digest(size, seek=offset)) | 3 << PRIME_BITS - 2 | 1

@@ -59,7 +59,8 @@ class SocketThreads:
                 self._sock.shutdown(socket.SHUT_RDWR)
 
     def _run(self, work: Callable[[Wait], T]) -> T:
-        deadline, poll = time.monotonic() + self.turn_s, select.poll()
+        deadline = time.monotonic() + self.turn_s
+        poll = select.poll()
 
         def wait(event: int) -> bool:
             poll.register(self._sock, event)

@@ -119,7 +119,8 @@ def objection(cluster_id: str, member: str, certificate: bytes, chain: Chain, st
     """Returns "" if the DER `certificate` can be trusted as that of `member`, and otherwise a one-line reason."""
     if len(chain) > MAX_FULL_CHAIN:
         return f"it comes with more than {MAX_FULL_CHAIN} endorsements"
-    successor, seen = fingerprint(certificate), set[str]()
+    successor = fingerprint(certificate)
+    seen = set[str]()
     known = standing(successor)
     for der, signature in reversed(chain):
         if known is not None:
@@ -130,7 +131,8 @@ def objection(cluster_id: str, member: str, certificate: bytes, chain: Chain, st
             return "its endorsements form a cycle"
         if not _has_signed(der, _statement(cluster_id, member, predecessor, successor), signature):
             return "one of its endorsements is forged, or belongs to another member or cluster"
-        successor, known = predecessor, standing(predecessor)
+        successor = predecessor
+        known = standing(predecessor)
     if known is None:
         return "no certificate that is listed here endorses it"
     return "" if known else "it or one of its predecessors is retired, revoked, or belongs to another member"

@@ -54,14 +54,16 @@ class TlsStream:
         sock.setblocking(False)
         sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self._sock = sock
-        self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
+        self._incoming = ssl.MemoryBIO()
+        self._outgoing = ssl.MemoryBIO()
         self._tls = context.wrap_bio(self._incoming, self._outgoing, server_side=server_side)
         self._ciphertext = memoryview(bytearray(HANDSHAKE_BUFFER_BYTES))
         self._unsent = memoryview(b"")
         self._sending = self._receiving = self._broken = self._closed = False
         self._is_drained = False  # the last read emptied the socket, so wait before reading again
         self._watch: Watch | None = None
-        self._lock, self._threads = threading.Lock(), SocketThreads(sock)
+        self._lock = threading.Lock()
+        self._threads = SocketThreads(sock)
         self.uses_threads = False
         """Whether large transfers run in threads. `receive_now` must then not be used."""
         self.moved_bytes = 0
@@ -234,7 +236,8 @@ class TlsStream:
         Raises BrokenResourceError if the peer closes after that. On cancellation, the bytes read so far are in `view`
         and have been consumed, so the stream must be closed.
         """
-        offset, length = 0, len(view)
+        offset = 0
+        length = len(view)
         while offset < length:
             if self.uses_threads and length - offset > THREAD_BYTES:
                 # If the thread gets nothing, the loop waits for one byte and also detects the end of the stream.
@@ -300,7 +303,9 @@ class TlsStream:
 
     def _decrypt(self, view: memoryview) -> int | None:
         """Decrypts into `view` and returns the byte count: 0 at end of stream, or None if more input is needed."""
-        tls_read, offset, length = self._tls.read, 0, len(view)
+        tls_read = self._tls.read
+        offset = 0
+        length = len(view)
         with self._lock:
             try:
                 while offset < length:

@@ -40,7 +40,8 @@ class Walk:
         is_obsolete: Callable[[], bool] = lambda: False,
         pause: Callable[[], Awaitable[None]] = trio.lowlevel.checkpoint,
     ) -> None:
-        self.is_obsolete, self._pause = is_obsolete, pause
+        self.is_obsolete = is_obsolete
+        self._pause = pause
         self._work = 0
 
     def over(self, items: Iterable[T], cost: int = 1) -> AsyncIterator[T]:
@@ -73,7 +74,9 @@ class _Loop(AsyncIterator[T]):
     """Unlike an asynchronous generator, this need not be closed when a loop ends early."""
 
     def __init__(self, walk: Walk, items: Iterable[T], cost: Callable[[T], int]) -> None:
-        self._walk, self._items, self._cost = walk, iter(items), cost
+        self._walk = walk
+        self._items = iter(items)
+        self._cost = cost
 
     async def __anext__(self) -> T:
         for item in self._items:

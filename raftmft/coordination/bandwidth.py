@@ -23,7 +23,9 @@ LEASE_S = 1.0
 BURST_S = 0.25
 """A bucket's capacity in seconds of its rate. One byte is added, or the lowest rates would never reach a whole byte."""
 FULL_AFTER_S = BURST_S + 1
-MIN_ROUND_S, MAX_ROUND_S, ROUND_PER_CHANNEL_S = 0.05, 0.2, 0.0004
+MIN_ROUND_S = 0.05
+MAX_ROUND_S = 0.2
+ROUND_PER_CHANNEL_S = 0.0004
 
 Limits = Callable[[str], Mapping[str, int]]
 """Maps a user to the limits that cover it: bytes per second, by the key of the limit."""
@@ -47,7 +49,8 @@ def share(claims: Sequence[Claim], room: Mapping[str, int]) -> list[int]:
     A claim gets less than it requested only if one of its limits is exhausted and no other claim under that limit got
     more. Bytes that cannot be divided evenly go to the first claims.
     """
-    left, given = dict(room), [0] * len(claims)
+    left = dict(room)
+    given = [0] * len(claims)
     rising: dict[str, set[int]] = defaultdict(set)
     for number, claim in enumerate(claims):
         for key in claim.keys:
@@ -81,7 +84,8 @@ class Buckets:
     """The token buckets of all limits in one direction. They are empty at `began_s`. Time must not move backward."""
 
     def __init__(self, limits: Limits, began_s: float) -> None:
-        self._limits, self._began_s = limits, began_s
+        self._limits = limits
+        self._began_s = began_s
         self._levels: dict[str, tuple[float, float]] = {}  # (bytes, time); full buckets are dropped
 
     def lease(self, wants: Sequence[tuple[str, int]], now_s: float) -> list[int]:

@@ -15,11 +15,13 @@ from typing import NamedTuple
 from raftmft.coordination.swim import CopyLag
 
 MAX_ANNOUNCEMENTS = 1024
-QUIET_S, MAX_UNPUBLISHED_S = 5.0, 600.0
+QUIET_S = 5.0
+MAX_UNPUBLISHED_S = 600.0
 """Announced chunks that a later pass did not find were deleted, or their upload is running. They are forgotten after
 the first time if no others have followed, and otherwise after the second.
 """
-TREND_STEP_S, TREND_STEPS = 300.0, 3
+TREND_STEP_S = 300.0
+TREND_STEPS = 3
 """The lag *keeps growing* if it has grown in this many periods in a row."""
 
 
@@ -63,7 +65,8 @@ class LagMeter:
 
     def update(self, repair: RepairState, now_s: float) -> None:
         """Updates `lag` and `chunks`."""
-        fetched, self._fetched_bytes = repair.fetched_bytes - self._fetched_bytes, repair.fetched_bytes
+        fetched = repair.fetched_bytes - self._fetched_bytes
+        self._fetched_bytes = repair.fetched_bytes
         if self._since_s is None:
             return
         while self._open and fetched >= self._open[0].size:
@@ -74,12 +77,15 @@ class LagMeter:
             self._open.popleft()
         if repair.complete_at_s > self._announced_s + QUIET_S * bool(self._open):
             self._open.clear()
-            self.lag, self.chunks, self._since_s = None, 0, None
+            self.lag = None
+            self.chunks = 0
+            self._since_s = None
             return
         size = max(repair.lacking_bytes, sum(one.size for one in self._open))
         if now_s - self._trend_at_s >= TREND_STEP_S:
             self._growths = self._growths + 1 if size > self._trend_bytes else 0
-            self._trend_at_s, self._trend_bytes = now_s, size
+            self._trend_at_s = now_s
+            self._trend_bytes = size
         is_growing = self._growths >= TREND_STEPS and now_s - repair.complete_at_s >= TREND_STEP_S
         self.chunks = max(1, size * self._total_chunks // max(1, self._total_bytes))
         self.lag = CopyLag(size, int(now_s - self._since_s), is_growing)

@@ -13,7 +13,8 @@ from dataclasses import dataclass, field
 
 from raftmft.coordination.swim import MAX_SLOW_LINES, Position
 
-MARGIN_S, MARGIN_SHARE = 0.005, 0.5
+MARGIN_S = 0.005
+MARGIN_SHARE = 0.5
 """A round trip is clearly longer than another if it exceeds it by this time plus this share."""
 RETURN_SHARE = 0.6
 """A distant member is near again below this share of the margin."""
@@ -94,7 +95,8 @@ def locate(
     slow_lines: Collection[str] = (),
 ) -> Position | None:
     """Returns this member's report, or None until it has measured a majority. `round_trips_s` includes itself."""
-    voters_s, members_s = _to_majority_s(round_trips_s, voters), _to_majority_s(round_trips_s, members)
+    voters_s = _to_majority_s(round_trips_s, voters)
+    members_s = _to_majority_s(round_trips_s, members)
     if voters_s is None:
         return None
     # If most lines are slow, the cause is at this end.

@@ -19,23 +19,30 @@ from raftmft.coordination.swim import SMALL_CLUSTER, Disk, Load, MemberView, Syn
 from raftmft.coordination.work_meters import GAPS_OVER_S, MAX_STEP_S
 
 SLOW_FACTOR = 4
-LOG_FLOOR_S, CONTENT_FLOOR_S = 0.1, 0.25
+LOG_FLOOR_S = 0.1
+CONTENT_FLOOR_S = 0.25
 """A disk that syncs within this time is never slow."""
 UNUSABLE_S = 2.0
 """A disk that takes this long is slow whatever the others take: an operation may wait for two syncs, and has 4.5 s."""
-RECOVERED_SHARE, RECOVERY_S = 0.6, 3.0
+RECOVERED_SHARE = 0.6
+RECOVERY_S = 3.0
 """A disk has recovered once it has stayed below this share of the limits for this long."""
-RELAPSE_S, MAX_RECOVERY_S = 60.0, 24.0
+RELAPSE_S = 60.0
+MAX_RECOVERY_S = 24.0
 """A relapse within RELAPSE_S doubles that time, because a throttled disk is quick as long as it gets no work."""
-LATE_S, GOSSIP_S_PER_MEMBER = 5.0, 0.25
+LATE_S = 5.0
+GOSSIP_S_PER_MEMBER = 0.25
 """The limit for the age of a report and of an unapplied entry. Reports take longer to spread in a large cluster."""
 SILENT_S = 2.0
 """The leader does not count a member as following if it has acknowledged nothing for this long."""
-LEADERLESS_S, MAX_LEADERLESS_S = 3.0, 4.0
+LEADERLESS_S = 3.0
+MAX_LEADERLESS_S = 4.0
 """A member is behind once it has spent this much more time without the leader than with it."""
 EXCESS_GAPS = 3
 """A member's link is lossy if its gaps in the leader's heartbeats exceed twice those of most others by this many."""
-LEADER_GAPS, MAX_LEADER_PAUSE_MS, BLAME_AGAIN_S = 4, 100, 3600.0
+LEADER_GAPS = 4
+MAX_LEADER_PAUSE_MS = 100
+BLAME_AGAIN_S = 3600.0
 """The leader's link is lossy if all others have this many gaps, unless it is overloaded. No other leader is blamed for
 BLAME_AGAIN_S, so that leadership does not circle in a network that is lossy everywhere.
 """
@@ -115,9 +122,12 @@ class HealthJudge:
 
     def __init__(self, stall_s: float) -> None:
         self._stall_s = stall_s
-        self._clock_s, self._assessed_s = 0.0, math.inf
-        self._leader, self._leads_since_s = "", 0.0
-        self._blamed_leader, self._blamed_s = "", -math.inf
+        self._clock_s = 0.0
+        self._assessed_s = math.inf
+        self._leader = ""
+        self._leads_since_s = 0.0
+        self._blamed_leader = ""
+        self._blamed_s = -math.inf
         self._records: dict[str, _Record] = {}
         self._commits: deque[tuple[int, float]] = deque(maxlen=MAX_COMMITS)
         """Increasing indexes, with the time at which a member first reported each as applied."""
@@ -132,7 +142,8 @@ class HealthJudge:
     ) -> Assessment:
         """Takes gossip's view and `RaftStatus.contacts`. Call it every SAMPLE_S."""
         step_s = min(max(0.0, now_s - self._assessed_s), MAX_STEP_S)
-        self._clock_s, self._assessed_s = self._clock_s + step_s, now_s
+        self._clock_s = self._clock_s + step_s
+        self._assessed_s = now_s
         self._records = {member: self._records.get(member) or _Record() for member in seen}
         limit_s = LATE_S + GOSSIP_S_PER_MEMBER * max(0, len(seen) - SMALL_CLUSTER)
         members: dict[str, Health] = {}
@@ -155,15 +166,18 @@ class HealthJudge:
             sorted(work.content.high_ms for work in works.values()),
         )
         if leader and leader != self._leader:
-            self._leader, self._leads_since_s = leader, self._clock_s
+            self._leader = leader
+            self._leads_since_s = self._clock_s
         are_gaps_current = self._clock_s - self._leads_since_s >= limit_s / 2  # else some are the previous leader's
         gaps = sorted(work.gaps for work in works.values())
         for member, load in loads.items():
-            record, work = self._records[member], load.work
+            record = self._records[member]
+            work = load.work
             change_s = step_s if following and member not in following else -step_s
             record.leaderless_s = min(max(0.0, record.leaderless_s + change_s), MAX_LEADERLESS_S)
             lag_s = max(0.0, self._lag_s(load.applied_index) - seen[member].load_age_s)
-            disk, progress = self._judge_disks(record, load, highs_ms), _judge_progress(record, lag_s, limit_s)
+            disk = self._judge_disks(record, load, highs_ms)
+            progress = _judge_progress(record, lag_s, limit_s)
             if work and are_gaps_current and not progress:
                 progress = self._judge_leaders_link(member, work, gaps) if member == leader else _judge_link(work, gaps)
             is_failing = bool(progress and progress.is_severe) or bool(disk and disk.is_severe)
@@ -196,7 +210,8 @@ class HealthJudge:
         )
 
     def _note_commit(self, index: int) -> None:
-        commits, first_s = self._commits, self._clock_s
+        commits = self._commits
+        first_s = self._clock_s
         while commits and commits[-1][0] >= index:  # it falls if the member that was ahead has gone
             first_s = commits.pop()[1]
         commits.append((index, first_s))
@@ -211,7 +226,8 @@ class HealthJudge:
             return None
         if leader != self._blamed_leader and self._clock_s - self._blamed_s < BLAME_AGAIN_S:
             return None
-        self._blamed_leader, self._blamed_s = leader, self._clock_s
+        self._blamed_leader = leader
+        self._blamed_s = self._clock_s
         return _Finding(Condition.BEHIND, "it leads, but all other members keep losing contact with it")
 
     def _judge_disks(self, record: _Record, load: Load, highs_ms: tuple[list[int], list[int]]) -> _Finding | None:
@@ -229,7 +245,8 @@ class HealthJudge:
         if found:
             if record.disk is None:
                 record.recovery_s = min(2 * record.recovery_s, MAX_RECOVERY_S) if well_s < RELAPSE_S else RECOVERY_S
-            record.disk, record.disk_at_s = found, self._clock_s
+            record.disk = found
+            record.disk_at_s = self._clock_s
             return found
         if record.disk is None or well_s >= record.recovery_s:
             record.disk = None
@@ -240,7 +257,8 @@ class HealthJudge:
         self, name: str, times: SyncTimes, highs_ms: list[int], floor_s: float, share: float
     ) -> _Finding | None:
         """`highs_ms` has the sorted times of all members, including this one. `share` scales the limits."""
-        usual_s, pending_s = times.usual_ms / 1000, times.pending_ms / 1000
+        usual_s = times.usual_ms / 1000
+        pending_s = times.pending_ms / 1000
         if usual_s < share * floor_s and pending_s < self._stall_s:
             return None
         majority_s = _of_most_others(highs_ms, times.high_ms) / 1000

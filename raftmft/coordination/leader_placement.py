@@ -10,7 +10,8 @@ from raftmft.coordination.swim import Load
 
 PATIENCE_S = 3.0
 """How long the leader must have been distant, and its successor suitable."""
-MIN_PAUSE_S, MAX_PAUSE_S = 10.0, 3600.0
+MIN_PAUSE_S = 10.0
+MAX_PAUSE_S = 3600.0
 """The time between one member's attempts doubles within these limits. It is reset after twice the maximum."""
 
 
@@ -20,7 +21,8 @@ class LeaderPlacement:
     def __init__(self) -> None:
         self._term = self._kept_term = -1
         self._suitable_since_s: dict[str, float] = {}
-        self._tried_s, self._pause_s = -math.inf, 0.0
+        self._tried_s = -math.inf
+        self._pause_s = 0.0
 
     def keep(self, term: int, distances: Distances) -> None:
         """Records that an administrator chose this member. If it is distant now, it leads for the rest of the term."""

@@ -19,7 +19,8 @@ SLOW_FACTOR = 4
 TYPICAL_BYTES = 1 << 20
 QUEUE_S = 0.03
 """How much traffic one connection may queue in front of a slow line. Linux allows up to twice as much."""
-MIN_WINDOW_BYTES, MAX_WINDOW_BYTES = 16 << 10, 200 << 10
+MIN_WINDOW_BYTES = 16 << 10
+MAX_WINDOW_BYTES = 200 << 10
 """The range of limits for socket buffers. By default, Linux lets a program ask for no more than 208 KiB."""
 
 
@@ -113,10 +114,12 @@ def map_lines(zones: Mapping[str, str], round_trips_s: Mapping[str, float], rate
     slow = frozenset(member for member, line in lines.items() if line.is_slower(fastest))
     ordered = sorted(lines, key=lambda member: lines[member].round_trip_s + lines[member].chunk_s * (member in slow))
     tiers: dict[str, int] = {}
-    tier, best = 0, lines[ordered[0]]
+    tier = 0
+    best = lines[ordered[0]]
     for member in ordered:
         if lines[member].is_slower(best) or is_farther(lines[member].round_trip_s, best.round_trip_s):
-            tier, best = tier + 1, lines[member]
+            tier = tier + 1
+            best = lines[member]
         if tier:
             tiers[member] = tier
     return LineMap(remote, tiers, slow)

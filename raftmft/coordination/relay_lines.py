@@ -12,7 +12,8 @@ from raftmft.coordination.swim import Load
 
 EVERY_S = 3.0
 """At most one line is measured within this time."""
-AGAIN_S, BUSY_BYTES_PER_S = 10.0, 64 << 10
+AGAIN_S = 10.0
+BUSY_BYTES_PER_S = 64 << 10
 """A known line is measured again after another relay and this time, once the member's clients exceed this rate."""
 
 

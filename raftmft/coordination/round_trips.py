@@ -14,7 +14,8 @@ from dataclasses import dataclass, field
 
 from raftmft.coordination.distance import differ, is_farther
 
-WINDOW, SPACING_S = 8, 0.35
+WINDOW = 8
+SPACING_S = 0.35
 """Samples less than SPACING_S apart count as one, so that a single pause cannot fill the window."""
 MAX_UNANSWERED = 32
 """How many pings to one member are remembered. An answer counts even if its probe has timed out."""
@@ -57,7 +58,8 @@ class RoundTrips:
         path = self._paths.get(member)
         if path is None or number not in path.sent_s:
             return
-        sample_s, samples_s = max(0.0, now_s - path.sent_s.pop(number) - held_s), path.samples_s
+        sample_s = max(0.0, now_s - path.sent_s.pop(number) - held_s)
+        samples_s = path.samples_s
         if now_s - path.sampled_s < SPACING_S:
             samples_s[-1] = min(samples_s[-1], sample_s)
         else:

@@ -97,7 +97,8 @@ def choose(
     )
 
     def is_worth_relaying(member: str) -> bool:
-        here, there = scored[self_id], scored[member]
+        here = scored[self_id]
+        there = scored[member]
         session = STANDARD_WEIGHT / weights[self_id]
         cost = RELAY_SHARE * min(1.0, there.charge) * (BUSY_SESSIONS + here.sessions)
         # The other member has probably kept as many sessions as this one since its report.
@@ -194,10 +195,12 @@ class Router:
     """
 
     def __init__(self, me: str, announce: Callable[[], None]) -> None:
-        self._me, self._announce = me, announce
+        self._me = me
+        self._announce = announce
         self._routed = Routed()
         self._arrivals = RecentCount(ARRIVALS_OVER_S)
-        self._burst, self._kept = RecentCount(SETTLE_S), RecentCount(SETTLE_S)
+        self._burst = RecentCount(SETTLE_S)
+        self._kept = RecentCount(SETTLE_S)
         self._announced = 0.0
 
     def arrivals(self, now: float) -> tuple[int, int]:
@@ -213,7 +216,8 @@ class Router:
         delays_s: Mapping[str, float] | None = None,
     ) -> str | None:
         """Like `choose`, and counts the session as routed. `loads` has this member's current load."""
-        routed, mine = self._routed.counts(loads, now), loads[self._me]
+        routed = self._routed.counts(loads, now)
+        mine = loads[self._me]
         if mine.activity is not None and mine.sessions <= mine.activity.idle_sessions:
             routed.pop(self._me, None)  # They have ended, and relaying one session after the other would gain nothing.
         chosen = choose(members, loads, routed, self._me, leader, self._kept.at(now), delays_s)
@@ -247,7 +251,8 @@ class Routed:
 
     def note(self, member: str, reported_sessions: int, now: float) -> None:
         """Records that a session was routed to `member`, whose last report counted `reported_sessions`."""
-        floors, count = self._floors.setdefault(member, deque()), self._count.get(member, 0)
+        floors = self._floors.setdefault(member, deque())
+        count = self._count.get(member, 0)
         floor = reported_sessions - count  # relative to the count, so that later sessions raise it
         while floors and floors[-1][1] <= floor:
             floors.pop()

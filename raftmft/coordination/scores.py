@@ -24,11 +24,14 @@ RELAXED = 0.5
 """Pressure up to this does not delay a session, and does not affect the score."""
 BUSY_SESSIONS = 4.0
 """The charge for full pressure in a cluster without sessions."""
-SATURATED, TYPICAL_AT_MOST, SATURATED_FACTOR = 0.8, 0.5, 3.0
+SATURATED = 0.8
+TYPICAL_AT_MOST = 0.5
+SATURATED_FACTOR = 3.0
 """The charge is multiplied for a member whose busyness is SATURATED while half of the members have CPU to spare."""
 FULL_LAG_MS = 200
 """The average lag of an event loop that counts as full pressure."""
-LEADER_SHARE_PER_MEMBER, MAX_LEADER_SHARE = 0.25, 2.0
+LEADER_SHARE_PER_MEMBER = 0.25
+MAX_LEADER_SHARE = 2.0
 """The leader's additional charge grows with each member beyond two, because more clients wait for it, and more members
 can take its sessions.
 """
@@ -126,11 +129,14 @@ class RecentCount:
     """Counts events, each of which fades with the time constant `over_s`. Times are from any monotonic clock."""
 
     def __init__(self, over_s: float) -> None:
-        self._over_s, self._count, self._at = over_s, 0.0, -math.inf
+        self._over_s = over_s
+        self._count = 0.0
+        self._at = -math.inf
 
     def add(self, now: float) -> None:
         """Records an event."""
-        self._count, self._at = self.at(now) + 1, now
+        self._count = self.at(now) + 1
+        self._at = now
 
     def at(self, now: float) -> float:
         """Returns the count."""

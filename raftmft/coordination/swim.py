@@ -39,7 +39,8 @@ MAX_RUMOURS = 5
 """The number of records that always fit in one datagram (wire/gossip.py), including the sender's own."""
 RUMOUR_FACTOR = 3
 """Each member sends a rumor RUMOUR_FACTOR * ceil(log2(members + 1)) times."""
-NEIGHBOUR_EVERY, SMALL_CLUSTER = 3, 5
+NEIGHBOUR_EVERY = 3
+SMALL_CLUSTER = 5
 MAX_RELAYS = 256
 """The limit on unanswered pings sent on behalf of other members. The oldest is dropped first."""
 STARTING_GRACE_S = 3.0
@@ -329,7 +330,9 @@ class Membership:
         """
         self.me = me
         self.incarnation = max(1, min(incarnation, MAX_INCARNATION - (1 << 32)))
-        self._chance, self._timing, self._round_trip_s = chance, timing or Timing(), round_trip_s
+        self._chance = chance
+        self._timing = timing or Timing()
+        self._round_trip_s = round_trip_s
         self._load: Load | None = None
         self._load_seq = 0
         self._peers: dict[str, _Peer] = {}
@@ -360,7 +363,8 @@ class Membership:
 
     def set_load(self, load: Load) -> None:
         """Sets the load that this member reports."""
-        self._load, self._load_seq = load, self._load_seq + 1
+        self._load = load
+        self._load_seq = self._load_seq + 1
         self._events.append(Event(self.me, "load"))
 
     # --- queries and protocol steps ---------------------------------------------------------------
@@ -391,7 +395,8 @@ class Membership:
 
     def take_events(self) -> list[Event]:
         """Returns the events since the last call, in order."""
-        events, self._events = self._events, []
+        events = self._events
+        self._events = []
         return events
 
     def tick(self, now: float) -> Outgoing:
@@ -461,7 +466,8 @@ class Membership:
             self._probe = None
             return
         message = self.ping(target)
-        timeout_s, round_trip_s = self._timing.ack_timeout_s, self._round_trip_s(target)
+        timeout_s = self._timing.ack_timeout_s
+        round_trip_s = self._round_trip_s(target)
         extension_s = min(round_trip_s, MAX_PROBE_EXTENSION_S) if round_trip_s > timeout_s / 2 else 0.0
         self._next_probe += extension_s
         self._probe = _Probe(target, message.number, self._clock + timeout_s + extension_s, self._next_probe)
@@ -534,13 +540,16 @@ class Membership:
             return
         if (rumour.incarnation, rumour.state) > (peer.incarnation, peer.state):
             if rumour.incarnation > peer.incarnation:
-                peer.load, peer.load_version = None, (rumour.incarnation, -1)  # the load was from an earlier run
+                peer.load = None  # the load was from an earlier run
+                peer.load_version = (rumour.incarnation, -1)
                 if self._probe is not None and self._probe.target == rumour.member:
                     self._probe.answered = True  # the probe went to an earlier run; the new one is alive
             self._become(rumour.member, peer, rumour.state, rumour.incarnation)
         version = (rumour.incarnation, rumour.load_seq)
         if rumour.load is not None and version > peer.load_version:
-            peer.load, peer.load_version, peer.load_at = rumour.load, version, self._clock
+            peer.load = rumour.load
+            peer.load_version = version
+            peer.load_at = self._clock
             self._reports[rumour.member] = 0
             self._events.append(Event(rumour.member, "load"))
 
@@ -548,7 +557,8 @@ class Membership:
         changed = state is not peer.state
         if State.DEAD in (state, peer.state):
             self._urgent[member] = 0
-        peer.state, peer.incarnation = state, incarnation
+        peer.state = state
+        peer.incarnation = incarnation
         self._suspects.pop(member, None)
         if state is State.SUSPECT:
             self._suspects[member] = peer

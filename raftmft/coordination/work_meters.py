@@ -16,10 +16,13 @@ MAX_STEP_S = 2 * SAMPLE_S
 """The most time that counts between two samples, so that a pause of this process is not blamed on a disk or a peer."""
 WINDOW_STALLS = 1.5
 """The window as a multiple of `stall_s`. A single delay that is too short for a stall does not reach `usual_ms`."""
-PROBE_EVERY_S, PROBE_AGAIN_S, QUICK_S = 2.0, 0.25, 0.05
+PROBE_EVERY_S = 2.0
+PROBE_AGAIN_S = 0.25
+QUICK_S = 0.05
 """A disk is probed if it has completed no sync for the first time, or the second if its last sync was not quick."""
 PAUSE_SAMPLES = 240
-GAP_S, GAPS_OVER_S = 0.35, 15.0
+GAP_S = 0.35
+GAPS_OVER_S = 15.0
 """A longer silence of the leader is a gap, and counts for the second time."""
 
 
@@ -29,7 +32,9 @@ class SyncMeter:
     def __init__(self, stall_s: float) -> None:
         count = math.ceil(WINDOW_STALLS * stall_s / SAMPLE_S)
         self._samples = deque([0.0] * count, maxlen=count)
-        self._ended_s, self._took_s, self._pending_s = -math.inf, 0.0, 0.0
+        self._ended_s = -math.inf
+        self._took_s = 0.0
+        self._pending_s = 0.0
 
     def sample(self, last_sync: tuple[float, float], pending_s: float, bulk_s: float = 0.0) -> SyncTimes:
         """Takes the end and the duration of the last completed sync, and the age of the oldest one in progress.
@@ -39,7 +44,8 @@ class SyncMeter:
         self._ended_s, self._took_s = last_sync
         self._pending_s = min(max(pending_s, bulk_s), self._pending_s + MAX_STEP_S)
         self._samples.append(max(self._took_s, min(pending_s, self._pending_s)))
-        ordered, quarter = sorted(self._samples), len(self._samples) // 4
+        ordered = sorted(self._samples)
+        quarter = len(self._samples) // 4
         high_s = max(ordered[-1 - quarter], self._took_s, self._pending_s)
         return SyncTimes(round(1000 * ordered[quarter]), round(1000 * high_s), round(1000 * self._pending_s))
 

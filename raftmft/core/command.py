@@ -98,7 +98,9 @@ def command(
 
     def declare(cls: type[_C]) -> type[_C]:
         declared = dataclass(frozen=True, slots=True)(cls)
-        declared.wire_number, declared.feature_level, declared.frees = wire_number, feature_level, frees
+        declared.wire_number = wire_number
+        declared.feature_level = feature_level
+        declared.frees = frees
         declared.in_plan = in_plan
         return declared
 

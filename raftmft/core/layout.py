@@ -10,7 +10,8 @@ from dataclasses import KW_ONLY, dataclass
 from typing import NamedTuple
 
 CHAIN_MODULUS = (1 << 40) - 87
-SPAN_BITS, STAMP_LIMIT = 12, 1 << 62
+SPAN_BITS = 12
+STAMP_LIMIT = 1 << 62
 
 
 @dataclass(frozen=True, slots=True)

@@ -19,7 +19,8 @@ from raftmft.core.state import State
 MAX_PREFIX_BYTES = 48
 MAX_KEYS = 64
 """An item that would have more keys gets fewer and less selective ones."""
-MAX_CACHED_SCOPES, MAX_CACHED_ROWS = 4096, 8
+MAX_CACHED_SCOPES = 4096
+MAX_CACHED_ROWS = 8
 Key = tuple[bytes, bytes]
 Items = Callable[[], Iterable[tuple[str, Iterable[Key]]]]
 _ANY = b""
@@ -39,7 +40,10 @@ class Lookup:
     """The index of one kind of item. `items` returns the name and the keys of each stored item."""
 
     def __init__(self, state: State, settings: Settings, kind: str, items: Items) -> None:
-        self._state, self._settings, self._kind, self._items = state, settings, kind, items
+        self._state = state
+        self._settings = settings
+        self._kind = kind
+        self._items = items
         self._cached: dict[bytes, list[tuple[bytes, str]]] = {}
         self._in_memory: sqlite3.Connection | None = None
         self._is_built = False

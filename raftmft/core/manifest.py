@@ -81,7 +81,8 @@ class Manifest:
             return f"depth must be 0, 1 or 2 and ids bytes, not {self.depth!r}"
         chunks = chunk_count(self.size)
         listed = indexed(chunks, self.depth)
-        index, data = index_count(listed), chunks - listed
+        index = index_count(listed)
+        data = chunks - listed
         if (
             index > INLINE_IDS
             or data > INLINE_IDS

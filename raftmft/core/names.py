@@ -88,7 +88,8 @@ def numbered(name: bytes, number: int) -> bytes:
     """Returns a name like "report (2).pdf", for a file whose own name is in use."""
     extension = _EXTENSION.search(name)
     assert extension is not None, "the pattern matches the end of any name"
-    stem, ending = _NUMBER.sub(b"", name[: extension.start()]), b" (%d)%b" % (number, extension[0])
+    stem = _NUMBER.sub(b"", name[: extension.start()])
+    ending = b" (%d)%b" % (number, extension[0])
     size = MAX_NAME_BYTES - len(ending)
     while 0 < size < len(stem) and stem[size] & 0xC0 == 0x80:  # a UTF-8 sequence must not be split
         size -= 1

@@ -188,10 +188,14 @@ def _one_of(*words: str) -> Callable[[str], str]:
 
 
 GC_AUDIT_KEY = "gc.audit_days"
-KEEPALIVE_KEY, SCRUB_KEY, REPAIR_KEY = "session.keepalive_s", "scrub.days", "repair.after_s"
+KEEPALIVE_KEY = "session.keepalive_s"
+SCRUB_KEY = "scrub.days"
+REPAIR_KEY = "repair.after_s"
 REPAIR_RATE_KEY = "repair.rate"
-LENGTH_KEY, KINDS_KEY = "password.min_length", "password.kinds"
-CHOSEN_LENGTH_KEY, DEFAULT_CHOSEN_LENGTH = "password.min_chosen_length", 12
+LENGTH_KEY = "password.min_length"
+KINDS_KEY = "password.kinds"
+CHOSEN_LENGTH_KEY = "password.min_chosen_length"
+DEFAULT_CHOSEN_LENGTH = 12
 QUEUE_KEY = "rules.max_queue"
 BATCH_WAIT_KEY = "rules.batch_wait_s"
 DIRECTORIES_KEY = "quota.max_directories"
@@ -199,36 +203,60 @@ TEMPORARY_KEY = "upload.temporary_names"
 IDLE_KEY = "panel.idle_s"
 KEEP_RECORDS_KEY = "audit.keep_records"
 DELETE_AFTER_KEY = "audit.delete_after_s"
-AS2_KEEP_MESSAGES_KEY, AS2_KEEP_CONTENT_KEY = "as2.keep_messages_s", "as2.keep_content_s"
+AS2_KEEP_MESSAGES_KEY = "as2.keep_messages_s"
+AS2_KEEP_CONTENT_KEY = "as2.keep_content_s"
 HOSTS_KEY = "rules.allowed_hosts"
-SESSIONS_KEY, UPLOAD_KEY, DOWNLOAD_KEY = "limit.sessions", "limit.upload_rate", "limit.download_rate"
-BAN_AFTER_KEY, WINDOW_KEY, BAN_KEY, ALWAYS_KEY = "guess.ban_after", "guess.window_s", "guess.ban_s", "guess.always"
-ENCRYPTION_KEY, ON, OFF = "content.encryption", "on", "off"
-OPENS_KEY, OPENS_SINCE = "audit.opens", "opens_since"
-STRICT, JOURNALED, RELAXED = "strict", "journaled", "relaxed"
+SESSIONS_KEY = "limit.sessions"
+UPLOAD_KEY = "limit.upload_rate"
+DOWNLOAD_KEY = "limit.download_rate"
+BAN_AFTER_KEY = "guess.ban_after"
+WINDOW_KEY = "guess.window_s"
+BAN_KEY = "guess.ban_s"
+ALWAYS_KEY = "guess.always"
+ENCRYPTION_KEY = "content.encryption"
+ON = "on"
+OFF = "off"
+OPENS_KEY = "audit.opens"
+OPENS_SINCE = "opens_since"
+STRICT = "strict"
+JOURNALED = "journaled"
+RELAXED = "relaxed"
 INLINE_KEY = "upload.inline"
 SYMLINKS_KEY = "symlinks.create"
 VOTERS_KEY = "raft.max_voters"
 PROTOCOLS_KEY = "login.protocols"
 PASSWORD_CACHE_KEY = "password.cache_s"
-READS_KEY, LEASED = "reads.mode", "leased"
-TRANSPORT_KEY, DIRECT = "replication.transport", "direct"
+READS_KEY = "reads.mode"
+LEASED = "leased"
+TRANSPORT_KEY = "replication.transport"
+DIRECT = "direct"
 PUBLIC_ADDRESS_KEY = "sftp.public_address"
-LINK_DAYS_KEY, LINK_MAIL_KEY = "links.max_days", "links.mail_rule"
-MAIL_USER_KEY, MAIL_ADDRESS_KEY = "mail.per_user", "mail.per_address"
+LINK_DAYS_KEY = "links.max_days"
+LINK_MAIL_KEY = "links.mail_rule"
+MAIL_USER_KEY = "mail.per_user"
+MAIL_ADDRESS_KEY = "mail.per_address"
 PUBLIC_URL_KEY = "https.public_url"
 HTTPS_PROXIES_KEY = "https.trusted_proxies"
 SITE_NAME_KEY = "https.site_name"
-USER_IDLE_KEY, SELF_SERVICE_KEY = "https.idle_s", "https.self_service"
+USER_IDLE_KEY = "https.idle_s"
+SELF_SERVICE_KEY = "https.self_service"
 PASSWORD_RESET_KEY = "https.password_reset"
-FTP_PLAIN_KEY, FTP_ACTIVE_KEY, FTP_REUSE_KEY = "ftp.plain_networks", "ftp.active_mode", "ftp.require_session_reuse"
-FTP_CAS_KEY, FTP_CERTIFICATES_KEY = "ftp.client_cas", "ftp.require_client_certificate"
-FTP_ADDRESS_KEY, FTP_NUL_KEY = "ftp.public_address", "ftp.ascii_allows_nul"
+FTP_PLAIN_KEY = "ftp.plain_networks"
+FTP_ACTIVE_KEY = "ftp.active_mode"
+FTP_REUSE_KEY = "ftp.require_session_reuse"
+FTP_CAS_KEY = "ftp.client_cas"
+FTP_CERTIFICATES_KEY = "ftp.require_client_certificate"
+FTP_ADDRESS_KEY = "ftp.public_address"
+FTP_NUL_KEY = "ftp.ascii_allows_nul"
 FTP_ROUTING_KEY = "ftp.routing"
-FTP_UPLOAD_WAIT_KEY, FTP_BLOCK_WAIT_KEY, MAX_FTP_WAIT_S = "ftp.upload_wait_s", "ftp.block_wait_s", 900
-AS2_ENABLED_KEY, AS2_URL_KEY = "as2.enabled", "as2.url"
+FTP_UPLOAD_WAIT_KEY = "ftp.upload_wait_s"
+FTP_BLOCK_WAIT_KEY = "ftp.block_wait_s"
+MAX_FTP_WAIT_S = 900
+AS2_ENABLED_KEY = "as2.enabled"
+AS2_URL_KEY = "as2.url"
 TLS_CIPHERS_KEY = "tls.ciphers"
-TOTP_KEY, TRASH_KEY = "login.totp_required", "trash.default_s"
+TOTP_KEY = "login.totp_required"
+TRASH_KEY = "trash.default_s"
 TRASH_LIMIT_KEY = "trash.default_max_bytes"
 
 OPTIONS: dict[str, Option] = {
@@ -902,7 +930,9 @@ class Options:
     """Reads the cluster options and applies ConfigSet."""
 
     def __init__(self, state: State, settings: Settings, audit: AuditWriter) -> None:
-        self._state, self._settings, self._audit = state, settings, audit
+        self._state = state
+        self._settings = settings
+        self._audit = audit
         self._values: dict[str, Any] = {}
         self.guards: dict[str, Callable[[Any, str], bool]] = {}
         """Called with an option's new value and the actor. False means that the change awaits a second keeper."""
@@ -983,7 +1013,8 @@ class Options:
     # --- apply ---------------------------------------------------------------------------------------------------
     def set(self, command: ConfigSet) -> dict[str, Any]:
         """Sets an option, or resets it to its default if the value is ""."""
-        key, text = command.key, command.value
+        key = command.key
+        text = command.value
         if not self._settings.is_bootstrapped:
             raise Refuse(Code.INVALID, "the cluster is not made yet; try again in a moment")
         # Below its level, an option must get the same rejection as from older programs, because members compare

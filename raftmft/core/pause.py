@@ -38,7 +38,8 @@ NOTICE = (
     "delete and send."
 )
 NOT_PAUSED = "the cluster is not paused, so there is nothing to resume; see raftmft status"
-MAX_SOURCE_CHARS, MAX_SNAPSHOT_CHARS = 300, 80
+MAX_SOURCE_CHARS = 300
+MAX_SNAPSHOT_CHARS = 80
 
 
 @dataclass(frozen=True, slots=True)
@@ -83,8 +84,12 @@ class RestorePause:
     def __init__(
         self, context: Context, rules: RulesDomain, retention: Retention, abandon_jobs: Callable[[], object]
     ) -> None:
-        self._state, self._settings, self._audit = context.state, context.settings, context.audit
-        self._rules, self._retention, self._abandon_jobs = rules, retention, abandon_jobs
+        self._state = context.state
+        self._settings = context.settings
+        self._audit = context.audit
+        self._rules = rules
+        self._retention = retention
+        self._abandon_jobs = abandon_jobs
         self.handlers: Handlers = {ClusterPause: self._pause, ClusterResume: self._resume}
 
     def current(self) -> Pause | None:
@@ -96,7 +101,8 @@ class RestorePause:
         return bool(self._retention.policies.rows("SELECT 1 FROM policies WHERE holds OR write_once_s LIMIT 1"))
 
     def _pause(self, command: ClusterPause) -> dict[str, Any]:
-        source, snapshot = clipped(command.source, MAX_SOURCE_CHARS), clipped(command.snapshot, MAX_SNAPSHOT_CHARS)
+        source = clipped(command.source, MAX_SOURCE_CHARS)
+        snapshot = clipped(command.snapshot, MAX_SNAPSHOT_CHARS)
         self._store(
             Pause(
                 self._state.now_ms,

@@ -4,7 +4,9 @@ from collections.abc import Iterable
 
 from raftmft.core.command import PULL_JOBS, RELEASE_0_5
 
-SFTP, HTTPS, FTPS = "sftp", "https", "ftps"
+SFTP = "sftp"
+HTTPS = "https"
+FTPS = "ftps"
 PROTOCOLS = (SFTP, HTTPS, FTPS)
 """What clients log in with. SFTP includes scp, because both use the same SSH login. FTPS includes plain FTP."""
 AS2 = "as2"

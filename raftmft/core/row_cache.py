@@ -119,11 +119,13 @@ class RowCache:
 
     def activate_for(self, tables: frozenset[str]) -> None:
         """Starts caching, without creating triggers. `tables` are those that the connection can read."""
-        self.is_active, self.may_have_rows.watched = True, tables.intersection(USUALLY_EMPTY)
+        self.is_active = True
+        self.may_have_rows.watched = tables.intersection(USUALLY_EMPTY)
 
     def deactivate(self) -> None:
         """Stops caching until the next `activate`. Call it before the layout of the database changes."""
-        self.is_active, self.may_have_rows.watched = False, frozenset()
+        self.is_active = False
+        self.may_have_rows.watched = frozenset()
         self.forget()
 
     def forget(self) -> None:

@@ -75,7 +75,8 @@ class State:
 
     def reopen(self, db: sqlite3.Connection) -> None:
         """Switches to another database. References to this State stay valid, but references to the old `db` do not."""
-        self.db, self.cache = db, RowCache(db)
+        self.db = db
+        self.cache = RowCache(db)
         (
             self.applied,
             self.now_ms,
@@ -87,7 +88,8 @@ class State:
         ) = db.execute(
             "SELECT applied, time_ms, next_sweep_ms, next_uid, audit_count, audit_head, chain FROM clock"
         ).fetchone()
-        self.index, self.stamp_ms = self.applied, 0
+        self.index = self.applied
+        self.stamp_ms = 0
         self.access_ms = self.now_ms
         self.audit_rows: list[tuple[Any, ...]] = []
         """The audit records of this batch, which `save` inserts."""

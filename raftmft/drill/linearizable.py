@@ -71,7 +71,8 @@ def _search(operations: list[Operation], initial: int) -> str | None:
     read = {op.value for op in operations if not op.writes}
     stack = [(0, initial)]
     tried: set[tuple[int, int]] = set()
-    deepest, deepest_value = 0, initial
+    deepest = 0
+    deepest_value = initial
     steps = 0
     while stack:
         done, value = stack.pop()
@@ -90,7 +91,8 @@ def _search(operations: list[Operation], initial: int) -> str | None:
             continue
         tried.add((done, value))
         if done.bit_count() > deepest.bit_count():
-            deepest, deepest_value = done, value
+            deepest = done
+            deepest_value = value
         if steps > MAX_STEPS:
             raise Undecided(f"a history of {len(operations)} operations took more than {MAX_STEPS} steps")
         unread = done

@@ -18,7 +18,8 @@ from raftmft.core.names import MAX_PATH_BYTES, text_of
 from raftmft.text.amounts import size_text
 from raftmft.text.display import clipped
 
-SAMPLE_FILES, SAMPLE_BYTES = 100, 1 << 30
+SAMPLE_FILES = 100
+SAMPLE_BYTES = 1 << 30
 """The limits of the default sample. The large and the small file are added to it."""
 MAX_FAILURES = 20
 """Reading stops after this many files have failed, because each may take a while to fail."""
@@ -64,7 +65,9 @@ class Sample:
     """
 
     def __init__(self, state: sqlite3.Connection, percent: int | None) -> None:
-        self._state, self._ids, self.size = state, array("q"), 0
+        self._state = state
+        self._ids = array("q")
+        self.size = 0
         always = self._large_and_small() | (self._usual() if percent is None else set())
         for number, size in state.execute(
             f"SELECT id, size {_FILES} AND (id IN ({','.join('?' * len(always))}) OR abs(random() % 100) < ?) "
@@ -102,7 +105,8 @@ class Sample:
         return {*large, *first("size > 0 ORDER BY size")}
 
     def _usual(self) -> set[int]:
-        chosen, left = set(), SAMPLE_BYTES
+        chosen = set()
+        left = SAMPLE_BYTES
         for number, size in self._state.execute(f"SELECT id, size {_FILES} ORDER BY random() LIMIT ?", (SAMPLE_FILES,)):
             if size <= left:
                 chosen.add(number)

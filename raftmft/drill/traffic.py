@@ -20,8 +20,11 @@ from raftmft.bench.session import Refused, Session, SessionLost
 from raftmft.drill.linearizable import NEVER, Operation
 from raftmft.protocols.ssh.sftp.status import NO_SUCH_FILE
 
-USUAL_RATE, MAX_SESSIONS, SESSION_LIMIT_S = 4, 40, 30.0
-FILES_EACH, REGISTERS = 4, 2
+USUAL_RATE = 4
+MAX_SESSIONS = 40
+SESSION_LIMIT_S = 30.0
+FILES_EACH = 4
+REGISTERS = 2
 SIZES = (*(4 << 10,) * 15, *(100 << 10,) * 5, 1_200_000)
 NO_CONNECTION = "ssh: connect to host"
 NOBODY_WROTE = -2
@@ -53,7 +56,9 @@ class Traffic:
     """`commands` has an ssh command line per address. `folder` must be new. `rate` is in sessions per second."""
 
     def __init__(self, commands: Sequence[Sequence[str]], folder: str, rate: int = USUAL_RATE) -> None:
-        self.commands, self._folder, self._rate = commands, folder, rate
+        self.commands = commands
+        self._folder = folder
+        self._rate = rate
         self.record = Record()
         self.sessions: list[asyncio.Task[None]] = []
 
@@ -75,7 +80,9 @@ class Traffic:
 
     async def damage(self) -> tuple[list[str], list[str]]:
         """Reads all files back. Returns the lost (acknowledged, but not intact) and torn (partly visible) ones."""
-        record, lost, torn = self.record, list[str](), list[str]()
+        record = self.record
+        lost = list[str]()
+        torn = list[str]()
         async with self._session(1) as session:
             for path, size in (record.stored | record.doubtful).items():
                 try:
@@ -114,7 +121,8 @@ class Traffic:
         record.acknowledged.append(time.monotonic())
 
     async def _write_register(self, session: Session, key: int, value: int) -> None:
-        called, returned = time.monotonic(), NEVER
+        called = time.monotonic()
+        returned = NEVER
         try:
             await session.write(self._register(key), b"%d" % value)
             self.record.acknowledged.append(returned := time.monotonic())
@@ -123,7 +131,8 @@ class Traffic:
 
     async def _read_registers(self, session: Session) -> None:
         for key in range(REGISTERS):
-            called, data = time.monotonic(), b""
+            called = time.monotonic()
+            data = b""
             try:
                 data = await session.read(self._register(key))
             except Refused as refusal:

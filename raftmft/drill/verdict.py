@@ -57,7 +57,8 @@ def judge(
         disorder = violation(record.history)
     except Undecided as undecided:
         disorder = f"linearizability could not be decided: {undecided}"
-    failed, seconds = record.failures.total(), Counter(int(at - record.began) for at in times)
+    failed = record.failures.total()
+    seconds = Counter(int(at - record.began) for at in times)
     reasons = [
         *errors,
         *(

@@ -140,7 +140,8 @@ class Feature:
     """The checks of its items. The node runs them, and reports when they are overdue."""
 
     def __init__(self, node: Node) -> None:
-        self._node, self._machine = node, node.state.machine
+        self._node = node
+        self._machine = node.state.machine
 
     def tasks(self) -> list[Task]:
         """Returns the background tasks, which start once the node can propose commands."""
@@ -233,7 +234,8 @@ class FeatureSet:
     """The features of one node. Each is created when it is first needed, so that one can use another."""
 
     def __init__(self, node: Node, kinds: FeatureKinds) -> None:
-        self._node, self.kinds = node, kinds
+        self._node = node
+        self.kinds = kinds
         self._created: dict[type[Feature], Feature] = {}
 
     def get(self, kind: type[F]) -> F:

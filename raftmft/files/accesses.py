@@ -18,7 +18,9 @@ class Accesses:
     """The accesses of one channel's operations. Each method returns None if the operation has to run alone."""
 
     def __init__(self, user: UserSession, parts: SessionParts) -> None:
-        self._user, self._inline, self._pace = user, parts.inline, parts.upload_pace
+        self._user = user
+        self._inline = parts.inline
+        self._pace = parts.upload_pace
 
     def look(self, path: bytes) -> Access | None:
         """For `stat`, `real_path` and `read_link`."""

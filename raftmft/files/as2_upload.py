@@ -48,8 +48,12 @@ class MessageUpload:
         arrival: Arrival,
         build_mdn: Callable[[bool], Awaitable[Proof | None]],
     ) -> None:
-        self._files, self._directory, self._arrival, self._build_mdn = files, directory, arrival, build_mdn
-        self._parts, self._session = files.parts(), files.user.id
+        self._files = files
+        self._directory = directory
+        self._arrival = arrival
+        self._build_mdn = build_mdn
+        self._parts = files.parts()
+        self._session = files.user.id
         self._ask = self._parts.lookup.ask
         files.keeps_partials = False
 
@@ -58,7 +62,8 @@ class MessageUpload:
 
         Raises one of FILE_ERRORS, and reports it for the audit log. After a cancellation, the message may be stored.
         """
-        parts, began_s = self._parts, time.monotonic()
+        parts = self._parts
+        began_s = time.monotonic()
         parts.begin()
         try:
             try:

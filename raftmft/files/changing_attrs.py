@@ -26,7 +26,9 @@ class AttrSetter:
     """The part of a FileSession that sets attributes. `new_upload` opens an upload that the node has begun."""
 
     def __init__(self, lookup: Lookup, user: UserSession, new_upload: Callable[[Begun, Path], Upload]) -> None:
-        self._lookup, self._user, self._new_upload = lookup, user, new_upload
+        self._lookup = lookup
+        self._user = user
+        self._new_upload = new_upload
 
     async def at_path(self, path: Path, attrs: FileAttrs) -> None:
         """Sets the attributes of what a path leads to."""

@@ -81,7 +81,8 @@ async def sync(lookup: Lookup, upload: Upload) -> None:
 
 async def _publish(lookup: Lookup, upload: Upload, *, goes_on: bool = False) -> Upload:
     """Publishes the upload, rebasing it if necessary. Returns `upload`, or a rebased copy that the caller must close."""
-    latest, attempt = upload, 0
+    latest = upload
+    attempt = 0
     while True:
         try:
             await latest.publish(goes_on=goes_on)
@@ -96,7 +97,8 @@ async def _publish(lookup: Lookup, upload: Upload, *, goes_on: bool = False) -> 
                 if latest is not upload:
                     latest.close()
                 raise
-        before, attempt = latest, attempt + 1
+        before = latest
+        attempt = attempt + 1
         try:
             latest = await _rebase(lookup, before)
         finally:

@@ -74,7 +74,8 @@ async def copy(lookup: Lookup, source: ReadFile | WriteHandle, target: Upload, r
 
 
 async def _copy_range(source: ReadFile | WriteHandle, start: int, end: int, target: Upload, at: int) -> None:
-    delta, shared = at - start, 0
+    delta = at - start
+    shared = 0
     while start < end:
         slot, position = divmod(start, CHUNK_SIZE)
         count = min(CHUNK_SIZE - position, end - start)

@@ -69,7 +69,8 @@ class DigestService:
     """Computes digests for all sessions of one worker, one chunk at a time."""
 
     def __init__(self, link: NodeLink, reader: ChunkReader) -> None:
-        self._link, self._reader = link, reader
+        self._link = link
+        self._reader = reader
         self._threads = ThreadPoolExecutor(1, "digest")
 
     async def compute(self, session: int, source: Source, request: DigestRequest) -> tuple[str, bytes]:
@@ -133,8 +134,10 @@ class _Blocks:
     """Hashes consecutive blocks of `size` bytes, or all input if `size` is 0. `feed` is called in a thread."""
 
     def __init__(self, new: Callable[[], _Hash], size: int) -> None:
-        self._new, self._size = new, size
-        self._hash, self._left = new(), size
+        self._new = new
+        self._size = size
+        self._hash = new()
+        self._left = size
         self._done = bytearray()
 
     def feed(self, piece: memoryview) -> None:
@@ -143,7 +146,8 @@ class _Blocks:
             self._hash.update(piece[: self._left])
             piece = piece[self._left :]
             self._done += self._hash.digest()
-            self._hash, self._left = self._new(), self._size
+            self._hash = self._new()
+            self._left = self._size
         self._hash.update(piece)
         self._left -= len(piece)
 

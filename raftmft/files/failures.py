@@ -131,7 +131,8 @@ class FailureReporter:
     """Reports the failures of one channel of a login. Its methods raise nothing."""
 
     def __init__(self, link: NodeLink, user: UserSession) -> None:
-        self._link, self._user = link, user
+        self._link = link
+        self._user = user
         self.interruption = "the client disconnected before the upload was complete"
         """The message for an interrupted upload."""
 
@@ -176,21 +177,30 @@ class FailureReporter:
         if isinstance(upload, InlineHandle):
             if error is None and upload.is_synced:
                 return None
-            error, size, number = upload.failure or error, upload.size, 0
+            error = upload.failure or error
+            size = upload.size
+            number = 0
         else:
-            error, size, number = upload.saves.failure or error, max(upload.size, upload.refused_size), upload.id
+            error = upload.saves.failure or error
+            size = max(upload.size, upload.refused_size)
+            number = upload.id
             if error is None and not upload.is_changed:
                 return None
         if error is not None and reason_of(error) != LOST:
-            reason, message = reason_of(error), message_of(error)
+            reason = reason_of(error)
+            message = message_of(error)
         elif is_aborted:
-            reason, message = "error", "the client reported that it could not send the whole file"
+            reason = "error"
+            message = "the client reported that it could not send the whole file"
         elif end_reason := self._user.login.end_reason:
-            reason, message = LOST, f"the session ended before the upload was complete: {end_reason}"
+            reason = LOST
+            message = f"the session ended before the upload was complete: {end_reason}"
         elif isinstance(error, Refused):
-            reason, message = LOST, "the session ended before the upload was complete"
+            reason = LOST
+            message = "the session ended before the upload was complete"
         else:
-            reason, message = LOST, self.interruption
+            reason = LOST
+            message = self.interruption
         return OperationFailed(self._user.id, UPLOAD, upload.path, reason, message, size, number)
 
     async def send(self, report: OperationFailed | None) -> None:

@@ -57,22 +57,30 @@ class ReadFile:
     """A published version that is open for reading."""
 
     def __init__(self, link: NodeLink, reader: ChunkReader, session: int, opened: Opened, path: Path = ()) -> None:
-        self.size, self.path = opened.content.size, path
+        self.size = opened.content.size
+        self.path = path
         self.attrs: FileAttrs = attrs_of(opened.entry)
-        self.file, self.open, self.digest = opened.file, opened.open, opened.digest
+        self.file = opened.file
+        self.open = opened.open
+        self.digest = opened.digest
         self.version = opened.version
         self.digests: dict[str, str] = dict(opened.digests)
         """The known digests of the whole content, in hex, by algorithm."""
         if self.digest:
             self.digests["blake3"] = self.digest
-        self._link, self._session = link, session
+        self._link = link
+        self._session = session
         self.content = Content(reader, opened.content, places_of(opened.places))
         self.is_checksum_only = opened.checksum_only
         """Set for the sender's own upload if a rule has taken it, or if the sender may not download it."""
-        self._bytes, self._ranges, self._has_met_end = 0, Ranges(), False
-        self.is_ok, self.began_s = True, time.monotonic()
+        self._bytes = 0
+        self._ranges = Ranges()
+        self._has_met_end = False
+        self.is_ok = True
+        self.began_s = time.monotonic()
         self._next = self._users = 0
-        self._read_s, self._ending = self.began_s, ""
+        self._read_s = self.began_s
+        self._ending = ""
         if self.size <= MAX_FETCHED_AT_OPEN and opened.places == [None] and not self.is_checksum_only:
             self.content.fetch_early(0)
 
@@ -161,9 +169,13 @@ class WriteHandle:
     """A handle on an upload. Only a handle that was opened for writing (`is_owner`) publishes and ends it."""
 
     def __init__(self, upload: Upload, *, readable: bool, writable: bool, is_owner: bool) -> None:
-        self.upload, self.readable, self.writable, self.is_owner = upload, readable, writable, is_owner
+        self.upload = upload
+        self.readable = readable
+        self.writable = writable
+        self.is_owner = is_owner
         self.began_s = time.monotonic()
-        self.opened, self.written = upload.joins, -1
+        self.opened = upload.joins
+        self.written = -1
         """The value of `upload.joins` when this handle was opened, and when it last changed something. `written` is -1
         if the handle has no unpublished changes.
         """
@@ -184,10 +196,15 @@ class InlineHandle:
     """The version that a commit has published. It is set only with `reports_version`."""
 
     def __init__(self, target: UploadTarget, path: Path, max_size: int, *, readable: bool) -> None:
-        self.target, self.path, self.max_size, self.readable = target, path, max_size, readable
-        self.data, self.size = bytearray(), 0
+        self.target = target
+        self.path = path
+        self.max_size = max_size
+        self.readable = readable
+        self.data = bytearray()
+        self.size = 0
         self.attrs: dict[str, int] = {}
-        self.began_s, self.touched_s = time.monotonic(), time.time()
+        self.began_s = time.monotonic()
+        self.touched_s = time.time()
         self.is_inline = True
         """False from the moment that the upload begins to be registered, fails or ends."""
         self.is_synced = False
@@ -200,13 +217,16 @@ class InlineHandle:
     def continue_from(self, published: Published) -> None:
         """Binds the upload to the version that a sync has published."""
         self.target = replace(self.target, file=published.file, base=published.version, mode=published.mode)
-        self.attrs, self.touched_s, self.is_synced = {}, published.mtime, True
+        self.attrs = {}
+        self.touched_s = published.mtime
+        self.is_synced = True
 
     def present_attrs(self, uid: int) -> FileAttrs:
         """Returns the attributes that the writing session sees."""
         if self.ordinary is not None:
             return self.ordinary.upload.present_attrs(uid)
-        attrs, touched = self.attrs, int(self.touched_s)
+        attrs = self.attrs
+        touched = int(self.touched_s)
         return FileAttrs(
             self.size,
             uid,
@@ -255,7 +275,9 @@ class Directory:
             budget.worker.forget_listing(self)
         elif not budget.worker.may_keep(self):
             dots = [entry for entry in self.entries[: len(DOTS)] if entry[0] in DOTS]
-            self.entries, self.has_more, self.last = dots, True, self.last_sent
+            self.entries = dots
+            self.has_more = True
+            self.last = self.last_sent
 
 
 OrdinaryHandle = ReadFile | WriteHandle | Directory

@@ -61,7 +61,8 @@ MAX_AGE_S = 0.6
 """With the interval of `tick` and the commit, the total stays below one second."""
 MAX_PER_SESSION = 256
 """Limits a login's open uploads, of any kind, up to which another one may be inline."""
-MAX_WORKER_BYTES, STAGING_BELOW_BYTES = 12 << 20, 8 << 20
+MAX_WORKER_BYTES = 12 << 20
+STAGING_BELOW_BYTES = 8 << 20
 """Limit the content of all inline and staged uploads of a worker. The latter leave space for the former."""
 MAX_STAGING_S = 0.4
 """If a chunk takes longer, its upload is registered meanwhile. Both share the deadline of the close."""
@@ -73,8 +74,11 @@ class InlineRegistry:
     """The inline uploads of a worker. `stored_form` returns content as it is stored, which is usually encrypted."""
 
     def __init__(self, link: NodeLink, writer: ChunkWriter, *, max_age_s: float = MAX_AGE_S) -> None:
-        self.link, self.writer, self.stored_form = link, writer, writer.stored_form
-        self.max_age_s, self.max_staging_s = max_age_s, MAX_STAGING_S
+        self.link = link
+        self.writer = writer
+        self.stored_form = writer.stored_form
+        self.max_age_s = max_age_s
+        self.max_staging_s = MAX_STAGING_S
         self.is_on = False
         self.bytes = 0
         self.by_session: dict[int, dict[InlineHandle, InlineUploads]] = {}
@@ -102,15 +106,19 @@ class InlineUploads:
         handles: OpenHandles,
         new_upload: Callable[..., Upload],
     ) -> None:
-        self._registry, self._lookup, self._user = registry, lookup, user
-        self._handles, self._new_upload = handles, new_upload
+        self._registry = registry
+        self._lookup = lookup
+        self._user = user
+        self._handles = handles
+        self._new_upload = new_upload
 
     async def open(self, path: Path, how: WriteMode, mode: int | None) -> InlineHandle | None:
         """Returns a handle, or None if the open needs an ordinary upload. Raises RaftmftError.
 
         An overwrite is recorded first, so that a resume cannot continue the old file even if this node dies.
         """
-        registry, user = self._registry, self._user
+        registry = self._registry
+        user = self._user
         if not (registry.is_on and how.write and how.create) or how.exclusive or how.append:
             return None
         open_uploads = len(user.uploads()) + len(registry.by_session.get(user.upload_group, ()))
@@ -156,7 +164,8 @@ class InlineUploads:
 
     def try_write(self, handle: InlineHandle, offset: int, data: memoryview) -> bool:
         """Accepts the bytes if the upload stays inline with them. Otherwise changes nothing and returns False."""
-        size, end = handle.size, offset + len(data)
+        size = handle.size
+        end = offset + len(data)
         growth = end - size if end > size else 0
         if (
             not handle.is_inline
@@ -173,7 +182,8 @@ class InlineUploads:
         if end > offset:
             handle.data[offset:end] = data
             self._registry.bytes += growth
-            handle.size, handle.touched_s = size + growth, time.time()
+            handle.size = size + growth
+            handle.touched_s = time.time()
         return True
 
     def try_set_attrs(self, handle: InlineHandle, attrs: FileAttrs) -> bool:
@@ -337,7 +347,8 @@ class InlineUploads:
         At most MAX_LOGIN_FILES older registrations run beside it.
         """
         if handle.registration is None:
-            same, running = [], []
+            same = []
+            running = []
             for other, channel in self._registry.by_session[self._user.upload_group].items():
                 if other is handle:
                     break
@@ -401,7 +412,8 @@ class InlineUploads:
             upload.saves.poison(error)
         upload.continue_inline(handle.attrs, not handle.is_synced, handle.began_s, handle.touched_s)
         ordinary = handle.ordinary = WriteHandle(upload, readable=handle.readable, writable=True, is_owner=True)
-        ordinary.began_s, ordinary.written = handle.began_s, -1 if handle.is_synced else 0
+        ordinary.began_s = handle.began_s
+        ordinary.written = -1 if handle.is_synced else 0
         self._handles.replace(handle, ordinary)
         self._forget(handle)
 

@@ -44,7 +44,8 @@ class Lookup:
     """Looks up names for one session."""
 
     def __init__(self, link: NodeLink, session: UserSession) -> None:
-        self._link, self._session = link, session
+        self._link = link
+        self._session = session
 
     async def ask(self, request: Request[Reply]) -> Reply:
         """Returns the node's reply to a request that is sent for the client operation being served."""
@@ -68,7 +69,8 @@ class Lookup:
                 if turns > MAX_TURNS:
                     raise BadPath(f'a path may use ".." after a name at most {MAX_TURNS} times')
                 known = await self._there(known + names[:up], slash if slash == Slash.THERE else Slash.FOLLOWED)
-            known, names = known[:-1], names[up + 1 :]
+            known = known[:-1]
+            names = names[up + 1 :]
         if names and is_directory and slash != Slash.IGNORED:
             return await self._there(known + names, slash)
         return known + names

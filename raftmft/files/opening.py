@@ -44,8 +44,14 @@ class Opener:
         inline: InlineUploads,
         new_upload: Callable[..., Upload],
     ) -> None:
-        self._link, self._reader, self._lookup, self._view = link, reader, lookup, view
-        self._user, self._handles, self._inline, self._new_upload = user, handles, inline, new_upload
+        self._link = link
+        self._reader = reader
+        self._lookup = lookup
+        self._view = view
+        self._user = user
+        self._handles = handles
+        self._inline = inline
+        self._new_upload = new_upload
 
     async def read(self, raw: bytes) -> Handle:
         """Opens the login's own upload, a published version, or a directory."""

@@ -21,7 +21,8 @@ class OperationIds:
     """The ids of one channel's operations, such as "7f3a91.12"."""
 
     def __init__(self) -> None:
-        self._tag, self._count = secrets.token_hex(3), 0
+        self._tag = secrets.token_hex(3)
+        self._count = 0
 
     def begin(self) -> None:
         """Makes a new id the current one for this task."""

@@ -24,7 +24,8 @@ from raftmft.files.paths import Path
 from raftmft.wire.worker import names, uploads
 from raftmft.wire.worker.message import Request
 
-MAX_LOGIN_FILES, MAX_WORKER_FILES = 64, 128
+MAX_LOGIN_FILES = 64
+MAX_WORKER_FILES = 128
 """Limit the paths with operations in progress, except that each channel may always have one. A path has one request at
 the node, so half of the smallest lane that they use (wire/worker/lanes.py) remains for other clients."""
 NOT_ATTEMPTED = "no quorum: an earlier request timed out, so this one was not attempted; try again later"
@@ -97,7 +98,8 @@ class Allowance:
     """Counts the paths with overlapping operations in a login or a worker."""
 
     def __init__(self, limit: int) -> None:
-        self.limit, self.used = limit, 0
+        self.limit = limit
+        self.used = 0
 
 
 _CURRENT: ContextVar[Turn | None] = ContextVar("raftmft_turn", default=None)
@@ -126,7 +128,8 @@ class Overlap:
     """The operations of one channel that are in progress, oldest first."""
 
     def __init__(self, login: Allowance, worker: Allowance) -> None:
-        self._login, self._worker = login, worker
+        self._login = login
+        self._worker = worker
         self.turns: list[Turn] = []
         self._kinds: Counter[Kind] = Counter()
         self._latest: dict[Path, Turn] = {}
@@ -141,7 +144,8 @@ class Overlap:
 
     def has_capacity(self, path: Path) -> bool:
         """Returns whether the limits allow another turn."""
-        login, worker = self._login, self._worker
+        login = self._login
+        worker = self._worker
         return not self.turns or path in self._latest or (login.used < login.limit and worker.used < worker.limit)
 
     def add(self, access: Access) -> Turn:
@@ -195,14 +199,17 @@ class Turn:
     """The position of one operation. Entering it waits for the previous one on the same path, or raises SessionOver."""
 
     def __init__(self, overlap: Overlap, access: Access, previous: Turn | None) -> None:
-        self._overlap, self.access, self._previous = overlap, access, previous
+        self._overlap = overlap
+        self.access = access
+        self._previous = previous
         self.task: asyncio.Task[object] | None = None
         self.sent_as = 0
         """The number of its change while that is at the node."""
         self.is_displaced = False
         """Whether its change was refused as out of order. It is repeated once, when all earlier ones have ended."""
         self.is_dropped = self.is_expired = self._has_sent = self._has_ended = False
-        self.may_continue, self._ended = asyncio.Event(), asyncio.Event()
+        self.may_continue = asyncio.Event()
+        self._ended = asyncio.Event()
         self._unconfirmed: list[Turn] = []
 
     async def __aenter__(self) -> None:
@@ -219,7 +226,10 @@ class Turn:
             self._unconfirmed = self._earlier()
 
     async def __aexit__(self, *_: object) -> None:
-        self.task, self._previous, self._unconfirmed, self._has_ended = None, None, [], True
+        self.task = None
+        self._previous = None
+        self._unconfirmed = []
+        self._has_ended = True
         self._ended.set()
         self._overlap.remove(self)
 
@@ -249,7 +259,8 @@ class Turn:
 
         If not, those that matter have ended, and the open must be checked again. Earlier opens have ended in any case.
         """
-        earlier, self._unconfirmed = self._unconfirmed, []
+        earlier = self._unconfirmed
+        self._unconfirmed = []
         await _until_ended([turn for turn in earlier if turn.access.kind is Kind.CREATE])
         changes = [turn for turn in earlier if turn._has_sent or turn.access.kind is Kind.COMMIT]
         conflicts = [
@@ -284,7 +295,8 @@ class Turn:
         self._check_quorum()
         turns = self._overlap.turns
         after = 0 if turns[0] is self else turns[turns.index(self) - 1].sent_as
-        self.sent_as, self._has_sent = next(_NUMBERS), True
+        self.sent_as = next(_NUMBERS)
+        self._has_sent = True
         self._overlap.advance()
         try:
             return await link.request(message, operation_id, (self.sent_as, after))

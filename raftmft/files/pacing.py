@@ -33,8 +33,11 @@ class Pace:
     """Paces one direction of one channel. Only one task may use it at a time."""
 
     def __init__(self, pacer: Pacer, session: int, direction: int) -> None:
-        self._pacer, self._key = pacer, (session, direction)
-        self.number, self.direction, self.user = next(pacer.numbers), direction, ""
+        self._pacer = pacer
+        self._key = (session, direction)
+        self.number = next(pacer.numbers)
+        self.direction = direction
+        self.user = ""
         self._held = self._awaited = 0
         self._good_until_s = self._moved_s = self._lately = 0.0
         self._is_closed = False
@@ -71,9 +74,11 @@ class Pace:
             if self._held and now < self._good_until_s:
                 size = min(most, self._held)
                 self._held -= size
-                self._lately, self._moved_s = self._moved_lately(now) + size, now
+                self._lately = self._moved_lately(now) + size
+                self._moved_s = now
                 return size
-            self.user, self._awaited = self._pacer.limited[self._key], most
+            self.user = self._pacer.limited[self._key]
+            self._awaited = most
             self.changed.clear()
             self._pacer.waits(self)
             try:
@@ -111,7 +116,8 @@ class Pacer:
     """Requests leases for all channels of a worker. `notify` sends to the node, and `receive` handles its messages."""
 
     def __init__(self, notify: Callable[[Want], None], clock: Callable[[], float] = time.monotonic) -> None:
-        self._notify, self.clock = notify, clock
+        self._notify = notify
+        self.clock = clock
         self.numbers = itertools.count()
         self.limited: dict[tuple[int, int], str] = {}
         """The user of each limited session, by session and direction."""

@@ -72,7 +72,9 @@ class Resumables:
 
     def __init__(self, files: FileSession, checksums_of: Callable[[str], Sequence[Checksum]] = lambda _: ()) -> None:
         self._checksums_of = checksums_of
-        self._files, self._parts, self._session = files, files.parts(), files.user.id
+        self._files = files
+        self._parts = files.parts()
+        self._session = files.user.id
 
     def may_put(self, size: int) -> bool:
         """Returns whether a file of this size is worth trying with `put`."""
@@ -142,13 +144,17 @@ class Writer:
 
     def __init__(self, files: FileSession, key: bytes, resumed: Resumed, checksums: Sequence[Checksum]) -> None:
         assert resumed.begun is not None
-        self._files, self._parts, self._key, self._progress = files, files.parts(), key, resumed.progress
+        self._files = files
+        self._parts = files.parts()
+        self._key = key
+        self._progress = resumed.progress
         self.length = resumed.progress.length
         self._upload = upload = self._parts.new_upload(resumed.begun, resumed.path)
         if resumed.mtime is not None:
             upload.attrs = {"atime": resumed.mtime, "mtime": resumed.mtime}
         self._handle = self._parts.handles.add(WriteHandle(upload, readable=False, writable=True, is_owner=True))
-        self.checksums, self._is_held = checksums, False
+        self.checksums = checksums
+        self._is_held = False
         self._digest = RunningDigest(resumed.progress.number, checksums)
         upload.set_digest("")
         upload.announce(self.length or 0)
@@ -167,7 +173,8 @@ class Writer:
     async def write(self, data: memoryview) -> None:
         """Appends bytes. After an error, the caller must still end the writer."""
         for start in range(0, len(data), MAX_DATA):
-            piece, offset = data[start : start + MAX_DATA], self._upload.size
+            piece = data[start : start + MAX_DATA]
+            offset = self._upload.size
             if not self._files.try_write(self._handle, offset, piece):
                 await self._files.write(self._handle, offset, piece)
             self._digest.update(offset, piece)
@@ -211,7 +218,8 @@ class Writer:
 
         If the file is refused for good, the upload is deleted. After other errors, it keeps its last checkpoint.
         """
-        upload, is_last = self._upload, self.offset == self.length and not self._is_held
+        upload = self._upload
+        is_last = self.offset == self.length and not self._is_held
         try:
             if is_last:
                 await self._publish()
@@ -223,7 +231,8 @@ class Writer:
             raise
         finally:
             self._release()
-        self._progress.offset, self._progress.is_complete = upload.size if is_last else upload.checkpoints.size, is_last
+        self._progress.offset = upload.size if is_last else upload.checkpoints.size
+        self._progress.is_complete = is_last
         return self._progress
 
     async def end(self) -> None:

@@ -59,7 +59,9 @@ class SenderView:
     """The view of one FileSession."""
 
     def __init__(self, lookup: Lookup, user: UserSession) -> None:
-        self._lookup, self._user, self._reported = lookup, user, user.reported_sizes
+        self._lookup = lookup
+        self._user = user
+        self._reported = user.reported_sizes
         self.is_mount = False
         self.told_progress: set[tuple[int, int]] = set()
         """Like that of the login. Another channel's query does not correct what this one knows."""
@@ -77,7 +79,8 @@ class SenderView:
             else:
                 found = await self.settled(path, found)
         earlier = self._reported.pop(path, None)
-        entry, caveat = found.entry, found.caveat
+        entry = found.entry
+        caveat = found.caveat
         if entry is None or entry.kind != "file":
             return found
         if not is_size_query and earlier is not None and earlier.kind in (OLD_VERSION, SAVED_OVERWRITE):
@@ -85,7 +88,8 @@ class SenderView:
             return found
         if len(self._reported) >= MAX_REPORTED:
             self._user.has_listed |= bool(self._reported.pop(next(iter(self._reported))).kind)
-        size, kind = entry.size, caveat.kind if caveat else ""
+        size = entry.size
+        kind = caveat.kind if caveat else ""
         if caveat is not None and kind == OLD_VERSION:
             self._reported[path] = HIDDEN
             size = self._disclose(entry, caveat.progress)

@@ -97,9 +97,11 @@ class FileSession:
     """The file operations of one channel of a login."""
 
     def __init__(self, services: FileServices, user: UserSession) -> None:
-        self.user, self.keeps_partials = user, True
+        self.user = user
+        self.keeps_partials = True
         self.delays_acknowledgments = False  # a protocol that sets it must obey `handles.acknowledgment_delay`
-        self._services, self._traffic = services, services.traffic
+        self._services = services
+        self._traffic = services.traffic
         self._up, self._down = services.pacer.paces(user.id)
         self.overlap = Overlap(user.overlapping, services.overlapping)
         self._handles = OpenHandles(user)
@@ -130,7 +132,8 @@ class FileSession:
         self._begin()
         resolved = await self._lookup.resolve(path)
         if not self._inline.of_login():
-            found, own = await self._lookup.look(resolved, follow=follow), None
+            found = await self._lookup.look(resolved, follow=follow)
+            own = None
         else:
             found, own = await self._inline.look(resolved, follow=follow)
         if own is not None:
@@ -333,7 +336,8 @@ class FileSession:
     async def read(self, handle: Handle, offset: int, length: int) -> PacedData:
         """Reads at most MAX_DATA bytes. It returns fewer than that or `length` only at the end of the file."""
         self._ids.begin()
-        source, length = readable(await self._ordinary(handle)), min(length, MAX_DATA)
+        source = readable(await self._ordinary(handle))
+        length = min(length, MAX_DATA)
         if not length:
             parts = []
         elif isinstance(source, ReadFile):

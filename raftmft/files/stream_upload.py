@@ -44,7 +44,8 @@ async def progress_at(files: FileSession, path: bytes, query: Query = Query.SIZE
 async def _look(files: FileSession, path: bytes) -> tuple[SenderView, Path, Found]:
     parts = files.parts()
     parts.begin()
-    view, resolved = SenderView(parts.lookup, files.user), await parts.lookup.resolve(path)
+    view = SenderView(parts.lookup, files.user)
+    resolved = await parts.lookup.resolve(path)
     found = await parts.lookup.look(resolved)
     if found.caveat is not None and found.caveat.kind == OLD_VERSION:
         found = await view.settled(resolved, found)
@@ -65,7 +66,10 @@ class StreamUpload:
     def __init__(
         self, files: FileSession, path: bytes, how: WriteMode = REPLACE, *, offset: int = 0, is_resumable: bool = True
     ) -> None:
-        self._files, self._path, self._how, self._offset = files, path, how, offset
+        self._files = files
+        self._path = path
+        self._how = how
+        self._offset = offset
         self._whole = None if is_resumable else WholeUpload(files, path, None, how=how)
         self._endings = AsyncExitStack()
         self._is_open = False
@@ -149,7 +153,8 @@ class StreamUpload:
     async def _check_before_opening(self) -> None:
         try:
             _, path, found = await _look(self._files, self._path)
-            entry, caveat = found.entry, found.caveat
+            entry = found.entry
+            caveat = found.caveat
             if (
                 entry
                 and caveat
@@ -171,7 +176,9 @@ class StreamUpload:
 
     async def _find_offset(self) -> None:
         upload = await self._files.upload_of(self._handle)
-        is_published, guard, upload.guard = bool(upload.file), upload.guard, None  # there is no first write to wait for
+        is_published = bool(upload.file)
+        guard = upload.guard
+        upload.guard = None  # there is no first write to wait for
         seen = guard.reported if guard is not None else None
         if guard is not None and guard.overwrite is not None and (self._offset or seen or guard.has_listed):
             self._files.user.has_listed = True  # the client still knows the size if it repeats its command

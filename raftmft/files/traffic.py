@@ -26,6 +26,8 @@ class Traffic:
 
     def report(self, sessions: int, idle_sessions: int = 0, cpu_percent: int = 0, lag_ms: int = 0) -> Load:
         """Returns the total bytes, and the operations and transfers since the last report."""
-        transfers, self._untold = self._untold, []
-        operations, self._reported_operations = self.operations - self._reported_operations, self.operations
+        transfers = self._untold
+        self._untold = []
+        operations = self.operations - self._reported_operations
+        self._reported_operations = self.operations
         return Load(sessions, self.bytes_in, self.bytes_out, operations, transfers, idle_sessions, cpu_percent, lag_ms)

@@ -42,7 +42,10 @@ class UserSession:
     """One authenticated session. The cluster knows it by `id`."""
 
     def __init__(self, number: int, user: str, uid: int, address: str, budget: Budget) -> None:
-        self.id, self.user, self.uid, self.address = number, user, uid, address
+        self.id = number
+        self.user = user
+        self.uid = uid
+        self.address = address
         self.upload_group = number
         """The file sessions with the same number see each other's unpublished uploads."""
         self.user_bytes = user.encode("utf-8", "replace")
@@ -120,7 +123,8 @@ class IsolatedSession(UserSession):
 
     def __init__(self, login: UserSession, budget: Budget) -> None:
         super().__init__(login.id, login.user, login.uid, login.address, budget)
-        self._login, self.ended = login, login.ended
+        self._login = login
+        self.ended = login.ended
         self.upload_group = next(self._groups)
 
     @property

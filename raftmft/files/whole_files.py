@@ -42,9 +42,12 @@ class WholeFiles:
     """Adds operations to a FileSession, under the same rules: one at a time, and each raises one of FILE_ERRORS."""
 
     def __init__(self, files: FileSession) -> None:
-        self._files, self._session = files, files.user.id
+        self._files = files
+        self._session = files.user.id
         parts = files.parts()
-        self._lookup, self._failures, self._begin_operation = parts.lookup, parts.failures, parts.begin
+        self._lookup = parts.lookup
+        self._failures = parts.failures
+        self._begin_operation = parts.begin
 
     # --- reading -------------------------------------------------------------------------------------------------
     async def describe(self, path: bytes, *, follow: bool = True) -> Described:
@@ -96,7 +99,8 @@ class WholeFiles:
                     ListDirectory(self._session, directory.path, after, min(PAGE_NAMES, most or PAGE_NAMES))
                 )
             has_more = page.more and bool(page.rows)
-            after, most = page.rows[-1][0] if has_more else b"", most and most - len(page.rows)
+            after = page.rows[-1][0] if has_more else b""
+            most = most and most - len(page.rows)
             yield page.rows, has_more
 
     async def search(self, path: bytes, query: bytes, after: Path, limit: int) -> Matches:
@@ -168,7 +172,8 @@ class WholeFiles:
             except Refused as refusal:  # nothing is removed from a directory that has to stay, such as a mount point
                 if refusal.code != Code.NOT_EMPTY:
                     raise
-        path, steps = top, 0
+        path = top
+        steps = 0
         while len(path) >= len(top) and is_wanted():
             if steps >= MAX_REMOVED:
                 raise FileError(Reason.FAILED, f"one request removes about {MAX_REMOVED:,} names; send it again")

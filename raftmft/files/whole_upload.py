@@ -67,10 +67,14 @@ class WholeUpload:
         is_checked_first: bool = False,
         how: WriteMode = REPLACE,
     ) -> None:
-        self._files, self._path, self._condition, self._mode = files, path, condition, mode
+        self._files = files
+        self._path = path
+        self._condition = condition
+        self._mode = mode
         self._how = how
         parts = files.parts()
-        self._lookup, self._failures = parts.lookup, parts.failures
+        self._lookup = parts.lookup
+        self._failures = parts.failures
         self._announced = size or 0
         self._is_checked_first = is_checked_first or condition is not None or self._announced > MAX_INLINE_BYTES
         self._space_bytes = MAX_INLINE_BYTES
@@ -133,7 +137,8 @@ class WholeUpload:
 
     async def commit(self, mtime: int | None = None) -> Stored:
         """Publishes the file if the precondition still holds. When this returns, the file is durable."""
-        files, handle = self._files, self._handle
+        files = self._files
+        handle = self._handle
         if mtime is not None:
             await files.set_attrs_of(handle, FileAttrs(atime=mtime, mtime=mtime))
         if self._condition is not None:

@@ -62,7 +62,8 @@ class Admission:
     @contextmanager
     def share(self, address: Address, protocol: str) -> Iterator[None]:
         """Counts a connection toward its address. Raises Refused."""
-        key, most = address_key(address), max(1, self.max_connections // ADDRESS_SHARE)
+        key = address_key(address)
+        most = max(1, self.max_connections // ADDRESS_SHARE)
         if self._of_address[key] >= most and not self._is_reverse_proxy(address, protocol):
             raise Refused(f"the address has {most} connections, which is its share of --max-connections")
         self._of_address[key] += 1

@@ -43,9 +43,11 @@ log = logging.getLogger(__name__)
 PROXY_LIMIT_S = 5.0
 FIRST_WORD_S = 3.0
 """A member that has not accepted a client by then is passed over, unless it is the last one."""
-PATIENCE_S, LOOK_AGAIN_S = 3.0, 0.1
+PATIENCE_S = 3.0
+LOOK_AGAIN_S = 0.1
 """How long a client waits while no member can serve it, to ride out an election."""
-MAX_LINGERING, LINGER_S = 64, 2.0
+MAX_LINGERING = 64
+LINGER_S = 2.0
 """This many refused connections stay open until the client has read the reason, which a reset could discard."""
 CHECK_LINK_S = 2.0
 BUSY = "too many connections: try again in a moment"
@@ -83,8 +85,10 @@ class Clients:
     """The clients of all ports. `listen` is the IP address of those ports. `refused` counts the unserved ones."""
 
     def __init__(self, settings: GatewaySettings, listen: str, members: Members, admission: Admission) -> None:
-        self._members, self._admission = members, admission
-        self._loop, self._pumps = asyncio.get_running_loop(), Pumps(descriptors.are_few)
+        self._members = members
+        self._admission = admission
+        self._loop = asyncio.get_running_loop()
+        self._pumps = Pumps(descriptors.are_few)
         self._ftp = FtpSettings(
             listen,
             port_range_of(settings.ftp_passive_ports),
@@ -95,12 +99,15 @@ class Clients:
         )
         self.passive = PassivePorts(self._ftp.passive_ports)
         self.refused = self._lingering = 0
-        self._refusals, self._failures, self._unserved = LimitedLog(log), LimitedLog(log), LimitedLog(log)
+        self._refusals = LimitedLog(log)
+        self._failures = LimitedLog(log)
+        self._unserved = LimitedLog(log)
         self._unforwarded = LimitedLog(log)
 
     async def serve(self, service: Service, connection: socket.socket, peer: Address) -> None:
         """Takes ownership of a connection, and returns when it has ended. Cancellation resets it."""
-        client, admission = peer, self._admission
+        client = peer
+        admission = self._admission
         with connection, ExitStack() as counted:
             try:
                 async with asyncio.timeout(admission.rules.limit_s) as limit:
@@ -237,7 +244,8 @@ class Clients:
     async def _join(self, connection: socket.socket, route: Route, header: ProxyHeader | None) -> None:
         member, link, request = route
         rules = self._admission.rules
-        address, local_host = address_text(request.host, request.port), str(parse_host(connection.getsockname()[0]))
+        address = address_text(request.host, request.port)
+        local_host = str(parse_host(connection.getsockname()[0]))
         pump = Pump(self._pumps, connection, link, Policy(proves_delivery=request.protocol == HTTPS))
         member.pumps[pump] = Carried(link, address, local_host)
         try:

@@ -23,7 +23,8 @@ class ClusterChoice:
     """`known` has the id of the served cluster, followed by the refused ones. `save` stores that, or raises OSError."""
 
     def __init__(self, known: Sequence[str], save: Callable[[list[str]], None]) -> None:
-        self._known, self._save = list(known), save
+        self._known = list(known)
+        self._save = save
 
     def accepts(self, cluster_id: str, *, is_in_use: bool) -> bool:
         """Returns whether to serve this cluster. `is_in_use` says whether the served one still has members here."""

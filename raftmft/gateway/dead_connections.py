@@ -77,7 +77,8 @@ class DeadConnections:
     def _gone(self) -> set[str]:
         """Only an address that was listed can be gone, because a host also answers at others, like 127.0.0.2."""
         try:
-            before, self.known = self.known, self._addresses()
+            before = self.known
+            self.known = self._addresses()
         except OSError:  # such as too many open files
             return set()
         return before - self.known

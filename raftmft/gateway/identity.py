@@ -16,7 +16,8 @@ from raftmft.gateway.settings import FILE_NAME
 from raftmft.node.host import families, jsonfile
 from raftmft.wire.gateway_token import GatewayToken
 
-KIND, FORMAT = "gateway", 1
+KIND = "gateway"
+FORMAT = 1
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,7 +79,8 @@ def load(data_dir: Path) -> Identity:
     path = data_dir / FILE_NAME
     try:
         table = jsonfile.read(path, KIND, FORMAT)
-        certificate, key = bytes.fromhex(table["certificate"]), table["key"].encode()
+        certificate = bytes.fromhex(table["certificate"])
+        key = table["key"].encode()
         context = gateway_context(certificate, key, bytes.fromhex(table["member_certificate"]))
         clusters = ClusterChoice(table["clusters"], lambda known: _write(path, {**table, "clusters": known}))
         return Identity(str(table["name"]), bytes.fromhex(table["secret"]), context, clusters, certificate, key)

@@ -47,9 +47,12 @@ class Gateway:
     """One gateway. The constructor binds all ports, and raises ConfigError."""
 
     def __init__(self, settings: GatewaySettings, identity: Identity, *, close_after_s: float = CLOSE_AFTER_S) -> None:
-        self._settings, self._identity, self.close_after_s = settings, identity, close_after_s
+        self._settings = settings
+        self._identity = identity
+        self.close_after_s = close_after_s
         self._loop = asyncio.get_running_loop()
-        self.stopping, self.stopping_now = asyncio.Event(), asyncio.Event()
+        self.stopping = asyncio.Event()
+        self.stopping_now = asyncio.Event()
         self._members = Members(identity.secret, identity.clusters, self._update)
         self._admission = Admission(settings.max_connections)
         self._ports = {
@@ -123,9 +126,11 @@ class Gateway:
         self._admission.set_rules(self._members.rules)
         if self._has_ftps:
             self._pool.update(self._members.rules.peers)
-        links, now_s = self._members.connected(), self._loop.time()
+        links = self._members.connected()
+        now_s = self._loop.time()
         for name, port in self._ports.items():
-            protocol, unserved_s = SERVICES[name].protocol, now_s - self._offered_s[name]
+            protocol = SERVICES[name].protocol
+            unserved_s = now_s - self._offered_s[name]
             if any(protocol in link.offer.ranks for link in links):
                 self._offered_s[name] = now_s
                 self._advised.discard(name)

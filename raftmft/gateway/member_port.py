@@ -29,7 +29,9 @@ class MemberPort:
     """Identifies the connections to the member port, and passes them to `members` or `pool`."""
 
     def __init__(self, members: Members, context: ssl.SSLContext, pool: Pool) -> None:
-        self._members, self._context, self._pool = members, context, pool
+        self._members = members
+        self._context = context
+        self._pool = pool
         self._unidentified: dict[asyncio.Timeout, None] = {}
         self._refusals = LimitedLog(log)
 

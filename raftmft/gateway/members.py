@@ -56,10 +56,13 @@ class ControlLink(asyncio.Protocol):
     """A TLS connection whose peer has proved the members' key. `asked` counts the clients that were sent to it."""
 
     def __init__(self, members: Members) -> None:
-        self._members, self._reader = members, wire.MessageReader()
+        self._members = members
+        self._reader = wire.MessageReader()
         self._loop = asyncio.get_running_loop()
         self.member: Member | None = None
-        self.rules, self.offer, self.asked = Rules(), Offer(), 0
+        self.rules = Rules()
+        self.offer = Offer()
+        self.asked = 0
         self.heard_s = self._loop.time()
         self.tickets: set[bytes] = set()
 
@@ -95,7 +98,10 @@ class Members:
     def __init__(
         self, secret: bytes, clusters: ClusterChoice, on_change: Callable[[], None], *, lost_s: float = wire.LOST_S
     ) -> None:
-        self.secret, self._clusters, self._on_change, self.lost_s = secret, clusters, on_change, lost_s
+        self.secret = secret
+        self._clusters = clusters
+        self._on_change = on_change
+        self.lost_s = lost_s
         self._loop = asyncio.get_running_loop()
         self.links: set[ControlLink] = set()
         self.rules = Rules()
@@ -132,7 +138,8 @@ class Members:
 
         The caller sets the time limit. After a cancellation, the ticket is refused.
         """
-        link, ticket = member.link, secrets.token_bytes(wire.TICKET_SIZE)
+        link = member.link
+        ticket = secrets.token_bytes(wire.TICKET_SIZE)
         if link is None or len(link.tickets) >= request.max_opening:
             raise ConnectionError("it is not connected" if link is None else "too many clients are waiting for it")
         link.tickets.add(ticket)
@@ -158,7 +165,8 @@ class Members:
             case Rules():
                 link.rules = message
             case Offer() if link.member is not None:
-                before, link.offer = link.offer, message
+                before = link.offer
+                link.offer = message
                 rules = link.rules if message.ranks else self.rules  # without a quorum, its own may be outdated
                 if rules != self.rules or before.ranks.keys() != message.ranks.keys():
                     self.rules = rules
@@ -176,7 +184,8 @@ class Members:
             return
         self._last_reason = ""
         member = link.member = self._members.setdefault(welcome.member_id, Member(welcome.name))
-        previous, member.link = member.link, link
+        previous = member.link
+        member.link = link
         if previous is not None:
             previous.transport.abort()
         if member.expiry is not None:

@@ -18,7 +18,8 @@ from raftmft.protocols.host import Client
 from raftmft.text.passive import is_frequent, is_private
 from raftmft.wire.worker.ftp import EXHAUSTED, TIMED_OUT
 
-MAX_REMEMBERED, REMEMBERED_S = 20, 3600.0
+MAX_REMEMBERED = 20
+REMEMBERED_S = 3600.0
 ARRIVAL_ADVICE = (
     "gateways behind one load balancer need a pool (raftmft gateway set NAME --pool public); also check "
     "firewalls, --ftp-advertise and raftmft doctor"
@@ -35,7 +36,9 @@ class PassivePorts:
     """`share` has the ports that sessions may get, and `waiting` those that await their client."""
 
     def __init__(self, ports: range, clock: Callable[[], float] = time.monotonic) -> None:
-        self.range, self.share, self._clock = ports, tuple(ports), clock
+        self.range = ports
+        self.share = tuple(ports)
+        self._clock = clock
         self.waiting: dict[int, PassivePort] = {}
         self._attempts: deque[_Attempt] = deque(maxlen=MAX_REMEMBERED)
         self._missed = LimitedLog(logging.getLogger(__name__))
@@ -71,7 +74,8 @@ class PassivePorts:
                     extra=fields(address=client.address),
                 )
 
-        self.waiting[port.port], port.on_release = port, forget
+        self.waiting[port.port] = port
+        port.on_release = forget
         return port
 
     def outcomes(self) -> dict[str, int]:

@@ -31,14 +31,17 @@ from raftmft.wire.gateway import Decline, Forward, Message, Peer, Report
 
 log = logging.getLogger(__name__)
 
-DIAL_LIMIT_S, ANSWER_LIMIT_S = 3.0, 10.0
+DIAL_LIMIT_S = 3.0
+ANSWER_LIMIT_S = 10.0
 
 
 class _Channel(asyncio.Protocol):
     """Either end of a control link. It ends if the other has the wrong certificate, is silent, or does not read."""
 
     def __init__(self, certificate: bytes, handle: Callable[[_Channel, Message], None]) -> None:
-        self._certificate, self._handle, self._reader = certificate, handle, wire.MessageReader()
+        self._certificate = certificate
+        self._handle = handle
+        self._reader = wire.MessageReader()
         self._loop = asyncio.get_running_loop()
         self.ended = asyncio.Event()
 
@@ -86,7 +89,11 @@ class PeerLink:
     def __init__(
         self, identity: Identity, peer: Peer, own: PassivePorts, tickets: Tickets, on_change: Callable[[], None]
     ) -> None:
-        self._identity, self.peer, self._own, self._tickets, self._on_change = identity, peer, own, tickets, on_change
+        self._identity = identity
+        self.peer = peer
+        self._own = own
+        self._tickets = tickets
+        self._on_change = on_change
         self._loop = asyncio.get_running_loop()
         self._accepted: _Channel | None = None
         self._ending: asyncio.Task[bool] | None = None
@@ -165,7 +172,8 @@ class PeerLink:
 
     async def _serve_requests(self) -> None:
         """Returns when the control link has ended. Raises OSError if there is none."""
-        context, name = member_context(self._identity.certificate, self._identity.key), self._identity.name.encode()
+        context = member_context(self._identity.certificate, self._identity.key)
+        name = self._identity.name.encode()
         with await _connect_by_name(self.peer.host, self.peer.port) as link:
             self._address: Address = link.getpeername()[:2]
             link.sendall(wire.POOL_MAGIC + bytes([len(name)]) + name)

@@ -43,7 +43,11 @@ class Pool:
     def __init__(
         self, identity: Identity, listen: str, own: PassivePorts, tickets: Tickets, forward: Forwarder
     ) -> None:
-        self._identity, self._listen, self._own, self._tickets, self._forward = identity, listen, own, tickets, forward
+        self._identity = identity
+        self._listen = listen
+        self._own = own
+        self._tickets = tickets
+        self._forward = forward
         self._is_forwarding = True
         self._peers: tuple[Peer, ...] = ()
         self._links: dict[str, PeerLink] = {}

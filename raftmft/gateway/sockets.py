@@ -42,8 +42,10 @@ class Port:
                 f"{option} {address_text(host, port)} cannot be opened: {error.strerror}; choose "
                 f"another address, or {advice}"
             ) from None
-        self._serve, self._loop = serve, asyncio.get_running_loop()
-        self.number, self.is_open = port, False
+        self._serve = serve
+        self._loop = asyncio.get_running_loop()
+        self.number = port
+        self.is_open = False
         self.tasks: set[asyncio.Task[None]] = set()
         self._failures = LimitedLog(log)
 

@@ -85,7 +85,8 @@ def log_what_nobody_catches() -> None:
         error = found.exc_value or found.exc_type()
         log.error("%s", found.err_msg or "an exception was ignored", exc_info=(type(error), error, found.exc_traceback))
 
-    sys.excepthook, sys.unraisablehook = ends, lost
+    sys.excepthook = ends
+    sys.unraisablehook = lost
     threading.excepthook = lambda found: ends(found.exc_type, found.exc_value or found.exc_type(), found.exc_traceback)
 
 
@@ -99,12 +100,14 @@ class LineFormatter(logging.Formatter):
 
     def __init__(self, process: str, *, as_json: bool = False) -> None:
         super().__init__()
-        self._process, self._as_json = process, as_json
+        self._process = process
+        self._as_json = as_json
 
     def format(self, record: logging.LogRecord) -> str:
         """Returns the line without a trailing newline."""
         time = datetime.fromtimestamp(record.created, UTC).isoformat(timespec="milliseconds")[:23] + "Z"
-        level, event = record.levelname.lower(), _safe(record.getMessage())
+        level = record.levelname.lower()
+        event = _safe(record.getMessage())
         more = getattr(record, "fields", {})
         exception = _safe(self.formatException(record.exc_info)) if record.exc_info else ""
         if self._as_json:

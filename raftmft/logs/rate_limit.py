@@ -15,8 +15,11 @@ class LimitedLog:
     def __init__(
         self, log: logging.Logger, level: int = logging.WARNING, clock: Callable[[], float] = time.monotonic
     ) -> None:
-        self._log, self._level, self._clock = log, level, clock
-        self._logged_at, self._unlogged = float("-inf"), 0
+        self._log = log
+        self._level = level
+        self._clock = clock
+        self._logged_at = float("-inf")
+        self._unlogged = 0
 
     def say(self, text: str, *values: object, extra: Mapping[str, object] | None = None) -> None:
         """Logs `text % values` with logging's `extra`, or only counts it. Suppressed lines are not formatted."""
@@ -24,7 +27,8 @@ class LimitedLog:
         if now - self._logged_at < PERIOD_S:
             self._unlogged += 1
             return
-        more, self._unlogged = self._unlogged, 0
+        more = self._unlogged
+        self._unlogged = 0
         self._logged_at = now
         if more:
             self._log.log(

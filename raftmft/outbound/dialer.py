@@ -141,7 +141,8 @@ def reach(
 
 
 def _open_tunnel(sock: socket.socket, proxy: Proxy, host: str, port: int, limit_s: float) -> None:
-    handshake, deadline_s = proxy.handshake(host, port), time.monotonic() + limit_s
+    handshake = proxy.handshake(host, port)
+    deadline_s = time.monotonic() + limit_s
 
     def exchange(request: bytes, size: int) -> bytes:
         reply = b""

@@ -8,7 +8,8 @@ from __future__ import annotations
 import os
 import time
 
-TICK_S, COARSE_TICK_S = 0.02, 2.0
+TICK_S = 0.02
+COARSE_TICK_S = 2.0
 """Two changes within this time can get the same ctime. The second value is for file systems with whole seconds."""
 
 

@@ -59,7 +59,8 @@ def bounded_reader(max_bytes: int, limit_s: float) -> Callable[..., None]:
     """
 
     def read(response: requests.Response, **_: object) -> None:
-        deadline_s, body = time.monotonic() + limit_s, bytearray()
+        deadline_s = time.monotonic() + limit_s
+        body = bytearray()
         try:
             while piece := response.raw.read1(_READ_BYTES, decode_content=True):
                 body += piece

@@ -50,7 +50,8 @@ class Retrier:
 
     def run(self, action: str, attempt: Callable[[], T]) -> T:
         """Returns the first successful result. `action` is like "read config"."""
-        failures, deadline_s = 0, float("inf")
+        failures = 0
+        deadline_s = float("inf")
         while True:
             try:
                 return attempt()

@@ -25,8 +25,11 @@ MAX_REPLY_BYTES = 32 << 10
 MAX_SOCKS_FIELD_BYTES = 255
 _URL = re.compile(r"(?P<scheme>http|socks5h?)://(?:(?P<credentials>.+)@)?(?P<address>[^@/]+)/?", re.IGNORECASE)
 _STATUS = re.compile(rb"HTTP/1\.[01] +([1-5][0-9][0-9])\b")
-_NO_LOGIN, _PASSWORD_LOGIN = 0, 2
-_IPV4, _NAME, _IPV6 = 1, 3, 4
+_NO_LOGIN = 0
+_PASSWORD_LOGIN = 2
+_IPV4 = 1
+_NAME = 3
+_IPV6 = 4
 _DENIED = "it denies access to {}; allow that host and port in the proxy's configuration"
 _NEEDS_LOGIN = "it requires authentication; give its user name and password"
 _WRONG_LOGIN = "it rejected the user name or password; check them"
@@ -46,7 +49,8 @@ class ProxyError(OSError):
 
     def __init__(self, text: str, headers: Mapping[str, str] | None = None, *, is_lasting: bool = False) -> None:
         super().__init__(text)
-        self.headers, self.is_lasting = headers or {}, is_lasting
+        self.headers = headers or {}
+        self.is_lasting = is_lasting
 
 
 @dataclass(frozen=True, slots=True)
@@ -111,7 +115,10 @@ class Proxy:
     def _connect(self, target: str) -> Handshake:
         sent = {"host": target, "user-agent": "raftmft", **self.headers}
         lines = [f"CONNECT {target} HTTP/1.1", *(f"{name}: {value}" for name, value in sent.items()), "", ""]
-        request, status, reply, start = "\r\n".join(lines).encode(), 100, bytearray(), 0
+        request = "\r\n".join(lines).encode()
+        status = 100
+        reply = bytearray()
+        start = 0
         while status < 200:
             start = len(reply)
             reply += yield request, len(b"HTTP/")

@@ -79,7 +79,8 @@ class Resolver:
     def __init__(
         self, query: Callable[[str], list[str] | None] = dialer.query, clock: Callable[[], float] = time.monotonic
     ) -> None:
-        self._query, self._clock = query, clock
+        self._query = query
+        self._clock = clock
         self._lock = threading.Lock()
         self._pending: dict[tuple[str, bool], Lookup] = {}
         self._histories: OrderedDict[str, _History] = OrderedDict()
@@ -183,7 +184,8 @@ class Resolver:
                 self._pending.pop((lookup.host, lookup.is_essential)).answer.set_result(found)
 
     def _record(self, host: str, found: list[str] | None, took_s: float) -> None:
-        history, now_s = self._history(host), self._clock()
+        history = self._history(host)
+        now_s = self._clock()
         was_silent = history.is_silent
         history.is_silent = took_s >= (MAX_WAIT_S if found else SLOW_FAILURE_S)
         # After a timeout, the C library may go on to a search domain, and report that the name does not exist there.
@@ -191,7 +193,8 @@ class Resolver:
             if history.is_silent:
                 self._note_unanswered(host)
             return
-        history.addresses, history.answered_s = found, now_s
+        history.addresses = found
+        history.answered_s = now_s
         if found and (was_silent or host in self._unanswered):
             self._unanswered.clear()
         if found and len(self._answered_domains) < MAX_NAMES:

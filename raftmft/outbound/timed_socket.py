@@ -21,7 +21,8 @@ class TimedSocket(io.RawIOBase):
     """Has the methods that http.client and ftplib use. They raise OSError, which includes TimeoutError."""
 
     def __init__(self, sock: socket.socket, stall_limit_s: float) -> None:
-        self.socket, self._stall_limit_s = sock, stall_limit_s
+        self.socket = sock
+        self._stall_limit_s = stall_limit_s
         self._stall_s = 0.0
         self._budget_s = 0.0
         self._allowed_bytes = 0.0

@@ -45,7 +45,8 @@ class HandshakeSteps:
     """
 
     def __init__(self, loop: asyncio.AbstractEventLoop, cpu_s: Callable[[], float] = time.thread_time) -> None:
-        self._loop, self._cpu_s = loop, cpu_s
+        self._loop = loop
+        self._cpu_s = cpu_s
         self.tickets = itertools.count()
         self._waiting: list[tuple[int, Callable[[], object]]] = []
         self._left = LEAST_STEPS
@@ -74,7 +75,8 @@ class HandshakeSteps:
     def _end_iteration(self) -> None:
         assert self._began_s is not None
         steps = max(LEAST_STEPS, int((self._cpu_s() - self._began_s) / CPU_PER_STEP_S))
-        self._began_s, self._left = None, LEAST_STEPS
+        self._began_s = None
+        self._left = LEAST_STEPS
         if self._waiting:
             for _ in range(min(steps, len(self._waiting))):
                 self._loop.call_soon(heapq.heappop(self._waiting)[1])

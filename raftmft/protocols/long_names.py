@@ -17,7 +17,8 @@ def longname(name: bytes, attrs: FileAttrs, user: bytes, now_s: float | None = N
 
     The target of a link is omitted, because curl adds it.
     """
-    now, moment = time.time() if now_s is None else now_s, attrs.mtime or 0
+    now = time.time() if now_s is None else now_s
+    moment = attrs.mtime or 0
     return b"%s %4d %-8s %-8s %8d %s %s" % (
         _mode_text(attrs.mode or 0),
         attrs.nlink,

@@ -41,7 +41,8 @@ MAX_CLOSE_NOTIFY_BYTES = 85
 """The size of the record with which a TLS client closes: 24 bytes in TLS 1.3, and 23 to 85 in TLS 1.2."""
 TARGET_RESET_S = 2.0
 """How long a client may leave unread what the target has sent before its reset."""
-FIRST_PAUSE_S, LONGEST_PAUSE_S = 0.005, 0.5
+FIRST_PAUSE_S = 0.005
+LONGEST_PAUSE_S = 0.5
 """No event signals an acknowledgment, so a connection that is ending is polled."""
 
 _FLAGS = os.SPLICE_F_MOVE | os.SPLICE_F_NONBLOCK
@@ -83,7 +84,9 @@ class _Side:
     other: _Side
 
     def __init__(self, pump: Pump, sock: socket.socket) -> None:
-        self.pump, self.socket, self.fd = pump, sock, sock.fileno()
+        self.pump = pump
+        self.socket = sock
+        self.fd = sock.fileno()
         self.state = _READING
         self.events: int | None = None
         self.pipe: tuple[int, int] | None = None
@@ -95,7 +98,8 @@ class Pumps:
     """What the pumps of one event loop share. `is_scarce(fd)` says whether a new descriptor is needed elsewhere."""
 
     def __init__(self, is_scarce: Callable[[int], bool]) -> None:
-        self.loop, self.is_scarce = asyncio.get_running_loop(), is_scarce
+        self.loop = asyncio.get_running_loop()
+        self.is_scarce = is_scarce
         self.buffer = memoryview(bytearray(COPY_BYTES))
         self.empty_pipes: list[tuple[int, int]] = []
         self.can_splice = True
@@ -167,11 +171,15 @@ class Pump:
         repeats_choice: bool = False,
         target_reset_s: float = TARGET_RESET_S,
     ) -> None:
-        self._pumps, self._policy, self._choices, self._after = pumps, policy, choices, after
+        self._pumps = pumps
+        self._policy = policy
+        self._choices = choices
+        self._after = after
         self.target_reset_s = target_reset_s
         self._choice_flags = socket.MSG_PEEK if repeats_choice else 0
         self._client, self._target = _Side(self, client), _Side(self, target)
-        self._client.other, self._target.other = self._target, self._client
+        self._client.other = self._target
+        self._target.other = self._client
         self.ended: asyncio.Future[None] = pumps.loop.create_future()
         self._timer: asyncio.TimerHandle | None = None
         self._fin_at_s = 0.0
@@ -252,7 +260,8 @@ class Pump:
             return False
         if self._handshake.is_within_record or source.socket.recv(1, socket.MSG_PEEK) not in self._choices:
             return True
-        self._policy, self._choices = self._choices[source.socket.recv(1, self._choice_flags)], None
+        self._policy = self._choices[source.socket.recv(1, self._choice_flags)]
+        self._choices = None
         return False
 
     def _fill_pipe(self, source: _Side) -> bool:
@@ -322,13 +331,15 @@ class Pump:
 
     # --- ending -----------------------------------------------------------------------------------
     def _awaits_delivery(self) -> bool:
-        client, target = self._client, self._target
+        client = self._client
+        target = self._target
         if not self._policy.proves_delivery:
             return False
         return bool(target.pending or _queued(client, termios.TIOCOUTQ) or _queued(target, termios.FIONREAD))
 
     def _holds_fin(self) -> bool:
-        target, waited_s = self._target, self._pumps.loop.time() - self._fin_at_s
+        target = self._target
+        waited_s = self._pumps.loop.time() - self._fin_at_s
         may_wait = self._choices is not None or waited_s < self._policy.holds_fin_s
         is_early = target.moved > 0 and target.state != _ENDED and may_wait
         return is_early or self._awaits_delivery()
@@ -377,7 +388,9 @@ class Pump:
         self._timer = self._pumps.loop.call_later(FIRST_PAUSE_S, self._poll, FIRST_PAUSE_S, None, 0.0)
 
     def _poll(self, pause_s: float, delivered_before: int | None, stalled_s: float) -> None:
-        client, target, timer = self._client, self._target, self._timer
+        client = self._client
+        target = self._target
+        timer = self._timer
         if client.state == _HELD:
             self._move(client)
         self._pass_end(client)

@@ -32,7 +32,8 @@ BULK_BYTES = 256 << 10
 MAX_UNSENT_BYTES = 512 << 10
 YIELD_EVERY_BYTES = 1 << 20
 """Sending lets other tasks run at least this often, even if it never has to wait."""
-ACKNOWLEDGED_POLL_S, SLOWEST_POLL_S = 0.05, 1.0
+ACKNOWLEDGED_POLL_S = 0.05
+SLOWEST_POLL_S = 1.0
 """A long wait polls less often, so that many stalled clients cost little CPU time."""
 MAX_HELLO_BYTES = 128 << 10
 NOTHING_IN_COMMON = (
@@ -43,7 +44,8 @@ NOTHING_IN_COMMON = (
     "NO_SHARED_GROUPS",
     "WRONG_SIGNATURE_TYPE",
 )
-TLS_HANDSHAKE, _TCP_CLOSE = 0x16, 7
+TLS_HANDSHAKE = 0x16
+_TCP_CLOSE = 7
 _HELLO_RETRY = hashlib.sha256(b"HelloRetryRequest").digest()
 """Marks the TLS 1.3 answer that asks for another hello, and so does not show yet whether a session is resumed."""
 _ONLY_ACME = b"\x00\x10\x00\x0d\x00\x0b\x0aacme-tls/1"
@@ -70,7 +72,8 @@ class HandshakeFailed(ConnectionLost):
     """OpenSSL has refused a handshake, or received an alert. `hello` is the client's first message."""
 
     def __init__(self, error: OSError, hello: bytes) -> None:
-        self.reason, self.hello = str(getattr(error, "reason", None) or error.strerror), hello
+        self.reason = str(getattr(error, "reason", None) or error.strerror)
+        self.hello = hello
         self.detail: str = getattr(error, "verify_message", None) or self.reason.lower().replace("_", " ")
         self.lacks_client_usage = getattr(error, "verify_code", 0) == tls_client_usage.INVALID_PURPOSE
         super().__init__(f"the TLS handshake failed: {self.reason}")
@@ -90,9 +93,11 @@ class TlsStream(asyncio.BufferedProtocol):
         max_unsent_bytes: int = MAX_UNSENT_BYTES,
         reads_after_reset: bool = False,
     ) -> None:
-        self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
+        self._incoming = ssl.MemoryBIO()
+        self._outgoing = ssl.MemoryBIO()
         self._tls: ssl.SSLObject | None = None
-        self._max_unsent_bytes, self._reads_after_reset = max_unsent_bytes, reads_after_reset
+        self._max_unsent_bytes = max_unsent_bytes
+        self._reads_after_reset = reads_after_reset
         self._records = RecordBoundaries() if reads_after_reset else None
         self._transport: asyncio.Transport
         self._waiter: asyncio.Future[None] | None = None
@@ -279,7 +284,8 @@ class TlsStream(asyncio.BufferedProtocol):
         """Lets a TLS 1.3 client resume a session of the context, but not obtain one."""
         assert self._tls is not None
         context = self._tls.context
-        tickets, context.num_tickets = context.num_tickets, 0
+        tickets = context.num_tickets
+        context.num_tickets = 0
         try:
             self._restart(context, hello)
         finally:
@@ -331,7 +337,10 @@ class TlsStream(asyncio.BufferedProtocol):
             data = self._incoming.read(len(buffer))
             buffer[: len(data)] = data
             return len(data)
-        read, incoming, size, wanted = self._tls.read, self._incoming, 0, len(buffer)
+        read = self._tls.read
+        incoming = self._incoming
+        size = 0
+        wanted = len(buffer)
         try:
             while size < wanted and not self._has_close_notify and (incoming.pending or self._tls.pending()):
                 count = cast(int, read(wanted - size, buffer[size:]))
@@ -401,7 +410,8 @@ class TlsStream(asyncio.BufferedProtocol):
             await asyncio.sleep(0)
         while not self._may_write:
             self._sent_since_yield = 0
-            before, deadline = self.unacknowledged_bytes(), time.monotonic() + patience_s
+            before = self.unacknowledged_bytes()
+            deadline = time.monotonic() + patience_s
             try:
                 while not self._may_write:
                     await self._wait(deadline)
@@ -411,13 +421,16 @@ class TlsStream(asyncio.BufferedProtocol):
 
     async def wait_until_acknowledged(self, patience_s: float, least_bytes: int) -> None:
         """Waits until the peer's TCP has acknowledged everything. It raises as `drain` does."""
-        before, deadline = self.unacknowledged_bytes(), time.monotonic() + patience_s
-        poll_s, began_s = ACKNOWLEDGED_POLL_S / 16, time.monotonic()
+        before = self.unacknowledged_bytes()
+        deadline = time.monotonic() + patience_s
+        poll_s = ACKNOWLEDGED_POLL_S / 16
+        began_s = time.monotonic()
         while left := self.unacknowledged_bytes():
             if time.monotonic() >= deadline:
                 if before - left < least_bytes:
                     raise TooSlow("the client does not take the data")
-                before, deadline = left, time.monotonic() + patience_s
+                before = left
+                deadline = time.monotonic() + patience_s
             with suppress(TooSlow):
                 await self._wait(time.monotonic() + poll_s)
             poll_s = min(2 * poll_s, max(ACKNOWLEDGED_POLL_S, (time.monotonic() - began_s) / 8), SLOWEST_POLL_S)

@@ -20,7 +20,8 @@ INVALID_PURPOSE = 26
 _UNTRUSTED = (18, 19, 20, 21)
 """OpenSSL's errors for a chain that ends at a self-signed certificate or at an unknown issuer."""
 _VERIFY_PEER = _PURPOSE_CLIENT = 1
-_INT, _POINTER = ctypes.c_int, ctypes.c_void_p
+_INT = ctypes.c_int
+_POINTER = ctypes.c_void_p
 _CALLBACK = ctypes.CFUNCTYPE(_INT, _INT, _POINTER)
 _SIGNATURES = {
     "SSL_CTX_set_verify": (None, (_POINTER, _INT, _CALLBACK)),

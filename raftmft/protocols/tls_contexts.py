@@ -40,7 +40,8 @@ class Offers:
         self.usual = Offer((certificate,))
         self.widest = Offer((certificate,), COMPAT_CIPHERS if allows_old_ciphers else MODERN_CIPHERS)
         """It lacks the RSA certificate until `widen` has succeeded."""
-        self._fetch_rsa, self._fetching = fetch_rsa, asyncio.Lock()
+        self._fetch_rsa = fetch_rsa
+        self._fetching = asyncio.Lock()
 
     async def widen(self) -> Offer:
         """Returns the widest offer. It raises nothing."""

@@ -20,10 +20,14 @@ from raftmft.protocols.tls import NOTHING_IN_COMMON, ConnectionLost, HandshakeFa
 from raftmft.protocols.tls_contexts import COMPAT_CIPHERS, Offer, base_context
 from raftmft.text.display import clipped
 
-HTTPS, CONTROL, DATA = "HTTPS", "FTPS", "FTPS data"
+HTTPS = "HTTPS"
+CONTROL = "FTPS"
+DATA = "FTPS data"
 MAX_CHARS = 600
 """Limits the logged list of a client's ciphers."""
-_HAPROXY_CHECK, _SSL_2_HELLO, _SESSION_ID_OFFSET = b"HAPROXYSSLCHK", 0x80, 43
+_HAPROXY_CHECK = b"HAPROXYSSLCHK"
+_SSL_2_HELLO = 0x80
+_SESSION_ID_OFFSET = 43
 _ALL_CIPHERS = "ALL:@SECLEVEL=0"
 
 _TRUST = "it must trust the issuer (see raftmft https show), and dial a name that the certificate contains"
@@ -76,7 +80,8 @@ def _explain(error: HandshakeFailed, offer: Offer) -> tuple[str, str]:
     if reason in _VERSION_ERRORS:
         return _OLD_VERSION
     if reason in NOTHING_IN_COMMON:
-        suites, known = _suites_in(error.hello), _suites_of(_ALL_CIPHERS)
+        suites = _suites_in(error.hello)
+        known = _suites_of(_ALL_CIPHERS)
         names = ",".join(known[suite][0] if suite in known else f"0x{suite:04x}" for suite in suites)
         return "no_common_cipher", (
             f"the client has no cipher, curve or signature algorithm in common with this "
@@ -102,7 +107,8 @@ def _remedy(suites: list[int], offer: Offer) -> str:
         return any(key in keys and suite in suites for suite, (_, key) in _suites_of(ciphers).items())
 
     present = set(map(_key_type, offer.certificates))
-    add_rsa, allow_old = "set https_rsa_certificate", f"run: raftmft config set {TLS_CIPHERS_KEY} compat"
+    add_rsa = "set https_rsa_certificate"
+    allow_old = f"run: raftmft config set {TLS_CIPHERS_KEY} compat"
     if not matches(offer.ciphers, present):
         for ciphers, keys, step in (
             (offer.ciphers, {"auth-rsa"}, add_rsa),

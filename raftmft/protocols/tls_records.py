@@ -23,7 +23,8 @@ class RecordBoundaries:
 
     def bytes_before(self, marks: Container[bytes], data: memoryview) -> int:
         """Returns how many of the next bytes precede one of `marks` in place of a record. It does not take them."""
-        ahead, position = copy.copy(self), 0
+        ahead = copy.copy(self)
+        position = 0
         while position < len(data) and (ahead.is_within_record or bytes(data[position : position + 1]) not in marks):
             piece = data[position : position + (ahead._missing_bytes or 1)]
             ahead.feed(piece)
@@ -32,12 +33,15 @@ class RecordBoundaries:
 
     def feed(self, data: memoryview) -> None:
         """Takes the next bytes from the network."""
-        position, size = self._missing_bytes, len(data)
+        position = self._missing_bytes
+        size = len(data)
         while position < size:
             end = position + HEADER_BYTES - len(self._header)
             header = self._header + data[position:end]
             if end > size:
-                self._header, position = header, size
+                self._header = header
+                position = size
             else:
-                self._header, position = b"", end + (header[3] << 8 | header[4])
+                self._header = b""
+                position = end + (header[3] << 8 | header[4])
         self._missing_bytes = position - size

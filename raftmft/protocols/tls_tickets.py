@@ -49,7 +49,8 @@ def openssl() -> ctypes.PyDLL | None:
 
 def connection_of(tls: ssl.SSLObject) -> int | None:
     """Returns the address of OpenSSL's connection, or None if it cannot be found."""
-    inner, pointers = getattr(tls, "_sslobj", None), ctypes.c_void_p * 3
+    inner = getattr(tls, "_sslobj", None)
+    pointers = ctypes.c_void_p * 3
     if type(inner).__basicsize__ < object.__basicsize__ + ctypes.sizeof(pointers):
         return None
     sock, connection, context = pointers.from_address(id(inner) + object.__basicsize__)

@@ -21,7 +21,8 @@ from raftmft.raft.disk import UNREADABLE, Disk
 from raftmft.raft.messages import LogEntry
 from raftmft.raft.stretches import number_of
 
-MAGIC, VERSION = b"raftmft-anchor\n\0", 1
+MAGIC = b"raftmft-anchor\n\0"
+VERSION = 1
 _HEAD = struct.Struct("<16sIQQQ")
 
 
@@ -51,7 +52,8 @@ class LogImage:
         """Applies the records of the next batch. Raises ValueError if they do not continue this log."""
         for kind, body in segment.split(records):
             if kind == segment.RESET or (kind == segment.BASE and is_first):
-                self.base, self.entries = (*segment.pair(body), bytes(body[16:])), []
+                self.base = (*segment.pair(body), bytes(body[16:]))
+                self.entries = []
             elif kind == segment.HARD_STATE:
                 self.term, self.vote = segment.number(body), str(body[8:], "utf-8")
             elif kind == segment.ENTRY and segment.number(body) == self.end[0] + 1:
@@ -100,7 +102,8 @@ def read_anchor(disk: Disk, journal_path: str) -> Anchor | None:
         if error.errno not in UNREADABLE:
             raise
         return None
-    body, image = memoryview(data)[:-4], LogImage()
+    body = memoryview(data)[:-4]
+    image = LogImage()
     try:
         magic, version, number, salt, offset = _HEAD.unpack_from(body)
         if (magic, version, zlib.crc32(body)) != (MAGIC, VERSION, int.from_bytes(data[-4:], "little")):

@@ -26,7 +26,9 @@ class Waiter:
     __slots__ = ("index", "gone", "_notify")
 
     def __init__(self, notify: Callable[[], None]) -> None:
-        self.index, self.gone, self._notify = 0, False, notify
+        self.index = 0
+        self.gone = False
+        self._notify = notify
 
 
 class Barriers:
@@ -50,7 +52,8 @@ class Barriers:
 
     def begin(self) -> list[Waiter]:
         """Starts a round and returns the reads that it serves, if any."""
-        round_, self.waiting = [waiter for waiter in self.waiting if not waiter.gone], []
+        round_ = [waiter for waiter in self.waiting if not waiter.gone]
+        self.waiting = []
         return round_
 
     def passed(self, round_: list[Waiter], index: int) -> None:

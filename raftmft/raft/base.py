@@ -23,7 +23,9 @@ from raftmft.raft.transport import Outbox, Peer
 
 patches.install()
 
-LEADER, CANDIDATE, FOLLOWER = _RAFT_STATE.LEADER, _RAFT_STATE.CANDIDATE, _RAFT_STATE.FOLLOWER
+LEADER = _RAFT_STATE.LEADER
+CANDIDATE = _RAFT_STATE.CANDIDATE
+FOLLOWER = _RAFT_STATE.FOLLOWER
 
 
 class _NullPoller:
@@ -57,7 +59,9 @@ class BaseEngine(SyncObj):
         on_uncertain: Callable[[int | None], None],
     ) -> None:
         # These must be set before SyncObj.__init__, which calls overridden methods and reads every attribute.
-        self.member, self.journal, self.timing = member, journal, timing
+        self.member = member
+        self.journal = journal
+        self.timing = timing
         self.progress: dict[str, Progress] = {}
         self.urgent_index = journal.last_index
         """All entries after this index are routine (replication.py)."""
@@ -65,7 +69,9 @@ class BaseEngine(SyncObj):
         """All entries after this index may wait for the end of a paced round."""
         self.heard_leader_at = float("-inf")
         self.durable_term = self._taken_term = journal.getCurrentTerm()
-        self._rng, self._on_append, self._on_uncertain = rng, on_append, on_uncertain
+        self._rng = rng
+        self._on_append = on_append
+        self._on_uncertain = on_uncertain
         self._voters: tuple[int, set[str]] = (0, set())
         self._win_waits = False
         self.demoted: set[str] = set()
@@ -196,11 +202,13 @@ class BaseEngine(SyncObj):
             self._SyncObj__transferInProgress = False
         elif self._SyncObj__raftElectionDeadline == math.inf:
             self._put_off_election()
-        self._SyncObj__otherNodes, self.followers_needed = others, (len(others) + 1) // 2
+        self._SyncObj__otherNodes = others
+        self.followers_needed = (len(others) + 1) // 2
         if self.state() != LEADER:
             return
         self._find_demoted()
-        now, wanted = patches.monotonic(), sorted([*(node.id for node in others), *self.configuration.learners])
+        now = patches.monotonic()
+        wanted = sorted([*(node.id for node in others), *self.configuration.learners])
         self.progress = {
             member: self.progress.get(member) or Progress(self.journal.last_index + 1) for member in wanted
         }

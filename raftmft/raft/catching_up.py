@@ -24,8 +24,10 @@ class CatchUp:
     """Calls `wake` when the next slice of entries is due. `run` must be running."""
 
     def __init__(self, replica: Replica, wake: Callable[[], None]) -> None:
-        self._replica, self._wake = replica, wake
-        self._rest_due, self._slice_s = trio.Event(), 0.0
+        self._replica = replica
+        self._wake = wake
+        self._rest_due = trio.Event()
+        self._slice_s = 0.0
         self.is_resting = False
 
     def more_waiting(self, slice_s: float) -> None:
@@ -34,7 +36,8 @@ class CatchUp:
         if engine.commit_index() - engine.applied() < BACKLOG_ENTRIES:
             self._wake()
         else:
-            self.is_resting, self._slice_s = True, slice_s
+            self.is_resting = True
+            self._slice_s = slice_s
             self._rest_due.set()
 
     async def run(self) -> None:

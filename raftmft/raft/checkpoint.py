@@ -36,7 +36,8 @@ from raftmft.raft.snapshots import SYNC_BYTES
 
 logger = logging.getLogger(__name__)
 
-MAGIC, VERSION = b"raftmft-checkpnt", 1
+MAGIC = b"raftmft-checkpnt"
+VERSION = 1
 BLOCK_BYTES = 64 << 10
 """The same as in backup repositories, which use the sums as the ids of the state's blocks."""
 WRITE_BYTES = 4096
@@ -105,7 +106,8 @@ class Checkpoint:
 
         If either the record or the sums are damaged, the copy is hashed and compared with the other.
         """
-        record, root = _read_checked(self.folder / "record"), b""
+        record = _read_checked(self.folder / "record")
+        root = b""
         stored = bytearray(content_of(self.sums_path)[SUMS_OFFSET:])
         if record is not None:
             self.index, size_bytes, root = _RECORD.unpack_from(record)
@@ -128,7 +130,8 @@ class Checkpoint:
         """
         with opened(state) as live, opened(self.path) as copy:
             self._apply_redo(copy)
-            to_live, to_copy = [], []
+            to_live = []
+            to_copy = []
             for block in sorted({*blocks, *self.unfinished}):
                 if block not in self.blocks:
                     continue
@@ -185,7 +188,8 @@ class Checkpoint:
         new_sums = {block: _sum_of(live, block) for block in changed}
         verify()
         after = Checkpoint(self.folder)
-        after.index, after.sums = index, self.sums.copy()
+        after.index = index
+        after.sums = self.sums.copy()
         after._change(size_bytes, new_sums)
         with opened(self.path) as copy:
             if size_bytes > self.size_bytes:
@@ -286,7 +290,8 @@ class Checkpoint:
         sync(target, self.folder)
 
     def _hash(self, fd: int) -> None:
-        self.size_bytes, self.sums = os.fstat(fd).st_size, bytearray()
+        self.size_bytes = os.fstat(fd).st_size
+        self.sums = bytearray()
         for block in self.blocks:
             self.sums += _sum_of(fd, block)
         self.root = blake3(self.sums).digest()
@@ -453,7 +458,9 @@ def _write_checked(path: Path, body: bytes) -> None:
 def _read_checked(path: Path) -> bytes | None:
     """Returns the body of a file, or None if the file is missing or damaged."""
     data = content_of(path)
-    head, crc, body = data[: len(_HEAD)], data[len(_HEAD) : len(_HEAD) + 4], data[len(_HEAD) + 4 :]
+    head = data[: len(_HEAD)]
+    crc = data[len(_HEAD) : len(_HEAD) + 4]
+    body = data[len(_HEAD) + 4 :]
     if not head.startswith(MAGIC) or crc != struct.pack("<I", zlib.crc32(head + body)):
         return None
     if head != _HEAD:

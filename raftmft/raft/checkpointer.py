@@ -33,7 +33,8 @@ logger = logging.getLogger(__name__)
 T = TypeVar("T")
 
 LOOK_EVERY_S = 0.25
-PATIENCE_S, MAX_PATIENCE_S = 0.01, 0.5
+PATIENCE_S = 0.01
+MAX_PATIENCE_S = 0.5
 """How long a flush waits for readers: normally, and when the WAL is large or a checkpoint keeps failing."""
 LAST_PATIENCE_S = 2.0
 WARN_EVERY_S = 60.0
@@ -43,7 +44,9 @@ MAX_CHANGED_BLOCKS = 16_384
 """Limits the duration of a checkpoint, during which the WAL grows."""
 MAX_CHANGED_PAGES = 262_144
 """Limits the memory for their sums. Unlike the blocks, they include what is appended to the file."""
-VERIFY_EVERY_S, VERIFY_ALL_S, MIN_VERIFIED_BLOCKS = 10.0, 86_400.0, 16
+VERIFY_EVERY_S = 10.0
+VERIFY_ALL_S = 86_400.0
+MIN_VERIFIED_BLOCKS = 16
 _RESET_POLL_S = 0.01
 _TEMPORARY = (*NO_ROOM, errno.EMFILE, errno.ENFILE)
 
@@ -93,11 +96,14 @@ class Checkpointer:
         *,
         look_every_s: float = LOOK_EVERY_S,
     ) -> None:
-        self.machine, self.path = machine, path
+        self.machine = machine
+        self.path = path
         self.look_every_s = look_every_s
-        self._driver, self._sync_effects = driver, sync_effects
+        self._driver = driver
+        self._sync_effects = sync_effects
         self._file = self._track(checkpoint)
-        self._lock, self._threads = trio.Lock(), trio.CapacityLimiter(1)
+        self._lock = trio.Lock()
+        self._threads = trio.CapacityLimiter(1)
         self._failure: StateFailed | None = None
         self.truncates_wal = False
         """Whether each flush also frees the space of the WAL."""
@@ -157,7 +163,8 @@ class Checkpointer:
 
         If it is cancelled, the checkpoint is unchanged.
         """
-        began, patience_s = trio.current_time(), PATIENCE_S
+        began = trio.current_time()
+        patience_s = PATIENCE_S
         while True:
             async with self._lock:
                 if await self._drain(patience_s):
@@ -249,7 +256,8 @@ class Checkpointer:
             total = len(self.checkpoint.blocks)
             count = MIN_VERIFIED_BLOCKS + int(total * VERIFY_EVERY_S / VERIFY_ALL_S)
             blocks = self._suspects | {(self._cursor + step) % total for step in range(count)}
-            self._suspects, self._verified_at = set(), trio.current_time()
+            self._suspects = set()
+            self._verified_at = trio.current_time()
             self._cursor += count
             await self._step(partial(self._file.scrub, blocks))
 

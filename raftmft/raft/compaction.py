@@ -83,7 +83,9 @@ class Compaction:
                 f"{journal.path} begins after entry {journal.base_index}, but the state is only at entry "
                 f"{machine.applied}, and no intact snapshot covers the gap"
             )
-        self._engine, self._journal, self._machine = engine, journal, machine
+        self._engine = engine
+        self._journal = journal
+        self._machine = machine
         self._indexes = [snapshot.index for snapshot in snapshots]
         self._log_bytes = journal.bytes_written
         self._share_bytes = 1 << 62
@@ -118,7 +120,8 @@ class Compaction:
     @contextmanager
     def deferring_deletions(self, defer: Callable[[Callable[[], None]], None]) -> Iterator[None]:
         """Passes the deletions of the journal's obsolete files to `defer`, instead of running them."""
-        previous, self._journal.run_deletion = self._journal.run_deletion, defer
+        previous = self._journal.run_deletion
+        self._journal.run_deletion = defer
         try:
             yield
         finally:

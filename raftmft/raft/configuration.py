@@ -65,7 +65,8 @@ def decode(command: bytes) -> Configuration:
             or ids != sorted(set(ids))
         ):
             raise FrameError("a configuration with malformed member ids")
-    voters, learners = tuple(value[1]), tuple(value[2])
+    voters = tuple(value[1])
+    learners = tuple(value[2])
     if not voters or set(voters) & set(learners):
         raise FrameError("a configuration without voters, or with a member that is both")
     return Configuration(voters, learners)

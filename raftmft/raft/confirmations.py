@@ -32,7 +32,8 @@ class Confirmations:
         The members in `known` confirm it in another way, and are not asked. They must be the same throughout a term.
         """
         engine = self._engine
-        term, voters = engine.term(), engine.configuration.voters
+        term = engine.term()
+        voters = engine.configuration.voters
         if term != self._latest.term:
             self._confirmed = {}
         round_ = self._latest = Confirm(term, self._latest.round + 1)
@@ -52,7 +53,9 @@ class Confirmations:
 
     def repeat(self, now: float) -> None:
         """Asks all voters that have not confirmed the latest round, and finds the quickest ones again."""
-        self._quickest, self._ranked_from, self._refresh_at = {}, self._latest.round, now + REFRESH_S
+        self._quickest = {}
+        self._ranked_from = self._latest.round
+        self._refresh_at = now + REFRESH_S
         self._ask_everybody()
 
     def abandon(self) -> None:
@@ -60,7 +63,8 @@ class Confirmations:
         self._refresh_at = 0.0
 
     def _ask_everybody(self) -> None:
-        engine, latest = self._engine, self._latest
+        engine = self._engine
+        latest = self._latest
         # Each follower begins with another voter, so that they do not all come to rely on the same ones.
         start = "" if engine.leader() == engine.member else engine.member
         for voter in sorted(engine.configuration.voters, key=lambda voter: voter < start):
@@ -79,7 +83,8 @@ class Confirmations:
 
     def missing(self, round_: Confirm, voters: tuple[str, ...]) -> int:
         """Returns how many more of `voters` must confirm a round. It is 0 or less once a majority has."""
-        missing, confirmed = len(voters) // 2 + 1, self._confirmed
+        missing = len(voters) // 2 + 1
+        confirmed = self._confirmed
         if round_.term == self._latest.term:
             for voter in voters:
                 missing -= voter in self._known or (voter in confirmed and confirmed[voter] >= round_.round)

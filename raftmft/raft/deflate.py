@@ -46,7 +46,8 @@ class Deflater:
 
     def __call__(self, block: bytes) -> bytes:
         """Returns the compressed block."""
-        there, back = self.process.stdin, self.process.stdout
+        there = self.process.stdin
+        back = self.process.stdout
         assert there is not None and back is not None
         _put(there, block)
         done = _take(back)

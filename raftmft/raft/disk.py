@@ -66,7 +66,8 @@ class OsFile:
     """A File on a real disk: pwrite, fdatasync, flock."""
 
     def __init__(self, path: str, fd: int) -> None:
-        self._path, self._fd = path, fd
+        self._path = path
+        self._fd = fd
         try:
             fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
@@ -81,7 +82,8 @@ class OsFile:
 
     def read(self) -> bytes:
         """Returns the whole content."""
-        parts, offset = [], 0
+        parts = []
+        offset = 0
         while offset < self._end:
             part = os.pread(self._fd, min(self._end - offset, 64 << 20), offset)
             if not part:
@@ -114,7 +116,8 @@ class OsFile:
     def close(self) -> None:
         """Closes the descriptor, which releases the lock."""
         if self._fd >= 0:
-            fd, self._fd = self._fd, -1
+            fd = self._fd
+            self._fd = -1
             os.close(fd)
 
 

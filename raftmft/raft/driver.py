@@ -68,9 +68,12 @@ class RaftDriver:
         together: Callable[[], AbstractContextManager[object]] = nullcontext,
         poller: Poller | None = None,
     ) -> None:
-        self._replica, self._send, self._together = replica, send, together
+        self._replica = replica
+        self._send = send
+        self._together = together
         self._poller = poller or Poller()
-        self._wake, self._timed_wake = trio.Event(), trio.Event()
+        self._wake = trio.Event()
+        self._timed_wake = trio.Event()
         self._fatal: BaseException | None = None
         self._stopped = False
         self._thread: SyncThread | None = None  # set while `run` is running
@@ -80,10 +83,12 @@ class RaftDriver:
         self._is_flush_due = False
         self._is_flushing = False
         self._governor = Governor(replica.pacer)
-        self._alarm, self._alarm_at = trio.CancelScope(), math.inf
+        self._alarm = trio.CancelScope()
+        self._alarm_at = math.inf
         self._catch_up = CatchUp(replica, lambda: self._wake.set())
         self._callbacks = Callbacks()
-        self._barriers, self._timed_barriers = Barriers(), Barriers()
+        self._barriers = Barriers()
+        self._timed_barriers = Barriers()
         self._deadlines: dict[Waiter, tuple[float, Callable[[int | RaftmftError], None]]] = {}
         self._ask_again_at = 0.0
         self._last_leader: str | None = None
@@ -115,7 +120,8 @@ class RaftDriver:
                     self.flush()
                 nursery.cancel_scope.cancel()
         finally:
-            self._stopped, self._thread = True, None
+            self._stopped = True
+            self._thread = None
             watch.stop()
             for waiter in list(self._deadlines):
                 self._end_read(waiter)
@@ -334,8 +340,11 @@ class RaftDriver:
         """Does all work that is possible now. The rest waits for the end of the sync or the next loop iteration."""
         if self._thread is None or self._fatal is not None:
             return
-        replica, pacer, began = self._replica, self._replica.pacer, patches.monotonic()
-        rounds, has_committed = pacer.rounds, replica.engine.is_replication_due
+        replica = self._replica
+        pacer = self._replica.pacer
+        began = patches.monotonic()
+        rounds = pacer.rounds
+        has_committed = replica.engine.is_replication_due
         try:
             if self._is_round_due and self._syncing is None:
                 self._round(self._thread)
@@ -350,7 +359,8 @@ class RaftDriver:
             self._stop(error)
 
     def _round(self, thread: SyncThread) -> None:
-        replica, self._is_round_due = self._replica, False
+        replica = self._replica
+        self._is_round_due = False
         if self._is_tick_due:
             self._is_tick_due = False
             replica.tick()
@@ -368,7 +378,9 @@ class RaftDriver:
 
     def _end_sync(self, thread: SyncThread) -> None:
         """Sends the messages that depended on the batch that the thread has just made durable."""
-        replica, work, self._syncing = self._replica, self._syncing, None
+        replica = self._replica
+        work = self._syncing
+        self._syncing = None
         try:
             thread.finish()
             if self._fatal is None and work is not None and work.batch is not None:
@@ -394,7 +406,8 @@ class RaftDriver:
             self._callbacks.run()
 
     async def _follow_clock(self, thread: SyncThread) -> None:
-        replica, tick_s = self._replica, self._replica.engine.timing.tick_s
+        replica = self._replica
+        tick_s = self._replica.engine.timing.tick_s
         while True:
             await beat(2 * tick_s if replica.may_skip_tick() else tick_s)
             self._expire()

@@ -76,7 +76,8 @@ class Elections(BaseEngine):
             return
         handed = self._SyncObj__transferInProgress
         if handed or self.is_alone or (self._round is not None and self._round.won):
-            self._round, self.stands_for_its_leader = None, handed
+            self._round = None
+            self.stands_for_its_leader = handed
             return
         self._put_off_election()
         self._round = _Round(self._rng.getrandbits(48), self.term(), patches.monotonic())
@@ -88,7 +89,8 @@ class Elections(BaseEngine):
         """Whether a due pre-vote waits, because the leader may only be overloaded or another member should lead."""
         if self._SyncObj__transferInProgress or self.is_alone or self._round is not None:
             return False
-        now, leader = patches.monotonic(), self._SyncObj__raftLeader
+        now = patches.monotonic()
+        leader = self._SyncObj__raftLeader
         if leader is not None and self.connected_to(leader) and now - self.heard_leader_at < self._grace_s:
             return True
         if self.member in self.distant and now - self.heard_leader_at < DISTANT_TIMEOUTS * self.timing.election_max_s:
@@ -181,7 +183,8 @@ class Elections(BaseEngine):
         """Becomes a follower in a later term, whose leader is not known yet."""
         self._SyncObj__setCurrentTerm(term, None)
         self._SyncObj__transferInProgress = False
-        self._round, self.heard_leader_at = None, float("-inf")
+        self._round = None
+        self.heard_leader_at = float("-inf")
         self._SyncObj__setState(FOLLOWER)
         self._set_leader(None)
 

@@ -83,7 +83,8 @@ class Engine(Replication):
         return True
 
     def _on_append_entries(self, member: str, message: AppendEntries) -> bool:
-        journal, term = self.journal, self.term()
+        journal = self.journal
+        term = self.term()
         if message.term < term:
             # The reply informs a deposed leader of the newer term.
             self.outbox.late(member, AppendReply(term, False, message.prev_index, message.prev_index))
@@ -92,7 +93,8 @@ class Engine(Replication):
             return False
         self._heard(member)
         self._SyncObj__leaderCommitIndex = message.commit_index
-        prev, known = message.prev_index, journal.term_at(message.prev_index)
+        prev = message.prev_index
+        known = journal.term_at(message.prev_index)
         if prev < journal.base_index:
             # Entries below the base are committed, so they match. The leader continues after the commit index.
             self.outbox.late(member, AppendReply(term, True, prev, self.commit_index() + 1))
@@ -129,7 +131,9 @@ class Engine(Replication):
 
     def _on_snapshot_offer(self, member: str, message: SnapshotOffer) -> bool:
         """Treats the offer as a heartbeat and stores it in `offered`. snapshotter.py fetches the snapshot."""
-        journal, term, index = self.journal, self.term(), message.index
+        journal = self.journal
+        term = self.term()
+        index = message.index
         if message.term < term:
             self.outbox.late(member, AppendReply(term, False, index, index))
             return True
@@ -180,7 +184,8 @@ class Engine(Replication):
 
     def _hint(self, prev: int, known: int | None) -> int:
         """Returns the index that the leader should try next: the end of the log, or the start of the conflicting term."""
-        journal, commit = self.journal, self.commit_index()
+        journal = self.journal
+        commit = self.commit_index()
         if known is None:
             return journal.last_index + 1
         if prev <= commit:
@@ -198,7 +203,8 @@ class Engine(Replication):
         durable entries. After `stall_s`, a leader transfers its leadership if the others form a majority without it,
         and a follower stops responding, so that a dead disk cannot block the cluster indefinitely.
         """
-        stalled, now = syncing_s >= self.timing.stall_s, patches.monotonic()
+        stalled = syncing_s >= self.timing.stall_s
+        now = patches.monotonic()
         if self.state() == LEADER:
             if not self._majority_within(max(self.timing.step_down_s, self._grace_s)):
                 self._step_down()
@@ -213,7 +219,8 @@ class Engine(Replication):
 
     def _say_alive(self) -> None:
         leader = self._SyncObj__raftLeader
-        term, index = self._verified[0], min(self._verified[1], self.journal.durable_index)
+        term = self._verified[0]
+        index = min(self._verified[1], self.journal.durable_index)
         if leader is not None and index and self._hears_leader() and term == self.term() == self.durable_term:
             self.outbox.early(leader.id, AppendReply(term, True, index, index + 1))
 

@@ -75,7 +75,8 @@ class Record:
 
 def has_gone_back(account: Account, seen: Sighting) -> bool:
     """Returns whether the member lacks something that it had when it was seen, which must be before its account."""
-    runs, oldest = account.runs, account.runs[0]
+    runs = account.runs
+    oldest = account.runs[0]
     if seen.run in runs:
         later = runs[runs.index(seen.run) + 1 :]
     elif seen.run.origin == oldest.origin and seen.run.number >= oldest.number:
@@ -106,8 +107,11 @@ class History:
     """Describes one replica's history, and compares others with it. `read_timeline` returns that of its state."""
 
     def __init__(self, replica: Replica, record: Record, read_timeline: Callable[[], bytes]) -> None:
-        self.record, self._replica, self._read_timeline = record, replica, read_timeline
-        self._engine, self._journal = replica.engine, replica.journal
+        self.record = record
+        self._replica = replica
+        self._read_timeline = read_timeline
+        self._engine = replica.engine
+        self._journal = replica.journal
         self._replays_to = self.position().entry
 
     def position(self) -> Position:
@@ -116,7 +120,8 @@ class History:
 
     def account(self, nonce: bytes) -> Account:
         """Returns what this member says about itself in a greeting."""
-        journal, commit = self._journal, self._engine.commit_index()
+        journal = self._journal
+        commit = self._engine.commit_index()
         indexes = sorted({journal.last_index, *range(commit, commit - COMMITTED_SAMPLES, -1)})
         return Account(
             nonce,

@@ -127,7 +127,9 @@ class Journal(JournalIndex, PysyncobjJournal):
         while not self._replay(disk, run, was_closed):
             # Compaction deleted this segment and those before it, but it reappeared after a power failure.
             self._close_files()
-            self._segments, self._void, run = [], [], run[1:]
+            self._segments = []
+            self._void = []
+            run = run[1:]
             if not run:
                 raise PromisesLost(f"{names[-1]} truncates entries that precede its own base")
         if stray := names[: len(names) - len(run)]:
@@ -220,7 +222,8 @@ class Journal(JournalIndex, PysyncobjJournal):
         first = entries[0][1]
         assert not self._entries or first == self.last_index + 1, f"entry {first} after {self.last_index}"
         self._remember(entries)
-        pending, pack = self._pending, segment.ENTRY_HEAD.pack
+        pending = self._pending
+        pack = segment.ENTRY_HEAD.pack
         for command, index, term in entries:
             pending += (pack(segment.ENTRY, 16 + len(command), index, term), command)
         self._dirty(first)
@@ -241,7 +244,8 @@ class Journal(JournalIndex, PysyncobjJournal):
         """Evicts entries below `limit`, which must be on disk, if the entries in memory exceed MEMORY_BYTES."""
         if self._memory <= MEMORY_BYTES:
             return
-        start, count = self._entries[0][1], 0
+        start = self._entries[0][1]
+        count = 0
         most = min(limit, self.last_index) - start
         while count < most and self._memory > MEMORY_BYTES * 3 // 4:
             self._memory -= len(self._entries[count][0]) + ENTRY_COST_BYTES
@@ -257,7 +261,8 @@ class Journal(JournalIndex, PysyncobjJournal):
             self._compact_to = (upto, keep_bytes)
             return
         self._compact_to = None
-        size, drop = self.size_bytes, 0
+        size = self.size_bytes
+        drop = 0
         for at, part in enumerate(self._segments):
             size -= self._segments[at - 1].size if at else 0
             if at and (part.base[0] > upto or size < keep_bytes):
@@ -275,13 +280,19 @@ class Journal(JournalIndex, PysyncobjJournal):
         old segments are deleted when the next batch is settled.
         """
         self._void += self._segments
-        self._segments, self._pending, self._cut_to, self._reset = [], [], None, True
-        self._written, self._dirty_from, self.durable_index = (index, term, configured), 0, 0
+        self._segments = []
+        self._pending = []
+        self._cut_to = None
+        self._reset = True
+        self._written = (index, term, configured)
+        self._dirty_from = 0
+        self.durable_index = 0
         self._compact_to = self._rewrite_after = None
         self.adopt_base(index, term, configured)
 
     def _remove_void(self) -> None:
-        void, self._void = self._void, []
+        void = self._void
+        self._void = []
         self.run_deletion(lambda: delete_segments(self._disk, void))
 
     # --- damage ------------------------------------------------------------------------------------------------------
@@ -318,10 +329,13 @@ class Journal(JournalIndex, PysyncobjJournal):
         """`durable_index` stays valid, because the old segments are deleted only when the new one is durable."""
         self._pending = [segment.entry(*entry) for entry in self._entries_after(index)]
         self._void += self._segments
-        self._segments, self._read = [], None
+        self._segments = []
+        self._read = None
         self._written = self._base_at(index)
         self._begin_at(*self._written)
-        self._dirty_from, self._cut_to, self._reset = index + 1, None, True
+        self._dirty_from = index + 1
+        self._cut_to = None
+        self._reset = True
 
     # --- to disk ---------------------------------------------------------------------------------------------------
     def take(self) -> Batch | None:
@@ -348,7 +362,10 @@ class Journal(JournalIndex, PysyncobjJournal):
             if self._reset:  # Damage to the last batch would pass for a torn write, so that one has no entries.
                 data += segment.batch(part.salt, len(data), segment.hard_state(self._term, self._vote))
         self.note_batch(part, offset, part.size + len(data), self._dirty_from, self._cut_to, self.last_index)
-        self._pending, self._dirty_from, self._cut_to, self._reset = [], None, None, False
+        self._pending = []
+        self._dirty_from = None
+        self._cut_to = None
+        self._reset = False
         self.bytes_written += len(data)
         self._under_way = Batch(data, self.last_index, part, fresh)
         return self._under_way
@@ -367,7 +384,8 @@ class Journal(JournalIndex, PysyncobjJournal):
         """Blocks until `batch` is durable, which includes waiting in `await_space` while the disk is full. Raises
         JournalFailed, and does so for every later call as well.
         """
-        part, refused = batch.segment, False
+        part = batch.segment
+        refused = False
         while self._failure is None:
             if not self.await_space(refused):
                 self._failure = f"{part.path} cannot be written, as its disk is full: free space, then start the node"
@@ -446,7 +464,8 @@ class Journal(JournalIndex, PysyncobjJournal):
         """Sets the term and vote. The next batch makes them durable, and messages that depend on them wait for it."""
         vote = votedForNodeId or ""
         if (term, vote) != (self._term, self._vote):
-            self._term, self._vote = term, vote
+            self._term = term
+            self._vote = vote
             self._pending.append(segment.hard_state(term, vote))
 
     def getCurrentTerm(self) -> int:

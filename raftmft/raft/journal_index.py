@@ -32,7 +32,8 @@ class JournalIndex:
         self._terms: list[tuple[int, int]] = []
         self._stretches: list[Stretch] = []
         self._read: tuple[Stretch, int, list[LogEntry]] | None = None
-        self._term, self._vote = 0, ""
+        self._term = 0
+        self._vote = ""
         self._commit = self._commit_written = 1
         self._segments: list[Segment] = []
         self._void: list[Segment] = []
@@ -69,7 +70,8 @@ class JournalIndex:
         return self._terms[bisect_right(self._terms, (index, 1 << 62)) - 1][1]
 
     def _remember(self, entries: list[LogEntry]) -> None:
-        kind, last_term = configuration.KIND, self._terms[-1][1] if self._terms else None
+        kind = configuration.KIND
+        last_term = self._terms[-1][1] if self._terms else None
         for command, index, term in entries:
             self._memory += len(command) + ENTRY_COST_BYTES
             if term != last_term:
@@ -94,8 +96,11 @@ class JournalIndex:
     def adopt_base(self, index: int, term: int, configured: bytes) -> None:
         """Empties the log in memory and makes it begin after entry `index`."""
         self.base_index = self.last_index = index
-        self._entries, self._memory = ([(configured or b"\x01", index, term)] if index else []), 0
-        self._terms, self._stretches, self._read = ([(index, term)] if index else []), [], None
+        self._entries = [(configured or b"\x01", index, term)] if index else []
+        self._memory = 0
+        self._terms = [(index, term)] if index else []
+        self._stretches = []
+        self._read = None
         self.configurations = [(index, configured)] if configured else []
 
     def _begin_at(self, index: int, term: int, configured: bytes) -> None:
@@ -146,7 +151,8 @@ class JournalIndex:
     # --- replaying ----------------------------------------------------------------------------------------------------
     def _replay_segment(self, part: Segment, data: bytes) -> int:
         """Replays a segment into the journal, and returns the offset after its last valid batch."""
-        view, offset = memoryview(data), segment.HEAD_SIZE
+        view = memoryview(data)
+        offset = segment.HEAD_SIZE
         while (records := segment.batch_at(view, part.salt, offset, offset)) is not None:
             end = offset + segment.BATCH_SIZE + len(records)
             try:
@@ -193,14 +199,16 @@ class JournalIndex:
         dirty_from: int | None = None
         cut_to: int | None = None
         run: list[LogEntry] = []
-        expected, newest = self.last_index + 1, self.term_at(self.last_index) or 0
+        expected = self.last_index + 1
+        newest = self.term_at(self.last_index) or 0
         for kind, body in segment.split(records):
             if kind == segment.ENTRY:
                 index, term = segment.pair(body)
                 if (index != expected and (self._entries or run)) or term < newest:
                     raise ValueError(f"entry {index} of term {term} follows entry {expected - 1} of term {newest}")
                 run.append((bytes(body[16:]), index, term))
-                expected, newest = index + 1, term
+                expected = index + 1
+                newest = term
                 dirty_from = index if dirty_from is None else min(dirty_from, index)
                 continue
             if run:
@@ -214,7 +222,8 @@ class JournalIndex:
                 if not first < index <= self.last_index:
                     raise ValueError(f"truncation at {index} is outside the log from {first} to {self.last_index}")
                 self._forget_from(index)
-                expected, newest = index, self.term_at(index - 1) or 0
+                expected = index
+                newest = self.term_at(index - 1) or 0
                 cut_to = index if cut_to is None else min(cut_to, index)
                 dirty_from = index if dirty_from is None else min(dirty_from, index)
             elif kind == segment.HARD_STATE:

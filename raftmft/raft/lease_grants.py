@@ -41,12 +41,14 @@ class LeaseGrants:
     """Runs the rounds while this member is the leader. `lease` is this member's own, and provides host and clock."""
 
     def __init__(self, engine: Engine, lease: Lease) -> None:
-        self._engine, self._lease = engine, lease
+        self._engine = engine
+        self._lease = lease
         self._round: _Round | None = None
         self._replicated = 0  # the highest index that a majority has, whether or not the holders have it
         self._required_next = 0
         self._suspended_until_s: dict[str, float] = {}
-        engine.on_elected, engine.limit_commit = self._inherit, self._limit_commit
+        engine.on_elected = self._inherit
+        engine.limit_commit = self._limit_commit
 
     # --- committing --------------------------------------------------------------------------------------------------
     def _limit_commit(self, index: int) -> int:
@@ -60,7 +62,9 @@ class LeaseGrants:
     def _inherit(self) -> None:
         """Treats every other member as a holder, because this new leader does not know what its predecessor granted."""
         engine = self._engine
-        self._round, self._replicated, self._required_next = None, 0, 0
+        self._round = None
+        self._replicated = 0
+        self._required_next = 0
         engine.holders.clear()
         if not self._may_have_leases():
             return
@@ -72,10 +76,12 @@ class LeaseGrants:
 
     def _may_have_leases(self) -> bool:
         """Whether leases are on in the applied state, or may be on after any later entry of the log."""
-        engine, host = self._engine, self._lease.host
+        engine = self._engine
+        host = self._lease.host
         if host is None:
             return False
-        applied, last = engine.applied(), engine.journal.last_index
+        applied = engine.applied()
+        last = engine.journal.last_index
         if host.is_enabled() or last - applied > MAX_BACKLOG:
             return True
         return any(host.may_enable(entry.envelope.command) for entry in commands_after(engine.journal, applied))
@@ -83,7 +89,8 @@ class LeaseGrants:
     # --- the rounds --------------------------------------------------------------------------------------------------
     def tick(self) -> None:
         """Forgets expired leases, and begins a round if one is due. Call it about every tick_s, also during a sync."""
-        engine, host = self._engine, self._lease.host
+        engine = self._engine
+        host = self._lease.host
         if host is None or engine.state() != LEADER:
             engine.holders.clear()
             return
@@ -133,7 +140,8 @@ class LeaseGrants:
             self._grant(round_, member)
 
     def _grant(self, round_: _Round, member: str) -> None:
-        engine, now_s = self._engine, self._lease.clock()
+        engine = self._engine
+        now_s = self._lease.clock()
         left_s = round_.began_s + engine.timing.lease_s - now_s
         if round_.nonces[member] and left_s > 0 and self._is_eligible(round_, member, now_s):
             engine.holders[member] = max(engine.holders.get(member, 0.0), now_s + left_s * CLOCK_MARGIN)
@@ -143,8 +151,10 @@ class LeaseGrants:
 
     def _is_eligible(self, round_: _Round, member: str, now_s: float) -> bool:
         """Whether the member keeps up with the majority, and the next leader will know that it is a member."""
-        engine, host = self._engine, self._lease.host
-        progress, committed = engine.progress.get(member), engine.configuration_at(engine.commit_index())
+        engine = self._engine
+        host = self._lease.host
+        progress = engine.progress.get(member)
+        committed = engine.configuration_at(engine.commit_index())
         if host is None or not host.is_enabled() or progress is None or member in self._suspended_until_s:
             return False
         if progress.match < round_.required or member in engine.avoided:

@@ -70,14 +70,16 @@ class Lease:
     """Asks for this member's lease and keeps track of it. Without a `host`, there never is one."""
 
     def __init__(self, engine: Engine, rng: Random) -> None:
-        self._engine, self._rng = engine, rng
+        self._engine = engine
+        self._rng = rng
         self.host: LeaseHost | None = None
         self.clock: Callable[[], float] = boot_time_s
         self.is_held = False
         """Whether there was a lease at the last `update`. While it is false, `update` need not be called."""
         self._term = self._noted = 0
         self._expires_s = 0.0
-        self._nonce, self._asked_at_s = 0, 0.0
+        self._nonce = 0
+        self._asked_at_s = 0.0
         self._waiting: deque[tuple[int, Callable[[], None]]] = deque()
 
     # --- reading -----------------------------------------------------------------------------------------------------
@@ -109,11 +111,13 @@ class Lease:
 
         Call it before new entries are acknowledged or committed, after entries are applied, and about every tick_s.
         """
-        host, engine = self.host, self._engine
+        host = self.host
+        engine = self._engine
         if host is None or not self._is_running() or not self._is_wanted():
             self.drop()
             return
-        applied, last = engine.applied(), engine.journal.last_index
+        applied = engine.applied()
+        last = engine.journal.last_index
         if self._noted < last:
             for entry in commands_after(engine.journal, self._noted):
                 host.note(entry.index, entry.envelope.command)
@@ -146,7 +150,8 @@ class Lease:
         """Begins or renews the lease, provided that the log has the entries up to `index`, which were committed without
         waiting for this member.
         """
-        engine, journal = self._engine, self._engine.journal
+        engine = self._engine
+        journal = self._engine.journal
         # The entry at `index` is of the current term. A log that has it is not truncated again in this term.
         if index > engine.applied() and journal.term_at(index) != engine.term():
             return
@@ -154,6 +159,8 @@ class Lease:
             self.drop()
             if journal.last_index - engine.applied() > MAX_BACKLOG:
                 return
-            self.is_held, self._term, self._noted = True, engine.term(), engine.applied()
+            self.is_held = True
+            self._term = engine.term()
+            self._noted = engine.applied()
         self._expires_s = expires_s
         self.update()

@@ -357,7 +357,8 @@ def _append_entries(term: int, commit: Any, prev_index: Any, prev_term: Any, run
         if command[0] == CONFIGURATION:
             configuration.decode(command)  # an invalid configuration must not enter the log
     entries: list[LogEntry] = []
-    newest, start = prev_term, 0
+    newest = prev_term
+    start = 0
     for run in runs:
         if type(run) is not list or len(run) != 2:
             raise _invalid("a malformed run of terms")
@@ -369,7 +370,8 @@ def _append_entries(term: int, commit: Any, prev_index: Any, prev_term: Any, run
             raise _invalid("an empty run of terms, or more terms than entries")
         first = prev_index + 1 + start
         entries += zip(commands[start : start + count], range(first, first + count), repeat(run_term), strict=False)
-        newest, start = run_term, start + count
+        newest = run_term
+        start = start + count
     if start != total:
         raise _invalid("more entries than terms")
     return AppendEntries(term, commit, prev_index, prev_term, entries)

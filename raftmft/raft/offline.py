@@ -61,7 +61,8 @@ def make_sole_voter(journal: Journal, member: str, command: bytes) -> int:
     """Durably appends a configuration with `member` as the only voter, followed by `command`. Returns the command's
     index. Raises JournalFailed if the write fails.
     """
-    term, last = journal.getCurrentTerm() + 1, journal.last_index
+    term = journal.getCurrentTerm() + 1
+    last = journal.last_index
     alone = Configuration((member,)).encode()
     return _append(journal, member, term, [(alone, last + 1, term), (command, last + 2, term)])
 

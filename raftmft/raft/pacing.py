@@ -29,10 +29,14 @@ WINDOW_S = 0.5
 """How often the interval is adjusted."""
 MIN_ENTRIES = 6
 """Rounds are paced only if this many entries were uncommitted at once during the last window."""
-IDLE, RELIEVED, SATURATED = 0.5, 0.8, 0.92
+IDLE = 0.5
+RELIEVED = 0.8
+SATURATED = 0.92
 """The busy shares of the leader's event loop at which pacing ends, the interval shrinks, and it grows."""
 STEP = 1.25
-LEAST_COSTS, FIRST_COSTS, MOST_COSTS = 1.5, 4, 10
+LEAST_COSTS = 1.5
+FIRST_COSTS = 4
+MOST_COSTS = 10
 """The range of the interval, and its first value, as multiples of the leader's overhead for one round."""
 
 
@@ -69,17 +73,21 @@ class Pacer:
         if engine.state() != LEADER:
             self.set_interval(0.0)
         elif self._began_at is not None and (engine.commit_index() == engine.journal.last_index or self.is_open()):
-            self.opens_at, self._began_at = self._began_at + self.interval_s, None
+            self.opens_at = self._began_at + self.interval_s
+            self._began_at = None
             engine.release()
 
     def set_interval(self, interval_s: float) -> None:
         """Begins or adjusts pacing on a leader, or ends it with 0."""
         engine = self._engine
         if interval_s and engine.state() == LEADER:
-            self.interval_s, engine.is_paced = interval_s, True
+            self.interval_s = interval_s
+            engine.is_paced = True
         elif self.interval_s:
-            self.interval_s, engine.is_paced = 0.0, False
-            self.opens_at, self._began_at = -math.inf, None
+            self.interval_s = 0.0
+            engine.is_paced = False
+            self.opens_at = -math.inf
+            self._began_at = None
             engine.release()
 
 
@@ -103,7 +111,8 @@ class Governor:
     def __init__(
         self, pacer: Pacer, busy_s: Callable[[], float] = thread_busy_s, *, window_s: float = WINDOW_S
     ) -> None:
-        self._pacer, self._busy_s = pacer, busy_s
+        self._pacer = pacer
+        self._busy_s = busy_s
         self.window_s = window_s
         self.overhead_s = self._round_cost_s = 0.0
         self._looked_at = -math.inf
@@ -111,7 +120,8 @@ class Governor:
 
     def tick(self) -> None:
         """Adjusts the interval once per window. Call it about every tick_s, also during a sync."""
-        pacer, now = self._pacer, patches.monotonic()
+        pacer = self._pacer
+        now = patches.monotonic()
         if now - self._looked_at < self.window_s:
             return
         busy_s = self._busy_s() if pacer.rounds else None
@@ -121,7 +131,9 @@ class Governor:
             busy_share = (busy_s - self._was_busy_s) / (now - self._looked_at)
             self._round_cost_s += (self.overhead_s / pacer.rounds - self._round_cost_s) / (2 if pacer.interval_s else 1)
             pacer.set_interval(next_interval_s(pacer.interval_s, busy_share, self._round_cost_s))
-        self._looked_at, self._was_busy_s, self.overhead_s = now, busy_s, 0.0
+        self._looked_at = now
+        self._was_busy_s = busy_s
+        self.overhead_s = 0.0
         pacer.rounds = pacer.most_entries = 0
 
 

@@ -24,8 +24,10 @@ class PageSums:
     """The sums for the state file that is open as `fd`. The methods block, and raise PageDamaged or OSError."""
 
     def __init__(self, fd: int, wal: WalFrames) -> None:
-        self._fd, self._wal = fd, wal
-        self._salt, self._scanned = b"", 0
+        self._fd = fd
+        self._wal = wal
+        self._salt = b""
+        self._scanned = 0
         self._in_wal: Versions = {}
         self._in_file: dict[int, int] = {}
         self._unscrubbed: list[int] = []
@@ -37,7 +39,8 @@ class PageSums:
         """Takes the result of a flush, and returns the pages in the new frames, which must not be flushed yet."""
         if salt != self._salt or frames < self._scanned:  # the WAL restarts only after a complete flush
             self._mark_flushed(self._scanned)
-            self._salt, self._scanned = salt, 0
+            self._salt = salt
+            self._scanned = 0
         new = self._wal.scan(self._scanned, frames, salt) if frames > self._scanned else {}
         self._verify(new)
         for page in new.keys() & self._in_file.keys():
@@ -60,14 +63,16 @@ class PageSums:
 
     def forget_saved(self) -> None:
         """Drops the sums of the pages in the file, once a checkpoint covers them."""
-        self._in_file, self._unscrubbed = {}, []
+        self._in_file = {}
+        self._unscrubbed = []
 
     def _mark_flushed(self, flushed: int) -> None:
         self._in_file.update({page: crc for page, (frame, crc) in self._in_wal.items() if frame < flushed})
         self._in_wal = {page: version for page, version in self._in_wal.items() if version[0] >= flushed}
 
     def _verify(self, pages: Collection[int]) -> None:
-        size, stored = self._wal.page_bytes, sorted([page for page in pages if page in self._in_file])
+        size = self._wal.page_bytes
+        stored = sorted([page for page in pages if page in self._in_file])
         contents = map(os.pread, repeat(self._fd), repeat(size), [(page - 1) * size for page in stored])
         for page, crc in zip(stored, map(zlib.crc32, contents), strict=True):
             if crc != self._in_file[page]:

@@ -144,7 +144,9 @@ class Progress:
 
     def _probe_from(self, index: int) -> None:
         self.next = max(index, self.match + 1)
-        self.probing, self.paused = True, False
-        self.commit_told, self.late_at = 0, -math.inf
+        self.probing = True
+        self.paused = False
+        self.commit_told = 0
+        self.late_at = -math.inf
         self._flight.clear()
         self._flight_bytes = 0

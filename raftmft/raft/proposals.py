@@ -40,7 +40,9 @@ class Proposal:
     def __init__(
         self, payload: bytes, deadline: float, notify: Callable[[], None], envelope: Envelope | None = None
     ) -> None:
-        self.payload, self.deadline, self.envelope = payload, deadline, envelope
+        self.payload = payload
+        self.deadline = deadline
+        self.envelope = envelope
         self.stage = Stage.QUEUED
         self.outcome: Outcome | None = None
         self.error: RaftmftError | None = None
@@ -48,7 +50,9 @@ class Proposal:
         self._notify = notify
 
     def _end(self, outcome: Outcome | None, error: RaftmftError | None) -> None:
-        self.stage, self.outcome, self.error = Stage.DONE, outcome, error
+        self.stage = Stage.DONE
+        self.outcome = outcome
+        self.error = error
         self._notify()
 
 
@@ -126,13 +130,15 @@ class ProposalTable:
     def forward(self, proposal: Proposal) -> int:
         """Marks the proposal as forwarded to the leader, and returns its request id."""
         self._last_request += 1
-        proposal.stage, proposal.request = Stage.FORWARDED, self._last_request
+        proposal.stage = Stage.FORWARDED
+        proposal.request = self._last_request
         self._forwarded[self._last_request] = proposal
         return self._last_request
 
     def place(self, proposal: Proposal, index: int, term: int) -> None:
         """Records that the leader of `term` appended the proposal at `index`."""
-        proposal.stage, proposal.index = Stage.PLACED, index
+        proposal.stage = Stage.PLACED
+        proposal.index = index
         self._placed.setdefault(index, []).append((term, proposal))
 
     def answered(self, request: int, index: int, term: int, applied: int) -> None:

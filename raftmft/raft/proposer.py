@@ -47,7 +47,8 @@ class Numbers:
     """Assigns the ids of this member's commands in one epoch, and tracks which outcomes are still needed."""
 
     def __init__(self, member: str, epoch: int) -> None:
-        self._member, self._epoch = member, epoch
+        self._member = member
+        self._epoch = epoch
         self._last_seq = 0
         self._open: deque[int] = deque()
         self._ended: set[int] = set()
@@ -142,7 +143,8 @@ class Submission:
     __slots__ = ("_proposer", "_deadline", "_done", "_attempts", "_envelope", "_proposal", "_waiting")
 
     def __init__(self, proposer: Proposer, command: Command, timeout_s: float, done: Done, after: int) -> None:
-        self._proposer, self._deadline = proposer, proposer._now() + timeout_s
+        self._proposer = proposer
+        self._deadline = proposer._now() + timeout_s
         self._done: Done | None = done
         self._attempts = Attempts()
         self._envelope: Envelope | None = None  # set once the command has a slot
@@ -205,7 +207,8 @@ class Submission:
             self._attempt(self._envelope, self._deadline - self._proposer._now())
 
     def _end(self, result: Outcome | RaftmftError) -> None:
-        done, self._done = self._done, None
+        done = self._done
+        self._done = None
         if done is None:
             return
         self._proposal = None  # it refers to this object

@@ -14,7 +14,8 @@ SPACING_S = 0.002
 """One round may be in progress for each such part of the round trip, which bounds the rate of messages."""
 MAX_ROUNDS = 32
 PERIOD_S = 1.0
-LATE_S, MAX_LATE_S = 0.04, 0.5
+LATE_S = 0.04
+MAX_LATE_S = 0.5
 """A round is late after LATE_S plus twice the average duration."""
 SMOOTHING = 0.125
 
@@ -31,7 +32,9 @@ class ReadWindow:
     def record(self, began_at: float, now: float) -> None:
         """Records a round that has just been answered."""
         if now >= self._period_ends_at:
-            self._previous_s, self._best_s, self._period_ends_at = self._best_s, math.inf, now + PERIOD_S
+            self._previous_s = self._best_s
+            self._best_s = math.inf
+            self._period_ends_at = now + PERIOD_S
         took_s = now - began_at
         if took_s < self._best_s:
             self._best_s = took_s
@@ -39,6 +42,7 @@ class ReadWindow:
         round_trip_s = self._best_s if self._best_s < self._previous_s else self._previous_s
         average_s = self._average_s + SMOOTHING * (took_s - self._average_s)
         self._average_s = average_s = average_s if average_s > round_trip_s else round_trip_s
-        rounds, late_s = round_trip_s / (SPACING_S + average_s - round_trip_s), LATE_S + 2 * average_s
+        rounds = round_trip_s / (SPACING_S + average_s - round_trip_s)
+        late_s = LATE_S + 2 * average_s
         self.rounds = min(int(rounds), MAX_ROUNDS) if rounds > 1 else 1
         self.late_s = late_s if late_s < MAX_LATE_S else MAX_LATE_S

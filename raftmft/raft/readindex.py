@@ -86,7 +86,8 @@ class ReadIndex:
 
     def __init__(self, engine: Engine, first: int) -> None:
         self._engine = engine
-        self._confirmations, self._window = Confirmations(engine, first), ReadWindow()
+        self._confirmations = Confirmations(engine, first)
+        self._window = ReadWindow()
         self.may_confirm_itself: Callable[[], bool] = lambda: False
         """Whether every member understands a CommitIndexRequest."""
         self.may_ask = True
@@ -165,7 +166,8 @@ class ReadIndex:
             self._lead()
 
     def _send_question(self, leader: str, question: _Question) -> None:
-        engine, self._last_sent = self._engine, question.number
+        engine = self._engine
+        self._last_sent = question.number
         voters = engine.configuration.voters
         if (
             engine.followers_needed > 1
@@ -175,7 +177,8 @@ class ReadIndex:
         ):
             request = CommitIndexRequest(engine.term(), question.number, digest_of(voters))
             engine.outbox.early(leader, request, self.lost)
-            question.voters, question.late_at = voters, now + self._window.late_s
+            question.voters = voters
+            question.late_at = now + self._window.late_s
             question.round = self._confirmations.begin((engine.member, leader), now)  # the leader's reply confirms
         else:
             engine.outbox.early(leader, ReadIndexRequest(engine.term(), question.number), self.lost)
@@ -189,7 +192,9 @@ class ReadIndex:
         self.ask(_nobody)
 
     def _lead(self) -> None:
-        engine, rounds, now = self._engine, self._rounds, patches.monotonic()
+        engine = self._engine
+        rounds = self._rounds
+        now = patches.monotonic()
         if rounds and now >= rounds[0].late_at:
             rounds[0].late_at = now + engine.timing.heartbeat_s
             self._confirmations.repeat(now)
@@ -249,7 +254,8 @@ class ReadIndex:
 
     def _refuse_all(self) -> None:
         self._restart_rounds()
-        refused, self._waiting = self._waiting, {}
+        refused = self._waiting
+        self._waiting = {}
         for member, question in refused.items():
             self._answer(member, question, 0)
 
@@ -257,7 +263,8 @@ class ReadIndex:
     def receive(self, member: str, message: ReadMessage) -> bool:
         """Handles a message whose term the engine has already seen. Returns False if it is invalid and was dropped."""
         engine = self._engine
-        term, leads = engine.term(), engine.state() == LEADER
+        term = engine.term()
+        leads = engine.state() == LEADER
         if type(message) is Confirm:
             if message.term < term:
                 engine.outbox.late(member, Confirmed(term, message.round))  # so that a deposed leader learns of it

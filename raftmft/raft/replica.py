@@ -66,9 +66,11 @@ MAX_APPEND_PAUSE_S = 0.5
 MAX_UNCOMMITTED_BYTES = 32 << 20
 """Above this limit, a leader leaves commands in the queue until a majority has caught up."""
 APPLY_SLICE_S = 0.005
-MIN_APPLY, MAX_APPLY = 16, 1024
+MIN_APPLY = 16
+MAX_APPLY = 1024
 """The bounds for the number of entries in one apply batch, which is adjusted to take about APPLY_SLICE_S."""
-MIN_LIGHT_APPLY, _LIGHT = 64, stamped.prefixes([PutFile, OpenRead, ImportEntry])
+MIN_LIGHT_APPLY = 64
+_LIGHT = stamped.prefixes([PutFile, OpenRead, ImportEntry])
 """A batch may always be filled up to this size with these commands, which are cheap and cheaper together."""
 MAX_APPLY_BYTES = 4 << 20
 """The limit for the commands in one apply batch, because entries may contain file content."""
@@ -127,7 +129,9 @@ class Replica:
         wall_ms: Callable[[], int] = lambda: time.time_ns() // 1_000_000,
     ) -> None:
         rng = rng or Random()
-        self.member, self.journal, self.machine = member, journal, machine
+        self.member = member
+        self.journal = journal
+        self.machine = machine
         self.table = ProposalTable()
         self.engine = Engine(
             member,
@@ -164,7 +168,8 @@ class Replica:
         self.last_sync = (float("-inf"), 0.0)
         """When `persist` last returned, and how many seconds it took."""
         self._wanted: tuple[Collection[str], Collection[str], Collection[str]] | None = None
-        self._dropped, self._dropped_logged_at = 0, float("-inf")
+        self._dropped = 0
+        self._dropped_logged_at = float("-inf")
 
     # --- driven from outside -----------------------------------------------------------------------------------------
     def tick(self) -> None:
@@ -182,7 +187,8 @@ class Replica:
 
     def collect(self) -> Work:
         """Takes the messages and journal records that were produced since the last call."""
-        outbox, engine = self.engine.outbox, self.engine
+        outbox = self.engine.outbox
+        engine = self.engine
         if self.lease.is_held:
             self.lease.update()
         batch = self.journal.take()
@@ -240,7 +246,8 @@ class Replica:
 
     def may_skip_tick(self) -> bool:
         """Whether this is a follower without a lease whose election cannot become due during the next ticks."""
-        engine, timing = self.engine, self.engine.timing
+        engine = self.engine
+        timing = self.engine.timing
         return (
             engine.state() == FOLLOWER
             and not self.lease.is_held
@@ -256,7 +263,8 @@ class Replica:
         that they are applied in one batch.
         """
         engine = self.engine
-        applied, commit = engine.applied(), engine.commit_index()
+        applied = engine.applied()
+        commit = engine.commit_index()
         if commit <= applied or self.journal.durable_index <= applied or self._is_apply_paused:
             return False
         return (
@@ -417,17 +425,20 @@ class Replica:
         """Leaves new commands queued for a moment, so that a successor can get the whole log (Ongaro's
         dissertation, 3.10). Repeated calls pause at most a third of the time, because the transfer may be impossible.
         """
-        now, pause_s = patches.monotonic(), min(MAX_APPEND_PAUSE_S, self.engine.timing.election_min_s)
+        now = patches.monotonic()
+        pause_s = min(MAX_APPEND_PAUSE_S, self.engine.timing.election_min_s)
         if now >= self._paused_until + 2 * pause_s:
             self._paused_until = now + pause_s
 
     def _append_commands(self) -> None:
-        wanted, self._wanted = self._wanted, None
+        wanted = self._wanted
+        self._wanted = None
         if wanted is not None:
             self.engine.step_towards(*wanted)
         if not self.table.has_queued() or patches.monotonic() < self._paused_until:
             return
-        commit, term = self.engine.commit_index(), self.engine.term()
+        commit = self.engine.commit_index()
+        term = self.engine.term()
         while self._uncommitted and self._uncommitted[0][0] <= commit:
             self._uncommitted_bytes -= self._uncommitted.popleft()[1]
         if self._uncommitted_bytes >= MAX_UNCOMMITTED_BYTES or not self.pacer.is_open():
@@ -437,7 +448,8 @@ class Replica:
             if self.journal.term_at(commit) != term:
                 return  # wait until a majority acknowledges this leader's first entry and so reports its clocks
             stamp_ms = self.clocks.own_ms()
-        index, size = self.journal.last_index, 0
+        index = self.journal.last_index
+        size = 0
         head = stamped.head(stamp_ms)
         entries: list[LogEntry] = []
         placed: dict[str, list[tuple[int, int]]] = {}
@@ -467,7 +479,8 @@ class Replica:
             assert isinstance(item, Proposal)
             if pairs and (size + len(item.payload) > MAX_BATCH_BYTES or len(pairs) == MAX_BATCH_COUNT):
                 self._send_forward(leader, pairs)
-                pairs, size = [], 0
+                pairs = []
+                size = 0
             pairs.append((self.table.forward(item), item.payload))
             size += len(item.payload)
         if pairs:
@@ -503,7 +516,8 @@ class Replica:
             self._answer({member: refused})
 
     def _answer(self, placed: dict[str, list[tuple[int, int]]], *, is_held: bool = False) -> None:
-        term, send = self.engine.term(), self.engine.outbox.hold if is_held else self.engine.outbox.early
+        term = self.engine.term()
+        send = self.engine.outbox.hold if is_held else self.engine.outbox.early
         for member, pairs in placed.items():
             for at in range(0, len(pairs), MAX_BATCH_COUNT):
                 send(member, ForwardReply(term, pairs[at : at + MAX_BATCH_COUNT]))
@@ -514,7 +528,8 @@ class Replica:
 
         If the machine raises, no outcome of that batch is delivered, the exception propagates, and the node must stop.
         """
-        engine, journal = self.engine, self.journal
+        engine = self.engine
+        journal = self.journal
         started = patches.monotonic()  # the simulation's clock, so that a seed does not depend on the host's speed
         while (first := engine.applied() + 1) <= (limit := min(engine.commit_index(), journal.durable_index)):
             begun = patches.monotonic()

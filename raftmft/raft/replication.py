@@ -115,7 +115,8 @@ class Replication(Elections):
     def _on_append_reply(self, member: str, message: AppendReply) -> bool:
         if self._SyncObj__raftState != LEADER or message.term != self._SyncObj__raftCurrentTerm:
             return True
-        progress, last = self.progress.get(member), self.journal.last_index
+        progress = self.progress.get(member)
+        last = self.journal.last_index
         if progress is None:
             return True  # the sender has been removed from the configuration
         if not message.ok and message.prev_index > last:
@@ -168,7 +169,9 @@ class Replication(Elections):
 
     def _rank(self) -> None:
         """Orders the voters by their latency, and sends to everybody if a commit is waiting for a late one."""
-        now, connected, needed = patches.monotonic(), self._SyncObj__connectedNodes, self.followers_needed
+        now = patches.monotonic()
+        connected = self._SyncObj__connectedNodes
+        needed = self.followers_needed
         voters = [
             progress
             for member, progress in self.progress.items()
@@ -188,12 +191,15 @@ class Replication(Elections):
     def _widen(self) -> None:
         """Makes the whole log due for every follower."""
         for progress in self.progress.values():
-            progress.due, progress.is_held = self.journal.last_index, False
+            progress.due = self.journal.last_index
+            progress.is_held = False
         self.is_replication_due = True
 
     def _plan(self) -> None:
         """Chooses the followers to which the new entries are due."""
-        now, last, first = patches.monotonic(), self.journal.last_index, self._planned + 1
+        now = patches.monotonic()
+        last = self.journal.last_index
+        first = self._planned + 1
         self._planned = last
         is_urgent = self.urgent_index >= first
         if is_urgent:
@@ -236,7 +242,8 @@ class Replication(Elections):
             self._widen()
 
     def _win(self) -> None:
-        self._planned, self._ranked = self.journal.last_index, ()
+        self._planned = self.journal.last_index
+        self._ranked = ()
         self.urgent_index = self._planned + 1  # the no-op that pysyncobj appends
         super()._win()
 
@@ -251,13 +258,15 @@ class Replication(Elections):
         if self.progress and self._planned != self.journal.last_index:
             self._plan()
         self.is_replication_due = False
-        commit, connected = self._SyncObj__raftCommitIndex, self._SyncObj__connectedNodes
+        commit = self._SyncObj__raftCommitIndex
+        connected = self._SyncObj__connectedNodes
         shared: Shared = {}
         for member, progress in self.progress.items():
             if member not in connected:
                 continue
             if heartbeat and self._is_heartbeat_due(member, progress):
-                progress.due, progress.updated_at = self.journal.last_index, patches.monotonic()
+                progress.due = self.journal.last_index
+                progress.updated_at = patches.monotonic()
                 progress.heartbeat()
                 self._send_to(member, progress, shared, heartbeat=True)
             elif progress.next <= progress.due or progress.awaits_from <= commit:
@@ -301,7 +310,8 @@ class Replication(Elections):
             must_send = False
 
     def _message(self, first: int, with_entries: bool) -> AppendEntries:
-        journal, prev_term = self.journal, self.journal.term_at(first - 1)
+        journal = self.journal
+        prev_term = self.journal.term_at(first - 1)
         assert prev_term is not None
         message = AppendEntries(self._SyncObj__raftCurrentTerm, self.commit_index(), first - 1, prev_term, [])
         if with_entries:

@@ -48,7 +48,8 @@ class Salvage:
     """The files of the journal `path`. The methods block, and may raise OSError. Only `replace` changes anything."""
 
     def __init__(self, disk: Disk, path: str) -> None:
-        self._disk, self._path = disk, path
+        self._disk = disk
+        self._path = path
         self.names = segment_names(disk, path)
         self._anchor = read_anchor(disk, path)
 
@@ -68,7 +69,8 @@ class Salvage:
         known = anchor.image if anchor else LogImage()
         image = LogImage(known.base, known.term, known.vote, list(known.entries))
         for name in run:
-            content, offset = self._read(name), segment.HEAD_SIZE
+            content = self._read(name)
+            offset = segment.HEAD_SIZE
             if anchor and name == run[0]:
                 if content.salt != anchor.salt:
                     raise ValueError("the anchor belongs to another journal")
@@ -110,9 +112,11 @@ class Salvage:
                 del entries[max(0, highest - covered) :]
             else:
                 (index, entry_term), command = segment.pair(body), bytes(body[16:])
-                term, highest = max(term, entry_term), max(highest, index)
+                term = max(term, entry_term)
+                highest = max(highest, index)
                 if index <= covered:
-                    base_term, entries = entry_term, entries if kind == segment.BASE else []
+                    base_term = entry_term
+                    entries = entries if kind == segment.BASE else []
                     configured = command if command[:1] == configuration.KIND else configured
                 elif kind == segment.ENTRY and index <= covered + len(entries) + 1:
                     del entries[index - covered - 1 :]
@@ -149,7 +153,8 @@ class Salvage:
         """Yields the readable records in order, with those of the anchor at its position."""
         anchor = self._anchor
         for name in names:
-            content, number = self._read(name), number_of(name)
+            content = self._read(name)
+            number = number_of(name)
             for start, _, records in segment.batches(content.data, content.salt):
                 if anchor and (number, start) >= (anchor.number, anchor.offset):
                     yield from segment.split(memoryview(anchor.image.records()))
@@ -176,7 +181,8 @@ class Salvage:
                 errors += 1
                 unreadable_to = min(offset + BLOCK_BYTES, file.size)
                 blocks.append(bytes(unreadable_to - offset))
-        data, anchor = b"".join(blocks), self._anchor
+        data = b"".join(blocks)
+        anchor = self._anchor
         try:
             salt = segment.read_head(name, data)
         except PromisesLost:

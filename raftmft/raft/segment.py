@@ -23,7 +23,12 @@ from raftmft.errors import CorruptFile, PromisesLost
 
 MAGIC = b"raftmft-journal\n"
 VERSION = 2
-ENTRY, TRUNCATE, HARD_STATE, COMMIT, BASE, RESET = 1, 2, 3, 4, 5, 6
+ENTRY = 1
+TRUNCATE = 2
+HARD_STATE = 3
+COMMIT = 4
+BASE = 5
+RESET = 6
 MARK = b"RMFB"
 _HEAD = struct.Struct("<16sIQI")
 _BATCH = struct.Struct("<4sIQI")
@@ -33,7 +38,8 @@ _COVERED = struct.Struct("<QIQ")
 PAIR = struct.Struct("<QQ")
 ENTRY_HEAD = struct.Struct("<BIQQ")
 INDEX_RECORD = struct.Struct("<BIQ")
-HEAD_SIZE, BATCH_SIZE = _HEAD.size, _BATCH.size
+HEAD_SIZE = _HEAD.size
+BATCH_SIZE = _BATCH.size
 
 
 def new_salt() -> int:
@@ -104,7 +110,8 @@ def batch_at(view: memoryview, salt: int, at: int, offset: int) -> memoryview | 
 
 def skip_valid(view: memoryview, salt: int, offset: int, most: int) -> int:
     """Returns the end of at most `most` valid batches in a row. The scrub needs this to be faster than `batch_at`."""
-    size, salted = len(view), zlib.crc32(_U64.pack(salt))
+    size = len(view)
+    salted = zlib.crc32(_U64.pack(salt))
     for _ in range(most):
         if (start := offset + BATCH_SIZE) > size:
             break
@@ -120,7 +127,8 @@ def skip_valid(view: memoryview, salt: int, offset: int, most: int) -> int:
 
 def later_batch(data: bytes, salt: int, offset: int) -> int | None:
     """Returns the offset of the first valid batch after `offset`, or None."""
-    view, later = memoryview(data), data.find(MARK, offset + 1)
+    view = memoryview(data)
+    later = data.find(MARK, offset + 1)
     while later >= 0:
         if batch_at(view, salt, later, later) is not None:
             return later
@@ -135,7 +143,8 @@ def batches(data: bytes, salt: int, offset: int = HEAD_SIZE) -> Iterator[tuple[i
         if (records := batch_at(view, salt, offset, offset)) is None:
             offset = later_batch(data, salt, offset) or len(data)
         else:
-            start, offset = offset, offset + BATCH_SIZE + len(records)
+            start = offset
+            offset = offset + BATCH_SIZE + len(records)
             yield start, offset, records
 
 

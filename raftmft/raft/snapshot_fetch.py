@@ -27,7 +27,10 @@ class SnapshotFetch:
     """One attempt to fetch a snapshot from `member` into `target`. A snapshot file is also stored in `folder`."""
 
     def __init__(self, fetch: Fetch, member: str, folder: SnapshotFolder, target: Checkpoint) -> None:
-        self._fetch, self._member, self._folder, self._target = fetch, member, folder, target
+        self._fetch = fetch
+        self._member = member
+        self._folder = folder
+        self._target = target
 
     async def run(self, offer: SnapshotOffer) -> Snapshot | Stream:
         """Returns when the target is durable. Raises OSError, RaftmftError or FrameError."""

@@ -224,7 +224,8 @@ class SnapshotWriter:
     """A context manager that writes one snapshot. It leaves no file unless `finish` completes."""
 
     def __init__(self, folder: SnapshotFolder, index: int) -> None:
-        self._folder, self._index = folder, index
+        self._folder = folder
+        self._index = index
         self._path = f"{folder.path}.{index:016d}.new"
         self._blocks: list[tuple[int, bytes]] = []
         self._file: BinaryIO | None = None

@@ -56,15 +56,20 @@ class Snapshotter:
         again_s: float = AGAIN_S,
         fetch_again_s: float = FETCH_AGAIN_S,
     ) -> None:
-        self._driver, self._folder, self._checkpointer, self._fetch = driver, folder, checkpointer, fetch
-        self.look_every_s, self.again_s = look_every_s, again_s
+        self._driver = driver
+        self._folder = folder
+        self._checkpointer = checkpointer
+        self._fetch = fetch
+        self.look_every_s = look_every_s
+        self.again_s = again_s
         self.fetch_again_s = fetch_again_s
         self._machine = checkpointer.machine
         self._incoming_copy = Path(f"{checkpointer.path}.incoming")
         self._pin = trio.Lock()
         """Held while the checkpoint is changed, and while it must not change."""
         self._stream: Stream | None = None
-        self._furthest_part, self._transfer_ends_at = -1, float("-inf")
+        self._furthest_part = -1
+        self._transfer_ends_at = float("-inf")
         self.on_round: Callable[[], None] = lambda: None
         self.on_error: Callable[[Exception], None] = lambda error: None
 
@@ -103,7 +108,8 @@ class Snapshotter:
                 await trio.sleep_forever()
 
     async def _look(self) -> None:
-        compaction, needs_files = self._driver.compaction, self._machine.needs_snapshot_files
+        compaction = self._driver.compaction
+        needs_files = self._machine.needs_snapshot_files
         if not needs_files and not self._checkpointer.is_listing:
             async with self._pin:
                 self._offer_checkpoint()
@@ -159,7 +165,8 @@ class Snapshotter:
 
     def _write_file(self, checkpoint: Checkpoint, term: int, configuration: bytes) -> Snapshot:
         self._check_copy(checkpoint)
-        whole, packed = str(checkpoint.path), f"{self._checkpointer.path}.copy"
+        whole = str(checkpoint.path)
+        packed = f"{self._checkpointer.path}.copy"
         try:
             source = packed if copy_if_sparse(whole, packed) else whole
             return self._folder.make(source, checkpoint.index, term, configuration, trio.from_thread.check_cancelled)
@@ -183,7 +190,8 @@ class Snapshotter:
         point = self._driver.compaction.point(checkpoint.index)
         if point is not None:
             stream = Stream(checkpoint.index, *point, checkpoint.size_bytes, checkpoint.root)
-            self._stream, self._furthest_part = stream, -1
+            self._stream = stream
+            self._furthest_part = -1
             self._driver.alter(lambda replica: replica.compaction.made(stream))
 
     async def _discard(self, snapshots: list[Snapshot]) -> None:
@@ -248,7 +256,8 @@ class Snapshotter:
             self._stream = None
             await self._discard(self._folder.adopt(snapshot))
         else:
-            self._stream, self._furthest_part = snapshot, -1
+            self._stream = snapshot
+            self._furthest_part = -1
         logger.info("installed the snapshot of entry %d", snapshot.index, extra=fields(index=snapshot.index))
 
     def _duplicate(self, incoming: Checkpoint) -> None:

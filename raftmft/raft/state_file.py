@@ -45,7 +45,8 @@ class StateFile:
     """
 
     def __init__(self, path: Path, checkpoint: Checkpoint) -> None:
-        self.path, self.checkpoint = path, checkpoint
+        self.path = path
+        self.checkpoint = checkpoint
         self.changed: dict[int, int] = {}
         """For each block that has changed since the checkpoint, a bit mask of its changed pages."""
         self.is_listing = False
@@ -55,7 +56,8 @@ class StateFile:
         self.wal_bytes = 0
         """The used size of the WAL at the last flush."""
         self._unnoted: set[int] = set()
-        self._fence, self._next_fence = open_reader(str(path)), open_reader(str(path))
+        self._fence = open_reader(str(path))
+        self._next_fence = open_reader(str(path))
         _begin(self._fence)
         self._page_bytes: int = self._fence.execute("PRAGMA page_size").fetchone()[0]
         self._fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
@@ -145,7 +147,8 @@ class StateFile:
 
     def _note(self, pages: Iterable[int]) -> None:
         """Records that these pages are about to be overwritten. Those beyond the checkpoint's end need no record."""
-        per_block, end = BLOCK_BYTES // self._page_bytes, self.checkpoint.size_bytes // self._page_bytes
+        per_block = BLOCK_BYTES // self._page_bytes
+        end = self.checkpoint.size_bytes // self._page_bytes
         masks: dict[int, int] = {}
         for page in pages:
             if 0 < page <= end:
@@ -166,7 +169,8 @@ class StateFile:
         ((index,),) = self._fence.execute("SELECT applied FROM clock").fetchall()
         checkpoint.update(self._fd, index, blocks, partial(self._verify_with_changes, blocks))
         self.sums.forget_saved()
-        self.changed, self.is_copy_damaged = {}, False
+        self.changed = {}
+        self.is_copy_damaged = False
 
     def save_last(self, patience_s: float) -> bool:
         """Saves a checkpoint that the file still equals after `close`. Returns False if a reader prevents that."""

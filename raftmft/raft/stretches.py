@@ -20,7 +20,9 @@ class Segment:
     __slots__ = ("base", "can_begin", "damage", "file", "path", "salt", "size")
 
     def __init__(self, path: str, salt: int, base: tuple[int, int, bytes]) -> None:
-        self.path, self.salt, self.base = path, salt, base
+        self.path = path
+        self.salt = salt
+        self.base = base
         self.file: File | None = None
         self.size = 0
         self.can_begin = True
@@ -82,7 +84,9 @@ def _read(stretch: Stretch, end: int) -> list[LogEntry]:
     part = stretch.segment
     assert part.file is not None
     data = part.file.read_at(stretch.offset, end - stretch.offset)
-    view, at, found = memoryview(data), 0, dict[int, LogEntry]()
+    view = memoryview(data)
+    at = 0
+    found = dict[int, LogEntry]()
     while stretch.offset + at < end:
         records = segment.batch_at(view, part.salt, at, stretch.offset + at)
         if records is None:

@@ -25,7 +25,8 @@ class SyncThread:
     """Runs blocking steps, one at a time. Call `close` when done."""
 
     def __init__(self) -> None:
-        self._begin, self._done = os.eventfd(0, os.EFD_CLOEXEC), os.eventfd(0, os.EFD_CLOEXEC | os.EFD_NONBLOCK)
+        self._begin = os.eventfd(0, os.EFD_CLOEXEC)
+        self._done = os.eventfd(0, os.EFD_CLOEXEC | os.EFD_NONBLOCK)
         self._step: Callable[[], object] | None = None
         self._error: BaseException | None = None
         self._running = False
@@ -36,7 +37,8 @@ class SyncThread:
     def begin(self, step: Callable[[], object]) -> None:
         """Starts `step` in the thread. It cannot be cancelled. `finish` must have been called for the previous step."""
         assert not self._running, "one step at a time"
-        self._step, self._running = step, True
+        self._step = step
+        self._running = True
         os.write(self._begin, ONE)
 
     def check(self) -> None:
@@ -53,7 +55,8 @@ class SyncThread:
         """Takes the step's result after `fileno` has become readable, and raises the step's exception, if any."""
         os.read(self._done, len(ONE))
         self._running = False
-        error, self._error = self._error, None
+        error = self._error
+        self._error = None
         if error is not None:
             raise error
 

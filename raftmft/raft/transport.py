@@ -76,7 +76,8 @@ class Outbox(Transport):
 
     def release(self) -> None:
         """Queues the held messages."""
-        held, self._held = self._held, {}
+        held = self._held
+        self._held = {}
         self._early += [(member, reply, None) for member, replies in held.items() for reply in replies]
 
     def late(self, member: str, message: Message) -> None:
@@ -85,12 +86,14 @@ class Outbox(Transport):
 
     def take_early(self) -> list[Outgoing]:
         """Takes the messages that may be sent now."""
-        box, self._early = self._early, []
+        box = self._early
+        self._early = []
         return self._encoded(box) if box else []
 
     def take_late(self) -> list[Outgoing]:
         """Takes the messages that may be sent once the journal batch that is taken with them is durable."""
-        box, self._late = self._late, []
+        box = self._late
+        self._late = []
         return self._encoded(box) if box else []
 
     def connected(self, member: str) -> None:

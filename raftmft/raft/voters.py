@@ -29,7 +29,8 @@ CAUGHT_UP_ENTRIES = 256
 were committed FRESH_S ago. The second case applies under load, when a single batch is larger."""
 REPLACE_AFTER_S = 10.0
 """A member has *failed* if it has not been caught up for this long. An ordinary restart takes less."""
-STABLE_S, PROBATION_S = 3.0, 60.0
+STABLE_S = 3.0
+PROBATION_S = 60.0
 """A member replaces a working voter only after it has been caught up for STABLE_S, or PROBATION_S if it had failed."""
 NOMINATION_S = 3.0
 """How long a request to transfer the leadership entitles a member to a vote."""
@@ -80,17 +81,22 @@ class VoterPolicy:
     def __init__(
         self, *, replace_after_s: float = REPLACE_AFTER_S, stable_s: float = STABLE_S, probation_s: float = PROBATION_S
     ) -> None:
-        self._replace_after_s, self._stable_s, self._probation_s = replace_after_s, stable_s, probation_s
-        self._term, self._leads_since_s = 0, 0.0
+        self._replace_after_s = replace_after_s
+        self._stable_s = stable_s
+        self._probation_s = probation_s
+        self._term = 0
+        self._leads_since_s = 0.0
         self._commits: deque[tuple[float, int]] = deque()
         self._caught_up_since_s: dict[str, float] = {}
         self._behind_since_s: dict[str, float] = {}
         self._on_probation: set[str] = set()
-        self._nominee, self._nominated_until_s = "", -math.inf
+        self._nominee = ""
+        self._nominated_until_s = -math.inf
 
     def nominate(self, member: str, now_s: float) -> None:
         """Gives `member` a vote as soon as it is caught up, so that it can become the leader."""
-        self._nominee, self._nominated_until_s = member, now_s + NOMINATION_S
+        self._nominee = member
+        self._nominated_until_s = now_s + NOMINATION_S
 
     def plan(self, status: RaftStatus, members: Sequence[Candidate], limit: int, now_s: float) -> Plan:
         """Returns the next step for the leader whose status this is. A `limit` of 0 lets all members vote."""
@@ -128,8 +134,10 @@ class VoterPolicy:
         """Records since when each other member has been caught up, or behind."""
         commits = self._commits
         if status.term != self._term:
-            self._term, self._leads_since_s = status.term, now_s
-            self._caught_up_since_s, self._behind_since_s = {}, {}
+            self._term = status.term
+            self._leads_since_s = now_s
+            self._caught_up_since_s = {}
+            self._behind_since_s = {}
             commits.clear()
         if status.is_settled:  # a new leader's commit index may be far too low
             commits.append((now_s, status.commit_index))
@@ -164,7 +172,8 @@ def _best_successor(
 
 def _cost(members: tuple[Candidate, ...], voters: frozenset[str]) -> _Cost:
     voting = [member for member in members if member.id in voters]
-    sizes, votes = Counter(map(_zone, members)), Counter(map(_zone, voting))
+    sizes = Counter(map(_zone, members))
+    votes = Counter(map(_zone, voting))
     return _Cost(
         beyond_minority=max(0, max(votes.values()) - (len(voting) - 1) // 2),
         retiring=sum(member.is_retiring for member in voting),

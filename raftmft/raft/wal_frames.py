@@ -17,8 +17,11 @@ import zlib
 from collections.abc import Iterable, Sequence
 from itertools import compress, repeat
 
-HEAD_BYTES, FRAME_HEAD_BYTES = 32, 24
-_SALT_OFFSET, _FRAME_SALT_OFFSET, _SALT_BYTES = 16, 8, 8
+HEAD_BYTES = 32
+FRAME_HEAD_BYTES = 24
+_SALT_OFFSET = 16
+_FRAME_SALT_OFFSET = 8
+_SALT_BYTES = 8
 _PAGE_COUNT_OFFSET = 4
 _CHECKSUM = struct.Struct(">II")
 _FRAMES_PER_READ = 128
@@ -38,7 +41,8 @@ class WalFrames:
     """The frames of the WAL that is open as `fd`. The methods block, and may raise OSError."""
 
     def __init__(self, fd: int, page_bytes: int) -> None:
-        self._fd, self.page_bytes = fd, page_bytes
+        self._fd = fd
+        self.page_bytes = page_bytes
         self.frame_bytes = FRAME_HEAD_BYTES + page_bytes
         self._frame = struct.Struct(f">I4x{_SALT_BYTES}sII{page_bytes}s")
 
@@ -59,8 +63,10 @@ class WalFrames:
     def scan(self, first: int, end: int, salt: bytes) -> Versions:
         """Verifies the frames of committed transactions, and returns their pages. Raises PageDamaged."""
         versions: Versions = {}
-        heads, contents = _WordSums(_FRAME_SALT_OFFSET), _WordSums(self.page_bytes)
-        seed, expected = [0, 0], [0, 0]
+        heads = _WordSums(_FRAME_SALT_OFFSET)
+        contents = _WordSums(self.page_bytes)
+        seed = [0, 0]
+        expected = [0, 0]
         unsalted: list[int] = []
         for start in range(first, end, _FRAMES_PER_READ):
             count = min(_FRAMES_PER_READ, end - start)

@@ -21,7 +21,8 @@ from raftmft.core.manifest import ID_SIZE
 from raftmft.core.sqlite_errors import InvalidContent
 from raftmft.repository.packs import ENTRY, MAX_BLOB_BYTES, MAX_PACK_BYTES, PACK_HEADER, Pack, Place
 
-APPLICATION_ID, VERSION = int.from_bytes(b"RMFC"), 2
+APPLICATION_ID = int.from_bytes(b"RMFC")
+VERSION = 2
 MAX_MEMORY_KIB = 8192
 LOCK_TIMEOUT_S = 120
 QUERY_IDS = 4096
@@ -170,7 +171,8 @@ class Cache:
 
     def locate(self, ids: Sequence[bytes]) -> tuple[set[int], list[bytes]]:
         """Returns usable packs that together contain these blobs, and the blobs that are in none, in their order."""
-        packs, lacking = set(), []
+        packs = set()
+        lacking = []
         for start in range(0, len(ids), QUERY_IDS):
             # The LIMIT keeps SQLite from merging the subquery, which would look each id up twice.
             ((numbers, positions),) = self.db.execute(

@@ -29,8 +29,11 @@ class Catalog:
     """Thread-safe access to the cache in `directory`. A temporary cache is a new file that `close` removes."""
 
     def __init__(self, storage: Storage, keys: RepositoryKeys, directory: Path | None, *, is_temporary: bool) -> None:
-        self._storage, self._keys, self._records = storage, keys, Records(storage, keys)
-        self._directory, self._is_temporary = directory, is_temporary
+        self._storage = storage
+        self._keys = keys
+        self._records = Records(storage, keys)
+        self._directory = directory
+        self._is_temporary = is_temporary
         self._temporary: Path | None = None
         self._cache: Cache | None = None
         self._lock = threading.RLock()
@@ -118,7 +121,8 @@ class Catalog:
     def _disconnect(self) -> None:
         if self._cache is not None:
             self._cache.db.close()
-        self._cache, self._is_refreshed = None, False
+        self._cache = None
+        self._is_refreshed = False
         self.losses += 1
 
     def _discard(self) -> None:
@@ -128,7 +132,8 @@ class Catalog:
             Path(f"{self._path()}{suffix}").unlink(missing_ok=True)
 
     def _refresh(self, cache: Cache) -> None:
-        self._is_refreshed, self.refusal = False, None
+        self._is_refreshed = False
+        self.refusal = None
         # A pack is deleted before the record that retires it. In this order, one of the two is therefore seen.
         cache.set_listing(self._records.names(RETIRED), packs.list_packs(self._storage))
         if cache.unknown_packs(1):

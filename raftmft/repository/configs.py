@@ -113,7 +113,8 @@ def _open_any(configs: list[bytes], keys: RepositoryKeys, passphrase: str) -> tu
 
 
 def _write_succession(storage: Storage, keys: RepositoryKeys, config: bytes, replaced: list[bytes]) -> None:
-    records, name = Records(storage, keys), f"{_digest(config).hex()}-{os.urandom(4).hex()}"
+    records = Records(storage, keys)
+    name = f"{_digest(config).hex()}-{os.urandom(4).hex()}"
     newest_first = list(dict.fromkeys(reversed(replaced)))[:MAX_PREDECESSORS]
     records.write(SUCCESSION, name, {"replaces": newest_first[::-1]})
     records.read(SUCCESSION, name, _decode_succession)
@@ -121,7 +122,8 @@ def _write_succession(storage: Storage, keys: RepositoryKeys, config: bytes, rep
 
 def _predecessors(storage: Storage, keys: RepositoryKeys, config: bytes) -> list[bytes]:
     """Returns the hashes of the configs that `config` has replaced, oldest first."""
-    records, prefix = Records(storage, keys), _digest(config).hex()
+    records = Records(storage, keys)
+    prefix = _digest(config).hex()
     found: list[bytes] = []
     for name in [name for name in records.names(SUCCESSION) if name.startswith(prefix)]:
         with suppress(ObjectDamaged, ObjectMissing):

@@ -151,7 +151,8 @@ def confined_target(directory: Names, target: bytes) -> bytes:
 
 
 def _write(fd: int, size: int, chunks: Iterable[Buffer]) -> None:
-    offset, has_holes = 0, False
+    offset = 0
+    has_holes = False
     for chunk in chunks:
         if len(chunk) == CHUNK_SIZE and _ZEROS.startswith(chunk):
             has_holes = True

@@ -107,7 +107,8 @@ class SnapshotDraft:
         mismatch = f"{path} does not match its checksums; check this member's disk, and run the backup again"
         piece_ids = []
         with open(path, "rb") as file:
-            size, blocks = file.seek(0, os.SEEK_END), len(block_ids) // ID_SIZE
+            size = file.seek(0, os.SEEK_END)
+            blocks = len(block_ids) // ID_SIZE
             if blocks != -(-size // STATE_BLOCK_BYTES):
                 raise RepositoryError(mismatch)
             for first in range(0, blocks, STATE_PIECE_IDS):
@@ -142,7 +143,9 @@ class SnapshotDraft:
         missing, and becomes its `lost_examples`.
         """
         assert self._state is not None, "add_state comes first"
-        repository, excused, snapshot_id = self._repository, set(missing), new_id(info.time_ms)
+        repository = self._repository
+        excused = set(missing)
+        snapshot_id = new_id(info.time_ms)
         value = {
             "info": asdict(info),
             "chunks": self._chunks,

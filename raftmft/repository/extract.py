@@ -28,7 +28,8 @@ from raftmft.repository.repository import Repository
 from raftmft.repository.trees import DIRECTORY, FILE, Entry, Names, StateTrees, Tree, is_name
 from raftmft.store.contentkeys import ContentKeys
 
-VERSIONS, TRASH = b".versions", b".trash"
+VERSIONS = b".versions"
+TRASH = b".trash"
 """No user's name begins with a dot, so these directories cannot collide with a home."""
 MAX_PROCESSES = 4
 MIN_BYTES_PER_PROCESS = 64 << 20
@@ -177,8 +178,11 @@ class _Extraction:
         on_failure: Callable[[str], None],
         progress: Callable[[ExtractReport], None],
     ) -> None:
-        self._state, self._destination, self._queue = state, destination, queue
-        self._on_failure, self._progress = on_failure, progress
+        self._state = state
+        self._destination = destination
+        self._queue = queue
+        self._on_failure = on_failure
+        self._progress = progress
         self.report = ExtractReport()
 
     def plan(self, selection: Selection, writer: FileWriter) -> None:
@@ -224,14 +228,17 @@ class _Extraction:
         total = int(size) + count * FILE_COST_BYTES
         processes = max(1, min(MAX_PROCESSES, len(os.sched_getaffinity(0)), count, total // MIN_BYTES_PER_PROCESS))
         shares: list[list[range]] = [[] for _ in range(processes)]
-        loads, start, cost = [0] * processes, 1, 0
+        loads = [0] * processes
+        start = 1
+        cost = 0
         for row, size in self._queue.execute("SELECT rowid, size FROM ordered"):
             cost += size + FILE_COST_BYTES
             if cost * processes * SLICES_PER_PROCESS >= total or row == count:
                 idlest = loads.index(min(loads))
                 shares[idlest].append(range(start, row + 1))
                 loads[idlest] += cost
-                start, cost = row + 1, 0
+                start = row + 1
+                cost = 0
         return shares
 
     def write_hard_links(self, writer: FileWriter) -> None:

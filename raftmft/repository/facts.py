@@ -19,7 +19,8 @@ class Facts:
     """The facts of one kind of job, by key. They are held in memory; there are one or two per thousand chunks."""
 
     def __init__(self, catalog: Catalog, kind: str) -> None:
-        self._catalog, self._kind = catalog, kind.encode()
+        self._catalog = catalog
+        self._kind = kind.encode()
         rows = catalog.use(
             lambda cache: cache.db.execute(
                 "SELECT number, CAST(key AS BLOB), CAST(value AS BLOB), CAST(hash AS BLOB) FROM facts WHERE kind = ?",

@@ -76,8 +76,11 @@ class FileWriter:
         on_progress: Callable[[int, int], None],
         on_failure: Callable[[str], None],
     ) -> None:
-        self._reader, self._keys, self._destination = reader, keys, destination
-        self._on_progress, self._on_failure = on_progress, on_failure
+        self._reader = reader
+        self._keys = keys
+        self._destination = destination
+        self._on_progress = on_progress
+        self._on_failure = on_failure
         self._buffer = memoryview(bytearray(MAX_STORED))
         self._files = self._bytes = self._reported_bytes = 0
 
@@ -95,13 +98,15 @@ class FileWriter:
             chunks += file.size // CHUNK_SIZE + 1
             if chunks >= STEP_CHUNKS:
                 self._write_batch(batch, on_written)
-                batch, chunks = [], 0
+                batch = []
+                chunks = 0
         self._write_batch(batch, on_written)
         self._report()
 
     def digest_of(self, file: File) -> str:
         """Computes a file's BLAKE3 from the repository. Raises Unreadable."""
-        digest, left = blake3(), file.size
+        digest = blake3()
+        left = file.size
         with closing(self._reader.read_in_order(_each_id(self._data_ids(file)))) as stream:
             for stored in stream:
                 digest.update(self._decrypt(stored, left))
@@ -139,7 +144,8 @@ class FileWriter:
         return (chunk,)
 
     def _chunks(self, file: File, stored: Iterable[bytes | RaftmftError]) -> Iterator[Buffer]:
-        digest, left = blake3(), file.size
+        digest = blake3()
+        left = file.size
         for each in stored:
             chunk = self._decrypt(each, left)
             if file.digest:
@@ -166,7 +172,8 @@ class FileWriter:
         """Returns the concatenated ids of a file's data chunks."""
         ids = file.ids
         if file.depth:
-            manifest, parts = Manifest(file.size, file.depth, ids), []
+            manifest = Manifest(file.size, file.depth, ids)
+            parts = []
             for part in self._reader.read_in_order(manifest.index_ids()):
                 if isinstance(part, RaftmftError):
                     raise Unreadable(str(part))

@@ -18,7 +18,8 @@ from raftmft.repository.parallel import batches
 from raftmft.repository.records import typed
 from raftmft.repository.repository import Repository
 
-MIN_PIECE_IDS, MAX_PIECE_IDS = 64, 8192
+MIN_PIECE_IDS = 64
+MAX_PIECE_IDS = 8192
 BOUNDARY = b"\x00\x40"
 """A piece can end after an id that sorts before this."""
 MAX_ROOT_IDS = 16

@@ -45,7 +45,8 @@ class Indexes:
     """One listing of the indexes, and the operations that depend on it."""
 
     def __init__(self, records: Records, cache: Cache) -> None:
-        self._records, self._cache = records, cache
+        self._records = records
+        self._cache = cache
         self.names = sorted(records.names(INDEX), reverse=True)
         self.current: dict[str, int] = {}
         """The sizes of the loaded indexes that have not been replaced, newest first."""
@@ -161,6 +162,7 @@ def _groups(packs: Iterable[Pack]) -> Iterator[list[Pack]]:
         size += len(pack.trailer) + _PACK_OVERHEAD_BYTES
         if size >= INDEX_BYTES:
             yield group
-            group, size = [], 0
+            group = []
+            size = 0
     if group:
         yield group

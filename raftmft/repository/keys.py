@@ -29,11 +29,16 @@ from raftmft.repository.errors import NoRepository, ObjectDamaged, RepositoryErr
 from raftmft.repository.storage.base import ObjectMissing, ObjectUnreadable, Storage, StorageError
 from raftmft.text.display import clipped
 
-MAGIC, VERSION = b"RMFTREPO", 1
+MAGIC = b"RMFTREPO"
+VERSION = 1
 CONFIGS = ("config", "config.copy")
-SCRYPT_N, SCRYPT_R, SCRYPT_P = 1 << 16, 8, 2
+SCRYPT_N = 1 << 16
+SCRYPT_R = 8
+SCRYPT_P = 2
 """Each attempt at a passphrase costs 64 MiB and about half a second."""
-KEY_SIZE, NONCE_SIZE, TAG_SIZE = 32, 12, 16
+KEY_SIZE = 32
+NONCE_SIZE = 12
+TAG_SIZE = 16
 MAX_CONFIG_BYTES = 1 << 12
 HEADER = struct.Struct(">8sI")
 """The magic and version with which every object begins."""
@@ -224,14 +229,17 @@ def _intact_configs(storage: Storage, if_empty: str = "") -> list[bytes]:
 
 
 def _new_config(repository_id: bytes, secret: bytes, passphrase: str) -> bytes:
-    header, salt, nonce = HEADER.pack(MAGIC, VERSION), os.urandom(16), os.urandom(NONCE_SIZE)
+    header = HEADER.pack(MAGIC, VERSION)
+    salt = os.urandom(16)
+    nonce = os.urandom(NONCE_SIZE)
     ciphertext = _passphrase_cipher(passphrase, salt).encrypt(nonce, secret, header + repository_id)
     rest = repository_id + salt + nonce + ciphertext
     return header + zlib.crc32(rest).to_bytes(4) + rest
 
 
 def _keys_of(config: bytes, secret: bytes) -> RepositoryKeys:
-    data_key, private_key = secret[:KEY_SIZE], secret[KEY_SIZE:]
+    data_key = secret[:KEY_SIZE]
+    private_key = secret[KEY_SIZE:]
     public_key = X25519PrivateKey.from_private_bytes(private_key).public_key().public_bytes_raw()
     return RepositoryKeys(_CONFIG.unpack(config)[3].hex(), data_key, public_key, blake3(config).digest(), private_key)
 

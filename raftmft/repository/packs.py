@@ -37,7 +37,8 @@ MAX_PACK_BLOBS = 8192
 MAX_BLOB_BYTES = MAX_STORED
 PACK_HEADER = HEADER.pack(MAGIC, VERSION)
 ENTRY = struct.Struct(">32sIB")
-PLAIN, ZLIB = 0, 1
+PLAIN = 0
+ZLIB = 1
 _ZLIB_LEVEL = 1
 _LENGTH_SIZE = 4
 _MAX_TAIL_BYTES = MAX_PACK_BLOBS * ENTRY.size + TAG_SIZE + _LENGTH_SIZE
@@ -104,12 +105,14 @@ def build(keys: RepositoryKeys, blobs: Iterable[tuple[bytes, Buffer]], *, compre
     """Encrypts (id, content) pairs into a new pack. Each content is consumed before the next one is requested."""
     name = os.urandom(16).hex()
     encrypt = keys.cipher(path_of(name)).encrypt
-    data, entries = bytearray(PACK_HEADER), []
+    data = bytearray(PACK_HEADER)
+    entries = []
     for blob_id, content in blobs:
         assert len(blob_id) == ID_SIZE and len(content) <= MAX_BLOB_BYTES
         encoding = PLAIN
         if compress and len(compressed := zlib.compress(content, _ZLIB_LEVEL)) < len(content):
-            content, encoding = compressed, ZLIB
+            content = compressed
+            encoding = ZLIB
         data += encrypt(len(data).to_bytes(NONCE_SIZE), content, blob_id)
         entries.append(ENTRY.pack(blob_id, len(content) + TAG_SIZE, encoding))
     trailer = b"".join(entries)
@@ -154,7 +157,8 @@ def open_blob(cipher: AESGCM, place: Place, encrypted: Buffer, *, rehash: bool =
 
 def is_intact(keys: RepositoryKeys, pack: Pack, data: bytes) -> bool:
     """Returns whether `data` is exactly this pack, by checking every byte of it."""
-    cipher, view = keys.cipher(path_of(pack.name)), memoryview(data)
+    cipher = keys.cipher(path_of(pack.name))
+    view = memoryview(data)
     length = len(pack.trailer) + TAG_SIZE
     start = pack.size - length - _LENGTH_SIZE
     if len(data) != pack.size or view[: HEADER.size] != PACK_HEADER or int.from_bytes(view[-_LENGTH_SIZE:]) != length:

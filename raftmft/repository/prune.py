@@ -50,7 +50,8 @@ TINY_PACK_BYTES = 1 << 20
 TINY_PACK_BLOBS = packs.MAX_PACK_BLOBS // 4
 MIN_TINY_PACKS = 8
 """Tiny packs are merged when there are this many."""
-FIRST_ROUND_PACKS, ROUND_GROWTH = 8, 4
+FIRST_ROUND_PACKS = 8
+ROUND_GROWTH = 4
 STEP_SNAPSHOTS = 256
 MAX_PROBLEMS = 20
 
@@ -135,7 +136,8 @@ def prune(
     if cluster_id is not None:
         repository.check_owner(cluster_id)
     at_ms = time.time_ns() // 1_000_000 if now_ms is None else now_ms
-    earlier, report = PruneReport(dry_run), PruneReport(dry_run)
+    earlier = PruneReport(dry_run)
+    report = PruneReport(dry_run)
     history = None if cluster_id is None else History(cluster_id, ancestors or {})
 
     def perform(work: _Prune) -> None:
@@ -171,7 +173,10 @@ class _Prune:
     def __init__(
         self, repository: Repository, fence: Callable[[], None], progress: Progress, report: PruneReport
     ) -> None:
-        self._repository, self._fence, self._progress, self.report = repository, fence, progress, report
+        self._repository = repository
+        self._fence = fence
+        self._progress = progress
+        self.report = report
         self._owner = repository.owner()
         # Snapshots are listed before packs, so that all of their packs are seen.
         self._ids = snapshot_ids(repository)
@@ -199,7 +204,10 @@ class _Prune:
                 f"snapshot {min(in_use)} is in use and cannot be removed; try again after the next "
                 "backup, or when the restore from it has finished"
             )
-        times_ms, ranks, not_good, diverged = {}, {}, set(), self.report.diverged
+        times_ms = {}
+        ranks = {}
+        not_good = set()
+        diverged = self.report.diverged
         is_own_time = False
         for done, (name, found) in enumerate(read_snapshots(self._repository, self._ids), 1):
             if history is None:
@@ -245,7 +253,8 @@ class _Prune:
         unused, wasteful = self._plan()
         report = self.report
         if report.dry_run:
-            report.packs_deleted, report.packs_repacked = len(unused) + len(wasteful), len(wasteful)
+            report.packs_deleted = len(unused) + len(wasteful)
+            report.packs_repacked = len(wasteful)
             report.written_bytes = sum(used for _, used in wasteful.values())
             report.freed_bytes = sum(size - used for size, used in (*unused.values(), *wasteful.values()))
         else:
@@ -310,11 +319,14 @@ class _Prune:
         return unused, wasteful | tiny if len(tiny) >= MIN_TINY_PACKS else wasteful
 
     def _rounds(self, phase: str, planned: Collection[str]) -> Iterator[list[str]]:
-        names, done, size = list(planned), 0, FIRST_ROUND_PACKS
+        names = list(planned)
+        done = 0
+        size = FIRST_ROUND_PACKS
         while done < len(names):
             self._progress(phase, done, len(names))
             yield names[done : done + size]
-            done, size = done + size, size * ROUND_GROWTH
+            done = done + size
+            size = size * ROUND_GROWTH
 
     def _confirm(self) -> None:
         self._fence()

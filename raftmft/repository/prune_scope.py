@@ -31,7 +31,8 @@ class Scope:
     """Determines the `settled` packs, and marks at least what the snapshots need from all others."""
 
     def __init__(self, repository: Repository, usage: Usage) -> None:
-        self._repository, self._usage = repository, usage
+        self._repository = repository
+        self._usage = usage
         self._facts = Facts(repository.catalog, "prune")
         self._nodes: dict[bytes, bytes | None] = {}  # the ids of each node that has been read
         self.settled: set[int] = set()

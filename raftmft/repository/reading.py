@@ -34,12 +34,15 @@ class BlobReader:
     """Reads verified blobs. It is thread-safe."""
 
     def __init__(self, storage: Storage, keys: RepositoryKeys, catalog: Catalog) -> None:
-        self._storage, self._keys, self._catalog = storage, keys, catalog
+        self._storage = storage
+        self._keys = keys
+        self._catalog = catalog
         self._suspects: set[str] = set()
 
     def take_suspects(self) -> set[str]:
         """Returns the packs that have failed to supply a blob since the last call, even if another copy was read."""
-        suspects, self._suspects = self._suspects, set()
+        suspects = self._suspects
+        self._suspects = set()
         return suspects
 
     def read_many(self, ids: Iterable[bytes], on_error: OnError | None) -> Iterator[tuple[bytes, bytes]]:
@@ -141,7 +144,8 @@ class BlobReader:
                     tried.add(place)
 
     def _read_range(self, rehash: bool, places: list[Place]) -> list[Result]:
-        path, start = path_of(places[0].pack), places[0].offset
+        path = path_of(places[0].pack)
+        start = places[0].offset
         try:
             data = memoryview(
                 read_object(self._storage, self._keys, path, start, places[-1].offset + places[-1].length - start)
@@ -172,14 +176,20 @@ class BlobReader:
 def _ranges(places: Iterable[Place]) -> Iterator[list[Place]]:
     """Groups neighboring places that are worth reading with one request."""
     group: list[Place] = []
-    pack, start, end, compressed = "", 0, 0, 0
+    pack = ""
+    start = 0
+    end = 0
+    compressed = 0
     for place in places:
         is_near = place.pack == pack and 0 <= place.offset - end <= MAX_GAP_BYTES
         end = place.offset + place.length
         if not is_near or end - start > MAX_RANGE_BYTES or compressed >= MAX_COMPRESSED_BLOBS:
             if group:
                 yield group
-            group, pack, start, compressed = [], place.pack, place.offset, 0
+            group = []
+            pack = place.pack
+            start = place.offset
+            compressed = 0
         group.append(place)
         compressed += bool(place.encoding)
     if group:

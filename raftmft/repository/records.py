@@ -45,7 +45,8 @@ class Records:
     """The records of one repository. A record's name is given without the prefix of its kind."""
 
     def __init__(self, storage: Storage, keys: RepositoryKeys) -> None:
-        self._storage, self._keys = storage, keys
+        self._storage = storage
+        self._keys = keys
 
     def names(self, kind: Kind) -> Iterator[str]:
         """Lists the records of a kind, in any order. Objects with other names are ignored."""
@@ -56,7 +57,8 @@ class Records:
 
     def write(self, kind: Kind, name: str, value: object) -> None:
         """Stores a record durably."""
-        header, nonce = HEADER.pack(kind.magic, VERSION), os.urandom(NONCE_SIZE)
+        header = HEADER.pack(kind.magic, VERSION)
+        nonce = os.urandom(NONCE_SIZE)
         body = self._keys.cipher(kind.prefix + name).encrypt(nonce, msgpack.packb(value), header)
         assert _BODY_AT + len(body) <= kind.max_bytes
         self._storage.put(kind.prefix + name, header + nonce + body)

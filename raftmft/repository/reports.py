@@ -17,8 +17,10 @@ if TYPE_CHECKING:
     from raftmft.repository.prune import PruneReport
     from raftmft.repository.verify import VerifyReport
 
-MAX_LISTED_IDS, MAX_DIVERGED = 200, 20
-MAX_PROBLEMS, MAX_PROBLEM_CHARS = 30, 600
+MAX_LISTED_IDS = 200
+MAX_DIVERGED = 20
+MAX_PROBLEMS = 30
+MAX_PROBLEM_CHARS = 600
 
 
 def listing(

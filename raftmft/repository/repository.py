@@ -55,7 +55,9 @@ class Repository:
         append_only: bool = False,
         _is_temporary: bool = False,
     ) -> None:
-        self.storage, self.keys, self.append_only = storage, keys, append_only
+        self.storage = storage
+        self.keys = keys
+        self.append_only = append_only
         self.cache_directory = cache
         self.records = Records(storage, keys)
         self.catalog = Catalog(storage, keys, cache, is_temporary=_is_temporary or cache is None)
@@ -182,7 +184,8 @@ class PackBuffer:
     """Collects blobs and writes a pack whenever it has enough. `written_bytes` is the total size of those packs."""
 
     def __init__(self, repository: Repository, *, compress: bool) -> None:
-        self._repository, self._compress = repository, compress
+        self._repository = repository
+        self._compress = compress
         self._blobs: dict[bytes, bytes] = {}
         self._size = 0
         self.written_bytes = 0
@@ -198,7 +201,8 @@ class PackBuffer:
     def flush(self) -> None:
         """Writes the waiting blobs."""
         self.written_bytes += self._repository.write_pack(self._blobs.items(), compress=self._compress)
-        self._blobs, self._size = {}, 0
+        self._blobs = {}
+        self._size = 0
 
 
 def decode_owner(value: Any) -> Owner:

@@ -46,7 +46,9 @@ class PackCheck:
     """
 
     def __init__(self, repository: Repository, progress: Progress = no_progress, *, quick: bool = False) -> None:
-        self._repository, self._progress, self._quick = repository, progress, quick
+        self._repository = repository
+        self._progress = progress
+        self._quick = quick
         progress("listing packs", 0, 0)
         repository.catalog.distrust()  # Otherwise, a damaged blob would discard the cache with the tables of Usage.
         self._usage = Usage(repository)

@@ -191,7 +191,8 @@ def load_state(repository: Repository, snapshot: Snapshot, path: Path) -> None:
     """
     try:
         with open(os.open(path, os.O_RDWR | os.O_CREAT, 0o600), "r+b") as file:
-            existing, position = file.truncate(min(file.seek(0, os.SEEK_END), snapshot.state_bytes)), 0
+            existing = file.truncate(min(file.seek(0, os.SEEK_END), snapshot.state_bytes))
+            position = 0
             for ids in read_list(repository, snapshot.state_list):
                 offsets: dict[bytes, list[int]] = {}
                 file.seek(position)

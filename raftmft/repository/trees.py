@@ -12,10 +12,13 @@ from raftmft.core.manifest import Manifest
 from raftmft.core.sqlite_errors import failure
 from raftmft.repository.errors import ObjectDamaged
 
-DIRECTORY, FILE, LINK = 0, 1, 2
+DIRECTORY = 0
+FILE = 1
+LINK = 2
 FOLDER_MARK = ":"
 PAGE = 1000
-APPLICATION_ID, FORMAT_VERSION = 0x724D4654, 7
+APPLICATION_ID = 0x724D4654
+FORMAT_VERSION = 7
 """Those of core/machine/database.py, whose import would load the whole state machine."""
 _COLUMNS = "i.id, i.kind, mode, gid, atime, mtime, nlink, version, digest, target, size, depth, ids"
 _IS_PLAIN_FILE = f"i.kind = {FILE} AND nlink = 1"

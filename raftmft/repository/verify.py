@@ -104,8 +104,11 @@ class _Verification:
         expected: Collection[str],
         on_damage: OnDamage,
     ) -> None:
-        self._repository, self._may_write, self._progress = repository, may_write, progress
-        self._expected, self._on_damage = expected, on_damage
+        self._repository = repository
+        self._may_write = may_write
+        self._progress = progress
+        self._expected = expected
+        self._on_damage = on_damage
         self._first_damage = ""
         self._report = VerifyReport()
         self._problems: list[str] = []
@@ -171,7 +174,8 @@ class _Verification:
         self._problems.append(f"{problem}; no snapshot is affected" + ", and it has been written again" * is_repaired)
 
     def _check_configs(self) -> None:
-        storage, own_keys = self._repository.storage, self._repository.keys
+        storage = self._repository.storage
+        own_keys = self._repository.keys
         configs = {name: keys.read_config(storage, name) for name in keys.CONFIGS}
         intact = [config for config in set(configs.values()) if config and is_config_of(storage, own_keys, config)]
         if len(intact) > 1:  # Only the administrator knows which of the passphrases has been kept.
@@ -269,7 +273,8 @@ class _Verification:
 
     def _read_essential(self, read_packs: list[str]) -> None:
         """Reads every usable copy of what a restore needs before it can start a cluster, except in `read_packs`."""
-        total, skipped = self._usage.find_essential(self._essential), {*read_packs, *self._damaged_packs}
+        total = self._usage.find_essential(self._essential)
+        skipped = {*read_packs, *self._damaged_packs}
         places = (
             place for place in self._usage.places_of("essential", "+l.number IN usable") if place.pack not in skipped
         )

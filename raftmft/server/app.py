@@ -40,7 +40,8 @@ from raftmft.wakeups import beat
 
 log = logging.getLogger(__name__)
 
-LOAD_EVERY_S, MOVED_OVER_S = 0.25, 2.0
+LOAD_EVERY_S = 0.25
+MOVED_OVER_S = 2.0
 """Workers report their transferred bytes once per second."""
 HAND_OVER_LIMIT_S = 2.0
 essential = partial(Task, essential=True)
@@ -222,13 +223,16 @@ class Node(Components):
                 await self.driver.hand_over()
 
     async def _report_load(self) -> None:
-        cpu, at = time.process_time(), trio.current_time()
+        cpu = time.process_time()
+        at = trio.current_time()
         moved = GrowthRate(MOVED_OVER_S)
-        repaired, repaired_bytes = GrowthRate(omits_idle_start=True), GrowthRate(omits_idle_start=True)
+        repaired = GrowthRate(omits_idle_start=True)
+        repaired_bytes = GrowthRate(omits_idle_start=True)
         while True:
             await beat(LOAD_EVERY_S)
             elapsed = trio.current_time() - at
-            used, at = time.process_time() - cpu, trio.current_time()
+            used = time.process_time() - cpu
+            at = trio.current_time()
             cpu += used
             self.measured = Load(
                 bytes_per_s=int(moved.per_s(at, sum(self.workers.moved))),

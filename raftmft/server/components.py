@@ -153,7 +153,8 @@ from raftmft.wire.joining import JOIN, RENEW, RETURN
 from raftmft.wire.worker.control import Greeting
 
 WINDOW_CHUNKS = 8
-RAFT, GOSSIP = "raft", "gossip"
+RAFT = "raft"
+GOSSIP = "gossip"
 
 
 class Components:
@@ -168,13 +169,20 @@ class Components:
         secret: Discovery | None,
     ) -> None:
         self.starts_again = False
-        self.data_dir, self.settings, self.listeners = opened.data_dir, settings, listeners
-        self.stop, self.removed, self.serving = trio.Event(), trio.Event(), trio.Event()
+        self.data_dir = opened.data_dir
+        self.settings = settings
+        self.listeners = listeners
+        self.stop = trio.Event()
+        self.removed = trio.Event()
+        self.serving = trio.Event()
         self.drain_s = float(settings.drain_timeout_s)
-        self.seed, self.me = opened.seed, opened.seed.me
-        self.measured, self._was_ready = Load(), False
+        self.seed = opened.seed
+        self.me = opened.seed.me
+        self.measured = Load()
+        self._was_ready = False
         self.pressure = PressureMeter(lambda: self.workers.live.values())
-        self.state, self.had_crashed = state, opened.had_crashed
+        self.state = state
+        self.had_crashed = opened.had_crashed
         self.poller = Poller()
         self._make_store(opened)
         try:
@@ -186,7 +194,8 @@ class Components:
 
     # --- creating ---------------------------------------------------------------------------------
     def _make_raft(self, opened: NodeFiles) -> None:
-        journal, self.snapshots = opened.journal, opened.snapshots
+        journal = opened.journal
+        self.snapshots = opened.snapshots
         founders = [m.id for m in self.seed.members] if self.seed.founder else []
         self.full_disk = FullDiskWait(self.data_dir.path, lambda: self.driver.has_failed)
         journal.await_space = self.full_disk.wait
@@ -201,7 +210,8 @@ class Components:
         )
 
     def _make_store(self, opened: NodeFiles) -> None:
-        self.storage, self.repair_mark = opened.storage, opened.repair_mark
+        self.storage = opened.storage
+        self.repair_mark = opened.repair_mark
         self.label_identity = opened.label_identity
         self.local_chunks = LocalChunks(self.storage)
         self.space = DiskSpace(
@@ -249,7 +259,8 @@ class Components:
             self._restart_to_rejoin,
             lambda: self.address.is_other_host(),
         )
-        me.check_history, self.driver.on_contradicted = self.history.begin_check, self.history.contradicted
+        me.check_history = self.history.begin_check
+        self.driver.on_contradicted = self.history.contradicted
         self.view.history_problems = self.history.problems
         self.links.on_message(RAFT, self.driver.receive)
         self.links.on_message(GOSSIP, self.gossip.came_by_link)
@@ -381,7 +392,9 @@ class Components:
         self.reserve = ReserveKeeper(
             self.data_dir, self.replica, self.checkpointer, self.snapshotter, self._cluster_shortage, self._restrict
         )
-        self.repairer.on_pass, self.snapshotter.on_round, self.snapshotter.on_error = note_run, note_run, note_error
+        self.repairer.on_pass = note_run
+        self.snapshotter.on_round = note_run
+        self.snapshotter.on_error = note_error
         bulk = BulkServer(
             self.local_chunks,
             on_damaged=self.repairer.damaged,
@@ -561,7 +574,8 @@ class Components:
             self.state, self.epoch, self.chunks, lambda: self.view.can_store(self.space.takes), self.view.has_witness
         )
         staged = StagedUploads(self.state, self.epoch, self.chunks, lambda: self.view.can_store(self.space.takes))
-        self.inline_uploads, self.staged_uploads = inline_uploads, staged
+        self.inline_uploads = inline_uploads
+        self.staged_uploads = staged
         self.failures = Failures(self.state.machine, self.epoch, self.me)
         self.https_services = HttpsServices(
             self.state, self.epoch, self.me, self.logins, self.bandwidth, self.outages, self.links
@@ -720,7 +734,8 @@ class Components:
 
     def certificate_expiries(self) -> dict[str, Validity]:
         """Returns the validity of the certificates of this node's ports and of the CA, by description."""
-        name, authority = self.settings.name, self.authority
+        name = self.settings.name
+        authority = self.authority
         return {
             f"the certificate of {name}'s admin port": self.admin_tls.validity,
             f"the certificate of {name}'s {self.ports.certificate_protocol} port": self.ports.validity,
@@ -782,7 +797,8 @@ class Components:
 
     def _restart_to_rejoin(self) -> None:
         if not self.stop.is_set():
-            self.starts_again, self.drain_s = True, 0.0
+            self.starts_again = True
+            self.drain_s = 0.0
             self.stop.set()
 
     def _members_changed(self, gone: set[str]) -> None:
@@ -814,7 +830,8 @@ class Components:
         return of_cluster([load.shortage if load else 0 for load in loads] + [own] * (self.me in voters), len(voters))
 
     def _restrict(self, shortage: Shortage) -> None:
-        self.epoch.gate.shortage, self.reads.must_commit = shortage, bool(shortage)
+        self.epoch.gate.shortage = shortage
+        self.reads.must_commit = bool(shortage)
         self.logins.save_space(shortage is Shortage.CRITICAL)
         self.failures.save_space(shortage is Shortage.CRITICAL)
 

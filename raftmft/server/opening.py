@@ -36,7 +36,8 @@ class NodeFiles:
     """The opened files of a data directory. The constructor blocks, and raises RaftmftError or OSError."""
 
     def __init__(self, data_dir: DataDir, settings: Settings) -> None:
-        self.data_dir, self.seed = data_dir, data_dir.read_seed()
+        self.data_dir = data_dir
+        self.seed = data_dir.read_seed()
         settle(data_dir.certificates)
         load_member(data_dir.certificates)
         self.ring = KeyRing.load(data_dir.cluster_key)
@@ -72,7 +73,8 @@ class NodeFiles:
 @contextmanager
 def _reported(step: str) -> Iterator[None]:
     """Logs `step` at intervals until the block ends."""
-    done, began = threading.Event(), time.monotonic()
+    done = threading.Event()
+    began = time.monotonic()
 
     def report() -> None:
         while not done.wait(REPORT_EVERY_S):

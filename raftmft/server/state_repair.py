@@ -33,8 +33,10 @@ from raftmft.server.components import Components
 
 log = logging.getLogger(__name__)
 
-KIND, FORMAT = "divergence", 1
-MAX_REPAIRS, PERIOD_MS = 3, 86_400_000
+KIND = "divergence"
+FORMAT = 1
+MAX_REPAIRS = 3
+PERIOD_MS = 86_400_000
 """A further incident within the period is not repaired. `status` reports a repair for the same period."""
 
 
@@ -77,7 +79,8 @@ def refuse_diverged_state(data_dir: DataDir) -> None:
     """Raises PromisesLost if this member has an incident, or RaftmftError if the host has had too many."""
     if not (incidents := _read_incidents(data_dir)):
         return
-    seed, last = data_dir.read_seed(), incidents[-1]
+    seed = data_dir.read_seed()
+    last = incidents[-1]
     if (last.cluster_id, last.member) != (seed.cluster_id, seed.me):
         return
     if len(_recent(incidents)) > MAX_REPAIRS:
@@ -122,7 +125,8 @@ def _read_incidents(data_dir: DataDir) -> list[Incident]:
 
 def _keep_state(data_dir: DataDir) -> None:
     """Replaces the previously kept state. The checkpoint and the log stay, in case `recover` is needed after all."""
-    state, folder = data_dir.state, data_dir.diverged
+    state = data_dir.state
+    folder = data_dir.diverged
     if state.exists():
         shutil.rmtree(folder, ignore_errors=True)
         if shutil.disk_usage(data_dir.path).free < 2 * state.stat().st_size:

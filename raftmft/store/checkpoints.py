@@ -20,7 +20,8 @@ from raftmft.store.writer import NO_ROOM
 
 BUFFERED = 1 << 16
 """The number of changes after which a checkpoint is due. They take about 13 MiB of memory."""
-MAX_BUFFERS_ADDING, MAX_BUFFERS_FREEING = 2, 3
+MAX_BUFFERS_ADDING = 2
+MAX_BUFFERS_FREEING = 3
 """At these multiples of BUFFERED, new copies are refused, and so are changes that free space."""
 UNLOGGED_BYTES = 256 << 10
 """The amount of changes after which the log is written."""
@@ -88,7 +89,8 @@ class StoredTable(ChunkTable):
         if self._files is None:
             return False
         with self._writer(self._files):
-            self._is_announced, self._replaced = False, ()
+            self._is_announced = False
+            self._replaced = ()
             if self._buffered >= BUFFERED or self._runs != self._saved:
                 self._checkpoint(self._files)
             elif len(self._unlogged) >= UNLOGGED_BYTES:
@@ -114,7 +116,8 @@ class StoredTable(ChunkTable):
     def _open(self, files: IndexFiles) -> None:
         """Replaces the table with what the files contain. Raises IndexDamaged or OSError."""
         self._clear()
-        self._broken, self._merges = None, []
+        self._broken = None
+        self._merges = []
         if (state := files.read_root()) is not None:
             self._runs = tuple(Run(files.path(name), count) for name, count in state["runs"])
             self.segments.restore(state["segments"])
@@ -183,10 +186,13 @@ class StoredTable(ChunkTable):
     def _checkpoint(self, files: IndexFiles) -> None:
         """Writes the buffer and any small run as one run, and replaces the root. An error changes nothing."""
         small = [run for run in self._idle_runs() if run.count < BUFFERED // 2]
-        writer, low = RunWriter(files.new_path(".run"), self._buffered + sum(run.count for run in small)), 0
+        writer = RunWriter(files.new_path(".run"), self._buffered + sum(run.count for run in small))
+        low = 0
         with self.lock:
             self._frozen, self._buffer = self._buffer, self._frozen
-            buffered, logged, garbage = self._buffered, len(self._unlogged), self._garbage.copy()
+            buffered = self._buffered
+            logged = len(self._unlogged)
+            garbage = self._garbage.copy()
             lengths = list(map(len, garbage.values()))  # the arrays are only appended to, or replaced
             state = {
                 "segments": self.segments.dump(),
@@ -214,7 +220,9 @@ class StoredTable(ChunkTable):
             self._runs, self._frozen, self._last_read = current, runs.new_buffer(), ((), b"", b"")
             self._buffered -= buffered
             del self._unlogged[:logged]
-        self._replaced, self._saved, self._failed_at = self._saved, current, 0
+        self._replaced = self._saved
+        self._saved = current
+        self._failed_at = 0
         self._delete_unused(files)
 
     def _merge_step(self, files: IndexFiles) -> bool:
@@ -236,7 +244,8 @@ class StoredTable(ChunkTable):
 
     def _worth_merging(self, files: IndexFiles) -> list[Run]:
         """Returns runs that should be merged and for whose result there is space, or none."""
-        idle, classes = self._idle_runs(), dict[int, list[Run]]()
+        idle = self._idle_runs()
+        classes = dict[int, list[Run]]()
         for run in sorted(idle, key=lambda run: run.count):
             classes.setdefault(_size_class(run.count), []).append(run)
         groups = [group for group in classes.values() if len(group) >= FAN_IN]

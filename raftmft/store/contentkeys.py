@@ -46,7 +46,9 @@ from raftmft.errors import RaftmftError
 Buffer = bytes | bytearray | memoryview
 Bytes = bytes | memoryview
 
-NAME_SIZE, NONCE_SIZE, TAG_SIZE = 8, 12, 16
+NAME_SIZE = 8
+NONCE_SIZE = 12
+TAG_SIZE = 16
 SECRET_SIZE = 32
 WITH_GMAC_NONCES = b"\x02"
 """Follows the SECRET_SIZE bytes of a secret whose key uses GMAC nonces."""

@@ -31,7 +31,8 @@ class DirectAppender:
         with suppress(OSError, AttributeError):  # the kernel pins each page of a write, so huge ones are cheaper
             staging.madvise(mmap.MADV_HUGEPAGE)
         self._staging = memoryview(staging)
-        self._end, self._last_page = 0, b""
+        self._end = 0
+        self._last_page = b""
 
     def append(self, parts: Sequence[Buffer], offset: int) -> bool:
         """Writes the parts at `offset`, after which the file must have no content. Raises OSError.
@@ -53,15 +54,18 @@ class DirectAppender:
         return True
 
     def _stage(self, parts: Sequence[Buffer], start: int) -> None:
-        staging, filled = self._staging, 0
+        staging = self._staging
+        filled = 0
         for part in [memoryview(one) for one in parts]:
             while part:
                 count = min(len(part), STAGING_BYTES - filled)
                 staging[filled : filled + count] = part[:count]
-                part, filled = part[count:], filled + count
+                part = part[count:]
+                filled = filled + count
                 if filled == STAGING_BYTES:
                     files.pwrite_all(self._fd, staging, start)
-                    start, filled = start + filled, 0
+                    start = start + filled
+                    filled = 0
         padding = -filled % PAGE
         staging[filled : filled + padding] = bytes(padding)
         files.pwrite_all(self._fd, staging[: filled + padding], start)

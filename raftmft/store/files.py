@@ -101,7 +101,8 @@ def pread_readable(fd: int, length: int, offset: int) -> bytes:
             raise
         if offset // PAGE == (offset + length - 1) // PAGE:
             return b"\xff" * max(0, min(length, os.fstat(fd).st_size - offset))
-    parts, end = [], offset + length
+    parts = []
+    end = offset + length
     while offset < end:
         step = min(end, (offset // PAGE + 1) * PAGE) - offset
         parts.append(pread_readable(fd, step, offset))

@@ -41,8 +41,11 @@ GAP = bytes(ID_SIZE)
 """The chunk id of a gap. Earlier versions treat a gap as a chunk that is never requested."""
 MAX_SEGMENT = (1 << 32) - 1
 """Offsets are 32 bits wide."""
-SEGMENT_MAGIC, RECORD_MAGIC, HINT_MAGIC = b"RMFTSEGM", b"RCHK", b"RMFTHINT"
-SEGMENT_SUFFIX, HINT_SUFFIX = ".seg", ".hint"
+SEGMENT_MAGIC = b"RMFTSEGM"
+RECORD_MAGIC = b"RCHK"
+HINT_MAGIC = b"RMFTHINT"
+SEGMENT_SUFFIX = ".seg"
+HINT_SUFFIX = ".hint"
 
 _SEGMENT = struct.Struct(f">8sI{SALT_SIZE}sI")
 _RECORD = struct.Struct(f">4sI{ID_SIZE}sII")
@@ -50,7 +53,9 @@ _RECORD_START = struct.Struct(f">4sI{ID_SIZE}s")
 _HINT = struct.Struct(f">8sIIQ{SALT_SIZE}s")
 _ENTRY = struct.Struct(f">{ID_SIZE}sIBH")
 _CRC = struct.Struct(">I")
-SEGMENT_HEADER, RECORD_HEADER, HINT_ENTRY = _SEGMENT.size, _RECORD.size, _ENTRY.size
+SEGMENT_HEADER = _SEGMENT.size
+RECORD_HEADER = _RECORD.size
+HINT_ENTRY = _ENTRY.size
 _WRITER = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.-]{0,63}")
 _SEGMENT_NAME = re.compile(r"([A-Za-z0-9_][A-Za-z0-9_.-]{0,63})-([0-9]{6,12})\.seg")
 DIGEST_MASK = (1 << 64) - 1

@@ -5,7 +5,8 @@ from __future__ import annotations
 import ctypes
 import os
 
-KEEP_SIZE, PUNCH_HOLE = 1, 2
+KEEP_SIZE = 1
+PUNCH_HOLE = 2
 
 _LIBC = ctypes.CDLL(None, use_errno=True)
 _FALLOCATE = getattr(_LIBC, "fallocate64", None) or _LIBC.fallocate

@@ -104,7 +104,8 @@ class ChunkIndex(StoredTable):
             self.gone(segment)
         unsealed = [segment for segment in present if not self._is_sealed(segment)]
         self.busy = []
-        give_up, reported = time.monotonic() + lock_wait_s, time.monotonic()
+        give_up = time.monotonic() + lock_wait_s
+        reported = time.monotonic()
         for done, segment in enumerate(unsealed):
             if time.monotonic() - reported >= PROGRESS_EVERY_S:
                 reported = time.monotonic()

@@ -24,9 +24,11 @@ from raftmft.store.errors import IndexDamaged, StoreBroken
 ROOT = "index.hint-000000"
 """Versions up to 0.3.0 take this name for an orphaned hint file and delete it, which invalidates the index."""
 _PART = re.compile(r"index\.[0-9a-f]{16}\.(run|log|root)")
-ROOT_MAGIC, LOG_MAGIC = b"RMFTINDX", b"RMFTILOG"
+ROOT_MAGIC = b"RMFTINDX"
+LOG_MAGIC = b"RMFTILOG"
 _VERSION = (1).to_bytes(4, "big")
-_ROOT_HEADER, _LOG_HEADER = ROOT_MAGIC + _VERSION, LOG_MAGIC + _VERSION
+_ROOT_HEADER = ROOT_MAGIC + _VERSION
+_LOG_HEADER = LOG_MAGIC + _VERSION
 _RECORD = struct.Struct(">II")
 
 
@@ -34,7 +36,8 @@ class IndexFiles:
     """The index's files in a directory of segments. Methods block and raise OSError. Not thread-safe."""
 
     def __init__(self, directory: str) -> None:
-        self.directory, self._root = directory, os.path.join(directory, ROOT)
+        self.directory = directory
+        self._root = os.path.join(directory, ROOT)
         self._log = ""
         self.log_bytes = 0
         """The size of the log, or 0 if there is no root yet."""
@@ -63,7 +66,8 @@ class IndexFiles:
 
     def read_log(self) -> Iterator[Any]:
         """Yields the changes up to the first torn or damaged record, and removes the rest. Raises IndexDamaged."""
-        content, at = _read(self.path(self._log)), len(_LOG_HEADER)
+        content = _read(self.path(self._log))
+        at = len(_LOG_HEADER)
         if content[:at] != _LOG_HEADER:
             raise IndexDamaged(self.path(self._log))
         unpacker = msgpack.Unpacker(use_list=False)
@@ -93,7 +97,8 @@ class IndexFiles:
 
         After an OSError, the previous root is still valid. Raises StoreBroken if that is unknown.
         """
-        log, temporary = self.new_path(".log"), self.new_path(".root")
+        log = self.new_path(".log")
+        temporary = self.new_path(".root")
         body = msgpack.packb([os.path.basename(log), state])
         _create(log, _LOG_HEADER)
         _create(temporary, _ROOT_HEADER, body, crc32(body, crc32(_ROOT_HEADER)).to_bytes(4, "big"))
@@ -115,7 +120,8 @@ class IndexFiles:
 
     def invalidate(self) -> None:
         """Deletes the root durably, so that the index is rebuilt."""
-        self._log, self.log_bytes = "", 0
+        self._log = ""
+        self.log_bytes = 0
         with suppress(FileNotFoundError):
             os.unlink(self._root)
         if self._parts:

@@ -32,13 +32,17 @@ from raftmft.store.files import fsync_directory, pread_readable, pwrite_all
 
 log = logging.getLogger(__name__)
 
-MAGIC, VERSION = b"RMFTOPEN", 1
-PAGE_BYTES, ALIGNMENT = 4096, 64
+MAGIC = b"RMFTOPEN"
+VERSION = 1
+PAGE_BYTES = 4096
+ALIGNMENT = 64
 RING_BYTES = 1 << 20
 """Limits a process's uncommitted records, to those of about 5,000 downloads."""
 SYNC_LIMIT_S = 0.5
 """After this time, `expire` gives up on a sync, and the caller waits for the commit of its record instead."""
-_HEADER, _RECORD, _CRC = struct.Struct("<8sI64s"), struct.Struct("<IQQ"), struct.Struct("<I")
+_HEADER = struct.Struct("<8sI64s")
+_RECORD = struct.Struct("<IQQ")
+_CRC = struct.Struct("<I")
 _OVERHEAD = _CRC.size + _RECORD.size
 
 
@@ -88,7 +92,9 @@ def read(path: Path, recorded: int) -> Contents:
         cluster_id = b""
     elif version != VERSION:
         raise CorruptFile(f"{path} has format version {version}, and this program reads version {VERSION}")
-    ring, seed, found = memoryview(data[PAGE_BYTES:] * 2), zlib.crc32(path.name.encode()), []
+    ring = memoryview(data[PAGE_BYTES:] * 2)
+    seed = zlib.crc32(path.name.encode())
+    found = []
     for offset in range(0, RING_BYTES, ALIGNMENT):
         length, position, synced = _RECORD.unpack_from(ring, offset + _CRC.size)
         if length and position >= recorded and position % RING_BYTES == offset:
@@ -96,7 +102,8 @@ def read(path: Path, recorded: int) -> Contents:
             if _CRC.unpack_from(ring, offset) == (zlib.crc32(body, seed),):
                 found.append((position, synced, bytes(body[_RECORD.size :])))
     durable = max((synced for _, synced, _ in found), default=0)
-    records, end = [], recorded
+    records = []
+    end = recorded
     for position, _, payload in sorted(found):
         lost_bytes += max(0, min(position, durable) - end)
         end = position + _size_of(payload)
@@ -118,7 +125,9 @@ class JournalWriter:
             os.close(fd)
             raise
         self.sync_limit_s = sync_limit_s
-        self.name, self._fd, self._seed = name, fd, zlib.crc32(name.encode())
+        self.name = name
+        self._fd = fd
+        self._seed = zlib.crc32(name.encode())
         self.recorded = 0
         """The position up to which the records are committed. The owner advances it."""
         self._appended = self._synced = 0
@@ -134,7 +143,8 @@ class JournalWriter:
 
     def append(self, payload: bytes, done: Callable[[bool], object]) -> None:
         """Appends a record that `end_of` has accepted. `done` is later told, once, whether the record is durable."""
-        body, size = _RECORD.pack(len(payload), self._appended, self._synced) + payload, _size_of(payload)
+        body = _RECORD.pack(len(payload), self._appended, self._synced) + payload
+        size = _size_of(payload)
         self._appended += size
         self._waiters.append((self._appended, time.monotonic() + self.sync_limit_s, done))
         self._unwritten.put((_CRC.pack(zlib.crc32(body, self._seed)) + body).ljust(size, b"\0"))

@@ -34,7 +34,9 @@ class _File:
     __slots__ = ("fd", "users", "cached")
 
     def __init__(self, fd: int) -> None:
-        self.fd, self.users, self.cached = fd, 0, True
+        self.fd = fd
+        self.users = 0
+        self.cached = True
 
 
 class SegmentReader:
@@ -55,7 +57,8 @@ class SegmentReader:
         Raises ChunkCorrupt if the copy is damaged, missing or unreadable, in which case another copy should be used.
         Raises OSError for errors that are unrelated to the copy, such as a shortage of descriptors.
         """
-        length, start = location.length, location.offset - format.RECORD_HEADER
+        length = location.length
+        start = location.offset - format.RECORD_HEADER
         if chunk_id is None:
             data = self._pread(location, length, location.offset)
         elif length <= MAX_ONE_READ:
@@ -100,7 +103,8 @@ class SegmentReader:
 
     def read_into(self, location: Place, chunk_id: bytes, room: memoryview) -> memoryview:
         """Like `read`, but reads into `room`, a buffer of CHUNK_MEMORY. Reusing it invalidates the result."""
-        length, start = location.length, location.offset - format.RECORD_HEADER
+        length = location.length
+        start = location.offset - format.RECORD_HEADER
         record = self._pread(location, format.RECORD_HEADER + length, start, room)
         data = record[format.RECORD_HEADER :]
         if not format.header_matches(bytes(record[: format.RECORD_HEADER]), chunk_id, length):
@@ -125,13 +129,15 @@ class SegmentReader:
         Nothing is verified, so this is only for chunks that their receiver will verify.
         """
         groups: list[list[tuple[int, int, int]]] = []
-        current, end = "", 0
+        current = ""
+        end = 0
         for segment, offset, length, number in sorted(
             [(one.segment, one.offset, one.length, number) for number, one in enumerate(locations)]
         ):
             if segment != current or offset > end + MAX_SKIPPED:
                 groups.append([])
-            current, end = segment, offset + length
+            current = segment
+            end = offset + length
             groups[-1].append((offset, end, number))
         found: list[memoryview | None] = [None] * len(locations)
         for group in groups:

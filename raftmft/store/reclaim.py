@@ -47,11 +47,13 @@ from raftmft.store.writer import NO_ROOM, SegmentWriter
 
 log = logging.getLogger(__name__)
 
-MOVED_AT_ONCE, MAX_MOVED = 8 << 20, 2048
+MOVED_AT_ONCE = 8 << 20
+MAX_MOVED = 2048
 """How many bytes or chunks are moved before they are synced and the index is updated."""
 LOOKED_AT_ONCE = 256
 """How many entries of a hint file are processed before other threads get a chance to run."""
-LEAST_GAP, MOST_GAP = format.record_size(1), format.record_size(CHUNK_SIZE)
+LEAST_GAP = format.record_size(1)
+MOST_GAP = format.record_size(CHUNK_SIZE)
 """The size limits of a gap. Version 0.1.0 cannot skip a longer one, and a host may be downgraded until all upgrade."""
 _NO_HOLES = {errno.EOPNOTSUPP, errno.ENOSYS, errno.EINVAL}
 
@@ -114,9 +116,15 @@ class Reclaimer:
         on_damaged: Callable[[bytes], None] = lambda chunk_id: None,
         is_settled: Callable[[str], bool] = lambda segment: False,
     ) -> None:
-        self._directory, self._index, self._reader, self._space = directory, index, reader, space
-        self._writer, self._forgotten, self._punches = writer, forgotten, punches
-        self.on_damaged, self.is_settled = on_damaged, is_settled
+        self._directory = directory
+        self._index = index
+        self._reader = reader
+        self._space = space
+        self._writer = writer
+        self._forgotten = forgotten
+        self._punches = punches
+        self.on_damaged = on_damaged
+        self.is_settled = is_settled
         self._unsettled: set[str] = set()
         self._settled: set[str] = set()
 
@@ -171,8 +179,11 @@ class Reclaimer:
                 self._space.postpone(segment)
 
     def _look(self, segment: str, hint: Hint, pace: Pace) -> Layout:
-        garbage, is_settled = self._index.garbage(segment), segment in self._settled
-        live, unnamed, digest = [], [], sum(garbage)
+        garbage = self._index.garbage(segment)
+        is_settled = segment in self._settled
+        live = []
+        unnamed = []
+        digest = sum(garbage)
         for entry in _in_turns(format.unpack_entries(hint.entries), pace):
             if self._index.is_named(entry[0], Location(segment, *entry[1:])):
                 live.append(entry)
@@ -232,7 +243,8 @@ class Reclaimer:
     def _punch(self, segment: str, hint: Hint, layout: Layout, pace: Pace) -> None:
         """Performs the three steps that the module's docstring describes."""
         left = Hint(b"".join(format.pack_entry(*one) for one in _in_turns(layout.live, pace)), layout.end, hint.salt)
-        codec, gaps = RecordCodec(hint.salt), list(layout.gaps(pace))
+        codec = RecordCodec(hint.salt)
+        gaps = list(layout.gaps(pace))
         fd = os.open(os.path.join(self._directory, segment), os.O_RDWR)
         try:
             has_hint = self._replace_hint(segment, left)
@@ -290,7 +302,8 @@ class Reclaimer:
                 size += length
                 if size >= MOVED_AT_ONCE or len(moved) >= MAX_MOVED:
                     self._commit(moved)
-                    moved, size = [], 0
+                    moved = []
+                    size = 0
         finally:
             self._commit(moved)
 

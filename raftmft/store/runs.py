@@ -41,7 +41,9 @@ PER_WORD = 8
 """Entries per word of a filter. About one absent id in thirty then passes it."""
 MAX_FILTERED = 6 << 20
 """The filter of a larger run has a single word, which every id passes. This bounds the memory of all filters."""
-_START, _SIZE, _CRC = len(_HEADER), ENTRY.size, 4
+_START = len(_HEADER)
+_SIZE = ENTRY.size
+_CRC = 4
 _CONTENT = PER_BLOCK * _SIZE
 _BLOCK = _CONTENT + _CRC
 _WHOLE = struct.Struct(f"{_SIZE}s")
@@ -57,7 +59,9 @@ class Run:
     """An open run of `count` entries. Thread-safe. Reads raise IndexDamaged. The last reference closes the file."""
 
     def __init__(self, path: str, count: int) -> None:
-        self.name, self.count, self._path = os.path.basename(path), count, path
+        self.name = os.path.basename(path)
+        self.count = count
+        self._path = path
         self._seed = crc32(self.name.encode())
         try:
             self._fd = os.open(path, os.O_RDONLY)
@@ -82,7 +86,8 @@ class Run:
 
     def find(self, chunk_id: bytes, prefix: int) -> bytes:
         """Returns the chunk's entries, concatenated."""
-        content, found = self.read(prefix, prefix + 1), b""
+        content = self.read(prefix, prefix + 1)
+        found = b""
         at = content.find(chunk_id)
         while at >= 0:
             if not at % _SIZE:
@@ -97,7 +102,8 @@ class Run:
         recent = self._recent
         if recent[0] == first and recent[1] == end:
             return recent[2]
-        start, content = _START + first * _BLOCK, b""
+        start = _START + first * _BLOCK
+        content = b""
         try:
             data = os.pread(self._fd, (end - first) * _BLOCK, start)[: self._end - start]
         except OSError as error:
@@ -121,7 +127,8 @@ class RunWriter:
     """Writes a run of about `count` entries. Methods block and raise OSError. The last reference closes the file."""
 
     def __init__(self, path: str, count: int) -> None:
-        self.name, self._path = os.path.basename(path), path
+        self.name = os.path.basename(path)
+        self._path = path
         self._seed = crc32(self.name.encode())
         self._fd = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, files.FILE_MODE)
         self._close = weakref.finalize(self, os.close, self._fd)
@@ -151,7 +158,8 @@ class RunWriter:
         return Run(self._path, self._count)
 
     def _write_blocks(self, content: bytes) -> None:
-        words, count = self._filter, len(self._filter)
+        words = self._filter
+        count = len(self._filter)
         for prefix, a, b, c, d in _KEY_OF_ENTRY.iter_unpack(content):
             words[prefix % count] |= _BIT[a] | _BIT[b] | _BIT[c] | _BIT[d]
         data = bytearray()
@@ -169,7 +177,8 @@ class RunWriter:
 def search(runs: Sequence[Run], chunk_id: bytes) -> bytes:
     """Returns the chunk's entries in these runs, concatenated. Raises IndexDamaged."""
     prefix, a, b, c, d = _KEY.unpack_from(chunk_id)
-    bits, content = _BIT[a] | _BIT[b] | _BIT[c] | _BIT[d], b""
+    bits = _BIT[a] | _BIT[b] | _BIT[c] | _BIT[d]
+    content = b""
     for run in runs:
         if run.filter[prefix % run.words] & bits == bits:
             content += run.find(chunk_id, prefix)

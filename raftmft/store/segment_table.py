@@ -16,8 +16,11 @@ class SegmentTable:
         self.names: list[str] = []
         self.number = array("I")
         """The number by which the index's entries refer to the segment."""
-        self.copies, self.live_bytes, self.garbage_bytes = array("I"), array("Q"), array("Q")
-        self.digest, self.seal = array("Q"), array("Q")
+        self.copies = array("I")
+        self.live_bytes = array("Q")
+        self.garbage_bytes = array("Q")
+        self.digest = array("Q")
+        self.seal = array("Q")
         self._stored = (self.number, self.copies, self.live_bytes, self.garbage_bytes, self.digest, self.seal)
         self.disk_bytes = array("Q")
         """The disk usage of a finished segment, or 0 if it has not been measured since the start."""

@@ -20,14 +20,18 @@ from zlib import crc32
 
 from raftmft.store.format import Location, make_location
 
-BUCKETS, WAYS, MAX_NAMES = 1 << 15, 8, 4096
+BUCKETS = 1 << 15
+WAYS = 8
+MAX_NAMES = 4096
 CAPACITY = BUCKETS * WAYS
 _NAME = struct.Struct("96s")
 _KEY = slice(2, 8)
-_PLACE, _CRC = struct.Struct(">6sIIH"), struct.Struct(">I")
+_PLACE = struct.Struct(">6sIIH")
+_CRC = struct.Struct(">I")
 _ENTRY = struct.Struct(_PLACE.format + "I")
 _FREE = bytes(_ENTRY.size)
-_NAMES_BYTES, _BUCKET_BYTES = MAX_NAMES * _NAME.size, WAYS * _ENTRY.size
+_NAMES_BYTES = MAX_NAMES * _NAME.size
+_BUCKET_BYTES = WAYS * _ENTRY.size
 SIZE_BYTES = _NAMES_BYTES + BUCKETS * _BUCKET_BYTES
 
 
@@ -40,7 +44,8 @@ class SharedPlaces:
 
     def get(self, chunk_id: bytes) -> Location | None:
         """Returns a location that the chunk has or has had, or None."""
-        memory, start = self._memory, _bucket(chunk_id)
+        memory = self._memory
+        start = _bucket(chunk_id)
         bucket = memory[start : start + _BUCKET_BYTES]
         at = bucket.find(chunk_id[_KEY])
         if at < 0 or at % _ENTRY.size:
@@ -54,7 +59,10 @@ class SharedPlaces:
 
     def put(self, chunk_id: bytes, segment: str, offset: int, length: int) -> None:
         """Records the chunk's location. If its bucket is full, this replaces another chunk."""
-        memory, start, name, key = self._memory, _bucket(chunk_id), segment.encode(), chunk_id[_KEY]
+        memory = self._memory
+        start = _bucket(chunk_id)
+        name = segment.encode()
+        key = chunk_id[_KEY]
         number = crc32(name) % MAX_NAMES
         memory[number * _NAME.size : (number + 1) * _NAME.size] = _NAME.pack(name)
         place = _PLACE.pack(key, offset, length, number)

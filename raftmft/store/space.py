@@ -20,7 +20,8 @@ from raftmft.store.writer import MAX_CHUNKS
 
 SLACK = 2 * files.PAGE
 """A segment with at most this much waste is not reclaimed."""
-WORTH, MOST = 1 / 8, 1 / 5
+WORTH = 1 / 8
+MOST = 1 / 5
 """Fractions of a segment's live bytes. A segment is reclaimed when its waste has grown by WORTH. It is rewritten if
 punching holes would leave more waste than MOST.
 """
@@ -50,7 +51,8 @@ class Space:
     """Measures the few open segments on demand. The index has the disk usage of the finished ones. Thread-safe."""
 
     def __init__(self, directory: str, index: ChunkIndex, segment_size: int) -> None:
-        self._directory, self._index = directory, index
+        self._directory = directory
+        self._index = index
         self._small_bytes = int(segment_size * SMALL)
         self._open: set[str] = set()
         self._last_numbers: dict[str, int] = {}
@@ -136,7 +138,8 @@ class Space:
                 self._set_treated(self._postponed.pop(), 0)
 
     def _set_treated(self, segment: str, value: int) -> None:
-        taken, segments = self._taken(segment), self._index.segments
+        taken = self._taken(segment)
+        segments = self._index.segments
         with self._index.lock:
             if (row := segments.row(segment)) >= 0 and segments.disk_bytes[row]:
                 segments.treated[row] = value
@@ -146,7 +149,8 @@ class Space:
     def _update(self) -> dict[str, int]:
         """Considers the changed segments, seals the newly finished ones, and returns the usage of the open ones."""
         with self._index.lock:
-            changed, self._index.changed = self._index.changed, set()
+            changed = self._index.changed
+            self._index.changed = set()
         for segment in changed:
             if not self._consider(segment) and segment not in self._open and self._taken(segment):
                 self._discover(segment)
@@ -175,7 +179,8 @@ class Space:
 
     def _consider(self, segment: str, *, at_start: bool = False) -> bool:
         """Decides whether the segment is due. Returns False if it is not known to be finished."""
-        index, segments = self._index, self._index.segments
+        index = self._index
+        segments = self._index.segments
         self._due.pop(segment, None)
         with index.lock:
             row = segments.row(segment)
@@ -183,8 +188,11 @@ class Space:
                 self._small.discard(segment)
                 self._joined.discard(segment)
                 return False
-            taken, live, live_then = segments.disk_bytes[row], segments.live_bytes[row], segments.treated[row] - 1
-            copies, garbage = segments.copies[row], segments.garbage_bytes[row]
+            taken = segments.disk_bytes[row]
+            live = segments.live_bytes[row]
+            live_then = segments.treated[row] - 1
+            copies = segments.copies[row]
+            garbage = segments.garbage_bytes[row]
         if taken < self._small_bytes and copies < MAX_CHUNKS * SMALL:
             self._small.add(segment)
         waste = taken - live

@@ -93,7 +93,8 @@ class ChunkTable:
             if current is not self._runs:
                 return list(map(self.get, ids))
             found: list[Location | None] = []
-            last_number, name = -1, None
+            last_number = -1
+            name = None
             for chunk_id, content in zip(ids, stored, strict=True):
                 content += self._frozen[chunk_id[0]].get(chunk_id, b"") + self._buffer[chunk_id[0]].get(chunk_id, b"")
                 if len(content) != ENTRY.size:
@@ -130,7 +131,8 @@ class ChunkTable:
 
     def _read(self, chunk_id: bytes) -> _Stored:
         """Searches the runs. The last result is kept, because a change usually follows a lookup of the same chunk."""
-        stored, current = self._last_read, self._runs
+        stored = self._last_read
+        current = self._runs
         if stored[0] is not current or stored[1] != chunk_id:
             try:
                 content = runs.search(current, chunk_id)
@@ -143,7 +145,9 @@ class ChunkTable:
     # --- changes ------------------------------------------------------------------------------------------------------
     def add(self, chunk_id: bytes, location: Place) -> bool:
         """Adds a location. Returns True if the chunk had none before. Raises StoreFull (see `require_space`)."""
-        segment, offset, length = location.segment, location.offset, location.length
+        segment = location.segment
+        offset = location.offset
+        length = location.length
         if not (0 <= offset <= format.MAX_SEGMENT and 0 < length <= format.MAX_CHUNK and len(chunk_id) == ID_SIZE):
             raise ValueError(f"{location} is not a valid chunk location")
         self.require_space()
@@ -169,10 +173,12 @@ class ChunkTable:
         It blocks, and raises StoreFull. No lookups are needed while the table has exactly the preceding entries.
         """
         with self.lock:
-            known, digest = self.copy_count(segment) + len(self._garbage.get(segment, ())), self.digest(segment)
+            known = self.copy_count(segment) + len(self._garbage.get(segment, ()))
+            digest = self.digest(segment)
         remaining = format.unpack_entries(entries)
         if digest_of(islice(remaining, known)) != digest:
-            remaining, digest = format.unpack_entries(entries), 0
+            remaining = format.unpack_entries(entries)
+            digest = 0
         while some := list(islice(remaining, LOADED_AT_ONCE)):
             self.require_space(may_write=True)
             with self.lock:
@@ -279,7 +285,8 @@ class ChunkTable:
         """Makes `live_bytes_before_cursor` follow the segments whose names sort before this one."""
         with self.lock:
             if segment < self._cursor:
-                self._cursor, self.live_bytes_before_cursor = "", 0
+                self._cursor = ""
+                self.live_bytes_before_cursor = 0
             passed = slice(bisect_left(self.segments.names, self._cursor), bisect_left(self.segments.names, segment))
             self.live_bytes_before_cursor += sum(self.segments.live_bytes[passed])
             self._cursor = segment
@@ -358,7 +365,8 @@ class ChunkTable:
     def _pages(self, low: int, end: int) -> Iterator[list[bytes]]:
         while low < end:
             with self.lock:
-                current, retired = self._runs, self.segments.retired
+                current = self._runs
+                retired = self.segments.retired
                 high = min(end, runs.page_end(current, low, self._buffered))
                 buffered = runs.buffered_in(self._frozen, low, high) + runs.buffered_in(self._buffer, low, high)
             try:
@@ -385,7 +393,9 @@ class ChunkTable:
             self._APPLY[change[0]](self, *change[1:])
 
     def _apply_add(self, segment: str, entries: Sequence[Entry], moved_position: int | None = None) -> None:
-        segments, size, digest = self.segments, 0, 0
+        segments = self.segments
+        size = 0
+        digest = 0
         row = segments.row(segment, create=True)
         for chunk_id, offset, length in entries:
             position = moved_position
@@ -406,7 +416,8 @@ class ChunkTable:
 
     def _apply_remove(self, segment: str, entry: bytes) -> None:
         chunk_id, _, _, offset, length = ENTRY.unpack(entry)
-        shard, length = self._buffer[chunk_id[0]], length >> 1
+        shard = self._buffer[chunk_id[0]]
+        length = length >> 1
         shard[chunk_id] = shard.get(chunk_id, b"") + runs.removal_of(entry)
         self._buffered += 1
         self._account(
@@ -421,7 +432,8 @@ class ChunkTable:
         self._account(row, 0, 0, garbage)
 
     def _apply_reclaimed(self, segment: str, fingerprints: Sequence[int]) -> None:
-        row, before = self.segments.row(segment, create=True), self._garbage.pop(segment, array("Q"))
+        row = self.segments.row(segment, create=True)
+        before = self._garbage.pop(segment, array("Q"))
         if left := array("Q", set(before).difference(fingerprints)):
             self._garbage[segment] = left
         else:
@@ -430,7 +442,8 @@ class ChunkTable:
         self._account(row, 0, 0, sum(left) - sum(before))
 
     def _apply_drop(self, segment: str) -> None:
-        segments, row = self.segments, self.segments.row(segment, create=True)
+        segments = self.segments
+        row = self.segments.row(segment, create=True)
         self._account(
             row,
             -segments.copies[row],

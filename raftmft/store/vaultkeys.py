@@ -29,7 +29,8 @@ def content_keys(joined: bytes) -> list[bytes]:
 
 def with_new_key(joined: bytes) -> bytes:
     """Appends a random key to the unsealed vault, preceded by a marker if the vault has none."""
-    keys, new = split_keys(joined), secrets.token_bytes(KEY_SIZE)
+    keys = split_keys(joined)
+    new = secrets.token_bytes(KEY_SIZE)
     return joined + new if _marker_position(keys) < len(keys) else joined + _marker_for(new) + new
 
 

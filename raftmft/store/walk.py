@@ -53,7 +53,9 @@ def copies(index: ChunkIndex, directory: str, segment: str, start: int = 0) -> I
     They are found through its hint file or its record headers. Only if those are damaged is the whole index read.
     """
     with index.lock:
-        digest, garbage, count = index.digest(segment), index.garbage(segment), index.copy_count(segment)
+        digest = index.digest(segment)
+        garbage = index.garbage(segment)
+        count = index.copy_count(segment)
     if not count:
         return
     hint = files.read_hint(directory, segment)
@@ -86,7 +88,9 @@ class SegmentWalk:
     def __init__(self, index: ChunkIndex, directory: str, segment: str, start: int = 0) -> None:
         self._copies = copies(index, directory, segment, start)
         self._next = next(self._copies, None)
-        self._path, self._fd, self._is_direct = os.path.join(directory, segment), -1, True
+        self._path = os.path.join(directory, segment)
+        self._fd = -1
+        self._is_direct = True
         self._buffer = mmap.mmap(-1, _BUFFER)  # page-aligned memory, as direct reads require
 
     def close(self) -> None:
@@ -128,7 +132,8 @@ class SegmentWalk:
         if self._fd < 0:
             self._open()
         skip = start % BLOCK
-        wanted, done = -(-(skip + length) // BLOCK) * BLOCK, 0
+        wanted = -(-(skip + length) // BLOCK) * BLOCK
+        done = 0
         with memoryview(self._buffer) as room:
             while done < skip + length:
                 try:
@@ -162,7 +167,8 @@ class SegmentWalk:
 
 def _are_near(run: list[Copy], copy: Copy) -> bool:
     """Whether `copy` should share a read with the copies in `run`."""
-    last, place = run[-1][1], copy[1]
+    last = run[-1][1]
+    place = copy[1]
     return (
         len(run) < MAX_COPIES
         and place.offset - last.offset - last.length <= MAX_GAP

@@ -48,7 +48,10 @@ class _Segment:
     __slots__ = ("name", "fd", "salt", "codec", "end", "allocated", "ready", "synced", "entries", "count", "direct")
 
     def __init__(self, name: str, fd: int, salt: bytes) -> None:
-        self.name, self.fd, self.salt, self.codec = name, fd, salt, RecordCodec(salt)
+        self.name = name
+        self.fd = fd
+        self.salt = salt
+        self.codec = RecordCodec(salt)
         self.end = self.allocated = self.ready = format.SEGMENT_HEADER
         self.synced = self.count = 0
         self.entries = bytearray()
@@ -87,9 +90,11 @@ class SegmentWriter:
         disk_bytes = disk.f_blocks * disk.f_frsize
         self.segment_size = max(1, min(segment_size, disk_bytes // DISK_SHARE, format.MAX_SEGMENT))
         self.reserve_bytes = usual_reserve(disk_bytes, self.segment_size) if reserve_bytes is None else reserve_bytes
-        self._uses_reserve, self._last_bytes = uses_reserve, int(LAST_FLOORS * floor_bytes(disk_bytes))
+        self._uses_reserve = uses_reserve
+        self._last_bytes = int(LAST_FLOORS * floor_bytes(disk_bytes))
         self._number = last_number
-        self._device, self._was_labeled = os.stat(self._directory).st_dev, False
+        self._device = os.stat(self._directory).st_dev
+        self._was_labeled = False
         self._check_directory()
         self._preallocates = self._has_direct = True
         self._current: _Segment | None = None
@@ -147,7 +152,8 @@ class SegmentWriter:
             self._check()
             segment = self._make_space(format.record_size(len(chunks[0][1]))) if is_direct else self._current
             if segment is not None:
-                end, limit = segment.end, segment.allocated if self._preallocates else self.segment_size
+                end = segment.end
+                limit = segment.allocated if self._preallocates else self.segment_size
                 parts, entries, locations = list[Buffer](), bytearray(), list[Location]()
                 for chunk_id, data in chunks[: MAX_CHUNKS - segment.count]:
                     length, offset = len(data), end + format.RECORD_HEADER
@@ -187,9 +193,13 @@ class SegmentWriter:
                 self._check()
                 if self._durable >= target and not self._full:
                     return
-                appended, current, full, self._full = self._appended, self._current, self._full, []
+                appended = self._appended
+                current = self._current
+                full = self._full
+                self._full = []
                 end = current.end if current else 0
-                directory_changed, self._directory_changed = self._directory_changed, False
+                directory_changed = self._directory_changed
+                self._directory_changed = False
             try:
                 for segment in full:
                     os.fdatasync(segment.fd)
@@ -242,8 +252,10 @@ class SegmentWriter:
         finally:
             with self._syncing, self._state:
                 self._closed = True
-                current, self._current = self._current, None
-                left, self._full = self._full, []
+                current = self._current
+                self._current = None
+                left = self._full
+                self._full = []
             for segment in left:
                 os.close(segment.fd)
             if current is not None and self._broken:

@@ -86,7 +86,8 @@ def size_text(size: int) -> str:
 def duration_of(text: str) -> int:
     """Returns the seconds in 90s, 90 min, 1h30m, 30 days, 1w, 6mo or 7 years. "m" is minutes; "M" is refused."""
     try:
-        rest, at = _without_groups(text), 0
+        rest = _without_groups(text)
+        at = 0
         seconds = months = Decimal(0)
         while at < len(rest) or not rest:
             match = _PART.match(rest, at)
@@ -110,7 +111,8 @@ def duration_of(text: str) -> int:
 
 def duration_text(seconds: int) -> str:
     """Spells a duration out: "6 minutes", "1 hour 30 minutes", "184 days (6 months)"."""
-    parts, rest = [], seconds
+    parts = []
+    rest = seconds
     for unit, length_s in (("day", _DAY_S), ("hour", 3600), ("minute", 60), ("second", 1)):
         count, rest = divmod(rest, length_s)
         if count:
@@ -174,9 +176,13 @@ def _date_and_hour(text: str) -> tuple[str, str]:
     """Splits a text into date and time of day for fromisoformat. A date with separators becomes YYYY-MM-DD."""
     match = _YEAR_FIRST.match(text)
     if match is not None:
-        year, month, day = match[1], match[3], match[4]
+        year = match[1]
+        month = match[3]
+        day = match[4]
     elif (match := _YEAR_LAST.match(text)) is not None:
-        year, day, month = match[4], match[1], match[3]
+        year = match[4]
+        day = match[1]
+        month = match[3]
         if match[2] != "." and int(month) > 12:
             day, month = month, day
         elif match[2] != "." and int(day) <= 12 and int(day) != int(month):

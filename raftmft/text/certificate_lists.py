@@ -9,7 +9,8 @@ import textwrap
 from datetime import datetime
 
 MAX_CERTIFICATES = 32
-_BEGIN, _END = "-----BEGIN CERTIFICATE-----", "-----END CERTIFICATE-----"
+_BEGIN = "-----BEGIN CERTIFICATE-----"
+_END = "-----END CERTIFICATE-----"
 _BASE64 = re.compile(r"M[A-Za-z0-9+/]{3}([A-Za-z0-9+/]{4})+([A-Za-z0-9+/]{2}==|[A-Za-z0-9+/]{3}=)?")
 """A DER sequence begins with "M". The pattern is strict, because Python versions differ in what they decode."""
 

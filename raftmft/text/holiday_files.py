@@ -20,11 +20,15 @@ from raftmft.text import icalendar
 from raftmft.text.display import clipped
 from raftmft.text.holidays import MAX_HOLIDAYS, holidays_of, is_date
 
-CANCELLED, WORKING_DAY, OBSERVANCE = "cancelled", "marked as a working day", "not marked as a day off"
-EXCLUDED, NOT_INCLUDED = "excluded by a filter", "not included by a filter"
+CANCELLED = "cancelled"
+WORKING_DAY = "marked as a working day"
+OBSERVANCE = "not marked as a day off"
+EXCLUDED = "excluded by a filter"
+NOT_INCLUDED = "not included by a filter"
 FILTER_FIELDS = ("summary", "description", "category", "location", "kind")
 KEPT_PAST_DAYS = 366
-MAX_KIND_CHARS, MAX_NAME_CHARS = 40, 80
+MAX_KIND_CHARS = 40
+MAX_NAME_CHARS = 80
 _OBSERVANCE = re.compile(
     r"(?:(?:state|local|national|regional|worldwide|united nations) )?observances?(?! of\b)\b.*"
     r"|(?:gedenktag|celebración|祭日|기념일|ngày lễ kỷ niệm)(?: (?:in|en) .*)?",
@@ -90,8 +94,10 @@ def read_holiday_file(
 
     `zone` gives the dates of times in UTC. An entry must match one of `include`, if given, and none of `exclude`.
     """
-    text, since = text.lstrip("\ufeff"), today - timedelta(days=KEPT_PAST_DAYS)
-    filters, result = _Filters(include, exclude), HolidayFile()
+    text = text.lstrip("\ufeff")
+    since = today - timedelta(days=KEPT_PAST_DAYS)
+    filters = _Filters(include, exclude)
+    result = HolidayFile()
     entries = list(_of_calendar(text, zone, since, filters) if icalendar.is_calendar(text) else _of_list(text, filters))
     worked = {day for entry in entries if entry.reason == WORKING_DAY for day in entry.days}
     for entry in entries:
@@ -172,7 +178,8 @@ def _of_list(text: str, filters: _Filters) -> Iterator[Entry]:
 
 
 def _of_calendar(text: str, zone: tzinfo, since: date, filters: _Filters) -> Iterator[Entry]:
-    events, occurrences = icalendar.events_in(text), icalendar.Occurrences(zone, since)
+    events = icalendar.events_in(text)
+    occurrences = icalendar.Occurrences(zone, since)
     marks_days_off = any(event.get("X-APPLE-SPECIAL-DAY", "").upper() == "WORK-HOLIDAY" for event in events)
     for event in events:
         texts = {name: icalendar.text_in(event, name.upper()) for name in ("summary", "description", "location")}

@@ -71,7 +71,8 @@ def _days_by_form(year: int) -> dict[str, date]:
 
 
 def _forms(day: date) -> list[str]:
-    weekday, after_easter = WEEKDAYS[day.weekday()], (day - _easter(day.year)).days
+    weekday = WEEKDAYS[day.weekday()]
+    after_easter = (day - _easter(day.year)).days
     forms = [
         day.isoformat(),
         f"{day:%m-%d}",
@@ -83,7 +84,8 @@ def _forms(day: date) -> list[str]:
 
 def _easter(year: int) -> date:
     """The anonymous Gregorian algorithm (Meeus, Astronomical Algorithms, chapter 8)."""
-    golden, (century, rest) = year % 19, divmod(year, 100)
+    golden = year % 19
+    century, rest = divmod(year, 100)
     moon = (19 * golden + century - century // 4 - (century - (century + 8) // 25 + 1) // 3 + 15) % 30
     to_sunday = (32 + 2 * (century % 4) + 2 * (rest // 4) - moon - rest % 4) % 7
     return date(year, 3, 22) + (moon + to_sunday - 7 * ((golden + 11 * moon + 22 * to_sunday) // 451)) * _DAY

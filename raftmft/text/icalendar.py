@@ -20,7 +20,8 @@ _DURATION = re.compile(r"\+?P(?:([0-9]{1,3})W)?(?:([0-9]{1,3})D)?(?:T(?:([0-9]{1
 _BYDAY = re.compile(r"([+-]?[0-9]{1,2})?(MO|TU|WE|TH|FR|SA|SU)")
 _RULE_PARTS = {"FREQ", "INTERVAL", "COUNT", "UNTIL", "WKST", "BYMONTH", "BYMONTHDAY", "BYDAY", "BYSETPOS"}
 _CODES = [name[:2].upper() for name in WEEKDAYS]
-_DAY, _HOUR = timedelta(days=1), timedelta(hours=1)
+_DAY = timedelta(days=1)
+_HOUR = timedelta(hours=1)
 
 Event = dict[str, str]
 """The values of an event's properties. Those of a repeated property are joined with commas."""
@@ -60,7 +61,8 @@ def _events(text: str) -> Iterator[Event]:
     for line in re.sub(r"\n[ \t]", "", re.sub(r"\r+\n?", "\n", text)).split("\n"):
         if (match := _PROPERTY.match(line)) is None:
             continue
-        name, value = match[1].upper(), match[3].strip()
+        name = match[1].upper()
+        value = match[3].strip()
         if "QUOTED-PRINTABLE" in match[2].upper():  # vCalendar 1.0
             value = quopri.decodestring(value.encode(errors="replace")).decode(errors="replace")
         if name == "BEGIN":
@@ -78,7 +80,8 @@ class Occurrences:
     """Computes the days of the events of one file, from `since` on. `zone` gives the dates of times in UTC."""
 
     def __init__(self, zone: tzinfo, since: date) -> None:
-        self._zone, self._since = zone, since
+        self._zone = zone
+        self._since = since
         self._examined_days = 0
 
     def of(self, event: Event) -> list[str]:
@@ -92,7 +95,8 @@ class Occurrences:
             raise ValueError("has an invalid date") from None
         if extra.days >= MAX_RANGE_DAYS:
             raise ValueError("lasts more than a year")
-        forms, starts = [], {first, *added}
+        forms = []
+        starts = {first, *added}
         if event.get("RRULE"):
             try:
                 rule = _Rule(event["RRULE"], first)
@@ -102,7 +106,8 @@ class Occurrences:
             if rule.is_endless and not rule.is_yearly:
                 raise ValueError("has no end, and repeats other than yearly")
             if rule.form and not (omitted or extra) and first.year <= self._since.year + 1:
-                forms, starts = [rule.form], added
+                forms = [rule.form]
+                starts = added
             else:
                 starts.update(takewhile(lambda day: day <= until, islice(self._repeated(rule, first), rule.count)))
         self._examine(len(starts) * (extra.days + 1))
@@ -163,7 +168,8 @@ class _Rule:
 
     def __init__(self, text: str, first: date) -> None:
         self.parts = parts = dict(part.split("=") for part in text.upper().split(";") if part)
-        self._first, self._frequency = first, parts["FREQ"]
+        self._first = first
+        self._frequency = parts["FREQ"]
         self.interval = int(parts.get("INTERVAL", 1))
         self.count = min(int(parts["COUNT"]), MAX_EXAMINED_DAYS) if "COUNT" in parts else None
         self._months, self._month_days, self._positions = (
@@ -180,7 +186,9 @@ class _Rule:
         ):
             raise ValueError(text)
         if self._frequency == "MONTHLY" and self.interval % 12 == 0:
-            self._frequency, self.interval, self._months = "YEARLY", self.interval // 12, [first.month]
+            self._frequency = "YEARLY"
+            self.interval = self.interval // 12
+            self._months = [first.month]
         self.is_yearly = self._frequency == "YEARLY"
         self.is_endless = not {"COUNT", "UNTIL"} & parts.keys()
         if self.is_yearly and not self._months and not self._counts_in_year():
@@ -246,11 +254,13 @@ class _Rule:
         ]
 
     def _matches(self, day: date) -> bool:
-        place, length = day.day, monthrange(day.year, day.month)[1]
+        place = day.day
+        length = monthrange(day.year, day.month)[1]
         if self._month_days and not {place, place - length - 1}.intersection(self._month_days):
             return False
         if self.is_yearly and not self._months:
-            place, length = day.timetuple().tm_yday, 365 + isleap(day.year)
+            place = day.timetuple().tm_yday
+            length = 365 + isleap(day.year)
         return not self._weekdays or any(
             weekday == day.weekday() and (not nth or _is_nth(nth, place, length)) for nth, weekday in self._weekdays
         )

@@ -62,9 +62,11 @@ def addresses_of(text: str) -> list[str]:
         name, bracket, rest = item.strip().partition("<")
         if bracket:  # a mail program may omit the quotes of "Lee, Ann"
             words = [word for word in name.split() if "@" in word and word.strip("'()").lower() not in rest.lower()]
-            words, unquoted_name = [*words, rest.removesuffix(">").strip()], ""
+            words = [*words, rest.removesuffix(">").strip()]
+            unquoted_name = ""
         elif name and "@" not in name and not unquoted_name and separator == ",":
-            words, unquoted_name = [], name
+            words = []
+            unquoted_name = name
         else:
             words = [*filter(None, [unquoted_name]), *name.split()]
         addresses += map(_bare, words)

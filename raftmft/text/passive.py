@@ -13,12 +13,14 @@ from raftmft.text.display import clipped
 
 DEFAULT_PORTS = "61000-61999"
 """Above Linux's ephemeral ports, so that no outgoing connection occupies one."""
-LOWEST_PORT, HIGHEST_PORT = 1024, 65535
+LOWEST_PORT = 1024
+HIGHEST_PORT = 65535
 DIALED = "auto"
 """Stands for the address to which the client made its control connection."""
 LEAST_PORTS = 20
 """With fewer passive ports, simultaneous transfers may fail."""
-LEAST_FAILURES, LEAST_FAILED_SHARE = 2, 0.2
+LEAST_FAILURES = 2
+LEAST_FAILED_SHARE = 0.2
 """Fewer failures are normal, because clients sometimes ask for a port that they do not use."""
 _PRIVATE = tuple(
     map(

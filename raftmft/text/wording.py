@@ -146,7 +146,8 @@ def reworded(message: str) -> str:
 
 def _replace(message: str, old: list[str], new: list[str]) -> str | None:
     """Replaces each piece of `old` with that of `new`. Returns None unless all the pieces occur, in order."""
-    result, rest = "", message
+    result = ""
+    rest = message
     for old_piece, new_piece in zip(old, new, strict=True):
         before, found, rest = rest.partition(old_piece)
         if not found:

@@ -48,7 +48,8 @@ class ClientConnection(FrameStream):
 
     def __init__(self, member: str, operation: str, view: Callable[[], Members], context: ssl.SSLContext) -> None:
         super().__init__()
-        self.member, self._view = member, view
+        self.member = member
+        self._view = view
         self.address = view().peers[member][:2]
         self.limit_window(view().peers[member].window_bytes)
         self.is_direct = view().is_direct
@@ -141,7 +142,8 @@ class ClientConnection(FrameStream):
                 waiting.cancel()
         error = ConnectionFailed
         if not self._companion_opening:
-            error, self.dial_failed_at = NotConnected, self._loop.time()
+            error = NotConnected
+            self.dial_failed_at = self._loop.time()
         text = f"the data connection to {self.member} failed: {reason}"
         if self.pending:
             log.info("%s", text, extra=fields(member=self.member, reason=reason))
@@ -214,9 +216,13 @@ class ServerConnection(FrameStream):
         on_closed: Callable[[ServerConnection, str], None],
     ) -> None:
         super().__init__()
-        self.address, self._operations, self._view, self._on_closed = address, operations, view, on_closed
+        self.address = address
+        self._operations = operations
+        self._view = view
+        self._on_closed = on_closed
         self.is_direct = view().is_direct
-        self.member, self.ticket = "", os.urandom(data.TICKET_BYTES)
+        self.member = ""
+        self.ticket = os.urandom(data.TICKET_BYTES)
         self.operation: Operation | None = None
         self.unanswered = self._used_bytes = 0
         self._deadline = self._loop.call_later(DIAL_TIMEOUT_S, self.close, "it did not identify itself in time")
@@ -226,7 +232,8 @@ class ServerConnection(FrameStream):
         if self._is_paired:
             companion.close()
             return
-        self._companion, self._is_paired = companion, True
+        self._companion = companion
+        self._is_paired = True
         self.send(data.PAIRED, 0, None)
 
     def count_bytes(self, change: int) -> None:
@@ -307,7 +314,8 @@ async def _connect(address: tuple[str, int], opening: bytes) -> socket.socket:
             async with asyncio.timeout(DIAL_TIMEOUT_S / len(candidates)):
                 await loop.sock_connect(connection, target)
             connection.sendall(opening)  # it fits into the buffer of a new socket
-            opened, connection = connection, None
+            opened = connection
+            connection = None
             return opened
         except OSError as error:
             failure = error

@@ -122,7 +122,8 @@ class Peers:
     def update(self, news: Members | Credentials) -> None:
         """Applies a notification from the node. New credentials affect only later handshakes."""
         if isinstance(news, Credentials):
-            self._credentials, self._contexts = news, {}
+            self._credentials = news
+            self._contexts = {}
             return
         unlinked = self.view.peers.keys() - news.peers.keys()
         self.view = news

@@ -27,7 +27,8 @@ from raftmft.wire.frames import FrameError, unpack
 
 MAX_SMALL_BYTES = 65 << 10
 """A payload up to this size is sent together with its header. A larger one is received into CHUNK_MEMORY."""
-PIECE_BYTES, RECORD_BYTES = 256 << 10, 16 << 10
+PIECE_BYTES = 256 << 10
+RECORD_BYTES = 16 << 10
 MAX_READS_A_TURN = 16
 MAX_BATCHED = 16
 """The number of small frames that may wait until the input has been handled."""
@@ -47,7 +48,8 @@ class FrameStream(ABC):
         self._reading: socket.socket | None = None
         self._blocked: socket.socket | None = None
         """The socket that does not accept more output at present."""
-        self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
+        self._incoming = ssl.MemoryBIO()
+        self._outgoing = ssl.MemoryBIO()
         self._queue: deque[tuple[int, int, bytes, Buffer, bool]] = deque()
         self._unsent = self._to_encrypt = self._to_bypass = _NOTHING
         self._plaintext = b""
@@ -163,7 +165,8 @@ class FrameStream(ABC):
             kind, number, value, payload, is_encrypted = self._queue.popleft()
             if self._is_withdrawn(number):
                 continue
-            flags, length = ENCRYPTED if is_encrypted else 0, len(payload)
+            flags = ENCRYPTED if is_encrypted else 0
+            length = len(payload)
             if length > MAX_SMALL_BYTES:
                 if is_encrypted and self.is_direct and self._is_paired:
                     flags |= BYPASSES
@@ -205,7 +208,8 @@ class FrameStream(ABC):
         self._reading = source
 
     def _on_readable(self) -> None:
-        self.silent_checks, self._is_receiving = 0, True
+        self.silent_checks = 0
+        self._is_receiving = True
         try:
             source = self._reading or self._process()
             for _ in range(MAX_READS_A_TURN):
@@ -278,13 +282,15 @@ class FrameStream(ABC):
         if len(data) < HEADER.size:
             return False
         kind, flags, value_length, number, length = HEADER.unpack_from(data)
-        is_small, start = length <= MAX_SMALL_BYTES, HEADER.size + value_length
+        is_small = length <= MAX_SMALL_BYTES
+        start = HEADER.size + value_length
         if length > MAX_CHUNK or (flags & BYPASSES and (is_small or self._companion is None)):
             raise FrameError("a frame has an invalid header")
         if len(data) < (start + length if is_small else start):
             return False
         end = start if flags & BYPASSES else start + length
-        value, arrived = unpack(data[HEADER.size : start]), memoryview(data)[start:end]
+        value = unpack(data[HEADER.size : start])
+        arrived = memoryview(data)[start:end]
         self._plaintext = data[end:]
         if is_small:
             self._received(kind, flags, number, value, arrived)
@@ -297,7 +303,8 @@ class FrameStream(ABC):
 
     def _decrypt_into(self, payload: memoryview) -> None:
         """Fills the rest of the payload. Raises SSLWantReadError if that needs more input."""
-        decrypt, length = self._decrypt, len(payload)
+        decrypt = self._decrypt
+        length = len(payload)
         while (filled := self._filled) < length:
             if not (count := decrypt(length - filled, payload[filled:])):
                 raise ConnectionError("the peer closed the connection")

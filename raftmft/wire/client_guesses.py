@@ -148,7 +148,10 @@ class Guess(Enum):
     )
 
     def __init__(self, module: str, sign: str, effect: str, reason: str, names: str = "") -> None:
-        self.module, self.sign, self.effect, self.reason = module, sign, effect, reason
+        self.module = module
+        self.sign = sign
+        self.effect = effect
+        self.reason = reason
         self.names = re.compile(names, re.IGNORECASE) if names else None
 
     def applies_to(self, software: str) -> bool:

@@ -40,7 +40,8 @@ VERSION = 1
 MAX_COMMAND = 480 * 1024
 """The maximum size of an encoded envelope in bytes. The Raft engine stalls on commands close to its batch size."""
 MAX_OUTCOME_DEPTH = 16
-_INT_MIN, _MAX_INT = -(1 << 63), (1 << 63) - 1
+_INT_MIN = -(1 << 63)
+_MAX_INT = (1 << 63) - 1
 _NESTED = (
     Attrs,
     CommandId,
@@ -205,16 +206,20 @@ def _field(hint: Any, decodes: bool) -> _Field:
     """Describes an annotation for one direction. Raises TypeError if a command uses an unsupported type."""
     if hint in (int, str, bytes, bool):
         return _Field(hint.__name__, frozenset({hint}), None)
-    origin, arguments = typing.get_origin(hint), typing.get_args(hint)
+    origin = typing.get_origin(hint)
+    arguments = typing.get_args(hint)
     if origin in (UnionType, typing.Union) and NoneType in arguments and len(arguments) == 2:
         present = _field(next(argument for argument in arguments if argument is not NoneType), decodes)
         return present._replace(kinds=present.kinds | {NoneType})
     if hint in _NESTED:
-        kind, convert = hint, _decoder(hint) if decodes else _encoder(hint)
+        kind = hint
+        convert = _decoder(hint) if decodes else _encoder(hint)
     elif origin is tuple and arguments[1:] == (...,):
-        kind, convert = tuple, _sequence(_field(arguments[0], decodes))
+        kind = tuple
+        convert = _sequence(_field(arguments[0], decodes))
     elif origin is tuple:
-        kind, convert = tuple, _fixed([_field(argument, decodes) for argument in arguments])
+        kind = tuple
+        convert = _fixed([_field(argument, decodes) for argument in arguments])
     else:
         raise TypeError(f"no codec for the annotation {hint!r}")
     return (

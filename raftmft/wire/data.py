@@ -17,9 +17,15 @@ TICKET_BYTES = 16
 OPENING = struct.Struct(f">8sI{TICKET_BYTES}s")
 HEADER = struct.Struct(">BBHQI")
 
-HELLO, REQUEST = 1, 2
+HELLO = 1
+REQUEST = 2
 """The frames of the side that dials. The value of HELLO is [cluster id, operation]."""
-WELCOME, PAIRED, PROGRESS, REPLY, REFUSAL = 3, 4, 5, 6, 7
+WELCOME = 3
+PAIRED = 4
+PROGRESS = 5
+REPLY = 6
+REFUSAL = 7
 """The frames of the other side. The value of WELCOME is [process id, ticket]. PAIRED confirms the companion."""
-ENCRYPTED, BYPASSES = 1, 2
+ENCRYPTED = 1
+BYPASSES = 2
 """Flags: the payload is an encrypted chunk; it follows on the companion."""

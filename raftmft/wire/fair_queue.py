@@ -38,7 +38,9 @@ class FairQueue:
     """Grants at most `places` at a time, and `places_of_address` to one address. `waiting` counts the others."""
 
     def __init__(self, places: float, places_of_address: float = math.inf, max_waiting: int = MAX_WAITING) -> None:
-        self.places, self.places_of_address, self.max_waiting = places, places_of_address, max_waiting
+        self.places = places
+        self.places_of_address = places_of_address
+        self.max_waiting = max_waiting
         self.waiting = self.taken = 0
         self._lines: dict[bytes, OrderedDict[Waiter, None]] = {}
         self._ready: OrderedDict[bytes, None] = OrderedDict()  # the lines that may get a place, the next one first

@@ -56,7 +56,9 @@ class FrameReader:
         if buffer:  # usually, the data begins with a frame and need not be copied
             buffer += data
             data = buffer
-        values, offset, size = [], 0, len(data)
+        values = []
+        offset = 0
+        size = len(data)
         with memoryview(data) as view:
             while size - offset >= 4:
                 (length,) = LENGTH.unpack_from(view, offset)

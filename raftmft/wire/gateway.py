@@ -35,7 +35,8 @@ MAX_NEW_CLIENTS = MAX_OPENING * 3 // 4
 """The rest is for data links, so that a flood does not delay the transfers of FTPS sessions. Both sides apply this
 limit, because a member still counts a client while it awaits admission.
 """
-HEARTBEAT_S, SILENCE_S = 1.0, 5.0
+HEARTBEAT_S = 1.0
+SILENCE_S = 5.0
 """Each side sends its `Report` or `Offer` at the first interval, and closes a link that is silent for the second."""
 LOST_S = 10.0
 """When a control link has been down for this long, both sides end the clients' connections between them."""

@@ -56,19 +56,26 @@ from raftmft.wire.frames import FrameError, unpack
 
 VERSION = 1
 MAX_DATAGRAM = 1400
-MAX_ID, MAX_VERSION_TEXT, MAX_MODE = 64, 32, 16
-TOKEN_SIZE, BOOT_SIZE, MAC_SIZE = 16, 8, 16
+MAX_ID = 64
+MAX_VERSION_TEXT = 32
+MAX_MODE = 16
+TOKEN_SIZE = 16
+BOOT_SIZE = 8
+MAC_SIZE = 16
 WINDOW = 64
 """The size of the replay window: how far a message's sequence number may be behind the newest."""
 MAX_PENDING = 4
 """How many boots of one peer may have a token that was not echoed yet. The oldest is evicted first."""
-HELLO_BURST, HELLO_RATE_PER_S = 8.0, 20.0
+HELLO_BURST = 8.0
+HELLO_RATE_PER_S = 20.0
 _PREFIX = b"RMG" + bytes([VERSION])
 _HEAD = len(_PREFIX) + MAC_SIZE
 _MAC_CONTEXT = "raftmft 2026 gossip datagram mac v1"
-_HELLO, _WELCOME = 16, 17
+_HELLO = 16
+_WELCOME = 17
 _BIG = 1 << 63
-_SPACE_FIELDS, _WORK_FIELDS = 6, 9
+_SPACE_FIELDS = 6
+_WORK_FIELDS = 9
 _SMALL = (1 << 32) - 1
 """Limits the disk figures so that five load reports fit in a datagram. As a number of MiB, it is 4 PiB."""
 
@@ -135,7 +142,8 @@ class GossipCodec:
         is_new_load: IsNewLoad = lambda member, incarnation, load_seq: True,
     ) -> None:
         """`key` is the cluster's secret, of any length. The MAC key is derived from it."""
-        self._me, self._is_new_load = me, is_new_load
+        self._me = me
+        self._is_new_load = is_new_load
         self._key = blake3(key, derive_key_context=_MAC_CONTEXT).digest()
         self._random = random_bytes
         self._boot = random_bytes(BOOT_SIZE)

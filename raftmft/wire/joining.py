@@ -29,12 +29,18 @@ MAGIC = b"\x8aRMFTJ1\n"
 VERSION = 1
 MAX_MESSAGE_BYTES = 64 << 10
 MAX_TEXT = 400
-NONCE_BYTES, HASH_CHARS = 32, 64
+NONCE_BYTES = 32
+HASH_CHARS = 64
 _PROOF_CONTEXT = "raftmft 2026-11 join proof v1"
-JOIN, RENEW, RETURN = "join", "renew", "return"
+JOIN = "join"
+RENEW = "renew"
+RETURN = "return"
 UNKNOWN_KIND = "this member does not know such a request"
 """The start of an earlier version's reply to a request of an unknown kind."""
-OK, REFUSED, NO_QUORUM, UNKNOWN = "ok", "refused", "no-quorum", "unknown"
+OK = "ok"
+REFUSED = "refused"
+NO_QUORUM = "no-quorum"
+UNKNOWN = "unknown"
 _TYPES = {"str": str, "int": int, "bool": bool, "bytes": bytes, "list[dict[str, Any]]": list}
 
 

@@ -14,7 +14,8 @@ import msgpack
 
 from raftmft.wire.frames import FrameError, unpack
 
-WANT, LEASE = "rate.want", "rate.lease"
+WANT = "rate.want"
+LEASE = "rate.lease"
 UP, DOWN = DIRECTIONS = 0, 1
 MAX_AMOUNTS = 4096
 """The limit for each list in a note. Even with the longest names, both lists fit in one frame of a worker's link."""

@@ -22,7 +22,9 @@ from raftmft.wire.frames import MAX_FRAME, FrameError
 from raftmft.wire.worker.codec import Malformed
 from raftmft.wire.worker.message import Message, Notification, Request, decode_message
 
-REQUEST, REPLY, NOTIFICATION = 0, 1, 2
+REQUEST = 0
+REPLY = 1
+NOTIFICATION = 2
 MAX_WORKER_FRAME = (1 << 20) + (64 << 10)
 """The largest message from a worker is a chunk that does not fit on the local disk. The limit is tight because a
 decoded frame can use 70 times its size. The node's frames may have MAX_FRAME bytes.
@@ -34,7 +36,8 @@ REJECTED = "rejected"  # the value is [core.outcome.Code, one line]
 NO_QUORUM = "no_quorum"  # certainly did not happen; the value is one line
 UNKNOWN = "unknown"  # may have happened; the value is one line
 FAILED = "failed"  # the value is one line
-REFUSED, INTERRUPTED = "refused", "interrupted"
+REFUSED = "refused"
+INTERRUPTED = "interrupted"
 RESULTS = (OK, REFUSED, FAILED, INTERRUPTED)
 """The possible results of a transfer."""
 

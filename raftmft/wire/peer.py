@@ -34,7 +34,9 @@ from raftmft.wire.frames import MAX_FRAME, FrameError
 VERSION = OLDEST = 1
 """The newest and oldest supported protocol versions. Two members use the newest that both support."""
 MAX_HELLO = 16 << 10
-MAX_ENDORSEMENTS, MAX_CERTIFICATE, MAX_SIGNATURE = 8, 1 << 10, 128
+MAX_ENDORSEMENTS = 8
+MAX_CERTIFICATE = 1 << 10
+MAX_SIGNATURE = 128
 """The limits of the chain in an ordinary greeting. A certificate has 500 bytes."""
 MAX_FULL_CHAIN = 256
 """The endorsements that a Hello with `wants_full_chain` can get. They cover 40 years of automatic renewals."""
@@ -54,9 +56,16 @@ MAX_KIND = 16
 MAX_TEXT = 400
 MAX_SEQ = 1 << 63
 
-CONTROL, BULK, LINEAGE = "control", "bulk", "lineage"
-PING, ASK, ANSWER, LAST = "ping", "ask", "answer", "last"
-OK, FAILED, BUSY = "ok", "failed", "busy"
+CONTROL = "control"
+BULK = "bulk"
+LINEAGE = "lineage"
+PING = "ping"
+ASK = "ask"
+ANSWER = "answer"
+LAST = "last"
+OK = "ok"
+FAILED = "failed"
+BUSY = "busy"
 
 BULK_PREFIX = struct.Struct(">II")
 CHUNK_LENGTH = struct.Struct(">I")
@@ -288,7 +297,8 @@ def encode_bulk(message: Bulk, body_length: int = 0) -> bytes:
     detail: bytes | str | list[Any] = b""
     code = _BULK_CODES[type(message)]
     if isinstance(message, Put) and message.then:
-        code, detail = _PASS_ON, [message.chunk_id, *message.then]
+        code = _PASS_ON
+        detail = [message.chunk_id, *message.then]
     elif isinstance(message, Put | Get):
         detail = message.chunk_id
     elif isinstance(message, GetMany):
@@ -316,7 +326,9 @@ def decode_bulk(header: bytes | bytearray | memoryview, body_length: int) -> Bul
     value = frames.unpack(memoryview(header))
     if type(value) is not list or len(value) != 3 or type(value[0]) is not int:
         raise FrameError("a bulk header must be [code, seq, detail]")
-    code, seq, detail = value[0], _number(value[1]), value[2]
+    code = value[0]
+    seq = _number(value[1])
+    detail = value[2]
     if code == 1 and body_length:
         return Put(seq, _chunk_id(detail))
     if code == 2 and not body_length:
@@ -352,7 +364,9 @@ def encode_chunks(chunks: Sequence[bytes | bytearray | memoryview]) -> bytes:
 
 def decode_chunks(body: bytes | bytearray, most: int) -> list[memoryview]:
     """Decodes the result of `encode_chunks`, which may have up to `most` chunks."""
-    view, chunks, end = memoryview(body), list[memoryview](), 0
+    view = memoryview(body)
+    chunks = list[memoryview]()
+    end = 0
     while (start := end + CHUNK_LENGTH.size) <= len(body) and len(chunks) < most:
         end = start + CHUNK_LENGTH.unpack_from(body, end)[0]
         chunks.append(view[start:end])

@@ -29,7 +29,9 @@ from raftmft.wire import frames
 from raftmft.wire.frames import FrameError
 
 MAGIC = b"\x89RMFTRLY"
-VERSION, VERSION_WITH_PROTOCOL, VERSION_WITH_FTP = 1, 2, 3
+VERSION = 1
+VERSION_WITH_PROTOCOL = 2
+VERSION_WITH_FTP = 3
 ACCEPTED = b"\x06"
 WORKER_SIZE = 2
 NONCE_SIZE = 16
@@ -86,7 +88,8 @@ def encode_preface(key: bytes, preface: Preface) -> bytes:
         (VERSION, []) if preface.protocol == SFTP else (VERSION_WITH_PROTOCOL, [preface.protocol, preface.audience])
     )
     if preface.ftp is not None:
-        version, more = VERSION_WITH_FTP, [*more, astuple(preface.ftp)]
+        version = VERSION_WITH_FTP
+        more = [*more, astuple(preface.ftp)]
     body = msgpack.packb(
         [
             preface.address,
@@ -122,7 +125,8 @@ def decode_preface(key: bytes, data: bytes | bytearray) -> Preface:
     """Decodes a complete preface, including its head. Raises FrameError if it is malformed or its MAC is wrong."""
     if len(data) < HEAD_SIZE or len(data) != HEAD_SIZE + rest_length(data[:HEAD_SIZE]):
         raise FrameError("a relay preface with the wrong length")
-    signed, mac = bytes(data[:-MAC_SIZE]), bytes(data[-MAC_SIZE:])
+    signed = bytes(data[:-MAC_SIZE])
+    mac = bytes(data[-MAC_SIZE:])
     if not compare_digest(_mac(key, signed), mac):
         raise FrameError("a forged relay preface")
     value = frames.unpack(signed[HEAD_SIZE:])

@@ -23,7 +23,8 @@ V2_MOST_BYTES = 2048
 MAX_BYTES = V2_MOST_BYTES
 _V2_HEAD = struct.Struct(">12sBBH")
 _V2_STREAMS = {0x11: (4, 12), 0x21: (16, 36)}  # TCP over IPv4 and IPv6: sizes of an address and of the block
-_LOCAL, _PROXY = 0x20, 0x21
+_LOCAL = 0x20
+_PROXY = 0x21
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,7 +51,8 @@ class HeaderReader:
         Raises FrameError as soon as the input cannot be a header. The connection must then be closed.
         """
         assert self.header is None, "the header is complete"
-        before, whole = len(self._data), self._data + data
+        before = len(self._data)
+        whole = self._data + data
         end = _end(whole)
         if end is None or end > len(whole):
             self._data = whole

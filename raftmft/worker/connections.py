@@ -58,7 +58,8 @@ class Connections:
     def __init__(
         self, link: NodeLink, writer: ChunkWriter, reader: ChunkReader, window_chunks: int, timings: WorkerTimings
     ) -> None:
-        self.link, self.timings = link, timings
+        self.link = link
+        self.timings = timings
         self._connections: set[ClientConnection] = set()
         self._sessions: dict[int, ClientConnection] = {}
         self._tasks: set[asyncio.Task[object]] = set()
@@ -226,8 +227,11 @@ class Connections:
     async def tick(self) -> None:
         """Starts registrations and checkpoints that are due and reports the load, until cancelled."""
         loop = asyncio.get_running_loop()
-        reported, last_load, traffic = loop.time(), [-1], self.traffic
-        pressure, measured = WorkerPressure(reported), reported
+        reported = loop.time()
+        last_load = [-1]
+        traffic = self.traffic
+        pressure = WorkerPressure(reported)
+        measured = reported
         idle = cpu_percent = lag_ms = 0
         while True:
             due = loop.time() + self.timings.tick_s
@@ -255,7 +259,8 @@ class Connections:
                 lag_ms,
             ]
             if load != last_load and now - reported >= self.timings.load_every_s:
-                reported, last_load = now, load
+                reported = now
+                last_load = load
                 self.link.notify(traffic.report(load[0], idle, cpu_percent, lag_ms))
 
     async def _end(self, session: UserSession, channels: list[asyncio.Task[None]]) -> None:

@@ -55,7 +55,8 @@ class _Copy:
     __slots__ = ("request", "left")
 
     def __init__(self, request: Incoming, members: Sequence[str]) -> None:
-        self.request, self.left = request, set(members)
+        self.request = request
+        self.left = set(members)
 
     def answer(self, member: str, refusal: str) -> None:
         """Sends the result for one member."""
@@ -70,7 +71,10 @@ class CopyReceiver:
     """Serves the request PUT. `on_broken` is called when the disk has failed, and should end the process."""
 
     def __init__(self, link: NodeLink, peers: Peers, segments: SegmentWriter, on_broken: Callable[[str], None]) -> None:
-        self._link, self._peers, self._segments, self._on_broken = link, peers, segments, on_broken
+        self._link = link
+        self._peers = peers
+        self._segments = segments
+        self._on_broken = on_broken
         self.deduplicates = False
         """Whether a copy that this member already has makes a new one unnecessary."""
         self._thread = ThreadPoolExecutor(1, "copies")
@@ -99,7 +103,8 @@ class CopyReceiver:
             and len({me, request.member, *then}) == len(then) + 2
         ):
             raise RaftmftError("the request is malformed, or its chain contains a loop")
-        copy, chunk = _Copy(request, [me, *then]), Encoded(chunk_id, request.payload, request.is_encrypted)
+        copy = _Copy(request, [me, *then])
+        chunk = Encoded(chunk_id, request.payload, request.is_encrypted)
         if then:
             self._forward(copy, chunk, then)
         self._waiting.append((copy, chunk))
@@ -179,7 +184,9 @@ class CopyReceiver:
 
     async def _on_disk(self, work: Callable[[], T]) -> T:
         """Runs `work` in the thread, and keeps the node informed if it takes long."""
-        loop, began_s, is_reported = asyncio.get_running_loop(), time.monotonic(), False
+        loop = asyncio.get_running_loop()
+        began_s = time.monotonic()
+        is_reported = False
         running = loop.run_in_executor(self._thread, work)
         while not (await asyncio.wait([running], timeout=REPORT_DELAY_S))[0]:
             is_reported = True

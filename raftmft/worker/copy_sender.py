@@ -61,10 +61,13 @@ class CopySender:
     """Carries out the node's orders. The node limits how many bytes are in progress for each member."""
 
     def __init__(self, link: NodeLink, peers: Peers, outbox: Outbox, directory: str) -> None:
-        self._link, self._peers, self._outbox = link, peers, outbox
+        self._link = link
+        self._peers = peers
+        self._outbox = outbox
         self._segments = SegmentReader(directory, open_segments_max=MAX_OPEN_SEGMENTS)
         self._report: ChunksSent | None = None
-        outbox.is_open, outbox.is_stored_here = self._has_others, self._owns
+        outbox.is_open = self._has_others
+        outbox.is_stored_here = self._owns
 
     def send(self, order: SendChunk) -> None:
         """Starts sending a chunk. Its results are reported to the node later."""

@@ -31,9 +31,11 @@ class FtpService:
     """Serves the FTP connections that the node hands over. Each keeps the settings with which it began."""
 
     def __init__(self, link: NodeLink, connections: Connections) -> None:
-        self._link, self._connections = link, connections
+        self._link = link
+        self._connections = connections
         self._server = FtpServer(connections, NodeAuthenticator(link, connections))
-        self._config, self._settings = FtpConfig(), FtpSettings(count=self._count, is_reserved=are_exhausted)
+        self._config = FtpConfig()
+        self._settings = FtpSettings(count=self._count, is_reserved=are_exhausted)
         self._unreported: Counter[str] = Counter()
         self._relayed: dict[bytes, RelayedPorts] = {}
         self._no_context = LimitedLog(log, logging.ERROR)
@@ -56,7 +58,8 @@ class FtpService:
         session: bytes,
     ) -> None:
         """Begins to serve a control connection. `session` identifies a relayed one, and is otherwise empty."""
-        settings, entry = self.settings(config), None
+        settings = self.settings(config)
+        entry = None
         try:
             tls = SessionTls(offers, config.client_cas, client.address)
         except OSError as error:

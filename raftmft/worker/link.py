@@ -35,7 +35,8 @@ class Link(asyncio.Protocol):
     """The link. Pass it to `loop.create_connection(lambda: link, sock=...)`. `on_lost` is called once when it ends."""
 
     def __init__(self, handler: Handler, on_lost: Callable[[], None]) -> None:
-        self._handler, self._on_lost = handler, on_lost
+        self._handler = handler
+        self._on_lost = on_lost
         self._transport: asyncio.WriteTransport | None = None
         self._reader = frames.FrameReader()
         self._next_id = 0

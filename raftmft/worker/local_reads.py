@@ -73,10 +73,13 @@ class LocalReads:
     """A NodeLink that sends only what the worker cannot answer itself."""
 
     def __init__(self, link: NodeLink, board: BoardReader, state_path: str) -> None:
-        self._link, self._board, self._state_path = link, board, state_path
+        self._link = link
+        self._board = board
+        self._state_path = state_path
         self._answerable = _ANSWERABLE
         self._reader: StateReader | None = None
-        self._is_used, self._busy_s = False, 0.0
+        self._is_used = False
+        self._busy_s = 0.0
         self._places: SharedPlaces | None = None
         self._report_pipe = -1
         self.may_open = False
@@ -182,7 +185,8 @@ class LocalReads:
         found: LocalOpen | None = reader.answer(request, record)
         if found is None:
             return None
-        opened, journal = found.opened, self._journal
+        opened = found.opened
+        journal = self._journal
         *_, resolved, _, _, at, label, time_ms = found.record
         payload = encode_open(found.record) if time_ms else b""
         position = journal.end_of(payload) if payload and journal is not None else 0

@@ -27,7 +27,8 @@ class NodeAuthenticator:
     """Implements `Authenticator` of protocols/host.py, which documents the methods."""
 
     def __init__(self, link: NodeLink, connections: Connections) -> None:
-        self._link, self._connections = link, connections
+        self._link = link
+        self._connections = connections
 
     async def check_key(self, client: Client, user: str, key: bytes) -> Verdict:
         return await self._link.request(CheckKey(user, key, client.address))

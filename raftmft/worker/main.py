@@ -95,16 +95,20 @@ MAX_EARLY_ARRIVALS = 128
 LAST_ARRIVALS_S = 0.02
 """A drain waits this long for connections that the node handed over just before it."""
 FULL_LOG_EVERY_S = 10.0
-TURNED_AWAY_S, MAX_TURNING = 2.0, 16
+TURNED_AWAY_S = 2.0
+MAX_TURNING = 16
 """How long a refused client may take to read the reason, and how many may do so at a time. Others are not awaited."""
-EXIT_NODE_GONE, EXIT_REFUSED = 0, 4
+EXIT_NODE_GONE = 0
+EXIT_REFUSED = 4
 
 
 class Worker:
     """Connects the parts of a worker process: the link, the chunk store and the client connections."""
 
     def __init__(self, link_socket: socket.socket, handover_socket: socket.socket, timings: WorkerTimings) -> None:
-        self._link_socket, self._handover, self._timings = link_socket, handover_socket, timings
+        self._link_socket = link_socket
+        self._handover = handover_socket
+        self._timings = timings
         self._link = Link(self._handle_request, lambda: _exit(EXIT_NODE_GONE))
         self._link.on_notification = self._notified
         self._peers = Peers()
@@ -114,7 +118,8 @@ class Worker:
         self._receiver: CopyReceiver | None = None
         self._local_reads: LocalReads | None = None
         self._keys = ContentKeys()
-        self._banner, self._tls_offers = "", Offers(b"")
+        self._banner = ""
+        self._tls_offers = Offers(b"")
         self._ftp_config: FtpConfig | None = None
         self._https_proxies: list[Network] = []
         self._options: ServerOptions | None = None
@@ -388,7 +393,8 @@ class Worker:
 
     async def _serve(self, connection: socket.socket, client: Client) -> None:
         assert self._connections is not None and self._options is not None
-        loop, options = asyncio.get_running_loop(), self._options
+        loop = asyncio.get_running_loop()
+        options = self._options
         connection.setblocking(False)
         try:
             await loop.connect_accepted_socket(lambda: Connection(loop, options, client, self._timings), connection)
@@ -515,7 +521,8 @@ def main(arguments: list[str] | None = None, timings: WorkerTimings | None = Non
     assert_patched_names()
     take_passwords_as_sent()
     try:
-        link, handover_socket = socket.socket(fileno=options.link_fd), socket.socket(fileno=options.handover_fd)
+        link = socket.socket(fileno=options.link_fd)
+        handover_socket = socket.socket(fileno=options.handover_fd)
     except OSError as error:
         print(f"raftmft.worker.main: not started by a node ({error.strerror})", file=sys.stderr)
         return 2

@@ -6,7 +6,8 @@ import time
 
 from raftmft.coordination.scores import FULL_LAG_MS
 
-STEP_PERCENT, STEP_MS = 5, 20
+STEP_PERCENT = 5
+STEP_MS = 20
 IDLE_CPU = 0.01
 """A worker that uses less than this part of a core is idle, however long it waits for one."""
 
@@ -15,7 +16,9 @@ class WorkerPressure:
     """Collects the measurements between two calls of `take`. Times are from the event loop's clock."""
 
     def __init__(self, now: float) -> None:
-        self._taken_at, self._cpu_s, self._waited_s = now, time.process_time(), _waited_s()
+        self._taken_at = now
+        self._cpu_s = time.process_time()
+        self._waited_s = _waited_s()
         self._lags_ms: list[float] = []
 
     def note_lag(self, lag_s: float) -> None:
@@ -27,11 +30,16 @@ class WorkerPressure:
 
         Waiting counts because a worker that gets only a part of a core is saturated when it uses that part.
         """
-        cpu_s, waited_s, elapsed_s = time.process_time(), _waited_s(), now - self._taken_at
+        cpu_s = time.process_time()
+        waited_s = _waited_s()
+        elapsed_s = now - self._taken_at
         used = (cpu_s - self._cpu_s) / elapsed_s
         wanted = min(1.0, used + max(0.0, waited_s - self._waited_s) / elapsed_s)
         lag_ms = sum(self._lags_ms) / max(1, len(self._lags_ms))
-        self._taken_at, self._cpu_s, self._waited_s, self._lags_ms = now, cpu_s, waited_s, []
+        self._taken_at = now
+        self._cpu_s = cpu_s
+        self._waited_s = waited_s
+        self._lags_ms = []
         if used < IDLE_CPU:
             return 0, 0
         return STEP_PERCENT * round(100 * wanted / STEP_PERCENT), STEP_MS * int(lag_ms / STEP_MS)

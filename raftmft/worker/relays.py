@@ -27,7 +27,8 @@ class Relays:
     """The relays of one worker. The end of each is reported to the node."""
 
     def __init__(self, link: NodeLink, ftp_settings: Callable[[], FtpSettings]) -> None:
-        self._link, self._ftp_settings = link, ftp_settings
+        self._link = link
+        self._ftp_settings = ftp_settings
         self._pumps = Pumps(descriptors.are_few)
         self._cuts: dict[int, Callable[[], object]] = {}
         self._refusals = LimitedLog(logging.getLogger(__name__))
@@ -92,7 +93,8 @@ class Relays:
 
 async def _dial(family: int, address: tuple[str, int], sign: Callable[[], Awaitable[bytes]]) -> socket.socket:
     """Returns a new data link to a member's peer port. Raises OSError or RaftmftError."""
-    loop, preface = asyncio.get_running_loop(), await sign()
+    loop = asyncio.get_running_loop()
+    preface = await sign()
     link = socket.socket(family)
     try:
         if descriptors.are_few(link.fileno()):

@@ -49,7 +49,8 @@ class StateReader:
     """Opens the state when it is needed, and again after an error or when a snapshot has replaced the file."""
 
     def __init__(self, path: str, board: BoardReader) -> None:
-        self._path, self._board = path, board
+        self._path = path
+        self._board = board
         self._questions: _Questions | None = None
         self._file_generation = self._configuration_generation = -1
         self._failed_s = self._logged_s = float("-inf")
@@ -136,13 +137,15 @@ class _Questions:
         )
 
     def _stat(self, request: Stat, record: Record) -> Found | Rejection | None:
-        user, path = reader(self.view.state, request.session).user, request.path
+        user = reader(self.view.state, request.session).user
+        path = request.path
         found = self._answers.stat(user, request, time.time_ns() // 1_000_000)
         if record.is_all_applied:
             return found
         if isinstance(found, Rejection):
             return None
-        resolved, entry = self.view.fs.namespace.find(user, path, follow=request.follow), found.entry
+        resolved = self.view.fs.namespace.find(user, path, follow=request.follow)
+        entry = found.entry
         # Any entry may expire a partial upload, a pending file or a tombstone. A drop box may hide a published file.
         is_published = entry is not None and entry.id == resolved.inode != 0
         if not (is_published or (entry is None and not resolved.inode)):
@@ -171,7 +174,8 @@ class _Questions:
 
     def _open(self, request: OpenFile, record: Record) -> LocalOpen | None:
         """Leaves refusals to the node, which logs them, and knows the exceptions for a sender's own upload."""
-        view, path = self.view, request.path
+        view = self.view
+        path = request.path
         if not view.options.opens_are_deferred:
             return None
         found = view.fs.opens.look(request.session, path)

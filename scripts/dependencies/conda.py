@@ -49,7 +49,8 @@ def locked() -> list[Package]:
 
 def update() -> list[str]:
     """Locks the newest packages for this machine's platform, and returns the changes."""
-    here, before = _platform(), locked() if LOCK.exists() else []
+    here = _platform()
+    before = locked() if LOCK.exists() else []
     with TemporaryDirectory() as directory:
         pins = Path(directory, "pins.yml")
         pins.write_text(json.dumps({"pinned_packages": RANGES}))

@@ -12,7 +12,8 @@ from pathlib import Path
 from raftmft import __version__
 from scripts.dependencies.components import Component, installed
 
-NOTICES, BILL_OF_MATERIALS = "THIRD-PARTY-NOTICES.txt", "sbom.cdx.json"
+NOTICES = "THIRD-PARTY-NOTICES.txt"
+BILL_OF_MATERIALS = "sbom.cdx.json"
 INTRODUCTION = f"""\
 Third-party software in raftmft {__version__}
 

@@ -67,7 +67,8 @@ def codes(words: Iterable[object]) -> str:
 def inline(text: str) -> str:
     """Converts plain text to one line of Markdown, with anything that a user would type as code."""
     text = " ".join(text.split())
-    parts, position = [], 0
+    parts = []
+    position = 0
     for found in _LITERAL.finditer(text):
         parts += [_escaped(text[position : found.start()]), f"`{found['code'] or found['quoted'] or found['word']}`"]
         position = found.end()

@@ -117,7 +117,8 @@ def _copy_python(prefix: Path, root: Path) -> Path:
 
 def _install_packages(prefix: Path, work: Path) -> Path:
     """Installs raftmft and its dependencies for the Python in `prefix`, and returns their directory."""
-    environment, policy = work / "environment", work / "policy"
+    environment = work / "environment"
+    policy = work / "policy"
     policy.mkdir()
     (policy / "_manylinux.py").write_text(_WHEEL_POLICY)
     subprocess.run([prefix / "bin/python3", "-I", "-m", "venv", "--without-pip", environment], check=True)

@@ -130,7 +130,8 @@ def test_an_unknown_recipient_is_named():
 
 def test_a_wrong_key_fails_only_at_the_end():
     ours, other = (certified(key_pair(name).key, "same", 1) for name in "ab")
-    message, decryptor = encrypted(CONTENT, other, oaep=True), Decryptor([ours])
+    message = encrypted(CONTENT, other, oaep=True)
+    decryptor = Decryptor([ours])
     assert [*decryptor.feed(message[:-100]), *decryptor.feed(message[-100:-1])]
     with pytest.raises(As2Error, match="its key cannot decrypt"):
         decode(decryptor, message[-1:])
@@ -138,7 +139,8 @@ def test_a_wrong_key_fails_only_at_the_end():
 
 @pytest.mark.parametrize(("cipher", "at", "reason"), [("aes256-cbc", -17, "padding"), ("aes256-gcm", -99, "tag")])
 def test_changed_ciphertext_is_refused(cipher, at, reason):
-    message, decryptor = bytearray(encrypted(CONTENT, key_pair("a"), cipher)), Decryptor([key_pair("a")])
+    message = bytearray(encrypted(CONTENT, key_pair("a"), cipher))
+    decryptor = Decryptor([key_pair("a")])
     message[at] ^= 0x80
     with pytest.raises(As2Error, match=reason):
         decode(decryptor, bytes(message))
@@ -241,7 +243,8 @@ def test_a_small_document_may_expand_up_to_the_size_limit():
 
 
 def test_compression_stays_within_the_maximum_expansion_ratio():
-    deflater, size = compression.Deflater(), 4 << 20
+    deflater = compression.Deflater()
+    size = 4 << 20
     assert size < compression.MAX_RATIO * len(deflater.compress(bytes(size)) + deflater.flush())
 
 

@@ -17,7 +17,8 @@ from tests.support.as2.cms import decode, digests_of, encrypted, key_pair, signe
 pytestmark = pytest.mark.slow
 
 CONTENT = bytes(range(256)) * 50 + b"\r\n\n"
-PSS, OAEP = "-keyopt rsa_padding_mode:pss", "-keyopt rsa_padding_mode:oaep"
+PSS = "-keyopt rsa_padding_mode:pss"
+OAEP = "-keyopt rsa_padding_mode:oaep"
 OLD = "-provider legacy -provider default"
 VERIFY = "-verify -content content -nointern -certfile {0} -CAfile {0}"
 
@@ -83,7 +84,8 @@ def test_a_signature_of_openssl_is_valid_only_for_its_content(cms, options):
 
 @pytest.mark.parametrize("options", ["", "-stream", "-stream -keyid"])
 def test_an_opaque_signature_becomes_a_detached_one(cms, options):
-    message, reader = cms(f"-sign -nodetach -signer a {options}"), OpaqueReader()
+    message = cms(f"-sign -nodetach -signer a {options}")
+    reader = OpaqueReader()
     assert ber.content_kind(message[: ber.KIND_BYTES]) == "signed"
     assert decode(reader, message, 7) == CONTENT
     assert reader.digests == [reader.signature.verify(digests_of(CONTENT), [key_pair("a").certificate]).digest]

@@ -12,7 +12,8 @@ from raftmft.bench.mix import DEFAULT, Mix
 
 
 def test_sizes_are_picked_in_proportion_to_their_weights() -> None:
-    mix, chance = Mix.of(DEFAULT), random.Random(1)
+    mix = Mix.of(DEFAULT)
+    chance = random.Random(1)
     found = Counter(mix.pick(chance) for _ in range(10_000))
     assert found.keys() == {4 << 10, 1 << 20, 100 << 20}
     assert 7800 < found[4 << 10] < 8200 and 1300 < found[1 << 20] < 1700

@@ -55,7 +55,8 @@ class Log:
 
 @pytest.mark.parametrize("name", [*TOLD_FROM_THE_NETWORK, *EXHAUSTED])
 async def test_accept_is_retried_with_a_pause_after_an_error(name: str, autojump_clock: Any) -> None:
-    listening, log = Listening(*[name] * 50), Log()
+    listening = Listening(*[name] * 50)
+    log = Log()
     begun = trio.current_time()
     connection, address = await accept(listening, LimitedLog(log), "the port")  # type: ignore[arg-type]
     took_s = trio.current_time() - begun

@@ -39,7 +39,8 @@ def test_a_long_cluster_name_is_truncated_to_fit_the_common_name(name):
 
 
 def test_a_joining_host_has_only_its_public_key_signed():
-    authority, key = certificates.make_authority("c"), certificates.make_key()
+    authority = certificates.make_authority("c")
+    key = certificates.make_key()
     signed = certificates.sign_member(authority, "n9", certificates.public_key_of(key))
     assert b"PRIVATE" not in signed
     for wrong in (b"junk", key, authority.certificate):

@@ -127,7 +127,8 @@ async def test_a_member_that_the_chain_cannot_reach_is_sent_its_copy_at_once(tmp
 async def test_the_others_get_their_copies_when_the_first_dies(tmp_path):
     gate = threading.Event()
     async with cluster_of(tmp_path, "n1", "n2", "n3", "n4") as cluster:
-        n1, n2 = cluster.nodes["n1"], cluster.nodes["n2"]
+        n1 = cluster.nodes["n1"]
+        n2 = cluster.nodes["n2"]
         n2.storage.before_sync = lambda: gate.wait(NEVER_S)
         result = []
 
@@ -185,7 +186,8 @@ async def test_no_chunk_is_forwarded_to_a_removed_member(tmp_path):
 
 async def test_forwarding_is_bounded_and_the_origin_sends_the_excess_directly(tmp_path, monkeypatch):
     monkeypatch.setattr(forwarding, "MAX_PASSING_BYTES", 2 * peer.MAX_BULK_BODY)
-    gate, most = threading.Event(), []
+    gate = threading.Event()
+    most = []
     async with cluster_of(tmp_path, *OWNERS) as cluster:
         n1, n2, n3 = cluster.nodes.values()
         n3.storage.before_sync = lambda: gate.wait(NEVER_S)
@@ -284,7 +286,8 @@ async def test_a_buffer_is_used_again_only_when_its_chunk_is_stored_and_passed_o
     async with cluster_of(tmp_path, *OWNERS) as cluster:
         n1, n2, n3 = cluster.nodes.values()
         n2.storage.before_append = lambda: gate.wait(NEVER_S)
-        first, second = chunk(), chunk()
+        first = chunk()
+        second = chunk()
         assert await put(n1, first[1], 1) == {"n3"}
         async with trio.open_nursery() as nursery:
             nursery.start_soon(put, n1, second[1], 2)
@@ -297,7 +300,8 @@ async def test_a_buffer_is_used_again_only_when_its_chunk_is_stored_and_passed_o
 
 async def test_chunk_data_is_freed_once_every_copy_is_acknowledged_or_abandoned(tmp_path, monkeypatch):
     monkeypatch.setattr(replicator, "MAX_BACKGROUND_BYTES", 2 * MIB)
-    gate, jobs = threading.Event(), []
+    gate = threading.Event()
+    jobs = []
     async with cluster_of(tmp_path, *OWNERS) as cluster:
         n1, _, n3 = cluster.nodes.values()
         n3.storage.before_sync = lambda: gate.wait(NEVER_S)
@@ -320,7 +324,8 @@ async def test_a_slow_member_applies_backpressure_and_receives_every_chunk(tmp_p
     async with cluster_of(tmp_path, *OWNERS) as cluster:
         n1, n2, n3 = cluster.nodes.values()
         n3.storage.before_append = lambda: threading.Event().wait(0.15)  # far slower than a put on any machine
-        chunks, most = [chunk() for _ in range(12)], 0
+        chunks = [chunk() for _ in range(12)]
+        most = 0
         for _, data in chunks:
             await put(n1, data, 1)
             most = max(most, n1.replicator._background["n3"] // MIB, n2.forwarding.held_bytes // MIB)

@@ -72,7 +72,8 @@ def test_only_encrypted_payloads_bypass_tls_and_only_while_the_option_is_set(tmp
 
 def test_answers_come_in_any_order_and_a_withdrawn_request_is_not_sent(tmp_path: Path) -> None:
     async def scenario(a: Member, b: Member) -> None:
-        arrived, steps = {}, []
+        arrived = {}
+        steps = []
         b.handle("put", lambda request: arrived.update({request.args + 0: request}))
         first, withdrawn, last, malformed = (
             a.request("b", "put", args, on_progress=steps.append) for args in (1, 2, 3, "text")
@@ -112,7 +113,8 @@ def test_unanswered_payloads_are_limited_without_starving_another_member(tmp_pat
 @pytest.mark.parametrize("fault", ["unlisted", "other CA", "other cluster"])
 def test_both_sides_must_be_listed_members(tmp_path: Path, side: int, fault: str) -> None:
     async def scenario(*members: Member) -> None:
-        stranger, judge = members[side], members[1 - side]
+        stranger = members[side]
+        judge = members[1 - side]
         members[1].handle("echo", echo)
         if fault == "unlisted":
             stranger.renew()
@@ -135,7 +137,8 @@ def test_a_connection_ends_with_its_certificate_or_link_and_reopens_after_a_rene
     async def scenario(a: Member, b: Member) -> None:
         await connect(a, b, is_direct=True)
         judge, other = (a, b) if side == 0 else (b, a)
-        linked, answer = judge.view.peers, a.request("b", "echo", 0)
+        linked = judge.view.peers
+        answer = a.request("b", "echo", 0)
         judge.learn(**{lost: {}})
         with pytest.raises(ConnectionFailed):
             await answer

@@ -125,7 +125,8 @@ async def test_load_reports_propagate_and_subscribers_are_notified_until_they_un
 async def test_datagrams_signed_with_another_key_are_dropped():
     async with cluster_of("a", "b") as cluster:
         await cluster.start("x", key=b"another")
-        a, x = cluster.nodes["a"], cluster.nodes["x"]
+        a = cluster.nodes["a"]
+        x = cluster.nodes["x"]
         await until(lambda: a.dropped["mac"] > 5 and x.dropped["mac"] > 5 and cluster.states("a")["b"] == "alive")
         assert cluster.states("a")["x"] != "alive" and cluster.states("x")["a"] != "alive"
 
@@ -142,7 +143,8 @@ async def test_invalid_datagrams_are_dropped_and_counted():
 
 async def test_replayed_datagrams_do_not_revive_a_dead_member(monkeypatch):
     """Everything b ever sent is sent again and again after b's death, to a restarted a as well."""
-    real, captured = socket.socket.sendto, []
+    real = socket.socket.sendto
+    captured = []
 
     def sendto(self, data, address):
         captured.append((data, address))

@@ -115,7 +115,8 @@ def pair(tmp_path: Path) -> dict[str, Member]:
 async def test_a_peer_accepts_and_lists_a_renewed_certificate_that_it_had_missed(
     pair: dict[str, Member], dialler: str, times: int
 ) -> None:
-    old, new = pair["old"], pair["new"]
+    old = pair["old"]
+    new = pair["new"]
     new.renew(times)
     answerer = new if dialler == "old" else old
     await link(pair[dialler], answerer)
@@ -138,7 +139,8 @@ async def test_members_link_after_both_have_renewed_their_certificates(pair: dic
 async def test_a_member_that_no_peer_accepts_is_notified(
     pair: dict[str, Member], tmp_path: Path, dialler: str, how: str
 ) -> None:
-    old, new = pair["old"], pair["new"]
+    old = pair["old"]
+    new = pair["new"]
     first = new.issued
     new.renew(peer.MAX_ENDORSEMENTS + 1 if how == "too often" else 1)
     if how == "revoked":
@@ -164,7 +166,8 @@ async def test_a_member_that_no_peer_accepts_is_notified(
 
 @BOTH_WAYS
 async def test_a_certificate_chain_is_not_accepted_on_a_bulk_link(pair: dict[str, Member], dialler: str) -> None:
-    old, new = pair["old"], pair["new"]
+    old = pair["old"]
+    new = pair["new"]
     new.renew()
     with pytest.raises(PeerRefused, match="not listed"):
         await link(pair[dialler], new if dialler == "old" else old, peer.BULK)
@@ -172,7 +175,8 @@ async def test_a_certificate_chain_is_not_accepted_on_a_bulk_link(pair: dict[str
 
 
 async def test_a_member_cannot_use_its_chain_to_impersonate_another(pair: dict[str, Member], tmp_path: Path) -> None:
-    old, thief = pair["old"], Member(tmp_path / "thief", "thief")
+    old = pair["old"]
+    thief = Member(tmp_path / "thief", "thief")
     old.lists(thief)
     thief.renew()
     thief.me = replace(thief.me, member="new")
@@ -182,7 +186,8 @@ async def test_a_member_cannot_use_its_chain_to_impersonate_another(pair: dict[s
 
 
 async def test_a_peer_that_requests_the_chain_twice_is_disconnected(pair: dict[str, Member]) -> None:
-    old, new = pair["old"], pair["new"]
+    old = pair["old"]
+    new = pair["new"]
     async with new.listening() as address:
         connection = await trio.open_tcp_stream(*address)
         stream = TlsStream(hello._take_socket(connection), old.me.client, server_side=False)
@@ -205,7 +210,8 @@ async def test_a_peer_that_requests_the_chain_twice_is_disconnected(pair: dict[s
 
 async def test_a_handshake_that_the_dialler_rejects_creates_no_link(pair: dict[str, Member]) -> None:
     """Who is not convinced closes; the other must not have taken that for a link."""
-    old, new = pair["old"], pair["new"]
+    old = pair["old"]
+    new = pair["new"]
     new.renew()
     old.revoked |= set(old.directory)
     async with new.listening() as address:

@@ -29,7 +29,8 @@ from tests.support.steady_clock import GUARD_S, NEVER_S, steady_clock, within  #
 
 pytestmark = pytest.mark.slow
 
-KEY, SECRET = b"k" * 32, b"s" * 32
+KEY = b"k" * 32
+SECRET = b"s" * 32
 YEAR_MS = 365 * 86_400_000
 ADMITTED = Admitted("m", "active", "files", CLUSTER, 3, b"cert", "", bytes(32), "ssh", b"h", b"c", [])
 

@@ -23,7 +23,9 @@ from tests.support.peers.peer_nodes import cluster_of, until
 pytestmark = pytest.mark.slow
 
 MIB = 1 << 20
-NEAR, DISTANT, SLOW = Line(0.0005, 1e9), Line(0.1, 1e9, "far"), Line(0.0005, 1.25e6, "far")
+NEAR = Line(0.0005, 1e9)
+DISTANT = Line(0.1, 1e9, "far")
+SLOW = Line(0.0005, 1.25e6, "far")
 
 
 def mapped(**lines: Line) -> LineMap:
@@ -36,7 +38,8 @@ class Network:
     """The member "a" and its lines. Members of one zone are near each other."""
 
     def __init__(self, **lines: Line) -> None:
-        self.lines, self.alive = lines, set(lines)
+        self.lines = lines
+        self.alive = set(lines)
         self.routes: Counter[str] = Counter()
         self._queues: defaultdict[str, trio.Lock] = defaultdict(trio.Lock)
         meter = LineMeter()
@@ -49,7 +52,8 @@ class Network:
         self.routes["".join(members)] += 1
         zone = ""
         for member in members:
-            line, zone = NEAR if self.lines[member].zone == zone else self.lines[member], self.lines[member].zone
+            line = NEAR if self.lines[member].zone == zone else self.lines[member]
+            zone = self.lines[member].zone
             async with self._queues[zone if line is not NEAR else member]:
                 await trio.sleep(len(data) / line.bytes_per_s)
             await trio.sleep(line.round_trip_s)
@@ -57,7 +61,8 @@ class Network:
 
     async def upload(self, chunks: int, *, need: int = 1, size: int = MIB, window: int = 8) -> set[str]:
         """Puts chunks that a, b and c own. Returns the groups of members that had them when they were acknowledged."""
-        holders, data = set(), bytes(size)
+        holders = set()
+        data = bytes(size)
 
         async def put() -> None:
             for _ in range(chunks // window):
@@ -203,7 +208,8 @@ async def test_repair_does_not_fetch_a_copy_that_is_on_its_way(autojump_clock):
     async def find_many(ids: list[bytes]) -> list:
         return [Mock() if trio.current_time() >= budget.held_until else None for _ in ids]
 
-    budget, fetcher = RateBudget(), Mock(fetch_many=AsyncMock(return_value=({}, [])))
+    budget = RateBudget()
+    fetcher = Mock(fetch_many=AsyncMock(return_value=({}, [])))
     budget.held_until = trio.current_time() + 10
     assert not await RepairPipeline(Mock(find_many=find_many), fetcher, budget, bool).fetch({b"id": MIB}, bool)
     assert not any(call.args[0] for call in fetcher.fetch_many.await_args_list)
@@ -254,7 +260,8 @@ async def test_an_overloaded_member_is_rarely_measured_and_its_link_is_not_rated
         return 5e6
 
     monkeypatch.setattr(line_meter, "_send_train", train)
-    meter, dial = LineMeter(), AsyncMock(return_value=Mock())
+    meter = LineMeter()
+    dial = AsyncMock(return_value=Mock())
     meter.loop_lag_s = lambda _: 0.02
     nursery.start_soon(meter.run, dial, lambda: ["b"], lambda: None)
     for _ in range(300):

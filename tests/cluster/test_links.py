@@ -47,7 +47,8 @@ async def test_messages_arrive_in_order_from_the_member_that_sent_them(tmp_path)
 async def test_large_messages_pass_both_ways_at_once(tmp_path):
     async with cluster_of(tmp_path, "n1", "n2") as cluster:
         n1, n2 = cluster.nodes.values()
-        at1, at2 = record(n1), record(n2)
+        at1 = record(n1)
+        at2 = record(n2)
         big = bytes(range(256)) * (4 << 10) * 4
         for _ in range(5):
             assert n1.links.send("n2", "raft", big) and n2.links.send("n1", "raft", big)
@@ -62,7 +63,8 @@ async def test_a_single_message_is_sent_immediately_and_a_burst_shares_one_write
         stream = n1.links._links["n2"].stream
         await until(lambda: stream.idle)
         writes = []
-        send_all, send_now = stream.send_all, stream.send_now
+        send_all = stream.send_all
+        send_now = stream.send_now
         stream.send_now = lambda data: (writes.append(1), send_now(data))[1]
 
         async def counted(*buffers):
@@ -82,7 +84,8 @@ async def test_a_single_message_is_sent_immediately_and_a_burst_shares_one_write
 
 async def test_a_link_reconnects_and_each_up_and_down_event_is_reported_once(tmp_path):
     async with cluster_of(tmp_path, "n1", "n2", "n3") as cluster:
-        n1, n2 = cluster.nodes["n1"], cluster.nodes["n2"]
+        n1 = cluster.nodes["n1"]
+        n2 = cluster.nodes["n2"]
         n1.events.clear()
         n1.links.cut_off("n2")
         assert n1.links.connected() == {"n3"} and not n1.links.send("n2", "raft", b"")
@@ -146,8 +149,11 @@ async def test_each_pair_keeps_one_link_when_all_members_dial_simultaneously(tmp
 async def test_an_unlisted_member_dials_its_peers_and_logs_each_refusal_once(tmp_path, caplog):
     async with cluster_of(tmp_path, "n1", "n2", "n3", links={"alone_s": 0.3}) as cluster:
         n1, n2, n3 = cluster.nodes.values()
-        known, listed = n1.others(), dict(cluster.directory)
-        n1.links._addresses, n1.links._directory = lambda: known, lambda: listed  # what it knew last
+        known = n1.others()
+        listed = dict(cluster.directory)
+        # What it knew last.
+        n1.links._addresses = lambda: known
+        n1.links._directory = lambda: listed
         del cluster.directory[n1.fingerprint]
         for node in (n2, n3):
             node.links.refresh()
@@ -155,7 +161,8 @@ async def test_an_unlisted_member_dials_its_peers_and_logs_each_refusal_once(tmp
             text = f"{name} refused the link: your certificate is not listed in this member's view of the cluster"
             await until(lambda text=text: text in caplog.text)
         assert n1.links.connected() == frozenset() and n2.links.connected() == {"n3"}
-        began, failed = trio.current_time(), n1.links.counts["dial_failed"]
+        began = trio.current_time()
+        failed = n1.links.counts["dial_failed"]
         await until(lambda: n1.links.counts["dial_failed"] >= failed + 10)
         assert trio.current_time() - began > 0.5, "attempts become rare"
         assert caplog.text.count("your certificate is not listed") == 2, "and are told once"
@@ -168,8 +175,11 @@ async def test_a_member_that_missed_its_removal_learns_of_it_from_any_peer_that_
         n1, n2 = cluster.nodes.values()
         heard = []
         n2.links._on_removed = lambda: heard.append(n2.links.counts["dial_failed"])
-        known, listed = n2.others(), dict(cluster.directory)
-        n2.links._addresses, n2.links._directory = lambda: known, lambda: listed  # what it knew last
+        known = n2.others()
+        listed = dict(cluster.directory)
+        # What it knew last.
+        n2.links._addresses = lambda: known
+        n2.links._directory = lambda: listed
         n1.listener._me = replace(n1.me, judge=lambda member, certificate, chain: objection)
         del cluster.directory[n2.fingerprint]
         n1.links.refresh()
@@ -205,7 +215,8 @@ async def test_a_peer_that_falls_silent_is_noticed_within_3_seconds(tmp_path, mo
         await until(lambda: n1.links.connected() == {"n2"})
         # It may take all of the 3 s, so not even a timer's lateness must count.
         mock_clock.rate = mock_clock.autojump_threshold = 0
-        began, down_at = n1.links._links["n2"].opened_at, []
+        began = n1.links._links["n2"].opened_at
+        down_at = []
         n1.links._on_down = lambda member: down_at.append(trio.current_time())
         await until(lambda: n1.links.connected() == frozenset())
         assert 2.0 < down_at[0] - began <= 3.0
@@ -233,7 +244,8 @@ async def test_a_link_is_dropped_when_its_send_buffer_overflows(tmp_path, monkey
 async def test_a_congested_link_refuses_large_messages_and_stays_up(tmp_path):
     async with cluster_of(tmp_path, "n1", "n2") as cluster:
         n1, n2 = cluster.nodes.values()
-        received, sent = [], []
+        received = []
+        sent = []
 
         async def flood(member, args):
             while n1.links.send("n2", "flood", bytes(1 << 20)):
@@ -351,7 +363,8 @@ async def test_rekeying_loses_and_reorders_nothing_and_reports_no_link_change(tm
         got = {"n1": record(n2), "n2": record(n1)}
         for node in (n1, n2):
             node.events.clear()
-        answers, sent = [], 0
+        answers = []
+        sent = 0
 
         async def ask(node, other):
             answers.append(await node.links.request(other, "slow", {"n": 7}, timeout_s=30))
@@ -415,7 +428,9 @@ async def test_a_request_that_is_pending_when_its_superseded_link_closes_is_lost
 async def test_messages_that_arrive_with_the_hello_are_handled_without_further_data(tmp_path, monkeypatch):
     async with cluster_of(tmp_path, "n1", "n2") as cluster:
         n1, n2 = cluster.nodes.values()
-        got, encode_hello, body = record(n1), peer.encode_hello, bytes(2000)
+        got = record(n1)
+        encode_hello = peer.encode_hello
+        body = bytes(2000)
         monkeypatch.setattr(n2.links, "_addresses", dict)  # so that it does not dial again
         monkeypatch.setattr(peer, "encode_hello", lambda said: encode_hello(said) + peer.encode_control("raft", body))
         stream = await hello.dial(n2.me, "n1", n1.address, peer.CONTROL, lambda: cluster.directory)
@@ -427,7 +442,8 @@ async def test_messages_that_arrive_with_the_hello_are_handled_without_further_d
 async def test_a_successor_link_is_read_only_after_the_last_message_of_the_old_link(tmp_path):
     async with cluster_of(tmp_path, "n1", "n2") as cluster:
         n1, n2 = cluster.nodes.values()
-        got, old = record(n1), n1.links._links["n2"]
+        got = record(n1)
+        old = n1.links._links["n2"]
         await n1.links._expect_successor("n2", {})
         stream = await hello.dial(n2.me, "n1", n1.address, peer.CONTROL, lambda: cluster.directory)
         await stream.send_all(peer.encode_control("raft", b"second"))
@@ -473,7 +489,8 @@ async def test_concurrent_requests_are_limited(tmp_path, monkeypatch):
     monkeypatch.setattr(links, "MAX_REQUESTS", 4)
     async with cluster_of(tmp_path, "n1", "n2") as cluster:
         n1, n2 = cluster.nodes.values()
-        running, hold = [], trio.Event()
+        running = []
+        hold = trio.Event()
 
         async def slow(member, args):
             running.append(args)

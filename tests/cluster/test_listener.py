@@ -61,7 +61,8 @@ async def test_connections_with_an_unknown_protocol_are_closed_and_counted(tmp_p
 
 async def test_hostile_tls_and_frames_are_refused(tmp_path):
     async with cluster_of(tmp_path, "n1", "n2") as cluster:
-        node, peer_node = cluster.nodes["n1"], cluster.nodes["n2"]
+        node = cluster.nodes["n1"]
+        peer_node = cluster.nodes["n2"]
         await closed_by_server(node.address, b"\x16\x03\x01\x01\xf0" + random.Random(1).randbytes(500))
         assert node.listener.counts["refused"] == 1
 
@@ -94,7 +95,8 @@ async def test_no_certificate_and_tls_1_2_get_no_further_than_the_handshake(tmp_
     async with cluster_of(tmp_path, "n1") as cluster:
         node = cluster.nodes["n1"]
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-        context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+        context.check_hostname = False
+        context.verify_mode = ssl.CERT_NONE
         context.maximum_version = ssl.TLSVersion.TLSv1_2
         with pytest.raises((trio.BrokenResourceError, ssl.SSLError)):
             stream = trio.SSLStream(await trio.open_tcp_stream(*node.address), context)
@@ -161,7 +163,8 @@ async def test_a_member_of_a_later_version_is_welcomed_and_one_of_too_old_a_vers
 
 async def test_a_dialler_refuses_the_certificate_of_the_wrong_member(tmp_path):
     async with cluster_of(tmp_path, "n1", "n2") as cluster:
-        n1, n2 = cluster.nodes["n1"], cluster.nodes["n2"]
+        n1 = cluster.nodes["n1"]
+        n2 = cluster.nodes["n2"]
         with pytest.raises(PeerRefused, match="is not n3: its certificate is that of n1"):
             await hello.dial(n2.me, "n3", n1.address, peer.BULK, lambda: cluster.directory)
 
@@ -191,7 +194,8 @@ async def test_a_slow_loris_is_closed_in_time_and_keeps_no_member_out(tmp_path, 
 
 
 async def test_relayed_clients_that_await_admission_displace_no_handshake(tmp_path, monkeypatch):
-    guard, waiting = PrefaceGuard(bytes(32), "n1"), []
+    guard = PrefaceGuard(bytes(32), "n1")
+    waiting = []
 
     async def await_admission(sock, preface):
         with sock:
@@ -242,7 +246,8 @@ async def test_a_relayed_connection_is_handed_over_unread(tmp_path):
 @pytest.mark.timed
 async def test_an_unlisted_member_is_disconnected_at_once_and_stays_out(tmp_path):
     async with cluster_of(tmp_path, "n1", "n2", "n3") as cluster:
-        n1, n2 = cluster.nodes["n1"], cluster.nodes["n2"]
+        n1 = cluster.nodes["n1"]
+        n2 = cluster.nodes["n2"]
         stream = await hello.dial(n2.me, "n1", n1.address, peer.BULK, lambda: cluster.directory)
         await until(lambda: n1.listener.counts[peer.BULK] == 1)
         del cluster.directory[n2.fingerprint]
@@ -260,7 +265,8 @@ async def test_an_unlisted_member_is_disconnected_at_once_and_stays_out(tmp_path
 
 async def test_a_partition_drill_refuses_members_without_a_socket_filter(tmp_path):
     async with cluster_of(tmp_path, "n1", "n2") as cluster:
-        n1, n2 = cluster.nodes["n1"], cluster.nodes["n2"]
+        n1 = cluster.nodes["n1"]
+        n2 = cluster.nodes["n2"]
         n1.listener.is_cut_off = True
         with pytest.raises(hello.PeerUnreachable):
             await hello.dial(n2.me, "n1", n1.address, peer.BULK, lambda: cluster.directory)

@@ -46,7 +46,8 @@ async def test_a_duplicate_of_an_unsynced_worker_chunk_waits_for_a_sync_of_its_s
 
 
 async def test_touching_a_durable_chunk_still_waits_for_a_new_sync(nursery):
-    storage, gate = MemoryStorage(), threading.Semaphore(1)
+    storage = MemoryStorage()
+    gate = threading.Semaphore(1)
     storage.before_sync = lambda: gate.acquire(timeout=60)
     local_chunks = LocalChunks(storage)
     await nursery.start(local_chunks.run)
@@ -74,7 +75,8 @@ async def test_a_duplicate_chunk_is_appended_again_only_on_request(nursery):
 
 
 async def test_puts_that_arrive_during_a_sync_share_the_next_sync(nursery):
-    storage, gate = MemoryStorage(), threading.Semaphore(0)
+    storage = MemoryStorage()
+    gate = threading.Semaphore(0)
     storage.before_sync = lambda: gate.acquire(timeout=60)
     local_chunks = LocalChunks(storage)
     await nursery.start(local_chunks.run)

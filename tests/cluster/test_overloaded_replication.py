@@ -11,7 +11,8 @@ from raftmft.core.manifest import CHUNK_SIZE
 
 
 async def test_overload_causes_no_further_copies_but_a_hung_owner_does(autojump_clock: Any) -> None:
-    sent, hung = {}, set()
+    sent = {}
+    hung = set()
 
     async def chain(members: Any, chunk_id: bytes, _: bytes, on_result: Any) -> None:
         sent[chunk_id].extend(members)
@@ -38,7 +39,8 @@ async def test_overload_causes_no_further_copies_but_a_hung_owner_does(autojump_
 
 
 async def test_an_avoided_owner_gets_only_copies_that_no_other_member_can_take(autojump_clock: Any) -> None:
-    sent, alive = [], set("bcd")
+    sent = []
+    alive = set("bcd")
 
     async def chain(members: Any, _: bytes, __: bytes, on_result: Any) -> None:
         sent.extend(members)

@@ -114,7 +114,8 @@ class Target:
 
     def __init__(self, serve, banner=b"SSH") -> None:
         self.banner = banner
-        self.guard, self.source = PrefaceGuard(KEY, "n2"), PrefaceGuard(KEY, "n1")
+        self.guard = PrefaceGuard(KEY, "n2")
+        self.source = PrefaceGuard(KEY, "n1")
         self.clients: list = []
         self.serve = serve
         self.door = RelayServer(self.guard, self.on_client)

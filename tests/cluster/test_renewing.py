@@ -20,7 +20,8 @@ from raftmft.cluster.certificates import (
 
 NOW = datetime(2026, 3, 1, tzinfo=timezone.utc)
 AUTHORITY = make_authority("c", now=NOW)
-OLD, NEW = issue_member(AUTHORITY, "m", now=NOW), issue_member(AUTHORITY, "m", now=NOW)
+OLD = issue_member(AUTHORITY, "m", now=NOW)
+NEW = issue_member(AUTHORITY, "m", now=NOW)
 
 
 @pytest.fixture
@@ -47,7 +48,8 @@ def test_a_crash_between_any_two_renames_leaves_a_matching_pair(
     files: CertificateFiles, monkeypatch: pytest.MonkeyPatch, renames: int
 ) -> None:
     renewing.prepare(files, NEW)
-    real, left = os.rename, [renames]
+    real = os.rename
+    left = [renames]
 
     def rename(source: Path, target: Path) -> None:
         if not left[0]:

@@ -32,7 +32,8 @@ class Gate:
     """Lets the chunks that others give through one by one."""
 
     def __init__(self, world) -> None:
-        self.get, self.limit = world.get, trio.Semaphore(0)
+        self.get = world.get
+        self.limit = trio.Semaphore(0)
 
     async def __call__(self, member, chunk_id):
         await self.limit.acquire()
@@ -82,7 +83,8 @@ async def test_the_backlog_is_recounted_after_a_placement_change(world, nursery)
     world.publish_small(4)
     await world.repairer.look(world.applied)
     assert world.repairer.lacking == 0
-    world.owned, world.placement = (lambda chunk_id: True), 2
+    world.owned = lambda chunk_id: True
+    world.placement = 2
     world.fetcher._get_from = Gate(world)
     nursery.start_soon(world.repairer.look, world.applied)
     await until(lambda: world.repairer.lacking == 4)
@@ -164,7 +166,8 @@ async def test_an_older_image_of_the_disk_is_noticed_at_the_start(world):
 async def test_a_queue_that_cannot_be_saved_is_drained_before_it_grows(world, small_steps, monkeypatch):
     monkeypatch.setattr(repair_queue, "MAX_UNSAVED_CHUNKS", 60)
     world.path.with_name("queue").touch()
-    ids, lengths = world.publish_tiny(500), []
+    ids = world.publish_tiny(500)
+    lengths = []
     await world.repairer.look(world.applied, lambda: lengths.append(world.repairer.lacking))
     assert world.storage.survivors() == set(ids) and max(lengths) <= 150
 
@@ -180,7 +183,8 @@ async def test_a_file_that_is_deleted_while_it_is_queued_is_not_missing(world):
 async def test_the_walk_continues_while_copies_are_counted_and_an_abandoned_request_is_repeated(world, monkeypatch):
     monkeypatch.setattr(repair_intake, "MAX_ASKED", 10)
     monkeypatch.setattr(repairer, "PAGE", 10)
-    ids, unanswered = world.publish_tiny(100), []
+    ids = world.publish_tiny(100)
+    unanswered = []
     with monkeypatch.context() as patch, trio.CancelScope() as scope:
         patch.setattr(world.repairer._intake, "_copies", lambda some: unanswered.append(some) or trio.sleep_forever())
         async with trio.open_nursery() as nursery:

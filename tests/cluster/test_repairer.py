@@ -133,7 +133,8 @@ async def test_a_lost_chunk_holds_back_the_marker_but_not_the_rest(world):
 
 async def test_a_lost_index_chunk_blocks_the_marker_until_it_and_its_chunks_are_stored(world):
     ids, index_id = world.publish_large(5)
-    content, last = world.remote.pop(index_id), world.remote.pop(ids[-1])
+    content = world.remote.pop(index_id)
+    last = world.remote.pop(ids[-1])
     await world.repairer.look(world.applied)
     assert world.repairer.repaired_through == 0 and world.repairer.missing == 1
     world.remote[index_id] = content
@@ -165,7 +166,8 @@ async def test_a_restart_resumes_from_the_marker_and_a_new_placement_starts_over
     world.asked.clear()
     await again.look(world.applied)
     assert world.asked == []
-    world.owned, world.placement = (lambda chunk_id: True), 2
+    world.owned = lambda chunk_id: True
+    world.placement = 2
     again = world.make()
     await again.look(world.applied)
     assert set(first) == world.storage.survivors() and Marker(world.path).placement == 2
@@ -182,7 +184,8 @@ async def test_repair_skips_the_newest_entries_whose_copies_may_be_in_flight(wor
 
 async def test_a_missing_chunk_blocks_the_marker_but_not_other_manifests_of_its_entry(world):
     ids = [world.add(os.urandom(50)) for _ in range(3)]
-    world.published, world.applied = [(1, Manifest(CHUNK_SIZE, 0, chunk_id)) for chunk_id in ids], 1
+    world.published = [(1, Manifest(CHUNK_SIZE, 0, chunk_id)) for chunk_id in ids]
+    world.applied = 1
     del world.remote[ids[0]]
     await world.repairer.look(1)
     assert world.storage.survivors() == set(ids[1:])
@@ -331,7 +334,9 @@ def test_a_damaged_repair_marker_is_reset_to_the_beginning(tmp_path, damage):
 
 async def test_chunks_being_fetched_count_as_backlog_and_not_as_missing(world, nursery):
     ids, _ = world.publish_large(9)
-    real, go, seen = world.get, trio.Event(), []
+    real = world.get
+    go = trio.Event()
+    seen = []
 
     async def get(member, chunk_id):
         seen.append((world.repairer.lacking, world.repairer.missing))

@@ -109,7 +109,8 @@ async def test_a_dead_owner_has_a_stand_in_and_does_not_delay(tmp_path):
 async def test_an_owner_killed_in_the_middle_of_a_put_has_a_stand_in(tmp_path):
     gate = threading.Event()
     async with cluster_of(tmp_path, "n1", "n2", "n3", "n4") as cluster:
-        n1, n2 = cluster.nodes["n1"], cluster.nodes["n2"]
+        n1 = cluster.nodes["n1"]
+        n2 = cluster.nodes["n2"]
         n2.storage.before_sync = lambda: gate.wait(NEVER_S)
         chunk_id, data = chunk()
         result = []
@@ -164,7 +165,8 @@ async def test_a_member_that_comes_back_in_time_is_used(tmp_path):
 
 async def test_a_put_waits_for_a_late_bulk_connection_while_the_member_is_reachable(tmp_path):
     async with cluster_of(tmp_path, "n1", "n2", "n3", puts={"unreachable_deadline_s": 0.2}) as cluster:
-        n1, tried = cluster.nodes["n1"], []
+        n1 = cluster.nodes["n1"]
+        tried = []
 
         async def too_busy(member):
             tried.append(member)
@@ -179,7 +181,8 @@ async def test_a_put_waits_for_a_late_bulk_connection_while_the_member_is_reacha
 
 async def test_a_put_waits_for_a_suspect_member_while_it_is_reachable(tmp_path):
     async with cluster_of(tmp_path, "n1", "n2", puts={"unreachable_deadline_s": 0.2}) as cluster:
-        n1, looks = cluster.nodes["n1"], []
+        n1 = cluster.nodes["n1"]
+        looks = []
         n1.replicator._alive = lambda member: looks.append(member) or len(looks) > 10
         assert await put(n1, chunk()[1], owners=("n1", "n2")) == ("n2",)
 
@@ -263,7 +266,8 @@ async def test_background_copies_are_bounded_and_the_rest_is_left_to_repair(tmp_
     async with cluster_of(
         tmp_path, "n1", "n2", "n3", puts={"chain_patience_s": NEVER_S, "room_wait_s": 0.0}
     ) as cluster:
-        n1, n3 = cluster.nodes["n1"], cluster.nodes["n3"]
+        n1 = cluster.nodes["n1"]
+        n3 = cluster.nodes["n3"]
         n1.replicator.chains = chains
         n3.storage.before_sync = lambda: gate.wait(NEVER_S)
         chunks = [chunk() for _ in range(12)]
@@ -397,7 +401,8 @@ async def test_malformed_bulk_requests_drop_only_that_connection(tmp_path, data)
 async def test_an_unknown_bulk_request_is_refused_and_the_connection_stays_open(tmp_path):
     async with cluster_of(tmp_path, "n1", "n2") as cluster:
         n1, n2 = cluster.nodes.values()
-        data, chunk_id = b"content", blake3(b"content").digest()
+        data = b"content"
+        chunk_id = blake3(b"content").digest()
         header = msgpack.packb([peer.MAX_BULK_CODE, 3, {"a": 1}])
         stream = await n1.dial_bulk("n2")
         await stream.send_all(
@@ -435,7 +440,8 @@ async def test_malformed_bulk_answers_fail_the_request_and_the_connection(tmp_pa
 
 
 async def test_a_peer_that_never_reads_its_replies_uses_bounded_memory(tmp_path, monkeypatch):
-    connections, run = [], bulk_server._Served.run
+    connections = []
+    run = bulk_server._Served.run
     monkeypatch.setattr(bulk_server._Served, "run", lambda self: connections.append(self) or run(self))
 
     def is_blocked() -> bool:
@@ -469,7 +475,8 @@ async def test_a_connection_is_replaced_at_the_data_limit_of_its_key(tmp_path, m
 
 
 async def test_budget_is_first_come_first_served_and_survives_cancellation():
-    budget, order = ByteBudget(10), []
+    budget = ByteBudget(10)
+    order = []
 
     async def take(name, size):
         await budget.take(size)
@@ -507,7 +514,8 @@ async def test_budget_is_first_come_first_served_and_survives_cancellation():
 
 async def test_an_unreachable_member_is_not_redialled_for_every_put(tmp_path):
     async with cluster_of(tmp_path, "n1", "n2") as cluster:
-        n1, dials = cluster.nodes["n1"], []
+        n1 = cluster.nodes["n1"]
+        dials = []
 
         async def refuse(member):
             dials.append(member)

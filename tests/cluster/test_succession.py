@@ -15,7 +15,8 @@ from raftmft.wire.peer import MAX_CERTIFICATE, MAX_ENDORSEMENTS, MAX_FULL_CHAIN,
 
 NOW = datetime(2026, 3, 1, tzinfo=timezone.utc)
 AUTHORITY = certs.make_authority("c", now=NOW)
-CLUSTER, MEMBER = "c0ffee", "id-n1"
+CLUSTER = "c0ffee"
+MEMBER = "id-n1"
 
 
 def after(
@@ -79,7 +80,8 @@ def test_the_newest_known_certificate_in_a_chain_decides() -> None:
 
 
 def test_a_forged_truncated_or_reordered_chain_is_refused() -> None:
-    known, chain = {LINE[0].fingerprint: True}, chain_of(LINE[3].certificate)
+    known = {LINE[0].fingerprint: True}
+    chain = chain_of(LINE[3].certificate)
     assert judge(LINE[3], known, chain=chain) == ""
     flipped = bytearray(chain[0][1])
     flipped[-1] ^= 1

@@ -39,13 +39,15 @@ async def linked(
 ) -> tuple[TlsStream, TlsStream]:
     (a, _), (b, _) = selves
     one, other = tcp_pair()
-    client, server = TlsStream(one, a.client, server_side=False), TlsStream(other, b.server, server_side=True)
+    client = TlsStream(one, a.client, server_side=False)
+    server = TlsStream(other, b.server, server_side=True)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(client.handshake, 5)
         nursery.start_soon(server.handshake, 5)
     for stream in (client, server):
         stream.tune(1 << 20, user_timeout_s=3)
-        stream.uses_threads, stream._threads.turn_s = uses_threads, turn_s
+        stream.uses_threads = uses_threads
+        stream._threads.turn_s = turn_s
     return client, server
 
 
@@ -210,7 +212,8 @@ async def test_tls_1_2_another_ca_and_no_certificate_are_refused(selves, tmp_pat
 
     def lenient() -> ssl.SSLContext:
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-        context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+        context.check_hostname = False
+        context.verify_mode = ssl.CERT_NONE
         return context
 
     assert "did not return a certificate" in await refusal_of(server.server, lenient())

@@ -50,7 +50,8 @@ async def reach(meter: StepMeter, total: int) -> None:
 
 
 async def test_short_loops_of_one_walk_share_one_budget_between_yields():
-    meter, walk = StepMeter(), Walk()
+    meter = StepMeter()
+    walk = Walk()
     for _ in range(SLICE):
         async for _ in walk.over(range(10)):
             meter.add()
@@ -98,7 +99,8 @@ async def test_repair_yields_while_it_drops_deleted_files_from_its_missing_list(
 
 @pytest.mark.parametrize("after", [SLICE, MANY - 3 * SLICE], ids=["early", "late"])
 async def test_a_new_placement_abandons_the_pass_and_a_check_waits_for_the_next(world, references, nursery, after):
-    repairer, checked = world.repairer, []
+    repairer = world.repairer
+    checked = []
 
     async def check() -> None:
         await repairer.check_all()
@@ -109,7 +111,8 @@ async def test_a_new_placement_abandons_the_pass_and_a_check_waits_for_the_next(
     async with trio.open_nursery() as passing:
         passing.start_soon(repairer.look, world.applied)
         await reach(references, after)
-        world.placement, read = 2, references.total
+        world.placement = 2
+        read = references.total
     assert references.total == read and not repairer.caught_up and repairer.repaired_through == 0
     await repairer.look(world.applied)
     await until(lambda: checked)

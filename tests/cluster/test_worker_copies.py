@@ -38,13 +38,20 @@ class Host:
 
     def __init__(self, peers: Member) -> None:
         link: Any = self
-        self.peers, self.folder, self.broken = peers, peers.folder / "chunks", list[str]()
+        self.peers = peers
+        self.folder = peers.folder / "chunks"
+        self.broken = list[str]()
         self.writer = ChunkWriter(link, str(self.folder), "w", 1 << 20, self.broken.append)
         self.sender = CopySender(link, peers, self.writer.outbox, str(self.folder))
         self.segments = SegmentWriter(self.folder, "w.copies", len(DATA))
         self.receiver = CopyReceiver(link, peers, self.segments, self.broken.append)
-        self.indexed, self.results, self.delays, self.asked = [], {}, [], []
-        self.may_index, self.error, self.is_owner = asyncio.Event(), "", False
+        self.indexed = []
+        self.results = {}
+        self.delays = []
+        self.asked = []
+        self.may_index = asyncio.Event()
+        self.error = ""
+        self.is_owner = False
         self.may_index.set()
 
     async def request(self, message: Any) -> Any:
@@ -116,7 +123,8 @@ async def test_a_copy_is_refused_for_damaged_data_a_forwarding_loop_or_lack_of_s
     a.send(1, "b")
     a.send(2, "ba")
     assert "hash" in await a.result(0, "b") and await a.result(1, "b") == "" and "loop" in await a.result(2, "")
-    b.segments.reserve_bytes, c.error = 1 << 60, "the index is full"
+    b.segments.reserve_bytes = 1 << 60
+    c.error = "the index is full"
     a.send(3, "bc")
     assert "disk is full" in await a.result(3, "b") and c.error in await a.result(3, "c")
     assert len(b.indexed) == 1 and not b.broken

@@ -29,7 +29,9 @@ def test_bandwidth_shares_are_max_min_fair(claims: list[Claim], room: dict[str, 
 @settings(deadline=None, derandomize=True)
 @given(st.integers(1, 10**7), st.lists(st.tuples(st.floats(0, 3), st.sampled_from("xy"), SIZES, st.booleans())))
 def test_no_interval_exceeds_the_rate_plus_the_burst(rate: int, rounds: list[tuple[float, str, int, bool]]) -> None:
-    buckets, now, used = Buckets(lambda user: {user: rate}, 0), 0.0, []
+    buckets = Buckets(lambda user: {user: rate}, 0)
+    now = 0.0
+    used = []
     for pause_s, user, wanted, gives_back in rounds:
         now += pause_s
         (size,) = buckets.lease([(user, wanted)], now)

@@ -24,7 +24,9 @@ class Prober:
     """Probes `size` members in turn, at gossip's rate."""
 
     def __init__(self, size):
-        self.names, self.trips, self.ticks = [f"m{n:02}" for n in range(size)], RoundTrips(), 0
+        self.names = [f"m{n:02}" for n in range(size)]
+        self.trips = RoundTrips()
+        self.ticks = 0
         self.trips.set_members(self.names)
 
     def run(self, seconds, round_trip_s):
@@ -125,7 +127,8 @@ def test_outlying_members_do_not_depend_on_the_voters():
 
 def routed(distances, leader, near=IDLE):
     """Returns the members that get some of nine sessions. `near` is the load of a and b."""
-    counts, loads = Counter(), {"a": near, "b": near, "c": IDLE}
+    counts = Counter()
+    loads = {"a": near, "b": near, "c": IDLE}
     for _ in range(9):
         counts[choose(MEMBERS, loads, counts, distances.me, leader, 0, distances.relay_delays_s(loads, leader))] += 1
     return "".join(sorted(counts))
@@ -157,7 +160,9 @@ def test_a_distant_member_serves_only_if_the_near_ones_cannot(near, is_used):
 
 
 def test_a_link_is_measured_at_its_first_relay_and_again_only_with_traffic():
-    lines, loads, measured = RelayLines(), {"a": IDLE, "b": replace(IDLE, bytes_per_s=1 << 20), "c": IDLE}, {}
+    lines = RelayLines()
+    loads = {"a": IDLE, "b": replace(IDLE, bytes_per_s=1 << 20), "c": IDLE}
+    measured = {}
     for now_s in range(30):
         lines.used.update("ab")
         if member := lines.take_due(measured.values(), loads, now_s):
@@ -167,7 +172,8 @@ def test_a_link_is_measured_at_its_first_relay_and_again_only_with_traffic():
 
 def attempts(placement, seconds=60, term=1, sites="xxy", working="abc", **near):
     """Returns the times at which the leader c tries to hand over."""
-    distances, loads = seen_by("c", sites), {"a": replace(IDLE, **near), "b": replace(IDLE, **near), "c": IDLE}
+    distances = seen_by("c", sites)
+    loads = {"a": replace(IDLE, **near), "b": replace(IDLE, **near), "c": IDLE}
     return [now_s for now_s in range(seconds) if placement.successor(term, distances, loads, working, now_s)]
 
 
@@ -192,7 +198,8 @@ def test_a_leader_stays_without_a_better_successor(obstacle):
 
 
 def test_an_administrators_choice_of_a_distant_leader_lasts_for_its_term():
-    placement, chosen_while_near = LeaderPlacement(), LeaderPlacement()
+    placement = LeaderPlacement()
+    chosen_while_near = LeaderPlacement()
     placement.keep(1, seen_by("c", "xxy"))
     assert not attempts(placement) and attempts(placement, term=2)
     chosen_while_near.keep(1, seen_by("c", "xxx"))

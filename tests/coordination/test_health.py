@@ -24,7 +24,8 @@ WELL = load()
 
 class Observer:
     def __init__(self) -> None:
-        self.judge, self.now_s = HealthJudge(STALL_S), 0.0
+        self.judge = HealthJudge(STALL_S)
+        self.now_s = 0.0
 
     def watch(self, seconds: float, *loads: Load, age_s: float = 0.0, silent_s: float = 0.0) -> Assessment:
         """The members are a, b and c. `age_s` and `silent_s` apply to a."""
@@ -84,7 +85,8 @@ def test_each_relapse_prolongs_the_recovery_up_to_a_limit() -> None:
 def test_a_pause_of_this_process_is_not_a_stall_a_lag_or_an_overload() -> None:
     assert SyncMeter(STALL_S).sample((0, 0.001), 60) == SyncTimes(0, 500, 500)
     assert PauseMeter().sample(60) == 0
-    observer, loads = Observer(), (replace(WELL, applied_index=8), WELL, WELL)
+    observer = Observer()
+    loads = (replace(WELL, applied_index=8), WELL, WELL)
     observer.watch(1, *loads)
     observer.now_s += 60
     assert not observer.watch(1, *loads).avoided

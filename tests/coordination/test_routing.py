@@ -42,7 +42,9 @@ def test_thirty_connections_at_one_listener_spread_evenly_before_any_report(door
 @pytest.mark.parametrize("gap_s", [0.003, 0.02, 0.1, 0.4])
 def test_thirty_connections_spread_evenly_while_reports_come_in_late(seed, gap_s):
     """Each member reports what reached it at moments of its own, and the door learns of that up to 0.3 s later."""
-    chance, routed, now = random.Random(seed), Routed(), 0.0
+    chance = random.Random(seed)
+    routed = Routed()
+    now = 0.0
     arrivals: list[tuple[float, str]] = []
     seen = {m.id: [(0.0, 0)] for m in THREE}
     report_at = {m.id: chance.uniform(0, 0.5) for m in THREE}
@@ -138,7 +140,8 @@ def test_a_member_with_a_full_disk_ranks_below_healthy_ones_but_above_stalled_on
     full = replace(IDLE, disk_free=LOW_DISK_BYTES - 1)
     assert choose(THREE, {"a": full, "b": replace(IDLE, sessions=50)}, {}, "a") == "b"
     assert choose(THREE, {"a": full, "b": full}, {}, "a") == "a"
-    told, stalled = replace(IDLE, disk=Disk.FULL), replace(IDLE, disk=Disk.STALLED)
+    told = replace(IDLE, disk=Disk.FULL)
+    stalled = replace(IDLE, disk=Disk.STALLED)
     assert choose(THREE, {"a": told, "b": replace(IDLE, sessions=50, disk=Disk.FILLING)}, {}, "a") == "b"
     assert choose(THREE, {"a": stalled, "b": told}, {}, "a") == "b", "others can keep what it is given"
 
@@ -173,7 +176,8 @@ def test_a_member_that_can_serve_is_chosen_whenever_one_exists(kinds, data):
 
 
 def test_routed_sessions_count_only_until_load_reports_include_them():
-    routed, none = Routed(), {"b": replace(IDLE, sessions=4), "c": IDLE}
+    routed = Routed()
+    none = {"b": replace(IDLE, sessions=4), "c": IDLE}
     routed.note("b", 4, 10.0)
     routed.note("b", 4, 10.5)
     assert routed.counts(none, 10.5) == {"b": 2}
@@ -206,10 +210,13 @@ def measured(sessions=0, **figures):
 
 def burst(loads, entries, leader=None):
     """Routes a session from each of `entries` within one moment, in which only announcements reach the others."""
-    members, served, reported = [Member(name) for name in loads], [], dict(loads)
+    members = [Member(name) for name in loads]
+    served = []
+    reported = dict(loads)
 
     def current(name):
-        load, (arrivals, recent) = loads[name], routers[name].arrivals(0)
+        load = loads[name]
+        arrivals, recent = routers[name].arrivals(0)
         return replace(
             load,
             sessions=load.sessions + served.count(name),
@@ -280,7 +287,8 @@ def test_a_member_of_an_earlier_version_gets_its_share(newer):
 
 
 def test_sequential_sessions_are_not_relayed():
-    router, loads = Router("a", lambda: None), dict.fromkeys("abc", measured())
+    router = Router("a", lambda: None)
+    loads = dict.fromkeys("abc", measured())
     assert {router.route(THREE, loads, None, tenth / 10) for tenth in range(9)} == {"a"}
 
 

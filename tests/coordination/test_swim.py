@@ -303,7 +303,8 @@ def test_an_acknowledgment_of_another_ping_does_not_keep_a_member_alive():
     node = Membership("a", incarnation=5, chance=random.Random(1))
     node.set_members(["a", "b"])
     node.receive("b", Message(Kind.PING, 0, "a", (Rumour("b", State.ALIVE, 7),)), 0.0)
-    now, pings = 0.0, []
+    now = 0.0
+    pings = []
     while node.view()["b"].state == "alive":
         now += TICK_S
         assert now < 2
@@ -336,7 +337,8 @@ messages = st.builds(
 def test_random_messages_preserve_the_membership_invariants(received):
     node = Membership("a", incarnation=5, chance=random.Random(1))
     node.set_members(["a", "b", "c", "d"])
-    now, best = 0.0, {m: (0, State.ALIVE) for m in "bcd"}
+    now = 0.0
+    best = {m: (0, State.ALIVE) for m in "bcd"}
     for sender, message, step in received:
         now += step
         out = node.receive(sender, message, now) + node.tick(now)

@@ -124,7 +124,8 @@ def test_a_command_of_a_later_level_leaves_no_trace(tmp_path: Path) -> None:
     world = NextWorld(tmp_path / "s")
     world.user()
     session = world.login()
-    digest, applied = world.machine.digest(), world.machine.applied
+    digest = world.machine.digest()
+    applied = world.machine.applied
     command = MarkedMkdir(session, (b"d",), None, "m")
     world.now_ms += HOUR_MS
     identity = c.CommandId("id-n1", world.machine.members.epoch("id-n1"), 1)
@@ -204,7 +205,8 @@ class BusyAuthor(Author):
     """An author whose members run the version that knows `level`, and who asks for what the next level brings."""
 
     def __init__(self, world: World, level: int) -> None:
-        self.level, self.tried = level, list[Entry]()
+        self.level = level
+        self.tried = list[Entry]()
         super().__init__(world)
         if level > BASELINE:
             self.send(c.FeatureRaise(level), False)
@@ -242,7 +244,8 @@ def test_at_one_level_two_versions_have_the_same_state(
         newer = Machine(f"{name}/newer", encode_outcome=encode_outcome, decode_outcome=decode_outcome, known=known)
         teach(newer)
         entries = sorted([*world.entries, *author.tried], key=lambda entry: entry.index)
-        outcomes, at = {}, 0
+        outcomes = {}
+        at = 0
         for cut in [*sorted(cut % (len(entries) + 1) for cut in cuts), len(entries)]:
             outcomes |= {outcome.index: outcome for outcome in newer.apply_batch(entries[at:cut])}
             at = max(at, cut)

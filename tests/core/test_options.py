@@ -32,7 +32,8 @@ def test_defaults_are_typed(world: World) -> None:
 
 @pytest.mark.parametrize("key", OPTIONS)
 def test_every_default_round_trips_through_its_text(world: World, key: str) -> None:
-    option, row = OPTIONS[key], world.machine.options.row(key)
+    option = OPTIONS[key]
+    row = world.machine.options.row(key)
     assert row is not None
     assert option.render(option.parse(row.default)) == row.default == row.value
     assert option.help and option.allowed
@@ -139,7 +140,8 @@ def test_the_number_of_replicas_moves_the_placement_epoch(world: World) -> None:
 def test_an_upload_of_the_old_placement_is_not_published(world: World) -> None:
     world.user()
     session = world.login()
-    old, upload = world.placement, world.begin(session, "a")["upload"]
+    old = world.placement
+    upload = world.begin(session, "a")["upload"]
     world.ok(c.ConfigSet("replicas", "2"))
     assert world.refused(c.Publish(session, upload, content(10), old)) == Code.STALE_PLACEMENT
 

@@ -116,7 +116,8 @@ def test_every_record_of_a_session_has_its_protocol_regardless_of_pack_boundarie
         log = AuditLog(w.machine._db, read)
         return log.with_protocols(log.query(**filters))
 
-    everything, last = found(), found(after_index=w.index - 3, kind="mkdir")
+    everything = found()
+    last = found(after_index=w.index - 3, kind="mkdir")
     assert [one["protocol"] for one in everything] == [
         *(sessions.get(one["session"]) for one in everything[:-3]),
         "https",

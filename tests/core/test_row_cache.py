@@ -46,7 +46,9 @@ def ready(tmp_path: Path) -> Any:
 
 
 def assert_is_current(machine: Machine) -> None:
-    cache, db, uncached = machine._state.cache, machine._db, State(machine._db)
+    cache = machine._state.cache
+    db = machine._db
+    uncached = State(machine._db)
     for session, principal in cache.principals.items():
         assert principal == session_of(uncached, session)
     directories = db.execute("SELECT parent, name, inode FROM dentries WHERE kind = 0").fetchall()
@@ -80,7 +82,8 @@ def fill(machine: Machine) -> None:
 
 @pytest.mark.parametrize("seed", range(scaled(1, 10)))
 def test_the_cache_matches_the_database_after_every_entry(tmp_path: Path, seed: int) -> None:
-    author, chance = Author(World(tmp_path / "author", bootstrap=False)), random.Random(seed)
+    author = Author(World(tmp_path / "author", bootstrap=False))
+    chance = random.Random(seed)
     with closing(author.world.machine) as machine:
         author.world.rise()
         first = len(author.world.entries)  # in the batch of a raise, SQLite parses the schema after each rejection

@@ -82,7 +82,8 @@ LISTS: dict[tuple[str, str], Collection[str]] = {
 
 @pytest.mark.parametrize(("page", "title"), LISTS)
 def test_a_section_lists_every_declared_name(page: str, title: str) -> None:
-    text, names = section(page, title), LISTS[page, title]
+    text = section(page, title)
+    names = LISTS[page, title]
     assert names
     assert not [name for name in names if not re.search(rf"`{re.escape(name)}[`=: ]", text)]
 

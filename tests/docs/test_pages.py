@@ -56,10 +56,14 @@ class Hosts:
     """Simulated hosts, named after HOSTS. Each has its own loopback address, a member and terminals."""
 
     def __init__(self, folder: Path, names: str, fork_socket: str) -> None:
-        self.folder, self.names, self._fork_socket = folder, names, fork_socket
+        self.folder = folder
+        self.names = names
+        self._fork_socket = fork_socket
         self._first_nodes: list[subprocess.Popen[bytes]] = []
         sftp, peer, *admin = free_ports(2 + len(HOSTS))
-        self.sftp, self.peer, self.admin = sftp, peer, dict(zip(HOSTS, admin, strict=True))
+        self.sftp = sftp
+        self.peer = peer
+        self.admin = dict(zip(HOSTS, admin, strict=True))
         programs = folder / "bin"
         programs.mkdir()
         (programs / "raftmft").write_text(WRAPPER)
@@ -214,7 +218,8 @@ def test_readme(tmp_path: Path) -> None:
 
 def test_tutorial(hosts: Hosts) -> None:
     steps = labelled_blocks("docs/getting-started/tutorial.md")
-    terminal, printed = hosts.terminal("a"), {}
+    terminal = hosts.terminal("a")
+    printed = {}
     client = Client(str(hosts.data_dir("a")), None)
     for label, block in steps.items():
         if label == "result":  # rules run in the background

@@ -63,7 +63,8 @@ def test_commands_exist_with_these_options(page: str) -> None:
     wrong = []
     for text in named_commands(page):
         lexer = shlex.shlex(text, posix=True, punctuation_chars=False)
-        lexer.whitespace_split, lexer.commenters = True, ""
+        lexer.whitespace_split = True
+        lexer.commenters = ""
         try:
             words = list(lexer)
         except ValueError:

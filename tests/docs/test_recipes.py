@@ -54,7 +54,9 @@ class Reader:
     """Someone who follows the page."""
 
     def __init__(self, cluster, home, bank, erp):
-        self.cluster, self.home, node = cluster, home, cluster.node("n1")
+        self.cluster = cluster
+        self.home = home
+        node = cluster.node("n1")
         self.api = Client(node["data_dir"], None)
         self.blocks = labelled_blocks("docs/automation/recipes.md")
         self.unused = set(self.blocks)

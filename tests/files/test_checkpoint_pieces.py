@@ -29,7 +29,9 @@ class Sender:
     """Uploads the file f. `model` is what it has written."""
 
     def __init__(self, cluster):
-        self.cluster, self.model, self.client = cluster, bytearray(), None
+        self.cluster = cluster
+        self.model = bytearray()
+        self.client = None
 
     async def connect(self, node):
         """Begins the upload, or interrupts and resumes it."""
@@ -183,10 +185,14 @@ def test_rewrites_truncations_evictions_and_resumes_keep_the_content(play, seed)
 
 @pytest.mark.parametrize(("step", "limit"), [(100, 8), (1000, 4), (5000, 2), (40_000, 1)])
 def test_merging_pieces_stores_each_byte_only_a_few_times(step, limit):
-    pieces, length, stored, rng = Pieces([], []), 0, 0, random.Random(1)
+    pieces = Pieces([], [])
+    length = 0
+    stored = 0
+    rng = random.Random(1)
     while (grown := length + rng.randint(step // 2, step * 3 // 2)) < CHUNK_SIZE:
         start = next_start(pieces.starts, length, grown)
         pieces = pieces.followed_by(b"", start) if start else Pieces([], [])
-        stored, length = stored + grown - start, grown
+        stored = stored + grown - start
+        length = grown
         assert len(pieces.ids) < MAX_PIECES
     assert stored / length <= limit

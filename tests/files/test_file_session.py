@@ -68,7 +68,8 @@ def test_the_fast_and_the_waiting_paths_count_each_byte_once(tmp_path: Path) -> 
 def test_the_fast_paths_move_nothing_under_a_bandwidth_limit(tmp_path: Path) -> None:
     async def test(files: FileSession, node: Node) -> None:
         await files.commit(await written(files, b"old", b"data"))
-        download, upload = await files.open_read(b"old"), await written(files, b"new", b"data")
+        download = await files.open_read(b"old")
+        upload = await written(files, b"new", b"data")
         await files.read(download, 0, 4)
         assert files.try_read(download, 0, 4) and files.try_write(upload, 4, memoryview(b"x"))
         node.connections.pacer.limited = {(files.user.id, direction): "anna" for direction in (UP, DOWN)}

@@ -37,7 +37,8 @@ class Host:
 
     def __init__(self, peers: Member) -> None:
         peers.learn(storing=OWNERS)
-        self.peers, self.folder = peers, peers.folder / "chunks"
+        self.peers = peers
+        self.folder = peers.folder / "chunks"
         self.folder.mkdir()
         self.store = SegmentStore(self.folder)
         self.messages: list[Any] = []
@@ -92,7 +93,8 @@ def test_a_file_is_read_ahead_within_limits_and_no_node_is_involved(check, monke
         chunks = [bytes([number]) * CHUNK_SIZE for number in range(3)]
         ids = [put(owners, chunk) for chunk in chunks] * 5
         file = Content(here.reader, Manifest(len(ids) * CHUNK_SIZE, ids=b"".join(ids)), [None] * len(ids))
-        cache, most_arriving = here.reader.cache, 0
+        cache = here.reader.cache
+        most_arriving = 0
         for slot in range(len(ids)):
             file.ahead(slot + 1)
             most_arriving = max(most_arriving, len(file._coming.keys() - {slot}))
@@ -126,7 +128,8 @@ def test_dead_and_hung_owners_are_passed_over_and_then_asked_last(check, monkeyp
     monkeypatch.setattr(remote, "MAX_WAITS", 100_000)
 
     async def scenario(here: Host, owners: list[Host]) -> None:
-        chunk_id, unanswered = put(owners, b"data"), []
+        chunk_id = put(owners, b"data")
+        unanswered = []
         dead, hung, _ = ranked(owners, chunk_id)
         dead.peers.handle(GET, lambda _: dead.peers.close())
         hung.peers.handle(GET, unanswered.append)
@@ -176,10 +179,12 @@ def test_unknown_locations_are_requested_together_and_only_once(check) -> None:
 
 def test_content_that_is_stored_unencrypted_never_bypasses_tls(check) -> None:
     async def scenario(here: Host, owners: list[Host]) -> None:
-        data, owner = b"secret" * 20_000, owners[0]
+        data = b"secret" * 20_000
+        owner = owners[0]
         for host in (here, owner):
             host.peers.learn(is_direct=True)
-        plain, encrypted = put([owner], data, encrypts=False), put([owner], data)
+        plain = put([owner], data, encrypts=False)
+        encrypted = put([owner], data)
         await here.reader.content(plain, len(data))
         await until(lambda: len(owner.peers.accepted) == 2)
         for chunk_id in (plain, encrypted):

@@ -33,7 +33,8 @@ def test_parallel_uploads_stay_within_the_quota(tmp_path: Path) -> None:
         small.upload.tick()
         await small.upload.reservation.settle()
 
-        announced, gaps = await files.open_write(b"announced"), await files.open_write(b"gaps")
+        announced = await files.open_write(b"announced")
+        gaps = await files.open_write(b"gaps")
         await announce_size(files, announced, 200_000)
         await files.write(announced, 0, memoryview(b"a"))
         in_place = await files.open_write(b"old", WriteMode())

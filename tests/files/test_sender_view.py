@@ -34,8 +34,11 @@ RESUMERS = (
     + [(send, "sftp", "") for send in (s.reput, s.append_without_offset, s.psftp, s.resume_by_lstat)]
     + [(s.reput, "sftp", "OpenSSH")]
 )
-OLD, NEW, PATH = b"o" * 2000, b"n" * 3000, b"in/a"
-SHARED, SENDER = b"f/a", {"software": "OpenSSH"}
+OLD = b"o" * 2000
+NEW = b"n" * 3000
+PATH = b"in/a"
+SHARED = b"f/a"
+SENDER = {"software": "OpenSSH"}
 
 
 @pytest.fixture
@@ -77,7 +80,8 @@ async def attempt(world, rng, sender, path, data, *, is_cut, can_resume):
 
 
 async def deliver(world, seed, has_rule):
-    rng, path = random.Random(seed), b"in/%d" % seed
+    rng = random.Random(seed)
+    path = b"in/%d" % seed
     new = rng.randbytes(rng.choice([1, 300, 5000, 70_000]))
     old = rng.choice([None, *(rng.randbytes(size) for size in (len(new) // 2, len(new), len(new) + 7))])
     if old is not None:
@@ -394,7 +398,8 @@ def test_only_the_current_sessions_of_the_sender_see_a_file_that_a_rule_has_take
     async def test(world):
         world.arrange("add folder f")
         world.arrange("grant user ann", folder="f", at="/f", path="/", rights=rights)
-        sender, pooled = await world.connect(), await world.connect()
+        sender = await world.connect()
+        pooled = await world.connect()
         await s.put(sender, b"f/a", OLD)
         assert await s.listing(sender, b"f") == {b"a": len(OLD)}
         await world.take()
@@ -416,7 +421,8 @@ def test_only_the_current_sessions_of_the_sender_see_a_file_that_a_rule_has_take
 
 def test_lftp_resumes_an_overwrite_where_it_was_cut_although_it_closes_too_early(run):
     async def test(world):
-        new, buffer_end = random.Random(1).randbytes(240_000), 1499 + (224 << 10)
+        new = random.Random(1).randbytes(240_000)
+        buffer_end = 1499 + (224 << 10)
         await world.store(PATH, OLD)
         with suppress(s.Cut):
             await s.put(files := await world.connect(software="OpenSSH"), PATH, new, 1500)

@@ -16,7 +16,9 @@ from typing import NamedTuple
 from tests.fuzz.targets import TARGETS
 
 FOLDER = Path(".fuzz")
-MAX_GROWTH_MIB, MAX_GROWTH, MAX_MORE_FDS = 50, 1.3, 20
+MAX_GROWTH_MIB = 50
+MAX_GROWTH = 1.3
+MAX_MORE_FDS = 20
 
 
 class Result(NamedTuple):
@@ -100,7 +102,8 @@ def attack(inputs: int) -> int:
 
 def fuzz(name: str, seconds: int) -> Result:
     """Hunts, then repeats."""
-    corpus, found = FOLDER / name / "corpus", FOLDER / name / "found"
+    corpus = FOLDER / name / "corpus"
+    found = FOLDER / name / "found"
     for folder in (corpus, found):
         folder.mkdir(parents=True, exist_ok=True)
     for old in found.iterdir():
@@ -116,7 +119,8 @@ def fuzz(name: str, seconds: int) -> Result:
     cover = re.findall(r"cov: (\d+)", told)
     again = subprocess.run([*soak, "repeat", name, str(corpus)], capture_output=True, check=True)
     growth = json.loads(again.stdout)
-    before, after = growth["before"], growth["after"]
+    before = growth["before"]
+    after = growth["after"]
     if after["mib"] > min(before["mib"] * MAX_GROWTH, before["mib"] + MAX_GROWTH_MIB) or (
         after["fds"] > before["fds"] + MAX_MORE_FDS
     ):

@@ -33,7 +33,9 @@ STRUCTURES = (
 @cache
 def _key_pair() -> KeyPair:
     """Returns a small key from known primes, so that a corpus and its findings remain valid in the next run."""
-    p, q, e = 2**607 - 1, 2**521 - 1, 65537
+    p = 2**607 - 1
+    q = 2**521 - 1
+    e = 65537
     d = pow(e, -1, (p - 1) * (q - 1))
     numbers = rsa.RSAPrivateNumbers(p, q, d, d % (p - 1), d % (q - 1), pow(q, -1, p), rsa.RSAPublicNumbers(e, p * q))
     return cms.certified(numbers.private_key(), "fuzz", 1)
@@ -73,7 +75,8 @@ def seeds() -> Sequence[bytes]:
         cms.encrypted(CONTENT[:40], _key_pair(), cipher, oaep)
         for cipher, oaep in (("aes256-cbc", False), ("aes128-gcm", True), ("3des-cbc", False))
     ]
-    compressed, signature = cms.compressed(CONTENT), cms.signed(CONTENT, _key_pair())
+    compressed = cms.compressed(CONTENT)
+    signature = cms.signed(CONTENT, _key_pair())
     signer = cms.children(cms.children(cms.fields_of(signature)[-1])[0])
     digest = Algorithm(DIGESTS["sha256"].oid).encode()
     mask = Algorithm("1.2.840.113549.1.1.8", digest).encode()

@@ -43,7 +43,8 @@ def _proxy(data: bytes) -> None:
 
 def _header(pieces: Sequence[bytes]) -> tuple[ProxyHeader | None, int] | None:
     """The header and its length; None if it is refused."""
-    reader, taken = HeaderReader(), 0
+    reader = HeaderReader()
+    taken = 0
     for piece in pieces:
         used = refused(lambda piece=piece: reader.feed(piece), FrameError)  # type: ignore[misc]
         if used is None:
@@ -81,7 +82,8 @@ def _codecs() -> tuple[GossipCodec, GossipCodec]:
     """Two members that believe each other."""
     chance = random.Random(1)
     a, b = (GossipCodec(name, b"secret", random_bytes=chance.randbytes) for name in "ab")
-    at, queue = {"a": a, "b": b}, [("b", a.encode("b", Message(Kind.PING, 7, "")))]
+    at = {"a": a, "b": b}
+    queue = [("b", a.encode("b", Message(Kind.PING, 7, "")))]
     while queue:
         to, datagram = queue.pop()
         queue += at[to].decode(datagram, {"a", "b", "c"}, 0.0).replies

@@ -28,7 +28,8 @@ from raftmft.wire.frames import FrameError
 from tests.fuzz.target import Target, chosen, comes_back, for_choice, refused
 from tests.sim.disk import SimDisk, SimFile
 
-SALT, STORE_SALT = 7, b"s" * format.SALT_SIZE
+SALT = 7
+STORE_SALT = b"s" * format.SALT_SIZE
 JOURNAL = "j.00000001"
 
 
@@ -150,7 +151,8 @@ def seeds() -> Sequence[bytes]:
         + commit
     )
     start = segment.head(SALT) + segment.batch(SALT, segment.HEAD_SIZE, segment.base(0, 0, b"", reset=False))
-    codec, chunks = RecordCodec(STORE_SALT), b""
+    codec = RecordCodec(STORE_SALT)
+    chunks = b""
     for data in (b"a" * 100, b"b" * 57):
         offset = format.SEGMENT_HEADER + len(chunks)
         chunks += codec.pack(blake3(data).digest(), len(data), offset, 0) + data

@@ -24,7 +24,8 @@ _PARSERS = (
 
 
 def _parsed(pieces: list[bytes]) -> list[Command]:
-    parser, commands = CommandParser(), []
+    parser = CommandParser()
+    commands = []
     for piece in pieces:
         parser.feed(piece)
         commands += iter(parser.next, None)
@@ -45,7 +46,8 @@ def _commands(data: bytes) -> None:
 
 def _text(data: bytes) -> None:
     def converted(pieces: list[bytes]) -> tuple[bytes, bytes]:
-        inward, outward = FromNetwork(), ToNetwork()
+        inward = FromNetwork()
+        outward = ToNetwork()
         return b"".join(map(inward.convert, pieces)) + inward.finish(), b"".join(map(outward.convert, pieces))
 
     expected = None if b"\0" in data else (re.sub(rb"\r\n", b"\n", data), re.sub(rb"(?<!\r)\n", b"\r\n", data))

@@ -28,7 +28,8 @@ class Stream:
     is_lost = is_bulk = has_backlog = False
 
     def __init__(self, pieces):
-        self.pieces, self.sent = [piece for piece in pieces if piece], bytearray()
+        self.pieces = [piece for piece in pieces if piece]
+        self.sent = bytearray()
 
     async def receive_into(self, buffer, deadline):
         if not self.pieces:

@@ -44,7 +44,8 @@ from raftmft.worker.link import Link as WorkerLink
 from tests.fuzz.target import Target, chosen, cut, for_choice, refused
 from tests.support.core.machine_world import World
 
-SESSION, UPLOAD = 4, 5
+SESSION = 4
+UPLOAD = 5
 SETTINGS = control.Settings("modern", [b"key"], [], 0.0, [b"k" * 32], True)
 GREETING = control.Greeting("n1", SETTINGS, "chunks", "w", 1 << 20, 8, "raftmft_test")
 MAX_MESSAGES = 8
@@ -83,7 +84,8 @@ def _messages(body: bytes) -> list[bytes]:
 
 
 def _stream(data: bytes) -> None:
-    whole, pieces = _values([data]), _values(cut(data, range(0, len(data), 3)))
+    whole = _values([data])
+    pieces = _values(cut(data, range(0, len(data), 3)))
     assert whole[1] == pieces[1], "refused in one way of coming, and not in another"
     # What came in one piece with garbage behind it is dropped with it: the link ends.
     assert repr(whole[0]) == repr(pieces[0][: len(whole[0])]) and (whole[1] or len(whole[0]) == len(pieces[0]))
@@ -96,7 +98,8 @@ def _stream(data: bytes) -> None:
 
 def _values(pieces: Sequence[bytes]) -> tuple[list[Any], bool]:
     """The values, and whether the stream was refused."""
-    reader, found = frames.FrameReader(1 << 16), list[Any]()
+    reader = frames.FrameReader(1 << 16)
+    found = list[Any]()
     for piece in pieces:
         values = refused(lambda piece=piece: reader.feed(piece), FrameError)  # type: ignore[misc]
         if values is None:
@@ -280,7 +283,9 @@ async def _node_hears(messages: list[bytes]) -> None:
     node = _node()
     here, other = socket.socketpair()
     there = trio.SocketStream(trio.socket.from_stdlib_socket(other))
-    link, worker, lacking = Link(here), node.worker(), list[str | None]()
+    link = Link(here)
+    worker = node.worker()
+    lacking = list[str | None]()
 
     def note_lacking(error: Exception | None) -> None:
         # The link would answer it as a bad request, and nothing behind it be tried.
@@ -331,7 +336,8 @@ async def _worker_hears(frame: bytes) -> None:
         if not isinstance(message, control.Drain | control.Settings):
             raise RaftmftError("not served here")
 
-    link, transport = WorkerLink(handle, lambda: lost.append(True)), _Transport()
+    link = WorkerLink(handle, lambda: lost.append(True))
+    transport = _Transport()
     link.connection_made(transport)  # type: ignore[arg-type]
     asked = asyncio.ensure_future(link.request(names.ListDirectory(SESSION, (), None, 500)))
     await asyncio.sleep(0)
@@ -348,8 +354,12 @@ async def _worker_hears(frame: bytes) -> None:
 
 def seeds() -> Sequence[bytes]:
     """Every request of a worker with sensible arguments, and what a node says."""
-    name, other, ids, address = (b"file",), (b"b",), bytes(32), "192.0.2.1:5"
-    manifest, note = Manifest(5, 0, ids), Note("", 1.5, [Amount(1, "anna", UP, 70_000)], [])
+    name = (b"file",)
+    other = (b"b",)
+    ids = bytes(32)
+    address = "192.0.2.1:5"
+    manifest = Manifest(5, 0, ids)
+    note = Note("", 1.5, [Amount(1, "anna", UP, 70_000)], [])
     listing = names.ListDirectory(SESSION, (), None, 500, own=True)
     ended = reads.ReadEnded(SESSION, 1, 5, 5, "closed", ((0, 5),))
     requests: list[Message] = [

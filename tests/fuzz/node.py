@@ -28,8 +28,11 @@ from tests.support.cluster.harness import Cluster, wait_for
 from tests.support.cluster.memory import processes, resident_mib
 from tests.support.worker.raw_client import RW_CREAT, RawSftp, Status, s
 
-MAX_GROWTH, MAX_MORE_MIB, MAX_MORE_FDS = 1.3, 50, 20
-AT_ONCE, CHANNELS_AT_ONCE = 40, 4
+MAX_GROWTH = 1.3
+MAX_MORE_MIB = 50
+MAX_MORE_FDS = 20
+AT_ONCE = 40
+CHANNELS_AT_ONCE = 4
 ANSWER_S = 10
 SETTLE_S = 60
 """Longer than a stranger may stay (`login.limit_s`), and a worker takes to give memory back."""
@@ -72,7 +75,8 @@ class Siege:
     """All kinds of inputs for one node of a cluster."""
 
     def __init__(self, cluster: Cluster, seed: int = 0) -> None:
-        self.cluster, self.rng = cluster, random.Random(seed)
+        self.cluster = cluster
+        self.rng = random.Random(seed)
         self.node = cluster.node(cluster.names[0])
         self.sent: Counter[str] = Counter()
         self.unanswered: Counter[str] = Counter()
@@ -81,7 +85,8 @@ class Siege:
         """Those that ended in an error: a reset, or a refusal in TLS or SSH."""
         self._udp = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
         self._connection: Any = None
-        self._channels, self._logging_in = asyncio.Semaphore(CHANNELS_AT_ONCE), asyncio.Lock()
+        self._channels = asyncio.Semaphore(CHANNELS_AT_ONCE)
+        self._logging_in = asyncio.Lock()
         token = Path(cluster.about["admin_token_file"]).read_text().strip().encode()
         self._requests = [
             b"%s HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer %s\r\nConnection: close\r\nContent-Length: %d\r\n\r\n%s"
@@ -163,7 +168,8 @@ class Siege:
         try:
             writer.write(joining.MAGIC)
             context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-            context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+            context.check_hostname = False
+            context.verify_mode = ssl.CERT_NONE
             await writer.start_tls(context)
             knocks = [seed for seed in peers.seeds() if seed[0] in (6, 8)]
             body = replanted(self.rng, self.rng.choice(knocks))[1:]

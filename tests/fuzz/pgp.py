@@ -41,7 +41,8 @@ async def _encrypted_packets(data: bytes) -> bytes:
 
 
 async def _content(data: bytes) -> tuple[bool, bytearray, bytearray]:
-    content, packets = bytearray(), bytearray()
+    content = bytearray()
+    packets = bytearray()
 
     async def add_content(piece: bytes) -> None:
         content.extend(piece)

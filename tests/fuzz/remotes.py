@@ -75,7 +75,8 @@ def s3_seeds() -> Sequence[bytes]:
 def run_proxy(data: bytes) -> None:
     refused(lambda: credentials.parse(data), ValueError)
     for is_socks in (False, True):
-        handshake, rest = Proxy("proxy.test", 1, is_socks, b"user").handshake("partner.test", 22), data
+        handshake = Proxy("proxy.test", 1, is_socks, b"user").handshake("partner.test", 22)
+        rest = data
         with suppress(StopIteration, ProxyError):
             _, size = next(handshake)
             while size <= len(rest):

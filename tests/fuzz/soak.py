@@ -35,7 +35,8 @@ def hunt(name: str, seconds: int, corpus: str, found: str) -> None:
     from tests.fuzz.mutate import replanted
     from tests.fuzz.target import MAX_BYTES, MAX_CPU_S
 
-    target, kinds = TARGETS[name], set[str]()
+    target = TARGETS[name]
+    kinds = set[str]()
 
     def one(data: bytes) -> None:
         began = time.process_time()
@@ -87,7 +88,9 @@ def repeat(name: str, corpus: str) -> None:
     """Runs what a hunt kept and mutants of it, for GROWTH_INPUTS or GROWTH_S; prints what it takes as JSON."""
     from tests.fuzz.targets import TARGETS
 
-    before, began, number = dict[str, float](), time.monotonic(), 0
+    before = dict[str, float]()
+    began = time.monotonic()
+    number = 0
     for number, data in enumerate(_inputs(TARGETS[name], corpus), 1):
         part = max(number / GROWTH_INPUTS, (time.monotonic() - began) / GROWTH_S)
         if part >= SETTLED and not before:

@@ -45,7 +45,9 @@ def stream_of(packets: Sequence[bytes]) -> bytes:
 
 def asked(stream: bytes) -> Asked:
     """Reads a stream as the draft says, without the engine's own parser. A further INIT counts as id 0."""
-    ids, asides, at = list[int](), list[int](), 0
+    ids = list[int]()
+    asides = list[int]()
+    at = 0
     while len(stream) - at >= 4:
         (length,) = struct.unpack_from(">I", stream, at)
         if not 1 <= length <= p.MAX_PACKET:
@@ -71,7 +73,8 @@ class Channel:
         self.sent = bytearray()
         self.replies: list[tuple[int, bytes]] = []
         self.exit_status: int | None = None
-        self.may_feed, self.heard = asyncio.Event(), asyncio.Event()
+        self.may_feed = asyncio.Event()
+        self.heard = asyncio.Event()
         self.may_feed.set()
 
     def write(self, data: bytes) -> None:
@@ -161,8 +164,11 @@ def request(kind: int, number: int, *fields: bytes) -> bytes:
 
 def examples() -> list[list[bytes]]:
     """Sessions that use every message: bodies of requests, with handles as `handle` names them."""
-    none, full = struct.pack(">I", 0), struct.pack(">IQIII", 0xD, 5, 0o100640, 5, 6)
-    h1, h2, d3 = s(handle(1)), s(handle(2)), s(handle(3))
+    none = struct.pack(">I", 0)
+    full = struct.pack(">IQIII", 0xD, 5, 0o100640, 5, 6)
+    h1 = s(handle(1))
+    h2 = s(handle(2))
+    d3 = s(handle(3))
 
     def offset(*numbers: int) -> bytes:
         return b"".join(struct.pack(">Q", number) for number in numbers)

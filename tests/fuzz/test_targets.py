@@ -47,7 +47,8 @@ def house() -> Iterator[None]:
 @pytest.mark.slow
 @pytest.mark.parametrize("target", TARGETS.values(), ids=list(TARGETS))
 def test_mutated_inputs_cause_no_unexpected_error_slowdown_or_leak(target: Target) -> None:
-    before, slowest_s = {}, 0.0
+    before = {}
+    slowest_s = 0.0
     count = COUNTS.get(target.name, 4000)
     for number, data in enumerate(mutants(target.seeds(), count, 6)):
         if number == count // 4:

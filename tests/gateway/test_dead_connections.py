@@ -35,7 +35,9 @@ def test_a_link_is_unanswered_if_its_packets_are_dropped_but_not_if_its_member_d
 
 def test_only_the_connections_to_an_address_that_has_left_the_host_are_reset():
     async def run():
-        addresses, member, pumps = [{"192.0.2.1"}, {"192.0.2.1", "203.0.113.7"}], Member("a"), Pumps(lambda _: False)
+        addresses = [{"192.0.2.1"}, {"192.0.2.1", "203.0.113.7"}]
+        member = Member("a")
+        pumps = Pumps(lambda _: False)
         for dialed in ("192.0.2.1", "203.0.113.7", "127.0.0.2"):
             client, link = connected()
             member.pumps[Pump(pumps, client, link, Policy())] = Carried(link, "198.51.100.1:4000", dialed)

@@ -23,7 +23,9 @@ class FakeMember(asyncio.Transport):
 
     def __init__(self, members, name, cluster_id="c", **offer):
         super().__init__()
-        self.received, self.is_closed, self._reader = [], False, wire.MessageReader()
+        self.received = []
+        self.is_closed = False
+        self._reader = wire.MessageReader()
         self.link = ControlLink(members)
         self.link.connection_made(self)
         self.say(Welcome(cluster_id, name, name), Rules(), Offer(**{"ranks": {"sftp": 0}, **offer}))
@@ -119,7 +121,8 @@ async def test_the_clients_that_wait_for_a_member_are_bounded_and_released_when_
 
 @with_members
 async def test_transfers_survive_a_reconnection_but_not_the_loss_of_their_member(members):
-    returning, lost = FakeMember(members, "returning"), FakeMember(members, "lost")
+    returning = FakeMember(members, "returning")
+    lost = FakeMember(members, "lost")
     pumps = {one: asyncio.get_running_loop().create_future() for one in (returning, lost)}
     for one, closed in pumps.items():
         one.link.member.pumps[type("Pump", (), {"close": lambda _, closed=closed: closed.set_result(None)})()] = None

@@ -21,7 +21,8 @@ from raftmft.protocols.ftp.settings import FtpSettings
 from raftmft.protocols.host import Client
 from raftmft.wire.gateway import Peer
 
-HOST, CLIENT = "127.0.0.1", "198.51.100.7"
+HOST = "127.0.0.1"
+CLIENT = "198.51.100.7"
 
 
 async def listen(ports):
@@ -32,8 +33,10 @@ class Host:
     """A gateway without members. Its pool has no ports to divide, so that the test can give it one."""
 
     def __init__(self, name, stack):
-        identity, tickets = Identity(name, b"", None, None, *new_identity("gateway")), Tickets()
-        self.ports, self.attempts = PassivePorts(range(0)), 0
+        identity = Identity(name, b"", None, None, *new_identity("gateway"))
+        tickets = Tickets()
+        self.ports = PassivePorts(range(0))
+        self.attempts = 0
         self.pool = Pool(identity, HOST, self.ports, tickets, None)
         self._member_port = MemberPort(SimpleNamespace(tickets=tickets), None, self.pool)
         port = Port("--member-port", HOST, *free_ports(1), self._serve)
@@ -54,7 +57,8 @@ async def until(condition):
 
 def test_shares_are_disjoint_and_a_new_gateway_moves_no_port_between_the_others():
     ports = range(61000, 62000)
-    two, three = shares_of(ports, "ab"), shares_of(ports, "cba")
+    two = shares_of(ports, "ab")
+    three = shares_of(ports, "cba")
     assert sorted(sum(three.values(), ())) == list(ports) and min(map(len, three.values())) > 280
     assert all(set(three[name]) < set(two[name]) for name in "ab")
     assert two["a"][:5] == (61001, 61002, 61003, 61007, 61012), "gateways of different versions must agree"
@@ -63,12 +67,14 @@ def test_shares_are_disjoint_and_a_new_gateway_moves_no_port_between_the_others(
 def test_a_port_accepts_only_its_own_client_and_only_once():
     async def main():
         with ExitStack() as stack:
-            owner, other = Host("a", stack), Host("b", stack)
+            owner = Host("a", stack)
+            other = Host("b", stack)
             owner.pool.update((other.peer,))
             other.pool.update((owner.peer,))
             await until(lambda: owner.pool.reachable() and other.pool.reachable())
             owner.ports.set_share(tuple(free_ports(1)))
-            waiting, forward = await listen(owner.ports), other.pool._links["a"].forward
+            waiting = await listen(owner.ports)
+            forward = other.pool._links["a"].forward
             stranger, link, second = await asyncio.gather(
                 *(forward(waiting.port, host) for host in (HOST, CLIENT, CLIENT)), return_exceptions=True
             )
@@ -83,7 +89,8 @@ def test_a_port_accepts_only_its_own_client_and_only_once():
 def test_a_replaced_host_gets_no_link_in_either_direction():
     async def main():
         with ExitStack() as stack:
-            owner, replaced = Host("a", stack), Host("b", stack)
+            owner = Host("a", stack)
+            replaced = Host("b", stack)
             owner.pool.update((replace(replaced.peer, certificate=new_identity("gateway")[0]),))
             replaced.pool.update((owner.peer,))
             await until(lambda: owner.attempts and replaced.attempts)
@@ -109,7 +116,8 @@ def test_a_port_that_leaves_the_share_is_closed():
 
 def test_an_unused_port_and_a_private_address_are_reported_for_a_while():
     async def main():
-        (number,), now_s = free_ports(1), 0.0
+        (number,) = free_ports(1)
+        now_s = 0.0
         ports = PassivePorts(range(number, number + 1), lambda: now_s)
         (await listen(ports)).close()
         assert (ports.outcomes(), ports.private_address()) == ({"timed_out": 1}, HOST)

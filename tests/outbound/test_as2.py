@@ -71,7 +71,8 @@ class Exchange:
         if kind == "begin":
             self._mic = values[0]
         elif kind == "end":
-            self.result, self.receive = Result(*values), list
+            self.result = Result(*values)
+            self.receive = list
 
     def _serve(self, listener: socket.socket, reply: Reply, is_early: bool) -> None:
         with listener.accept()[0] as sock, sock.makefile("rb") as stream:

@@ -14,7 +14,9 @@ from raftmft.outbound import dialer, tls
 from raftmft.outbound.sftp.link import Login
 from raftmft.outbound.sftp.login import log_in
 
-OPEN, CLOSED, SILENT = "127.0.0.1", "127.0.0.2", "127.0.0.3"
+OPEN = "127.0.0.1"
+CLOSED = "127.0.0.2"
+SILENT = "127.0.0.3"
 
 
 @pytest.fixture
@@ -96,7 +98,8 @@ async def test_a_login_does_not_test_the_primes_of_an_rsa_key(monkeypatch):
         raise ConnectionRefusedError
 
     key = asyncssh.generate_private_key("ssh-rsa").export_private_key().decode()
-    real, skipped = asyncssh.rsa.RSAPrivateKey.construct, []
+    real = asyncssh.rsa.RSAPrivateKey.construct
+    skipped = []
     monkeypatch.setattr(asyncssh.rsa.RSAPrivateKey, "construct", construct)
     with pytest.raises(ConnectionRefusedError):
         await log_in(Login([], 0, [], "user", "", key, "", False), dial=refuse)

@@ -186,7 +186,8 @@ def test_a_push_that_is_killed_at_any_step_is_completed(
     root: Path, endpoint: Endpoint, is_temporary: bool, overwrite: bool
 ) -> None:
     for last in itertools.count():
-        event, requests = Event(endpoint, LARGE[:1100_000], b"a", overwrite, is_temporary), itertools.count()
+        event = Event(endpoint, LARGE[:1100_000], b"a", overwrite, is_temporary)
+        requests = itertools.count()
 
         def die(_: str, last: int = last, requests: Iterator[int] = requests) -> None:
             if next(requests) == last:
@@ -232,7 +233,8 @@ def test_the_file_is_synced_before_its_rename_and_the_directories_afterwards(
 def test_a_file_whose_write_has_failed_is_removed_and_sent_again(
     root: Path, endpoint: Endpoint, is_temporary: bool, call: str, number: int, advice: str
 ) -> None:
-    real, event = getattr(os, call), Event(endpoint, is_temporary=is_temporary)
+    real = getattr(os, call)
+    event = Event(endpoint, is_temporary=is_temporary)
 
     def fail_for_files(file: int, *arguments: Any) -> None:
         is_regular = stat.S_ISREG(os.fstat(file).st_mode)
@@ -297,7 +299,8 @@ def test_modes_do_not_depend_on_the_umask(root: Path, endpoint: Endpoint) -> Non
 
 
 def test_a_call_that_hangs_fails_the_push(endpoint: Endpoint, monkeypatch: pytest.MonkeyPatch) -> None:
-    released, umask = threading.Event(), os.umask(0o022)
+    released = threading.Event()
+    umask = os.umask(0o022)
     monkeypatch.setattr(os, "fsync", lambda _: released.wait())
     try:
         with pytest.raises(mount.Hung, match="has not answered"):

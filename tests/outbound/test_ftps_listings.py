@@ -21,7 +21,10 @@ pytestmark = pytest.mark.slow
 CONTENT = b"0123456789"
 A = Entry(b"a", False, len(CONTENT), MTIME)
 LINE_OF_A = "-rw-r--r-- 1 u g 10 Sep  9  2001 a"
-FILE, DIRECTORY, LINK, SPECIAL = Kind.FILE, Kind.DIRECTORY, Kind.LINK, Kind.SPECIAL
+FILE = Kind.FILE
+DIRECTORY = Kind.DIRECTORY
+LINK = Kind.LINK
+SPECIAL = Kind.SPECIAL
 DATA_SETS = "Volume Unit    Referred Ext Used Recfm Lrecl BlkSz Dsorg Dsname"
 MEMBERS = " Name     VV.MM   Created       Changed      Size  Init   Mod   Id"
 FORMATS = {
@@ -190,7 +193,8 @@ def test_an_empty_directory_is_distinguished_from_an_unreadable_one(server: Scri
 def test_a_file_is_taken_whichever_commands_the_server_lacks(
     server: ScriptedServer, style: str, refusals: dict, entry: Entry
 ) -> None:
-    server.style, server.script = style, refusals
+    server.style = style
+    server.script = refusals
     server.files["/b"] = CONTENT
     with closing(connect(server.endpoint)) as remote:
         assert list(remote.entries(b"")) == [entry, entry._replace(name=b"b")]

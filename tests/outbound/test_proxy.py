@@ -146,7 +146,8 @@ async def test_a_real_proxy_explains_its_refusals(proxy: RealProxy, closed_port:
 
 @pytest.mark.slow
 def test_each_kind_of_server_is_read_and_written_through_a_proxy(each_partner: Partner, proxy: RealProxy) -> None:
-    endpoint, content = replace(each_partner.endpoint, proxy=proxy.secret_url), os.urandom(3 << 20)
+    endpoint = replace(each_partner.endpoint, proxy=proxy.secret_url)
+    content = os.urandom(3 << 20)
     before = proxy.tunnels(), proxy.tunnels(endpoint.port)
     if endpoint.kind == "sftp":
         each_partner.put("a", content)
@@ -195,7 +196,8 @@ def test_an_ftps_push_that_the_proxy_cuts_names_it_and_is_resumed(ftps_partner: 
 def test_a_backup_location_is_reached_through_a_proxy(
     server: str, proxy: RealProxy, request: pytest.FixtureRequest
 ) -> None:
-    location, before = request.getfixturevalue(server).target().location, proxy.tunnels()
+    location = request.getfixturevalue(server).target().location
+    before = proxy.tunnels()
     with closing(open_storage(location, resolve=lambda *_: Route([HOST], proxy.secret_url))) as storage:
         storage.put("config", b"x")
         assert storage.get("config") == b"x" and proxy.tunnels() > before
@@ -228,10 +230,13 @@ async def test_a_push_without_a_connection_and_its_scan_of_the_host_key_use_the_
 
 @pytest.mark.slow
 def test_an_ftps_upload_survives_a_session_ticket_that_arrives_after_its_last_byte(proxy: RealProxy) -> None:
-    content, is_finished = bytes(60_000), threading.Event()
+    content = bytes(60_000)
+    is_finished = threading.Event()
 
     def distant_server() -> bytes:
-        incoming, outgoing, received = ssl.MemoryBIO(), ssl.MemoryBIO(), b""
+        incoming = ssl.MemoryBIO()
+        outgoing = ssl.MemoryBIO()
+        received = b""
         secured = server_tls(HOST).wrap_bio(incoming, outgoing, server_side=True)
         with server.accept()[0] as sock, suppress(ConnectionError):
             while data := sock.recv(1000):

@@ -147,9 +147,11 @@ def test_an_ftps_push_that_dies_at_any_step_delivers_once(
             send(control, line),
         ),
     )
-    server.rename_replaces, server.on_complete = False, on_complete
+    server.rename_replaces = False
+    server.on_complete = on_complete
     for fatal_step in itertools.count():
-        steps, arrivals = itertools.count(), []
+        steps = itertools.count()
+        arrivals = []
         server.files = {TARGET: b"old"} if overwrite else {}
         event = Event(server.endpoint, is_temporary=is_temporary, overwrite=overwrite, before_request=count)
         with suppress(Killed):

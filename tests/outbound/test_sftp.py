@@ -68,7 +68,8 @@ def test_a_disconnect_is_a_refused_login_if_it_says_so(server: ScriptedSftp, mon
 
 @pytest.mark.parametrize("text", [b"", String(b"non trouv\xe9"), String(b"\xe9") + String(b"fran\xe7ais")])
 def test_a_status_may_have_any_encoding_and_a_reply_may_be_padded(server: ScriptedSftp, text: bytes) -> None:
-    server.status_text, server.padding = text, b"\0"
+    server.status_text = text
+    server.padding = b"\0"
     server.extensions = String("limits@openssh.com") + String("1")  # which it then refuses
     server.end_of_listing = sftp.FXP_NAME, UInt32(0)
     assert_pulled(server)
@@ -84,7 +85,8 @@ def test_attributes_that_a_listing_lacks_are_requested(server: ScriptedSftp, lis
 
 @pytest.mark.parametrize("code", [sftp.FX_NO_SUCH_FILE, sftp.FX_PERMISSION_DENIED, sftp.FX_OP_UNSUPPORTED])
 def test_a_file_is_pulled_from_a_server_without_stat_or_attributes(server: ScriptedSftp, code: int) -> None:
-    server.listed_flags, server.stat_refusal = 0, code
+    server.listed_flags = 0
+    server.stat_refusal = code
     assert_pulled(server, Entry(b"a", False, 0, None))
 
 

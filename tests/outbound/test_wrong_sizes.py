@@ -65,7 +65,8 @@ def test_endless_or_withheld_content_is_refused(tmp_path, monkeypatch, name, err
 
 def test_ftps_files_are_read_to_a_proper_end():
     with ScriptedServer() as server:
-        server.style, server.files = "other", {"/a": CONTENT}
+        server.style = "other"
+        server.files = {"/a": CONTENT}
         with closing(connect(server.endpoint)) as remote:
             for size in WRONG_SIZES:
                 server.script = {"SIZE": "502 Not implemented" if size is None else f"213 {size}"}

@@ -10,7 +10,8 @@ from tests.support.browser.long_names import long_names
 from tests.support.browser.people import invite
 from tests.support.browser.steps import MAKES_PICTURES, begin, menu_pages, picture, visit
 
-LAPTOP, PHONE = {"width": 1366, "height": 768}, {"width": 390, "height": 800}
+LAPTOP = {"width": 1366, "height": 768}
+PHONE = {"width": 390, "height": 800}
 NARROWEST = {"width": 320, "height": 700}  # also 1280 at 400 %
 LONGEST = "long" * 40
 

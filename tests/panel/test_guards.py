@@ -69,7 +69,8 @@ def test_a_revoked_cookie_is_refused_by_every_member_and_its_stream_ends(cluster
 
 
 def test_forged_cookies_are_refused_and_cookies_and_tokens_are_not_interchangeable(cluster, ann):
-    forger, ((name, real),) = Person(cluster), ann.cookies.items()
+    forger = Person(cluster)
+    ((name, real),) = ann.cookies.items()
     token = cluster.run("admin-token", "create", "no-cookie", "--role", "admin").stdout.decode().strip()
     for value in (real[:-8] + "A" * 8, real[:-1], "", "\xff", token, invite(cluster, "not-yet").partition("=")[2]):
         forger.cookies = {name: value}
@@ -80,7 +81,8 @@ def test_forged_cookies_are_refused_and_cookies_and_tokens_are_not_interchangeab
 
 def test_an_invitation_works_once(cluster):
     person = Person(cluster)
-    first, second = invite(cluster, person.name), invite(cluster, person.name)
+    first = invite(cluster, person.name)
+    second = invite(cluster, person.name)
     assert person.accept(first).status == 403
     assert person.accept(second, "short").status == 400
     assert {"HttpOnly", "SameSite=strict"} <= set(person.accept(second).headers["set-cookie"].split("; "))
@@ -120,7 +122,8 @@ def test_a_repeated_wrong_password_does_not_block_its_address(cluster):
 
 
 def test_wrong_passwords_are_delayed_and_lock_nobody_out(cluster):
-    person, guesser = Person(cluster).enrolled(), Person(cluster)
+    person = Person(cluster).enrolled()
+    guesser = Person(cluster)
     answers = [guesser.sign_in(name=person.name, password=str(number)).status for number in range(30)]
     assert answers[:10] == [403] * 10 and answers.count(429) > 10
     assert person.sign_in().status == 200
@@ -143,7 +146,8 @@ def test_a_cookie_is_accepted_only_in_requests_from_the_panel(ann, headers):
 
 def test_a_page_on_another_port_of_the_host_cannot_call_or_frame_the_panel(page, cluster, ann):
     """To a browser that is the same site: it sends the cookie along."""
-    panel, other = cluster.node("n1")["admin"], page.context.new_page()
+    panel = cluster.node("n1")["admin"]
+    other = page.context.new_page()
     with Provider("127.0.0.1") as site:
         other.goto(site.url)
         read = other.evaluate(
@@ -163,7 +167,8 @@ def test_a_page_on_another_port_of_the_host_cannot_call_or_frame_the_panel(page,
 
 
 def test_names_chosen_by_partners_are_escaped_in_pages_and_csv(page, cluster, ann):
-    name, shown = f"{MARKUP}\u202efdp.exe", f"{MARKUP}\\u202efdp.exe"
+    name = f"{MARKUP}\u202efdp.exe"
+    shown = f"{MARKUP}\\u202efdp.exe"
     cluster.run("user", "add", MARKUP, "--password-stdin", input=b"sesame")
     assert ann.ask("POST", f"/api/v1/users/{quote(MARKUP)}/keys", {"key": key_line(3, comment=MARKUP)}).status == 200
     with paramiko.Transport(cluster.node("n1")["sftp"]) as transport, pytest.raises(paramiko.AuthenticationException):

@@ -12,7 +12,8 @@ from tests.support.cluster.harness import wait_for
 from tests.support.cluster.share_links import create, listed
 from tests.support.mailbox import Mailbox
 
-EVE, JOE = "eve@example.org", "joe@accounts-payable.a-company-with-a-very-long-name.example.org"
+EVE = "eve@example.org"
+JOE = "joe@accounts-payable.a-company-with-a-very-long-name.example.org"
 LOGIN = ("clerk", "a long password 1")
 
 

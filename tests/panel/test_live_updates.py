@@ -37,7 +37,8 @@ def test_a_button_starts_its_own_action_when_a_job_ends_at_that_moment(page, ann
     visit(page, "backups")
     expect(page.locator("#verdict")).not_to_be_empty()
     target = page.get_by_role("region", name="nas")
-    edit, cancel = target.get_by_role("button", name="Edit"), target.get_by_role("button", name="Cancel")
+    edit = target.get_by_role("button", name="Edit")
+    cancel = target.get_by_role("button", name="Cancel")
 
     page.evaluate("(job) => showJob(job)", JOB)
     expect(cancel).to_be_visible()

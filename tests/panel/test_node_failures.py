@@ -18,7 +18,8 @@ SILENT_MS = 7000
 
 @pytest.mark.timings(FAST_STATUS)
 def test_the_panel_reports_and_recovers_from_the_loss_of_its_node_and_the_quorum(stranger, cluster):
-    page, ann = stranger, Person(cluster, "ann").enrolled()
+    page = stranger
+    ann = Person(cluster, "ann").enrolled()
     ann.sit_down(page)
     page.clock.install()
     cluster.sftp("n1", f"put {__file__}\n")

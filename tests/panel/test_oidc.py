@@ -87,7 +87,8 @@ def test_the_claims_of_the_token_determine_the_role_or_the_refusal(cluster, prov
 
 
 def test_a_wrongly_signed_token_and_a_response_for_another_browser_are_refused(cluster, provider, monkeypatch):
-    person, other = Person(cluster), Person(cluster)
+    person = Person(cluster)
+    other = Person(cluster)
     path = way_back(other, provider)
     assert comes_as(person, path) == "invalid"
     way_back(person, provider)

@@ -10,8 +10,10 @@ from tests.support.cluster.harness import wait_for
 from tests.support.mailbox import SENDER, Mailbox
 from tests.support.one_time_codes import code
 
-NAME, ADDRESS = 'Zoë <b>"Example"</b>', "zoe@example.com"
-FIRST, SECOND = "first@example.org", "second@example.org"
+NAME = 'Zoë <b>"Example"</b>'
+ADDRESS = "zoe@example.com"
+FIRST = "first@example.org"
+SECOND = "second@example.org"
 MESSAGE = "Here are the figures.\n<img src=x onerror=alert(1)> & more"
 FILES = ["figures.csv", "notes <i>.txt", "report.pdf"]
 
@@ -102,7 +104,8 @@ def test_an_invited_person_sends_files_and_resets_the_password_while_a_node_dies
         cluster.kill("n3")
         mailbox.replies.clear()
 
-        first, second = mailbox.next_to(FIRST), mailbox.next_to(SECOND)
+        first = mailbox.next_to(FIRST)
+        second = mailbox.next_to(SECOND)
         assert (first.subject, first.message["Reply-To"]) == (f"{NAME} has sent you 3 files", ADDRESS)
         assert "<img" in first.text and "<img" not in first.html
         visitor.goto(first.url)

@@ -21,7 +21,9 @@ pytestmark = [
     pytest.mark.usefixtures("faulty_hosts"),
     pytest.mark.timings(FAST_SWEEP, {"features.share_links.expiry.LOOK_EVERY_S": 0.2}),
 ]
-CLERK, LAWYER, ABSENT = ("clerk", "the password of the clerk"), "lawyer@example.org", "absent@example.org"
+CLERK = ("clerk", "the password of the clerk")
+LAWYER = "lawyer@example.org"
+ABSENT = "absent@example.org"
 CONTENT = os.urandom(2 << 20)
 VALID_S = 300
 """The page offers only days, but deletions distrust a clock that jumps by more than ten minutes."""

@@ -23,7 +23,9 @@ from tests.support.cluster.harness import Cluster
 from tests.support.cluster.released import RELEASED_0_4, is_in_history, start_released
 
 pytestmark = pytest.mark.skipif(not is_in_history(RELEASED_0_4), reason="the git history is missing")
-OLD, CURRENT, LATER = "n1", "n2", "n3"
+OLD = "n1"
+CURRENT = "n2"
+LATER = "n3"
 BUNDLE = "/static/bundle.js"
 BOTH_PORTS = pytest.mark.parametrize("port", ["https", "admin"])
 

@@ -52,7 +52,8 @@ def save(page):
 
 @ONE_NODE
 def test_a_rule_with_a_webhook_is_built_tested_and_edited_with_only_the_panel(page, cluster, ann, hook):
-    secret, responses = new_secret(), []
+    secret = new_secret()
+    responses = []
 
     def record(route):
         response = route.fetch()
@@ -78,7 +79,8 @@ def build_a_rule(page, ann, hook, secret):
     page.get_by_role("link", name="Add your first rule").click()
     press(page, "Copy the file")
     press(page, "Call a webhook")
-    copy, webhook = card(page, "Copy the file"), card(page, "Call a webhook")
+    copy = card(page, "Copy the file")
+    webhook = card(page, "Call a webhook")
     webhook.get_by_label("Signing secret").fill(secret)
     expect(webhook.get_by_label("Signing secret")).to_have_attribute("type", "password")
     press(page, "Save rule")
@@ -239,7 +241,9 @@ def test_the_editor_and_the_node_agree_on_the_file_that_each_action_gets(page, a
         "move to=a",
         "delete",
     ]
-    choose, rules, expected = random.Random(0).choice, [], []
+    choose = random.Random(0).choice
+    rules = []
+    expected = []
     while len(rules) < 1000:
         chosen = [choose(lines) + choose(["", "", "", " file=source", " file=result"]) for _ in range(4)]
         results = choose(["private", "visible"])

@@ -239,7 +239,9 @@ def test_failed_attempts_are_listed_beside_the_bans(page, cluster, ann):
 
 @ONE_NODE
 def test_a_manager_sees_only_its_own_users_and_permitted_pages(stranger, cluster, ann):
-    page, meg, answers = stranger, Person(cluster).enrolled("manager"), []
+    page = stranger
+    meg = Person(cluster).enrolled("manager")
+    answers = []
     apply(ann, groups={"hers": {"managers": [meg.name]}, "not-hers": {}})
     page.on("response", lambda response: answers.append((urlsplit(response.url).path, response.status)))
     meg.sit_down(page)
@@ -299,7 +301,8 @@ def test_a_manager_sees_only_its_own_users_and_permitted_pages(stranger, cluster
 @pytest.mark.timings(FAST_STATUS)
 @ONE_NODE
 def test_the_status_stream_ends_when_a_viewer_becomes_a_manager(stranger, cluster):
-    page, person = stranger, Person(cluster).enrolled("viewer")
+    page = stranger
+    person = Person(cluster).enrolled("viewer")
     person.sit_down(page)
     visit(page, "users")
     expect(page.locator("#verdict")).not_to_be_empty()

@@ -16,7 +16,8 @@ from tests.support.browser.steps import FAST_STATUS, MAKES_PICTURES, ONE_NODE, d
 from tests.support.cluster.harness import wait_for
 from tests.support.cluster.rule_events import events
 
-PHONE, DESKTOP = {"width": 320, "height": 700}, {"width": 1280, "height": 800}
+PHONE = {"width": 320, "height": 700}
+DESKTOP = {"width": 1280, "height": 800}
 
 
 class Receiver(BaseHTTPRequestHandler):

@@ -22,7 +22,8 @@ def test_downloads_work_after_the_connections_of_a_page_have_closed(browser, clu
         sign_in(owner, *demo_login(cluster))
         owner.goto("/#/files/out")
         visitor.goto(link)
-        file, archive = owner.get_by_role("link", name="rates.csv"), button(visitor, "Download all")
+        file = owner.get_by_role("link", name="rates.csv")
+        archive = button(visitor, "Download all")
         for control in (file, archive):
             expect(control).to_be_visible()
         cluster.kill("n1")

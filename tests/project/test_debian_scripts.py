@@ -18,7 +18,8 @@ from scripts.packaging import deb
 from tests.support.cluster.released import RELEASED_0_2, is_in_history
 
 CHECKOUT = Path(__file__).parents[2]
-NODE, SOCKET = "raftmft.service", "raftmft-command.socket"
+NODE = "raftmft.service"
+SOCKET = "raftmft-command.socket"
 CURRENT = "current"
 SYSTEMCTL = r"""#!/bin/sh
 words=
@@ -54,7 +55,8 @@ class Host:
     """A root directory with a dpkg database. The package's only file, /program, contains its version."""
 
     def __init__(self, folder: Path) -> None:
-        self._folder, self.root = folder, folder / "root"
+        self._folder = folder
+        self.root = folder / "root"
         self.units = self.root / "units"
         for path in ("units", "run/systemd/system", "var/lib/raftmft", "var/lib/dpkg"):
             (self.root / path).mkdir(parents=True)

@@ -68,7 +68,8 @@ def host_spread(stateful):
 def test_the_rendered_chart_is_consistent_with_the_node_settings():
     specs = render("replicas=3")
     stateful = specs["StatefulSet", "files"]
-    pod, labels = stateful["template"]["spec"], stateful["template"]["metadata"]["labels"]
+    pod = stateful["template"]["spec"]
+    labels = stateful["template"]["metadata"]["labels"]
     (container,), headless = pod["containers"], specs["Service", stateful["serviceName"]]
     given = {one["name"]: one.get("value", "") for one in container["env"]}
     settings = read(given | SECRET | {"RAFTMFT_SET_NAME": "files-0"}).settings
@@ -153,8 +154,10 @@ def test_an_upgrade_that_the_volumes_cannot_follow_is_refused_with_the_next_step
 @pytest.mark.slow
 @needs_helm
 def test_standard_chart_values_are_applied_to_the_pod(tmp_path):
-    helper, mount = {"name": "helper", "image": "i"}, {"name": "backups", "mountPath": "/backups"}
-    volume, source = {"name": "backups", "emptyDir": {}}, {"secretRef": {"name": "s3"}}
+    helper = {"name": "helper", "image": "i"}
+    mount = {"name": "backups", "mountPath": "/backups"}
+    volume = {"name": "backups", "emptyDir": {}}
+    source = {"secretRef": {"name": "s3"}}
     (tmp_path / "values").write_text(
         json.dumps(
             {

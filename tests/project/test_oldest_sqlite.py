@@ -41,7 +41,8 @@ def compiled(candidates: dict[str, str], library_path: str) -> dict[str, Any]:
 @pytest.mark.skipif(not (OLDEST / "libsqlite3.so.0").exists(), reason="SQLite 3.34 is missing")
 def test_no_statement_needs_a_newer_version() -> None:
     candidates = extract() | {sql: example for example in TOO_NEW for sql in variants(example)}
-    old, new = compiled(candidates, str(OLDEST)), compiled(candidates, "")
+    old = compiled(candidates, str(OLDEST))
+    new = compiled(candidates, "")
     if old["version"] == new["version"]:
         pytest.skip("a Python that can load both SQLite 3.34 and a later version is missing")
     assert old["version"].startswith("3.34.")
@@ -50,7 +51,8 @@ def test_no_statement_needs_a_newer_version() -> None:
     newer_functions = set(new["functions"]) - set(old["functions"])
     refused = {}
     for sql, place in candidates.items():
-        old_error, new_error = old["errors"][sql], new["errors"][sql]
+        old_error = old["errors"][sql]
+        new_error = new["errors"][sql]
         if (
             old_error
             and not is_syntax_error(new_error)

@@ -62,7 +62,8 @@ def the_line(done):
 
 
 def test_the_first_start_unpacks_for_everyone_and_later_starts_change_nothing(tmp_path, builds):
-    file, inodes = make(tmp_path), set()
+    file = make(tmp_path)
+    inodes = set()
     for _ in range(2):
         done = run(file, "a b", "")
         assert (done.returncode, done.stdout, done.stderr) == (7, f"{name_of(1)} ['a b', ''] text\n", "")
@@ -118,7 +119,8 @@ def test_a_build_that_another_user_has_planted_is_not_run(tmp_path, builds):
 
 
 def test_a_file_that_is_replaced_after_its_verification_unpacks_nothing(tmp_path, builds, monkeypatch):
-    file, other = make(tmp_path), make(tmp_path, 2)
+    file = make(tmp_path)
+    other = make(tmp_path, 2)
     (tools := tmp_path / "tools").mkdir()
     (tools / "mktemp").write_text(f"#!/bin/sh\nmv '{other}' '{file}'\nexec {shutil.which('mktemp')} \"$@\"\n")
     (tools / "mktemp").chmod(0o755)

@@ -28,7 +28,9 @@ class Day:
     """A correct history. Each digest is a word, which is also the key of its transfer and of its upload's record."""
 
     def __init__(self):
-        self.records, self.transfers, self.audit = {}, {}, {}
+        self.records = {}
+        self.transfers = {}
+        self.audit = {}
         self.files = {"/:archive/a": "a", "/:errors/bad": "bad", "/:quarantine/virus": "virus", "/:inbox/c": "c"}
         self.verifications = {"the log": ""}
         for name in ("a", "b", "marker"):

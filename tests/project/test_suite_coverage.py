@@ -63,7 +63,8 @@ def quick(tmp_path_factory) -> dict[str, list[int]]:
 
 def test_each_test_is_in_exactly_one_part(quick, tmp_path) -> None:
     pytest.importorskip("playwright", reason="the libraries of test-all are missing")
-    remaining, whole = collected(tmp_path, "--remaining"), collected(tmp_path)
+    remaining = collected(tmp_path, "--remaining")
+    whole = collected(tmp_path)
     assert not quick.keys() & remaining.keys()
     assert quick.keys() | remaining.keys() == whole.keys()
 

@@ -156,7 +156,8 @@ def gateway_unit(single_file: list, tmp_path: Path) -> Path:
 
 
 def test_a_new_token_keeps_all_settings_of_a_gateway(gateway_unit: Path, tmp_path: Path) -> None:
-    options, token = gateway_unit.read_text().partition(" gateway run ")[2], new_token()
+    options = gateway_unit.read_text().partition(" gateway run ")[2]
+    token = new_token()
     assert "All settings are kept." in install_gateway("--token", gateway_token.encode(token))
     assert options.replace(" --sftp", " --listen=0.0.0.0 --sftp") + "TimeoutStopSec=110\n" in gateway_unit.read_text()
     assert identity.load(tmp_path / '100% "$data"').secret == token.secret

@@ -20,6 +20,7 @@ def test_transfers_run_between_batches_of_handshake_steps_and_the_oldest_connect
             between.append(len(done) - sum(between))
             await asyncio.sleep(0)
 
-    done, between = [], []
+    done = []
+    between = []
     asyncio.run(transfer())
     assert done == sorted(done) and max(between) == most

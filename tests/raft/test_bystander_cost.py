@@ -83,7 +83,9 @@ def test_pipelined_commands_wait_for_a_round_only_among_near_voters(
 def test_reads_overlap_under_network_latency_but_not_under_load(
     round_trip_s: float, queued_s: float, rounds: int
 ) -> None:
-    window, chance, now = ReadWindow(), Random(1), 0.0
+    window = ReadWindow()
+    chance = Random(1)
+    now = 0.0
     for number in range(200):
         took_s = round_trip_s + chance.uniform(0, queued_s)
         assert number < 20 or (window.rounds == rounds and took_s < window.late_s)
@@ -95,11 +97,13 @@ def test_reads_overlap_under_network_latency_but_not_under_load(
 def test_applying_a_short_session_takes_a_bounded_number_of_statements_and_calls(
     files: int, most_statements: int, most_calls: int
 ) -> None:
-    world, visits = Ruled(":memory:"), 20
+    world = Ruled(":memory:")
+    visits = 20
     if not files:
         world.rule(on=["upload"])  # which must not make a poll more expensive
     world.ok(c.ConfigSet("upload.inline", "on"))
-    bystander, first = world.copied(":memory:").machine, len(world.entries)
+    bystander = world.copied(":memory:").machine
+    first = len(world.entries)
     for _ in range(2 * visits):
         session = world.login()
         for _ in range(files):

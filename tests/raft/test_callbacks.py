@@ -37,7 +37,9 @@ async def leading(cluster: LiveCluster) -> RaftDriver:
 
 
 async def test_the_proposals_of_a_batch_share_the_round_that_flush_runs(cluster: LiveCluster) -> None:
-    driver, sent, results = await leading(cluster), list[object](), list[object]()
+    driver = await leading(cluster)
+    sent = list[object]()
+    results = list[object]()
     await until(lambda: driver._syncing is None)
     cluster.drop = lambda source, target, body: bool(sent.append(decode(body)))
     driver._poller.in_batch = True
@@ -54,7 +56,8 @@ async def test_the_proposals_of_a_batch_share_the_round_that_flush_runs(cluster:
 async def test_a_callback_may_call_the_driver_and_may_fail(
     cluster: LiveCluster, caplog: pytest.LogCaptureFixture
 ) -> None:
-    driver, results = await leading(cluster), list[object]()
+    driver = await leading(cluster)
+    results = list[object]()
 
     def again(_: object) -> None:
         driver.read_then(5, results.append)
@@ -69,7 +72,8 @@ async def test_a_callback_may_call_the_driver_and_may_fail(
 
 
 async def test_every_callback_is_called_once_when_the_node_stops(cluster: LiveCluster) -> None:
-    driver, results = await leading(cluster), list[object]()
+    driver = await leading(cluster)
+    results = list[object]()
     host = await cluster.leader()
     cluster.cut = {host.name}
     driver.submit(COMMAND, 5, results.append)

@@ -11,7 +11,8 @@ from raftmft.raft.messages import AppendEntries, encode
 from tests.sim.machine import MemoryMachine
 from tests.support.raft.single_replica import ROUTINE, Bench
 
-LAST, STEPS = 2001, 64
+LAST = 2001
+STEPS = 64
 
 
 @pytest.mark.parametrize(

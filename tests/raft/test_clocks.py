@@ -71,7 +71,8 @@ def test_a_new_leader_writes_nothing_before_it_knows_the_time(bench: Bench) -> N
     bench.engine._win()
     bench.propose()
     bench.tick(0.1)
-    term, last = bench.engine.term(), bench.replica.journal.last_index
+    term = bench.engine.term()
+    last = bench.replica.journal.last_index
     assert bench.replica.journal.term_at(last) == term and bench.replica.table.has_queued()
     bench.tell("c", AppendReply(term, True, last, last + 1, 7000))
     bench.tick()

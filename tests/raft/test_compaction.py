@@ -153,7 +153,8 @@ async def test_the_log_and_its_part_in_memory_stay_bounded_however_long_commits_
     monkeypatch.setattr(compaction, "SNAPSHOT_BYTES", 10_000)
     monkeypatch.setattr(compaction, "KEEP_BYTES", 20_000)
     cluster.snapshot_timings["look_every_s"] = 0.005
-    round_bytes, written = 20 * 400, 0
+    round_bytes = 20 * 400
+    written = 0
     with trio.fail_after(60):
         await cluster.start()
         leader = await cluster.leader()
@@ -184,7 +185,8 @@ async def test_the_log_and_its_part_in_memory_stay_bounded_however_long_commits_
 async def test_a_snapshot_in_progress_does_not_delay_shutdown(
     cluster: LiveCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    calls, go_on = [], threading.Event()
+    calls = []
+    go_on = threading.Event()
 
     def slow(deflate: Deflater, block: bytes) -> bytes:
         calls.append(block)
@@ -302,7 +304,8 @@ async def test_a_stream_resumes_after_damage_on_either_side(
     monkeypatch.setattr(streaming, "SUMS_PER_PART", 2)
     monkeypatch.setattr("raftmft.raft.snapshot_fetch.PARTS_AHEAD", 1)
     leader, away, end = await left_behind(cluster)
-    stream, asked = leader.snapshotter._stream, []
+    stream = leader.snapshotter._stream
+    asked = []
     first, second, *_ = stream.block_parts
     with leader.checkpointer.checkpoint.path.open("r+b") as file:
         file.seek(-10, 2)
@@ -366,7 +369,8 @@ async def test_a_pinned_checkpoint_stays_unchanged_while_the_wal_is_recycled(
     await fill(host, 1, 5)
     async with host.snapshotter.pinned() as pinned:
         assert pinned.index == host.machine.applied
-        before, heads = pinned.path.read_bytes(), set()
+        before = pinned.path.read_bytes()
+        heads = set()
         while len(heads) < 4:  # each restart changes the head
             await fill(host, len(numbers(host)) + 1, 10)
             heads.add(Path(f"{host.data_dir.state}-wal").read_bytes()[:32])
@@ -379,7 +383,8 @@ async def test_a_long_read_delays_only_the_checkpoint_and_is_then_no_longer_thro
     nursery: trio.Nursery, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(cpu_throttle, "time", clock := Mock(monotonic=lambda: 0, thread_time=lambda: 0))
-    cluster, throttle = LiveCluster(nursery, tmp_path, 1, "streams"), cpu_throttle.CpuThrottle()
+    cluster = LiveCluster(nursery, tmp_path, 1, "streams")
+    throttle = cpu_throttle.CpuThrottle()
     await cluster.start()
     host = await cluster.leader()
     with closing(open_reader(str(host.data_dir.state))) as reader:

@@ -131,7 +131,8 @@ async def test_a_proposal_that_cannot_be_sent_fails_as_not_applied(cluster: Live
     assert follower.driver
     await until(lambda: follower.driver is not None and follower.driver.status().leader == leader.name)
     driver = follower.driver
-    real, driver._send = driver._send, lambda member, body: False
+    real = driver._send
+    driver._send = lambda member, body: False
     with pytest.raises(NotApplied, match="link"):
         await driver.propose(command(b"x", 1), timeout_s=5)
     driver._send = real
@@ -166,7 +167,8 @@ async def test_reads_leave_the_log_and_the_disk_alone(cluster: LiveCluster) -> N
 async def test_barriers_are_coalesced(cluster: LiveCluster) -> None:
     leader = await cluster.leader()
     assert leader.driver
-    driver, results = leader.driver, []
+    driver = leader.driver
+    results = []
     before = driver.status().last_index
 
     async def read() -> None:
@@ -200,7 +202,9 @@ async def test_a_barrier_requested_during_another_waits_for_the_next_entry(clust
 async def test_a_barrier_requested_during_a_confirmation_round_waits_for_the_next_round(cluster: LiveCluster) -> None:
     leader = await cluster.leader()
     assert leader.driver
-    driver, rounds, done = leader.driver, set[int](), list[int]()
+    driver = leader.driver
+    rounds = set[int]()
+    done = list[int]()
 
     def confirms(_: str, target: str, body: bytes) -> bool:
         message = decode(body)

@@ -215,7 +215,8 @@ def test_a_member_unaware_of_its_removal_never_starts_an_election(bench: Bench) 
     removed.now = bench.now
     removed.start()
     bench.tell("a", AppendEntries(1, 1, 1, 0, []))
-    rng, asked = Random(3), 0
+    rng = Random(3)
+    asked = 0
     for _ in range(3000):  # a minute
         if rng.random() < 0.3:
             bench.tell("a", AppendEntries(1, 1, 1, 0, []))

@@ -90,7 +90,8 @@ def test_followers_are_notified_of_a_commit_immediately(bench: Bench) -> None:
     payload = encode_envelope(Envelope(NoOp()))
     bench.tell("c", Forward(bench.engine.term(), 1, [(1, payload)]))
     bench.tick()
-    last, term = bench.replica.journal.last_index, bench.engine.term()
+    last = bench.replica.journal.last_index
+    term = bench.engine.term()
     bench.tell("a", AppendReply(term, True, last - 1, last + 1))
     told = bench.tick()
     assert bench.engine.commit_index() == last
@@ -104,7 +105,8 @@ def test_an_acknowledgment_commits_without_a_round(bench: Bench) -> None:
     bench.lead()
     bench.propose()
     bench.tick()
-    last, term = bench.replica.journal.last_index, bench.engine.term()
+    last = bench.replica.journal.last_index
+    term = bench.engine.term()
     said = encode(AppendReply(term, True, last - 1, last + 1))
     assert not bench.replica.receive("a", said) and bench.engine.commit_index() == last
     assert [(out.member, decode(out.body)) for out in bench.replica.hurry()] == [
@@ -263,7 +265,8 @@ def test_a_repeated_vote_counts_once(stock: dict[str, bool]) -> None:
 def test_acknowledgements_count_in_their_own_term_and_within_the_log(bench: Bench, stock: dict[str, bool]) -> None:
     assert stock["an acknowledgement beyond the log counts"]
     bench.lead()
-    term, last = bench.engine.term(), bench.replica.journal.last_index
+    term = bench.engine.term()
+    last = bench.replica.journal.last_index
     bench.propose()
     bench.tick()
     bench.tell("c", AppendReply(term - 1, True, last, last + 2))
@@ -388,7 +391,8 @@ def test_an_entry_carries_the_timestamp_of_the_leader(bench: Bench) -> None:
 
 def test_forwarded_commands_are_appended_once_and_answered_once(bench: Bench) -> None:
     bench.lead()
-    term, payload = bench.engine.term(), encode_envelope(Envelope(NoOp(b"x")))
+    term = bench.engine.term()
+    payload = encode_envelope(Envelope(NoOp(b"x")))
     last = bench.replica.journal.last_index
     forward = Forward(term, 9, [(1, payload), (2, payload)])
     bench.tell("c", forward)
@@ -409,7 +413,9 @@ def test_a_follower_refuses_forwarded_commands(bench: Bench) -> None:
 
 def test_a_failed_forward_ends_as_not_applied_or_outcome_unknown(bench: Bench) -> None:
     bench.tell("a", AppendEntries(1, 1, 1, 0, []))
-    refused, taken, lost = bench.propose(), bench.propose(), bench.propose()
+    refused = bench.propose()
+    taken = bench.propose()
+    lost = bench.propose()
     ((_, forward),) = bench.tick()
     assert isinstance(forward, Forward) and forward.term == 1
     requests = [request for request, _ in forward.commands]
@@ -427,7 +433,8 @@ def test_a_truncated_proposal_immediately_has_an_unknown_outcome(bench: Bench) -
     bench.lead()
     proposal = bench.propose()
     bench.tick()
-    last, term = bench.replica.journal.last_index, bench.engine.term()
+    last = bench.replica.journal.last_index
+    term = bench.engine.term()
     assert proposal.error is None
     bench.tell("c", AppendEntries(term + 1, 1, last - 1, term, [(b"\x01", last, term + 1)]))
     assert isinstance(proposal.error, OutcomeUnknown)
@@ -449,9 +456,12 @@ def test_a_follower_far_behind_is_caught_up_without_sending_twice(bench: Bench) 
     for _ in range(8):
         bench.tick()
         bench.acknowledge("a")
-    term, last = bench.engine.term(), bench.replica.journal.last_index
+    term = bench.engine.term()
+    last = bench.replica.journal.last_index
     progress = bench.engine.progress["c"]
-    have, sent_bytes, total = 1, 0, sum(len(e[0]) for e in bench.replica.journal[1:])
+    have = 1
+    sent_bytes = 0
+    total = sum(len(e[0]) for e in bench.replica.journal[1:])
     box = bench.tell("c", AppendReply(term, False, progress.next - 1, 2))
     for _ in range(60):
         for message in [m for to, m in box if to == "c" and isinstance(m, AppendEntries)]:

@@ -142,7 +142,8 @@ def test_an_empty_or_foreign_file_is_refused(tmp_path: Path) -> None:
 
 def test_a_log_that_cuts_off_its_own_beginning_is_refused(tmp_path: Path) -> None:
     """Found by ./scripts/fuzz files: nothing writes it, and its checksums are right."""
-    path, salt = tmp_path / f"j{FIRST}", 7
+    path = tmp_path / f"j{FIRST}"
+    salt = 7
     content = segment.head(salt) + segment.batch(salt, segment.HEAD_SIZE, segment.base(0, 0, b"", reset=False))
     entry = segment.ENTRY_HEAD.pack(segment.ENTRY, 17, 2, 1) + b"x"
     cut = segment.INDEX_RECORD.pack(segment.TRUNCATE, 8, 2)
@@ -227,7 +228,8 @@ def test_an_unwritable_directory_is_an_error(tmp_path: Path) -> None:
 )
 def test_synced_entries_survive_any_power_cut(steps: list[tuple[str, int]], seed: int) -> None:
     """A model: after a power cut the log is a whole number of saves, and no fewer than were settled."""
-    rng, disk = Random(seed), SimDisk()
+    rng = Random(seed)
+    disk = SimDisk()
     journal = Journal("j", disk=disk)
     journal.add(b"", 1, 0)
     save(journal)
@@ -421,7 +423,8 @@ def _model(steps: list[tuple[str, int]], rng: Random) -> None:
     disk = SimDisk()
     journal = Journal("j", disk=disk)
     model: dict[int, tuple[bytes, int, int]] = {}
-    commit, term = 0, 1
+    commit = 0
+    term = 1
 
     def check(found: Journal, wanted: dict[int, tuple[bytes, int, int]]) -> None:
         assert found.last_index == max(wanted, default=found.base_index)
@@ -452,7 +455,8 @@ def _model(steps: list[tuple[str, int]], rng: Random) -> None:
         elif what == "reset" and number == 0:
             journal.reset_to(last + 5, term, b"")
             save(journal)
-            model, commit = {}, last + 5
+            model = {}
+            commit = last + 5
             saved = {}
             journal.setRaftCommitIndex(commit)
         elif what == "power":
@@ -475,7 +479,8 @@ def test_a_write_to_a_full_disk_waits_for_space_and_leaves_no_partial_batch() ->
     journal = Journal("j", disk=disk)
     journal.add(b"first", 1, 1)
     save(journal)
-    file, asked = disk.last("j"), list[bool]()
+    file = disk.last("j")
+    asked = list[bool]()
 
     def await_space(refused: bool) -> bool:
         asked.append(refused)

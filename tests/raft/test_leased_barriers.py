@@ -26,7 +26,8 @@ async def cluster(tmp_path: Path, nursery: trio.Nursery) -> AsyncIterator[LiveCl
         await cluster.start()
         for host in cluster.hosts.values():
             lease = host.driver.alter(lambda replica: replica.lease)
-            lease.host, lease.clock = Mock(LeaseHost), trio.current_time
+            lease.host = Mock(LeaseHost)
+            lease.clock = trio.current_time
         await until(lambda: all(host.driver.status().has_lease for host in cluster.hosts.values()))
         yield cluster
         await cluster.stop()

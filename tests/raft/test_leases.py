@@ -22,7 +22,8 @@ from tests.sim.member import Member
 LEASE_S = Timing().lease_s
 SLACK_S = 0.15
 """A tick, and the slowest syncs of the simulation on the leader and a follower."""
-OFF, ON = 1, 2
+OFF = 1
+ON = 2
 Start = Callable[..., Cluster]
 
 
@@ -54,7 +55,8 @@ def roles(cluster: Cluster) -> list[Member]:
 
 def write_s(member: Member, key: int = 0, value: int = 1) -> float:
     """Writes a register, and returns how long that took."""
-    cluster, results = member.cluster, list[object]()
+    cluster = member.cluster
+    results = list[object]()
     began = cluster.now
     assert member.frontend is not None
     member.frontend.execute(cluster.make_state.write(key, value), lambda result, _: results.append(result))

@@ -77,7 +77,8 @@ def flip(disk: SimDisk, text: bytes) -> None:
 def test_every_flipped_byte_before_the_anchor_is_repaired_and_none_after_it(monkeypatch, segment_bytes, continues):
     monkeypatch.setattr(journal_module, "SEGMENT_BYTES", segment_bytes)
     whole, journal = written(continues=continues)
-    anchor, wanted = read_anchor(whole, "j"), promises(journal, COVERED)
+    anchor = read_anchor(whole, "j")
+    wanted = promises(journal, COVERED)
     for number, name in enumerate(whole.names("j."), 1):
         for at in range(whole.files[name].size):
             disk = copy.deepcopy(whole)
@@ -105,7 +106,8 @@ def test_bad_sectors_are_not_mistaken_for_a_torn_write(monkeypatch, reaches_end,
     file.content[bad.start : bad.stop] = bytes(len(bad))
     if is_unreadable:
         monkeypatch.setattr(salvage, "BLOCK_BYTES", 16)
-        file.read_at, file.read = read_at, lambda: read_at(0, file.size)
+        file.read_at = read_at
+        file.read = lambda: read_at(0, file.size)
     assert reopened(disk, was_closed=False) == (None if reaches_end else promises(journal, COVERED))
 
 

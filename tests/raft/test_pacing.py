@@ -94,7 +94,9 @@ def test_only_a_saturated_leader_with_concurrent_requests_paces(
     governor = Governor(pacer, lambda: busy_share * leader.now)
     for _ in range(10):
         leader.now += 1.1 * WINDOW_S
-        pacer.rounds, pacer.most_entries, governor.overhead_s = 10, requests, 10 * round_cost_s
+        pacer.rounds = 10
+        pacer.most_entries = requests
+        governor.overhead_s = 10 * round_cost_s
         governor.tick()
     assert pacer.interval_s == pytest.approx(interval_s)
     leader.now += 1.1 * WINDOW_S
@@ -106,11 +108,13 @@ async def test_drivers_serve_commands_and_reads_in_paced_rounds(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, routine_no_ops: None
 ) -> None:
     monkeypatch.setattr(pacing, "SATURATED", 0.0)
-    acknowledged, while_paced = [0], []
+    acknowledged = [0]
+    while_paced = []
 
     async def client(driver) -> None:
         while len(while_paced) < 20:
-            before, term = max(acknowledged), driver.status().term
+            before = max(acknowledged)
+            term = driver.status().term
             assert await driver.barrier(timeout_s=30) >= before
             try:
                 acknowledged.append((await driver.propose(ROUTINE, timeout_s=30)).index)

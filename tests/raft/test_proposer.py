@@ -135,7 +135,8 @@ async def test_a_freed_slot_goes_to_the_next_command_that_still_waits(
 ) -> None:
     monkeypatch.setattr(proposer, "MAX_IN_FLIGHT", 1)
     driver = FakeDriver(lambda n: None if n == 1 else Outcome(n))
-    it, results = Proposer(driver, "m", 1), []
+    it = Proposer(driver, "m", 1)
+    results = []
     submissions = []
     for _ in range(4):
         submissions.append(it.submit(NoOp(), 5, results.append))

@@ -40,7 +40,8 @@ def others(world: Virtual, member: Member) -> list[str]:
 
 def quiet(world: Virtual, minutes: float, elections: int, writers: list[str]) -> None:
     """For `minutes`: at most `elections` new terms, and each of `writers` goes on writing (none given: as before)."""
-    before, began = max(world.terms()), world.now
+    before = max(world.terms())
+    began = world.now
     world.writers = set(writers) or world.writers
     world.run(60 * minutes)
     assert max(world.terms()) - before <= elections, f"terms rose from {before} to {max(world.terms())}"
@@ -144,7 +145,8 @@ def test_a_connected_majority_keeps_writing_despite_random_one_way_cuts(world: V
     rng = Random(world.rng.random())
     core = rng.sample(world.names, 3)
     free = [(a, b) for a in world.names for b in world.names if a != b and not {a, b} <= set(core)]
-    began, before = world.now, max(world.terms())
+    began = world.now
+    before = max(world.terms())
     world.writers = set(core)
     for _ in range(6):
         world.cut = {edge for edge in free if rng.random() < 0.5}
@@ -168,7 +170,8 @@ def test_a_member_that_was_cut_off_for_minutes_comes_back_unnoticed(world: Virtu
 def test_a_flapping_member_causes_no_election(world: Virtual) -> None:
     leader = world.settle()
     flapping, *rest = others(world, leader)
-    began, before = world.now, max(world.terms())
+    began = world.now
+    before = max(world.terms())
     world.writers = {leader.name, *rest}
     for _ in range(scaled(10, 30)):
         world.isolate(flapping)
@@ -247,7 +250,8 @@ def test_a_leader_hands_over_during_a_ten_second_disk_stall(world: Virtual) -> N
     world.run(5)
     world.writers = set(world.names)
     world.run(1)
-    leader.hangs, began = True, world.now
+    leader.hangs = True
+    began = world.now
     quiet(world, 10 / 60, 1, [])
     assert not leader.leads and any(world.members[name].leads for name in rest)
     for name in rest:

@@ -65,7 +65,8 @@ def confirm(sent: list[tuple[str, Message]], to: str = "acde") -> Confirm:
 
 # --- the leader -------------------------------------------------------------------------------------------------------
 def test_a_leader_answers_once_a_majority_has_confirmed_its_term(leader: Bench) -> None:
-    term, commit = leader.engine.term(), leader.engine.commit_index()
+    term = leader.engine.term()
+    commit = leader.engine.commit_index()
     assert not of(ReadIndexReply, leader.tell("c", ReadIndexRequest(term, 7)))
     told = asked(leader)
     question = confirm(leader.tick())
@@ -96,7 +97,8 @@ def test_a_request_during_a_round_waits_for_the_next(leader: Bench) -> None:
 
 
 def test_a_read_does_not_wait_for_entries_committed_after_its_request(leader: Bench) -> None:
-    term, commit = leader.engine.term(), leader.engine.commit_index()
+    term = leader.engine.term()
+    commit = leader.engine.commit_index()
     leader.tell("c", ReadIndexRequest(term, 7))
     question = confirm(leader.tick())
     leader.propose()
@@ -128,7 +130,8 @@ def test_the_requester_and_the_leader_are_a_majority_of_three_voters() -> None:
     bench = Bench()
     with patches.use_clock(lambda: bench.now):
         bench.start().lead()
-        term, commit = bench.engine.term(), bench.engine.commit_index()
+        term = bench.engine.term()
+        commit = bench.engine.commit_index()
         assert bench.tell("c", ReadIndexRequest(term, 7)) == [("c", ReadIndexReply(term, 7, commit))]
         assert not of(Confirm, bench.tick())
         assert bench.tell("c", ReadIndexRequest(term - 1, 8)) == [("c", ReadIndexReply(term, 8, 0))]
@@ -181,8 +184,10 @@ def test_a_round_asks_the_fastest_voters_first_and_the_rest_if_one_is_late(leade
 
 
 def test_a_leader_relies_on_the_round_of_a_follower_only_if_both_have_the_same_voters(leader: Bench) -> None:
-    term, commit = leader.engine.term(), leader.engine.commit_index()
-    same, other = digest_of(tuple(FIVE)), digest_of(tuple(FIVE[:4]))
+    term = leader.engine.term()
+    commit = leader.engine.commit_index()
+    same = digest_of(tuple(FIVE))
+    other = digest_of(tuple(FIVE[:4]))
     assert leader.tell("c", CommitIndexRequest(term, 7, same)) == [("c", ReadIndexReply(term, 7, commit))]
     assert not leader.tell("c", CommitIndexRequest(term, 8, other))
     confirm(leader.tick())
@@ -353,7 +358,8 @@ def test_a_follower_overlaps_read_requests_only_while_every_recent_reply_was_slo
 
 
 def test_a_reply_completes_earlier_reads_but_no_later_one(follower):
-    told, numbers = [], []
+    told = []
+    numbers = []
     for _ in range(3):
         told.append(asked(follower))
         numbers += [request.question for _, request in of(ReadIndexRequest, follower.tick())]
@@ -365,7 +371,8 @@ def test_a_reply_completes_earlier_reads_but_no_later_one(follower):
 
 def test_a_distant_leader_begins_a_round_while_earlier_ones_are_in_progress(leader):
     measured(leader, 0.1)
-    term, rounds = leader.engine.term(), []
+    term = leader.engine.term()
+    rounds = []
     for member in "cde":
         leader.tell(member, ReadIndexRequest(term, 7))
         rounds.append(confirm(leader.tick()).round)
@@ -376,8 +383,10 @@ def test_a_distant_leader_begins_a_round_while_earlier_ones_are_in_progress(lead
 
 def test_a_distant_follower_keeps_confirming_its_own_overlapping_rounds(one_of_five):
     measured(one_of_five, 0.1)
-    first, (first_reply, first_confirmed) = asked(one_of_five), own_round(one_of_five, to="cde")
-    second, (second_reply, second_confirmed) = asked(one_of_five), own_round(one_of_five, to="cde")
+    first = asked(one_of_five)
+    first_reply, first_confirmed = own_round(one_of_five, to="cde")
+    second = asked(one_of_five)
+    second_reply, second_confirmed = own_round(one_of_five, to="cde")
     assert not of(ReadIndexRequest, [sent for _ in range(4) for sent in one_of_five.tick()])
     for member, message in (("a", first_reply), ("a", second_reply), ("c", first_confirmed)):
         one_of_five.tell(member, message)

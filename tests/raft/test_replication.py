@@ -107,7 +107,8 @@ def test_a_commit_does_not_wait_for_a_slow_follower_that_forwarded_the_entry(lea
 def test_a_reader_is_sent_what_it_lacks_before_the_reply(leader: Bench) -> None:
     step(leader, ROUTINE)
     notified(leader, "de")
-    term, commit = leader.engine.term(), leader.engine.commit_index()
+    term = leader.engine.term()
+    commit = leader.engine.commit_index()
     leader.engine.followers_needed = 1  # so that the request is its own confirmation
     (_, entries), reply = leader.tell("a", ReadIndexRequest(term, 7))
     assert isinstance(entries, AppendEntries) and entries.commit_index == entries.entries[-1][1] == commit
@@ -167,7 +168,8 @@ def test_a_deferred_batch_is_bounded(leader: Bench) -> None:
 def test_a_leader_counts_its_own_copy_only_once_it_is_on_disk(leader: Bench) -> None:
     leader.propose()
     leader.replica.step()
-    batch, last = leader.replica.collect().batch, leader.replica.journal.last_index
+    batch = leader.replica.collect().batch
+    last = leader.replica.journal.last_index
     assert batch is not None
     for member in "de":
         leader.replica.receive(member, encode(AppendReply(leader.engine.term(), True, last - 1, last + 1)))
@@ -198,7 +200,9 @@ def test_routine_entries_are_applied_at_the_next_tick_unless_somebody_waits(foll
 
 
 def test_an_apply_batch_is_bounded_in_bytes(follower: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
-    command, sizes, apply_batch = stamped.command_of(ROUTINE, 5), list[int](), follower.machine.apply_batch
+    command = stamped.command_of(ROUTINE, 5)
+    sizes = list[int]()
+    apply_batch = follower.machine.apply_batch
     monkeypatch.setattr(replica, "MAX_APPLY_BYTES", 2 * len(command))
     monkeypatch.setattr(follower.machine, "apply_batch", lambda batch: sizes.append(len(batch)) or apply_batch(batch))
     follower.tell("a", AppendEntries(1, 6, 1, 0, [(command, index, 1) for index in range(2, 7)]))
@@ -208,7 +212,8 @@ def test_an_apply_batch_is_bounded_in_bytes(follower: Bench, monkeypatch: pytest
 
 def test_an_expensive_command_ends_its_apply_batch(follower: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
     short, long = (stamped.command_of(one, 5) for one in (ROUTINE, Envelope(PlanStep("p"))))
-    batches, apply_batch = [], follower.machine.apply_batch
+    batches = []
+    apply_batch = follower.machine.apply_batch
     monkeypatch.setattr(follower.machine, "apply_batch", lambda batch: batches.append(batch) or apply_batch(batch))
     log = [(command, index, 1) for index, command in enumerate([short, long, long, short, short], 2)]
     follower.tell("a", AppendEntries(1, 6, 1, 0, log))

@@ -76,7 +76,8 @@ def test_the_last_two_snapshots_are_kept(state: Path, folder: SnapshotFolder, tm
 def test_a_flipped_bit_anywhere_is_found(state: Path, folder: SnapshotFolder, tmp_path: Path) -> None:
     made = folder.make(str(state), 77, 5, CONFIGURED)
     path = Path(folder.name(made))
-    whole, target = path.read_bytes(), tmp_path / "back"
+    whole = path.read_bytes()
+    target = tmp_path / "back"
     for at in range(20, len(whole), 37):
         damaged = bytearray(whole)
         damaged[at] ^= 1 << (at % 8)
@@ -118,7 +119,8 @@ def test_snapshot_creation_can_be_aborted_between_blocks(state: Path, folder: Sn
     class Stop(Exception):
         pass
 
-    before, blocks = children(), iter(range(3))
+    before = children()
+    blocks = iter(range(3))
 
     def between() -> None:
         if next(blocks) == 2:
@@ -132,7 +134,8 @@ def test_snapshot_creation_can_be_aborted_between_blocks(state: Path, folder: Sn
 def test_a_large_snapshot_is_synced_incrementally(
     state: Path, folder: SnapshotFolder, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    sizes, real = [0], os.fdatasync
+    sizes = [0]
+    real = os.fdatasync
 
     def sync(fd: int) -> None:
         sizes.append(os.fstat(fd).st_size)
@@ -152,7 +155,8 @@ def children() -> set[str]:
 
 
 def test_the_compressor_process_has_low_priority_and_exits_after_use() -> None:
-    data, before = b"some state " * 10_000, children()
+    data = b"some state " * 10_000
+    before = children()
     with Deflater() as deflate:
         assert zlib.decompress(deflate(data)) == data and zlib.decompress(deflate(b"")) == b""
         assert os.getpriority(os.PRIO_PROCESS, deflate.process.pid) == os.getpriority(os.PRIO_PROCESS, 0) + NICE

@@ -29,7 +29,8 @@ class SlowFile:
     """A file whose syncs wait while its disk hangs."""
 
     def __init__(self, disk: SlowDisk, file: OsFile) -> None:
-        self._disk, self._file = disk, file
+        self._disk = disk
+        self._file = file
 
     def sync(self) -> None:
         self._disk.wait()
@@ -182,6 +183,7 @@ async def test_an_isolated_leader_steps_down_while_its_disk_hangs(stalls: Stalls
     await leader.driver.propose(command(b"0", 1), timeout_s=60)
     await hold_up(stalls, leader, 2, 0, leader)
     stalls.cluster.cut = {leader.name}
-    driver, began = leader.driver, trio.current_time()
+    driver = leader.driver
+    began = trio.current_time()
     await until(lambda: driver.status().role != "leader")
     assert_within(trio.current_time() - began, STALL_S * 0.7, "stepping down")

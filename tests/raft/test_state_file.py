@@ -29,7 +29,9 @@ from tests.support.raft.cluster import data_dir_in, quick_disk  # noqa: F401
 pytestmark = pytest.mark.slow
 
 PAGE = 4096
-COPY, REDO, STATE = "raft/checkpoint/state.db", "raft/checkpoint/redo", "state/state.db"
+COPY = "raft/checkpoint/state.db"
+REDO = "raft/checkpoint/redo"
+STATE = "state/state.db"
 
 
 @pytest.fixture(autouse=True)
@@ -51,7 +53,9 @@ class Member:
     """Begins as an earlier release leaves it, with a table of one row per page. `saved` has each checkpoint's rows."""
 
     def __init__(self, folder, rows=100):
-        self.folder, self.rng, self.path = folder, Random(1), data_dir_in(folder).state
+        self.folder = folder
+        self.rng = Random(1)
+        self.path = data_dir_in(folder).state
         with closing(database.open_state(str(self.path))) as db:
             db.executescript("CREATE TABLE t (id INTEGER PRIMARY KEY, value); UPDATE clock SET applied = 1; BEGIN")
             db.executemany("INSERT INTO t VALUES (?, ?)", [(row, b"row %05d " % row * 300) for row in range(rows)])
@@ -111,7 +115,9 @@ class Power:
     """Replaces fsync. Before each, it tries a start from what a power failure could leave of the member's files."""
 
     def __init__(self, member, seed, after_cut=lambda folder: None):
-        self.member, self.rng, self.cuts = member, Random(seed), 0
+        self.member = member
+        self.rng = Random(seed)
+        self.cuts = 0
         self.after_cut = after_cut
         self.synced = {path.stat().st_ino: path.read_bytes() for path in self.files()}
 
@@ -327,7 +333,8 @@ def test_random_work_causes_no_alarm_and_random_damage_is_never_saved(member, se
 
         def overflow_the_cache():
             def change():
-                first, count = rng.randrange(170), rng.randrange(40)
+                first = rng.randrange(170)
+                count = rng.randrange(40)
                 return f"REPLACE INTO t SELECT id + {first}, zeroblob({rng.randrange(5000)}) FROM t WHERE id < {count};"
 
             member.db.executescript(
@@ -453,12 +460,14 @@ def test_a_checkpoint_a_clean_stop_and_any_start_cost_the_same_at_ten_times_the_
             member.file.save()
             member.write(50)
             member.file.flush(0)
-            saving, folder = transferred() - before, member.killed()
+            saving = transferred() - before
+            folder = member.killed()
         member.folder, member.path = folder, folder / STATE
         before = transferred()
         member.run_and_stop(is_compared=False)
         start(folder)
         return saving + (transferred() - before)
 
-    small, large = cost(320), cost(3200)
+    small = cost(320)
+    large = cost(3200)
     assert all(large[name] < small[name] + BLOCK_BYTES for name in small) and len(small) == 2

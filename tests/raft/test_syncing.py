@@ -26,7 +26,9 @@ async def run(thread: SyncThread, step: Callable[[], object]) -> None:
 
 
 async def test_the_event_loop_runs_while_a_step_blocks() -> None:
-    thread, gate, turns = SyncThread(), threading.Event(), 0
+    thread = SyncThread()
+    gate = threading.Event()
+    turns = 0
     done = trio.Event()
 
     async def wait_for_it() -> None:
@@ -49,7 +51,8 @@ async def test_the_event_loop_runs_while_a_step_blocks() -> None:
 
 
 async def test_a_cancelled_wait_can_be_resumed() -> None:
-    thread, gate = SyncThread(), threading.Event()
+    thread = SyncThread()
+    gate = threading.Event()
     try:
         with trio.move_on_after(0.001) as first:
             await run(thread, lambda: gate.wait(60))
@@ -63,7 +66,8 @@ async def test_a_cancelled_wait_can_be_resumed() -> None:
 
 
 async def test_steps_run_in_one_separate_thread_and_their_errors_propagate() -> None:
-    thread, ran = SyncThread(), list[int]()
+    thread = SyncThread()
+    ran = list[int]()
 
     def fails() -> None:
         ran.append(threading.get_ident())
@@ -81,7 +85,8 @@ async def test_steps_run_in_one_separate_thread_and_their_errors_propagate() -> 
 
 async def test_closing_ends_the_thread_and_frees_its_descriptors() -> None:
     gc.collect()  # else what earlier tests left open may be closed meanwhile
-    files, threads = set(os.listdir("/proc/self/fd")), set(threading.enumerate())
+    files = set(os.listdir("/proc/self/fd"))
+    threads = set(threading.enumerate())
     thread = SyncThread()
     assert len(os.listdir("/proc/self/fd")) == len(files) + 2
     await run(thread, lambda: None)
@@ -92,7 +97,8 @@ async def test_closing_ends_the_thread_and_frees_its_descriptors() -> None:
 
 
 async def test_a_stuck_cancelled_step_does_not_block_close() -> None:
-    thread, gate = SyncThread(), threading.Event()
+    thread = SyncThread()
+    gate = threading.Event()
     with trio.move_on_after(0.01):
         await run(thread, lambda: gate.wait(60))
     thread.close()  # returns though the step is stuck

@@ -19,8 +19,10 @@ class Group:
     def __init__(self, zones: str, voters: str = "abcde", limit: int = 5) -> None:
         self.members = {name: Candidate(name, zone.strip(".")) for name, zone in zip("abcdefghi", zones, strict=False)}
         self.configuration = Configuration(tuple(voters), tuple(sorted(set(self.members) - set(voters))))
-        self.policy, self.limit = VoterPolicy(), limit
-        self.now_s, self.index = 0.0, 10_000
+        self.policy = VoterPolicy()
+        self.limit = limit
+        self.now_s = 0.0
+        self.index = 10_000
         self.dead = self.lagging = ""
 
     def run(self, seconds: float = 8.0) -> str:
@@ -56,7 +58,8 @@ class Group:
 
 def test_members_beyond_the_limit_join_without_a_vote_once_they_have_caught_up() -> None:
     group = Group(".......", "a", 3)
-    group.lagging, group.dead = "b", "c"
+    group.lagging = "b"
+    group.dead = "c"
     assert group.run() == "+d +e" and group.plan.in_place == set("adefg")
     group.limit = 0
     assert group.run() == "+f +g"
@@ -64,7 +67,8 @@ def test_members_beyond_the_limit_join_without_a_vote_once_they_have_caught_up()
 
 def test_a_failed_voter_is_demoted_first_and_does_not_take_its_vote_back() -> None:
     group = Group(".......")
-    group.dead, group.lagging = "b", "f"
+    group.dead = "b"
+    group.lagging = "f"
     assert group.run(REPLACE_AFTER_S - 1) == ""
     assert group.run() == "-b +g"
     group.dead = group.lagging = ""
@@ -102,7 +106,8 @@ def test_a_lower_limit_takes_the_votes_of_silent_members_first() -> None:
 )
 def test_a_drained_voter_is_replaced_unless_that_risks_the_quorum(zones: str, dead: str, steps: str) -> None:
     group = Group(zones)
-    group.members["e"], group.dead = group.members["e"]._replace(is_retiring=True), dead
+    group.members["e"] = group.members["e"]._replace(is_retiring=True)
+    group.dead = dead
     assert group.run() == steps
 
 

@@ -17,7 +17,9 @@ from raftmft.repository.storage.base import ObjectExists, StorageError
 from raftmft.repository.verify import verify
 from tests.support.repository.memory import CLUSTER_KEY, MemoryStorage, back_up, blobs, flipped, names, restored
 
-OLD, NEW, THIRD = "the old passphrase", "the new passphrase", "a third passphrase"
+OLD = "the old passphrase"
+NEW = "the new passphrase"
+THIRD = "a third passphrase"
 
 
 class NeverReplacing(MemoryStorage):

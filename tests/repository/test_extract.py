@@ -40,9 +40,12 @@ class Backup:
     """A state at the first feature level with the user alice, which `save` backs up to a directory."""
 
     def __init__(self, folder: Path) -> None:
-        self.folder, self.out, self.target = folder, folder / "out", folder / "target"
+        self.folder = folder
+        self.out = folder / "out"
+        self.target = folder / "target"
         self.chunks: dict[bytes, bytes] = {}
-        self._numbers, self._inodes = itertools.count(2), {b"": 1}
+        self._numbers = itertools.count(2)
+        self._inodes = {b"": 1}
         vault = with_new_key(b"")
         self._keys = ContentKeys()
         self._keys.go_by(content_keys(vault), encrypts=True)
@@ -70,7 +73,8 @@ class Backup:
         is_encrypted: bool = True,
     ) -> list[bytes]:
         """Adds an entry to alice's home and returns the ids of its chunks."""
-        room, stored = memoryview(bytearray(MAX_STORED)), {}
+        room = memoryview(bytearray(MAX_STORED))
+        stored = {}
         chunks = [content[at : at + CHUNK_SIZE] for at in range(0, len(content), CHUNK_SIZE)]
         for chunk in set(chunks):
             stored[chunk] = self._store(bytes(self._keys.encrypt(chunk, room)) if is_encrypted else chunk)

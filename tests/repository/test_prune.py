@@ -117,7 +117,8 @@ def test_a_clock_that_was_behind_does_not_displace_the_snapshot_of_an_earlier_da
 @pytest.mark.parametrize("incremental", [False, True])
 def test_diverged_snapshots_are_kept_until_they_are_forgotten(tmp_path: Path, incremental: bool) -> None:
     """The second snapshot is restored twice. The later cluster knows nothing of the one before it."""
-    first, second = History("id2", {"id1": 20}), History("id3", {"id1": 20})
+    first = History("id2", {"id1": 20})
+    second = History("id3", {"id1": 20})
     with closing(repository_in(new_storage(), tmp_path / "cache")) as repository:
 
         def made(hour: int, index: int, by: History) -> str:
@@ -172,7 +173,8 @@ def assert_all_restorable(storage: MemoryStorage, folder: Path, expected: list[s
 
 def at_call(storage: MemoryStorage, number: int, action: Callable[[], None], *, and_later: bool = False) -> list[int]:
     """Runs `action` before a call. The returned list is not empty once that has happened."""
-    counter, reached = itertools.count(), []
+    counter = itertools.count()
+    reached = []
 
     def before(operation: str, name: str) -> None:
         if (current := next(counter)) == number or (and_later and current > number):
@@ -186,7 +188,8 @@ def at_call(storage: MemoryStorage, number: int, action: Callable[[], None], *, 
 def test_a_prune_frees_what_a_dry_run_predicts(tmp_path: Path) -> None:
     storage = history(tmp_path)
     repository = repository_in(storage, tmp_path / "cache")
-    ids, before = snapshot_ids(repository), dict(storage.objects)
+    ids = snapshot_ids(repository)
+    before = dict(storage.objects)
     predicted = prune(repository, Keep(last=2), dry_run=True)
     assert storage.objects == before
     done = prune(repository, Keep(last=2))
@@ -275,10 +278,12 @@ def test_a_run_that_stalls_at_any_call_during_a_prune_leaves_no_damaged_snapshot
         with closing(repository_in(MemoryStorage(storage.objects))) as repository:
             prune(repository, Keep(last=1))
 
-    original, refused = history(tmp_path), 0
+    original = history(tmp_path)
+    refused = 0
     for number in itertools.count():
         storage = MemoryStorage(dict(original.objects))
-        reached, made = at_call(storage, number, overtake), []
+        reached = at_call(storage, number, overtake)
+        made = []
         with closing(repository_in(storage)) as repository:
             try:
                 made.append(back_up(repository, tmp_path, EVERYTHING, 9).id)
@@ -291,7 +296,8 @@ def test_a_run_that_stalls_at_any_call_during_a_prune_leaves_no_damaged_snapshot
 
 
 def test_packs_are_retired_before_the_fence_and_deleted_after_it(tmp_path: Path) -> None:
-    storage, fenced = history(tmp_path), set()
+    storage = history(tmp_path)
+    fenced = set()
 
     def check(operation: str, name: str) -> None:
         assert not (operation == "delete" and name.startswith("packs/")) or f"retired/{name[8:]}" in fenced
@@ -409,7 +415,10 @@ def test_an_incremental_prune_leaves_nothing_for_a_full_one(
 ) -> None:
     monkeypatch.setattr(pruning, "TINY_PACK_BYTES", tiny_bytes)
     monkeypatch.setattr(idlists, "MAX_ROOT_IDS", 2)
-    storage, chance, numbers, keep = new_storage(), random.Random(tiny_bytes), set(), Keep(last=2, daily=2)
+    storage = new_storage()
+    chance = random.Random(tiny_bytes)
+    numbers = set()
+    keep = Keep(last=2, daily=2)
     for turn in range(16):
         start = chance.randrange(0, 100, 5)
         numbers = numbers - set(range(start, start + 15)) | set(range(start := turn * 10 % 120, start + 10))
@@ -428,10 +437,13 @@ def test_an_incremental_prune_leaves_nothing_for_a_full_one(
 def test_the_work_of_an_incremental_prune_does_not_grow_with_the_chunks(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    marked, costs, mark = [], [], Usage.mark
+    marked = []
+    costs = []
+    mark = Usage.mark
     monkeypatch.setattr(Usage, "mark", lambda usage, ids: marked.append(len(ids.ids)) or mark(usage, ids))
     for count in (300, 3000):
-        storage, cache = new_storage(), tmp_path / str(count)
+        storage = new_storage()
+        cache = tmp_path / str(count)
         with closing(repository_in(storage, cache)) as repository:
             for start in range(0, count, 100):
                 repository.write_pack(blobs(range(start, start + 100)).items())
@@ -461,7 +473,8 @@ def test_the_work_of_an_incremental_prune_does_not_grow_with_the_chunks(
     ],
 )
 def test_a_damaged_cache_makes_a_prune_delete_neither_more_nor_less(tmp_path: Path, damage: str) -> None:
-    storage, cache = history(tmp_path), tmp_path / "cache"
+    storage = history(tmp_path)
+    cache = tmp_path / "cache"
     kept = prune_incrementally(storage, cache, Keep()).kept[2:]
     with closing(sqlite3.connect(next(cache.glob("*.db")))) as db:
         db.executescript(damage)
@@ -472,7 +485,8 @@ def test_a_damaged_cache_makes_a_prune_delete_neither_more_nor_less(tmp_path: Pa
 
 @pytest.mark.usefixtures("no_tiny_packs")
 def test_an_incremental_prune_notices_that_a_settled_pack_is_lost(tmp_path: Path) -> None:
-    storage, cache = history(tmp_path), tmp_path / "cache"
+    storage = history(tmp_path)
+    cache = tmp_path / "cache"
     ids = prune_incrementally(storage, cache, Keep()).kept
     repository = repository_in(storage, cache)
     (place,) = repository.catalog.use(lambda cache: cache.places(list(blobs([50]))))

@@ -87,7 +87,8 @@ def test_the_location_and_the_passphrase_suffice_to_read_everything(tmp_path: Pa
 
 
 def test_an_unchanged_run_writes_only_its_snapshot(tmp_path: Path) -> None:
-    storage, chunks = new_storage(), blobs(range(3000))
+    storage = new_storage()
+    chunks = blobs(range(3000))
     back_up(repository_in(storage, tmp_path / "cache"), tmp_path, chunks)
     storage.calls.clear()
     back_up(repository_in(storage, tmp_path / "cache"), tmp_path, chunks, 1)
@@ -96,7 +97,8 @@ def test_an_unchanged_run_writes_only_its_snapshot(tmp_path: Path) -> None:
 
 
 def test_a_snapshot_is_not_written_if_a_pack_has_gone(tmp_path: Path) -> None:
-    storage, chunks = new_storage(), blobs(range(5))
+    storage = new_storage()
+    chunks = blobs(range(5))
 
     def lose_first_pack(operation: str, name: str) -> None:
         if operation == "put" and len(packs := names(storage, "packs/")) == 1:
@@ -129,7 +131,8 @@ def test_a_wrong_location_or_passphrase_gets_a_specific_error() -> None:
 
 
 def test_an_object_is_bound_to_its_name_and_its_repository(tmp_path: Path) -> None:
-    storage, chunks = new_storage(), blobs(range(3))
+    storage = new_storage()
+    chunks = blobs(range(3))
     repository = repository_in(storage, tmp_path / "cache")
     snapshot = back_up(repository, tmp_path, chunks)
     later = "2027" + snapshot.id[4:]
@@ -197,7 +200,9 @@ def test_the_snapshot_with_the_highest_index_is_selected_if_times_are_equal(tmp_
     ],
 )
 def test_a_damaged_cache_hides_neither_stored_nor_lost_blobs(tmp_path: Path, damage: str) -> None:
-    storage, kept, lost = new_storage(), blobs(range(300)), blobs(range(300, 600))
+    storage = new_storage()
+    kept = blobs(range(300))
+    lost = blobs(range(300, 600))
     with closing(repository_in(storage, tmp_path / "cache")) as repository:
         snapshot = back_up(repository, tmp_path, kept)
         before = set(storage.objects)
@@ -218,7 +223,8 @@ def test_a_damaged_cache_hides_neither_stored_nor_lost_blobs(tmp_path: Path, dam
 
 
 def test_an_append_only_repository_deletes_nothing_and_opens_with_few_reads(tmp_path: Path) -> None:
-    storage, runs = new_storage(), 100
+    storage = new_storage()
+    runs = 100
     with closing(repository_in(storage, tmp_path / "cache", append_only=True)) as repository:
         for hour in range(runs):
             back_up(repository, tmp_path, blobs([hour]), hour)
@@ -231,13 +237,15 @@ def test_an_append_only_repository_deletes_nothing_and_opens_with_few_reads(tmp_
 
 
 def test_the_packs_of_an_interrupted_run_are_found_without_an_index(tmp_path: Path) -> None:
-    storage, chunks = new_storage(), blobs(range(1000))
+    storage = new_storage()
+    chunks = blobs(range(1000))
     repository_in(storage, tmp_path / "one").write_pack(chunks.items())
     assert repository_in(storage, tmp_path / "other").lacking(list(chunks)) == []
 
 
 def test_a_reader_follows_a_prune_and_uses_other_copies(tmp_path: Path) -> None:
-    storage, chunks = new_storage(), blobs(range(3))
+    storage = new_storage()
+    chunks = blobs(range(3))
     writer = repository_in(storage, tmp_path / "cache")
     back_up(writer, tmp_path, blobs(range(30)))
     back_up(writer, tmp_path, chunks, 1)
@@ -278,7 +286,8 @@ def test_a_long_list_of_ids_changes_only_near_an_insertion(tmp_path: Path) -> No
 
 
 def test_loading_a_state_over_another_downloads_only_the_difference(tmp_path: Path) -> None:
-    storage, state = new_storage(), random.randbytes(300_000)
+    storage = new_storage()
+    state = random.randbytes(300_000)
     repository = repository_in(storage, tmp_path / "cache")
     older = back_up(repository, tmp_path, {}, state=state)
     newer = back_up(repository, tmp_path, {}, 1, state=flipped(state, 0)[:-100_000])

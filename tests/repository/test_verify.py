@@ -21,7 +21,8 @@ pytestmark = pytest.mark.slow
 def test_a_damaged_pack_is_reported_retired_and_replaced_by_the_next_run(tmp_path: Path, how: str) -> None:
     storage = new_storage()
     repository = repository_in(storage, tmp_path / "cache")
-    old, new = blobs(range(30)), blobs(range(200))
+    old = blobs(range(30))
+    new = blobs(range(200))
     back_up(repository, tmp_path, old)
     second = back_up(repository, tmp_path, new, 1)
     path = pack_with(repository, 100)

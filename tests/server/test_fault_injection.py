@@ -51,7 +51,8 @@ def test_a_fault_is_refused_if_the_cluster_could_not_tolerate_it(given, why):
 
 
 async def test_only_one_fault_runs_at_a_time_and_it_ends_automatically(nursery, autojump_clock):
-    handlers, refusals = {}, []
+    handlers = {}
+    refusals = []
 
     class Links(str):
         def handle(self, op, handler):

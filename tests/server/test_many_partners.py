@@ -42,7 +42,8 @@ from tests.support.node.features import attention_of, features_of
 
 pytestmark = pytest.mark.slow
 
-FEW, MANY = 20, 70
+FEW = 20
+MANY = 70
 ONE = many_partners.name_of(4)
 DAY_MS = 86_400_000
 
@@ -54,7 +55,9 @@ class Meter(trio.abc.Instrument):
     """
 
     def __init__(self, machine):
-        self._machine, self.costs, self.busiest = machine, {}, {}
+        self._machine = machine
+        self.costs = {}
+        self.busiest = {}
 
     def before_task_step(self, task=None):
         self._step = [0, 0]
@@ -74,7 +77,8 @@ class Meter(trio.abc.Instrument):
         self._machine._reload()  # filling a cache is part of the cost
         self._machine.apply_batch([])
         self._step, self._most, tracer = [0, 0], [0, 0], sys.gettrace()
-        self._statement, self._by_statement = "", Counter()
+        self._statement = ""
+        self._by_statement = Counter()
         self._machine._db.set_trace_callback(partial(setattr, self, "_statement"))
         trio.lowlevel.add_instrument(self)
         self._machine._db.set_progress_handler(self._instruction, 1)
@@ -166,7 +170,8 @@ async def reads(site, meter):
     for path in (f"{V1}/links", f"{V1}/users/{ONE}/api-keys", *(f"/panel/names?of={kind}" for kind in KINDS)):
         with meter(path):
             await others.get(path)
-    admin, site.caller = site.caller, Caller(f"admin token {ONE}", "manager")
+    admin = site.caller
+    site.caller = Caller(f"admin token {ONE}", "manager")
     for path in ("/users", "/groups"):
         with meter(f"{path} of a manager"):
             await site.do("GET", path)
@@ -174,7 +179,8 @@ async def reads(site, meter):
 
 
 async def status(site, meter):
-    machine, features = site.machine, features_of(site.state)
+    machine = site.machine
+    features = features_of(site.state)
     kinds = [one.checks for one in features.all() if one.checks is not None]
     with meter("checks of the configuration"):
         async with trio.open_nursery() as nursery:

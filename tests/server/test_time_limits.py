@@ -53,7 +53,8 @@ class Links:
     """The part of PeerLinks that BrokenLinks uses."""
 
     def __init__(self, cluster: Cluster, me: str) -> None:
-        self._cluster, self._me = cluster, me
+        self._cluster = cluster
+        self._me = me
         self.handlers: dict[str, links.Handler] = {}
         self.handle = self.handlers.__setitem__
 
@@ -80,7 +81,8 @@ class Node:
     """The parts of a node that decide about leadership, quorum and sessions, wired as in components.py."""
 
     def __init__(self, cluster: Cluster, me: str) -> None:
-        self.cluster, self.me = cluster, me
+        self.cluster = cluster
+        self.me = me
         self.machine = open_machine(":memory:")
         state = ReplicatedState(self.machine)
         replica = Replica(
@@ -132,7 +134,8 @@ class Cluster:
     """Three nodes. A node fails silently, which is the slowest case: no closed connection tells the others."""
 
     def __init__(self, nursery: trio.Nursery, seed: int) -> None:
-        self._nursery, self.rng = nursery, Random(seed)
+        self._nursery = nursery
+        self.rng = Random(seed)
         self._silent: dict[str, set[str]] = {"raft": set(), "gossip": set()}
         self.broken_at: dict[tuple[str, str], float] = {}
         """When packets from one member to another began to be lost. That stops TCP in both directions."""
@@ -248,7 +251,8 @@ async def test_the_sessions_of_a_dead_member_expire_after_three_seconds(role: st
 @pytest.mark.parametrize("protocol", ["raft", "gossip"])
 async def test_sessions_do_not_expire_while_either_raft_or_gossip_reaches_their_member(protocol: str) -> None:
     async with running(0) as cluster:
-        leader, node = cluster.one("leader"), cluster.one("follower")
+        leader = cluster.one("leader")
+        node = cluster.one("follower")
         await node.log_in()
         cluster.cut_off(node, (protocol,))
         await trio.sleep(10)
@@ -277,7 +281,8 @@ async def test_no_request_fails_when_one_link_fails_in_one_direction(
         await trio.sleep(6)
         assert cluster.one("leader") is nodes[successor] and not any(node.sessions_ended for node in nodes)
         assert leader.driver.status().term == term + bool(successor)
-        view, lost = nodes[source].view, nodes[target].me
+        view = nodes[source].view
+        lost = nodes[target].me
         await seconds_until(lambda: view.alive(lost))
         assert not view.reaches(lost) and view.reaches(nodes[3 - source - target].me)
 
@@ -285,7 +290,8 @@ async def test_no_request_fails_when_one_link_fails_in_one_direction(
 async def test_leadership_leaves_a_broken_link_while_writes_never_pause(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(globals(), "LATENCY_S", 0.02)
     async with running(0) as cluster, trio.open_nursery() as writers:
-        leader, lost = cluster.one("leader"), cluster.one("follower")
+        leader = cluster.one("leader")
+        lost = cluster.one("follower")
         lost.membership.set_load(Load(sessions=1))
         await trio.sleep(2)
         cluster.broken_at[leader.me, lost.me] = trio.current_time()
@@ -299,7 +305,8 @@ async def test_leadership_leaves_a_broken_link_while_writes_never_pause(monkeypa
 
 async def test_leadership_stays_if_no_voter_reaches_more_members() -> None:
     async with running(0) as cluster:
-        leader, lost = cluster.one("leader"), cluster.one("follower")
+        leader = cluster.one("leader")
+        lost = cluster.one("follower")
         lost.membership.set_load(Load(sessions=1))
         await trio.sleep(2)
         cluster.broken_at[leader.me, lost.me] = trio.current_time()
@@ -312,7 +319,8 @@ async def test_leadership_stays_if_no_voter_reaches_more_members() -> None:
 
 def mirror(member: chunk_cluster.Member, store: SegmentStore) -> None:
     """Stores a full chunk on a real disk for each one that the member has in memory, and drops both together."""
-    drop, stored = member.disk.drop, {}
+    drop = member.disk.drop
+    stored = {}
     for chunk_id in member.disk.index.ids():
         data = blake3(chunk_id).digest(MIB)
         full_id = blake3(data).digest()

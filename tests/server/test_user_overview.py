@@ -130,7 +130,8 @@ async def test_a_new_user_does_not_inherit_the_problems_of_a_removed_one(site):
         hold=True,
         actions=(await site.do("GET", "/rules/p00001-other"))["actions"],
     )
-    session, kinds = site.login("acme"), {"failed-events", "pending-files"}
+    session = site.login("acme")
+    kinds = {"failed-events", "pending-files"}
     for name in (b"b.txt", b"b.exe"):
         begun = site.ok(c.BeginUpload(session, (b"inbox", name), create=True))
         site.ok(

@@ -24,7 +24,8 @@ def summary(reports: list[Report]) -> str:
         f"{sum(r.faults.total() for r in reports)} faults"
     ]
     for name in sorted(set().union(*(r.coverage for r in reports))):
-        total, seen = sum(r.coverage[name] for r in reports), sum(bool(r.coverage[name]) for r in reports)
+        total = sum(r.coverage[name] for r in reports)
+        seen = sum(bool(r.coverage[name]) for r in reports)
         lines.append(f"  {name}: {total}, in {seen} of {count} seeds ({seen / count:.0%})")
     faults: Counter[str] = sum((r.faults for r in reports), Counter())
     lines.append("  faults: " + ", ".join(f"{name} {number}" for name, number in sorted(faults.items())))

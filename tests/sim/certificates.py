@@ -46,7 +46,10 @@ class Member:
     """One member. It is also the Epoch of its own components."""
 
     def __init__(self, world: World, name: str, files: certs.CertificateFiles, specs: tuple[c.MemberSpec, ...]) -> None:
-        self.world, self.name, self.files, self.error_ms = world, name, files, 0
+        self.world = world
+        self.name = name
+        self.files = files
+        self.error_ms = 0
         self.state = state = ReplicatedState(open_machine(":memory:"))
         self.roster = Roster(Seed("files", CLUSTER, name, specs, 3, "", "00", "00"), state, lambda _: None)
         self.me = hello.LocalIdentity.load(name, CLUSTER, files, self.roster.endorsed)
@@ -88,7 +91,10 @@ class World:
     """Three members, a removed host and a host whose certificate is revoked. The first clock may be wrong."""
 
     def __init__(self, folder: Path, seed: int) -> None:
-        self.folder, self.random, self.now_ms, self.log = folder, random.Random(seed), START_MS, list[Entry]()
+        self.folder = folder
+        self.random = random.Random(seed)
+        self.now_ms = START_MS
+        self.log = list[Entry]()
         self.level = RELEASE_0_4 if seed % 3 == 2 else RELEASE_0_5
         created = utc(START_MS + ERRORS_MS[(seed + 4) % len(ERRORS_MS)])
         authority = certs.make_authority("files", now=created)
@@ -197,7 +203,8 @@ class World:
                 assert not await _links(host, member.roster.directory, member), f"an old key of {name} opened a link"
 
     def _is_valid(self, issued: certs.Issued, for_days: int = 0) -> bool:
-        now, until = utc(self.now_ms), utc(self.now_ms + for_days * DAY_MS)
+        now = utc(self.now_ms)
+        until = utc(self.now_ms + for_days * DAY_MS)
         return certs.begins_at(issued.certificate) <= now and until < certs.expires_at(issued.certificate)
 
     def _write(self, name: str, authority: certs.Issued, issued: certs.Issued) -> certs.CertificateFiles:

@@ -30,7 +30,8 @@ class Clients:
     """All clients, and the history of what they did."""
 
     def __init__(self, cluster: Cluster, count: int = 5) -> None:
-        self.cluster, self.count = cluster, count
+        self.cluster = cluster
+        self.count = count
         self.history: list[Operation] = []
         self.writes = self.open = 0
         self.stopped = False
@@ -90,7 +91,9 @@ class Clients:
         cluster = self.cluster
         assert member.frontend is not None
         cluster.proposed += 1
-        number, key, called = cluster.proposed, self._key(), cluster.now
+        number = cluster.proposed
+        key = self._key()
+        called = cluster.now
         self.writes += 1
         self.open += 1
 
@@ -132,7 +135,8 @@ class Clients:
         """One read behind the barrier, of any register if no `key` is given; `then(answered)` at its end."""
         cluster = self.cluster
         assert member.frontend is not None
-        key, called = self._key() if key is None else key, cluster.now
+        key = self._key() if key is None else key
+        called = cluster.now
         self.open += 1
 
         def done(value: int | None) -> None:
@@ -154,7 +158,9 @@ class Client:
     """Asks, waits for the answer, thinks, asks again."""
 
     def __init__(self, clients: Clients, name: str) -> None:
-        self.clients, self.cluster, self.name = clients, clients.cluster, name
+        self.clients = clients
+        self.cluster = clients.cluster
+        self.name = name
         self._host: Member | None = None
         self._life = 0
 

@@ -45,8 +45,11 @@ class Cluster(World):
         is_leased: bool = False,
     ) -> None:
         super().__init__(seed)
-        self.loss, self.repeat, self.skip_barrier = loss, repeat, skip_barrier
-        self.late, self.late_by_s = 0.05, 0.4
+        self.loss = loss
+        self.repeat = repeat
+        self.skip_barrier = skip_barrier
+        self.late = 0.05
+        self.late_by_s = 0.4
         self.sync_times_s: tuple[float, ...] = (0.0002, 0.0005, 0.004, 0.03)
         self.level_8_share = 0.75
         """How often a process knows that the cluster is at feature level 8. The others have not applied that yet."""
@@ -58,7 +61,8 @@ class Cluster(World):
         self.confirms_late = False
         """Rounds for reads take so long that writes are committed meanwhile."""
         self.lateness: Callable[[bytes], float] | None = None
-        self.timing, self.make_state = timing or Timing(), machine
+        self.timing = timing or Timing()
+        self.make_state = machine
         self.founders = [f"n{i}" for i in range(size)]
         self.names = [f"n{i}" for i in range(size + joiners)]
         # Who shall be a member (None: that never changes). Those removed are not cut off: they may disturb as they can.
@@ -171,9 +175,11 @@ class Cluster(World):
         for member in self.members.values():
             if member.replica is None:
                 continue
-            engine, journal = member.replica.engine, member.replica.journal
+            engine = member.replica.engine
+            journal = member.replica.journal
             founders = tuple(sorted(self.founders)) if member.name in self.founders else ()
-            index, last = 0, Configuration(founders)
+            index = 0
+            last = Configuration(founders)
             if journal.configurations:
                 index, command = journal.configurations[-1]
                 last = decode(command)

@@ -17,7 +17,8 @@ class SimFile:
     """`content` is what a reader sees; `durable` is what survives for certain."""
 
     def __init__(self, content: bytes) -> None:
-        self.content, self.durable = bytearray(content), bytes(content)
+        self.content = bytearray(content)
+        self.durable = bytes(content)
         self.fail_append = self.fail_sync = False
         self.syncs = 0
 

@@ -37,10 +37,12 @@ class Frontend:
     """One life of one member's node process."""
 
     def __init__(self, member: Member) -> None:
-        self.member, self.cluster = member, member.cluster
+        self.member = member
+        self.cluster = member.cluster
         self._boots = 0
         self._numbers: Numbers | None = None
-        self._barriers, self._timed_barriers = Barriers(), Barriers()
+        self._barriers = Barriers()
+        self._timed_barriers = Barriers()
         self._under_way = set[Barriers]()
         self._open: dict[object, Callable[[], None]] = {}
         self._boot()
@@ -52,7 +54,8 @@ class Frontend:
 
     def die(self) -> None:
         """The process is gone, and whoever waited sees his connection close."""
-        ends, self._open = list(self._open.values()), {}
+        ends = list(self._open.values())
+        self._open = {}
         for end in ends:
             end()
 
@@ -63,7 +66,9 @@ class Frontend:
         envelope = self._numbers.begin(command)
         token = object()
         self._open[token] = lambda: done(None, envelope.id)
-        numbers, deadline, attempts = self._numbers, self.cluster.now + OPERATION_LIMIT_S, Attempts()
+        numbers = self._numbers
+        deadline = self.cluster.now + OPERATION_LIMIT_S
+        attempts = Attempts()
 
         def attempt() -> None:
             left_s = deadline - self.cluster.now
@@ -192,7 +197,8 @@ class Frontend:
 
     def _ask_leader(self, ended: Callable[[int], None]) -> None:
         assert self.member.replica is not None
-        reads, asked_at = self.member.replica.reads, patches.monotonic()
+        reads = self.member.replica.reads
+        asked_at = patches.monotonic()
         reads.ask(ended)
         self.member.later(ROUND_S, lambda: reads.expire(asked_at))
         self.member.wake()

@@ -41,7 +41,8 @@ class Host(Member):
 
     def __init__(self, cluster: CheckedCluster, name: str) -> None:
         super().__init__(cluster, name)
-        self.record, self.continues_run = Record(), False
+        self.record = Record()
+        self.continues_run = False
         self.actions: set[Action] = set()
 
     def start(self) -> None:
@@ -107,7 +108,8 @@ class CheckedCluster(Cluster):
 
     def work(self, commands: int) -> None:
         """Has this many commands acknowledged, and lets every linked member learn of them."""
-        wanted, deadline = len(self.acknowledged) + commands, self.now + 120
+        wanted = len(self.acknowledged) + commands
+        deadline = self.now + 120
         while len(self.acknowledged) < wanted:
             assert self.now < deadline, "the cluster makes no progress"
             self.propose(self.rng.choice(self.running()).name)

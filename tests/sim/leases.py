@@ -26,10 +26,14 @@ class SimBoard:
     """
 
     def __init__(self, member: Member) -> None:
-        self._member, self._cluster = member, member.cluster
-        self._rate, self._since, self._clock_then = 1.0, self._cluster.now, 1000.0 * len(self._cluster.members) + 1
+        self._member = member
+        self._cluster = member.cluster
+        self._rate = 1.0
+        self._since = self._cluster.now
+        self._clock_then = 1000.0 * len(self._cluster.members) + 1
         self._noted: list[tuple[int, int]] = []
-        self._expires_s, self._blocked = 0.0, set[int]()
+        self._expires_s = 0.0
+        self._blocked = set[int]()
 
     def clock(self) -> float:
         """The host's CLOCK_BOOTTIME."""
@@ -37,7 +41,9 @@ class SimBoard:
 
     def set_rate(self, rate: float) -> None:
         """Changes the speed of the clock without a jump."""
-        self._clock_then, self._since, self._rate = self.clock(), self._cluster.now, rate
+        self._clock_then = self.clock()
+        self._since = self._cluster.now
+        self._rate = rate
 
     def may_read(self, key: int) -> bool:
         """Whether a worker would answer a read by itself. It does so even while its node is paused."""
@@ -71,15 +77,18 @@ class SimBoard:
         self.check()
 
     def clear(self) -> None:
-        self._noted, self._expires_s = [], 0.0
+        self._noted = []
+        self._expires_s = 0.0
 
 
 class LeaseFaults:
     """Faults for the Nemesis of a leased cluster."""
 
     def __init__(self, patterns: Patterns) -> None:
-        self.patterns, self.clients = patterns, patterns.clients
-        self.cluster, self.rng = patterns.cluster, patterns.rng
+        self.patterns = patterns
+        self.clients = patterns.clients
+        self.cluster = patterns.cluster
+        self.rng = patterns.rng
 
     def drift(self) -> bool:
         """Every lease clock takes another speed."""
@@ -95,7 +104,8 @@ class LeaseFaults:
         return True
 
     def _set_mode(self, value: int) -> None:
-        cluster, hosts = self.cluster, self.clients.ready_hosts()
+        cluster = self.cluster
+        hosts = self.clients.ready_hosts()
 
         def ended(*_: object) -> None:
             if value == 2:
@@ -118,7 +128,8 @@ class LeaseFaults:
         """The leader hands over to a follower, which is asked to write. Another follower, or the leader itself, is cut
         off with its lease.
         """
-        cluster, leader = self.cluster, self.cluster.leader()
+        cluster = self.cluster
+        leader = self.cluster.leader()
         if leader is None or leader.replica is None or not leader.replica.engine.holders:
             return False
         others = [host for host in self.clients.ready_hosts() if host is not leader]
@@ -150,7 +161,8 @@ class LeaseFaults:
         return True
 
     def _cut_off(self, member: Member) -> None:
-        cluster, ways = self.cluster, self.patterns.around(member)
+        cluster = self.cluster
+        ways = self.patterns.around(member)
         if not cluster.is_healed:
             cluster.cut_ways |= ways
             cluster.note(f"{member.name} is cut off with its lease")

@@ -33,7 +33,9 @@ class LogDamage:
     """The faults. Each returns whether it has happened."""
 
     def __init__(self, patterns: Patterns) -> None:
-        self.patterns, self.cluster, self.rng = patterns, patterns.cluster, patterns.cluster.rng
+        self.patterns = patterns
+        self.cluster = patterns.cluster
+        self.rng = patterns.cluster.rng
 
     def at_start(self) -> bool:
         """A member writes its anchor, runs on, and is found damaged after a power failure."""
@@ -69,7 +71,8 @@ class LogDamage:
         """A member rewrites its journal amid other faults. The bytes stay intact, so that it may crash meanwhile."""
         if (member := self._choose()) is None:
             return False
-        journal, compaction = member.replica.journal, member.replica.compaction
+        journal = member.replica.journal
+        compaction = member.replica.compaction
         for part, _ in journal.durable_segments()[:1]:
             part.damage = "simulated"
         if not any(compaction.repair(index) for index in (member.state.applied, compaction.latest_index)):

@@ -43,7 +43,8 @@ class MemoryMachine:
         self.applied = entry.index
         if self._on_entry:
             self._on_entry(entry)
-        command_id, command = entry.envelope.id, entry.envelope.command
+        command_id = entry.envelope.id
+        command = entry.envelope.command
         if isinstance(command, c.MemberBoot):
             epoch, nonce = self.epochs.get(command.member, (0, b""))
             if nonce != command.nonce:

@@ -25,7 +25,8 @@ if TYPE_CHECKING:
     from tests.sim.cluster import Cluster
 
 HAND_OVER_EVERY_S = 0.25
-PACE_INTERVALS_S, PACE_CHANGE_SHARE = (0.0, 0.001, 0.01, 0.05), 0.1
+PACE_INTERVALS_S = (0.0, 0.001, 0.01, 0.05)
+PACE_CHANGE_SHARE = 0.1
 """Instead of the Governor, this share of the ticks chooses one of these intervals."""
 CAUGHT_UP_ENTRIES = 5
 
@@ -52,7 +53,8 @@ class Watched:
     """A state machine whose every outcome is shown to the cluster's checkers."""
 
     def __init__(self, member: Member, state: State) -> None:
-        self._member, self._state = member, state
+        self._member = member
+        self._state = state
         self._last = state.applied
 
     def load(self, data: bytes) -> None:
@@ -79,7 +81,9 @@ class Member:
     """A host. `life` is raised by whatever ends its process, so that what belonged to an earlier one does nothing."""
 
     def __init__(self, cluster: Cluster, name: str) -> None:
-        self.cluster, self.name, self.disk = cluster, name, SimDisk()
+        self.cluster = cluster
+        self.name = name
+        self.disk = SimDisk()
         self.replica: Replica | None = None
         self.state: State = cluster.make_state()
         self.snapshots = Snapshots(self)
@@ -99,7 +103,8 @@ class Member:
     def start(self) -> None:
         """The process begins, with what is on the disk."""
         assert self.replica is None and not self.is_lost
-        cluster, life = self.cluster, self.life
+        cluster = self.cluster
+        life = self.life
         self.was_started = True
         self.mend_disk()
         journal = SimJournal("journal", disk=self.disk)
@@ -117,13 +122,16 @@ class Member:
             wall_ms=self._wall_ms,
             snapshots=self.snapshots.held,
         )
-        self.syncing, self._woken, self.stall_s = None, False, 0.0
+        self.syncing = None
+        self._woken = False
+        self.stall_s = 0.0
         is_at_level_8 = cluster.rng.random() < cluster.level_8_share
         self.replica.reads.may_confirm_itself = lambda: is_at_level_8
         if self.replica.reads._last_asked % 2:  # a random number
             self.replica.reads._window = WideWindow()
         if cluster.is_leased:
-            self.replica.lease.host, self.replica.lease.clock = self.board, self.board.clock
+            self.replica.lease.host = self.board
+            self.replica.lease.clock = self.board.clock
         self.frontend = Frontend(self)
         self._voter_duties = VoterDuties(cluster, cluster.voting, self.replica) if cluster.voting else None
         for other in cluster.members.values():
@@ -192,7 +200,10 @@ class Member:
         self.cluster.note(f"{self.name} {how}")
         self.life += 1
         self.board.clear()  # the workers end with their node
-        self.replica, self.syncing, frontend, self.frontend = None, None, self.frontend, None
+        self.replica = None
+        self.syncing = None
+        frontend = self.frontend
+        self.frontend = None
         for other in self.cluster.members.values():
             if other.replica is not None:
                 other.replica.disconnected(self.name)
@@ -243,7 +254,8 @@ class Member:
     # --- as the driver does ------------------------------------------------------------------------------------------
     def round(self, life: int) -> None:
         """Tick or step, collect, send, sync."""
-        replica, cluster = self.replica, self.cluster
+        replica = self.replica
+        cluster = self.cluster
         if life != self.life or replica is None or self.syncing is not None or cluster.now < self.paused_until:
             return
         replica.table.expire(cluster.now)
@@ -276,7 +288,8 @@ class Member:
 
     def hurry(self) -> None:
         """What needs no round, also beside a sync."""
-        replica, life = self.replica, self.life
+        replica = self.replica
+        life = self.life
         if replica is not None:
             self._release(replica.hurry())
         if replica is not None and life == self.life:

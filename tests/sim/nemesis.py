@@ -25,7 +25,9 @@ class Nemesis:
     """Draws faults until it is told to stop. A fault that finds nothing to do does not count."""
 
     def __init__(self, cluster: Cluster, clients: Clients) -> None:
-        self.cluster, self.clients, self.rng = cluster, clients, cluster.rng
+        self.cluster = cluster
+        self.clients = clients
+        self.rng = cluster.rng
         self.patterns = Patterns(cluster, clients)
         self.done: Counter[str] = Counter()
         self.stopped = False
@@ -177,7 +179,8 @@ class Nemesis:
 
     def expire(self) -> bool:
         """The leader holds one for dead, rightly or not: its epoch is over."""
-        leader, member = self.cluster.leader(), self._any()
+        leader = self.cluster.leader()
+        member = self._any()
         if leader is None or leader.frontend is None or member is None or not leader.state.epoch(member.name):
             return False
         if member is not leader and member.frontend is not None and member.frontend.is_ready:
@@ -195,7 +198,8 @@ class Nemesis:
 
     # --- network -----------------------------------------------------------------------------------------------------
     def _for_a_while(self, ways: set[tuple[str, str]], what: str) -> bool:
-        cluster, seconds = self.cluster, self.rng.choice((0.3, 1.2, 2.5, 6.0))
+        cluster = self.cluster
+        seconds = self.rng.choice((0.3, 1.2, 2.5, 6.0))
         cluster.cut_ways |= ways
         cluster.note(f"{what} for {seconds} s")
 
@@ -256,7 +260,8 @@ class Nemesis:
         cluster.note(f"{cluster.late:.0%} of the messages come up to {cluster.late_by_s} s late")
 
         def over() -> None:
-            cluster.late, cluster.late_by_s = 0.05, 0.4
+            cluster.late = 0.05
+            cluster.late_by_s = 0.4
 
         cluster.after(self.rng.uniform(0.5, 4.0), over)
         return True

@@ -21,7 +21,9 @@ class OldAcks:
     """
 
     def __init__(self, patterns: Patterns) -> None:
-        self.patterns, self.cluster, self.rng = patterns, patterns.cluster, patterns.rng
+        self.patterns = patterns
+        self.cluster = patterns.cluster
+        self.rng = patterns.rng
         self._kept: list[bytes] = []
 
     def begin(self) -> bool:
@@ -33,7 +35,8 @@ class OldAcks:
         friends = [m for m in voters if m.replica is not None and m is not leader]
         if len(voters) < 5 or len(friends) < 4:
             return False
-        friend, pair_cut = self.rng.choice(friends), self.patterns.around(leader)
+        friend = self.rng.choice(friends)
+        pair_cut = self.patterns.around(leader)
         pair_cut |= self.patterns.around(friend)
         pair_cut.discard((leader.name, friend.name))
         friend.on_leave = lambda out: self._keep(leader, out)
@@ -69,7 +72,8 @@ class OldAcks:
         self.cluster.after(1.2, lambda: self._arrive(leader, friend))
 
     def _arrive(self, leader: Member, friend: Member) -> None:
-        replica, cluster = leader.replica, self.cluster
+        replica = leader.replica
+        cluster = self.cluster
         if replica is None or replica.engine.state() != LEADER or leader.frontend is None:
             return
         if not leader.frontend.is_ready:

@@ -17,7 +17,9 @@ class Patterns:
     """Plays, and the small steps that they and the Nemesis share."""
 
     def __init__(self, cluster: Cluster, clients: Clients) -> None:
-        self.cluster, self.clients, self.rng = cluster, clients, cluster.rng
+        self.cluster = cluster
+        self.clients = clients
+        self.rng = cluster.rng
         self.is_replacing = False
         self._hunting_until = 0.0
         self.playing_until = 0.0
@@ -60,7 +62,9 @@ class Patterns:
         leader = self.cluster.leader()
         if leader is None or leader.frontend is None or not leader.frontend.is_ready:
             return False
-        cluster, ways, life = self.cluster, self.around(leader), leader.life
+        cluster = self.cluster
+        ways = self.around(leader)
+        life = leader.life
         cluster.cut_ways |= ways
         cluster.note(f"{leader.name} is cut off amid a burst")
         self.clients.burst(leader)
@@ -81,7 +85,8 @@ class Patterns:
         """The leader hands over and is at once cut off together with a follower. Neither learns of the new term for a
         while, and both are asked for what the others write.
         """
-        cluster, leader = self.cluster, self.cluster.leader()
+        cluster = self.cluster
+        leader = self.cluster.leader()
         if leader is None or leader.replica is None or len(leader.replica.engine.configuration.voters) < 5:
             return False
         engine = leader.replica.engine
@@ -162,7 +167,8 @@ class Patterns:
         """For a while candidacies and first words of leaders come late, so that rivals stand in one term; and whoever
         has sent a vote loses power at once, and is soon back, in the same term.
         """
-        cluster, leader = self.cluster, self.cluster.leader()
+        cluster = self.cluster
+        leader = self.cluster.leader()
         if leader is None or cluster.lateness is not None:
             return False
         cluster.note("voters are hunted")

@@ -25,7 +25,8 @@ def run_seed(seed: int, seconds: float) -> Report:
     taste = Random(f"quiet {seed}")
     cluster = Cluster(seed, taste.choice((3, 5)), loss=0.0, repeat=0.0)
     cluster.late = 0.0
-    clients, report = Clients(cluster, 3), Report(seed)
+    clients = Clients(cluster, 3)
+    report = Report(seed)
     with patches.use_clock(lambda: cluster.now):
         try:
             name = _play(cluster, clients, taste, seconds)
@@ -33,7 +34,8 @@ def run_seed(seed: int, seconds: float) -> Report:
         except Exception as error:
             report.failure = f"{type(error).__name__}: {error}"
             report.trace = [*cluster.trace, *traceback.format_exc().splitlines()[-12:]]
-    report.seconds, report.commands = cluster.now - cluster.started, clients.writes
+    report.seconds = cluster.now - cluster.started
+    report.commands = clients.writes
     report.reads = sum(not op.writes for op in clients.history)
     report.coverage["elections"] = max(0, len(cluster.leaders) - 1)
     report.fingerprint = cluster.fingerprint
@@ -46,7 +48,8 @@ def _play(cluster: Cluster, clients: Clients, taste: Random, seconds: float) -> 
     assert cluster.run(5.0, lambda: cluster.leader() is not None), "no leader at the start"
     clients.begin()
     cluster.run(3.0)
-    before, began = _highest_term(cluster), cluster.now
+    before = _highest_term(cluster)
+    began = cluster.now
     shapes: dict[str, Callable[[], None]] = {
         "deaf, mute or both": lambda: _isolate(cluster, taste),
         "bridge": lambda: _bridge(cluster, taste),
@@ -61,7 +64,8 @@ def _play(cluster: Cluster, clients: Clients, taste: Random, seconds: float) -> 
         written = len(cluster.acknowledged)
         cluster.run(WINDOW_S)
         assert len(cluster.acknowledged) > written, f"{name}: nothing was written for {WINDOW_S} s"
-        rise, most = _highest_term(cluster) - before, TERMS_A_MINUTE * max(1.0, (cluster.now - began) / 60)
+        rise = _highest_term(cluster) - before
+        most = TERMS_A_MINUTE * max(1.0, (cluster.now - began) / 60)
         assert rise <= most, f"{name}: {rise} terms in {cluster.now - began:.0f} s"
     cluster.heal()
     cluster.run(8.0)
@@ -90,7 +94,8 @@ def _isolate(cluster: Cluster, taste: Random) -> None:
 def _bridge(cluster: Cluster, taste: Random) -> None:
     middle, *rest = taste.sample(cluster.names, len(cluster.names))
     half = len(rest) // 2
-    left, right = rest[:half], rest[half:]
+    left = rest[:half]
+    right = rest[half:]
     cluster.cut_ways = {(a, b) for a in left for b in right} | {(b, a) for a in left for b in right}
     cluster.note(f"bridge over {middle}")
 

@@ -26,7 +26,9 @@ CLIENT_TURN_S = 0.001
 def running(seed: int, size: int) -> Iterator[Cluster]:
     """Yields a cluster at feature level 8 whose members are all ready, with a reliable network and fast disks."""
     cluster = Cluster(seed, size, loss=0.0, repeat=0.0)
-    cluster.late, cluster.sync_times_s, cluster.level_8_share = 0.0, (0.0005, 0.001), 1.0
+    cluster.late = 0.0
+    cluster.sync_times_s = (0.0005, 0.001)
+    cluster.level_8_share = 1.0
     with patches.use_clock(lambda: cluster.now), small_bounds():
         for member in cluster.members.values():
             member.start()
@@ -45,7 +47,8 @@ def await_ready(cluster: Cluster) -> None:
 
 def time_to_write_s(cluster: Cluster, clients: Clients, member: Member) -> float:
     """Writes through the member, and returns how long it took until that was acknowledged."""
-    began, ended = cluster.now, list[bool]()
+    began = cluster.now
+    ended = list[bool]()
     clients.write(member, "probe", ended.append)
     assert cluster.run(10.0, lambda: bool(ended)) and ended[0], f"a write through {member.name} failed"
     return cluster.now - began
@@ -54,7 +57,8 @@ def time_to_write_s(cluster: Cluster, clients: Clients, member: Member) -> float
 def survive_minorities(seed: int, size: int, rounds: int) -> None:
     """Takes away the largest possible minority several times, alternately with and without the leader."""
     with running(seed, size) as cluster:
-        rng, clients = cluster.rng, Clients(cluster)
+        rng = cluster.rng
+        clients = Clients(cluster)
         clients.begin()
         for number in range(rounds):
             cluster.run(0.3)
@@ -102,7 +106,8 @@ class Cost:
 def upload_cost(size: int, sessions: int, *, barriers: int = 2, seconds: float = 1.0) -> Cost:
     """Runs sessions on as many followers as possible. Each repeats `barriers` read barriers and one commit."""
     with running(0, size) as cluster:
-        leader, handled = cluster.leader(), Counter[str]()
+        leader = cluster.leader()
+        handled = Counter[str]()
         assert leader is not None
         followers = [member for member in cluster.members.values() if member is not leader]
         for member in cluster.members.values():
@@ -121,7 +126,9 @@ class _Session:
 
     def __init__(self, cluster: Cluster, member: Member, barriers: int) -> None:
         assert member.frontend is not None
-        self._cluster, self._frontend, self._barriers = cluster, member.frontend, barriers
+        self._cluster = cluster
+        self._frontend = member.frontend
+        self._barriers = barriers
         self._requests = 0
 
     def go_on(self, *_: object) -> None:

@@ -19,7 +19,9 @@ from tests.sim.machine import MemoryState, SqliteState
 from tests.sim.nemesis import Nemesis
 from tests.sim.voters import Voting
 
-SECONDS, COMMANDS, FAULTS = 60.0, 500, 10
+SECONDS = 60.0
+COMMANDS = 500
+FAULTS = 10
 MAX_SECONDS = 240.0
 SMALL = {
     (outcome_cache, "MAX_KEPT"): 16,
@@ -89,7 +91,8 @@ def run_seed(seed: int, seconds: float = SECONDS, *, verbose: bool = False) -> R
         except Exception as error:
             report.failure = f"{type(error).__name__}: {error}"
             report.trace = [*cluster.trace, *traceback.format_exc().splitlines()[-12:]]
-    report.seconds, report.commands = cluster.now - cluster.started, clients.writes
+    report.seconds = cluster.now - cluster.started
+    report.commands = clients.writes
     report.reads = sum(not op.writes for op in clients.history)
     report.faults, report.fingerprint = nemesis.done, cluster.fingerprint
     report.coverage = cluster.coverage

@@ -45,7 +45,8 @@ class Snapshots:
 
     def restore(self, base_index: int, last_index: int) -> None:
         """At start: fills an empty state from the newest one that can be read and that the journal goes on from."""
-        member, self.busy = self.member, False
+        member = self.member
+        self.busy = False
         self.held = [snapshot for snapshot in self.held if snapshot.index <= last_index]
         if member.state.applied:
             return
@@ -62,13 +63,15 @@ class Snapshots:
         member = self.member
         if self.busy or member.replica is None:
             return
-        compaction, rng = member.replica.compaction, member.cluster.rng
+        compaction = member.replica.compaction
+        rng = member.cluster.rng
         if compaction.offered is not None:
             self.busy = True
             member.later(rng.choice((0.05, 0.3, 2.0)), self._fetch)
         elif compaction.is_due():
             self.busy = True
-            index, data = member.state.applied, member.state.save()
+            index = member.state.applied
+            data = member.state.save()
             member.later(rng.choice((0.01, 0.2, 1.0)), lambda: self._copied(index, data))
 
     def _copied(self, index: int, data: bytes) -> None:
@@ -90,14 +93,16 @@ class Snapshots:
         self.member.cluster.coverage["snapshots"] += 1
 
     def _fetch(self) -> None:
-        member, cluster = self.member, self.member.cluster
+        member = self.member
+        cluster = self.member.cluster
         replica = member.replica
         assert replica is not None
         self.busy = False
         offered = replica.compaction.offered
         if offered is None:
             return
-        source, offer = cluster.members[offered[0]], offered[1]
+        source = cluster.members[offered[0]]
+        offer = offered[1]
         found = [snapshot for snapshot in source.snapshots.held if snapshot.root == offer.root]
         if not found or source.replica is None or cluster.cuts(source.name, member.name):
             return

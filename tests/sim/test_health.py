@@ -30,7 +30,8 @@ def working_voters(observer: Host) -> set[str]:
 @pytest.mark.parametrize("sync_s", [0.3, 1.0, 3.0, HUNG])
 def test_a_slow_leader_hands_over_once_within_ten_seconds(sync_s: float, is_idle: bool) -> None:
     with judged_cluster(1, is_idle=is_idle) as cluster:
-        others, elections = followers(cluster), len(cluster.leaders)
+        others = followers(cluster)
+        elections = len(cluster.leaders)
         cluster.leading_host().sync_s = sync_s
         cluster.run(9.0)
         assert all(cluster.commits(host, 0.1) for host in others)
@@ -56,7 +57,8 @@ def test_a_slow_member_gets_the_lead_neither_by_transfer_nor_by_election() -> No
 
 def test_a_slow_member_leads_if_only_it_has_the_whole_log() -> None:
     with judged_cluster(3, is_idle=True) as cluster:
-        leader, (slow, outdated) = cluster.leading_host(), followers(cluster)
+        leader = cluster.leading_host()
+        slow, outdated = followers(cluster)
         slow.sync_s = 0.3
         cluster.run(10.0)
         outdated.crash(power=False)

@@ -66,7 +66,8 @@ def _by_trying_all(history: list[Operation]) -> bool:
         for order in permutations(happened):
             if any(later.returned < op.called for at, op in enumerate(order) for later in order[at + 1 :]):
                 continue
-            value, fits = 0, True
+            value = 0
+            fits = True
             for op in order:
                 if op.writes:
                     value = op.value
@@ -79,7 +80,8 @@ def _by_trying_all(history: list[Operation]) -> bool:
 
 
 def test_the_checker_agrees_with_a_brute_force_search() -> None:
-    rng, bad = Random(1), 0
+    rng = Random(1)
+    bad = 0
     for _ in range(600):
         history: list[Operation] = []
         for number in range(1, rng.randrange(3, 7)):
@@ -94,7 +96,10 @@ def test_the_checker_agrees_with_a_brute_force_search() -> None:
 
 
 def test_a_long_history_is_checked_quickly_and_one_late_wrong_result_is_found() -> None:
-    rng, history, value, now = Random(2), [], 0, 0.0
+    rng = Random(2)
+    history = []
+    value = 0
+    now = 0.0
     for number in range(1, 2001):
         now += 1
         if rng.random() < 0.5:

@@ -21,7 +21,8 @@ def test_64_members_serve_while_any_31_are_down(seed: int) -> None:
 @pytest.mark.parametrize("size", [3, 9])
 def test_followers_that_stop_silently_delay_one_commit_by_about_a_tick(size: int) -> None:
     with scale.running(0, size) as cluster:
-        leader, clients = cluster.leader(), Clients(cluster)
+        leader = cluster.leader()
+        clients = Clients(cluster)
         assert leader is not None
         clients.stopped = True  # no reads follow the writes
         cluster.run(0.5)
@@ -48,7 +49,9 @@ def test_a_commit_costs_the_messages_of_a_majority() -> None:
 
 def test_a_read_costs_the_leader_of_nine_one_request_and_one_reply() -> None:
     with scale.running(0, 9) as cluster:
-        leader, handled, values = cluster.leader(), list[object](), list[int | None]()
+        leader = cluster.leader()
+        handled = list[object]()
+        values = list[int | None]()
         assert leader is not None
         cluster.run(0.5)
         for member in cluster.members.values():

@@ -22,12 +22,14 @@ class TwoMajorities:
     """Gives up whenever the cluster does not do its part in time: other faults go on meanwhile."""
 
     def __init__(self, patterns: Patterns) -> None:
-        self.patterns, self.cluster = patterns, patterns.cluster
+        self.patterns = patterns
+        self.cluster = patterns.cluster
         self._cut: set[tuple[str, str]] = set()
 
     def begin(self) -> bool:
         """False if the cluster is not fit for it now."""
-        cluster, leader = self.cluster, self.cluster.leader()
+        cluster = self.cluster
+        leader = self.cluster.leader()
         if cluster.listed is None or leader is None or not cluster.is_settled():
             return False
         if cluster.now < self.patterns.playing_until:
@@ -48,7 +50,8 @@ class TwoMajorities:
             self.cluster.after(0.01, lambda: self._when(holds, then, left_s - 0.01))
 
     def _add_fifth(self, four: set[str], fifth: str) -> None:
-        cluster, leader = self.cluster, self.cluster.leader()
+        cluster = self.cluster
+        leader = self.cluster.leader()
         if leader is None or leader.name not in four:
             return
         # The fifth cannot catch up, and so does not vote, before all the others know that it is to learn.

@@ -32,10 +32,12 @@ class Host(Member):
 
     def start(self) -> None:
         """Also starts the gossip and the measurements."""
-        cluster, stall_s = self.cluster, self.cluster.timing.stall_s
+        cluster = self.cluster
+        stall_s = self.cluster.timing.stall_s
         self.assessment, self._gaps = Assessment(), GapMeter()
         self._judge, self._meter, self._pauses = HealthJudge(stall_s), SyncMeter(stall_s), PauseMeter()
-        self._last_sync, self._probe_began_s = (-math.inf, 0.0), math.inf
+        self._last_sync = (-math.inf, 0.0)
+        self._probe_began_s = math.inf
         self._gossip = Membership(self.name, incarnation=int(cluster.now * 1000), chance=Random(cluster.rng.random()))
         super().start()
         self._tick_gossip()
@@ -53,9 +55,11 @@ class Host(Member):
 
     def _sample(self, due_s: float) -> None:
         assert self.replica is not None
-        now, engine = self.cluster.now, self.replica.engine
+        now = self.cluster.now
+        engine = self.replica.engine
         if now - self._probe_began_s >= self.sync_s:
-            self._last_sync, self._probe_began_s = (now, self.sync_s), math.inf
+            self._last_sync = (now, self.sync_s)
+            self._probe_began_s = math.inf
         times = self._meter.sample(self._last_sync, max(self.replica.persisting_s, now - self._probe_began_s))
         if self._meter.is_probe_due(now):
             self._probe_began_s = min(self._probe_began_s, now)
@@ -105,7 +109,8 @@ class JudgedCluster(Cluster):
 
     def __init__(self, seed: int, size: int) -> None:
         super().__init__(seed, size, loss=0.0, repeat=0.0, joiners=1)
-        self.late, self.sync_times_s = 0.0, (0.0005, 0.004)
+        self.late = 0.0
+        self.sync_times_s = (0.0005, 0.004)
         self.hosts = {name: Host(self, name) for name in self.names}
         self.members.update(self.hosts)
         self.voting = _JudgedVoting(self)

@@ -20,7 +20,8 @@ class Voting:
     """The cluster's settings for the choice of voters, and the faults that change them."""
 
     def __init__(self, cluster: Cluster) -> None:
-        self._cluster, self.limit = cluster, 3
+        self._cluster = cluster
+        self.limit = 3
         self._changed: dict[str, Candidate] = {}
 
     def candidates(self, listed: set[str]) -> list[Candidate]:
@@ -47,8 +48,11 @@ class VoterDuties:
     """What LeaderDuties does about voters, in one process."""
 
     def __init__(self, cluster: Cluster, voting: Voting, replica: Replica) -> None:
-        self._cluster, self._voting, self._replica = cluster, voting, replica
-        self._policy, self._plan_at = VoterPolicy(replace_after_s=1.0, stable_s=0.5, probation_s=3.0), 0.0
+        self._cluster = cluster
+        self._voting = voting
+        self._replica = replica
+        self._policy = VoterPolicy(replace_after_s=1.0, stable_s=0.5, probation_s=3.0)
+        self._plan_at = 0.0
         self._commits: deque[tuple[float, int]] = deque()
         self._old_commit = self._checked_commit = 0
 
@@ -82,7 +86,8 @@ class VoterDuties:
     def _check_commit(self) -> None:
         """What this leader has just committed must be in the logs of a majority of the voters."""
         engine = self._replica.engine
-        index, term = engine.commit_index(), engine.term()
+        index = engine.commit_index()
+        term = engine.term()
         if index == self._checked_commit or engine.journal.term_at(index) != term:
             return
         self._checked_commit = index

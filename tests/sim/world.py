@@ -15,7 +15,9 @@ class World:
     """Events by time. Everything random is drawn from `rng`, in the order of the events, so nothing else may decide."""
 
     def __init__(self, seed: int) -> None:
-        self.seed, self.rng, self.now = seed, Random(seed), 1000.0
+        self.seed = seed
+        self.rng = Random(seed)
+        self.now = 1000.0
         self.started = self.now
         self.trace: deque[str] = deque(maxlen=TRACE_LINES)
         self.fingerprint = 0

@@ -15,7 +15,8 @@ from xml.etree import ElementTree
 from tests.support import tiers
 from tests.support.clients.scenarios import CLIENTS, LIBRARIES, SCENARIOS
 
-LIMIT_S, LONG_LIMIT_S = 1800, 7200
+LIMIT_S = 1800
+LONG_LIMIT_S = 7200
 MODULES = ("scenarios", "special_features", "mounts", "mount_syncs", "backup_programs")
 
 

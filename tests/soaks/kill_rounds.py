@@ -36,7 +36,8 @@ class Uploader(threading.Thread):
 
     def __init__(self, cluster: Cluster, node: str, files: list[Path], folder: str) -> None:
         super().__init__()
-        self.files, self.folder = files, folder
+        self.files = files
+        self.folder = folder
         self._command = cluster.sftp_command(node)
         self.acknowledged: list[Path] = []
         self.begun = threading.Event()
@@ -132,7 +133,8 @@ def victims(cluster: Cluster, kind: str) -> list[str]:
 
 def run_round(cluster: Cluster, kind: str, seed: int, folder: Path) -> Found:
     """Clients put files through every node; at a random file the victims are killed, and started again."""
-    rng, here = random.Random(f"{kind} {seed}"), f"{kind}{seed}"
+    rng = random.Random(f"{kind} {seed}")
+    here = f"{kind}{seed}"
     files = make_files(folder / here, seed, tiers.scaled(FILES // 2, FILES))
     cluster.sftp(cluster.names[0], f"mkdir {here}\n" + "".join(f"mkdir {here}/{name}\n" for name in cluster.names))
     uploaders = [Uploader(cluster, name, files, f"{here}/{name}") for name in cluster.names]

@@ -36,15 +36,21 @@ class Partner:
     """Uses one node at a time. Each round uploads a file, reads a populated one, and deletes another."""
 
     def __init__(self, cluster, files, seed):
-        self.cluster, self.local = cluster, cluster.folder.parent
+        self.cluster = cluster
+        self.local = cluster.folder.parent
         self.numbers = iter(random.Random(seed).sample(range(files), min(files, 100_000)))
-        self.node, self.in_round, self.stop = "n1", Lock(), Event()
-        self.uploaded, self.longest_s = {}, 0
+        self.node = "n1"
+        self.in_round = Lock()
+        self.stop = Event()
+        self.uploaded = {}
+        self.longest_s = 0
 
     def run(self):
         while not self.stop.wait(0.5):
-            read, deleted = next(self.numbers), next(self.numbers)
-            name, content = f"new{read}", os.urandom(100_000 if read % 2 else 1000)
+            read = next(self.numbers)
+            deleted = next(self.numbers)
+            name = f"new{read}"
+            content = os.urandom(100_000 if read % 2 else 1000)
             (self.local / "sent").write_bytes(content)
             with self.in_round:
                 began = time.monotonic()
@@ -96,7 +102,8 @@ def start(site, name):
 
 
 def run(cluster, files, seed):
-    site, began = Site(cluster), time.monotonic()
+    site = Site(cluster)
+    began = time.monotonic()
     release = RELEASES[seed % len(RELEASES)]
 
     def report(step):
@@ -115,7 +122,8 @@ def run(cluster, files, seed):
         site.start(*cluster.names)
     report(f"{VERSIONS[release]} serves {files:,} files")
     overhead_before = overhead("n1")
-    partner, chance = Partner(cluster, files, seed), random.Random(seed)
+    partner = Partner(cluster, files, seed)
+    chance = random.Random(seed)
     with ThreadPoolExecutor() as pool:
         client = pool.submit(partner.run)
         try:

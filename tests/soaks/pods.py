@@ -41,8 +41,11 @@ exec setpriv --bounding-set -all --no-new-privs --pdeathsig KILL "$@" node --aut
 
 class Pods:
     def __init__(self, folder: Path, machines: Machines) -> None:
-        self.folder, self._machines, self.hosts = folder, machines, Hosts(folder)
-        self._numbers, self._secret = count(1), secrets.token_hex(32)
+        self.folder = folder
+        self._machines = machines
+        self.hosts = Hosts(folder)
+        self._numbers = count(1)
+        self._secret = secrets.token_hex(32)
         self.running: dict[int, tuple[subprocess.Popen, str, str]] = {}
         """Ordinal -> process, network namespace, address."""
         for name, text in {"hosts": "", "nsswitch.conf": "hosts: files\n", "host.conf": "multi on\n"}.items():
@@ -53,7 +56,8 @@ class Pods:
 
     def start(self, *ordinals: int) -> None:
         for ordinal in ordinals:
-            host, number = self[ordinal], next(self._numbers)
+            host = self[ordinal]
+            number = next(self._numbers)
             host.data_dir.parent.mkdir(exist_ok=True)
             namespace, address = self._machines.wire(f"pod{number}", number)
             with open(host.log, "ab") as log:
@@ -161,7 +165,8 @@ def stateful_set(folder: Path) -> Iterator[Pods]:
 def begin(pods: Pods, seed: int) -> str:
     """Three start in any order; one is killed as it makes one of its files, and started again. What happened."""
     dice = random.Random(seed)
-    order, victim = dice.sample(range(3), 3), dice.randrange(3)
+    order = dice.sample(range(3), 3)
+    victim = dice.randrange(3)
     file = dice.choice(["raftmft.toml", "keys", "keys/node.key", "seed.json", "started", "repair.mark"])
     pods.start(*order)
     deadline = time.monotonic() + 90

@@ -75,14 +75,17 @@ class Contents:
         rng = random.Random(7)
         self.files: list[tuple[Path, str]] = []
         for number in range(40):
-            data, path = rng.randbytes(SIZES[number % len(SIZES)]), folder / f"c{number}"
+            data = rng.randbytes(SIZES[number % len(SIZES)])
+            path = folder / f"c{number}"
             path.write_bytes(data)
             self.files.append((path, blake3(data).hexdigest()))
 
 
 def plan(folder: str, contents: Contents, rng: random.Random) -> list[Step]:
     """Operations in `folder`, each possible after those before it."""
-    steps, tree, count = [], dict[str, str | None](), 0
+    steps = []
+    tree = dict[str, str | None]()
+    count = 0
 
     def fresh(kind: str) -> str:
         nonlocal count
@@ -104,25 +107,29 @@ def plan(folder: str, contents: Contents, rng: random.Random) -> list[Step]:
             name = fresh("f") if kind == "put" else rng.choice(files)
             source, digest = rng.choice(contents.files)
             tree[name] = digest
-            command, record = f"put {source} {folder}/{name}", ("publish", name, digest)
+            command = f"put {source} {folder}/{name}"
+            record = ("publish", name, digest)
         elif kind in ("rename", "replace"):
             if len(files) < 2:
                 continue
             old = rng.choice(files)
             new = fresh("f") if kind == "rename" else rng.choice([path for path in files if path != old])
             tree[new] = tree.pop(old)
-            command, record = f"rename {folder}/{old} {folder}/{new}", ("rename", old, new)
+            command = f"rename {folder}/{old} {folder}/{new}"
+            record = ("rename", old, new)
         elif kind == "mkdir":
             name = fresh("d")
             tree[name] = None
-            command, record = f"mkdir {folder}/{name}", ("mkdir", name, None)
+            command = f"mkdir {folder}/{name}"
+            record = ("mkdir", name, None)
         else:
             names = files if kind == "remove" else empty
             if not names:
                 continue
             name = rng.choice(names)
             del tree[name]
-            command, record = f"{'rm' if kind == 'remove' else 'rmdir'} {folder}/{name}", (kind, name, None)
+            command = f"{'rm' if kind == 'remove' else 'rmdir'} {folder}/{name}"
+            record = (kind, name, None)
         steps.append(Step(command, dict(tree), record))
     return steps
 
@@ -132,7 +139,9 @@ class Client(threading.Thread):
 
     def __init__(self, cluster: Cluster, node: str, folder: str, steps: list[Step]) -> None:
         super().__init__()
-        self.folder, self.steps, self.acknowledged = folder, steps, 0
+        self.folder = folder
+        self.steps = steps
+        self.acknowledged = 0
         self._command = cluster.sftp_command(node)
 
     def run(self) -> None:
@@ -177,7 +186,8 @@ class Rounds:
     """Rounds on one cluster. `work` is a folder for what the clients need."""
 
     def __init__(self, cluster: PoweredCluster, work: Path) -> None:
-        self.cluster, self._work = cluster, work
+        self.cluster = cluster
+        self._work = work
         self._contents = Contents(work / "contents")
         self._count = self._seen_index = 0
 
@@ -187,7 +197,8 @@ class Rounds:
         """One round. `when` is called while clients work, and the cut comes when it returns; without it, after a
         random number of acknowledgements. Unless `is_cut`, all nodes are killed, and their disks keep their power.
         """
-        cluster, rng = self.cluster, random.Random(seed)
+        cluster = self.cluster
+        rng = random.Random(seed)
         self._count += 1
         folders = [(node, f"r{self._count}-{node}-{n}") for node in cluster.names for n in range(CLIENTS_PER_NODE)]
         cluster.sftp(cluster.names[0], "".join(f"mkdir {folder}\n" for _, folder in folders))
@@ -228,7 +239,8 @@ class Rounds:
         return [(audit.stdout + audit.stderr).decode()] if audit.returncode else damaged
 
     def _lost(self, clients: list[Client]) -> list[str]:
-        cluster, lost = self.cluster, []
+        cluster = self.cluster
+        lost = []
         trees = {node: self._trees(node, [client.folder for client in clients]) for node in cluster.names}
         for client in clients:
             seen = [trees[node][client.folder] for node in cluster.names]
@@ -247,7 +259,8 @@ class Rounds:
             lost.append("the audit logs of the nodes differ")
         have = Counter(map(_record, chains[0]))
         for client in clients:
-            must, may = client.records(), client.record_under_way()
+            must = client.records()
+            may = client.record_under_way()
             mine = Counter({record: n for record, n in have.items() if record[1].startswith(f"/{client.folder}/")})
             if missing := must - mine:
                 lost.append(f"the audit log lacks {next(iter(missing))} and {missing.total() - 1} more")
@@ -340,7 +353,8 @@ def while_one_is_installed(rounds: Rounds, rng: random.Random) -> None:
 
 def while_space_is_reclaimed(rounds: Rounds, rng: random.Random) -> None:
     """For a cluster with SWEEPING: some node has just dropped copies, whose space it gives back now."""
-    cluster, dropped = rounds.cluster, "nobody needs any more were deleted"
+    cluster = rounds.cluster
+    dropped = "nobody needs any more were deleted"
     refuse = cluster.folder / "refuse"
     for _ in range(rng.randint(1, MOST_SWEEPS)):
         before = [cluster.log(name).count(dropped) for name in cluster.names]
@@ -393,7 +407,8 @@ def main() -> int:
         parser.error(reason)
     sweeping = options.rounds if options.sweeping else options.rounds // 3
     small = 0 if options.sweeping else options.rounds // 3
-    acknowledged, lost = 0, 0
+    acknowledged = 0
+    lost = 0
     for bent, whens in (
         ("", [None] * (options.rounds - small - sweeping)),
         (SMALL_SNAPSHOTS, [(while_a_snapshot_is_made, while_one_is_installed)[n % 2] for n in range(small)]),

@@ -108,7 +108,9 @@ class Rounds:
     """Rounds on one cluster of three, which are left running and ready after each."""
 
     def __init__(self, cluster: Cluster, folder: Path, size: int = 64 * MIB) -> None:
-        self.cluster, self.folder, self.size = cluster, folder, size
+        self.cluster = cluster
+        self.folder = folder
+        self.size = size
         self.token = Path(cluster.about["admin_token_file"]).read_text().strip()
         self.watch = Watch(cluster)
         self.meters: list[Meter] = []
@@ -119,8 +121,11 @@ class Rounds:
 
     def run(self, seed: int, kind: str) -> Found:
         """One round."""
-        rng, begun = random.Random(f"{kind} {seed}"), time.monotonic()
-        name, folder, node = f"{kind}{seed}", f"d{kind}{seed}", rng.choice(self.cluster.names)
+        rng = random.Random(f"{kind} {seed}")
+        begun = time.monotonic()
+        name = f"{kind}{seed}"
+        folder = f"d{kind}{seed}"
+        node = rng.choice(self.cluster.names)
         kill_at = rng.randrange(1, self.size + self.size // 16)
         found = Found(kind, "", "", kill_at)
         new = rng.randbytes(self.size)
@@ -196,7 +201,8 @@ class Rounds:
 
     def _go_on(self, found: Found, truth: Truth, target: str) -> bool:
         """Continues, or puts again. True if the file is there."""
-        killed, is_measured = self.meters[0], False
+        killed = self.meters[0]
+        is_measured = False
         for found.tries in range(1, TRIES + 1):
             is_new = truth.old is None
             client = Client(
@@ -238,7 +244,8 @@ class Rounds:
         return True
 
     def _read_everywhere(self, found: Found, target: str, want: bytes) -> None:
-        digest, readers = blake3(want).digest(), []
+        digest = blake3(want).digest()
+        readers = []
         for node in self.cluster.names:
             reader = subprocess.Popen(
                 self.cluster.sftp_command(node),

@@ -18,7 +18,9 @@ from tests.soaks.client_table import LONG_LIMIT_S, outcome
 from tests.support import tiers
 from tests.support.clients.workflow_matrix import DESTINATIONS
 
-WORKFLOWS, DELIVERIES, READERS = "test_workflow_matrix", "test_delivery_matrix", "test_delivery_readers"
+WORKFLOWS = "test_workflow_matrix"
+DELIVERIES = "test_delivery_matrix"
+READERS = "test_delivery_readers"
 UPDATE_GUIDE = "--update-guide"
 
 

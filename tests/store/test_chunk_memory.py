@@ -9,7 +9,8 @@ from tests.support.peers.peer_nodes import until
 
 
 def test_a_buffer_is_never_reused_while_a_view_of_it_exists() -> None:
-    memory, chance = ChunkMemory(), random.Random(1)
+    memory = ChunkMemory()
+    chance = random.Random(1)
     held: list[tuple[int, memoryview]] = []
     for number in range(2000):
         view = memory.take()

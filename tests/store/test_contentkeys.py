@@ -12,7 +12,8 @@ from raftmft.errors import RaftmftError
 from raftmft.node.keys import vault
 from raftmft.store.contentkeys import WITH_GMAC_NONCES, ContentKeys, KeyUnknown
 
-OLD, NEW = b"o" * 32, b"n" * 32
+OLD = b"o" * 32
+NEW = b"n" * 32
 
 
 class Keys(ContentKeys):
@@ -39,7 +40,8 @@ def test_the_largest_chunk_may_be_stored() -> None:
 
 
 def test_a_new_key_encrypts_and_old_ones_still_decrypt() -> None:
-    before, both = keys(OLD).encrypt(b"content"), keys(OLD, NEW)
+    before = keys(OLD).encrypt(b"content")
+    both = keys(OLD, NEW)
     after = both.encrypt(b"content")
     assert before != after == keys(NEW).encrypt(b"content")
     assert both.decrypt(before, 7) == both.decrypt(after, 7) == b"content"

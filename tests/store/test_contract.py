@@ -22,7 +22,8 @@ class TestStore:
 
     @pytest.fixture(autouse=True)
     def _directory(self, tmp_path, monkeypatch):
-        self.path, self.monkeypatch = tmp_path / "chunks", monkeypatch
+        self.path = tmp_path / "chunks"
+        self.monkeypatch = monkeypatch
 
     def make(self):
         return SegmentStore(self.path, segment_size=self.SEGMENT_SIZE)
@@ -96,7 +97,8 @@ class TestStore:
         assert len(store) == 0
 
     def test_reading_a_wrong_location_raises_chunk_corrupt(self, store):
-        one, two = chunk(1), chunk(2)
+        one = chunk(1)
+        two = chunk(2)
         where = store.append(*one)
         store.append(*two)
         for wrong in (
@@ -157,7 +159,8 @@ class TestStore:
 
     def test_the_second_copy_of_a_chunk_is_used_when_the_first_is_dropped(self, store):
         chunk_id, data = chunk(5)
-        first, second = store.append(chunk_id, data), store.append(chunk_id, data)
+        first = store.append(chunk_id, data)
+        second = store.append(chunk_id, data)
         assert first != second and store.find(chunk_id) == first and len(store) == 2
         store.forget(chunk_id, first)
         assert store.find(chunk_id) == second and len(store) == 1
@@ -180,7 +183,8 @@ class TestStore:
         store.close()
 
     def test_a_chunk_larger_than_a_segment_has_one_to_itself(self, store):
-        big, small = chunk(1, 200_000), chunk(2, 10)
+        big = chunk(1, 200_000)
+        small = chunk(2, 10)
         assert store.append(*big).segment != store.append(*small).segment
         assert store.read(store.find(big[0]), big[0]) == big[1]
 

@@ -21,7 +21,8 @@ from raftmft.store.reader import SegmentReader
 from raftmft.store.writer import SegmentWriter
 from tests.support.store.chunks import chunk
 
-SYNCED, UNSYNCED = 6, 5
+SYNCED = 6
+UNSYNCED = 5
 SIZES = (1, 100, 3000, 17, 4096, 9000, 8, 5000, 60, 2500, 1)
 CHUNKS = [chunk(i, length) for i, length in enumerate(SIZES)]
 
@@ -50,7 +51,8 @@ def left_behind(directory, copy):
 def check_after(directory: Path, where: list[Location], synced: int = SYNCED) -> ChunkIndex:
     """Opens twice (by scanning, then by hint): all synced chunks are right, no chunk is served wrong."""
     for _ in range(2):
-        index, reader = ChunkIndex(directory), SegmentReader(directory)
+        index = ChunkIndex(directory)
+        reader = SegmentReader(directory)
         for n, (chunk_id, data) in enumerate(CHUNKS):
             location = index.get(chunk_id)
             assert location == where[n] or (n >= synced and location is None), f"chunk {n}"
@@ -184,7 +186,8 @@ def test_any_flipped_bit_is_noticed_before_a_chunk_is_served(left, position, bit
         content = bytearray(path.read_bytes())
         content[format.SEGMENT_HEADER + int(position * (end - format.SEGMENT_HEADER - 1))] ^= 1 << bit
         path.write_bytes(content)
-        index, reader = ChunkIndex(copied), SegmentReader(copied)
+        index = ChunkIndex(copied)
+        reader = SegmentReader(copied)
         wrong = 0
         for chunk_id, data in CHUNKS:
             location = index.get(chunk_id)
@@ -200,14 +203,12 @@ def test_any_flipped_bit_is_noticed_before_a_chunk_is_served(left, position, bit
 @pytest.mark.parametrize("bad", ["a record's header", "a record's data", "the segment's header", "the hint"])
 def test_a_read_error_loses_only_the_affected_chunks(left, monkeypatch, bad):
     directory, where, _ = left
-    pread, lost = (
-        os.pread,
-        {
-            "a record's header": where[1].offset - 5,
-            "a record's data": where[-2].offset + 1,
-            "the segment's header": 3,
-        }.get(bad, -1),
-    )
+    pread = os.pread
+    lost = {
+        "a record's header": where[1].offset - 5,
+        "a record's data": where[-2].offset + 1,
+        "the segment's header": 3,
+    }.get(bad, -1)
     losses = []
 
     def failing(fd, length, offset):

@@ -42,7 +42,8 @@ def test_direct_and_cached_appends_write_the_same_bytes(
     monkeypatch.setattr(os, "urandom", bytes)  # the salt
     if not is_supported:
         fail_direct_writes(monkeypatch, errno.EINVAL)
-    direct, cached = SegmentWriter(tmp_path, "direct"), SegmentWriter(tmp_path, "cached")
+    direct = SegmentWriter(tmp_path, "direct")
+    cached = SegmentWriter(tmp_path, "cached")
     for chunks, is_direct in batches:
         places = direct.append_some(chunks, is_direct=is_direct)
         assert [place[1:] for place in places] == [cached.append(*chunk)[1:] for chunk in chunks]

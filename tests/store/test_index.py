@@ -125,7 +125,8 @@ def test_adopting_a_segment_drops_chunks_that_did_not_reach_the_disk(tmp_path):
     """The index was told of a chunk whose data a failing disk lost; the adopted segment has it no more."""
     index = ChunkIndex(tmp_path)
     writer, where = written(tmp_path, close=False)
-    lost, kept = chunk(100), chunk(101)
+    lost = chunk(100)
+    kept = chunk(101)
     place = writer.append(*lost)
     for chunk_id, location in [(c[0], w) for c, w in zip(CHUNKS, where, strict=True)] + [(lost[0], place)]:
         index.add(chunk_id, location)

@@ -46,7 +46,8 @@ def test_acknowledged_chunks_survive_sigkill(tmp_path, acknowledgements):
     process.wait()
     said += [int(line) for line in process.stdout.read().split()]
     process.stdout.close()
-    index, reader = ChunkIndex(tmp_path), SegmentReader(tmp_path)
+    index = ChunkIndex(tmp_path)
+    reader = SegmentReader(tmp_path)
     assert not index.problems and not index.busy
     for n in range(said[-1]):
         chunk_id, data = chunk(n, 1 + n * 131 % 20_000)
@@ -144,7 +145,8 @@ def test_a_full_file_system_refuses_appends_until_space_is_freed(small_disk, res
     for n in more:
         store.append(*chunk(n, 20_000))
     store.close()
-    index, reader = ChunkIndex(small_disk / "chunks"), SegmentReader(small_disk / "chunks")
+    index = ChunkIndex(small_disk / "chunks")
+    reader = SegmentReader(small_disk / "chunks")
     assert {chunk(n, 20_000)[0] for n in more} <= set(index.ids())
     for chunk_id in index.ids():
         assert reader.read(index.get(chunk_id), chunk_id)

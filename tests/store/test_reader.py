@@ -47,8 +47,10 @@ def test_a_segment_that_is_being_read_is_not_closed_under_the_reading_thread(tmp
     writer.close()
     before = open_segments()
     reader = SegmentReader(tmp_path, open_segments_max=1)
-    reading, go = threading.Event(), threading.Event()
-    real, results = files.pread_all, []
+    reading = threading.Event()
+    go = threading.Event()
+    real = files.pread_all
+    results = []
 
     def slow(fd, length, offset):
         if threading.current_thread() is not threading.main_thread():
@@ -145,9 +147,11 @@ def test_a_damaged_record_is_refused_whatever_its_size(tmp_path, length, harm):
 def test_a_cached_read_returns_only_an_intact_chunk_and_never_waits(tmp_path, monkeypatch):
     writer = make(tmp_path, 1 << 20)
     (chunk_id, data), (large_id, large) = chunk(1, 900), chunk(2, MAX_ONE_READ + 1)
-    place, large_place = writer.append(chunk_id, data), writer.append(large_id, large)
+    place = writer.append(chunk_id, data)
+    large_place = writer.append(large_id, large)
     writer.close()
-    preadv, in_cache = os.preadv, [True]
+    preadv = os.preadv
+    in_cache = [True]
 
     def without_waiting(fd, buffers, offset, flags):  # not every file system supports the flag
         assert flags == 8
@@ -173,9 +177,11 @@ def test_a_cached_read_returns_only_an_intact_chunk_and_never_waits(tmp_path, mo
 
 
 def test_a_reader_does_not_keep_reserved_descriptors(tmp_path, monkeypatch):
-    writer, (chunk_id, data) = make(tmp_path, 1000), chunk(1, 900)
+    writer = make(tmp_path, 1000)
+    chunk_id, data = chunk(1, 900)
     location = writer.append(chunk_id, data)
     writer.close()
-    before, reader = open_segments(), SegmentReader(tmp_path)
+    before = open_segments()
+    reader = SegmentReader(tmp_path)
     leave_only_the_reserve(monkeypatch)
     assert reader.read(location, chunk_id) == data and open_segments() == before

@@ -91,7 +91,8 @@ def test_a_start_reclaims_dropped_copies_but_does_not_revisit_the_waste_around_h
 
 @pytest.mark.parametrize("punches", [True, False])
 def test_a_workers_chunk_is_kept_although_the_node_has_not_indexed_it_yet(tmp_path, punches):
-    store, worker = opened(tmp_path, punches=punches), SegmentWriter(tmp_path, "w", SEGMENT, reserve_bytes=0)
+    store = opened(tmp_path, punches=punches)
+    worker = SegmentWriter(tmp_path, "w", SEGMENT, reserve_bytes=0)
     chunks = [(c := chunk(n, 9000), worker.append(*c)) for n in range(40)]
     worker.close()
     *told, (late, place) = chunks
@@ -107,7 +108,8 @@ def test_a_workers_chunk_is_kept_although_the_node_has_not_indexed_it_yet(tmp_pa
 
 
 def test_a_dropped_chunk_does_not_reappear_when_its_writer_dies(tmp_path):
-    store, worker = opened(tmp_path), SegmentWriter(tmp_path, "w", SEGMENT, reserve_bytes=0)
+    store = opened(tmp_path)
+    worker = SegmentWriter(tmp_path, "w", SEGMENT, reserve_bytes=0)
     chunks = [(c := chunk(n, 9000), worker.append(*c)) for n in range(4)]
     for (chunk_id, _), location in chunks:
         store.index.add(chunk_id, location)
@@ -157,7 +159,9 @@ def test_a_damaged_chunk_is_reported_and_not_moved(tmp_path):
 def test_readers_find_every_chunk_at_any_moment(tmp_path, punches):
     store = opened(tmp_path, punches=punches)
     chunks = filled(store, [3000 + n % 7 * 4000 for n in range(400)])
-    lives, over, wrong = [c for n, (c, _) in enumerate(chunks) if n % 3 == 0], threading.Event(), []
+    lives = [c for n, (c, _) in enumerate(chunks) if n % 3 == 0]
+    over = threading.Event()
+    wrong = []
 
     def read(first):
         rounds = 0
@@ -250,7 +254,8 @@ def test_work_that_is_interrupted_is_finished_later(tmp_path):
         for n, ((chunk_id, _), place) in enumerate(chunks):
             if n % 4:
                 store.drop(chunk_id, place)
-        limit, is_over = 0, False
+        limit = 0
+        is_over = False
         while not is_over:
             limit += 1
             try:
@@ -303,7 +308,8 @@ def test_a_hint_that_finds_no_space_is_written_later(tmp_path, monkeypatch):
     chunks = filled(store, [50_000] * 19)
     for (chunk_id, _), place in chunks[3:12]:
         store.drop(chunk_id, place)
-    real, refusals = files.write_hint, []
+    real = files.write_hint
+    refusals = []
 
     def write_hint(directory, segment, hint):
         if not refusals:

@@ -113,7 +113,8 @@ def test_a_failed_fdatasync_breaks_the_writer_for_ever(tmp_path, disk):
 def test_a_failed_sync_is_reported_to_all_who_wait_for_it(tmp_path, disk):
     writer = make(tmp_path)
     writer.append(*chunk(1))
-    disk.hold, failed = threading.Event(), []
+    disk.hold = threading.Event()
+    failed = []
 
     def sync():
         try:
@@ -163,7 +164,8 @@ def test_short_writes_are_completed(tmp_path, monkeypatch):
 
 
 def test_two_writers_of_one_name_never_share_a_segment(tmp_path):
-    one, two = make(tmp_path), make(tmp_path)
+    one = make(tmp_path)
+    two = make(tmp_path)
     names = {w.append(*chunk(n)).segment for n, w in enumerate((one, two))}
     assert len(names) == 2
     for name in names:
@@ -261,7 +263,9 @@ def test_a_segment_never_takes_more_than_a_sixteenth_of_the_disk(tmp_path, monke
     real = os.statvfs(tmp_path)
 
     class Small:
-        f_frsize, f_blocks, f_bavail = real.f_frsize, 16 * 20_000 // real.f_frsize, real.f_bavail
+        f_frsize = real.f_frsize
+        f_blocks = 16 * 20_000 // real.f_frsize
+        f_bavail = real.f_bavail
 
     monkeypatch.setattr(os, "statvfs", lambda path: Small)
     writer = make(tmp_path, 256 << 20)
@@ -302,7 +306,8 @@ def test_segment_creation_fails_on_a_full_disk_and_succeeds_once_space_is_free(t
 
 
 def test_a_record_is_bound_to_its_segment_and_its_place():
-    codec, other = format.RecordCodec(b"s" * 16), format.RecordCodec(b"t" * 16)
+    codec = format.RecordCodec(b"s" * 16)
+    other = format.RecordCodec(b"t" * 16)
     head = codec.pack(bytes(32), 100, 800, 0)
     assert codec.parse(head, 800) == format.Record(bytes(32), 848, 100, 0)
     assert other.parse(head, 800) is None and codec.parse(head, 808) is None and codec.parse(head[:-1], 800) is None
@@ -328,7 +333,8 @@ def test_the_disk_layout_is_as_documented():
 
 
 def test_the_page_cache_is_prefilled_only_for_small_chunks(tmp_path, monkeypatch):
-    real, made = os.preadv, []
+    real = os.preadv
+    made = []
 
     def preadv(fd, buffers, offset):
         made.append((offset, done := real(fd, buffers, offset)))

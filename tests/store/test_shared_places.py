@@ -15,7 +15,8 @@ from raftmft.store.shared_places import SIZE_BYTES, WAYS, SharedPlaces
 from raftmft.store.table import ChunkTable
 from tests.support.store.chunks import chunk
 
-ID, PLACE = chunk(1, 10)[0], Location("w-000001.seg", 80, 10)
+ID = chunk(1, 10)[0]
+PLACE = Location("w-000001.seg", 80, 10)
 
 
 @pytest.fixture
@@ -26,7 +27,8 @@ def fd(tmp_path: Path) -> Iterator[int]:
 
 
 def test_the_shared_mapping_of_a_worker_reflects_index_changes(fd: int) -> None:
-    table, worker = ChunkTable(), SharedPlaces(fd)
+    table = ChunkTable()
+    worker = SharedPlaces(fd)
     table.on_added = SharedPlaces(fd).put
     assert worker.get(ID) is None
     table.add(ID, PLACE)
@@ -50,7 +52,8 @@ def test_a_half_written_entry_counts_as_missing(fd: int) -> None:
     places = SharedPlaces(fd)
     places.put(ID, *PLACE)
     whole = os.pread(fd, SIZE_BYTES, 0)
-    entry, name = whole.index(ID[2:8]), whole.index(PLACE.segment.encode())
+    entry = whole.index(ID[2:8])
+    name = whole.index(PLACE.segment.encode())
     for at in [*range(entry, entry + 20), *range(name, name + len(PLACE.segment) + 1)]:
         os.pwrite(fd, bytes([whole[at] ^ 1]), at)
         assert places.get(ID) is None

@@ -42,7 +42,8 @@ def small_buffer(monkeypatch):
 
 def calls_of(monkeypatch, owner, name):
     """Returns a list that collects the arguments of each call."""
-    calls, real = [], getattr(owner, name)
+    calls = []
+    real = getattr(owner, name)
     monkeypatch.setattr(owner, name, lambda *values, **named: calls.append(values) or real(*values, **named))
     return calls
 
@@ -55,16 +56,21 @@ def flip(path, at):
 
 @pytest.mark.parametrize("seed", range(3))
 def test_the_index_matches_a_model_through_merges_failed_writes_and_restarts(tmp_path, monkeypatch, seed):
-    chance, stored = random.Random(seed), index_files.IndexFiles(str(tmp_path))
+    chance = random.Random(seed)
+    stored = index_files.IndexFiles(str(tmp_path))
     monkeypatch.setattr(runs, "MAX_FILTERED", 4 * BUFFERED)
-    index, pwrite = checkpoints.StoredTable(stored), os.pwrite
+    index = checkpoints.StoredTable(stored)
+    pwrite = os.pwrite
     index.on_due = lambda: None
     model = {chance.choice([bytes(4), b"\xff" * 4, chance.randbytes(4)]) + chance.randbytes(28): [] for _ in range(150)}
-    offsets, ids = iter(range(80, 1 << 30, 8)), sorted(model)
+    offsets = iter(range(80, 1 << 30, 8))
+    ids = sorted(model)
 
     def change():
-        chunk_id, kind = chance.choice(ids), chance.random()
-        places, new = model[chunk_id], Location(f"w-{chance.randrange(9):06}.seg", next(offsets), chance.randint(1, 99))
+        chunk_id = chance.choice(ids)
+        kind = chance.random()
+        places = model[chunk_id]
+        new = Location(f"w-{chance.randrange(9):06}.seg", next(offsets), chance.randint(1, 99))
         if kind < 0.6 or not places:
             assert index.add(chunk_id, new) == (not places)
             places.append(new)
@@ -109,7 +115,9 @@ def store_under_cuts(tmp_path, monkeypatch, caplog):
     """Stores and drops chunks through checkpoints and a merge, and opens what each power cut leaves."""
     monkeypatch.setattr(checkpoints, "BUFFERED", 4)
     monkeypatch.setattr(writer, "PREALLOCATE_STEP", 4096)
-    store, durable, dropped = opened(tmp_path / "chunks"), set(), set()
+    store = opened(tmp_path / "chunks")
+    durable = set()
+    dropped = set()
 
     def check(left):
         with closing(opened(left)) as after:
@@ -204,7 +212,8 @@ def test_garbage_is_remembered_unless_an_earlier_version_may_have_used_it_again(
 
 
 def test_a_segment_that_has_disappeared_is_reported_as_a_loss_unless_it_was_reclaimed(tmp_path):
-    store, losses = opened(tmp_path), []
+    store = opened(tmp_path)
+    losses = []
     ((chunk_id, _), place), (_, other) = filled(store, [20]) + filled(store, [20], first=1)
     store.index.sync()
     store.drop(chunk_id, place)
@@ -282,8 +291,11 @@ def test_newly_stored_chunks_are_listed_until_their_check_is_durable(tmp_path, m
 
 def test_bytes_written_and_blocks_read_hardly_grow_and_deleting_shrinks_the_index(tmp_path, monkeypatch):
     monkeypatch.setattr(checkpoints, "BUFFERED", 64)
-    index, chance = ChunkIndex(tmp_path, persistent=True), random.Random(1)
-    writes, copies, per_chunk = calls_of(monkeypatch, files, "pwrite_all"), [], []
+    index = ChunkIndex(tmp_path, persistent=True)
+    chance = random.Random(1)
+    writes = calls_of(monkeypatch, files, "pwrite_all")
+    copies = []
+    per_chunk = []
     for size in (400, 4000):
         while len(copies) < size:
             copies.append((chance.randbytes(32), Location("w-000001.seg", 80 * len(copies), 20)))
@@ -345,7 +357,9 @@ def test_a_segment_takes_less_than_200_bytes_of_memory():
 
 
 async def test_the_keeper_writes_in_a_thread_and_stops_the_node_when_the_index_is_damaged(tmp_path, monkeypatch):
-    store, threads, fsync = SegmentStore(tmp_path, reserve_bytes=0), set(), os.fsync
+    store = SegmentStore(tmp_path, reserve_bytes=0)
+    threads = set()
+    fsync = os.fsync
     monkeypatch.setattr(os, "fsync", lambda fd: threads.add(threading.current_thread()) or fsync(fd))
 
     async def keep():

@@ -37,7 +37,8 @@ def store(folder: Path, *, finished: bool = True) -> tuple[SegmentStore, list[Co
 def walked(opened: SegmentStore, start: int = 0) -> list[Step]:
     """The steps through its only segment."""
     (segment,) = opened.index.segments.names
-    walker, steps = SegmentWalk(opened.index, opened.directory, segment, start), list[Step]()
+    walker = SegmentWalk(opened.index, opened.directory, segment, start)
+    steps = list[Step]()
     try:
         while not steps or steps[-1].end is not None:
             steps.append(walker.step())
@@ -101,7 +102,8 @@ def test_all_copies_of_a_segment_that_is_gone_are_bad(tmp_path: Path, hint_too: 
 
 def test_a_read_error_affects_only_one_copy(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     opened, where = store(tmp_path)
-    bad, real = where[2][1], os.preadv
+    bad = where[2][1]
+    real = os.preadv
 
     def preadv(fd: int, buffers: list[memoryview], offset: int) -> int:
         if offset <= bad.offset + 100_000 < offset + len(buffers[0]):
@@ -117,7 +119,9 @@ def test_a_file_system_without_direct_reads_is_read_and_its_pages_are_dropped(
 ) -> None:
     opened, where = store(tmp_path)
     flip(tmp_path, where[1][1])
-    real, refused, dropped = os.preadv, [], []
+    real = os.preadv
+    refused = []
+    dropped = []
 
     def preadv(fd: int, buffers: list[memoryview], offset: int) -> int:
         if not refused:

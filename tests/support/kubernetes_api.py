@@ -60,7 +60,8 @@ class Wanted:
 @contextmanager
 def stateful_set_api(account: Path, wanted: Wanted) -> Iterator[dict[str, str]]:
     """Writes the files of a service account, and yields the variables by which a pod finds the server."""
-    authority, tls = trustme.CA(), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    authority = trustme.CA()
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     authority.issue_cert("127.0.0.1").configure_cert(tls)
     authority.cert_pem.write_to_path(account / "ca.crt")
     (account / "token").write_text("the-token")

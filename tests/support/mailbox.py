@@ -59,7 +59,8 @@ class _Session(SMTP):
     def __init__(self, *arguments: Any, **more: Any) -> None:
         super().__init__(*arguments, **more)
         self.command_size_limits = defaultdict(lambda: self.line_length_limit)
-        self._is_counted, mailbox = True, self.event_handler
+        self._is_counted = True
+        mailbox = self.event_handler
         mailbox.connections += 1
         mailbox.most_connections = max(mailbox.most_connections, mailbox.connections)
 
@@ -84,7 +85,8 @@ class Mailbox:
     """
 
     def __init__(self, tls: str = "no") -> None:
-        self.tls, self.server = tls, ""
+        self.tls = tls
+        self.server = ""
         self.received: list[Received] = []
         self.seen: list[EmailMessage] = []
         self.asked: list[str] = []
@@ -93,7 +95,9 @@ class Mailbox:
         self.broken_mechanism = ""
         login_history.cache_clear()  # an earlier server may have had the same port
         self.access_tokens: set[str] = set()
-        self.has_utf8, self.connections, self.most_connections = True, 0, 0
+        self.has_utf8 = True
+        self.connections = 0
+        self.most_connections = 0
         self._taken: set[int] = set()
         self._arrived = threading.Condition()
 

@@ -51,7 +51,8 @@ FEATURES = Features(
 
 def teach(made: Machine) -> None:
     """Makes a machine of the present version one of the next, but for the levels that it knows."""
-    mkdir, remove = made._handlers[c.Mkdir], made._handlers[c.UserRemove]
+    mkdir = made._handlers[c.Mkdir]
+    remove = made._handlers[c.UserRemove]
 
     def mark(text: str) -> None:
         made._state.db.execute("INSERT INTO marks VALUES (?, ?)", (made._state.index, text))
@@ -67,7 +68,8 @@ def teach(made: Machine) -> None:
             mark(f"{command.name} went")
         return value
 
-    made._handlers[MarkedMkdir], made._handlers[c.UserRemove] = marked_mkdir, user_remove
+    made._handlers[MarkedMkdir] = marked_mkdir
+    made._handlers[c.UserRemove] = user_remove
 
 
 class NextMachine(Machine):

@@ -19,7 +19,8 @@ def forms(secret: bytes) -> set[bytes]:
 
 def where(folder: Path, secret: bytes) -> set[str]:
     """The files below a folder that hold the secret, in whatever form; also broken into lines, as in PEM."""
-    needles, found = forms(secret), set()
+    needles = forms(secret)
+    found = set()
     for path in folder.rglob("*"):
         if not path.is_file():
             continue

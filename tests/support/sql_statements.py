@@ -78,7 +78,8 @@ def extract() -> dict[str, str]:
     """Maps each candidate to its file and line."""
     found: dict[str, str] = {}
     for path in sorted(ROOT.rglob("*.py")):
-        source, name = path.read_text(), path.relative_to(ROOT.parent)
+        source = path.read_text()
+        name = path.relative_to(ROOT.parent)
         for node in strings_in(ast.parse(source)) if KEYWORD.search(source) else ():
             module = importlib.import_module(".".join(name.with_suffix("").parts))
             for sql in variants(text_of(node, vars(module))):

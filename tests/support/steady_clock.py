@@ -41,7 +41,8 @@ class SteadyClock(trio.abc.Clock):
     def current_time(self) -> float:
         real = time.monotonic()
         self._now += min(real - self._read_at, self._sleep_s + STEP_S)
-        self._read_at, self._sleep_s = real, 0.0
+        self._read_at = real
+        self._sleep_s = 0.0
         return self._now
 
     def deadline_to_sleep_time(self, deadline: float) -> float:

@@ -11,7 +11,9 @@ from raftmft.text.addresses import network_text, networks_text
 from raftmft.text.amounts import duration_of, duration_text, moment_of, size_of
 
 NOW = datetime(2026, 12, 21, 7, tzinfo=UTC)
-GIB, H, D = 1 << 30, 3600, 86_400
+GIB = 1 << 30
+H = 3600
+D = 86_400
 
 
 @pytest.mark.parametrize(

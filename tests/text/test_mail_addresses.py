@@ -4,7 +4,8 @@ import pytest
 
 from raftmft.text.mail_addresses import address_of, addresses_of, folded_address, is_address
 
-ANN, BOB = "ann@example.org", "bob@example.org"
+ANN = "ann@example.org"
+BOB = "bob@example.org"
 
 
 @pytest.mark.parametrize(

@@ -123,7 +123,8 @@ def test_mutated_commands_decode_to_a_valid_command_or_give_a_frame_error() -> N
         for _ in range(150):
             changed = bytearray(body)
             for _ in range(rng.randint(1, 3)):
-                how, at = rng.randrange(3), rng.randrange(len(changed))
+                how = rng.randrange(3)
+                at = rng.randrange(len(changed))
                 if how == 0:
                     changed[at] = rng.randrange(256)
                 elif how == 1:

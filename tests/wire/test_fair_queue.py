@@ -12,7 +12,8 @@ def join(queue: FairQueue, key: str, woken: list[Waiter]) -> Waiter:
 
 
 def test_turns_rotate_between_addresses():
-    queue, woken = FairQueue(1), []
+    queue = FairQueue(1)
+    woken = []
     for key in "aaaaabbc":
         join(queue, key, woken)
     for waiter in woken:
@@ -21,7 +22,8 @@ def test_turns_rotate_between_addresses():
 
 
 def test_a_full_queue_rejects_the_newest_waiter_of_the_busiest_address():
-    queue, woken = FairQueue(0, max_waiting=3), []
+    queue = FairQueue(0, max_waiting=3)
+    woken = []
     waiters = [join(queue, key, woken) for key in "aaabcd"]
     assert woken == [waiters[2], waiters[1], waiters[5]] and not any(waiter.has_place for waiter in woken)
 
@@ -32,7 +34,10 @@ def test_an_ipv6_network_is_one_address():
 
 
 def test_limits_apply_and_no_slot_leaks_when_clients_leave_at_random():
-    queue, woken, present, draw = FairQueue(4, 2, 6), [], [], random.Random(1)
+    queue = FairQueue(4, 2, 6)
+    woken = []
+    present = []
+    draw = random.Random(1)
     for _ in range(1000):
         if len(present) > draw.randrange(24):
             queue.leave(present.pop(draw.randrange(len(present))))

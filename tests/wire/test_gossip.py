@@ -67,7 +67,8 @@ class Net:
         return self.deliver(to, self.at[sender].encode(to, message))
 
     def deliver(self, to, datagram):
-        believed, queue = [], [(to, datagram)]
+        believed = []
+        queue = [(to, datagram)]
         while queue:
             assert len(queue) + len(believed) < 20, "they never stop answering one another"
             to, datagram = queue.pop(0)
@@ -94,7 +95,8 @@ def test_the_first_message_to_a_new_peer_is_lost_and_all_later_ones_are_accepted
 
 def test_both_members_may_send_their_first_message_at_once():
     net = Net()
-    first, second = net.at["a"].encode("b", PING), net.at["b"].encode("a", PING)
+    first = net.at["a"].encode("b", PING)
+    second = net.at["b"].encode("a", PING)
     net.deliver("b", first)
     net.deliver("a", second)
     assert net.send("a", "b") and net.send("b", "a")
@@ -103,7 +105,8 @@ def test_both_members_may_send_their_first_message_at_once():
 @pytest.mark.parametrize("lost", range(4))
 def test_the_next_ping_recovers_from_any_lost_handshake_datagram(lost):
     net = Net()
-    queue, n = [("b", net.at["a"].encode("b", PING))], 0
+    queue = [("b", net.at["a"].encode("b", PING))]
+    n = 0
     while queue:
         to, datagram = queue.pop(0)
         if n != lost:

@@ -8,7 +8,8 @@ from raftmft.wire.worker.lanes import CHUNKS, LOGINS, LOGOUTS, MAX_WAITING, Lane
 
 def test_a_full_queue_refuses_only_further_requests_and_keeps_its_order():
     sent = []
-    lanes, accepted = Lanes(sent.append), LOGINS.slots + LOGINS.max_waiting
+    lanes = Lanes(sent.append)
+    accepted = LOGINS.slots + LOGINS.max_waiting
     for number in range(accepted):
         lanes.send(LOGINS, number, b"%d" % number)
     with pytest.raises(NotApplied, match="try again"):

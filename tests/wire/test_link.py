@@ -29,7 +29,8 @@ def whole(frame: bytes) -> Any:
     return wire.parse(value)
 
 
-STAT, LIST = Stat(4, (b"a", b"b"), True, [5]), ListDirectory(4, (), None, 500)
+STAT = Stat(4, (b"a", b"b"), True, [5])
+LIST = ListDirectory(4, (), None, 500)
 ROWS = [(b".", 0, 1, 2, 0o40755, 3, 4, 1), (b"\xff", (1 << 63) - 1, 5, 6, 0o100644, -7, 8, 9)]
 
 

@@ -196,7 +196,8 @@ def test_unknown_fields_and_kinds_from_a_later_version_are_tolerated():
 
 
 def test_a_put_needs_a_body_and_a_get_must_have_none():
-    put, get = peer.encode_bulk(peer.Put(1, b"i" * 32), 5)[8:], peer.encode_bulk(peer.Get(1, b"i" * 32))[8:]
+    put = peer.encode_bulk(peer.Put(1, b"i" * 32), 5)[8:]
+    get = peer.encode_bulk(peer.Get(1, b"i" * 32))[8:]
     assert peer.decode_bulk(put, 5) == peer.Put(1, b"i" * 32)
     for header, length in ((put, 0), (get, 5)):
         with pytest.raises(FrameError):

@@ -51,7 +51,8 @@ HEADERS = st.one_of(
 
 def read(pieces: list[bytes]) -> tuple[ProxyHeader | None, int]:
     """The header, and how many bytes were taken."""
-    reader, taken = HeaderReader(), 0
+    reader = HeaderReader()
+    taken = 0
     for piece in pieces:
         used = reader.feed(piece)
         taken += used
@@ -87,7 +88,8 @@ def test_a_header_fed_byte_by_byte_is_complete_only_at_its_last_byte(header):
 @settings(max_examples=scaled(100, 300), deadline=None)
 @given(st.binary(max_size=300), st.sampled_from([b"", b"PROXY ", b"PROXY TCP4 ", V2_SIGNATURE, V2_SIGNATURE + b"\x21"]))
 def test_random_input_is_parsed_or_refused_within_the_size_limit(garbage, opening):
-    reader, taken = HeaderReader(), 0
+    reader = HeaderReader()
+    taken = 0
     data = opening + garbage + bytes(V2_MOST_BYTES + 1)
     try:
         taken = reader.feed(data)

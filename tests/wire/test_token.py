@@ -55,7 +55,8 @@ def test_a_token_is_found_in_wrapped_and_quoted_mail_text(form: str, folded: str
 
 
 def test_the_last_token_in_a_text_is_used_and_a_damaged_one_is_reported() -> None:
-    text, other = encode_token(TOKEN), encode_token(replace(TOKEN, cluster_id="other"))
+    text = encode_token(TOKEN)
+    other = encode_token(replace(TOKEN, cluster_id="other"))
     assert find_token(f"{other}\n{text}\n") == TOKEN
     with pytest.raises(ConfigError, match="truncated or altered"):
         find_token(f"the token: {text[:-9]}\nRegards")

@@ -63,7 +63,8 @@ async def begin(sftp: RawSftp, protocol: str, direction: int) -> None:
 def test_a_session_waits_for_its_last_byte_and_can_be_killed(node: FakeNode, protocol: str, direction: int) -> None:
     async def test() -> None:
         await begin(await limited(node, direction), protocol, direction)
-        session, want = max(node.sessions), await wanted(node)
+        session = max(node.sessions)
+        want = await wanted(node)
         assert want[1:] == ("anna", direction, len(DATA))
         node.tell(lease(FOR_EVER, want._replace(size=len(DATA) - 1)))
         node.ask(KillSession(session))

@@ -20,7 +20,8 @@ from tests.support.worker.chunk_writer import Account, make
 pytestmark = pytest.mark.slow
 
 MIB = 1 << 20
-PROMISED_BYTES, PROMISED_MS = 16 * MIB, 2000
+PROMISED_BYTES = 16 * MIB
+PROMISED_MS = 2000
 STEP_MS = 50
 
 
@@ -29,7 +30,9 @@ class SlowCommits(Account):
 
     def __init__(self, folder: Path, monkeypatch: pytest.MonkeyPatch, commit_ms: int) -> None:
         super().__init__(folder, random.Random(0))
-        self.now_ms, self._commit_ms, self._done_ms = 0, commit_ms, 0
+        self.now_ms = 0
+        self._commit_ms = commit_ms
+        self._done_ms = 0
         monkeypatch.setattr(checkpoint, "time", SimpleNamespace(monotonic=lambda: self.now_ms / 1000))
         self.upload = make(self, folder, [])
 
@@ -96,7 +99,8 @@ def test_a_partial_is_at_most_16_mib_behind(tmp_path: Path, monkeypatch: pytest.
 
     async def main() -> None:
         node = SlowCommits(tmp_path, monkeypatch, STEP_MS)
-        upload, piece = node.upload, memoryview(node.rng.randbytes(MAX_DATA))
+        upload = node.upload
+        piece = memoryview(node.rng.randbytes(MAX_DATA))
         while upload.size < 2 * PROMISED_BYTES:
             while upload.checkpoints.is_behind():
                 assert upload.size - node.kept_bytes > PROMISED_BYTES // 2 and not upload.try_write(upload.size, piece)

@@ -33,7 +33,8 @@ class SlowOwners:
     """A link to a node whose other owners do not answer before they are let."""
 
     def __init__(self) -> None:
-        self.asked, self.answer = 0, asyncio.Event()
+        self.asked = 0
+        self.answer = asyncio.Event()
 
     async def request(self, message: OfferChunk | PutChunk) -> bool | None:
         if isinstance(message, OfferChunk):
@@ -45,7 +46,8 @@ class SlowOwners:
 
 async def run(folder: Path) -> None:
     link: Any = (owners := SlowOwners())
-    writer, reader = ChunkWriter(link, str(folder), "w", 64 << 20, lambda _: None), ChunkReader(link, str(folder))
+    writer = ChunkWriter(link, str(folder), "w", 64 << 20, lambda _: None)
+    reader = ChunkReader(link, str(folder))
     budget = Budget()
     saves = Saves(writer, SlotTable(Content(reader, EMPTY)), budget, 1, WINDOW, lambda _: None)
     seen = []
@@ -74,7 +76,8 @@ def test_a_chunk_is_freed_from_memory_while_it_is_being_replicated(tmp_path: Pat
 def test_a_bounded_number_of_offered_chunks_are_encrypted_only_once(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    keys, encrypted = ContentKeys(), []
+    keys = ContentKeys()
+    encrypted = []
     keys.go_by([bytes(32)], encrypts=True)
     encrypt = keys.encrypt
     monkeypatch.setattr(keys, "encrypt", lambda data, room: encrypted.append(data) or encrypt(data, room))
@@ -97,7 +100,8 @@ def test_much_unsynced_data_starts_a_sync(tmp_path: Path, monkeypatch: pytest.Mo
 
     async def main() -> None:
         link: Any = SlowOwners()
-        writer, synced = ChunkWriter(link, str(tmp_path), "w", 64 << 20, lambda _: None), threading.Event()
+        writer = ChunkWriter(link, str(tmp_path), "w", 64 << 20, lambda _: None)
+        synced = threading.Event()
         monkeypatch.setattr(writer._segments, "sync", synced.set)
         await writer.append(bytes(1000))
         assert not synced.is_set()

@@ -45,7 +45,8 @@ def test_only_the_latest_chunk_ids_are_remembered() -> None:
 
 
 def test_a_duplicate_chunk_is_not_stored_again_but_counts_in_the_digest(own_node: FakeNode) -> None:
-    node, data = own_node, os.urandom(5 * CHUNK_SIZE + 70_000)
+    node = own_node
+    data = os.urandom(5 * CHUNK_SIZE + 70_000)
 
     async def test(sftp: RawSftp) -> None:
         await sftp.put("first", data)
@@ -70,7 +71,8 @@ def test_a_duplicate_chunk_is_not_stored_again_but_counts_in_the_digest(own_node
 
 
 def test_a_changed_chunk_between_duplicates_is_stored(own_node: FakeNode) -> None:
-    node, data = own_node, os.urandom(6 * CHUNK_SIZE)
+    node = own_node
+    data = os.urandom(6 * CHUNK_SIZE)
 
     async def test(sftp: RawSftp) -> None:
         await sftp.put("first", data)
@@ -85,7 +87,8 @@ def test_a_changed_chunk_between_duplicates_is_stored(own_node: FakeNode) -> Non
 
 
 def test_repeated_blocks_of_one_upload_are_put_once(own_node: FakeNode) -> None:
-    node, data = own_node, bytes(64 * CHUNK_SIZE)
+    node = own_node
+    data = bytes(64 * CHUNK_SIZE)
 
     async def test(sftp: RawSftp) -> None:
         await sftp.put("zeros", data)

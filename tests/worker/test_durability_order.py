@@ -29,8 +29,11 @@ def test_nothing_is_committed_before_it_is_durable_and_replicated(tmp_path: Path
     rng = random.Random(seed)
 
     async def main() -> None:
-        account, broken = Account(tmp_path, rng), []
-        upload, model, written = make(account, tmp_path, broken, window=rng.choice([1, 2, 8])), bytearray(), bytearray()
+        account = Account(tmp_path, rng)
+        broken = []
+        upload = make(account, tmp_path, broken, window=rng.choice([1, 2, 8]))
+        model = bytearray()
+        written = bytearray()
         for _ in range(120):
             kind = rng.random()
             if kind < 0.85:
@@ -77,7 +80,8 @@ def test_index_chunks_are_also_durable_before_the_commit(tmp_path: Path) -> None
 
 def test_other_members_store_the_chunks_when_the_local_disk_is_full(tmp_path: Path) -> None:
     async def main() -> None:
-        account, model = Account(tmp_path, random.Random(1)), bytearray()
+        account = Account(tmp_path, random.Random(1))
+        model = bytearray()
         account.full_after = 3
         upload = make(account, tmp_path, [])
         while upload.size < 70 * MIB:  # with an index chunk
@@ -98,7 +102,8 @@ def test_other_members_store_the_chunks_when_the_local_disk_is_full(tmp_path: Pa
 def test_when_all_disks_are_full_writes_and_close_fail(tmp_path: Path) -> None:
     async def main() -> None:
         account = Account(tmp_path, random.Random(1))
-        account.full_after, account.others_are_full = 3, True
+        account.full_after = 3
+        account.others_are_full = True
         upload = make(account, tmp_path, [])
         with pytest.raises(RaftmftError, match="No space left"):
             while upload.size < 10 * MIB:
@@ -112,7 +117,8 @@ def test_when_all_disks_are_full_writes_and_close_fail(tmp_path: Path) -> None:
 
 def test_after_a_failed_sync_nothing_is_acknowledged_and_the_process_is_notified(tmp_path: Path) -> None:
     async def main() -> None:
-        account, broken = Account(tmp_path, random.Random(1)), []
+        account = Account(tmp_path, random.Random(1))
+        broken = []
         account.breaks = True
         upload = make(account, tmp_path, broken)
         await upload.write(0, memoryview(b"data"))
@@ -130,7 +136,8 @@ def test_waiting_syncs_are_coalesced(tmp_path: Path) -> None:
     async def main() -> None:
         link: Any = None
         writer = ChunkWriter(link, str(tmp_path), "w", 64 << 20, lambda text: None)
-        count, gate = 0, threading.Event()
+        count = 0
+        gate = threading.Event()
 
         class Segments:
             def sync(self) -> None:

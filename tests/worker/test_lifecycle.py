@@ -120,7 +120,8 @@ def test_drain_lets_an_open_file_be_finished(clocked_node: FakeNode) -> None:
     data = os.urandom(MIB)
 
     async def main() -> None:
-        idle, busy = await RawSftp.open(clocked_node), await RawSftp.open(clocked_node)
+        idle = await RawSftp.open(clocked_node)
+        busy = await RawSftp.open(clocked_node)
         handle = await busy.open_file("finished", PUT)
         await busy.write(handle, 0, data)
         clocked_node.advance(IDLE_S + 1)
@@ -143,7 +144,8 @@ def test_a_leaving_member_ends_only_idle_connections(clocked_node: FakeNode) -> 
         return await asyncio.to_thread(clocked_node.ask, request)
 
     async def main() -> None:
-        idle, busy = await RawSftp.open(clocked_node), await RawSftp.open(clocked_node)
+        idle = await RawSftp.open(clocked_node)
+        busy = await RawSftp.open(clocked_node)
         handle = await busy.open_file("slow", PUT)
         clocked_node.advance(IDLE_S + 1)
         assert await ask(EndIdle(False, ["192.0.2.1:1"])) == ("ok", 0)
@@ -161,7 +163,8 @@ def test_a_leaving_member_ends_only_idle_connections(clocked_node: FakeNode) -> 
 
 def test_drain_does_not_cut_a_batch_between_two_files(clocked_node: FakeNode) -> None:
     async def main() -> None:
-        sftp, other = await RawSftp.open(clocked_node), await RawSftp.open(clocked_node)
+        sftp = await RawSftp.open(clocked_node)
+        other = await RawSftp.open(clocked_node)
         held = await other.open_file("held", PUT)  # keeps the drain going
         clocked_node.advance(IDLE_S + 1)  # a recent login would protect the session, too
         first = await sftp.open_file("first", PUT)

@@ -23,14 +23,17 @@ from raftmft.wire.worker.names import Remove
 from raftmft.wire.worker.uploads import RevokeUpload
 from raftmft.worker.link import Link, LinkLost
 
-ASK, LOAD = Remove(1, (b"a",)), Load(1, 0, 0, 0, [])
+ASK = Remove(1, (b"a",))
+LOAD = Load(1, 0, 0, 0, [])
 
 
 class Node:
     """The other end."""
 
     def __init__(self, sock: socket.socket) -> None:
-        self.sock, self.reader, self.pending = sock, frames.FrameReader(), []
+        self.sock = sock
+        self.reader = frames.FrameReader()
+        self.pending = []
 
     async def next(self) -> Any:
         """The next message."""
@@ -208,7 +211,8 @@ def test_a_cancelled_request_keeps_its_slot_until_the_node_has_answered() -> Non
 
 def test_transfers_and_sessions_do_not_wait_behind_logins() -> None:
     async def test(link: Link, node: Node, lost: list[str]) -> None:
-        logins, others = [CheckKey("ann", b"", "")] * LOGINS.slots, [OfferChunk(1, bytes(32)), ASK]
+        logins = [CheckKey("ann", b"", "")] * LOGINS.slots
+        others = [OfferChunk(1, bytes(32)), ASK]
         asked = [asyncio.create_task(link.request(message)) for message in (*logins, *logins[:100], *others)]
         await asyncio.sleep(0)
         sent = [(await node.next()).message() for _ in (*logins, *others)]

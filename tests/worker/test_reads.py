@@ -82,7 +82,8 @@ def test_a_damaged_or_missing_chunk_is_fetched_from_elsewhere(own_node: FakeNode
 
 
 def test_a_read_waits_for_a_content_key_that_the_worker_has_not_received_yet(own_node: FakeNode) -> None:
-    data, settings = os.urandom(3000), own_node.ssh_settings()
+    data = os.urandom(3000)
+    settings = own_node.ssh_settings()
     without = replace(settings, content_keys=[b"o" * 32])
 
     async def test(sftp: RawSftp) -> None:

@@ -67,7 +67,8 @@ class IndexStore:
 
 def test_an_index_chunk_of_holes_is_stored_once() -> None:
     async def main() -> None:
-        store, count = IndexStore(), 32 * IDS_PER_INDEX
+        store = IndexStore()
+        count = 32 * IDS_PER_INDEX
         table = SlotTable(Content(store, Manifest(0)))  # type: ignore[arg-type]
         table.set(5 * IDS_PER_INDEX + 9, id_of("x"), CHUNK_SIZE)
         table.set(count - 1, id_of("y"), CHUNK_SIZE)
@@ -139,7 +140,9 @@ def test_checkpoints_rewrite_little_of_the_index_and_keep_few_inline_ids() -> No
     """At each chunk and twice, as of a slow upload: 16 times as often as a fast one is checkpointed."""
 
     async def main() -> None:
-        written, chunks, most = 0, 2 * IDS_PER_INDEX + 100, 0
+        written = 0
+        chunks = 2 * IDS_PER_INDEX + 100
+        most = 0
 
         async def store_index(content: bytes) -> bytes:
             nonlocal written
@@ -225,7 +228,8 @@ def test_the_contiguous_prefix_grows_with_writes_in_any_order() -> None:
         rng = random.Random(seed)
         pieces = [(i * 10, i * 10 + 10) for i in range(30)]
         rng.shuffle(pieces)
-        prefix, seen = Prefix(0), bytearray(301)
+        prefix = Prefix(0)
+        seen = bytearray(301)
         for start, end in pieces:
             prefix.add(start, end)
             seen[start:end] = b"\1" * 10
@@ -248,7 +252,8 @@ def test_a_slot_tracks_how_many_stored_bytes_are_unchanged() -> None:
 def test_a_slot_never_shows_bytes_of_an_earlier_use_of_its_buffer(seed: int) -> None:
     chance = random.Random(seed)
     CHUNK_MEMORY.take()[:CHUNK_SIZE] = b"\xff" * CHUNK_SIZE
-    slot, expected = Slot(bytearray(), is_dirty=True), bytearray()
+    slot = Slot(bytearray(), is_dirty=True)
+    expected = bytearray()
     for _ in range(12):
         position = chance.randrange(chance.choice((1000, SMALL_SLOT_BYTES, CHUNK_SIZE - 1000)))
         expected += bytes(max(0, position - len(expected)))

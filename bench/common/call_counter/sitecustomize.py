@@ -30,7 +30,8 @@ def _profile_this_thread(*_: object) -> None:
 
 def _report(*_: object) -> None:
     _main.disable()
-    python, c = Counter[str](), Counter[str]()
+    python = Counter[str]()
+    c = Counter[str]()
     for entry in (entry for profile in list(_profiles) for entry in profile.getstats()):
         if isinstance(entry.code, str):
             c[entry.code] += entry.callcount

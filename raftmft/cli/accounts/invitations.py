@@ -14,7 +14,8 @@ from raftmft.core.identity.access.fields import USER
 from raftmft.errors import RaftmftError
 
 MAX_DAYS = 30
-MAX_LIST_BYTES, BULK_TIMEOUT_S = 1 << 20, 300.0
+MAX_LIST_BYTES = 1 << 20
+BULK_TIMEOUT_S = 300.0
 _MAIL_STATES = {
     "waiting": "mail to {} is waiting",
     "sent": "mail to {} was accepted by the mail server",

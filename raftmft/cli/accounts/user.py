@@ -228,7 +228,8 @@ def add_key(client: Client, output: str, name: str, file: str, source: str | Non
     Adds each key in FILE that the user NAME does not have yet. As in authorized_keys, a key can be preceded by the
     options from="..." and expiry-time="...", which work like --from and --expires.
     """
-    path, limits = f"/api/v1/users/{quote(name, safe='')}/keys", {"from": source, "expires": expires}
+    path = f"/api/v1/users/{quote(name, safe='')}/keys"
+    limits = {"from": source, "expires": expires}
     lines = public_keys(file)
     if len(lines) > 1:
         lines = _not_yet(client.get(path)["keys"], lines)

@@ -74,7 +74,8 @@ def show(client: Client, output: str, id_: str) -> None:
     """
     one = _find(client, id_)
     exit_if_json(output, one)
-    ours, theirs = one["our_id"], f"{one['their_id']} (partner {one['partner']})"
+    ours = one["our_id"]
+    theirs = f"{one['their_id']} (partner {one['partner']})"
     sender, recipient = (theirs, ours) if one["direction"] == IN else (ours, theirs)
     facts = {
         "message": one["id"],

@@ -70,7 +70,9 @@ def _write(
     filters: dict[str, str | None],
     tell: Callable[[str], None],
 ) -> dict[str, int]:
-    through, count, at = -1, 0, after
+    through = -1
+    count = 0
+    at = after
     while True:
         page = client.get("/api/v1/audit/chain", after=at, limit=PAGE, **filters)
         if page.get("removed") and through >= 0:
@@ -108,7 +110,10 @@ def verify_file(
     hash. If a record says that exactly the preceding records were removed, `on_removal` is called with their summary
     and with that record's number in the log.
     """
-    previous, count, index, from_beginning = GENESIS, 0, 0, True
+    previous = GENESIS
+    count = 0
+    index = 0
+    from_beginning = True
     first: tuple[tuple[Any, ...], bytes] | None = None
     lines = _as_utf8(stream)
     while line := lines.readline(MAX_LINE_BYTES):
@@ -118,8 +123,11 @@ def verify_file(
         fields, stored = _record(line, count)
         expected = chain(previous, fields)
         if count == 1 and expected != stored:
-            from_beginning, expected, first = False, stored, (fields, stored)
-        index, previous = fields[0], expected
+            from_beginning = False
+            expected = stored
+            first = (fields, stored)
+        index = fields[0]
+        previous = expected
         if expected != stored:
             return {
                 "ok": False,

@@ -21,7 +21,8 @@ from raftmft.core.audit.removed import Removed, too_old
 from raftmft.errors import RaftmftError
 from raftmft.text.display import counted
 
-LEAF_BYTES, MAX_LEAVES_IN_MEMORY = 32, 1 << 20
+LEAF_BYTES = 32
+MAX_LEAVES_IN_MEMORY = 1 << 20
 MAX_PROOF_BYTES = 128 << 20
 """One index may have 10,000 records."""
 
@@ -106,7 +107,8 @@ def verify(
         return 0
     keys = key_files if len(key_files) == len(earlier) else key_files[-1:] * len(earlier)
     checkpoints = [_verified(file, key_file)[0] for file, key_file in zip(earlier, keys, strict=True)]
-    sizes, signed = sorted({one["records"] for one in checkpoints}), None
+    sizes = sorted({one["records"] for one in checkpoints})
+    signed = None
     result, roots = _of_node(client, sizes) if source is None else _of_export(source, sizes)
     for signed in checkpoints if result["ok"] else ():
         if roots[signed["records"]] != signed["root"]:
@@ -155,7 +157,8 @@ def _of_export(source: IO[bytes], sizes: list[int]) -> tuple[dict[str, Any], dic
                 "second --checkpoint that was created just before the export"
             )
         leaves.seek(0)
-        tree, roots = removed.tree(), {}
+        tree = removed.tree()
+        roots = {}
         for size in sizes:
             while tree.leaves < size and (leaf := leaves.read(LEAF_BYTES)):
                 tree.add_subtree(1, leaf)

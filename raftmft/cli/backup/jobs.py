@@ -13,7 +13,8 @@ from raftmft.cli.common.output import exit_if_json, print_json, print_table, pro
 from raftmft.errors import NodeUnreachable, NoQuorum, RaftmftError
 from raftmft.text.display import counted
 
-TARGETS, JOBS = "/api/v1/backup-targets", "/api/v1/backup-jobs"
+TARGETS = "/api/v1/backup-targets"
+JOBS = "/api/v1/backup-jobs"
 POLL_MS = 1000
 PATIENCE_S = 30.0
 """How long a command keeps asking for its job during an election."""
@@ -83,7 +84,8 @@ def _followed(client: Client, job: dict[str, Any]) -> dict[str, Any]:
         while job["ended"] is None:
             tell(job_text(job))
             try:
-                job, answered_s = client.get(f"{JOBS}/{job['id']}", wait_ms=POLL_MS), time.monotonic()
+                job = client.get(f"{JOBS}/{job['id']}", wait_ms=POLL_MS)
+                answered_s = time.monotonic()
             except (NoQuorum, NodeUnreachable) as error:
                 if isinstance(error, NodeUnreachable) or time.monotonic() - answered_s > PATIENCE_S:
                     raise type(error)(

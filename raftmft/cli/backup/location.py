@@ -141,7 +141,8 @@ def _flag(name: str) -> str:
 
 
 def _locate_here(given: dict[str, Any], text: str) -> Location:
-    location, proxy = _locate({name: given[name] for name in given if name in _OPTIONS}, text), proxy_of(given)
+    location = _locate({name: given[name] for name in given if name in _OPTIONS}, text)
+    proxy = proxy_of(given)
     if not any(proxy.values()) and "credential_process" not in location.options:
         return location
     from raftmft.cli.backup.local_access import for_this_user

@@ -104,7 +104,8 @@ def _start(client: Client, subject: dict[str, Any], as_of: str | None, snapshot:
 
 
 def _recreate(client: Client, output: str, subject: dict[str, Any], found: Report, dry_run: bool) -> None:
-    kind, name = subject["kind"], subject["name"]
+    kind = subject["kind"]
+    name = subject["name"]
     if output != "json":
         click.echo(
             f"{kind.capitalize()} {name} from backup {subject['from']}, snapshot {found['snapshot']} of "

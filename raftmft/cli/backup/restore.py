@@ -204,7 +204,8 @@ def restore(
         raise click.UsageError("give either --as-of or --snapshot.")
     if passphrase_file is None:
         raise click.UsageError("--from needs --passphrase-file, with the passphrase of the backup target.")
-    location, phrase = locate(source), passphrase(passphrase_file)
+    location = locate(source)
+    phrase = passphrase(passphrase_file)
     if proxy["proxy"] or location.issue or settings.proxy or command_user:
         from raftmft.cli.backup.local_access import for_restore
 
@@ -224,7 +225,8 @@ def restore(
         review=review.decide,
     )
     supersede()
-    chosen, time = prepared.snapshot, time_text(prepared)
+    chosen = prepared.snapshot
+    time = time_text(prepared)
     how = (
         f"reads them from {location} on demand, and copies them once the cluster is resumed."
         if on_demand

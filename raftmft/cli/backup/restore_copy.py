@@ -13,7 +13,8 @@ from raftmft.errors import NodeUnreachable, RaftmftError
 from raftmft.text.display import counted
 
 ROUTE = "/api/v1/restore"
-FIRST_POLL_S, LAST_POLL_S = 0.1, 1.0
+FIRST_POLL_S = 0.1
+LAST_POLL_S = 1.0
 RESTART_LIMIT_S = 120.0
 """How long a node may be unreachable during the wait."""
 RETRY_LIMIT_S = 180.0
@@ -31,7 +32,8 @@ def wait_until_restored(client: Client, began: float, timeout_s: float) -> None:
     with progress("waiting") as shown:
         while True:
             try:
-                document, heard = client.get("/api/v1/status"), time.monotonic()
+                document = client.get("/api/v1/status")
+                heard = time.monotonic()
             except NodeUnreachable:
                 if time.monotonic() - heard >= min(timeout_s, RESTART_LIMIT_S):
                     raise

@@ -33,7 +33,8 @@ class Review:
         """Returns whether to apply the revocations. Raises click's Exit after a dry run, and Abort for Ctrl-C."""
         differences = prepared.differences
         if self.dry_run:
-            snapshot, time = prepared.snapshot.id, time_text(prepared)
+            snapshot = prepared.snapshot.id
+            time = time_text(prepared)
             exit_if_json(
                 self.output,
                 {

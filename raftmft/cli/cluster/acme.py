@@ -127,7 +127,9 @@ def disable(client: Client, output: str, preview: Preview) -> None:
 
 def _follow(client: Client, output: str, about: dict[str, Any], no_wait: bool) -> None:
     """Prints each step to standard error until the order has ended. Raises RaftmftError if it has failed."""
-    shown, outages, warnings = None, 0, about["warnings"]
+    shown = None
+    outages = 0
+    warnings = about["warnings"]
     while about["state"] == "ordering" and not no_wait:
         if (order := about["order"]) and order != shown and output != "json":
             click.echo(one_line(f"{order['member']}: {order['step']}"), err=True)
@@ -149,7 +151,9 @@ def _follow(client: Client, output: str, about: dict[str, Any], no_wait: bool) -
 
 
 def _print(output: str, about: dict[str, Any]) -> None:
-    settings, certificate, order = about["settings"], about["certificate"], about["order"]
+    settings = about["settings"]
+    certificate = about["certificate"]
+    order = about["order"]
     if settings is None:
         say(output, about, "ACME is off; see raftmft https acme enable --help")
         return

@@ -57,7 +57,11 @@ def sync(client: Client, output: str) -> int:
 
 def survey(client: Client, *, known: bool = False) -> dict[str, Any]:
     """Runs the check and merges its pages. With `known`, only covers files that are already known to lack copies."""
-    files, chunks, silent, lacking, position = 0, 0, set[str](), dict[Key, dict[str, Any]](), None
+    files = 0
+    chunks = 0
+    silent = set[str]()
+    lacking = dict[Key, dict[str, Any]]()
+    position = None
     with progress("comparing") as shown:
         while True:
             page = client.get("/api/v1/check", known="true" if known else "false", **{"from": position})

@@ -107,7 +107,8 @@ def _require(what: str, failed: list[dict[str, Any]]) -> None:
 
 
 def _show(output: str, value: dict[str, Any]) -> int:
-    members, days = value["members"], value["audit_days"]
+    members = value["members"]
+    days = value["audit_days"]
     if output == "json":
         print_json(value)
     else:

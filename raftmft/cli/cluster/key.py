@@ -67,7 +67,8 @@ def export(data_dir: str, passphrase_file: str, out: str, output: str) -> None:
     cluster records the export, and 'raftmft status' warns once it is outdated. If the member's node is stopped, the
     export is recorded when the node runs again.
     """
-    member, node = DataDir(data_dir), Client(data_dir, None)
+    member = DataDir(data_dir)
+    node = Client(data_dir, None)
     await_rotation(node)
     seed, keys = _held(member)
     if not keys:

@@ -38,7 +38,8 @@ def list_members(client: Client, output: str) -> None:
     """
     members = client.get("/api/v1/members")["members"]
     exit_if_json(output, members)
-    zoned, has_https = any(m.get("zone") for m in members), any(m.get("https") for m in members)
+    zoned = any(m.get("zone") for m in members)
+    has_https = any(m.get("https") for m in members)
     print_table(
         (
             "name",

@@ -32,11 +32,13 @@ def wait_until_copied(client: Client, name: str, path: str, timeout_s: float, dr
     `path` is the member's API route. Raises RaftmftError after `timeout_s`, or once an obstacle that needs manual
     action has lasted PATIENCE_S.
     """
-    begun, stopped_at = time.monotonic(), float("inf")
+    begun = time.monotonic()
+    stopped_at = float("inf")
     try:
         with _telling(f"removing {name}") as tell:
             while True:
-                leaving, now = client.get(f"{path}/leaving"), time.monotonic()
+                leaving = client.get(f"{path}/leaving")
+                now = time.monotonic()
                 waiting, lacking = leaving["waiting_for"], leaving.get("lacking", [])
                 if not waiting:
                     if not leaving["sessions"] or now >= begun + drain_timeout_s:
@@ -99,7 +101,8 @@ def summary(lacking: Sequence[Mapping[str, Any]]) -> str:
     said = [text for one in lacking if (text := _said(one))]
     if len(said) > MOST_NAMED:
         said[MOST_NAMED:] = [f"and {len(said) - MOST_NAMED} more"]
-    chunks, size = sum(one["chunks"] or 0 for one in lacking), sum(one["bytes"] or 0 for one in lacking)
+    chunks = sum(one["chunks"] or 0 for one in lacking)
+    size = sum(one["bytes"] or 0 for one in lacking)
     total = f"{counted(chunks, 'chunk')} ({size_text(size)}) to copy: " if chunks else ""
     return total + (", ".join(said) or "determining what to copy")
 
@@ -129,7 +132,9 @@ def what_stops(name: str, state: str, lacking: Sequence[Mapping[str, Any]]) -> s
 
 
 def _said(one: Mapping[str, Any]) -> str:
-    name, state, chunks = one["name"], one["state"], one["chunks"]
+    name = one["name"]
+    state = one["state"]
+    chunks = one["chunks"]
     if state in ("dead", "silent"):
         return f"{name} is dead" if state == "dead" else f"{name} does not answer"
     if not chunks:
@@ -144,12 +149,14 @@ def _telling(what: str) -> Iterator[Callable[[str], None]]:
         with progress(what) as tell:
             yield tell
         return
-    told, told_at = "", float("-inf")
+    told = ""
+    told_at = float("-inf")
 
     def tell_now_and_then(text: str) -> None:
         nonlocal told, told_at
         if text != told and time.monotonic() >= told_at + TELL_EVERY_S:
-            told, told_at = text, time.monotonic()
+            told = text
+            told_at = time.monotonic()
             click.echo(f"{what}: {text}", err=True)
 
     yield tell_now_and_then

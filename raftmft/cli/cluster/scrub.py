@@ -13,7 +13,8 @@ from raftmft.cli.common.output import print_json, print_table, progress, size_te
 from raftmft.errors import RaftmftError
 from raftmft.text.display import counted
 
-POLL_S, MAX_SILENT_S = 0.25, 30.0
+POLL_S = 0.25
+MAX_SILENT_S = 30.0
 
 
 @click.command(cls=NodeCommand, epilog="Example: raftmft scrub --now --member n2")
@@ -80,7 +81,8 @@ def _show(days: int, members: list[dict[str, Any]]) -> None:
     )
     rows = []
     for row in members:
-        last, now = row["last"], row["now"]
+        last = row["last"]
+        now = row["now"]
         found = {key: sum(one[key] for one in (last, now) if one) for key in ("bad", "repaired")}
         rows.append(
             (

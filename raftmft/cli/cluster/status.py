@@ -20,7 +20,8 @@ from raftmft.node.members import zone_tolerance
 from raftmft.text.display import counted, one_line
 
 EXIT = {"ok": SUCCESS, "degraded": DEGRADED, "no-quorum": NO_QUORUM}
-POLL_S, WATCH_EVERY_S = 0.2, 1.0
+POLL_S = 0.2
+WATCH_EVERY_S = 1.0
 UNKNOWN = "?"
 READY_LIMIT_S = 120.0
 
@@ -75,7 +76,9 @@ def _watch(client: Client) -> None:
     from rich.live import Live
     from rich.text import Text
 
-    document, heard, shown = client.get("/api/v1/status"), time.localtime(), ""
+    document = client.get("/api/v1/status")
+    heard = time.localtime()
+    shown = ""
     with Live(auto_refresh=False, screen=True) as screen:
         while True:
             try:
@@ -103,7 +106,8 @@ def wait_for(client: Client, probe: str, timeout_s: float, began: float | None =
 
 
 def _level(document: dict[str, Any]) -> str:
-    level, known = document["feature_level"], {m["name"]: m["feature_level"] for m in document["members"]}
+    level = document["feature_level"]
+    known = {m["name"]: m["feature_level"] for m in document["members"]}
     newest = max(known.values())
     if newest <= level:
         return f"feature level {level}"
@@ -122,7 +126,8 @@ def _serving(members: list[dict[str, Any]]) -> list[str]:
                 names.setdefault(member["why"], []).append(member["name"])
         return ", ".join(f"{', '.join(who)} ({why})" for why, who in names.items())
 
-    yes, no = told(True), told(False)
+    yes = told(True)
+    no = told(False)
     return [f"new sessions go to {yes or 'nobody'}" + (f"; not to {no}" if no else "")] if yes or no else []
 
 
@@ -157,7 +162,9 @@ def _duration(seconds: int) -> str:
 
 
 def _lines(document: dict[str, Any]) -> list[str]:
-    lose, members, width = document["can_lose"], document["members"], terminal_width()
+    lose = document["can_lose"]
+    members = document["members"]
+    width = terminal_width()
     warnings = backup_warnings(document)
     reasons = [reason for reason in document["reasons"] if reason not in warnings]
     if (restore := document.get("restore")) and restore["seconds"] is not None and not restore["error"]:

@@ -24,7 +24,8 @@ def backup_lines(status: dict[str, Any]) -> list[str]:
 
 
 def _target_line(target: dict[str, Any]) -> str:
-    age_s, job = target["age_seconds"], target["running"]
+    age_s = target["age_seconds"]
+    job = target["running"]
     parts = ["no good backup yet" if age_s is None else f"last good backup {age_text(age_s)} ago"]
     if not target["schedule"]:
         parts.append("no schedule")

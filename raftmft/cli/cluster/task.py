@@ -13,7 +13,8 @@ from raftmft.cli.common.exit_codes import FAILED
 from raftmft.cli.common.output import print_json, print_table
 from raftmft.text.ages import age_text
 
-FAILING, STANDBY = "failing", "standby"
+FAILING = "failing"
+STANDBY = "standby"
 Reports = dict[str, dict[str, Any]]
 """The reports about one task, by the name of the member."""
 

@@ -62,7 +62,8 @@ class Client:
             )
         self.data_dir = Path(data_dir).absolute() if data_dir else None
         self._socket = self.data_dir / "admin.sock" if self.data_dir else None
-        self._admin, self._headers = admin, {"content-type": "application/json"}
+        self._admin = admin
+        self._headers = {"content-type": "application/json"}
         self._url = None if self._socket is not None else _checked_url(admin or "")
         self._ca_file = ca_file
         if self._socket is None and token_file:
@@ -83,7 +84,8 @@ class Client:
         content: tuple[int, Iterable[bytes]] | None = None,
     ) -> Any:
         """Sends one request, and returns the decoded response. `content` is the size and pieces of a binary body."""
-        connection, is_sent = self._connect(timeout_s), False
+        connection = self._connect(timeout_s)
+        is_sent = False
         try:
             connection.connect()
             is_sent = True
@@ -221,7 +223,8 @@ def _error(status: int, data: bytes) -> RaftmftError:
         table = json.loads(data)
         text, code = str(table["error"]), str(table["code"])
     except (ValueError, KeyError, TypeError):
-        text, code = " ".join(data.decode(errors="replace").split())[:200] or f"HTTP status {status}", ""
+        text = " ".join(data.decode(errors="replace").split())[:200] or f"HTTP status {status}"
+        code = ""
     if code == "no_quorum":
         return NoQuorum(text)
     if code == "unknown":
@@ -272,8 +275,10 @@ class NodeCommand(click.Command):
 
     def prepare(self, ctx: click.Context) -> None:
         """Replaces the values of this class's options in `ctx.params` by the arguments of the function."""
-        data_dir, admin = ctx.params.pop("data_dir"), ctx.params.pop("admin")
-        token_file, ca_file = ctx.params.pop("admin_token_file"), ctx.params.pop("admin_ca")
+        data_dir = ctx.params.pop("data_dir")
+        admin = ctx.params.pop("admin")
+        token_file = ctx.params.pop("admin_token_file")
+        ca_file = ctx.params.pop("admin_ca")
         # The command line takes precedence over the environment.
         if data_dir is not None and admin is not None:
             typed = {

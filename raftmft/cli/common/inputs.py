@@ -25,7 +25,8 @@ MAX_TEXT_BYTES = 1 << 20
 MAX_PASSWORD_BYTES = 1 << 16
 MAX_DAYS = 3660
 _CONTROL = re.compile(r"[\x00-\x08\x0a-\x1f\x7f]")
-LAST_SECOND, WHOLE_DAY = timedelta(days=1, seconds=-1), timedelta(days=1)
+LAST_SECOND = timedelta(days=1, seconds=-1)
+WHOLE_DAY = timedelta(days=1)
 
 
 class Read(click.ParamType, ABC):
@@ -79,7 +80,8 @@ class Duration(Read):
     name = "duration"
 
     def __init__(self, days: int = MAX_DAYS, least: int = 1) -> None:
-        self._days, self._least = days, least
+        self._days = days
+        self._least = least
 
     def read(self, text: str) -> int:
         """Returns the duration in seconds."""
@@ -108,7 +110,8 @@ class Moment(Read):
     name = "time"
 
     def __init__(self, day: timedelta = timedelta(0), *, back: bool = False) -> None:
-        self._day, self._back = day, back
+        self._day = day
+        self._back = back
 
     def read(self, text: str) -> str:
         """Returns the time in ISO 8601."""

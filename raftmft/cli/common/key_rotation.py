@@ -13,7 +13,9 @@ from raftmft.cli.common.client import Client
 from raftmft.core.command import FULL_BACKUPS
 from raftmft.errors import RaftmftError
 
-POLL_S, ASK_LIMIT_S, WAIT_LIMIT_S = 0.05, 2.0, 10.0
+POLL_S = 0.05
+ASK_LIMIT_S = 2.0
+WAIT_LIMIT_S = 10.0
 
 
 def warn_of_rotation(cause: str) -> None:

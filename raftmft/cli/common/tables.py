@@ -12,7 +12,8 @@ from typing import Any
 
 from raftmft.text.display import one_line
 
-GAP, INDENT = "  ", "    "
+GAP = "  "
+INDENT = "    "
 _WORD = re.compile(r"(\(?[0-9.]{1,20} [^ ]{1,8}|[^ ]*) ")
 """A word, or a number with its unit."""
 

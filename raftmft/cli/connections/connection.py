@@ -121,7 +121,8 @@ def show(client: Client, output: str, name: str) -> None:
     """
     one = client.get(_route(name))
     exit_if_json(output, one)
-    use, down = one["last_use"], one.get("down")
+    use = one["last_use"]
+    down = one.get("down")
     print_terms(
         {
             "name": one["name"],
@@ -220,7 +221,8 @@ def _confirmed_host_key(client: Client, body: dict[str, Any]) -> str:
     }
     with progress("fetching the host key"):
         tried = client.call("POST", ROUTE, {**server, "dry_run": True}, timeout_s=TEST_LIMIT_S)
-    fingerprint, address = tried["test"]["presented"], address_text(tried["host"], tried["port"])
+    fingerprint = tried["test"]["presented"]
+    address = address_text(tried["host"], tried["port"])
     if not fingerprint:
         raise ConfigError(f"--host-key is missing, and the server's key could not be fetched: {tried['test']['error']}")
     advice = (

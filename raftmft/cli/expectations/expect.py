@@ -189,7 +189,8 @@ def show(client: Client, output: str, name: str) -> None:
     """
     one = client.get(_route(name))
     exit_if_json(output, one)
-    holidays, more = sorted(one["holidays"], key=_is_past), len(one["holidays"]) - MAX_LISTED_HOLIDAYS
+    holidays = sorted(one["holidays"], key=_is_past)
+    more = len(one["holidays"]) - MAX_LISTED_HOLIDAYS
     business_days = ", ".join(one.get("business_days", ()))
     print_terms(
         {
@@ -321,7 +322,8 @@ def _print_import(imported: dict[str, Any], *, is_complete: bool) -> None:
     for key, columns in (("taken", ("holiday", "name", "kind")), ("left_out", ("left out", "name", "kind", "reason"))):
         rows = imported[key]
         if not is_complete and len(rows) > MAX_LISTED_HOLIDAYS:
-            rows, is_cut = sorted(rows, key=lambda row: _is_past(row["day"]))[:MAX_LISTED_HOLIDAYS], True
+            rows = sorted(rows, key=lambda row: _is_past(row["day"]))[:MAX_LISTED_HOLIDAYS]
+            is_cut = True
         if rows:
             click.echo()
             print_table(columns, [[row[field] for field in ("day", *columns[1:])] for row in rows])

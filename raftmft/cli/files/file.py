@@ -336,7 +336,8 @@ def _restore_kept(
             "a point in time, add --as-of TIME.",
             err=True,
         )
-    restored, errors = [], []
+    restored = []
+    errors = []
     for where in sorted(free):
         try:
             restored.append(bring(where))
@@ -358,7 +359,8 @@ def _keeps_versions(client: Client, path: str) -> bool:
 
 def _list_blocked_symlinks(client: Client, output: str) -> None:
     rows: list[dict[str, Any]] = []
-    after, is_scanning = 0, False
+    after = 0
+    is_scanning = False
     while after is not None:
         page = client.get("/api/v1/blocked-symlinks", after=after)
         rows += page["symlinks"]

@@ -73,7 +73,8 @@ def _start(client: Client, source: Source, path: str, *, is_dry: bool) -> Any:
 
 def _preview(client: Client, importer: Importer, vanished: Vanished, started: dict[str, Any]) -> None:
     """Finds what --sync removes and, unless this is a dry run, asks at a terminal and starts the import."""
-    source, options = importer.source, importer.options
+    source = importer.source
+    options = importer.options
     with progress("comparing") as show:
         vanished.find(show)
     if not options.allows_empty and vanished.is_source_empty():
@@ -110,13 +111,15 @@ def _transfer(importer: Importer, vanished: Vanished) -> None:
 
 
 def _summary(importer: Importer) -> str:
-    counts, results = importer.counts, _RESULTS + ("removed",) * importer.options.syncs
+    counts = importer.counts
+    results = _RESULTS + ("removed",) * importer.options.syncs
     return ", ".join([*(f"{counts[result]} {result}" for result in results), f"{importer.left_out.count} left out"])
 
 
 def _shortages(importer: Importer, vanished: Vanished, started: dict[str, Any]) -> list[str]:
     """Returns what a dry run misses by checking each file against the quota alone."""
-    counts, freed = importer.counts, vanished.counts if importer.options.syncs else {"bytes": 0, "file": 0}
+    counts = importer.counts
+    freed = vanished.counts if importer.options.syncs else {"bytes": 0, "file": 0}
     return [
         f"the quota has space for {text(free)}, but the new files need {text(needed)}; raise it first"
         for free, needed, text in (
@@ -155,7 +158,8 @@ def _print_lists(importer: Importer, *, err: bool) -> None:
 
 
 def _print_text(importer: Importer, vanished: Vanished, started: dict[str, Any]) -> None:
-    counts, dry_run = importer.counts, importer.options.is_dry
+    counts = importer.counts
+    dry_run = importer.options.is_dry
     _print_lists(importer, err=False)
     click.echo(
         f"{_summary(importer)}; {counted(counts['files'], 'file')} with {size_text(counts['bytes'])} "

@@ -33,14 +33,17 @@ from raftmft.wire.imports import SentEntry, encode
 
 ROUTE = "/api/v1/file/import"
 THREADS = 3
-COMPARED_AT_ONCE, SENT_AT_ONCE = 500, 250
-MAX_BATCH_BYTES, MAX_SMALL_BYTES = 2 << 20, 1 << 20
+COMPARED_AT_ONCE = 500
+SENT_AT_ONCE = 250
+MAX_BATCH_BYTES = 2 << 20
+MAX_SMALL_BYTES = 1 << 20
 """A batch ends once it has this many bytes of content or paths. A larger file has a request of its own."""
 ESCAPED_FACTOR = 7
 """A path in a request is at most this many times as long as its bytes."""
 REQUEST_LIMIT_S = 3600.0
 """A request includes the inspection of its files."""
-RETRY_FOR_S, RETRY_PAUSE_S = 60.0, 1.0
+RETRY_FOR_S = 60.0
+RETRY_PAUSE_S = 1.0
 MAX_TIME_S = (1 << 32) - 1
 """The latest time that SFTP can express."""
 KINDS = {stat.S_IFDIR: 0, stat.S_IFREG: 1, stat.S_IFLNK: 2}
@@ -64,7 +67,9 @@ class Notes:
     """A list of paths with remarks, which is kept in a temporary file because it can be as long as the tree."""
 
     def __init__(self) -> None:
-        self._file, self._lock, self.count = tempfile.SpooledTemporaryFile(1 << 20, "w+"), threading.Lock(), 0
+        self._file = tempfile.SpooledTemporaryFile(1 << 20, "w+")
+        self._lock = threading.Lock()
+        self.count = 0
 
     def add(self, path: bytes, reason: str, **more: Any) -> None:
         """Appends a remark."""
@@ -86,14 +91,24 @@ class Importer:
     """One run of an import. `counts` has the number of entries with each result, and of `files` and `bytes` copied."""
 
     def __init__(self, client: Client, source: Source, options: Options, started: dict[str, Any]) -> None:
-        self._client, self.source, self.options, self._is_dry = client, source, options, options.is_dry
-        self._tree, self._top, self._records = started["tree"], bytes_of(started["path"]), started["records"]
-        self._records_sources, self._has_retried = started.get("sync_refusal") == "", False
+        self._client = client
+        self.source = source
+        self.options = options
+        self._is_dry = options.is_dry
+        self._tree = started["tree"]
+        self._top = bytes_of(started["path"])
+        self._records = started["records"]
+        self._records_sources = started.get("sync_refusal") == ""
+        self._has_retried = False
         self._replaced: Collection[bytes] = ()
-        self._lock, self._stopped = threading.Lock(), threading.Event()
-        self.ids, self.hidden = SourceIds(source.directory, self._top), HiddenFiles(started.get("regions", ()))
+        self._lock = threading.Lock()
+        self._stopped = threading.Event()
+        self.ids = SourceIds(source.directory, self._top)
+        self.hidden = HiddenFiles(started.get("regions", ()))
         self.counts: Counter[str] = Counter()
-        self.left_out, self.noted, self.differences = Notes(), Notes(), Notes()
+        self.left_out = Notes()
+        self.noted = Notes()
+        self.differences = Notes()
 
     def close(self) -> None:
         """Discards the lists."""
@@ -134,7 +149,8 @@ class Importer:
 
     def records(self, route: str = "records") -> Iterator[Any]:
         """Yields the items of all pages of a route that lists the records below the selected directory."""
-        after, path = "", "/".join([self.options.path, *map(text_of, self.source.below)])
+        after = ""
+        path = "/".join([self.options.path, *map(text_of, self.source.below)])
         while after is not None:
             page = self._retried(partial(self._client.get, f"{ROUTE}/{route}", path=path, after=after))
             yield from page[route]
@@ -166,7 +182,8 @@ class Importer:
                 size += min(found.status.st_size // 32, MAX_BATCH_BYTES)
             if len(batch) == COMPARED_AT_ONCE or size >= MAX_BATCH_BYTES:
                 yield batch
-                batch, size = [], 0
+                batch = []
+                size = 0
         if batch:
             yield batch
 
@@ -199,7 +216,9 @@ class Importer:
 
     def _described(self, pending: Sequence[Found]) -> Iterator[tuple[Found, SentEntry]]:
         for found in pending:
-            status, size, content = found.status, 0, None
+            status = found.status
+            size = 0
+            content = None
             if stat.S_ISREG(status.st_mode):
                 size = status.st_size
                 try:
@@ -272,7 +291,8 @@ class Importer:
             yield piece
 
     def _ended(self, found: Found, result: dict[str, str]) -> None:
-        word, status = result["result"], found.status
+        word = result["result"]
+        status = found.status
         if word == "left_out":
             self.left_out.add(found.path, result["reason"])
             return
@@ -337,7 +357,8 @@ class Importer:
 
 def _take(entries: Iterator[tuple[Found, SentEntry]]) -> list[tuple[Found, SentEntry]]:
     """Returns the entries for one request."""
-    taken, size = [], 0
+    taken = []
+    size = 0
     for found, entry in islice(entries, SENT_AT_ONCE):
         taken.append((found, entry))
         size += len(entry.content or b"") + len(entry.path) + len(entry.target)

@@ -97,7 +97,8 @@ def _recall(
 
 
 def _print_result(done: dict[str, Any], request: dict[str, Any]) -> None:
-    path, files = done["path"], counted(done["files"], "file")
+    path = done["path"]
+    files = counted(done["files"], "file")
     if done["to"]:
         line = f"{path} is moved to {done['to']} ({files})"
     elif request["version"]:

@@ -48,7 +48,8 @@ class Source:
     """
 
     def __init__(self, directory: str, excluded: Sequence[str] = (), below: Path = (), names: str = "") -> None:
-        self.directory, self.below = directory, below
+        self.directory = directory
+        self.below = below
         self._root = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
         self._exclusions = Selector(exclude=excluded, match_case=True)
         self._files = Selector(below, names)
@@ -77,7 +78,8 @@ class Source:
 
     def _list(self, path: bytes, name: bytes, parent: int, left_out: LeftOut) -> Iterator[tuple[Found, int]]:
         """Yields the entries of one directory, each with a descriptor of that directory."""
-        prefix, descriptor = path and path + b"/", None
+        prefix = path and path + b"/"
+        descriptor = None
         try:
             descriptor = os.open(name, _DIRECTORY, dir_fd=parent)
             with os.scandir(descriptor) as listing:
@@ -145,7 +147,8 @@ class Source:
 
     def read(self, found: Found, most_bytes: int = PIECE_BYTES) -> Iterator[bytes]:
         """Yields the content of a file in pieces. Raises Unreadable instead of a piece if it is no longer as `found`."""
-        status, descriptor = found.status, None
+        status = found.status
+        descriptor = None
         await_tick(status)
         try:
             descriptor = self._open(found.path)

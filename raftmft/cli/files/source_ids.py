@@ -20,7 +20,8 @@ class SourceIds:
 
     def __init__(self, directory: str, top: bytes) -> None:
         self._directory = os.fsencode(os.path.realpath(directory)).rstrip(b"/")
-        local, remote = self._directory.split(b"/"), top.split(b"/")
+        local = self._directory.split(b"/")
+        remote = top.split(b"/")
         while local and remote and local[-1] == remote[-1]:  # importing /srv/a/in to /a/in is a part of /srv/a to /a
             del local[-1], remote[-1]
         self._name = b"\0".join(

@@ -26,9 +26,13 @@ class Vanished:
     """`counts` has the number of each kind of entry that can be removed, and their `bytes`."""
 
     def __init__(self, importer: Importer) -> None:
-        self._importer, self._source, self._options = importer, importer.source, importer.options
+        self._importer = importer
+        self._source = importer.source
+        self._options = importer.options
         self._found = Notes()
-        self._has_survivor, self._foreign, self._example = False, 0, b""
+        self._has_survivor = False
+        self._foreign = 0
+        self._example = b""
         self.counts: Counter[str] = Counter()
         self.replaced: set[bytes] = set()
         """The paths that can be removed, and at which the source has another kind of entry."""
@@ -39,11 +43,15 @@ class Vanished:
         leaving: Counter[bytes] = Counter()
         while batch := list(islice(candidates, AT_ONCE)):
             for entry, answer in zip(batch, self._send(batch, is_dry=True), strict=True):
-                path, result, reason = entry.pop("local"), answer["result"], answer["reason"]
+                path = entry.pop("local")
+                result = answer["result"]
+                reason = answer["reason"]
                 if answer["entries"] > leaving.pop(path, 0):
-                    result, reason = "kept", "it contains entries that stay"
+                    result = "kept"
+                    reason = "it contains entries that stay"
                 elif result == "removed" and not (Stamp.parse(entry["stamp"]).source or self._options.any_source):
-                    result, reason = "left_out", UNKNOWN_SOURCE
+                    result = "left_out"
+                    reason = UNKNOWN_SOURCE
                 if result == "removed":
                     leaving[path.rpartition(b"/")[0]] += 1
                     self.counts.update({_WORDS[entry["kind"]]: 1, "bytes": entry["size"]})
@@ -81,7 +89,8 @@ class Vanished:
 
     def remove(self, show: Callable[[str], None]) -> None:
         """Removes what was found, unless it has returned to the source. Raises like `find`."""
-        run, entries = self._importer, self._found.read()
+        run = self._importer
+        entries = self._found.read()
         while batch := list(islice(entries, AT_ONCE)):
             batch = [one for one in batch if self._difference(bytes_of(one["path"]), one["kind"])]
             run.ids.read_mounts()  # a file system may have been unmounted since the start
@@ -133,7 +142,8 @@ class Vanished:
         )["results"]
 
     def _report(self, run: Importer, entry: dict[str, Any], state: str) -> None:
-        path, result = bytes_of(entry["path"]), entry["result"]
+        path = bytes_of(entry["path"])
+        result = entry["result"]
         run.differences.add(
             path,
             entry["reason"],

@@ -102,7 +102,8 @@ def set_gateway(client: Client, output: str, name: str, **settings: Any) -> None
     if not (given := _given(settings)):
         raise click.UsageError("there is nothing to change; give --address, --require-session-reuse or --pool")
     value = client.call("PATCH", _path_of(name), given)
-    subject, pool = f"the gateway {value['name']}", value.get("pool")
+    subject = f"the gateway {value['name']}"
+    pool = value.get("pool")
     lines = {
         "address": f"the members now dial {subject} at {value['address']}",
         "pool": f"{subject} is now in " + (f"the pool {pool}" if pool else "no pool"),

@@ -147,7 +147,8 @@ def install(
             raise ConfigError(f"{error}; correct that unit, or give --reset all and every option") from None
         before = None
     values = _updated(before, _given(options), reset)
-    data_dir, settings = values["data_dir"], GatewaySettings(**{name: values[name] for name in asdict(_DEFAULTS)})
+    data_dir = values["data_dir"]
+    settings = GatewaySettings(**{name: values[name] for name in asdict(_DEFAULTS)})
     words = [
         f"{option_of(name)}={value}"
         for name, value in asdict(settings).items()

@@ -138,7 +138,8 @@ class _Observer:
     """Observes a run through the admin API and this host's /proc. A node that does not respond does not end the run."""
 
     def __init__(self, target: Target) -> None:
-        self._target, self._known = target, set[int]()
+        self._target = target
+        self._known = set[int]()
 
     def member_of_newest(self) -> str:
         """Returns the member that serves the most recently opened session, or "?"."""
@@ -271,7 +272,8 @@ def _rows(found: dict[str, Any]) -> dict[str, float]:
 
 
 def _compare(one: dict[str, Any], other: dict[str, Any], output: str) -> None:
-    before, after = _rows(one), _rows(other)
+    before = _rows(one)
+    after = _rows(other)
     rows = [
         (name, before[name], after[name], round(after[name] / before[name], 2) if before[name] else None)
         for name in before

@@ -262,7 +262,10 @@ def _head() -> dict[str, Any]:
 
 def _rehearse(target: Target, kinds: Sequence[str], rounds: int, settings: DrillSettings) -> dict[str, Any]:
     """Runs the drills and returns their part of the report. Stops after the first drill that fails."""
-    client, drills, stopped, audit = target.client, list[dict[str, Any]](), "", None
+    client = target.client
+    drills = list[dict[str, Any]]()
+    stopped = ""
+    audit = None
     head = {
         "cluster": client.get("/api/v1/status")["cluster"],
         "user": target.user,

@@ -20,8 +20,10 @@ from raftmft.drill.verdict import KINDS, judge
 from raftmft.errors import RaftmftError
 from raftmft.node.members.faults import SLOW_DISK
 
-CALM_S, POLL_S = 1.5, 0.2
-WELL_LIMIT_S, REFUSED_LIMIT_S = 600.0, 10.0
+CALM_S = 1.5
+POLL_S = 0.2
+WELL_LIMIT_S = 600.0
+REFUSED_LIMIT_S = 10.0
 """A member of a busy cluster is often briefly not ready, so a refused fault is retried for REFUSED_LIMIT_S."""
 
 
@@ -51,14 +53,20 @@ class Drill:
     def __init__(
         self, target: Target, kind: str, turn: int, settings: DrillSettings, tell: Callable[[str], None]
     ) -> None:
-        self._target, self._kind, self._turn, self._settings, self._tell = target, kind, turn, settings, tell
+        self._target = target
+        self._kind = kind
+        self._turn = turn
+        self._settings = settings
+        self._tell = tell
         self._traffic = Traffic(target.commands(), f"raftmft-drill-{secrets.token_hex(4)}", settings.rate)
         self._events: list[dict[str, Any]] = []
         self._is_interrupted = threading.Event()
 
     async def run(self) -> dict[str, Any]:
         """Runs the drill and returns its section of the report. Raises RaftmftError if it could not start."""
-        began, errors, damage = utc_now(), [], None
+        began = utc_now()
+        errors = []
+        damage = None
         async with self._traffic.flowing():
             await asyncio.sleep(CALM_S)
             try:
@@ -105,7 +113,8 @@ class Drill:
 
     def _fail(self, name: str, fault: str) -> None:
         """Injects a fault, and returns when the member has recovered."""
-        client, path = self._target.client, f"/api/v1/members/{name}/fault"
+        client = self._target.client
+        path = f"/api/v1/members/{name}/fault"
         fault_s = max(self._settings.fault_s, KINDS[self._kind].min_fault_s)
         deadline = time.monotonic() + REFUSED_LIMIT_S
         while not self._is_interrupted.is_set():
@@ -129,7 +138,8 @@ class Drill:
 
     def _await_reaction(self, name: str, fault_s: int) -> str:
         """Waits until the status reports the slow member and another leader. Returns what did not happen, or ""."""
-        deadline, is_reported = time.monotonic() + fault_s, False
+        deadline = time.monotonic() + fault_s
+        is_reported = False
         while time.monotonic() < deadline:
             with suppress(RaftmftError):
                 status = self._target.client.get("/api/v1/status")

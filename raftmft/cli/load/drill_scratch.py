@@ -19,7 +19,8 @@ from raftmft.node.host.families import loopback
 
 RAFTMFT = python_command("-m", "raftmft")
 PORT_OPTIONS = "--sftp-port", "--peer-port", "--gossip-port", "--admin-port"
-START_LIMIT_S, POLL_S = 1800.0, 0.1
+START_LIMIT_S = 1800.0
+POLL_S = 0.1
 """At its first start, the node unpacks the whole state."""
 
 
@@ -39,7 +40,9 @@ def scratch_node(folder: Path, restore_options: Sequence[str]) -> Iterator[Scrat
 
     The node is paused like every restored cluster, so it runs no rules, and sends nothing to syslog or backup targets.
     """
-    data_dir, log, ports = folder / "data", folder / "node.log", free_ports(len(PORT_OPTIONS))
+    data_dir = folder / "data"
+    log = folder / "node.log"
+    ports = free_ports(len(PORT_OPTIONS))
     restored = json.loads(
         run(
             "restore",

@@ -82,7 +82,8 @@ class TargetDrill:
 
     def _restore_and_read(self, folder: Path, report: dict[str, Any], tell: Callable[[str], None]) -> None:
         tell("checking the packs and restoring the state")
-        now_s, began = time.time(), time.monotonic()
+        now_s = time.time()
+        began = time.monotonic()
         as_this_user = [f"--command-user={os.geteuid()}"] if self.location.issue else []
         with scratch_node(folder, [*self._reaching(), *as_this_user, "--on-demand", "--incomplete"]) as node:
             restored = node.restored

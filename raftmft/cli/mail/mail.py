@@ -97,7 +97,8 @@ def remove(client: Client, output: str, preview: Preview) -> None:
 
 
 def _print(output: str, value: dict[str, Any]) -> None:
-    server, counts = value["server"], value["messages"]
+    server = value["server"]
+    counts = value["messages"]
     lines = ["no mail server; see raftmft mail set --help"]
     if server is not None:
         encryption = {"starttls": "STARTTLS", "implicit": "implicit TLS", "no": "unencrypted"}[server["tls"]]

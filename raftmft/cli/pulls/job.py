@@ -212,7 +212,8 @@ def show(client: Client, output: str, name: str) -> None:
     """Show the settings and the last run of the pull job NAME."""
     one = client.get(route_of(name))
     exit_if_json(output, one)
-    last, running = one["last_run"], one["running"]
+    last = one["last_run"]
+    running = one["running"]
     print_terms(
         {
             "name": one["name"],

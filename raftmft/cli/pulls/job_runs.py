@@ -158,7 +158,8 @@ def _dry_run(client: Client, output: str, name: str, limit: int | None) -> None:
             "POST", f"{route_of(name)}/dry-run" + (f"?limit={limit}" if limit else ""), timeout_s=DRY_RUN_LIMIT_S
         )
     exit_if_json(output, plan)
-    files, counts = plan["files"], plan["counts"]
+    files = plan["files"]
+    counts = plan["counts"]
     if files:
         print_table(
             ("action", "size", "remote file", "detail"),

@@ -93,12 +93,14 @@ def print_restore(restore: Restore) -> None:
 
 def require_complete(restore: Restore) -> None:
     """Raises RaftmftError if the restore is, or would be, incomplete."""
-    counts, is_dry_run = restore["counts"], restore["dry_run"]
+    counts = restore["counts"]
+    is_dry_run = restore["dry_run"]
     if restore["error"]:
         raise RaftmftError(f"the restore has stopped: {restore['error']}; {_REPEAT}")
     if counts["problems"]:
         first = next(step for step in restore["steps"] if step["problem"])
-        entries, verb = counted(counts["problems"], "entry", "entries"), "cannot" if is_dry_run else "could not"
+        entries = counted(counts["problems"], "entry", "entries")
+        verb = "cannot" if is_dry_run else "could not"
         raise RaftmftError(f"{entries} {verb} be restored; {first['path']}: {first['problem']}")
 
 

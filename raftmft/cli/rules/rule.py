@@ -33,7 +33,8 @@ from raftmft.text.schedules import FORMS
 
 CONTACT_TIMEOUT_S = 90.0
 """Longer than the node's limit for one test."""
-RUN_TIMEOUT_S, RUN_POLL_S = 300.0, 0.5
+RUN_TIMEOUT_S = 300.0
+RUN_POLL_S = 0.5
 """How long `rule run` waits for a page of files or for space in the queue, and how often it asks."""
 selection_options = combined(
     click.option(
@@ -374,7 +375,8 @@ def subject(facts: dict[str, Any]) -> str:
 
 def _contact(client: Client, output: str, name: str, only_step: int | None) -> None:
     plans = {kind["name"]: kind["test"] for kind in client.get("/api/v1/rule-schema")["kinds"]}
-    value, results = client.get(_route(name)), []
+    value = client.get(_route(name))
+    results = []
     every = [*value["steps"], *value.get("failure_steps", ())]
     if not (steps := [step for step in every if only_step in (None, step["stored"])]):
         raise click.UsageError(f"the rule has no action {only_step}; see raftmft rule show.")

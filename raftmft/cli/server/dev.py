@@ -37,7 +37,8 @@ from raftmft.text.display import counted
 
 MAX_NODES = 32
 """All nodes share one host, and each needs about 130 MiB of memory with one worker."""
-START_LIMIT_S, START_LIMIT_PER_NODE_S = 60.0, 10.0
+START_LIMIT_S = 60.0
+START_LIMIT_PER_NODE_S = 10.0
 STOP_LIMIT_S = 10.0
 DRAIN_UNKNOWN_S = 20
 """The drain timeout that is assumed for a node whose settings cannot be read."""
@@ -45,7 +46,9 @@ POLL_S = 0.05
 PORTS = (10_000, 32_000)
 PORTS_VARIABLE = "RAFTMFT_DEV_PORTS"
 """Overrides PORTS with LOW-HIGH, so that clusters created at the same time do not choose the same ports."""
-PLAN, PLAN_KIND, PLAN_FORMAT = "dev.json", "dev plan", 1
+PLAN = "dev.json"
+PLAN_KIND = "dev plan"
+PLAN_FORMAT = 1
 EXAMPLE_STEPS = "example_steps"
 """The key of the plan that counts the finished steps of the example site. Other clusters do not have it."""
 USER = "demo"
@@ -127,7 +130,8 @@ class DevCluster:
             self.folder.mkdir(mode=0o700, parents=True, exist_ok=True)
         except (FileExistsError, NotADirectoryError):
             raise ConfigError(f"{self.folder} is not a directory; give another --dir") from None
-        plan, about = self.folder / PLAN, self.folder / "cluster.json"
+        plan = self.folder / PLAN
+        about = self.folder / "cluster.json"
         if not plan.exists():
             if any(path != about for path in self.folder.iterdir()):
                 raise ConfigError(f"{self.folder} is not empty and contains no {PLAN}; give an empty or new --dir")
@@ -331,7 +335,8 @@ class DevCluster:
         write_file(self.folder / PLAN, jsonfile.render(PLAN_KIND, PLAN_FORMAT, plan))
 
     def _describe(self, host_key: str) -> dict[str, Any]:
-        nodes, host = [], loopback()
+        nodes = []
+        host = loopback()
         for name in self._plan["nodes"]:
             settings = load(self.folder / name)
             nodes.append(

@@ -79,7 +79,8 @@ def join(
     made = DataDir(data_dir)
     check_host(settings, made)
     is_used = replace and made.path.is_dir() and any(made.path.iterdir())
-    kept_before, old_cluster_id = kept_members(made), cluster_id_of(made) if is_used else None
+    kept_before = kept_members(made)
+    old_cluster_id = cluster_id_of(made) if is_used else None
     with (
         open_port(settings.listen, settings.peer_port) as port,
         made.replacing_member() if is_used else made.made() as clear,

@@ -65,11 +65,14 @@ def pre_stop(data_dir: str, account: Path, timeout: float, output: str) -> None:
     If the pod's StatefulSet was scaled in, the member leaves the cluster once its content is copied and its
     transfers have ended. Otherwise, the command waits until the cluster can tolerate the member being stopped.
     """
-    settings, deadline = load(Path(data_dir)), time.monotonic() + timeout
-    name, (stem, number) = settings.name, numbered(settings.name)
+    settings = load(Path(data_dir))
+    deadline = time.monotonic() + timeout
+    name = settings.name
+    stem, number = numbered(settings.name)
     has_left = False
     if number is not None:
-        client, pods = Client(data_dir, None), StatefulSet(account, stem)
+        client = Client(data_dir, None)
+        pods = StatefulSet(account, stem)
         try:
             pods.read_replicas()
         except AccessDenied:
@@ -95,7 +98,8 @@ def wait_while_needed(client: Client, pods: StatefulSet, name: str, deadline: fl
 
     Raises RaftmftError at `deadline`, a value of time.monotonic().
     """
-    had_quorum_at, reported = time.monotonic(), ""
+    had_quorum_at = time.monotonic()
+    reported = ""
     while not _is_shut_down(pods) and not _is_scaled_in(pods, name):
         try:
             status = client.get("/api/v1/status")

@@ -169,7 +169,8 @@ def _document(member: Stopped, cluster_id: str | None) -> dict[str, Any]:
 
 def _tell(member: Stopped) -> None:
     survivor = member.survivor
-    at, me = survivor.standing, survivor.me
+    at = survivor.standing
+    me = survivor.me
     about = me.mode if me.joined else f"{me.mode}, still a learner: it may be far behind other members"
     if me.joined and me.id not in at.configuration.voters:
         about += ", a non-voter: changes were acknowledged without it, so compare it with any surviving voter"

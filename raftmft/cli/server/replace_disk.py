@@ -35,7 +35,8 @@ def replace_disk(data_dir: str, accept_foreign_content: bool, output: str) -> No
 
     The command deletes no content. To return to the old disk, mount it and run the command again.
     """
-    member, warning = DataDir(data_dir), ""
+    member = DataDir(data_dir)
+    warning = ""
     with member.replacing_member():
         try:
             if is_replaced := not _has_own_disks(member):

@@ -30,10 +30,16 @@ from raftmft.node.host.settings import COMMAND_USER, FILE_NAME, Settings, load
 from raftmft.node.host.systemd import STOP_EXTRA_S
 from raftmft.store.files import fsync_directory
 
-UNITS, DATA_DIR, USER = Path("/etc/systemd/system"), Path("/var/lib/raftmft"), "raftmft"
-SERVICE, DRILL, TIMER = "raftmft.service", "raftmft-drill.service", "raftmft-drill.timer"
-COMMAND, COMMAND_SOCKET = "raftmft-command@.service", "raftmft-command.socket"
-GATEWAY, GATEWAY_STOP_EXTRA_S = "raftmft-gateway.service", 10
+UNITS = Path("/etc/systemd/system")
+DATA_DIR = Path("/var/lib/raftmft")
+USER = "raftmft"
+SERVICE = "raftmft.service"
+DRILL = "raftmft-drill.service"
+TIMER = "raftmft-drill.timer"
+COMMAND = "raftmft-command@.service"
+COMMAND_SOCKET = "raftmft-command.socket"
+GATEWAY = "raftmft-gateway.service"
+GATEWAY_STOP_EXTRA_S = 10
 HIDDEN = ("/home", "/root", "/run/user", "/tmp", "/var/tmp")
 """The directories that the service cannot access (ProtectHome=, PrivateTmp=)."""
 

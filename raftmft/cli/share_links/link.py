@@ -11,7 +11,8 @@ from raftmft.cli.common.impact import Preview, PreviewedCommand
 from raftmft.cli.common.output import exit_if_json, print_table, say, size_text
 from raftmft.text.display import counted, one_line, visitor_text
 
-PAGE_LINKS, DEFAULT_LIMIT = 1000, 100
+PAGE_LINKS = 1000
+DEFAULT_LIMIT = 100
 _ID = click.argument("number", metavar="ID", type=click.IntRange(min=1))
 
 

@@ -65,7 +65,8 @@ def verify(source: str, key_file: str, content: IO[bytes] | None, output: str) -
     proven = receipts.verified(read_bytes(source, "the receipt", most_bytes=MAX_RECEIPT_BYTES), public_key(key_file))
     if content is not None:
         receipts.check_file(proven, content)
-    transfer, checkpoint = proven["transfer"], proven["checkpoint"]
+    transfer = proven["transfer"]
+    checkpoint = proven["checkpoint"]
     size = "size not recorded" if transfer["size"] is None else counted(transfer["size"], "byte")
     who = actor_text(transfer["user"], *map(transfer.get, ("link", "visitor_email", "visitor_name")))
     origin = transfer.get("pulled_from")

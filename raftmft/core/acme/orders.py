@@ -54,7 +54,9 @@ class AcmeOrders:
     """Each handler changes a copy of the state, which is then stored."""
 
     def __init__(self, context: Context, members: Members) -> None:
-        self._state, self._settings, self._audit = context.state, context.settings, context.audit
+        self._state = context.state
+        self._settings = context.settings
+        self._audit = context.audit
         self._members = members
         self.handlers: Handlers = {
             AcmeSet: partial(self._apply, self._set),
@@ -77,7 +79,9 @@ class AcmeOrders:
         """Ends the job of a restored state. The cluster that made the backup may have continued its order."""
         acme = AcmeState.read(self._settings)
         if acme.job or acme.order:
-            acme.job, acme.order, acme.challenges = None, None, []
+            acme.job = None
+            acme.order = None
+            acme.challenges = []
             acme.write(self._settings)
 
     def _apply(self, change: Callable[[AcmeState, Any], AcmeState | None], command: Any) -> dict[str, Any]:
@@ -95,15 +99,19 @@ class AcmeOrders:
         except (ValueError, TypeError, KeyError):
             raise Refuse(Code.INVALID, "these are not the settings of ACME") from None
         if spec != acme.spec:
-            acme.job, acme.order, acme.challenges = None, None, []
+            acme.job = None
+            acme.order = None
+            acme.challenges = []
         if self._is_upgraded:
             _keep_account(acme, Registration.of(spec))
         elif spec["directory"] != acme.spec.get("directory"):
             acme.account_url = ""
         subject = acme.subject
-        acme.spec, acme.sealed_eab_key = spec, command.sealed_eab_key.hex()
+        acme.spec = spec
+        acme.sealed_eab_key = command.sealed_eab_key.hex()
         if acme.subject != subject:
-            acme.failure, acme.is_requested = None, False
+            acme.failure = None
+            acme.is_requested = False
         if self._is_upgraded and self._state.stamp_ms < acme.due_ms:  # the change that failed has been undone
             acme.failure = None
         _skip_backoff(acme)
@@ -116,10 +124,13 @@ class AcmeOrders:
             raise Refuse(Code.CONFLICT, f"{limit.reason}; try again after {iso(limit.until_ms)}")
         if command.is_new_account:
             if self._is_upgraded:
-                acme.is_account_requested, acme.sealed_next_key = True, ""
+                acme.is_account_requested = True
+                acme.sealed_next_key = ""
             else:
                 acme.sealed_account_key = acme.account_url = ""
-            acme.job, acme.order, acme.challenges = None, None, []
+            acme.job = None
+            acme.order = None
+            acme.challenges = []
         acme.is_requested = True
         _skip_backoff(acme)
         self._audit.admin("https acme renew" + " --new-account" * command.is_new_account, actor=command.actor)
@@ -128,13 +139,17 @@ class AcmeOrders:
         self._require_active(acme)
         if not acme.is_account_requested:
             raise Refuse(Code.CONFLICT, "no --new-account is pending; see raftmft https acme show")
-        acme.is_account_requested, acme.sealed_next_key = False, ""
-        acme.job, acme.failure, acme.is_requested = None, None, True
+        acme.is_account_requested = False
+        acme.sealed_next_key = ""
+        acme.job = None
+        acme.failure = None
+        acme.is_requested = True
         self._audit.admin("https acme renew --keep-account", actor=command.actor)
 
     def _assign(self, acme: AcmeState, command: AcmeAssign) -> None:
         self._require_active(acme)
-        now_ms, member = self._state.stamp_ms, self._members.get(command.member)
+        now_ms = self._state.stamp_ms
+        member = self._members.get(command.member)
         expected = (acme.job.job, acme.job.attempt + 1) if acme.job else (acme.last_job + 1, 1)
         if member is None or (command.job, command.attempt) != expected:
             raise Refuse(Code.CONFLICT, "the order has another member already")
@@ -144,13 +159,15 @@ class AcmeOrders:
             max_age_ms = schedule.max_order_age_ms(acme) if self._is_upgraded else schedule.MAX_ORDER_AGE_MS
             if acme.order and abs(now_ms - acme.order.since_ms) > max_age_ms:
                 acme.order = None
-        acme.job, acme.last_job = Job(command.job, command.attempt, member.id, member.epoch), command.job
+        acme.job = Job(command.job, command.attempt, member.id, member.epoch)
+        acme.last_job = command.job
 
     def _save(self, acme: AcmeState, command: AcmeSave) -> None:
         _require_attempt(acme, command.job, command.attempt)
         acme.account_url = command.account_url or acme.account_url
         if command.sealed_account_key:
-            acme.sealed_account_key, acme.order = command.sealed_account_key.hex(), None
+            acme.sealed_account_key = command.sealed_account_key.hex()
+            acme.order = None
         if command.order_url:
             acme.order = Order(command.order_url, command.sealed_key.hex(), self._state.stamp_ms)
         acme.challenges += [list(one) for one in command.challenges if list(one) not in acme.challenges]
@@ -160,19 +177,25 @@ class AcmeOrders:
         acme.sealed_next_key = command.sealed_key.hex()
 
     def _account(self, acme: AcmeState, command: AcmeAccountSave) -> None:
-        job, registration = _require_attempt(acme, command.job, command.attempt), Registration.of(acme.spec)
+        job = _require_attempt(acme, command.job, command.attempt)
+        registration = Registration.of(acme.spec)
         if (command.url, command.sealed_key.hex()) != (acme.account_url, acme.sealed_account_key):
-            acme.order, acme.is_requested = None, True
+            acme.order = None
+            acme.is_requested = True
             self._audit.admin(f"https acme account registered: {clipped(command.url)}", member=job.member)
         elif acme.registration and not registration.eab_kid:
             registration = registration._replace(eab_kid=acme.registration.eab_kid)
-        acme.account_url, acme.sealed_account_key = command.url, command.sealed_key.hex()
-        acme.registration, acme.sealed_next_key, acme.is_account_requested = registration, "", False
+        acme.account_url = command.url
+        acme.sealed_account_key = command.sealed_key.hex()
+        acme.registration = registration
+        acme.sealed_next_key = ""
+        acme.is_account_requested = False
         if command.ends_job:
             acme.job = acme.failure = None
 
     def _renewal_info(self, acme: AcmeState, command: AcmeRenewalInfo) -> None:
-        certificate, now_ms = acme.certificate, self._state.stamp_ms
+        certificate = acme.certificate
+        now_ms = self._state.stamp_ms
         if certificate is None or certificate.digest != command.digest:
             raise Refuse(Code.CONFLICT, "the certificate has been replaced")
         acme.window_error = clipped(command.error, MAX_ERROR_CHARS)
@@ -188,7 +211,8 @@ class AcmeOrders:
             self._audit.admin(f"https acme early renewal requested by the CA{reason}")
 
     def _issued(self, acme: AcmeState, command: AcmeIssued) -> None:
-        job, now_ms = _require_attempt(acme, command.job, command.attempt), self._state.stamp_ms
+        job = _require_attempt(acme, command.job, command.attempt)
+        now_ms = self._state.stamp_ms
         if acme.order is None:
             raise Refuse(Code.INVALID, "there is no order for this certificate")
         # The second term prevents a loop of orders if a CA backdates its certificates by most of their lifetime.
@@ -200,12 +224,17 @@ class AcmeOrders:
         else:
             renew_ms = max(command.end_ms - (command.end_ms - command.begin_ms) // 3, (now_ms + command.end_ms) // 2)
         directory, names, key_type, acme.issued_profile = acme.subject
-        acme.window, acme.window_error = None, ""
+        acme.window = None
+        acme.window_error = ""
         acme.certificate = Certificate(
             directory, names, key_type, command.chain, acme.order.sealed_key, command.end_ms, renew_ms
         )
         self._count_certificate(acme)
-        acme.job, acme.order, acme.failure, acme.challenges, acme.is_requested = None, None, None, [], False
+        acme.job = None
+        acme.order = None
+        acme.failure = None
+        acme.challenges = []
+        acme.is_requested = False
         self._audit.admin(
             f"https acme certificate issued for {clipped(' '.join(names))}, valid until {iso(command.end_ms)}",
             member=job.member,
@@ -226,7 +255,8 @@ class AcmeOrders:
             clipped(command.advice, MAX_ERROR_CHARS),
             backoff_ms,
         )
-        acme.job, acme.challenges = None, []
+        acme.job = None
+        acme.challenges = []
         if command.kind == REFUSED:
             acme.order = None
             self._record(acme, REFUSED, HOUR_MS)

@@ -18,13 +18,19 @@ from typing import Any, NamedTuple
 from raftmft.core.settings import Settings
 
 LETS_ENCRYPT = "https://acme-v02.api.letsencrypt.org/directory"
-ACCOUNT_KEY, CERTIFICATE_KEY, EAB_KEY = "ACME account key", "ACME certificate key", "ACME external account key"
+ACCOUNT_KEY = "ACME account key"
+CERTIFICATE_KEY = "ACME certificate key"
+EAB_KEY = "ACME external account key"
 """The names under which the vault seals the secrets."""
-ISSUED, REFUSED, UNUSABLE, DELAYED = "issued", "refused", "unusable", "delayed"
+ISSUED = "issued"
+REFUSED = "refused"
+UNUSABLE = "unusable"
+DELAYED = "delayed"
 """The CA has issued a certificate, has declared an order invalid, has sent a wrong chain, or has sent Retry-After."""
 HOUR_MS = 3_600_000
 WEEK_MS = 7 * 24 * HOUR_MS
-MAX_REFUSED_PER_HOUR, MAX_ISSUED_PER_WEEK = 5, 5
+MAX_REFUSED_PER_HOUR = 5
+MAX_ISSUED_PER_WEEK = 5
 """Those of Let's Encrypt. The second applies only there, because a private CA may need several renewals a day."""
 _KEY = "acme"
 _SINCE_LEVEL_14 = (
@@ -208,13 +214,15 @@ class AcmeState:
 
     def next_order_ms(self, now_ms: int) -> int:
         """Returns the time from which the next order is due and allowed. ACME must be on."""
-        failure, limit = self.failure, self.limit(now_ms)
+        failure = self.failure
+        limit = self.limit(now_ms)
         retry_ms = failure.time_ms + failure.backoff_ms if failure and failure.time_ms <= now_ms + HOUR_MS else 0
         return max(self.due_ms, retry_ms, limit.until_ms if limit else 0)
 
     def limit(self, now_ms: int) -> Limit | None:
         """Returns the limit that prevents an order for longest, or None. ACME must be on."""
-        directory, names = self.spec["directory"], self.spec["names"]
+        directory = self.spec["directory"]
+        names = self.spec["names"]
         records = [
             one for one in self.history if one.directory == directory and one.time_ms - HOUR_MS <= now_ms < one.until_ms
         ]

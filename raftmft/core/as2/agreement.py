@@ -65,7 +65,8 @@ def expiry_notice(partner: Partner, certificate: Certificate) -> str:
 def agreement_of(profiles: ProfileStore, partner: Partner, unseal: Unseal, now_ms: int) -> Agreement:
     """Returns the agreement with a partner at this time. Raises RaftmftError if our active key is unavailable."""
     identity = profiles.identity_of(partner)
-    signer, recipient = active_of(identity.certificates, now_ms), active_of(partner.certificates, now_ms)
+    signer = active_of(identity.certificates, now_ms)
+    recipient = active_of(partner.certificates, now_ms)
     ordered = sorted(identity.certificates, key=lambda one: one is not signer)
     ours = {one.der: key for one in ordered if (key := key_of(one, unseal))}
     if signer is not None and signer.der not in ours:

@@ -61,9 +61,15 @@ class Arrivals:
         outbox: MdnOutbox,
         inner: Handlers,
     ) -> None:
-        self._state, self._namespace, self._uploads = context.state, fs.namespace, fs.uploads
-        self._renaming, self._inspection, self._inner = fs.renaming, inspection, inner
-        self._profiles, self._messages, self._outbox = profiles, messages, outbox
+        self._state = context.state
+        self._namespace = fs.namespace
+        self._uploads = fs.uploads
+        self._renaming = fs.renaming
+        self._inspection = inspection
+        self._inner = inner
+        self._profiles = profiles
+        self._messages = messages
+        self._outbox = outbox
         self.handlers: Handlers = {As2Receive: self._receive, As2Repeat: self._repeat}
 
     def check_login(self, uid: int, name: str) -> str:
@@ -100,7 +106,8 @@ class Arrivals:
 
     def check_upload(self, target: Target, size_bytes: int) -> None:
         """Raises the refusals that can be foreseen before any content is stored."""
-        who, resolved = target.who, target.resolved
+        who = target.who
+        resolved = target.resolved
         self._uploads.check_open(BeginUpload(who.session, resolved.path, truncate=True))
         check_size(self._namespace.profiles.of(who.user), size_bytes)
         old = self._namespace.content(resolved.inode)
@@ -108,7 +115,9 @@ class Arrivals:
 
     def case_of(self, target: Target, content: Manifest, digest: str) -> Case | None:
         """Returns the case whose verdict As2Receive needs, or None if no inspection rule matches."""
-        who, resolved, scope = target.who, target.resolved, self._inspection.scope
+        who = target.who
+        resolved = target.resolved
+        scope = self._inspection.scope
         if not scope.is_on:
             return None
         upload = Upload(
@@ -130,7 +139,8 @@ class Arrivals:
 
     # --- apply ---------------------------------------------------------------------------------------------------
     def _receive(self, command: As2Receive) -> dict[str, Any]:
-        arrival, body = command.arrival, command.body or command.manifest
+        arrival = command.arrival
+        body = command.body or command.manifest
         target = self.target_of(command.session, arrival)
         self._uploads.check_content(body, command.placement)
         if "refused" in (value := self._publish(command, target)):
@@ -183,7 +193,8 @@ class Arrivals:
     # --- helpers -------------------------------------------------------------------------------------------------
     def _sender(self, session: int, arrival: Arrival) -> tuple[Principal, Partner]:
         """Raises Refuse if the partner has lost its user or the signer's certificate while the message arrived."""
-        who, partner = session_of(self._state, session), self._profiles.find(arrival.our_id, arrival.their_id)
+        who = session_of(self._state, session)
+        partner = self._profiles.find(arrival.our_id, arrival.their_id)
         if partner is None or partner.uid != who.uid:
             raise Refuse(Code.CONFLICT, _CHANGED)
         is_trusted = (

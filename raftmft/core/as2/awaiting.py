@@ -20,7 +20,9 @@ class AwaitedMdns:
     """Applies As2Await and As2MdnIgnored."""
 
     def __init__(self, rules: RulesDomain, messages: MessageStore) -> None:
-        self._events, self._waits, self._messages = rules.events, rules.waits, messages
+        self._events = rules.events
+        self._waits = rules.waits
+        self._messages = messages
         self._waits.on_timeout = self._timed_out
         self.handlers: Handlers = {As2Await: self._await, As2MdnIgnored: self._ignored}
 

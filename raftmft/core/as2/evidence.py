@@ -31,7 +31,9 @@ class Evidence:
     """Applies As2Pack, As2Expire and As2Export."""
 
     def __init__(self, context: Context, fs: FsDomain) -> None:
-        self._context, self._fs, self._messages = context, fs, MessageStore(context)
+        self._context = context
+        self._fs = fs
+        self._messages = MessageStore(context)
         self._rows = fs.namespace.gate.policies.rows
         self.handlers: Handlers = {As2Pack: self._pack, As2Expire: self._expire, As2Export: self._export}
 

@@ -23,11 +23,20 @@ from raftmft.core.retention.enforcement.policies import Policies
 from raftmft.core.wiring import Context
 from raftmft.text.display import clipped
 
-IN, OUT = "in", "out"
-RECEIVED, SENDING, AWAITING, CONFIRMED, SENT, FAILED = "received", "sending", "awaiting", "confirmed", "sent", "failed"
+IN = "in"
+OUT = "out"
+RECEIVED = "received"
+SENDING = "sending"
+AWAITING = "awaiting"
+CONFIRMED = "confirmed"
+SENT = "sent"
+FAILED = "failed"
 STATES = (RECEIVED, SENDING, AWAITING, CONFIRMED, SENT, FAILED)
 """An incoming message is always RECEIVED. SENT means delivered without an MDN that proves it."""
-KEPT, NOT_KEPT, UNINSPECTED, RECALLED = "kept", "none", "uninspected", "recalled"
+KEPT = "kept"
+NOT_KEPT = "none"
+UNINSPECTED = "uninspected"
+RECALLED = "recalled"
 CONTENT_STATES = {
     KEPT: "kept as evidence",
     NOT_KEPT: "not kept (it has expired, or was a private result of a rule)",

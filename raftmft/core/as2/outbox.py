@@ -33,7 +33,8 @@ class MdnOutbox:
     """Queues the MDNs."""
 
     def __init__(self, context: Context, rules: RulesDomain) -> None:
-        self._registry, self._events = rules.registry, rules.events
+        self._registry = rules.registry
+        self._events = rules.events
         self._events.on_built_in[MDN] = self._changed
         self.handlers: Handlers = {As2MdnQueue: self._queue}
 

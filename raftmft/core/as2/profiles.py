@@ -24,9 +24,12 @@ from raftmft.core.settings import Settings
 from raftmft.core.state import State
 from raftmft.text.display import clipped
 
-IDENTITY, PARTNER = "identity", "partner"
+IDENTITY = "identity"
+PARTNER = "partner"
 TABLES = {IDENTITY: "as2_identities", PARTNER: "as2_partners"}
-BOTH, SIGNING, ENCRYPTION = "both", "signing", "encryption"
+BOTH = "both"
+SIGNING = "signing"
+ENCRYPTION = "encryption"
 DEFAULT_MAX_SIZE = 4 << 30
 
 
@@ -139,7 +142,8 @@ class ProfileStore:
     """The stored identities and partners. Below feature level 14, there are none."""
 
     def __init__(self, state: State, settings: Settings) -> None:
-        self._state, self._settings = state, settings
+        self._state = state
+        self._settings = settings
 
     def rows(self, query: str, *values: Any) -> list[Any]:
         """Runs a query. Returns no rows if the tables of this package do not exist yet."""

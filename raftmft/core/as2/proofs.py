@@ -14,7 +14,8 @@ from raftmft.core.manifest import Manifest
 from raftmft.core.state import State
 
 PACK_PROOFS = 256
-SIGNED_PART, MDN = 0, 1
+SIGNED_PART = 0
+MDN = 1
 _COLUMNS = "data, certificate, signature, is_canonical, is_base64"
 _PACK_OF = "(SELECT version FROM as2_packs WHERE through >= ? ORDER BY through LIMIT 1)"
 
@@ -63,7 +64,8 @@ class ProofStore:
 
     def pack(self, through: int, content: Manifest) -> None:
         """Replaces the rows up to the number `through` by a pack that has them all."""
-        db, index = self._state.db, self._state.index
+        db = self._state.db
+        index = self._state.index
         if not (proofs := db.execute("DELETE FROM as2_proofs WHERE id <= ?", (through,)).rowcount):
             return  # a former leader has packed them
         db.execute("INSERT INTO as2_packs VALUES (?,?,?)", (index, through, proofs))

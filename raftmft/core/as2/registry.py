@@ -38,7 +38,8 @@ class ProfileRegistry(ProfileStore):
 
     def __init__(self, context: Context, inner: Handlers) -> None:
         super().__init__(context.state, context.settings)
-        self._audit, self._inner_set_connection = context.audit, inner[ConnectionSet]
+        self._audit = context.audit
+        self._inner_set_connection = inner[ConnectionSet]
         self.handlers: Handlers = {As2ProfileSet: self._set, ConnectionSet: self._set_connection}
 
     def require(self, kind: str, name: str) -> Profile:
@@ -55,7 +56,8 @@ class ProfileRegistry(ProfileStore):
         return value
 
     def _set(self, command: As2ProfileSet) -> dict[str, Any]:
-        kind, name = command.kind, command.name
+        kind = command.kind
+        name = command.name
         if kind not in TABLES or user_name_problem(name) is not None:
             raise Refuse(Code.BAD_NAME, f"the name of an AS2 identity or partner must have {NAME_RULE}")
         before = self.require(kind, name) if command.version or not command.spec else self.get(kind, name)

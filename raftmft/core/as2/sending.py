@@ -20,11 +20,14 @@ class Sending:
     """Applies As2Sending and As2Verdict. `on_verdict` is called with a message that the latter has changed."""
 
     def __init__(self, messages: MessageStore, events: Events, on_verdict: Callable[[Message], None]) -> None:
-        self._messages, self._events, self._on_verdict = messages, events, on_verdict
+        self._messages = messages
+        self._events = events
+        self._on_verdict = on_verdict
         self.handlers: Handlers = {As2Sending: self._begin, As2Verdict: self._settle}
 
     def _begin(self, command: As2Sending) -> dict[str, Any]:
-        event, store = self._events.in_turn(command.event, command.turn), self._messages
+        event = self._events.in_turn(command.event, command.turn)
+        store = self._messages
         file = self._events.with_result(event, command.result)
         if file is None or event.member != command.member:
             raise Refuse(Code.STALE_COMMAND, "another member has taken over the event")
@@ -52,7 +55,8 @@ class Sending:
             )
             message = store.add(message, command.signed, body, None, **audited)
         elif message.state not in DELIVERED:
-            stored, revised = store.proofs.get(message.signed), message._replace(**contents)
+            stored = store.proofs.get(message.signed)
+            revised = message._replace(**contents)
             if revised != message or not isinstance(stored, Proof) or stored.certificate != command.signed.certificate:
                 message = store.revise(revised, command.signed, body, **audited)
             message = store.set_state(store.repeat(message, **audited), SENDING, "", None, **audited)

@@ -6,7 +6,9 @@ from collections.abc import Mapping
 from dataclasses import dataclass, fields
 from typing import Any
 
-NONE, SYNC, ASYNC = "none", "sync", "async"
+NONE = "none"
+SYNC = "sync"
+ASYNC = "async"
 SIGNING = ("sha256", "sha384", "sha512", "sha1", NONE)
 ENCRYPTION = ("aes256-cbc", "aes192-cbc", "aes128-cbc", "aes256-gcm", "aes128-gcm", "3des-cbc", NONE)
 LEGACY = ("sha1", "3des-cbc")

@@ -33,7 +33,10 @@ class AuditArchive:
     def __init__(
         self, state: State, settings: Settings, check_content: Callable[[Manifest, int], None], audit: AuditWriter
     ) -> None:
-        self._state, self._settings, self._check_content, self._audit = state, settings, check_content, audit
+        self._state = state
+        self._settings = settings
+        self._check_content = check_content
+        self._audit = audit
         self.handlers: Handlers = {
             AuditPack: self._pack,
             AuditKeySet: self._set_key,
@@ -57,7 +60,9 @@ class AuditArchive:
         return None if row is None else Receiver(*row)
 
     def _pack(self, command: AuditPack) -> dict[str, Any]:
-        state, content, records = self._state, command.content, command.records
+        state = self._state
+        content = command.content
+        records = command.records
         self._check_content(content, command.placement)
         if records < 1 or content.depth or content.chunk_count != 1 or not command.bloom:
             raise Refuse(Code.INVALID, "a pack is one chunk of records, with a filter")
@@ -98,7 +103,8 @@ class AuditArchive:
         return {}
 
     def _set_receiver(self, command: SyslogSet) -> dict[str, Any]:
-        state, before = self._state, self.receiver()
+        state = self._state
+        before = self.receiver()
         if before is None and not command.address:
             raise Refuse(Code.NOT_FOUND, "no receiver is set; see raftmft audit syslog set")
         sent = command.after if command.after is not None else before.sent if before else state.index - 1

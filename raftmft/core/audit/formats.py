@@ -34,7 +34,9 @@ _CEF_KEYS = {
 }
 _CEF_LABELLED = {"target": "cs1", "hash": "cs2", "address": "cs3", "session": "cn1"}
 _CEF_ESCAPES = str.maketrans({"\\": "\\\\", "=": "\\=", "\n": "\\n", "\r": "\\r"})
-_LOG_AUDIT, _WARNING, _INFORMATIONAL = 13, 4, 6
+_LOG_AUDIT = 13
+_WARNING = 4
+_INFORMATIONAL = 6
 
 
 def iso(time_ms: int) -> str:
@@ -72,7 +74,8 @@ def cef_line(record: Record, version: str) -> str:
         pairs["src"], pairs["spt"] = ipv4.groups()
     for field, key in _CEF_LABELLED.items():
         if record[field] is not None:
-            pairs[f"{key}Label"], pairs[key] = field, record[field]
+            pairs[f"{key}Label"] = field
+            pairs[key] = record[field]
     if record.get("protocol"):
         pairs["app"] = record["protocol"]
     extension = " ".join(f"{key}={str(value).translate(_CEF_ESCAPES)}" for key, value in pairs.items())

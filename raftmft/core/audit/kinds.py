@@ -26,8 +26,12 @@ from __future__ import annotations
 import re
 from typing import NamedTuple
 
-UPLOAD_FAILED, DOWNLOAD_FAILED, OPERATION_FAILED = "upload_failed", "download_failed", "operation_failed"
-CLIENT, ACTION, EXPECTATION = "client", "action", "expectation"
+UPLOAD_FAILED = "upload_failed"
+DOWNLOAD_FAILED = "download_failed"
+OPERATION_FAILED = "operation_failed"
+CLIENT = "client"
+ACTION = "action"
+EXPECTATION = "expectation"
 LOCATIONS = "locations"
 PROTOCOL = "protocol"
 """Follows a login through another protocol than SSH; see protocols.py."""
@@ -90,7 +94,9 @@ REASONS = (
     "invalid",
     "error",
 )
-SUCCEEDED, RETRYING, GAVE_UP = "ok", "retrying", "failed"
+SUCCEEDED = "ok"
+RETRYING = "retrying"
+GAVE_UP = "failed"
 ON_FAILURE = "failure action "
 """Precedes the name of a failure action in its records."""
 SKIPPED = "skipped"
@@ -99,10 +105,15 @@ SENT = "sent"
 """From feature level 14, the state of an action that has sent its file, and waits for a confirmation."""
 DROPPED = "dropped"
 """If an event is dropped, its last `action` record has the state GAVE_UP and an answer that begins with this word."""
-FILE_ADDED, FILE_REMOVED, BATCH_CLOSED, BATCH_DONE = "file added", "file removed", "closed", "done"
+FILE_ADDED = "file added"
+FILE_REMOVED = "file removed"
+BATCH_CLOSED = "closed"
+BATCH_DONE = "done"
 ALREADY_THERE = "ok: the target already has this content"
 """The outcome of a `copy` record for which a resend has written nothing."""
-REMOVED, MOVED, HIDDEN = "removed", "moved", "hidden"
+REMOVED = "removed"
+MOVED = "moved"
+HIDDEN = "hidden"
 """What a `Recall` has done. HIDDEN concerns a former version or a trash entry."""
 
 _RECALL = re.compile(r"(removed|moved|hidden) by an administrator(?:: (.*))?", re.DOTALL)

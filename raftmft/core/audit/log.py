@@ -94,7 +94,9 @@ class AuditLog:
     """
 
     def __init__(self, db: sqlite3.Connection, read: ReadChunk = _no_chunks, *, renews: bool = False) -> None:
-        self._db, self._read, self._renews = db, read, renews
+        self._db = db
+        self._read = read
+        self._renews = renews
         self.protocols = RecordProtocols(db, read)
         self.may_match: Callable[[Pack, AuditQuery], bool] = lambda pack, wanted: True
         """Lets queries skip the packs that are known to have no matching record."""
@@ -152,7 +154,8 @@ class AuditLog:
             "SELECT hash FROM audit WHERE idx <= ? ORDER BY idx DESC, n DESC LIMIT 1", (after_index,)
         ).fetchone()
         packed, previous = self.packed() if row is None else (0, row[0])
-        last, expected = after_index, 0
+        last = after_index
+        expected = 0
         for *record, stored, n in self._db.execute(
             f"SELECT {_COLUMNS}, hash, n FROM audit WHERE idx > ? ORDER BY idx, n", (after_index,)
         ):
@@ -163,7 +166,8 @@ class AuditLog:
             if stored != previous or n != expected:
                 raise ChainBroken(record[0])
             yield line, previous
-            last, expected = record[0], expected + 1
+            last = record[0]
+            expected = expected + 1
         if previous.hex() != self.head:
             raise ChainBroken(last + 1)
 
@@ -191,7 +195,8 @@ class AuditLog:
         """
         if not backward:
             yield from self._from_packs(wanted, backward)
-        (where, values), order = wanted.sql(), "idx DESC, n DESC" if backward else "idx, n"
+        where, values = wanted.sql()
+        order = "idx DESC, n DESC" if backward else "idx, n"
         for row in self._db.execute(f"SELECT {_COLUMNS}, hash FROM audit WHERE {where} ORDER BY {order}", values):
             yield _record(row, row[-1])
         if backward:
@@ -248,7 +253,8 @@ class AuditLog:
         Returns the matching records, newest first, and the value of `before` for the next step, or None after the last
         step. As in `query`, the records of one index are never split across two results.
         """
-        low, high = self._first_at(since)[0], min(before, self._first_at(until)[1])
+        low = self._first_at(since)[0]
+        high = min(before, self._first_at(until)[1])
         start = max(low, high - SEARCH_ENTRIES)
         wanted = AuditQuery(
             user, kind, contains=contains, after=start - 1, before=high, since=since, until=until, periods=periods
@@ -271,14 +277,16 @@ class AuditLog:
         if not self.is_removal_recorded(absent):
             return removed.last
         self._require_from(removed.records)
-        start, previous = removed.records, removed.head
+        start = removed.records
+        previous = removed.head
         for pack in self._walk(0, "version > ?1"):
             if (pack.start, pack.previous) != (start, previous):
                 return pack.first
             self._renew()
             if pack.last > after_index and pack not in absent and root_of(self.lines_of(pack)) != pack.root:
                 return pack.first
-            start, previous = start + pack.records, pack.head
+            start = start + pack.records
+            previous = pack.head
         try:
             for _ in self.unpacked_lines(after_index):
                 pass

@@ -14,7 +14,8 @@ from collections.abc import Iterable
 from hashlib import sha256
 from typing import NamedTuple
 
-LEFT, RIGHT = "left", "right"
+LEFT = "left"
+RIGHT = "right"
 Siblings = list[tuple[str, bytes]]
 """The side and hash of each sibling on the path from a leaf to the root."""
 
@@ -74,7 +75,8 @@ class MerkleTree:
             self._join()
 
     def _join(self) -> None:
-        right, left = self._open.pop(), self._open.pop()
+        right = self._open.pop()
+        left = self._open.pop()
         for siblings in left.followed:
             siblings.append((RIGHT, right.root))
         for siblings in right.followed:

@@ -39,7 +39,8 @@ class RecordProtocols:
     """Finds the protocols of records. Its caches are valid as long as the log is only appended to."""
 
     def __init__(self, db: sqlite3.Connection, read: ReadChunk) -> None:
-        self._db, self._read = db, read
+        self._db = db
+        self._read = read
         self._sessions: dict[int, str | None] = {}
         self._packs: dict[Pack, dict[int, str] | None] = {}
 

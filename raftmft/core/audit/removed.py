@@ -58,7 +58,8 @@ class Removed(NamedTuple):
 
     def tree(self) -> MerkleTree:
         """Returns the Merkle tree of the removed records, to which the remaining ones can be added."""
-        tree, hashes = MerkleTree(), bytes.fromhex(self.hashes)
+        tree = MerkleTree()
+        hashes = bytes.fromhex(self.hashes)
         sizes = [1 << bit for bit in reversed(range(self.records.bit_length())) if self.records >> bit & 1]
         for number, leaves in enumerate(sizes, 1):
             tree.add_subtree(leaves, hashes[number * _HASH_BYTES :][:_HASH_BYTES])

@@ -48,7 +48,9 @@ class Backups:
     """The backup targets and their jobs. Queries return nothing below feature level 9."""
 
     def __init__(self, context: Context, members: Members) -> None:
-        self._state, self._settings, self._audit = context.state, context.settings, context.audit
+        self._state = context.state
+        self._settings = context.settings
+        self._audit = context.audit
         self._members = members
         self.handlers: Handlers = {
             BackupTargetSet: self._set,
@@ -109,7 +111,8 @@ class Backups:
 
     # --- targets ---------------------------------------------------------------------------------
     def _set(self, command: BackupTargetSet) -> dict[str, Any]:
-        state, name = self._state, command.name
+        state = self._state
+        name = command.name
         try:
             settings = TargetSettings.decode(command.settings)
             if settings.verify_every_s and self._settings.level < RELEASE_0_4:
@@ -244,7 +247,9 @@ class Backups:
         )
 
     def _begin(self, command: BackupBegin) -> dict[str, Any]:
-        state, target, kind = self._state, self._require(command.target), command.kind
+        state = self._state
+        target = self._require(command.target)
+        kind = command.kind
         if kind not in KINDS:
             raise Refuse(Code.INVALID, f"a backup job is one of {', '.join(KINDS)}")
         _check_object(command.arguments)
@@ -318,7 +323,8 @@ class Backups:
         return {}
 
     def _end(self, command: BackupEnd) -> dict[str, Any]:
-        job, error = self._current(command.job, command.attempt), clipped(command.error, MAX_LINE_CHARS)
+        job = self._current(command.job, command.attempt)
+        error = clipped(command.error, MAX_LINE_CHARS)
         _check_object(command.result)
         self._rows(
             "UPDATE backup_jobs SET state = ?, ended_ms = ?, error = ?, result = ? WHERE id = ?",

@@ -24,5 +24,6 @@ class Stamps:
 
     def between(self, after: int, last: int) -> int:
         """Returns one stamp for all positions above `after`, up to and including `last`."""
-        start, end = bisect_left(self._spans, (after + 1) >> SPAN_BITS), bisect_right(self._spans, last >> SPAN_BITS)
+        start = bisect_left(self._spans, (after + 1) >> SPAN_BITS)
+        end = bisect_right(self._spans, last >> SPAN_BITS)
         return (self._sums[end] - self._sums[start]) % STAMP_LIMIT

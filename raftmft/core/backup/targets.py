@@ -14,7 +14,8 @@ NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_-]{0,63}")
 """A name has no dot or slash, so that commands can tell it from a file or a location."""
 NAME_RULE = "a target's name must be a letter or digit, followed by up to 63 letters, digits, hyphens and underscores"
 GENERATIONS = ("last", "hourly", "daily", "weekly", "monthly")
-DEFAULT_VERIFY_EVERY_S, MAX_VERIFY_EVERY_S = 30 * 86_400, 3650 * 86_400
+DEFAULT_VERIFY_EVERY_S = 30 * 86_400
+MAX_VERIFY_EVERY_S = 3650 * 86_400
 
 
 @dataclass(frozen=True, slots=True)

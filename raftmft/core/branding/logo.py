@@ -17,7 +17,9 @@ from raftmft.core.state import Refuse
 from raftmft.core.wiring import Context
 
 MAX_LOGO_BYTES = 256 * 1024
-IMAGE_KEY, TYPE_KEY, HASH_KEY = "logo.image", "logo.type", "logo.sha256"
+IMAGE_KEY = "logo.image"
+TYPE_KEY = "logo.type"
+HASH_KEY = "logo.sha256"
 _SIGNATURES = {
     "image/png": re.compile(rb"\x89PNG\r\n\x1a\n"),
     "image/jpeg": re.compile(rb"\xff\xd8\xff"),
@@ -50,7 +52,8 @@ class Logo:
     """Reads the logo, and applies LogoSet."""
 
     def __init__(self, context: Context) -> None:
-        self._settings, self._audit = context.settings, context.audit
+        self._settings = context.settings
+        self._audit = context.audit
         self.handlers: Handlers = {LogoSet: self._set}
 
     def info(self) -> LogoInfo | None:

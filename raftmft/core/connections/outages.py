@@ -24,7 +24,8 @@ from raftmft.core.state import Refuse
 from raftmft.core.wiring import Context
 from raftmft.text.display import clipped
 
-MAX_EXPIRED, MAX_SHOWN = 100, 50
+MAX_EXPIRED = 100
+MAX_SHOWN = 50
 MAX_PAUSE_MS = 366 * 86_400_000
 SAME_RETRY_MS = 10_000
 """Full pages of EventRetry that follow each other within this time cause only one probe."""
@@ -41,8 +42,12 @@ class DestinationHandlers:
     """Records outages and pauses. `handlers` includes wrappers for some of the `inner` handlers."""
 
     def __init__(self, context: Context, rules: RulesDomain, inner: Handlers) -> None:
-        self._state, self._audit, self._attempts = context.state, context.audit, rules.attempts
-        self._events, self._registry, self._store = rules.events, rules.registry, rules.events.destinations
+        self._state = context.state
+        self._audit = context.audit
+        self._attempts = rules.attempts
+        self._events = rules.events
+        self._registry = rules.registry
+        self._store = rules.events.destinations
         hooks: dict[Any, Callable[[Any], None]] = {
             ConnectionSet: self._connection_set,
             ConnectionUsed: self._connection_tested,
@@ -116,7 +121,8 @@ class DestinationHandlers:
 
     # --- apply ---------------------------------------------------------------------------------------------------
     def _report(self, command: DestinationReport) -> Value:
-        before, state = self._store.get(command.name), self._state
+        before = self._store.get(command.name)
+        state = self._state
         if command.result not in RESULTS or not command.name:
             raise Refuse(Code.INVALID, "the report about a destination is malformed")
         if command.result == REACHED:
@@ -143,7 +149,8 @@ class DestinationHandlers:
         return {}
 
     def _expire(self, command: EventsExpire) -> Value:
-        one, count = self._store.get(command.destination), 0
+        one = self._store.get(command.destination)
+        count = 0
         while count < MAX_EXPIRED and (event := self.expired(command.member, command.rule, one, self._state.stamp_ms)):
             error = f"{label_of(one.name)} has been down since {iso(one.since_ms)}: {one.error}"
             self._attempts.apply(EventAttempt(event.id, event.turn, error, answer=error))
@@ -153,7 +160,8 @@ class DestinationHandlers:
     def _pause(self, command: ConnectionPause) -> Value:
         if not self._store.rows("SELECT 1 FROM connections WHERE name = ?", command.name):
             raise Refuse(Code.NOT_FOUND, missing(command.name))
-        one, now_ms = self._store.of_connection(command.name), self._state.stamp_ms
+        one = self._store.of_connection(command.name)
+        now_ms = self._state.stamp_ms
         if command.is_paused:
             resume_ms = now_ms + min(command.duration_ms, MAX_PAUSE_MS) if command.duration_ms > 0 else 0
             self._store.put(

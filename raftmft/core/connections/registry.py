@@ -23,7 +23,8 @@ from raftmft.core.state import Refuse
 from raftmft.core.wiring import Context
 from raftmft.text.display import clipped
 
-MAX_CONNECTIONS, MAX_CONNECTIONS_BELOW_13 = 100_000, 5000
+MAX_CONNECTIONS = 100_000
+MAX_CONNECTIONS_BELOW_13 = 5000
 MAX_ERROR_CHARS = 500
 MAX_NAMED_REFERENCES = 5
 MAX_VALUE_CHARS = 1000
@@ -63,7 +64,8 @@ class Connections(ConnectionStore):
         record each attempt at a push as a use, which therefore costs no entry of its own. Also returns the handler of
         PushHandOver.
         """
-        set_rule, record_attempt = inner[RuleSet], inner[EventAttempt]
+        set_rule = inner[RuleSet]
+        record_attempt = inner[EventAttempt]
 
         def checked(command: RuleSet) -> dict[str, Any]:
             value = set_rule(command)  # first, because it refuses a malformed rule

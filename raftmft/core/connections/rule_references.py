@@ -12,7 +12,8 @@ from raftmft.core.connections.store import ConnectionStore, Reference
 from raftmft.core.lookups import Key, key_of
 from raftmft.core.rules.store import all_actions, part_version
 
-RULE, WAITING_EVENTS = "rule", "waiting events of rule"
+RULE = "rule"
+WAITING_EVENTS = "waiting events of rule"
 _OPTION = "connection="
 _NAMES_ONE = f"instr(spec, ' {_OPTION}')"
 

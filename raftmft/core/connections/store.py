@@ -55,7 +55,8 @@ class ConnectionStore:
     """The stored connections. Below feature level 12, there are none."""
 
     def __init__(self, state: State, settings: Settings) -> None:
-        self._state, self._settings = state, settings
+        self._state = state
+        self._settings = settings
 
     def rows(self, query: str, *values: Any) -> list[Any]:
         """Runs a query. Returns no rows if the tables of this package do not exist yet."""

@@ -29,7 +29,8 @@ MAX_MOVED_MATCHES = 10_000
 """The most pairs of a file and an expectation that are examined when a directory is moved. If an expectation is
 scoped, all are examined, and rules/move_budget.py refuses a move that is too large.
 """
-MAX_EXISTING_FILES, MAX_EXISTING_TREES = 1000, 8
+MAX_EXISTING_FILES = 1000
+MAX_EXISTING_TREES = 8
 """A new expectation looks for files that have already arrived among this many of the newest files of each tree."""
 
 
@@ -45,9 +46,14 @@ class Arrivals:
         deadlines: Deadlines,
         collection: Collection,
     ) -> None:
-        self._state, self._namespace, self._fresh = state, namespace, namespace.fresh
-        self._registry, self._uploads = rules.registry, rules.triggers.uploads
-        self._store, self._deadlines, self._collection = store, deadlines, collection
+        self._state = state
+        self._namespace = namespace
+        self._fresh = namespace.fresh
+        self._registry = rules.registry
+        self._uploads = rules.triggers.uploads
+        self._store = store
+        self._deadlines = deadlines
+        self._collection = collection
 
     def closed(self, facts: Facts, file: int) -> None:
         """Handles a file that a client has closed, or that inspection has released."""
@@ -165,7 +171,8 @@ class Arrivals:
 
     def _arrive(self, arrival: Arrival, before: str = "", *, from_client: bool) -> None:
         """Passes a file to the expectations that select it, and did not select it at the location `before`."""
-        watches, name = list(self._store.selecting(arrival.file, arrival.user)), name_of(arrival.file)
+        watches = list(self._store.selecting(arrival.file, arrival.user))
+        name = name_of(arrival.file)
         if not watches or self._is_temporary(arrival.file) or self._fresh.blocks.is_fragment(arrival.inode):
             return
         was_finished = bool(before) and not self._is_temporary(before)
@@ -183,7 +190,8 @@ class Arrivals:
             self._deadlines.arrive(watch, arrival, delay_ms=delay_ms)
 
     def _directory_moved(self, facts: Facts, source: Facts, directory: int) -> None:
-        user, selects = facts["user"], self._store.selects
+        user = facts["user"]
+        selects = self._store.selects
         self._collection.directory_moved(source["file"], facts["file"])
         watches = self._store.entered(user, source["file"], facts["file"])
         files = self._uploads.moved_files(facts, source, directory) if watches else []

@@ -24,7 +24,9 @@ class Collection:
     """The uncollected files of all expectations that have `collect_s`."""
 
     def __init__(self, state: State, store: ExpectationStore, misses: Misses) -> None:
-        self._state, self._store, self._misses = state, store, misses
+        self._state = state
+        self._store = store
+        self._misses = misses
 
     def has_overdue(self, now_ms: int) -> bool:
         """Returns whether an overdue file is waiting for ExpectationsTick."""
@@ -41,7 +43,8 @@ class Collection:
     # --- apply ---------------------------------------------------------------------------------------------------
     def arrive(self, watch: Watch, arrival: Arrival, *, is_delivered: bool) -> None:
         """Starts the period of a file that the expectation selects. `is_delivered` means that a rule put it there."""
-        db, name = self._state.db, watch.name
+        db = self._state.db
+        name = watch.name
         content = ("" if is_delivered else arrival.user, arrival.size, arrival.digest, arrival.inode)
         if (
             db.execute(
@@ -129,7 +132,9 @@ class Collection:
 
     def restart(self, watch: Watch, before_s: int) -> None:
         """Adjusts the waiting files after the expectation has changed. `before_s` is its previous `collect_s`."""
-        db, name, terms = self._state.db, watch.name, watch.terms
+        db = self._state.db
+        name = watch.name
+        terms = watch.terms
         if not terms.collect_s or not terms.enabled:
             db.execute("DELETE FROM uncollected WHERE name = ? AND miss = 0", (name,))
         elif terms.collect_s != before_s:
@@ -149,7 +154,8 @@ class Collection:
         ((name, due_ms, *fields),) = self._store.rows(
             "SELECT name, due_ms, file, uploader, size, digest, inode, 0 FROM uncollected WHERE id = ?", number
         )
-        expectation, file = self._store.get(name), Arrival(*fields)
+        expectation = self._store.get(name)
+        file = Arrival(*fields)
         assert expectation is not None, "uncollected files are deleted with their expectation"
         exists = self._store.rows("SELECT 1 FROM inodes WHERE id = ? AND version > 0", file.inode)
         text = (

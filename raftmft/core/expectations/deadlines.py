@@ -38,7 +38,8 @@ from raftmft.core.state import State
 from raftmft.text.amounts import duration_text
 from raftmft.text.display import clipped, counted
 
-UNASSIGNED, EARLY = 0, -1
+UNASSIGNED = 0
+EARLY = -1
 """In place of an arrival's deadline: it is not known yet, or the name has the date of no deadline so far."""
 MAX_UNASSIGNED = 2 * MAX_COUNT
 MAX_DOUBTFUL_MISSES = 2
@@ -51,7 +52,9 @@ class Deadlines:
     """Counts the arrivals of the expectations that have a schedule, and applies ExpectationDue."""
 
     def __init__(self, state: State, store: ExpectationStore, misses: Misses) -> None:
-        self._state, self._store, self._misses = state, store, misses
+        self._state = state
+        self._store = store
+        self._misses = misses
         self.handlers: Handlers = {ExpectationDue: self._due}
 
     def passed(self, now_ms: int) -> Iterator[str]:
@@ -113,7 +116,8 @@ class Deadlines:
     # --- arrivals ------------------------------------------------------------------------------------------------
     def arrive(self, watch: Watch, arrival: Arrival, *, delay_ms: int = 0) -> None:
         """Counts a file that the expectation selects. A provisional upload counts only after `delay_ms`."""
-        name, db = watch.name, self._state.db
+        name = watch.name
+        db = self._state.db
         db.execute("DELETE FROM arrivals WHERE name = ? AND file = ? AND +ready_ms > 0", (name, arrival.file))
         if arrival.size < watch.terms.min_bytes:
             self._store.update(name, too_small=f"{arrival.file} has only {counted(arrival.size, 'byte')}")
@@ -159,7 +163,9 @@ class Deadlines:
             MAX_SETTLED,
         )
         for number, name, *fields in rows:
-            expectation, progress, arrival = self._store.get(name), self._store.progress(name), Arrival(*fields)
+            expectation = self._store.get(name)
+            progress = self._store.progress(name)
+            arrival = Arrival(*fields)
             assert expectation is not None, "arrivals are deleted with their expectation"
             if arrival.time_ms > progress.deadline_ms:
                 self._state.db.execute("UPDATE arrivals SET ready_ms = 0 WHERE id = ?", (number,))
@@ -266,7 +272,8 @@ class Deadlines:
 
     def decide(self, expectation: Expectation, following: Period) -> None:
         """Decides the current deadline, which has passed. The caller must then begin the `following` period."""
-        name, terms = expectation.name, expectation.terms
+        name = expectation.name
+        terms = expectation.terms
         self._state.db.execute(
             "UPDATE arrivals SET ready_ms = 0 WHERE name = ? AND deadline_ms = ? AND ready_ms <= ?",
             (name, UNASSIGNED, self._state.stamp_ms),
@@ -309,7 +316,8 @@ class Deadlines:
 
     def restart(self, watch: Watch, period: Period) -> None:
         """Begins a period after the expectation has changed. The files of its previous period are assigned again."""
-        db, name = self._state.db, watch.name
+        db = self._state.db
+        name = watch.name
         if not period.deadline_ms:
             db.execute("DELETE FROM arrivals WHERE name = ?", (name,))
         for number, file, user, size in self._store.rows(
@@ -324,7 +332,8 @@ class Deadlines:
         self._begin(watch.terms, name, period)
 
     def _begin(self, terms: Terms, name: str, period: Period) -> None:
-        db, undecided_ms = self._state.db, self._store.progress(name).deadline_ms
+        db = self._state.db
+        undecided_ms = self._store.progress(name).deadline_ms
         db.execute(
             "UPDATE arrivals SET deadline_ms = ? WHERE name = ? AND deadline_ms = ?", (UNASSIGNED, name, undecided_ms)
         )

@@ -29,8 +29,11 @@ class Misses:
     """The misses of all expectations."""
 
     def __init__(self, context: Context, store: ExpectationStore, rules: RulesDomain) -> None:
-        self._state, self._settings, self._audit = context.state, context.settings, context.audit
-        self._store, self._rules = store, rules
+        self._state = context.state
+        self._settings = context.settings
+        self._audit = context.audit
+        self._store = store
+        self._rules = rules
         self.handlers: Handlers = {MissDismiss: self._dismiss}
 
     def select(self, where: str, *values: Any) -> list[Miss]:

@@ -23,7 +23,8 @@ from raftmft.core.state import Refuse
 from raftmft.core.wiring import Context, combine
 from raftmft.text.display import clipped
 
-MAX_EXPECTATIONS, MAX_EXPECTATIONS_BELOW_13 = 100_000, 5000
+MAX_EXPECTATIONS = 100_000
+MAX_EXPECTATIONS_BELOW_13 = 5000
 MAX_PERIOD_S = 366 * 86_400
 MAX_STEP_BACK_MS = 86_400_000
 """If the clock is set back by more than this, deadlines continue from the new time instead of waiting for the old."""
@@ -33,7 +34,9 @@ class Expectations:
     """The domain of expected files. It observes uploads only while an expectation is enabled."""
 
     def __init__(self, context: Context, namespace: Namespace, rules: RulesDomain) -> None:
-        self._state, self._settings, self._audit = context.state, context.settings, context.audit
+        self._state = context.state
+        self._settings = context.settings
+        self._audit = context.audit
         self._triggers = rules.triggers
         self.store = store = ExpectationStore(context.state, context.settings, namespace.profiles)
         self.history = Misses(context, store, rules)
@@ -74,7 +77,8 @@ class Expectations:
         return {"handled": self.deadlines.settle() + self.collection.report_overdue()}
 
     def _set(self, command: ExpectationSet) -> dict[str, Any]:
-        name, before = command.name, self.store.get(command.name)
+        name = command.name
+        before = self.store.get(command.name)
         limit = MAX_EXPECTATIONS if self._settings.level >= RELEASE_0_4 else MAX_EXPECTATIONS_BELOW_13
         if before is None and (command.version or not command.spec):
             raise Refuse(Code.NOT_FOUND, missing(name))
@@ -99,7 +103,9 @@ class Expectations:
         return {}
 
     def _write(self, command: ExpectationSet, before: Expectation | None) -> None:
-        state, name, (spec, terms) = self._state, command.name, _parsed(command.spec)
+        state = self._state
+        name = command.name
+        spec, terms = _parsed(command.spec)
         self.store.index(name, terms)
         has_deadlines = terms.enabled and not terms.collect_s
         period = (

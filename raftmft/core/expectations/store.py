@@ -48,7 +48,9 @@ class ExpectationStore:
     """The stored expectations. Below feature level 10, there are none."""
 
     def __init__(self, state: State, settings: Settings, profiles: Profiles | None = None) -> None:
-        self._state, self._settings, self._profiles = state, settings, profiles
+        self._state = state
+        self._settings = settings
+        self._profiles = profiles
         self._has = cache(lambda kind: self.lookup.first(scope_of(kind)) is not None)
         self._sent_names = SentNames(state, settings)
         self.lookup = Lookup(
@@ -98,7 +100,8 @@ class ExpectationStore:
 
     def selecting(self, location: str, user: str) -> Iterator[Watch]:
         """Yields the enabled expectations that select a file of this sender, whatever its size."""
-        name, sent = name_of(location), self._sent_names.of_location(location)
+        name = name_of(location)
+        sent = self._sent_names.of_location(location)
         lowered = [one.lower() for one in (name, *sent)]
         for scope in (*_scopes_above(location, user), *self._path_scopes(location.rpartition("/")[0], user)):
             candidates = {found for one in lowered for found in self.lookup.matching(scope, one)}

@@ -102,11 +102,14 @@ class Admission:
     """Has no state of its own. Only `store` and `relocate` change anything."""
 
     def __init__(self, state: State, namespace: Namespace) -> None:
-        self._state, self._namespace, self._profiles = state, namespace, namespace.profiles
+        self._state = state
+        self._namespace = namespace
+        self._profiles = namespace.profiles
 
     def admit(self, version: Version, space: Space) -> None:
         """Raises Refuse if a policy forbids the version. The order of the checks is part of the replicated format."""
-        source, origin = version.source, version.source.origin
+        source = version.source
+        origin = version.source.origin
         if origin.is_unwrapped:
             self.check_unwrapped(source, version.name, version.content.size)
         elif source.sender and (sender := self._profiles.get(source.sender)) is not None:
@@ -126,7 +129,8 @@ class Admission:
             return
         shown = clipped(text_of(path), 200)
         if not all(self._fits_unwrapped(source, names, path.rpartition(b"/")[2]) for names in sender.name_lists):
-            cause, remedy = f"the name '{shown}' is not allowed for", "change the user's or group's --names"
+            cause = f"the name '{shown}' is not allowed for"
+            remedy = "change the user's or group's --names"
         elif 0 < sender.max_upload_bytes < size and SIZE not in source.origin.exempt:
             cause = f"'{shown}' is larger than {sender.max_upload_bytes} bytes, the maximum upload size of"
             remedy = "raise the user's or group's --max-upload"
@@ -143,7 +147,8 @@ class Admission:
         )
 
     def _fits_unwrapped(self, source: Source, names: str, name: bytes) -> bool:
-        patterns, exempt = compiled(names), source.origin.exempt
+        patterns = compiled(names)
+        exempt = source.origin.exempt
         if EXCLUDED_NAMES not in exempt and patterns.excludes(name):
             if not source.stem:
                 return False
@@ -182,7 +187,9 @@ class Admission:
         `space` defaults to what the version adds to its tree. For `goes_on` and `finisher`, see
         `RetentionGate.replacing`. `reverts_to` is the version's old number, after `RetentionGate.reverting`.
         """
-        state, size, file = self._state, version.content.size, version.file
+        state = self._state
+        size = version.content.size
+        file = version.file
         self.admit(version, space or Space(self.quota(version.tree), size, int(not file), 0, version.replaced_bytes))
         row = _row(state, version)
         if file:
@@ -210,7 +217,8 @@ class Batch:
     """The new files of a series (bulk_apply.py), which are admitted one by one and written together."""
 
     def __init__(self, state: State, namespace: Namespace) -> None:
-        self._state, self._admission = state, Admission(state, namespace)
+        self._state = state
+        self._admission = Admission(state, namespace)
         self._rows: list[tuple[Any, ...]] = []
         self._trees: dict[int, Space] = {}
         self.names: dict[tuple[int, bytes], tuple[int, bytes, int, int]] = {}
@@ -235,11 +243,14 @@ class Batch:
         self._state.db.executemany("INSERT INTO dentries VALUES (?,?,?,?)", self.names.values())
         for tree, space in self._trees.items():
             charge(self._state, tree, files=space.files, file_bytes=space.size)
-        self._rows, self._trees, self.names = [], {}, {}
+        self._rows = []
+        self._trees = {}
+        self.names = {}
 
 
 def _row(state: State, version: Version) -> tuple[Any, ...]:
-    now, content = state.now_s, version.content
+    now = state.now_s
+    content = version.content
     return (
         state.index,
         version.mode,

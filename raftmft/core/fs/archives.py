@@ -30,7 +30,10 @@ class Archives:
     """Applies ArchiveEnded."""
 
     def __init__(self, state: State, namespace: Namespace, downloads: Downloads, audit: AuditWriter) -> None:
-        self._state, self._namespace, self._downloads, self._audit = state, namespace, downloads, audit
+        self._state = state
+        self._namespace = namespace
+        self._downloads = downloads
+        self._audit = audit
         self.handlers: Handlers = {ArchiveEnded: self._ended}
 
     def _ended(self, command: ArchiveEnded) -> dict[str, Any]:

@@ -192,7 +192,9 @@ class Attempts:
         """Ends the attempt that a session has finished or repeated, and narrows the guards of the other senders."""
         if not self.may_exist():
             return
-        db, at, values = self._state.db, "parent = ?1 AND name = ?2", (parent, name, session, uid)
+        db = self._state.db
+        at = "parent = ?1 AND name = ?2"
+        values = (parent, name, session, uid)
         is_finished = db.execute(f"DELETE FROM attempts WHERE {at} AND session = ?3 AND uid = ?4", values).rowcount
         if (is_finished or is_replaced) and self.has_any(parent, name):
             # The session of a file that was pending inspection may have ended. It then counts as any client.
@@ -217,7 +219,9 @@ class Attempts:
 
     def sweep(self) -> bool:
         """Deletes or renews up to EXPIRE_AT_ONCE guards. Returns True if there may be more."""
-        db, now_ms, key = self._state.db, self._state.now_ms, "parent, name, uid, sender"
+        db = self._state.db
+        now_ms = self._state.now_ms
+        key = "parent, name, uid, sender"
         rows = db.execute(
             f"SELECT {_IN_PLACE} OR {_WRITER}, {key} FROM attempts a WHERE until_ms <= ? "
             f"ORDER BY until_ms, {key} LIMIT ?",

@@ -42,14 +42,20 @@ class BlockRollback:
     """Takes fragments off their names."""
 
     def __init__(self, state: State, namespace: Namespace, uploads: Uploads, audit: AuditWriter) -> None:
-        self._state, self._namespace, self._uploads, self._audit = state, namespace, uploads, audit
-        self._blocks, self._gate = namespace.fresh.blocks, namespace.gate
+        self._state = state
+        self._namespace = namespace
+        self._uploads = uploads
+        self._audit = audit
+        self._blocks = namespace.fresh.blocks
+        self._gate = namespace.gate
         self._admission = Admission(state, namespace)
         self._blocks.on_release = self._released
 
     def run(self, file: int) -> None:
         """Rolls back a file of `Blocks.failed`, unless it has changed. Raises Protected under a hold or write-once."""
-        namespace, db, sent = self._namespace, self._state.db, self._blocks.of_file(file)
+        namespace = self._namespace
+        db = self._state.db
+        sent = self._blocks.of_file(file)
         if sent is None or sent.state != FRAGMENT or namespace.lookup(sent.parent, sent.name) != (file, FILE):
             return
         tree = namespace.tree_of(file)

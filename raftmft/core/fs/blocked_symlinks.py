@@ -36,7 +36,8 @@ class BlockedSymlinks:
     """Examines the recorded links. Below feature level 13, there are none."""
 
     def __init__(self, state: State, namespace: Namespace) -> None:
-        self._state, self._namespace = state, namespace
+        self._state = state
+        self._namespace = namespace
 
     def examine(self, after: int = 0) -> Iterator[tuple[int, BlockedSymlink | None]]:
         """Yields (ID, finding or None) for each name of each link after the ID `after`, in ID order.
@@ -47,7 +48,8 @@ class BlockedSymlinks:
         while self._namespace.symlinks.are_confined and (
             link := self._state.db.execute("SELECT min(inode) FROM symlinks WHERE inode > ?", (link,)).fetchone()[0]
         ):
-            parent, name = -1 << 62, b""
+            parent = -1 << 62
+            name = b""
             while row := self._state.db.execute(
                 "SELECT parent, name FROM dentries WHERE inode = ? AND (parent, name) > (?, ?) "
                 "ORDER BY parent, name LIMIT 1",
@@ -58,7 +60,8 @@ class BlockedSymlinks:
 
     def _finding(self, link: int, parent: int, name: bytes) -> BlockedSymlink | None:
         namespace = self._namespace
-        tree, creator = namespace.symlinks.tree_of(link), namespace.maker(link)
+        tree = namespace.symlinks.tree_of(link)
+        creator = namespace.maker(link)
         if creator == tree.tree:  # in the creator's own home
             return None
         path = (*namespace.gate.path_of(parent), name)

@@ -33,7 +33,11 @@ from raftmft.core.protocols import FTPS
 from raftmft.core.settings import Settings
 from raftmft.core.state import State
 
-WAITING, RECEIVING, FRAGMENT, UNDONE, TAKEN = "waiting", "receiving", "fragment", "undone", "taken"
+WAITING = "waiting"
+RECEIVING = "receiving"
+FRAGMENT = "fragment"
+UNDONE = "undone"
+TAKEN = "taken"
 NEW_NAME = -1
 MARGIN_MS = 1000
 """Events are due this long after the period, because the clock of the member that runs them may be ahead."""
@@ -41,7 +45,8 @@ MAX_DELAY_MS = 1000 * MAX_FTP_WAIT_S + MARGIN_MS
 RESUMABLE_MS = 86_400_000
 MAX_WAITING_PER_SESSION = 32
 EXPIRE_AT_ONCE = 500
-LEAST_BLOCK_BYTES, LEAST_FIRST_BLOCK_BYTES = 1024, 65_536
+LEAST_BLOCK_BYTES = 1024
+LEAST_FIRST_BLOCK_BYTES = 65_536
 """Less is taken for a line of a log or, after REST 0, for a whole file."""
 TOO_LATE = "the beginning of this file has already been delivered; upload the whole file again with STOR"
 
@@ -93,7 +98,9 @@ class Blocks:
     """
 
     def __init__(self, state: State, settings: Settings, options: Options) -> None:
-        self._state, self._settings, self._options = state, settings, options
+        self._state = state
+        self._settings = settings
+        self._options = options
         self.on_change: Callable[[Sent], None] = lambda sent: None
         self.on_superseded: Callable[[Sent], None] = lambda sent: None
         self.on_release: Callable[[], None] = lambda: None
@@ -136,7 +143,8 @@ class Blocks:
 
     def may_extend(self, principal: Principal, file: int, rights: int) -> bool:
         """Returns whether an open that does not truncate the file is the next block of this user's upload."""
-        sent, now_ms = self.of_file(file), self._state.stamp_ms
+        sent = self.of_file(file)
+        now_ms = self._state.stamp_ms
         if sent is None or sent.uid != principal.uid or not rights & WRITE or not self.is_ftp(principal.session):
             return False
         if sent.state != WAITING:
@@ -211,7 +219,9 @@ class Blocks:
             is_fresh = self.is_ftp(principal.session) and self.is_shared(where[0])
         if not (is_fresh or self.may_exist or self.is_observed()) or self._settings.level < RELEASE_0_4:
             return
-        before, now_ms, version = self.at(*where), self._state.stamp_ms, self._state.index
+        before = self.at(*where)
+        now_ms = self._state.stamp_ms
+        version = self._state.index
         if before is not None and before.file == opening.id:  # inspection has released the pending file
             self._put(
                 before._replace(
@@ -411,7 +421,9 @@ def _last_block(before: Sent | None, opening: Opening, size: int) -> tuple[int, 
 
 def _full_bytes(before: Sent | None, opening: Opening, size: int) -> int:
     """Returns `Sent.full_bytes`. It is rounded down, because a client's blocks may exceed its block size a little."""
-    length, least = size, LEAST_FIRST_BLOCK_BYTES if opening.truncate and opening.append else LEAST_BLOCK_BYTES
+    length = size
+    least = LEAST_FIRST_BLOCK_BYTES if opening.truncate and opening.append else LEAST_BLOCK_BYTES
     if before is not None and before.upload == opening.id:
-        length, least = size - before.size, before.full_bytes or least
+        length = size - before.size
+        least = before.full_bytes or least
     return 1 << (length.bit_length() - 1) if length >= least else 0

@@ -81,7 +81,8 @@ class FileBrowser:
     """Answers the queries of `raftmft file` and `raftmft check`."""
 
     def __init__(self, state: State, namespace: Namespace) -> None:
-        self._state, self._namespace = state, namespace
+        self._state = state
+        self._namespace = namespace
         self.contents = ContentIndex(state)
 
     def file(self, where: str) -> FileRow | Rejection:
@@ -98,7 +99,8 @@ class FileBrowser:
         looked = self._namespace.look(view, names)
         if isinstance(looked, Rejection):
             return looked
-        path, entry = tuple(looked["path"]), looked["entry"]
+        path = tuple(looked["path"])
+        entry = looked["entry"]
         if entry is None:
             return Rejection(Code.NOT_FOUND, f"{user} has no file {path_text(names)}")
         if entry["kind"] != "file":
@@ -134,7 +136,8 @@ class FileBrowser:
         if not user:
             return Rejection(Code.INVALID, "a folder is /USER or /USER/path; see raftmft user list")
         try:
-            names, last = tuple(bytes_of(name) for name in text.split("/") if name), bytes_of(after)
+            names = tuple(bytes_of(name) for name in text.split("/") if name)
+            last = bytes_of(after)
         except ValueError:
             return _STRAY_BACKSLASH
         if isinstance(view := self._view(user), Rejection):
@@ -142,7 +145,8 @@ class FileBrowser:
         by_name = self._namespace.list(view, names, last, limit)
         if isinstance(by_name, Rejection) or not (contains or sort or offset):
             return by_name
-        db, directory = self._state.db, self._namespace.find(view, names).inode
+        db = self._state.db
+        directory = self._namespace.find(view, names).inode
         selected = "parent = ? AND name > ? AND instr(lower(CAST(name AS TEXT)), lower(?))"
         values = (directory, last, contains)
         beyond_limit = f"SELECT 1 FROM dentries WHERE {selected} LIMIT 1 OFFSET {MAX_SORTED}"
@@ -238,7 +242,9 @@ class FileBrowser:
 
     def label(self, reference: Reference) -> Label:
         """Describes a reference that `contents` has just returned."""
-        kind, key, position = reference.kind, reference.key, reference.position
+        kind = reference.kind
+        key = reference.key
+        position = reference.position
         db = self._state.db
         if kind is content_registry.FILE:
             return Label(*self._place(self._namespace.where(key, 0, b"")), position, "file")

@@ -50,7 +50,8 @@ class NewOpens:
     """A Series of OpenRead by different sessions."""
 
     def __init__(self, state: State, opens: Opens) -> None:
-        self._state, self._opens = state, opens
+        self._state = state
+        self._opens = opens
         self._rows: dict[int, tuple[Any, ...]] = {}
 
     def admit(self, command: OpenRead) -> tuple[dict[str, Any], Principal, str] | None:
@@ -77,14 +78,19 @@ class NewFiles:
 
     def __init__(self, context: Context, fs: FsDomain, is_followed: Callable[[], bool]) -> None:
         self._state, self._settings, _, self._audit = context
-        self._namespace, self._uploads, self._partials = fs.namespace, fs.uploads, fs.partials
+        self._namespace = fs.namespace
+        self._uploads = fs.uploads
+        self._partials = fs.partials
         self._is_followed = is_followed
         self._batch = Batch(self._state, fs.namespace)
         self._directories: dict[int, tuple[int, int]] = {}
 
     def admit(self, command: PutFile) -> tuple[Principal, Place, Version, Space] | None:
         """See Series."""
-        state, namespace, target, names = self._state, self._namespace, command.target, self._batch.names
+        state = self._state
+        namespace = self._namespace
+        target = command.target
+        names = self._batch.names
         key = parent, name = target.parent, target.name
         if command.goes_on or target.file or key in names or (not names and self._is_followed()):
             return None
@@ -114,7 +120,9 @@ class NewFiles:
     def add(self, command: PutFile, admitted: tuple[Principal, Place, Version, Space]) -> dict[str, Any]:
         """See Series."""
         principal, place, version, space = admitted
-        target, manifest, record = command.target, command.manifest, self._audit.record
+        target = command.target
+        manifest = command.manifest
+        record = self._audit.record
         file = self._state.index
         session, member, address, _, user = principal[:5]
         record(

@@ -25,7 +25,8 @@ class Clients:
     """Read-only queries, which also work in a worker's view of the state."""
 
     def __init__(self, state: State, settings: Settings) -> None:
-        self._state, self._settings = state, settings
+        self._state = state
+        self._settings = settings
 
     def of(self, session: int) -> Client:
         """Returns the client of a live session, or ENDED."""

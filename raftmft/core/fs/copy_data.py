@@ -23,8 +23,11 @@ class DataCopies:
     def __init__(
         self, state: State, namespace: Namespace, partials: Partials, uploads: Uploads, audit: AuditWriter
     ) -> None:
-        self._state, self._namespace, self._partials = state, namespace, partials
-        self._uploads, self._audit = uploads, audit
+        self._state = state
+        self._namespace = namespace
+        self._partials = partials
+        self._uploads = uploads
+        self._audit = audit
         self.handlers: Handlers = {CopyData: self.copy}
 
     def copy(self, command: CopyData) -> dict[str, Any]:

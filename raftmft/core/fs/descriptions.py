@@ -35,7 +35,10 @@ class Descriptions:
     """Answers queries, and changes nothing. All methods raise Refuse."""
 
     def __init__(self, state: State, namespace: Namespace, partials: Partials, reservations: Reservations) -> None:
-        self._state, self._namespace, self._partials, self._reservations = state, namespace, partials, reservations
+        self._state = state
+        self._namespace = namespace
+        self._partials = partials
+        self._reservations = reservations
 
     def describe(self, session: int, path: Path, *, follow: bool = True) -> Description:
         """Returns the description of a path, whose last name need not exist."""
@@ -73,7 +76,8 @@ class Descriptions:
         if size > MAX_FILE_SIZE:
             raise Refuse(Code.LIMIT, f"File too large: at most {MAX_FILE_SIZE} bytes")
         partial = self._partials.get(principal.uid, resolved.parent, resolved.name)
-        saved, replaced = partial.size if partial else 0, entry["size"] if entry else 0
+        saved = partial.size if partial else 0
+        replaced = entry["size"] if entry else 0
         earlier = self._reservations.yielding_at(principal, resolved.parent, resolved.name)
         quota = self._namespace.quota(principal, resolved.tree, earlier)
         check_space(Space(quota, size, int(resolved.kind != FILE), saved, replaced))
@@ -98,7 +102,8 @@ class Descriptions:
 
     def _rights(self, principal: Principal, resolved: Resolved) -> int:
         """Returns the rights that are in effect. A directory that leads to a grant can be listed, to show that way."""
-        view, rights = self._namespace.view(principal.user), resolved.rule.rights
+        view = self._namespace.view(principal.user)
+        rights = resolved.rule.rights
         if resolved.path in view.above_mounts:  # elsewhere, a missing directory is created by the first change in it
             rights = resolved.rights
         for name in view.ways.get(resolved.path, ()) if resolved.kind == DIRECTORY else ():

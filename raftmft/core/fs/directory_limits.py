@@ -26,7 +26,10 @@ class DirectoryLimits:
     """Reads the counts and enforces the limit. Below feature level 7, nothing is counted or limited."""
 
     def __init__(self, state: State, settings: Settings, options: Options, catalog: Catalog) -> None:
-        self._state, self._settings, self._options, self._catalog = state, settings, options, catalog
+        self._state = state
+        self._settings = settings
+        self._options = options
+        self._catalog = catalog
 
     def count(self, tree: int) -> int:
         """Returns the number of directories and links in a tree, excluding its root."""

@@ -34,8 +34,11 @@ CLOSED, LOST, STALLED, FAILED, CHECKSUM, UNKNOWN, ARCHIVED = ENDINGS = (
 the client may already have resumed elsewhere. ARCHIVED is a file in a zip archive (archives.py).
 """
 STALL_S = 5.0
-MAX_REPORTED_RANGES, MAX_KEPT_RANGES = 16, 256
-KEEP_MS, MAX_KEPT, EXPIRE_AT_ONCE = 7 * 86_400_000, 100_000, 2000
+MAX_REPORTED_RANGES = 16
+MAX_KEPT_RANGES = 256
+KEEP_MS = 7 * 86_400_000
+MAX_KEPT = 100_000
+EXPIRE_AT_ONCE = 2000
 
 
 class Read(NamedTuple):
@@ -92,7 +95,8 @@ class Downloads:
         if is_whole and not self._state.cache.may_have_rows["downloads"]:
             return True
         visitor = self.visitor_of(read.session)
-        db, key = self._state.db, (read.version, f"{read.user}/{visitor}" if visitor else read.user)
+        db = self._state.db
+        key = (read.version, f"{read.user}/{visitor}" if visitor else read.user)
         row = db.execute("SELECT progress FROM downloads WHERE version = ? AND user = ?", key).fetchone()
         if row is None and is_whole:
             return True
@@ -101,7 +105,8 @@ class Downloads:
         if read.ending == CLOSED:
             progress.received = _union(progress.received, read.ranges)
             if len(read.ranges) == 1 and read.ranges[0][1] == read.size:
-                progress.resumed_at, progress.resumed_by = read.at, read.session
+                progress.resumed_at = read.at
+                progress.resumed_by = read.session
         else:
             _interrupt(progress, read)
         if (read.ending == CLOSED and Ranges(progress.received).covers(read.size)) or self._is_resumed(progress, read):

@@ -39,8 +39,11 @@ class FailureRecords:
     def __init__(
         self, state: State, settings: Settings, namespace: Namespace, uploads: Uploads, audit: AuditWriter
     ) -> None:
-        self._state, self._settings, self._namespace = state, settings, namespace
-        self._uploads, self._audit = uploads, audit
+        self._state = state
+        self._settings = settings
+        self._namespace = namespace
+        self._uploads = uploads
+        self._audit = audit
         self.handlers: Handlers = {RecordFailures: self._record_batch}
 
     def _record_batch(self, command: RecordFailures) -> dict[str, Any]:
@@ -48,7 +51,8 @@ class FailureRecords:
             raise Refuse(Code.INVALID, f"at most {MAX_FAILURES} failures can be recorded at once")
         if any(one.kind not in FAILURE_KINDS or one.reason not in REASONS or one.times < 1 for one in command.failures):
             raise Refuse(Code.INVALID, "a failure has an unknown kind or reason, or no count")
-        db, batch = self._state.db, (command.member, command.batch)
+        db = self._state.db
+        batch = (command.member, command.batch)
         if db.execute("SELECT 1 FROM failure_batches WHERE member = ? AND batch = ?", batch).fetchone():
             return {}
         db.execute("DELETE FROM failure_batches WHERE member NOT IN (SELECT id FROM members)")

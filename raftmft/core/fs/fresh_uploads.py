@@ -54,7 +54,9 @@ class FreshUploads:
     """
 
     def __init__(self, state: State, settings: Settings, options: Options) -> None:
-        self._state, self._settings, self._options = state, settings, options
+        self._state = state
+        self._settings = settings
+        self._options = options
         self.blocks = Blocks(state, settings, options)
 
     @property
@@ -176,7 +178,8 @@ class FreshUploads:
 
     def sweep(self) -> bool:
         """Deletes expired rows. Returns True if there may be more."""
-        now_ms, left = self._state.stamp_ms, EXPIRE_AT_ONCE
+        now_ms = self._state.stamp_ms
+        left = EXPIRE_AT_ONCE
         for comparison, bound_ms in (("<", now_ms), (">", now_ms + 2 * TEMPORARY_MS)):  # an OR would scan the index
             left -= self._state.db.execute(
                 f"DELETE FROM fresh WHERE file IN (SELECT file FROM fresh f WHERE until_ms {comparison} ? AND "

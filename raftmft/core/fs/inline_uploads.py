@@ -87,8 +87,12 @@ class InlineUploads:
         is_observed: Callable[[], bool] = lambda: False,
     ) -> None:
         self._state, self._settings, self._options, self._audit = context
-        self._namespace, self._uploads, self._partials = fs.namespace, fs.uploads, fs.partials
-        self._publish, self._has_rules, self._is_inspected = publish, has_rules, is_inspected
+        self._namespace = fs.namespace
+        self._uploads = fs.uploads
+        self._partials = fs.partials
+        self._publish = publish
+        self._has_rules = has_rules
+        self._is_inspected = is_inspected
         self._is_observed = is_observed
         self.handlers: Handlers = {
             PutFile: self._put,
@@ -268,7 +272,8 @@ class InlineUploads:
     def _bound(self, principal: Principal, target: UploadTarget) -> Upload:
         if principal.is_visitor:  # the worker has chosen the target
             raise visitor_refused()
-        file, place = target.file, (target.parent, target.name)
+        file = target.file
+        place = (target.parent, target.name)
         if file and self._has_rules() and self._namespace.where(file, *place) != place:
             file = 0  # a rule that was added since the open may have taken the file; see Uploads.detach
         return Upload(

@@ -29,7 +29,9 @@ class Moves:
     """The checks and the accounting of a rename. NameChanges changes the directory entries."""
 
     def __init__(self, state: State, namespace: Namespace) -> None:
-        self._state, self._namespace, self._admission = state, namespace, Admission(state, namespace)
+        self._state = state
+        self._namespace = namespace
+        self._admission = Admission(state, namespace)
 
     def finishes(self, source: Resolved, target: Resolved) -> bool:
         """Returns whether the rename is a step of an upload: it renames a file with a temporary or provisional name
@@ -90,7 +92,8 @@ class Moves:
         """Checks the source and everything below it against the target's rule, and transfers it to the target's tree
         and quota if the tree changes. Raises Refuse. The caller must already have removed anything that it replaces.
         """
-        db, profile = self._state.db, self._namespace.profiles.of(principal.user)
+        db = self._state.db
+        profile = self._namespace.profiles.of(principal.user)
         rows = db.execute(_BELOW, (source.inode, target.name, MAX_MOVED + 1)).fetchall()
         if len(rows) > MAX_MOVED:
             raise Refuse(Code.LIMIT, f"at most {MAX_MOVED} names are moved there at once; move them in parts")

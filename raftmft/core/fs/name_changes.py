@@ -49,8 +49,12 @@ class NameChanges:
     def __init__(
         self, state: State, namespace: Namespace, partials: Partials, uploads: Uploads, audit: AuditWriter
     ) -> None:
-        self._state, self._namespace, self._partials = state, namespace, partials
-        self._uploads, self._audit, self._moves = uploads, audit, Moves(state, namespace)
+        self._state = state
+        self._namespace = namespace
+        self._partials = partials
+        self._uploads = uploads
+        self._audit = audit
+        self._moves = Moves(state, namespace)
         self.handlers: Handlers = {
             Mkdir: self.mkdir,
             Rmdir: self.rmdir,
@@ -147,7 +151,8 @@ class NameChanges:
         if not command.path:
             raise Refuse(Code.IS_A_DIRECTORY, "the home is a directory")
         resolved = self._namespace.find(principal.user, command.path, follow=False)
-        parent, name = resolved.parent, resolved.name
+        parent = resolved.parent
+        name = resolved.name
         is_unfinished = self._namespace.fresh.may_remove(principal.uid, resolved.inode, name, resolved.rights)
         need(resolved.rights, WRITE if (resolved.kind is None or is_unfinished) and resolved.rights & WRITE else DELETE)
         if resolved.kind == DIRECTORY:
@@ -218,7 +223,9 @@ class NameChanges:
             if resolved.kind is None:
                 need(resolved.rights, ATTRIBUTES)
                 raise not_found(command.path)
-            inode, text, rights = resolved.inode, path_text(resolved.path), resolved.rights
+            inode = resolved.inode
+            text = path_text(resolved.path)
+            rights = resolved.rights
             label = self._namespace.view(principal.user).label(resolved.path)
         if not rights & ATTRIBUTES and not self._is_part_of_upload(principal, inode, rights, command):
             need(rights, ATTRIBUTES)
@@ -252,7 +259,8 @@ class NameChanges:
 
         Others would follow it with its creator's rights. In a granted subdirectory, such a link is blocked instead.
         """
-        namespace, mount = self._namespace, target.rule.mount
+        namespace = self._namespace
+        mount = target.rule.mount
         if source.kind != LINK or not namespace.symlinks.are_confined or namespace.maker(source.inode) == principal.uid:
             return
         if all(rule.rights & READ for rule in namespace.view(principal.user).rules.values() if rule.mount == mount):

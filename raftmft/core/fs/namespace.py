@@ -37,10 +37,16 @@ from raftmft.core.outcome import Code, Rejection
 from raftmft.core.retention.enforcement.gate import RetentionGate
 from raftmft.core.state import Refuse, State
 
-DIRECTORY, FILE, LINK = 0, 1, 2
+DIRECTORY = 0
+FILE = 1
+LINK = 2
 VIRTUAL = -1
-S_IFDIR, S_IFREG, S_IFLNK = 0o040000, 0o100000, 0o120000
-DIRECTORY_MODE, FILE_MODE, LINK_MODE = 0o755, 0o644, 0o777
+S_IFDIR = 0o040000
+S_IFREG = 0o100000
+S_IFLNK = 0o120000
+DIRECTORY_MODE = 0o755
+FILE_MODE = 0o644
+LINK_MODE = 0o777
 PERMISSION_BITS = 0o7777
 MAX_LIST_ENTRIES = 10_000
 # Renames can nest directories deeper than any valid path. The beginning of such a path is cut off when it is shown.
@@ -147,8 +153,13 @@ class Namespace:
         symlinks: Symlinks,
         sent_names: SentNames,
     ) -> None:
-        self._state, self.profiles, self.gate, self.fresh = state, profiles, gate, fresh
-        self.directories, self.symlinks, self.sent_names = directories, symlinks, sent_names
+        self._state = state
+        self.profiles = profiles
+        self.gate = gate
+        self.fresh = fresh
+        self.directories = directories
+        self.symlinks = symlinks
+        self.sent_names = sent_names
         self.visitors = VisitorPolicy()
         self.releases = 0
         """Increases when a file's content is overwritten, an upload ends unpublished, or an inode or a partial upload
@@ -258,7 +269,8 @@ class Namespace:
 
     def _stat(self, user: Viewer, path: Path, follow: bool) -> tuple[Resolved, Entry | None]:
         view = self.view(user)
-        resolved, uid = self.find(view, path, follow=follow), view.uid
+        resolved = self.find(view, path, follow=follow)
+        uid = view.uid
         _check_open(view, resolved.path)
         if resolved.inode:
             # A drop box hides other users' files. Users can stat their own, because clients check their uploads.
@@ -325,7 +337,8 @@ class Namespace:
         The reservations of the uploads in `without` do not count. A home that has private storage, or is about to
         (`for_draft`), takes the limits that it lacks from the folder at the user's "/".
         """
-        db, usage = self._state.db, "file_bytes + partial_bytes, files, partial_bytes"
+        db = self._state.db
+        usage = "file_bytes + partial_bytes, files, partial_bytes"
         if tree == principal.uid:
             limit, used, files, partial = db.execute(
                 f"SELECT quota_bytes, {usage} FROM users WHERE uid = ?", (tree,)
@@ -334,14 +347,16 @@ class Namespace:
             terms = profile.own
             if (profile.view.hidden or for_draft) and (folder := profile.view.mounts[()].folder):
                 shared = self.profiles.catalog.terms(FOLDER, folder)
-                limit, terms = limit or shared.get("quota_bytes", 0), terms if terms.get("max_files") else shared
+                limit = limit or shared.get("quota_bytes", 0)
+                terms = terms if terms.get("max_files") else shared
         else:
             name, used, files, partial = db.execute(
                 f"SELECT name, {usage} FROM folders WHERE id = ?", (tree,)
             ).fetchone()
             terms = self.profiles.catalog.terms(FOLDER, name)
             limit = terms.get("quota_bytes", 0)
-        max_files, reserved = terms.get("max_files", 0), 0
+        max_files = terms.get("max_files", 0)
+        reserved = 0
         is_current = bool(limit or max_files) and self.profiles.catalog.level >= RELEASE_0_4
         if is_current and self._state.cache.may_have_rows["reservations"]:
             (reserved,) = db.execute("SELECT held FROM reserved_trees WHERE tree = ?", (tree,)).fetchone() or (0,)
@@ -371,7 +386,8 @@ class Namespace:
 
     def lookup(self, parent: int, name: bytes) -> tuple[int, int] | None:
         """Returns (inode, kind) of a published name, or None."""
-        cache, key = self._state.cache, (parent, name)
+        cache = self._state.cache
+        key = (parent, name)
         if key in cache.directories:
             return cache.directories[key]
         row: tuple[int, int] | None = self._state.db.execute(
@@ -420,9 +436,11 @@ class Namespace:
                 if here in view.mounts:
                     if links and here == view.hidden:
                         raise Refuse(Code.PERMISSION, "a symbolic link does not lead to sent or requested files")
-                    inode, kind = self.mount_chain(view.mounts[here])[-1], DIRECTORY
+                    inode = self.mount_chain(view.mounts[here])[-1]
+                    kind = DIRECTORY
                 elif here in view.above_mounts and kind != DIRECTORY:
-                    inode, kind = VIRTUAL, DIRECTORY
+                    inode = VIRTUAL
+                    kind = DIRECTORY
             if todo or (kind == LINK and follow):
                 _check_open(view, (*names[: view.depth], name))
             if kind == LINK and (todo or follow):
@@ -431,7 +449,8 @@ class Namespace:
                 if links > MAX_LINKS_FOLLOWED:
                     raise Refuse(Code.LOOP, f"too many symbolic links: {text_of(name)} leads in a circle")
                 target = self.target(inode)
-                is_absolute, has_descended = target.startswith(b"/"), False
+                is_absolute = target.startswith(b"/")
+                has_descended = False
                 if self.symlinks.are_confined and (creator := self.maker(inode)) != mount.tree:  # not in its own home
                     location = mount.in_tree((*names, name))
                     followed.append(Followed(inode, creator, mount, location, is_absolute, len(todo)))
@@ -453,7 +472,8 @@ class Namespace:
             names.append(name)
             chain.append(inode)
         else:  # the root, or a link target that ends with "..", is always a directory
-            inode, kind = chain.pop() if names else chain[0], DIRECTORY
+            inode = chain.pop() if names else chain[0]
+            kind = DIRECTORY
         while followed:
             self.symlinks.check(followed.pop(), view, tuple(names), is_directory=kind == DIRECTORY)
         rule = view.rule(names)
@@ -478,7 +498,8 @@ class Namespace:
         """Returns the location of a directory entry in the user's view. If it is visible at several paths, the first
         path is returned with the combined rights of all of them.
         """
-        view, names = self.view(user), [name]
+        view = self.view(user)
+        names = [name]
         while directory != view.home and directory > 0:
             row = self._location(directory)
             if row is None or len(names) > MAX_TEXT_LEVELS:
@@ -489,7 +510,8 @@ class Namespace:
             directory = row[0]
             names.append(row[1])
         inside = tuple(reversed(names))
-        paths, rights = view.paths(directory, inside), 0
+        paths = view.paths(directory, inside)
+        rights = 0
         for path in paths:
             rights |= view.rule(path).rights
         return Place(
@@ -531,7 +553,8 @@ class Namespace:
     def add_inode(self, kind: int, mode: int, tree: int, maker: int, target: bytes = b"", inode: int = 0) -> int:
         """Creates an inode without content or name. Returns its ID, which is `inode` or else the current Raft index."""
         state = self._state
-        now, inode = state.now_s, inode or state.index
+        now = state.now_s
+        inode = inode or state.index
         state.db.execute(
             "INSERT INTO inodes VALUES (?,?,?,?,?,?,?,?,?,0,x'','',0,1,?)",
             (inode, kind, mode & PERMISSION_BITS, tree, maker, now, now, now, len(target), target),
@@ -542,13 +565,15 @@ class Namespace:
         """Creates the root of a new tree, and returns its ID. One log entry can create many trees, so the ID is the
         negated next uid instead of the Raft index.
         """
-        uid, self._state.next_uid = self._state.next_uid, self._state.next_uid + 1
+        uid = self._state.next_uid
+        self._state.next_uid = self._state.next_uid + 1
         return self.add_inode(DIRECTORY, DIRECTORY_MODE, uid if is_home else -uid, uid, inode=-uid)
 
     def remove_tree(self, root: int) -> None:
         """Removes a tree with everything in it. Takes about 4 microseconds per name. Raises Protected."""
         self.gate.removing_tree(root)
-        db, tree = self._state.db, self.tree_of(root)
+        db = self._state.db
+        tree = self.tree_of(root)
         inodes = db.execute(
             "WITH RECURSIVE tree(id) AS (SELECT ? UNION ALL SELECT d.inode FROM tree JOIN dentries d "
             "ON d.parent = tree.id) SELECT id FROM tree",

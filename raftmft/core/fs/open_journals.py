@@ -27,7 +27,9 @@ class OpenJournals:
     """The journals of all members, from feature level 13. `record` audits a replayed open of the given member."""
 
     def __init__(self, state: State, audit: AuditWriter, record: Callable[[str, DeferredOpen], None]) -> None:
-        self._state, self._audit, self._record = state, audit, record
+        self._state = state
+        self._audit = audit
+        self._record = record
         self.handlers: Handlers = {
             OpenJournalBegin: self.begin,
             OpenJournalReplay: self.replay,

@@ -47,7 +47,8 @@ MAX_RECORDS = 10_000
 MAX_UNKNOWN_ENDS = 10_000
 REPORT_LIMIT_MS = 60_000
 SWEEP_AT_ONCE = 256
-UNKNOWN, IN_ARCHIVE = "finish unknown", "sent in a zip archive"
+UNKNOWN = "finish unknown"
+IN_ARCHIVE = "sent in a zip archive"
 _COLUMNS = "id, session, member, user, address, inode, path, digest, version, at"
 INSERT_OPEN = f"INSERT INTO opens ({_COLUMNS}, left_ms) VALUES (?,?,?,?,?,?,?,?,?,?,0)"
 _OPEN_AND_FILE = (
@@ -78,7 +79,10 @@ class Opens:
     """The open reads of all sessions."""
 
     def __init__(self, state: State, options: Options, namespace: Namespace, audit: AuditWriter) -> None:
-        self._state, self._options, self._namespace, self._audit = state, options, namespace, audit
+        self._state = state
+        self._options = options
+        self._namespace = namespace
+        self._audit = audit
         self.downloads = downloads.Downloads(state)
         self.journals = OpenJournals(state, audit, self._record_replayed)
         self.handlers: Handlers = {
@@ -160,7 +164,8 @@ class Opens:
     def audit_open(self, principal: Principal, path: str, value: dict[str, Any], outcome: str = "ok") -> _Row:
         """Writes the audit record of an open by the current entry, and returns the values for INSERT_OPEN."""
         session, member, address, _, user = principal[:5]
-        index, digest = self._state.index, value["digest"]
+        index = self._state.index
+        digest = value["digest"]
         self._audit.record(
             "open",
             user=user,
@@ -302,7 +307,8 @@ class Opens:
     def _record_replayed(self, member: str, opened: DeferredOpen) -> None:
         """Records an open whose process has died. It counts as an interrupted download only if it can be resumed."""
         _, user, _, inode, version, _, _, digest, _, _, time_ms = opened
-        row, content = self._record_open(member, 0, opened), self._namespace.content(inode)
+        row = self._record_open(member, 0, opened)
+        content = self._namespace.content(inode)
         if (
             content is not None
             and (content[0], content[2]) == (version, digest)

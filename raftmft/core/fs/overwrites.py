@@ -50,7 +50,8 @@ class Overwrites:
     """Stores the unfinished overwrites."""
 
     def __init__(self, state: State, settings: Settings) -> None:
-        self._state, self._settings = state, settings
+        self._state = state
+        self._settings = settings
 
     def may_exist(self) -> bool:
         """Returns False if there is none, usually without a query."""

@@ -39,7 +39,9 @@ class Partials:
     """Stores the partial uploads of all users, and charges them to quotas."""
 
     def __init__(self, state: State, namespace: Namespace, audit: AuditWriter) -> None:
-        self._state, self._namespace, self._audit = state, namespace, audit
+        self._state = state
+        self._namespace = namespace
+        self._audit = audit
         self.on_displaced: Callable[[int, int, bytes, int], None] = lambda uid, parent, name, upload: None
         """Called for a partial upload that is deleted because something else takes its name."""
 

@@ -33,7 +33,10 @@ class Preconditions:
     """Applies the conditional commands. `dispatch` is the machine's table of handlers, with all their wrappers."""
 
     def __init__(self, state: State, namespace: Namespace, uploads: Uploads, dispatch: Handlers) -> None:
-        self._state, self._namespace, self._uploads, self._dispatch = state, namespace, uploads, dispatch
+        self._state = state
+        self._namespace = namespace
+        self._uploads = uploads
+        self._dispatch = dispatch
         self.handlers: Handlers = {ConditionalPublish: self._publish, ConditionalRemove: self._remove}
 
     def _publish(self, command: ConditionalPublish) -> dict[str, Any]:

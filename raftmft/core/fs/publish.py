@@ -60,8 +60,12 @@ class Publisher:
     def __init__(
         self, state: State, namespace: Namespace, partials: Partials, uploads: Uploads, audit: AuditWriter
     ) -> None:
-        self._state, self._namespace, self._partials = state, namespace, partials
-        self._uploads, self._audit, self._admission = uploads, audit, Admission(state, namespace)
+        self._state = state
+        self._namespace = namespace
+        self._partials = partials
+        self._uploads = uploads
+        self._audit = audit
+        self._admission = Admission(state, namespace)
         self.handlers: Handlers = {Publish: self.publish}
 
     def publish(self, command: Publish) -> dict[str, Any]:
@@ -81,7 +85,8 @@ class Publisher:
             parent, name = self._place_of_file(upload)
             file: int | None = upload.file
         else:
-            parent, name = upload.parent, upload.name
+            parent = upload.parent
+            name = upload.name
             file = self._file_in_the_way(principal, upload)
         if principal.is_visitor:
             self._namespace.visitors.check_new_file(principal, parent, name)
@@ -190,14 +195,16 @@ class Publisher:
         name: bytes,
         place: Place,
     ) -> None:
-        manifest, state = command.manifest, self._state
+        manifest = command.manifest
+        state = self._state
         old_size, old_version, mode, atime, maker = state.db.execute(
             "SELECT size, version, mode, atime, gid FROM inodes WHERE id = ?", (file,)
         ).fetchone()
         # After an fsync, an upload continues with the file that it has created, which still counts as new. An inline
         # upload has the same ID as the file and the version that it has published.
         is_new = upload.file >= upload.id and old_version == upload.base and maker == principal.uid
-        fresh, is_synced = self._namespace.fresh, upload.id <= upload.base == old_version
+        fresh = self._namespace.fresh
+        is_synced = upload.id <= upload.base == old_version
         is_own = fresh.may_rewrite(principal.uid, file, name, place.rights, is_being_written=True)
         is_new = is_new or (is_synced and fresh.may_continue(principal.uid, file, place.rights))
         is_block = fresh.blocks.is_extension(file, upload.id, manifest.size)

@@ -28,7 +28,8 @@ class Ranges:
         if bounds and bounds[-1] == start:  # a sequential read
             bounds[-1] = end
             return
-        first, last = bisect_left(bounds, start), bisect_right(bounds, end)
+        first = bisect_left(bounds, start)
+        last = bisect_right(bounds, end)
         if first < last or len(bounds) < 2 * MAX_RANGES:
             # An odd position is inside an existing range, so that range's bound is kept.
             bounds[first:last] = array("q", [start] * (1 - first % 2) + [end] * (1 - last % 2))

@@ -32,7 +32,8 @@ from raftmft.errors import RaftmftError
 
 LOGGED = (*LOGGED_AT_13, EVENT_FILES, AS2_CONTENTS)
 PAGE = 1024
-_BEFORE_ALL, _AFTER_ALL = -(1 << 63), (1 << 63) - 1
+_BEFORE_ALL = -(1 << 63)
+_AFTER_ALL = (1 << 63) - 1
 _IS_INTACT = f"echo IS {echo_of('delta, position, source, key, owner, size, depth', 'ids')}"
 
 Change = tuple[int, int, int, int, int, int, int, str]

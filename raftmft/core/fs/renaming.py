@@ -21,7 +21,9 @@ class Renaming:
     """Chooses and records the new names."""
 
     def __init__(self, state: State, namespace: Namespace, uploads: Uploads) -> None:
-        self._state, self._namespace, self._uploads = state, namespace, uploads
+        self._state = state
+        self._namespace = namespace
+        self._uploads = uploads
         self._sent_names = namespace.sent_names
         self.handlers: Handlers = {NoteSentName: self._note}
 

@@ -35,8 +35,11 @@ from raftmft.core.wiring import Context
 
 MAX_SLACK_BYTES = 16 << 20
 """A smaller quota has a slack of its own size."""
-FIRST_HEADROOM_BYTES, USUAL_HEADROOM_BYTES, MAX_HEADROOM_BYTES = 4 << 20, 8 << 20, 256 << 20
-USUAL_SHARE, LARGE_SHARE = 16, 256
+FIRST_HEADROOM_BYTES = 4 << 20
+USUAL_HEADROOM_BYTES = 8 << 20
+MAX_HEADROOM_BYTES = 256 << 20
+USUAL_SHARE = 16
+LARGE_SHARE = 256
 """A grant is at most this fraction of the spare bytes: the first up to USUAL_HEADROOM_BYTES, the second above it."""
 MAX_EARLIER_ATTEMPTS = 16
 _IDLE = "FROM reservations WHERE file = +? AND file > 0 AND upload NOT IN (SELECT id FROM uploads)"
@@ -51,8 +54,10 @@ class Reservations:
     """Applies ReserveSpace."""
 
     def __init__(self, context: Context, namespace: Namespace, uploads: Uploads) -> None:
-        self._state, self._settings = context.state, context.settings
-        self._namespace, self._uploads = namespace, uploads
+        self._state = context.state
+        self._settings = context.settings
+        self._namespace = namespace
+        self._uploads = uploads
         self.handlers: Handlers = {ReserveSpace: self._reserve}
 
     def is_required(self, number: int) -> bool:
@@ -160,7 +165,8 @@ class Reservations:
 
         Any number of uploads may share the `unchanged` beginning of a file, because they do not store it again.
         """
-        db, file = self._state.db, upload.file
+        db = self._state.db
+        file = upload.file
         if not file and not upload.exclusive:
             file, _ = self._namespace.lookup(upload.parent, upload.name) or (0, None)
         row = db.execute("SELECT size FROM inodes WHERE id = ? AND kind = ? AND nlink > 0", (file, FILE)).fetchone()

@@ -68,7 +68,9 @@ class ResumableUploads:
 
     def __init__(self, context: Context, fs: FsDomain) -> None:
         self._state, self._settings, _, self._audit = context
-        self._namespace, self._uploads, self._reservations = fs.namespace, fs.uploads, fs.reservations
+        self._namespace = fs.namespace
+        self._uploads = fs.uploads
+        self._reservations = fs.reservations
         self._store = ResumableStore(self._state)
         self._publish: Handler = fs.publisher.publish
         self.handlers: Handlers = {
@@ -205,7 +207,8 @@ class ResumableUploads:
         principal = writer(self._state, command.session, self._check_visitor)
         self._uploads.live(upload.id, principal.session)
         self._uploads.check_content(command.manifest, command.placement, is_checkpoint=True)
-        row, size = self._row_of(upload), command.manifest.size
+        row = self._row_of(upload)
+        size = command.manifest.size
         if size < row.size or (row.length is not None and size > row.length):
             raise Refuse(Code.INVALID, "a resumable upload only grows, and only up to its length")
         self._check_size(principal, row, size)

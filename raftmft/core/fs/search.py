@@ -30,7 +30,8 @@ from raftmft.core.state import State
 from raftmft.text.name_query import NameQuery
 
 NAMES_PER_QUERY = 256
-DIRECTORIES_PER_QUERY, SMALL_NAMES = 32, 48
+DIRECTORIES_PER_QUERY = 32
+SMALL_NAMES = 48
 _NAMES = "SELECT name, inode, kind FROM dentries WHERE parent = ? AND name > ? ORDER BY name LIMIT ?"
 _CONTENTS = f"""SELECT (
     SELECT CASE WHEN count(*) < ?2 AND total(kind = {DIRECTORY}) = 0
@@ -69,7 +70,9 @@ class FileSearch:
     """Answers the searches of sessions."""
 
     def __init__(self, state: State, namespace: Namespace, descriptions: Descriptions) -> None:
-        self._state, self._namespace, self._descriptions = state, namespace, descriptions
+        self._state = state
+        self._namespace = namespace
+        self._descriptions = descriptions
 
     def step(
         self, session: int, path: Path, query: NameQuery, after: Path, limit: int, has_time: Callable[[], bool]
@@ -157,7 +160,8 @@ class FileSearch:
         """
         count = 1
         while directories:
-            group, directories = directories[:count], directories[count:]
+            group = directories[:count]
+            directories = directories[count:]
             rows = self._state.db.execute(_CONTENTS, (json.dumps([child[1] for child in group]), SMALL_NAMES))
             kept = [
                 child

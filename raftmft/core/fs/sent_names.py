@@ -22,7 +22,8 @@ MAX_SENT_NAMES = 8
 KEEP_MS = 86_400_000
 """How long a row is kept without a file or an upload."""
 SWEEP_AT_ONCE = 256
-_NEVER, _JUST_GONE = 0, 1
+_NEVER = 0
+_JUST_GONE = 1
 """Special values of `check_ms`. The trigger in tables.py sets the second, because it does not know the time."""
 _AT = "parent = ?1 AND name = ?2"
 _IS_PUBLISHED = f"EXISTS (SELECT 1 FROM dentries WHERE {_AT})"
@@ -36,7 +37,8 @@ class SentNames:
     """Reads and changes the table. Below feature level 13, no file has a sent name."""
 
     def __init__(self, state: State, settings: Settings) -> None:
-        self._state, self._settings = state, settings
+        self._state = state
+        self._settings = settings
 
     @property
     def is_on(self) -> bool:
@@ -87,7 +89,8 @@ class SentNames:
         """Returns the directory and the last name of a location, or None if that directory does not exist."""
         if not (names := _names_of(location)):
             return None
-        db, tree = self._state.db, location.split("/")[1]
+        db = self._state.db
+        tree = location.split("/")[1]
         row = db.execute(
             "SELECT id FROM folders WHERE name = ?"
             if tree.startswith(":")
@@ -114,7 +117,8 @@ class SentNames:
         """Deletes the rows that are no longer needed. Returns True if there may be more."""
         if not self._may_exist:
             return False
-        db, now_ms = self._state.db, self._state.now_ms
+        db = self._state.db
+        now_ms = self._state.now_ms
         rows = db.execute(
             "SELECT parent, name, sent, is_gone, check_ms FROM sent_names WHERE check_ms > 0 AND "
             "check_ms <= ? ORDER BY check_ms, name, parent, sent LIMIT ?",

@@ -32,16 +32,15 @@ from raftmft.core.outcome import Code
 from raftmft.core.retention.enforcement.gate import RetentionGate
 from raftmft.core.state import Refuse, State
 
-INODES_AT_ONCE, NAMES_AT_ONCE = 50_000, 2000
+INODES_AT_ONCE = 50_000
+NAMES_AT_ONCE = 2000
 """One step of the scan reads at most this many inodes, and about this many names in the paths of links."""
 _SCANNED = 1 << 62
 
-LEAVES_SUBDIRECTORY, LEAVES_MOUNT, BEYOND_CREATOR, TOO_LONG = (
-    "leaves-subdirectory",
-    "leaves-mount",
-    "beyond-creator",
-    "too-long",
-)
+LEAVES_SUBDIRECTORY = "leaves-subdirectory"
+LEAVES_MOUNT = "leaves-mount"
+BEYOND_CREATOR = "beyond-creator"
+TOO_LONG = "too-long"
 REASONS = {
     LEAVES_SUBDIRECTORY: "leads out of a granted subdirectory",
     LEAVES_MOUNT: "leads out of its home or mounted folder",
@@ -73,14 +72,18 @@ class Blocked(Refuse):
             Code.PERMISSION,
             f"the symbolic link {text_of(link.path[-1])} {REASONS[reason]}, so it is not followed; {advice}",
         )
-        self.inode, self.reason = link.inode, reason
+        self.inode = link.inode
+        self.reason = reason
 
 
 class Symlinks:
     """Checks the links that a lookup follows, and records their scopes."""
 
     def __init__(self, state: State, profiles: Profiles, options: Options, gate: RetentionGate) -> None:
-        self._state, self._profiles, self._options, self._gate = state, profiles, options, gate
+        self._state = state
+        self._profiles = profiles
+        self._options = options
+        self._gate = gate
 
     @property
     def are_confined(self) -> bool:
@@ -90,7 +93,8 @@ class Symlinks:
     # --- following -----------------------------------------------------------------------------------------------
     def check(self, link: Followed, follower: View, path: Path, *, is_directory: bool) -> None:
         """Raises Refuse unless the link may lead to `path`, which is in the follower's view and has no links."""
-        mount, is_own = link.mount, link.creator == follower.uid
+        mount = link.mount
+        is_own = link.creator == follower.uid
         division = self._profiles.division(mount.folder)
         if follower.rule(path).mount != mount:
             if is_own:  # the lookup still fails if it ends there
@@ -105,7 +109,8 @@ class Symlinks:
             raise Blocked(link, BEYOND_CREATOR)
 
     def _creator_reaches(self, link: Followed, follower: View, destination: Path, is_directory: bool) -> bool:
-        mount, creator = link.mount, self._view_of(link.creator)
+        mount = link.mount
+        creator = self._view_of(link.creator)
         if creator is None or not _has_access(creator, mount):
             scope = self._recorded_scope(link)
             return scope is not None and _contains(scope, link.path) and _contains(scope, destination)
@@ -161,7 +166,8 @@ class Symlinks:
 
     def _scope(self, uid: int, tree: Mount, path: Path, *, is_old: bool) -> Path | None:
         """Returns the scope for a link at `path`, or None if it gets none. An old link is from before level 13."""
-        creator, directory = self._view_of(uid), path[:-1]
+        creator = self._view_of(uid)
+        directory = path[:-1]
         if creator is None or (is_old and not _has_access(creator, tree)):
             # The grant is no longer known, so assume the smallest one that is plausible.
             division = self._profiles.division(tree.folder)
@@ -187,7 +193,9 @@ class Symlinks:
         """Records the links among the next inodes. Returns whether more inodes are left."""
         if not self.is_scanning:
             return False
-        db, after, names = self._state.db, self._scanned_until(), 0
+        db = self._state.db
+        after = self._scanned_until()
+        names = 0
         (last,) = db.execute(
             "SELECT id FROM inodes WHERE id > ? ORDER BY id LIMIT 1 OFFSET ?", (after, INODES_AT_ONCE)
         ).fetchone() or (_SCANNED,)

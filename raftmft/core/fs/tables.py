@@ -214,7 +214,8 @@ _SYMLINKS = (
     "BEGIN INSERT OR REPLACE INTO symlinks VALUES (old.id, NULL); END",
 )
 
-REFERENCE_LOG_ROWS, _TRIM_EVERY = 1 << 17, 256
+REFERENCE_LOG_ROWS = 1 << 17
+_TRIM_EVERY = 256
 REFERENCE_LOG_BYTES = 32 << 20
 """Limits the chunk ids in the log. Their size is IDS_BYTES, because the echo repeats them in hex."""
 IDS_BYTES = "3 * coalesce(sum(length(ids)), 0)"

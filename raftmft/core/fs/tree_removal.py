@@ -21,11 +21,14 @@ class TreeRemoval:
     """Empties a tree. The caller must have checked that it may be removed, and must have revoked all access to it."""
 
     def __init__(self, state: State, namespace: Namespace, partials: Partials) -> None:
-        self._state, self._namespace, self._partials = state, namespace, partials
+        self._state = state
+        self._namespace = namespace
+        self._partials = partials
 
     def step(self, root: int) -> bool:
         """Deletes about NAMES_AT_ONCE names, versions or trash entries. Returns whether the tree is then empty."""
-        tree, left = self._namespace.tree_of(root), NAMES_AT_ONCE
+        tree = self._namespace.tree_of(root)
+        left = NAMES_AT_ONCE
         while left > 0:
             if not (first := self._names(root, 1)):
                 return self._namespace.gate.discard_kept(tree, left)

@@ -95,7 +95,9 @@ class UnfinishedLists:
     """Returns pages of unfinished uploads in ID order. All methods raise Refuse."""
 
     def __init__(self, context: Context, fs: FsDomain) -> None:
-        self._context, self._namespace, self._browser = context, fs.namespace, fs.browser
+        self._context = context
+        self._namespace = fs.namespace
+        self._browser = fs.browser
 
     def of_session(self, session: int, after: int, limit: int) -> list[UnfinishedUpload]:
         """Lists those of the session's user, with their paths in the user's view."""
@@ -140,11 +142,15 @@ class Discards:
     def __init__(
         self, context: Context, fs: FsDomain, resumable: ResumableUploads, drop_pending: Callable[[int], None]
     ) -> None:
-        self._context, self._fs, self._resumable, self._drop_pending = context, fs, resumable, drop_pending
+        self._context = context
+        self._fs = fs
+        self._resumable = resumable
+        self._drop_pending = drop_pending
         self.handlers: Handlers = {DiscardUpload: self._by_user, AdminDiscardUpload: self._by_administrator}
 
     def _by_user(self, command: DiscardUpload) -> dict[str, Any]:
-        who, namespace = writer(self._context.state, command.session), self._fs.namespace
+        who = writer(self._context.state, command.session)
+        namespace = self._fs.namespace
         row = self._find(command.id, who.uid)
         if row.kind != "held":
             return self._discard(row, "its owner")

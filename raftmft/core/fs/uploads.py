@@ -81,11 +81,16 @@ class Uploads:
     def __init__(
         self, state: State, settings: Settings, namespace: Namespace, partials: Partials, audit: AuditWriter
     ) -> None:
-        self._state, self._settings, self._namespace = state, settings, namespace
-        self._partials, self._audit = partials, audit
+        self._state = state
+        self._settings = settings
+        self._namespace = namespace
+        self._partials = partials
+        self._audit = audit
         self._transient: Upload | None = None
-        self.partials, self.clients = partials, Clients(state, settings)
-        self.attempts, self.old_overwrites = Attempts(state), Overwrites(state, settings)
+        self.partials = partials
+        self.clients = Clients(state, settings)
+        self.attempts = Attempts(state)
+        self.old_overwrites = Overwrites(state, settings)
         partials.on_displaced = self._partial_displaced
         self.handlers: Handlers = {
             BeginUpload: self.begin,
@@ -235,7 +240,11 @@ class Uploads:
         if about and command.truncate and command.exclusive:
             return self._resume_overwrite(command, principal, parent, name, file, version, mode)
         if command.truncate:
-            size, depth, ids, digest, mtime = 0, 0, b"", "", None
+            size = 0
+            depth = 0
+            ids = b""
+            digest = ""
+            mtime = None
         value = self._insert(
             command,
             principal,
@@ -377,7 +386,8 @@ class Uploads:
         place = self._namespace.place(principal.user, upload.parent, upload.name)
         need(place.rights, WRITE)
         check_size(self._namespace.profiles.of(principal.user), size)
-        quota, saved = self._namespace.quota(principal, place.tree, [upload.id]), partial.size if partial else 0
+        quota = self._namespace.quota(principal, place.tree, [upload.id])
+        saved = partial.size if partial else 0
         if upload.file and quota.quota_bytes and size > quota.largest_size(saved=saved):
             return {}
         check_space(Space(quota, size, saved=saved))

@@ -89,7 +89,9 @@ class Gateways:
     """The domain of gateways. Below feature level 13, there are none."""
 
     def __init__(self, context: Context) -> None:
-        self._state, self._settings, self._audit = context.state, context.settings, context.audit
+        self._state = context.state
+        self._settings = context.settings
+        self._audit = context.audit
         self.handlers: Handlers = {
             GatewayAdd: self._add,
             GatewayEnroll: self._enroll,
@@ -182,7 +184,8 @@ class Gateways:
         return {}
 
     def _set(self, command: GatewaySet) -> dict[str, Any]:
-        gateway, address = self.require(command.name), self._free_address(command)
+        gateway = self.require(command.name)
+        address = self._free_address(command)
         self._state.db.execute(
             "UPDATE gateways SET host = ?, port = ? WHERE name = ?", (command.host, command.port, gateway.name)
         )
@@ -190,7 +193,8 @@ class Gateways:
         return {}
 
     def _configure(self, command: GatewayConfigure) -> dict[str, Any]:
-        gateway, changes = self.require(command.name), []
+        gateway = self.require(command.name)
+        changes = []
         if command.pool:
             check_name(command.pool, "pool")
         if command.requires_session_reuse not in (None, gateway.requires_session_reuse):

@@ -15,9 +15,11 @@ from collections.abc import Sequence
 
 from raftmft.core.gateways.registry import Gateway
 
-NOT_REUSED, NO_LONGER_REUSED = "data connection without session reuse", "data connection stopped session reuse"
+NOT_REUSED = "data connection without session reuse"
+NO_LONGER_REUSED = "data connection stopped session reuse"
 """The reasons in the audit log."""
-EXEMPT, PARALLEL = "the user is exempt", "the client has parallel logins"
+EXEMPT = "the user is exempt"
+PARALLEL = "the client has parallel logins"
 """The waivers that depend on the cluster's state."""
 
 

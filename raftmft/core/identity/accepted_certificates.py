@@ -31,7 +31,8 @@ def is_accepted(terms: Fields, certificate_id: str) -> bool:
 
 def edited(terms: Fields, verb: str, certificate: str) -> Fields:
     """Returns the fields that a change sets. Raises Refuse. Whether the user needs a certificate never changes."""
-    fingerprint, listed = parts_of_id(certificate)[0], _items(terms, CERTIFICATES)
+    fingerprint = parts_of_id(certificate)[0]
+    listed = _items(terms, CERTIFICATES)
     ids = [one for one in ids_of(terms) if parts_of_id(one)[0] != fingerprint]
     others = [one for one in listed if one != fingerprint]
     if verb == WITHDRAW:

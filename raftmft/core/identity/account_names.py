@@ -39,7 +39,8 @@ class AccountNames:
     """Reads and writes the table. It caches nothing, so any number of instances can share a state."""
 
     def __init__(self, state: State, catalog: Catalog) -> None:
-        self._state, self._catalog = state, catalog
+        self._state = state
+        self._catalog = catalog
 
     def periods(self, name: str) -> list[Period]:
         """Returns the periods of the account that has this name now, oldest first, or [] if there is none."""

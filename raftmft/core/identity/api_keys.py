@@ -58,7 +58,10 @@ class ApiKeys:
     """The API keys of all users, and the handlers that change them."""
 
     def __init__(self, state: State, settings: Settings, sessions: Sessions, audit: AuditWriter) -> None:
-        self._state, self._settings, self._sessions, self._audit = state, settings, sessions, audit
+        self._state = state
+        self._settings = settings
+        self._sessions = sessions
+        self._audit = audit
         sessions.source_checks[SOURCE_KIND] = self._use
         self.handlers: Handlers = {
             ApiKeyAdd: self.add,
@@ -151,7 +154,10 @@ class ApiKeys:
 
     def _insert(self, user: str, command: ApiKeyAdd | OwnApiKeyAdd, creator: str) -> str:
         """Adds a key, and returns the text of the audit record."""
-        state, uid, name, keys = self._state, self._uid_of(user), command.key_name, self.of_user(user)
+        state = self._state
+        uid = self._uid_of(user)
+        name = command.key_name
+        keys = self.of_user(user)
         # Not `isprintable`, whose answer depends on the Unicode version of each member's Python.
         if not re.fullmatch(rf"(?! )[^\x00-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069]{{1,{MAX_NAME_CHARS}}}(?<! )", name):
             raise Refuse(

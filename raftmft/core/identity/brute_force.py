@@ -30,7 +30,9 @@ from raftmft.core.state import State
 from raftmft.text.display import clipped
 
 ACTOR = AUTOMATIC_ACTOR
-FREE_ATTEMPTS, FIRST_DELAY_MS, MAX_DOUBLINGS = 3, 250, 4
+FREE_ATTEMPTS = 3
+FIRST_DELAY_MS = 250
+MAX_DOUBLINGS = 4
 MAX_BAN_MS = REMEMBERED_MS = 86_400_000
 MAX_AUTOMATIC_BANS = 5000
 SECRET_KEPT_MS = 3 * 86_400_000
@@ -49,14 +51,18 @@ class BruteForceProtection:
     """Applies Guessed and ConfigSet. A node calls `delay_ms` before it checks a password."""
 
     def __init__(self, state: State, catalog: Catalog, options: Options, bans: Bans) -> None:
-        self._state, self._rows, self._options, self._bans = state, catalog.rows, options, bans
+        self._state = state
+        self._rows = catalog.rows
+        self._options = options
+        self._bans = bans
         self._catalog = catalog
         self.handlers: Handlers = {ConfigSet: self.set_option, Guessed: self.guessed, SecretsRefused: self._refused}
         self.known = KnownNetworks(state, catalog)
 
     def network_of(self, address: str) -> str:
         """Returns the network under which a client's failures are counted, or "" if they are not counted."""
-        host, always = parse_host(address), self._options.get(ALWAYS_KEY)
+        host = parse_host(address)
+        always = self._options.get(ALWAYS_KEY)
         if host is None or not self._options.get(BAN_AFTER_KEY) or any(covers(one, host) for one in always):
             return ""
         if host.version == 4:
@@ -126,7 +132,8 @@ class BruteForceProtection:
 
     def fail(self, address: str, user: str, fingerprint: bytes = b"", times: int = 1) -> bool:
         """Counts one failure, or returns False if it is a repetition. Call `sweep` first."""
-        now_ms, is_new = self._state.access_ms, not self.is_repeated(address, user, fingerprint)
+        now_ms = self._state.access_ms
+        is_new = not self.is_repeated(address, user, fingerprint)
         if is_new and self._bans.match(parse_host(address), now_ms) is not None:
             return True
         if fingerprint:

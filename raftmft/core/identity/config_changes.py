@@ -66,10 +66,17 @@ class ConfigChanges:
         audit: AuditWriter,
         default_trash: DefaultTrash,
     ) -> None:
-        self._options, self._default_trash = options, default_trash
-        self._state, self._namespace, self._users, self._managers = state, namespace, users, managers
-        self._staging, self._set_option, self._audit = staging, set_option, audit
-        self._catalog, self._removal = namespace.profiles.catalog, removal
+        self._options = options
+        self._default_trash = default_trash
+        self._state = state
+        self._namespace = namespace
+        self._users = users
+        self._managers = managers
+        self._staging = staging
+        self._set_option = set_option
+        self._audit = audit
+        self._catalog = namespace.profiles.catalog
+        self._removal = removal
         self._ended: list[int] = []
         self.sign_out_unenrolled: Callable[[str, str], list[int]] = lambda kind, name: []
         """Signs out a user, a group or (for OPTION) all users, if they must enroll. Returns the ended sessions."""
@@ -81,7 +88,8 @@ class ConfigChanges:
 
     def apply(self, changes: Sequence[Change], actor: str, *, named: bool = False) -> list[int]:
         """Applies changes and returns the sessions that ended. With `named`, a rejection always names its change."""
-        part, self._ended = self._managers.part_of(actor), []
+        part = self._managers.part_of(actor)
+        self._ended = []
         for change in changes:
             try:
                 if part is not None:
@@ -118,7 +126,8 @@ class ConfigChanges:
             self._managers.check(part, change)
         self._catalog.require(kind, name)
         self._check_empty(kind, name, bool(fields.get("force")))
-        root, sessions = self._root(kind, name), []
+        root = self._root(kind, name)
+        sessions = []
         self._namespace.gate.check_removal(root)
         if kind == USER:
             sessions = self._users.write(name, {"enabled": False}, is_new=False)
@@ -126,7 +135,8 @@ class ConfigChanges:
             self._state.db.execute("DELETE FROM grants WHERE folder = ?", (name,))
         self._namespace.profiles.forget()
         # Each step is audited, because a concurrent change can stop the removal before its final record is written.
-        files, is_empty = self._catalog.stored(kind, name)[0], self._removal.step(root)
+        files = self._catalog.stored(kind, name)[0]
+        is_empty = self._removal.step(root)
         self._audit.admin(
             f"{kind} remove {name} in progress: access is revoked, {self._catalog.stored(kind, name)[0]} "
             f"of {counted(files, 'file')} are left",
@@ -207,7 +217,8 @@ class ConfigChanges:
         if verb in accepted_certificates.VERBS and self._catalog.level >= RELEASE_0_5:
             return accepted_certificates.edited(self._catalog.terms(kind, name), verb, str(fields.get("certificate")))
         if verb in ("join", "leave"):
-            group, groups = str(fields.get("group")), self._catalog.groups_of(name)
+            group = str(fields.get("group"))
+            groups = self._catalog.groups_of(name)
             self._catalog.require(GROUP, group)
             if verb == "leave" and group not in groups:
                 raise Refuse(Code.NOT_FOUND, f"{name} is not in the group {group}; see raftmft group show")
@@ -227,7 +238,8 @@ class ConfigChanges:
         return {"grants": [*others, fields]}
 
     def _set(self, kind: str, name: str, fields: Fields, *, is_new: bool = False) -> None:
-        db, rest = self._state.db, dict(fields)
+        db = self._state.db
+        rest = dict(fields)
         if kind != DIRECTORY:
             check(kind, fields, self._catalog.level)
             if self._catalog.level < SAFE_TRASH and needs_level_7(fields):

@@ -18,7 +18,8 @@ from raftmft.core.options import FTP_CERTIFICATES_KEY, FTP_PLAIN_KEY, ON, Option
 from raftmft.text.display import clipped
 
 NO_TLS = "plain FTP not allowed"
-NO_CERTIFICATE, FOREIGN_CERTIFICATE = "no client certificate", "client certificate of someone else"
+NO_CERTIFICATE = "no client certificate"
+FOREIGN_CERTIFICATE = "client certificate of someone else"
 NO_USAGE = "client certificate without clientAuth usage: "
 """The prefix of a reason, which continues with the certificate's id and its common name."""
 

@@ -48,7 +48,8 @@ def apply_import(catalog: Catalog, change: Change, apply: Callable[[Change], Non
         if digest_of([origin_of(catalog, kind, name), replaced]) != parts["expected"]:
             raise Refuse(Code.CONFLICT, f"the {kind} was changed during the import; import again")
         apply(Change("set", kind, name, parts["set"]))
-    origin, record = origin_of(catalog, kind, name), json.dumps(parts["record"], separators=(",", ":"))
+    origin = origin_of(catalog, kind, name)
+    record = json.dumps(parts["record"], separators=(",", ":"))
     # A row under a former name says what the source calls a renamed user.
     catalog.rows(
         "UPDATE imported_accounts SET record = ?1 WHERE kind = ?2 AND origin = ?3 AND name IN "

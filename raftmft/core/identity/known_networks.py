@@ -13,7 +13,8 @@ from raftmft.core.identity.credentials.bans import AUTOMATIC_ACTOR
 from raftmft.core.state import State
 
 RECENT_MS = 7 * 86_400_000
-MAX_LOGINS, EXPIRE_AT_ONCE = 100_000, 256
+MAX_LOGINS = 100_000
+EXPIRE_AT_ONCE = 256
 _USERS = "SELECT name FROM network_logins CROSS JOIN users USING (uid) WHERE network = ? AND until_ms > ?"
 
 
@@ -21,7 +22,9 @@ class KnownNetworks:
     """The recent logins of each network, and the automatic bans that have hit such networks."""
 
     def __init__(self, state: State, catalog: Catalog) -> None:
-        self._state, self._catalog, self._rows = state, catalog, catalog.rows
+        self._state = state
+        self._catalog = catalog
+        self._rows = catalog.rows
 
     def banned(self, now_ms: int) -> list[tuple[str, int]]:
         """Returns (network, until_ms) for those of the bans that are in effect, newest first."""

@@ -51,7 +51,8 @@ class Managers:
     """Restricts commands according to the actor that they name."""
 
     def __init__(self, state: State, settings: Settings, catalog: Catalog) -> None:
-        self._state, self._catalog = state, catalog
+        self._state = state
+        self._catalog = catalog
         self.lookup = Lookup(state, settings, GROUP, self._indexed)
 
     def part_of(self, actor: str) -> set[str] | None:

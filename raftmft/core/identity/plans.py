@@ -39,10 +39,13 @@ from raftmft.core.outcome import Code
 from raftmft.core.settings import Settings
 from raftmft.core.state import Refuse, State
 
-CHANGES, COMMANDS, EMPTY = "changes", "commands", "empty"
+CHANGES = "changes"
+COMMANDS = "commands"
+EMPTY = "empty"
 MAX_STEP_COST = 100
 """The maximum cost of one step. A small change costs 1, which is about a quarter of a millisecond."""
-BYTES_PER_COST, NAMES_PER_COST = 500, 25
+BYTES_PER_COST = 500
+NAMES_PER_COST = 25
 BAN_COST = 9
 """A ban compares the addresses of all sessions."""
 STOPPED = ". Because of this concurrent change, only a part was done: "
@@ -54,27 +57,33 @@ def encode(steps: Sequence[Step], names_removed: Callable[[Change], int]) -> lis
     """Groups `steps` into lines of bounded work. `names_removed` gives the size of the tree that a change removes."""
     lines: list[bytes] = []
     batch: list[str] = []
-    batch_kind, batch_cost = "", 0
+    batch_kind = ""
+    batch_cost = 0
     for kind, text, cost in chain(_weighed(steps, names_removed), [("", "", 0)]):
         if batch and (kind != batch_kind or batch_cost + cost > MAX_STEP_COST):
             lines.append(f'["{batch_kind}",[{",".join(batch)}]]'.encode())
-            batch, batch_cost = [], 0
+            batch = []
+            batch_cost = 0
         batch.append(text)
-        batch_kind, batch_cost = kind, batch_cost + cost
+        batch_kind = kind
+        batch_cost = batch_cost + cost
     return lines
 
 
 def _weighed(steps: Sequence[Step], names_removed: Callable[[Change], int]) -> Iterator[tuple[str, str, int]]:
     for step in steps:
         if isinstance(step, Change):
-            kind, text, cost = CHANGES, json.dumps(step, separators=(",", ":")), names_removed(step) // NAMES_PER_COST
+            kind = CHANGES
+            text = json.dumps(step, separators=(",", ":"))
+            cost = names_removed(step) // NAMES_PER_COST
             if cost > MAX_STEP_COST:
                 yield EMPTY, text, cost
                 cost = 0
         else:
             assert dataclasses.is_dataclass(step) and step.in_plan is not InPlan.NEVER, "it cannot be part of a plan"
             text = json.dumps([type(step).__name__, dataclasses.asdict(step)], default=lambda data: {"hex": data.hex()})
-            kind, cost = COMMANDS, MAX_STEP_COST if step.in_plan is InPlan.ALONE else 0
+            kind = COMMANDS
+            cost = MAX_STEP_COST if step.in_plan is InPlan.ALONE else 0
             cost += BAN_COST * isinstance(step, BanAdd)
         yield kind, text, 1 + cost + len(text) // BYTES_PER_COST
 
@@ -97,8 +106,12 @@ class Plans:
         handlers: Handlers,
         audit: AuditWriter,
     ) -> None:
-        self._state, self._settings, self._staging, self._config_changes = state, settings, staging, config_changes
-        self._handlers, self._audit = handlers, audit
+        self._state = state
+        self._settings = settings
+        self._staging = staging
+        self._config_changes = config_changes
+        self._handlers = handlers
+        self._audit = audit
         self.handlers: Handlers = {PlanStart: self.start, PlanStartStaged: self.start, PlanStep: self.step}
 
     def in_progress(self) -> str | None:

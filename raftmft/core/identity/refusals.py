@@ -19,10 +19,13 @@ from raftmft.core.protocols import AS2
 from raftmft.core.state import State
 
 KEPT_MS = 7 * 86_400_000
-MAX_OF_USER, EXPIRE_AT_ONCE = 20, 256
+MAX_OF_USER = 20
+EXPIRE_AT_ONCE = 256
 NO_ACCOUNT = 0
-WRONG_PASSWORD, NO_PASSWORD = "wrong password", "no password"
-OTHER_CASE, ADDRESS_AS_NAME = "name in another letter case", "email address as name"
+WRONG_PASSWORD = "wrong password"
+NO_PASSWORD = "no password"
+OTHER_CASE = "name in another letter case"
+ADDRESS_AS_NAME = "email address as name"
 FORMER_NAME = "former name"
 KEY = "uid, protocol, address, typed, reason"
 _COLUMNS = "name, protocol, address, typed, reason, count, first_ms, until_ms"
@@ -50,7 +53,9 @@ class Refusals:
     """Keeps up to MAX_OF_USER different refusals of each user, each for KEPT_MS after its last occurrence."""
 
     def __init__(self, state: State, catalog: Catalog) -> None:
-        self._state, self._catalog, self._rows = state, catalog, catalog.rows
+        self._state = state
+        self._catalog = catalog
+        self._rows = catalog.rows
         self._names = AccountNames(state, catalog)
 
     @property
@@ -177,15 +182,14 @@ class Refusals:
             return typed, ""
         if (current := self._names.renamed_to(typed)) and self._catalog.has(USER, current):
             return current, FORMER_NAME
-        names, mistake = (
-            [
-                name
-                for (name,) in self._rows(
-                    "SELECT name FROM users INDEXED BY users_by_lower_name WHERE lower(name) = lower(?) LIMIT 2", typed
-                )
-            ],
-            OTHER_CASE,
-        )
+        names = [
+            name
+            for (name,) in self._rows(
+                "SELECT name FROM users INDEXED BY users_by_lower_name WHERE lower(name) = lower(?) LIMIT 2", typed
+            )
+        ]
+        mistake = OTHER_CASE
         if not names:
-            names, mistake = self._catalog.users_with_email(typed, 2), ADDRESS_AS_NAME
+            names = self._catalog.users_with_email(typed, 2)
+            mistake = ADDRESS_AS_NAME
         return (names[0], mistake) if len(names) == 1 else None

@@ -84,7 +84,8 @@ def copy_configuration(
 
 
 def _with_references(reader: sqlite3.Connection, names: Collection[str]) -> list[str]:
-    found, new = set(names), set(names)
+    found = set(names)
+    new = set(names)
     while new:
         new = {name for (name,) in reader.execute(_REFERENCES, {"names": json.dumps(sorted(new))}) if name} - found
         found |= new

@@ -58,11 +58,16 @@ class RestoredTrees:
     """Applies TreeRecreate and TreeRestored."""
 
     def __init__(self, state: State, catalog: Catalog, config_changes: ConfigChanges, audit: AuditWriter) -> None:
-        self._state, self._catalog, self._config_changes, self._audit = state, catalog, config_changes, audit
+        self._state = state
+        self._catalog = catalog
+        self._config_changes = config_changes
+        self._audit = audit
         self.handlers: Handlers = {TreeRecreate: self._recreate, TreeRestored: self._restored}
 
     def _recreate(self, command: TreeRecreate) -> dict[str, Any]:
-        db, kind, name = self._state.db, _checked(command.kind), command.name
+        db = self._state.db
+        kind = _checked(command.kind)
+        name = command.name
         names = AccountNames(self._state, self._catalog)
         if kind == USER and (current := names.name_of(command.origin)) not in (None, name):
             raise Refuse(Code.CONFLICT, not_removed(name, str(current)))

@@ -135,9 +135,16 @@ class Sessions:
         audit: AuditWriter,
     ) -> None:
         self._failures = failures
-        self._profiles, self._options, self._brute_force = profiles, options, brute_force
-        self._state, self._uploads, self._opens, self._bans, self._audit = state, uploads, opens, bans, audit
-        self._totp, self.proofs = totp, KeyAuthorization(state)
+        self._profiles = profiles
+        self._options = options
+        self._brute_force = brute_force
+        self._state = state
+        self._uploads = uploads
+        self._opens = opens
+        self._bans = bans
+        self._audit = audit
+        self._totp = totp
+        self.proofs = KeyAuthorization(state)
         self.refusals = Refusals(state, profiles.catalog)
         totp.end_password_sessions = self.end_by_password
         self.handlers: Handlers = {
@@ -269,7 +276,8 @@ class Sessions:
 
     def limit_of(self, user: str, login: Login | TotpTry | None = None) -> SessionLimit | None:
         """Returns the limit that `reached_limit` describes, or None."""
-        profile, db = self._profiles.get(user), self._state.db
+        profile = self._profiles.get(user)
+        db = self._state.db
         if profile is None:
             return None
         uid = profile.view.uid
@@ -279,7 +287,8 @@ class Sessions:
             *((GROUP, name, terms.get("max_sessions"), _OF_GROUP, name) for name, terms in profile.groups.items()),
             ("cluster", "", self._options.get(SESSIONS_KEY), "WHERE id > ?", 0),
         ]
-        client, is_link = None, False
+        client = None
+        is_link = False
         if isinstance(login, ProtocolLogin) and login.protocol in POOLED_PROTOCOLS:
             client = f"{uid} {login.source} {clipped(login.address).rstrip('0123456789')}"
             is_link = login.source.startswith(LINK_SOURCE)
@@ -313,7 +322,8 @@ class Sessions:
         is_known = protocol in SESSION_PROTOCOLS and level_of_protocols(protocol) <= self._profiles.catalog.level
         if not is_known or not self._profiles.allows_protocol(command.user, protocol):
             raise Refuse(Code.PERMISSION, NOT_ALLOWED)
-        address, method = clipped(command.address), clipped(command.method, 64)
+        address = clipped(command.address)
+        method = clipped(command.method, 64)
         description = method
         source = command.source if isinstance(command, ProtocolLogin) else ""
         if source:
@@ -376,7 +386,8 @@ class Sessions:
         self, uid: int, user: str, member: str, epoch: int, address: str, *, source: str, client: str
     ) -> None:
         """Starts the session of a pull job, to which no restriction on logins applies. Its id is the entry's index."""
-        state, address = self._state, clipped(address) or PULL  # records without an address trigger no rules
+        state = self._state
+        address = clipped(address) or PULL  # records without an address trigger no rules
         state.db.execute(
             "INSERT INTO sessions (id, member, epoch, uid, address, method, started_ms, client, protocol, "
             "source) VALUES (?,?,?,?,?,?,?,?,?,?)",
@@ -444,7 +455,8 @@ class Sessions:
 
     def name_client(self, command: SessionClient) -> dict[str, Any]:
         """Records a session's software, unless that is already known."""
-        who, client = session_of(self._state, command.session), clipped(command.client, MAX_CLIENT_CHARS)
+        who = session_of(self._state, command.session)
+        client = clipped(command.client, MAX_CLIENT_CHARS)
         if (
             client
             and self._state.db.execute(
@@ -540,7 +552,8 @@ class Sessions:
         It ends a bounded number. The others can do no more than those of a disabled user, until their members have
         disconnected them or `end_revoked` has ended them.
         """
-        db, which = self._state.db, f"uid = ? AND protocol != '{PULL}' AND NOT {IS_REVOKED}"
+        db = self._state.db
+        which = f"uid = ? AND protocol != '{PULL}' AND NOT {IS_REVOKED}"
         sessions = [session for (session,) in db.execute(f"SELECT id FROM sessions WHERE {which} ORDER BY id", (uid,))]
         db.execute(f"UPDATE sessions SET method = method || ? WHERE {which}", (REVOKED, uid))
         if self.end_revoked():

@@ -13,7 +13,8 @@ from raftmft.core.settings import Settings
 from raftmft.core.state import Refuse, State
 
 PART_BYTES = 256 << 10
-MAX_PARTS, MAX_PARTS_BELOW_13 = 256, 128
+MAX_PARTS = 256
+MAX_PARTS_BELOW_13 = 128
 MAX_CHANGES = 15_000
 """The maximum number of changes in one Arrange command, and below feature level 13 in one plan (plans.py)."""
 MAX_PLANNED_CHANGES = 150_000
@@ -25,7 +26,8 @@ class Staging:
     """Applies Stage."""
 
     def __init__(self, state: State, settings: Settings) -> None:
-        self._state, self._settings = state, settings
+        self._state = state
+        self._settings = settings
         self.handlers: Handlers = {Stage: self.stage}
 
     def stage(self, command: Stage) -> dict[str, Any]:
@@ -50,7 +52,8 @@ class Staging:
 
     def take_lines(self, plan: str) -> list[bytes]:
         """Removes and returns the first lines of a plan: at least one, and about as many as one part contains."""
-        db, data = self._state.db, b""
+        db = self._state.db
+        data = b""
         while row := db.execute(
             "SELECT part, data FROM staged WHERE plan = ? ORDER BY part LIMIT 1", (plan,)
         ).fetchone():

@@ -57,8 +57,11 @@ class Subdirectories:
     def __init__(
         self, state: State, namespace: Namespace, trash_store: TrashStore, audit: AuditWriter, inner: Handlers
     ) -> None:
-        self._state, self._namespace, self._trash_store = state, namespace, trash_store
-        self._audit, self._inner = audit, dict(inner)
+        self._state = state
+        self._namespace = namespace
+        self._trash_store = trash_store
+        self._audit = audit
+        self._inner = dict(inner)
         self.handlers: Handlers = {
             **dict.fromkeys(_NEW_NAME, self._before_write),
             **dict.fromkeys((Login, ClientLogin, ProtocolLogin, FtpLogin), self._login),
@@ -72,7 +75,8 @@ class Subdirectories:
         return self._inner[type(command)](command)
 
     def _login(self, command: Login) -> dict[str, Any]:
-        value, profiles = self._inner[type(command)](command), self._namespace.profiles
+        value = self._inner[type(command)](command)
+        profiles = self._namespace.profiles
         start = profiles.start_directory(command.user)
         if start == "/" and not profiles.has_subdirectories():
             return value

@@ -109,7 +109,10 @@ class Users:
         self.forget_web_account: Callable[[int], None] = lambda uid: None
         self.end_password_tokens: Callable[[int], int] = lambda uid: 0
         """Ends a user's invitation and password resets, and returns their number."""
-        self._state, self._namespace, self._sessions, self._audit = state, namespace, sessions, audit
+        self._state = state
+        self._namespace = namespace
+        self._sessions = sessions
+        self._audit = audit
         self.handlers: Handlers = {
             UserAdd: self.add,
             UserSet: self.set,
@@ -142,7 +145,8 @@ class Users:
     # --- apply ---------------------------------------------------------------------------------------------------
     def add(self, command: UserAdd) -> dict[str, Any]:
         """Creates a user with an empty home."""
-        state, name = self._state, command.name
+        state = self._state
+        name = command.name
         problem = user_name_problem(name)
         if problem is not None:
             raise Refuse(Code.BAD_NAME, problem)
@@ -154,7 +158,8 @@ class Users:
         if len(command.keys) > MAX_KEYS:
             raise Refuse(Code.LIMIT, f"a user has at most {MAX_KEYS} keys")
         keys = {fingerprint: (line, limits) for line, fingerprint, limits in map(parse_key_line, command.keys)}
-        uid, state.next_uid = state.next_uid, state.next_uid + 1
+        uid = state.next_uid
+        state.next_uid = state.next_uid + 1
         home = self._namespace.add_inode(DIRECTORY, DIRECTORY_MODE, uid, uid)
         state.db.execute(
             "INSERT INTO users VALUES (?,?,?,?,?,?,?,1,?,0,0,0)",

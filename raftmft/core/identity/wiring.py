@@ -49,7 +49,8 @@ class IdentityDomain:
 
     def __init__(self, context: Context, fs: FsDomain, dispatch: Handlers) -> None:
         state, settings, options, audit = context
-        self._context, self._namespace = context, fs.namespace
+        self._context = context
+        self._namespace = fs.namespace
         profiles = fs.namespace.profiles
 
         self.admin_tokens = AdminTokens(state, settings, audit)

@@ -41,7 +41,11 @@ from raftmft.core.state import Refuse
 from raftmft.core.wiring import Context
 from raftmft.text.display import clipped
 
-NEW, CHANGED, UNCHANGED, SUPERSEDED, NEEDS_DIGEST = "new", "changed", "unchanged", "superseded", "needs_digest"
+NEW = "new"
+CHANGED = "changed"
+UNCHANGED = "unchanged"
+SUPERSEDED = "superseded"
+NEEDS_DIGEST = "needs_digest"
 """The results. SUPERSEDED means that the entry was imported before, and then deleted or replaced in the cluster."""
 MAX_STAMP_CHARS = 64
 CONFLICT = "the cluster has another {} here, which an import does not replace; to import this one, remove that first"
@@ -71,8 +75,11 @@ class Imports:
 
     def __init__(self, context: Context, fs: FsDomain, trash_store: TrashStore, registry: RuleRegistry) -> None:
         self._state, self._settings, _, self._audit = context
-        self._fs, self._namespace, self._gate = fs, fs.namespace, fs.namespace.gate
-        self._trash_store, self._registry = trash_store, registry
+        self._fs = fs
+        self._namespace = fs.namespace
+        self._gate = fs.namespace.gate
+        self._trash_store = trash_store
+        self._registry = registry
         self._admission = Admission(self._state, fs.namespace)
         self._screening = Screening(self._state, registry)
         self.records = ImportRecords(self._state)
@@ -130,13 +137,17 @@ class Imports:
         tree_name, root = self.tree(entry.tree)
         if entry.path[:1] == STORAGE:
             self._namespace.profiles.check_not_private(tree_name + path_text(STORAGE))
-        parent, inode, kind, missing = root, root, DIRECTORY, 0
+        parent = root
+        inode = root
+        kind = DIRECTORY
+        missing = 0
         for depth, name in enumerate(entry.path):
             if kind != DIRECTORY:
                 raise Refuse(
                     Code.NOT_A_DIRECTORY, f"{text_of(entry.path[depth - 1])} is not a directory in the cluster"
                 )
-            parent, (inode, kind) = inode, self._namespace.lookup(inode, name) or (0, DIRECTORY)
+            parent = inode
+            inode, kind = self._namespace.lookup(inode, name) or (0, DIRECTORY)
             if not inode:
                 missing = len(entry.path) - depth - 1
                 break
@@ -221,7 +232,8 @@ class Imports:
         return {}
 
     def _import(self, entry: ImportEntry) -> dict[str, Any]:
-        plan, outcome = self.plan(entry), ""
+        plan = self.plan(entry)
+        outcome = ""
         if plan.result == NEEDS_DIGEST or (plan.is_written and entry.kind == FILE and not entry.has_content):
             raise Refuse(Code.CONFLICT, "it has changed in the cluster during the import; run the command again")
         value = self.describe(entry, plan)
@@ -232,9 +244,11 @@ class Imports:
             if not is_accepted:
                 self.audit(entry, plan, outcome)
                 return {"refused": outcome}
-            inode, version = self._write(entry, plan), self._state.index if entry.kind == FILE else 0
+            inode = self._write(entry, plan)
+            version = self._state.index if entry.kind == FILE else 0
         elif plan.inode:
-            inode, version = plan.inode, version if entry.kind == FILE else 0
+            inode = plan.inode
+            version = version if entry.kind == FILE else 0
             if plan.result != UNCHANGED:
                 self._set_attributes(entry, inode)
         self.records.put(entry.tree, entry.path, Record(inode, version, self._stamp(entry, plan), identity_of(entry)))
@@ -247,7 +261,8 @@ class Imports:
         """Returns the stamp for an entry's record. An entry belongs to the source that has written it."""
         if plan.is_written or self._settings.level < RELEASE_0_5:
             return entry.stamp
-        stamp, record = Stamp.parse(entry.stamp), plan.record
+        stamp = Stamp.parse(entry.stamp)
+        record = plan.record
         if record is not None and plan.inode in (0, record.inode):
             source = Stamp.parse(record.stamp).source or stamp.source
         else:  # a directory also exists already if the import has created it for an entry that arrived first
@@ -267,7 +282,10 @@ class Imports:
 
     def _write(self, entry: ImportEntry, plan: Plan) -> int:
         """Creates the entry or replaces its content, and returns its inode."""
-        state, namespace, manifest, name = self._state, self._namespace, entry.manifest, entry.path[-1]
+        state = self._state
+        namespace = self._namespace
+        manifest = entry.manifest
+        name = entry.path[-1]
         if entry.kind == FILE:
             self._fs.uploads.check_content(
                 manifest, self._settings.placement if entry.placement is None else entry.placement
@@ -345,7 +363,9 @@ def _check_shape(entry: ImportEntry) -> None:
     check_path(entry.path)
     if entry.size > MAX_FILE_SIZE:
         raise Refuse(Code.INVALID, f"a file has at most {MAX_FILE_SIZE} bytes")
-    size, target, manifest = entry.size, entry.target, entry.manifest
+    size = entry.size
+    target = entry.target
+    manifest = entry.manifest
     if not entry.has_content:
         has_its_content = manifest == Manifest(0) and not entry.stored
     elif entry.placement is None:

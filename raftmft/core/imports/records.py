@@ -100,12 +100,15 @@ class ImportRecords:
                 (tree, *keys),
             )
         }
-        pending, foreign, superseded = [], [], 0
+        pending = []
+        foreign = []
+        superseded = 0
         for position, key in enumerate(keys):
             text, is_intact = found.get(key, ("", False))
             if is_intact and text == stamps[position]:
                 continue
-            recorded, given = Stamp.parse(text), Stamp.parse(stamps[position])
+            recorded = Stamp.parse(text)
+            given = Stamp.parse(stamps[position])
             if key not in found or recorded.version != given.version or (restores and not is_intact):
                 pending.append(position)
                 if is_intact and recorded.source not in ("", CLUSTER, given.source):

@@ -23,11 +23,15 @@ from raftmft.core.state import Refuse
 from raftmft.core.wiring import Context
 from raftmft.text.display import clipped
 
-REMOVED, ABSENT, KEPT, LEFT_OUT = "removed", "absent", "kept", "left_out"
+REMOVED = "removed"
+ABSENT = "absent"
+KEPT = "kept"
+LEFT_OUT = "left_out"
 """The results. KEPT means that the entry now belongs to the cluster, and LEFT_OUT that a later run may remove it."""
 NOT_EMPTY = "it contains entries that stay"
 RESTORABLE_DAYS = 7
-MAX_ENTRIES, MAX_NAMES = 100, MAX_PATH_BYTES // 2
+MAX_ENTRIES = 100
+MAX_NAMES = MAX_PATH_BYTES // 2
 """The limits for one command. The second counts the names in all its paths, and admits the deepest path."""
 
 
@@ -45,7 +49,10 @@ class ImportRemovals:
     """Applies ImportRemove."""
 
     def __init__(self, context: Context, namespace: Namespace, imports: Imports) -> None:
-        self._state, self._audit, self._namespace, self._imports = context.state, context.audit, namespace, imports
+        self._state = context.state
+        self._audit = context.audit
+        self._namespace = namespace
+        self._imports = imports
         self.handlers: Handlers = {ImportRemove: self._remove_all}
 
     def decide(self, tree: int, path: Path, stamp: str) -> Decision:
@@ -53,12 +60,14 @@ class ImportRemovals:
 
         Raises Refuse if the tree does not exist.
         """
-        namespace, records = self._namespace, self._imports.records
+        namespace = self._namespace
+        records = self._imports.records
         tree_name, inode = self._imports.tree(tree)
         if not path or (record := records.get(tree, path)) is None:
             return Decision(ABSENT)
         for name in path:
-            parent, (inode, kind) = inode, namespace.lookup(inode, name) or (0, None)
+            parent = inode
+            inode, kind = namespace.lookup(inode, name) or (0, None)
             if not inode:
                 is_moved = namespace.where(record.inode, parent, name) is not None
                 return Decision(KEPT, "it was moved in the cluster") if is_moved else Decision(ABSENT)
@@ -85,7 +94,8 @@ class ImportRemovals:
         return {"results": [self._remove(command, path, stamp) for path, stamp in command.entries]}
 
     def _remove(self, command: ImportRemove, path: Path, stamp: str) -> list[str]:
-        db, namespace = self._state.db, self._namespace
+        db = self._state.db
+        namespace = self._namespace
         result, reason, parent, inode, kind = self.decide(command.tree, path, stamp)
         if kind is None:
             return [result, reason]

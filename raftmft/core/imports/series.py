@@ -16,8 +16,11 @@ class ImportedFiles:
     """A Series of ImportEntry. It has the files of one tree, which has no retention policy."""
 
     def __init__(self, state: State, fs: FsDomain, imports: Imports) -> None:
-        self._state, self._policies, self._imports = state, fs.namespace.gate.policies, imports
-        self._batch, self._tree = Batch(state, fs.namespace), 0
+        self._state = state
+        self._policies = fs.namespace.gate.policies
+        self._imports = imports
+        self._batch = Batch(state, fs.namespace)
+        self._tree = 0
         self._records: list[tuple[Any, ...]] = []
 
     def admit(self, entry: ImportEntry) -> tuple[Plan, Version, Space] | None:
@@ -40,7 +43,9 @@ class ImportedFiles:
     def add(self, entry: ImportEntry, admitted: tuple[Plan, Version, Space]) -> dict[str, Any]:
         """See Series."""
         plan, version, space = admitted
-        file, tree, identity = self._state.index, entry.tree, identity_of(entry)
+        file = self._state.index
+        tree = entry.tree
+        identity = identity_of(entry)
         self._imports.audit(entry, plan, "file created")
         self._batch.add(plan.parent, version, space)
         self._records.append((tree, b"/".join(entry.path), file, file, entry.stamp, identity))
@@ -51,4 +56,5 @@ class ImportedFiles:
         if self._records:
             self._batch.flush()
             self._state.db.executemany(INSERT_RECORD, self._records)
-        self._records, self._tree = [], 0
+        self._records = []
+        self._tree = 0

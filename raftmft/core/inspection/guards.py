@@ -32,8 +32,13 @@ class Guards:
     def __init__(
         self, state: State, namespace: Namespace, uploads: Uploads, inspection: Inspection, inner: Handlers
     ) -> None:
-        self._state, self._namespace, self._uploads, self._inspection = state, namespace, uploads, inspection
-        self._scope, self._held, self._inner = inspection.scope, inspection.pending, dict(inner)
+        self._state = state
+        self._namespace = namespace
+        self._uploads = uploads
+        self._inspection = inspection
+        self._scope = inspection.scope
+        self._held = inspection.pending
+        self._inner = dict(inner)
         self._moves = Moves(state, namespace)
         self.handlers: Handlers = {
             Rename: self._rename,

@@ -100,7 +100,9 @@ class PendingFiles:
     """
 
     def __init__(self, state: State, settings: Settings, namespace: Namespace) -> None:
-        self._state, self._settings, self._namespace = state, settings, namespace
+        self._state = state
+        self._settings = settings
+        self._namespace = namespace
         self._admission = Admission(state, namespace)
         self.is_stirred = False
         self.on_drop: Callable[[int, str], None] = lambda session, user: None
@@ -174,7 +176,8 @@ class PendingFiles:
 
         The caller has tried to publish the upload, which has checked the rights and the number of files.
         """
-        state, place = self._state, self._namespace.place(principal.user, *where)
+        state = self._state
+        place = self._namespace.place(principal.user, *where)
         version = version_of(command, principal, Source(UPLOAD, principal.user, upload.id), place, upload)
         space = Space(self._admission.quota(place.tree), command.manifest.size)
         number = self._admission.store(version._replace(needed_rights=0), space)

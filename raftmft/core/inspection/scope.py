@@ -26,7 +26,8 @@ from raftmft.core.rules.selection import SCOPED, is_scoped, selection_of
 from raftmft.core.rules.triggers import INSPECT
 from raftmft.core.state import State
 
-MAX_NAMES, MAX_NAMES_WITH_PATHS = 256, 16
+MAX_NAMES = 256
+MAX_NAMES_WITH_PATHS = 16
 """A file with more names than this is assumed to match every name pattern and every path in its tree. The second
 limit applies while a rule is scoped, because the path of each name must then be looked up.
 """
@@ -52,7 +53,9 @@ class Scope:
     """Computes cases, and changes nothing."""
 
     def __init__(self, state: State, namespace: Namespace, registry: RuleRegistry) -> None:
-        self._state, self._namespace, self._registry = state, namespace, registry
+        self._state = state
+        self._namespace = namespace
+        self._registry = registry
 
     @property
     def is_on(self) -> bool:
@@ -74,7 +77,8 @@ class Scope:
         rows = self._state.db.execute(
             "SELECT parent, name FROM dentries WHERE inode = ? LIMIT ?", (file, MAX_NAMES + 1)
         ).fetchall()
-        tree, has_paths = "/" + facts["file"].split("/")[1], self._registry.has(SCOPED)
+        tree = "/" + facts["file"].split("/")[1]
+        has_paths = self._registry.has(SCOPED)
         each = [
             *self._aliases(facts),
             *(

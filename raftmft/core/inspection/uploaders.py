@@ -31,7 +31,8 @@ def as_uploader(namespace: Namespace, stored: str, user: str, uid: int, parent: 
     """
     if not stored:
         return nullcontext()
-    uploader, profile = json.loads(stored), namespace.profiles.get(user)
+    uploader = json.loads(stored)
+    profile = namespace.profiles.get(user)
     if profile is None or profile.view.uid != uid:  # a new user with the same name is a different user
         profile = Profile(_view_of_removed(namespace, uploader, uid, parent), {}, {})
     groups: dict[str, Fields] = {group: {} for group in uploader["groups"]} | profile.groups

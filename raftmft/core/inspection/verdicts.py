@@ -64,10 +64,18 @@ class Inspection:
         registry: RuleRegistry,
         audit: AuditWriter,
     ) -> None:
-        self._state, self._namespace, self._partials, self._uploads = state, namespace, partials, uploads
-        self._publisher, self._publish, self._registry, self._audit = publisher, publish, registry, audit
-        self._settings, self._admission = settings, Admission(state, namespace)
-        self.scope, self.pending = Scope(state, namespace, registry), PendingFiles(state, settings, namespace)
+        self._state = state
+        self._namespace = namespace
+        self._partials = partials
+        self._uploads = uploads
+        self._publisher = publisher
+        self._publish = publish
+        self._registry = registry
+        self._audit = audit
+        self._settings = settings
+        self._admission = Admission(state, namespace)
+        self.scope = Scope(state, namespace, registry)
+        self.pending = PendingFiles(state, settings, namespace)
         self.on_release: list[Callable[[int], None]] = []
         """Called with the ID of a pending file before it is published."""
         self.on_refusal: list[Callable[[int, str], None]] = []
@@ -137,7 +145,8 @@ class Inspection:
             screened.base,
             screened.goes_on,
         )
-        (principal, upload, case), verdict = self._look(command), screened.verdict
+        principal, upload, case = self._look(command)
+        verdict = screened.verdict
         self._publisher.check(command, principal)
         is_kept = verdict.is_doubt and self.may_be_only_copy(command.session) and self.pending.count() < MAX_PENDING
         if verdict.rule and not is_kept:
@@ -186,8 +195,10 @@ class Inspection:
         """Applies the verdict on a pending file. Its upload was acknowledged, so the file stays pending if it cannot be
         published or quarantined.
         """
-        row, verdict = self._known(command.held), command.verdict
-        case, error = self.case_of_pending(row), ""
+        row = self._known(command.held)
+        verdict = command.verdict
+        case = self.case_of_pending(row)
+        error = ""
         if row.is_rescued:
             return {}
         if self.pending.is_orphan(row):
@@ -321,7 +332,8 @@ class Inspection:
         """Records a refusal, and stores the content in the rule's quarantine folder if it has one. Raises Refuse,
         without changing anything, if the file cannot be stored there.
         """
-        rule, namespace = self._registry.all.get(verdict.rule), self._namespace
+        rule = self._registry.all.get(verdict.rule)
+        namespace = self._namespace
         if not (folder := rule and rule.spec.get("quarantine")):
             self.record(principal, case, f"refused by {verdict.text}")
             return
@@ -343,7 +355,8 @@ class Inspection:
     @contextmanager
     def _attempt(self, *, keep: bool) -> Iterator[None]:
         """Rolls back the changes of the block if it raises Refuse. Without `keep`, it also rolls back on success."""
-        db, mark = self._state.db, self._state.mark()
+        db = self._state.db
+        mark = self._state.mark()
 
         def undo() -> None:
             db.execute("ROLLBACK TO attempt")

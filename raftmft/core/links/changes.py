@@ -33,8 +33,11 @@ class LinkChanges:
     def __init__(
         self, state: State, records: ShareLinkRecords, registry: ShareLinkRegistry, sending: Sending, outbox: Outbox
     ) -> None:
-        self._state, self._records, self._registry = state, records, registry
-        self._sending, self._outbox = sending, outbox
+        self._state = state
+        self._records = records
+        self._registry = registry
+        self._sending = sending
+        self._outbox = outbox
         self.handlers: Handlers = {
             ShareLinkExtend: self._extend,
             ShareLinkMail: self._send,
@@ -43,7 +46,9 @@ class LinkChanges:
 
     def _extend(self, command: ShareLinkExtend) -> dict[str, Any]:
         link, owner = self._own(command.link, command.session)
-        db, expires_ms, max_age_ms = self._state.db, command.expires_ms, self._records.max_age_ms
+        db = self._state.db
+        expires_ms = command.expires_ms
+        max_age_ms = self._records.max_age_ms
         if expires_ms > link.created_ms + max_age_ms:
             raise Refuse(
                 Code.INVALID,
@@ -94,7 +99,8 @@ class LinkChanges:
         self._registry.record_change(link, f"sent again to {email}{renewal}", owner, "")
 
     def _add(self, link: ShareLink, recipients: Sequence[Addressee], owner: Principal) -> None:
-        db, added = self._state.db, [recipient.email for recipient in recipients]
+        db = self._state.db
+        added = [recipient.email for recipient in recipients]
         current = self._current_recipients(link)
         if known := next((email for email in added if email in current), ""):
             raise Refuse(Code.CONFLICT, f"{known} is already a recipient; resend the link instead")
@@ -125,7 +131,8 @@ class LinkChanges:
 
     def _own(self, number: int, session: int) -> tuple[ShareLink, Principal]:
         """Returns an unexpired link and its owner, and gives the link a row of details if it has none."""
-        owner, link = reader(self._state, session), self._records.get(number)
+        owner = reader(self._state, session)
+        link = self._records.get(number)
         if link is None or link.uid != owner.uid or link.expires_ms <= self._state.now_ms:
             raise Refuse(Code.NOT_FOUND, f"link {number} does not exist or has ended; create a new link")
         if problem := self._records.owner_problem(link, self._state.now_ms):
@@ -146,7 +153,8 @@ class LinkChanges:
         """Queues messages in place of those that are waiting or have failed, and renews the download limits."""
         if problem := self._records.status(link, self._state.now_ms):
             raise Refuse(Code.CONFLICT, f"the link would not work, because {problem}; fix that, or create a new link")
-        db, keys = self._state.db, [(link.id, recipient.email) for recipient in recipients]
+        db = self._state.db
+        keys = [(link.id, recipient.email) for recipient in recipients]
         for key in keys:
             if row := db.execute("SELECT message FROM link_recipients WHERE link = ? AND email = ?", key).fetchone():
                 self._outbox.withdraw(row[0])

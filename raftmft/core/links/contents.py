@@ -20,9 +20,11 @@ from raftmft.core.state import Refuse
 from raftmft.core.wiring import Context
 from raftmft.text.display import clipped
 
-MAX_SENT_ENTRIES, MAX_SHARED_ENTRIES = 10_000, MAX_SELECTED
+MAX_SENT_ENTRIES = 10_000
+MAX_SHARED_ENTRIES = MAX_SELECTED
 """How many files and folders are examined for a link that is mailed or has private storage, and for any other."""
-PAGE_FILES, MAX_PATH_CHARS = 500, 1000
+PAGE_FILES = 500
+MAX_PATH_CHARS = 1000
 """A page of files and one of uses must fit into one reply to a worker."""
 _ENTRIES = "SELECT name, d.kind, inode, size FROM dentries d CROSS JOIN inodes i ON i.id = inode WHERE parent = ?"
 
@@ -39,13 +41,17 @@ class Contents:
     """Records and lists the files of links. Their paths are relative to the link's folder."""
 
     def __init__(self, context: Context, namespace: Namespace) -> None:
-        self._state, self._settings, self._namespace = context.state, context.settings, namespace
+        self._state = context.state
+        self._settings = context.settings
+        self._namespace = namespace
 
     def record(self, link: ShareLink, limit: int, names: Sequence[bytes] = ()) -> None:
         """Records a link's files, unless that was done before. `names` is a selection that is not stored yet."""
         if self._settings.level < RELEASE_0_5 or link.kind != SHARE or self._listing(link):
             return
-        db, files, sent = self._state.db, self._current(link, limit, names), []
+        db = self._state.db
+        files = self._current(link, limit, names)
+        sent = []
         if not names and self._namespace.view(link.user).is_private(link.path):
             sent = db.execute(f"{_ENTRIES} ORDER BY name LIMIT ?", (link.inode, limit)).fetchall()
             # These rows only keep the names. A link without `selected` is not limited to them.
@@ -62,7 +68,8 @@ class Contents:
 
     def of(self, link: ShareLink, page: int = 1) -> Files:
         """Returns a page of a link's files."""
-        db, offset = self._state.db, (page - 1) * PAGE_FILES
+        db = self._state.db
+        offset = (page - 1) * PAGE_FILES
         if link.kind == SHARE:
             if not (listing := self._listing(link)):  # it is active, and was created below level 14
                 files = self._current(link, PAGE_FILES)
@@ -90,14 +97,16 @@ class Contents:
 
     def _current(self, link: ShareLink, limit: int, names: Sequence[bytes] = ()) -> Files:
         """Returns the files among the first `limit` entries, breadth first, as far as a visitor can see them."""
-        db, namespace = self._state.db, self._namespace
+        db = self._state.db
+        namespace = self._namespace
         if link.version and (content := namespace.content_of_version(link.version)) is not None:
             return Files([(clipped(text_of(link.path[-1]), MAX_PATH_CHARS), content.size)], 1, False)
         if link.version or not self._is_offered(link, link.path, link.inode):
             return Files([], 0, True)
         if link.details.selected:
             names = Selections(self._state).names(link.id, limit + 1)
-        files, view = [], namespace.view(link.user)
+        files = []
+        view = namespace.view(link.user)
         is_private = view.is_private(link.path)
         # A folder has a path only if a rule is below it. Otherwise, deep trees would take quadratic time.
         folders: deque[tuple[int, str, Path | None]] = deque([(link.inode, "", link.path)])

@@ -63,8 +63,11 @@ class DownloadCounter:
     """Applies ShareLinkDownload, ShareLinkArchive, ShareLinkDelivered and ShareLinkCut."""
 
     def __init__(self, context: Context, records: ShareLinkRecords, namespace: Namespace, visitors: Visitors) -> None:
-        self._state, self._settings = context.state, context.settings
-        self._records, self._namespace, self._visitors = records, namespace, visitors
+        self._state = context.state
+        self._settings = context.settings
+        self._records = records
+        self._namespace = namespace
+        self._visitors = visitors
         self.limits = RecipientLimits(context.state)
         self.handlers: Handlers = {
             ShareLinkDownload: self._download,
@@ -100,7 +103,8 @@ class DownloadCounter:
         if len(command.paths) > MAX_FILES_AT_ONCE or sum(map(len, command.paths)) > MAX_NAMES_AT_ONCE:
             raise Refuse(Code.INVALID, "too many files are counted at once")
         visit = self._visitors.visit(session_of(self._state, command.session), SHARE)
-        repeatable, used_up = self._repeatable(visit, now_ms), []
+        repeatable = self._repeatable(visit, now_ms)
+        used_up = []
         for position, path in enumerate(command.paths):
             with suppress(Refuse):  # the file cannot be opened either
                 if not self._take(visit, self._visitors.find(visit, path), command.download, repeatable):
@@ -127,9 +131,12 @@ class DownloadCounter:
                 raise Refuse(Code.LIMIT, OWN_USED_UP)
 
     def _download(self, command: ShareLinkDownload) -> dict[str, Any]:
-        state, span = self._state, _checked(command.span)
+        state = self._state
+        span = _checked(command.span)
         visit = self._visitors.visit(session_of(state, command.session), SHARE)
-        who, link, found = visit.who, visit.link, self._visitors.find(visit, command.path)
+        who = visit.who
+        link = visit.link
+        found = self._visitors.find(visit, command.path)
         content = self._namespace.content(found.inode)
         version, size = (content[0], content[1].size) if content else (0, 0)
         has_start = not span or span[0] == 0
@@ -178,7 +185,8 @@ class DownloadCounter:
 
     def _count(self, visit: Visit, version: int, size: int, has_start: bool) -> int:
         """Begins a new download, and returns its ID."""
-        state, link = self._state, visit.link
+        state = self._state
+        link = visit.link
         if link.is_used_up:
             raise Refuse(Code.LIMIT, USED_UP)
         state.db.execute(
@@ -212,8 +220,10 @@ class DownloadCounter:
     def _delivered(self, command: ShareLinkDelivered) -> dict[str, Any]:
         if (request := self._reported(command)) is None:
             return {}
-        db, received = self._state.db, Ranges([*request.received, request.span])
-        ranges, is_finished = received.largest(MAX_RANGES + 1), received.covers(request.size)
+        db = self._state.db
+        received = Ranges([*request.received, request.span])
+        ranges = received.largest(MAX_RANGES + 1)
+        is_finished = received.covers(request.size)
         # Forgetting a range would let the visitor fetch it again, so a download in too many pieces ends instead.
         if (is_finished and not (request.is_small and self._is_level_13)) or len(ranges) > MAX_RANGES:
             db.execute("DELETE FROM share_link_downloads WHERE id = ?", (command.download,))
@@ -233,7 +243,8 @@ class DownloadCounter:
     def _cut(self, command: ShareLinkCut) -> dict[str, Any]:
         if (request := self._reported(command)) is None:
             return {}
-        db, (start, end) = self._state.db, request.span
+        db = self._state.db
+        start, end = request.span
         if request.is_small:  # it was taken for delivered
             rest = Ranges(
                 part for low, high in request.received for part in ((low, min(high, start)), (max(low, end), high))

@@ -63,7 +63,9 @@ class Drafts:
         self, context: Context, records: ShareLinkRecords, namespace: Namespace, trash_store: TrashStore
     ) -> None:
         self._state, self._settings, _, self._audit = context
-        self._records, self._namespace, self._trash_store = records, namespace, trash_store
+        self._records = records
+        self._namespace = namespace
+        self._trash_store = trash_store
         self.handlers: Handlers = {DraftCreate: self._create, DraftProtect: self._protect}
 
     def of(self, uid: int, kind: str = SHARE) -> list[Draft]:
@@ -156,7 +158,9 @@ class Drafts:
             raise Refuse(Code.CONFLICT, "the draft is empty; upload the files first")
 
     def _create(self, command: DraftCreate) -> dict[str, Any]:
-        state, namespace, owner = self._state, self._namespace, writer(self._state, command.session)
+        state = self._state
+        namespace = self._namespace
+        owner = writer(self._state, command.session)
         if command.kind not in self._records.kinds_of(owner.user):
             raise Refuse(
                 Code.PERMISSION,
@@ -165,7 +169,9 @@ class Drafts:
         if len(self.of(owner.uid, command.kind)) >= MAX_DRAFTS_PER_USER:
             advice = "try again tomorrow" if command.kind == REQUEST else "send or delete some first"
             raise Refuse(Code.LIMIT, f"a user can have at most {MAX_DRAFTS_PER_USER} drafts; {advice}")
-        view, path, delete_ms = namespace.view(owner.user), sending_path(state.index), state.now_ms + DRAFT_LIFETIME_MS
+        view = namespace.view(owner.user)
+        path = sending_path(state.index)
+        delete_ms = state.now_ms + DRAFT_LIFETIME_MS
         if not view.hidden:
             self._check_name_is_free(owner, view)
         namespace.directories.check(owner.uid, 1 if view.hidden else 2)

@@ -26,7 +26,8 @@ EXPIRED, REVOKED, OWNER_REMOVED = END_REASONS = ("expired", "revoked", "owner_re
 _PROBLEMS = {EXPIRED: "the link has expired", REVOKED: "the link was revoked", OWNER_REMOVED: "the owner was removed"}
 LINK_ENDED = "ended"
 """The `mail_problem` of a recipient whose message was still waiting."""
-KEEP_DAYS, RECHECK_DAYS = 1096, 30
+KEEP_DAYS = 1096
+RECHECK_DAYS = 30
 FORGET_AT_ONCE = 20
 MAX_LATE_ENTRIES = 20
 """The files of a link from before level 14 are recorded at its end, and one entry can end 500 links."""
@@ -66,8 +67,11 @@ class History:
     """Stores, finds and finally deletes the records of links."""
 
     def __init__(self, context: Context, records: ShareLinkRecords, namespace: Namespace) -> None:
-        self._state, self._settings, self._audit = context.state, context.settings, context.audit
-        self._records, self._namespace = records, namespace
+        self._state = context.state
+        self._settings = context.settings
+        self._audit = context.audit
+        self._records = records
+        self._namespace = namespace
         self.contents = Contents(context, namespace)
 
     @property
@@ -132,7 +136,8 @@ class History:
 
     def keep(self, link: ShareLink, reason: str) -> None:
         """Stores the record of a link whose row is about to be deleted."""
-        db, ended_ms = self._state.db, min(link.expires_ms, self._state.now_ms)
+        db = self._state.db
+        ended_ms = min(link.expires_ms, self._state.now_ms)
         self.contents.record(link, MAX_LATE_ENTRIES)
         db.execute(
             "INSERT INTO ended_links SELECT id, '', uid, ?, kind, path, inode, version, created_ms, ?, ?, emails, "
@@ -152,7 +157,8 @@ class History:
 
     def sweep(self) -> bool:
         """Deletes some of the records that are due. Returns True if there may be more."""
-        db, now_ms = self._state.db, self._state.now_ms
+        db = self._state.db
+        now_ms = self._state.now_ms
         due = (
             []
             if not self.is_on or db.execute("SELECT 1 FROM holds LIMIT 1").fetchone()

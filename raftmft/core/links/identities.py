@@ -21,7 +21,8 @@ from raftmft.core.wiring import Context
 from raftmft.text.display import clipped
 from raftmft.text.mail_addresses import MAX_ADDRESS_CHARS
 
-MAX_IDENTITY_CHARS, MAX_NAME_CHARS = 64, 100
+MAX_IDENTITY_CHARS = 64
+MAX_NAME_CHARS = 100
 MAX_SESSIONS_OF_HOST = 256
 """Limits the sessions of one link from one IP address, in the whole cluster."""
 MAX_UNFINISHED = {"visitor": 1000, "host": 2000, "source": 10_000}
@@ -46,7 +47,9 @@ class Identities:
     """Applies VisitorLogin, and remembers whose each session and each resumable upload is."""
 
     def __init__(self, context: Context, inner: Handlers) -> None:
-        self._state, self._settings, self._login = context.state, context.settings, inner[VisitorLogin]
+        self._state = context.state
+        self._settings = context.settings
+        self._login = inner[VisitorLogin]
         self.handlers: Handlers = {VisitorLogin: self._log_in}
 
     @property
@@ -87,7 +90,8 @@ class Identities:
 
     def add_upload(self, who: Principal, source: str, idle_since_ms: int) -> int:
         """See `VisitorPolicy.add_resumable`."""
-        db, replaced = self._state.db, 0
+        db = self._state.db
+        replaced = 0
         visitor = self.visitor_of(who.session) or Visitor("", 0, "", "")
         own = {"source": source, "host": str(parse_host(who.address)), "visitor": visitor.identity}
         if any(
@@ -113,7 +117,8 @@ class Identities:
         return replaced
 
     def _log_in(self, command: VisitorLogin) -> dict[str, Any]:
-        db, value = self._state.db, self._login(command)
+        db = self._state.db
+        value = self._login(command)
         who = session_of(self._state, value["session"])
         if not who.is_visitor or not 0 < len(command.visitor) <= MAX_IDENTITY_CHARS:
             raise Refuse(Code.INVALID, "the login does not name a link and its visitor")

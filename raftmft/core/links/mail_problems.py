@@ -33,7 +33,10 @@ class MailProblems:
     """Keeps the cause of each recipient's last error, because it outlives the message's event."""
 
     def __init__(self, context: Context, records: ShareLinkRecords, outbox: Outbox, notices: Notices) -> None:
-        self._state, self._settings, self._records, self._notices = context.state, context.settings, records, notices
+        self._state = context.state
+        self._settings = context.settings
+        self._records = records
+        self._notices = notices
         outbox.on_turn = self._attempted
 
     def of(self, link: int, email: str) -> str:
@@ -50,7 +53,8 @@ class MailProblems:
         return _OF_CAUSE.get(row, _OTHERWISE.get(row[0], "")) if row else ""
 
     def _attempted(self, event: Event, message: Message, state: str) -> None:
-        db, (kind, _, number) = self._state.db, message.about.partition(":")
+        db = self._state.db
+        kind, _, number = message.about.partition(":")
         if self._settings.level < RELEASE_0_5 or not number.isdecimal():
             return
         db.execute(

@@ -16,8 +16,12 @@ from raftmft.core.mail.wiring import MailDomain
 from raftmft.core.state import State
 
 TEMPLATE = "link-notice"
-DOWNLOADED, UPLOADED, REFUSED, UNDELIVERED = "downloaded", "uploaded", "refused", "undelivered"
-FIRST_AFTER_MS, NEXT_AFTER_MS = 5000, 300_000
+DOWNLOADED = "downloaded"
+UPLOADED = "uploaded"
+REFUSED = "refused"
+UNDELIVERED = "undelivered"
+FIRST_AFTER_MS = 5000
+NEXT_AFTER_MS = 300_000
 MAX_LISTED = 20
 
 
@@ -25,14 +29,19 @@ class Notices:
     """Queues and extends the notices of links."""
 
     def __init__(self, state: State, profiles: Profiles, mail: MailDomain) -> None:
-        self._state, self._profiles, self._outbox, self._limits = state, profiles, mail.outbox, mail.limits
+        self._state = state
+        self._profiles = profiles
+        self._outbox = mail.outbox
+        self._limits = mail.limits
 
     def add(self, link: ShareLink, what: str, who: str, name: str = "", *, member: str = "") -> None:
         """Reports one fact about a link that has details, if its owner has an address. This never raises Refuse."""
         if not (address := self._profiles.of(link.user).own.get(EMAIL)):
             return
-        db, now_ms = self._state.db, self._state.stamp_ms
-        fact, limit = [what, who, name], self._limits.of_address(TEMPLATE, address)
+        db = self._state.db
+        now_ms = self._state.stamp_ms
+        fact = [what, who, name]
+        limit = self._limits.of_address(TEMPLATE, address)
         number, due_ms = db.execute("SELECT notice, notice_ms FROM link_details WHERE link = ?", (link.id,)).fetchone()
         if self._extend(number, due_ms, link, address, fact):
             return
@@ -67,7 +76,8 @@ class Notices:
         # A notice that is due may be on its way, and would be sent again for each addition.
         if self._state.stamp_ms >= due_ms or (notice := self._outbox.waiting(number)) is None or notice.to != address:
             return False
-        values, (what, who, _) = notice.values, fact
+        values = notice.values
+        what, who, _ = fact
         if not (what == DOWNLOADED and who and values["link"] == link.id and fact in values["facts"]):
             facts = [*values["facts"], fact]
             self._outbox.replace(

@@ -24,9 +24,11 @@ from raftmft.text.display import counted
 
 OWN_USED_UP = "you have reached your maximum number of downloads; ask the sender to resend the link"
 RECIPIENTS_ONLY = "only the recipients can use this link; open it from the message that was sent to you"
-MAX_FILES_AT_ONCE, MAX_NAMES_AT_ONCE = 200, 4000
+MAX_FILES_AT_ONCE = 200
+MAX_NAMES_AT_ONCE = 4000
 """Limit the paths of one ShareLinkArchive, and the names in all of them."""
-MAX_LISTED, MAX_LISTED_PATH_BYTES = 1000, 1000
+MAX_LISTED = 1000
+MAX_LISTED_PATH_BYTES = 1000
 _OWN = "link = ? AND email = ? AND renewed = ?"
 
 

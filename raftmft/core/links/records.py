@@ -45,13 +45,15 @@ from raftmft.text.display import clipped
 SOURCE = "link"
 """The kind of credential in the `source` of a visitor's session."""
 DAY_MS = 86_400_000
-MAX_OUTCOME_CHARS, MAX_TERMS_CHARS = 1024, 12_288
+MAX_OUTCOME_CHARS = 1024
+MAX_TERMS_CHARS = 12_288
 """From feature level 14, the record of a new link has space for all its addresses, because timelines show them."""
 NO_DOWNLOADS_LEFT = "the maximum number of downloads is reached"
 UNAVAILABLE = "this link does not exist or is no longer valid; ask its sender for a new one"
 """The only reason that a visitor gets."""
 USED_UP = "this link has reached its maximum number of downloads; ask its sender for a new one"
-SENT, FAILED = "sent", "failed"
+SENT = "sent"
+FAILED = "failed"
 """The states of a recipient's message, besides WAITING."""
 _SELECT = (
     "SELECT id, token_hash, uid, name, kind, path, inode, version, created_ms, expires_ms, l.password_hash, "
@@ -98,7 +100,8 @@ class Recipient(NamedTuple):
     downloads: int = 0
 
 
-_DETAILS_13, _RECIPIENT_13 = Details._fields[:7], Recipient._fields[:5]
+_DETAILS_13 = Details._fields[:7]
+_RECIPIENT_13 = Recipient._fields[:5]
 """The columns that exist at feature level 13."""
 
 
@@ -147,7 +150,8 @@ class ShareLinkRecords:
 
     def __init__(self, context: Context, namespace: Namespace) -> None:
         self._state, self._settings, self._options, self._audit = context
-        self._namespace, self.selections = namespace, Selections(context.state)
+        self._namespace = namespace
+        self.selections = Selections(context.state)
 
     @property
     def max_age_ms(self) -> int:
@@ -225,7 +229,8 @@ class ShareLinkRecords:
             if has_ended:
                 select = select.replace("share_links l JOIN users USING (uid)", "ended_links l")
             for row in self._state.db.execute(f"{select} WHERE {condition}", values):
-                fields, details = list(row[:17]), row[17:]
+                fields = list(row[:17])
+                details = row[17:]
                 fields[5] = tuple(name for name in row[5].split(b"/") if name)
                 fields[9] = min(row[9], row[8] + self.max_age_ms)
                 fields[11] = tuple(row[11].split())

@@ -62,8 +62,14 @@ class ShareLinkRegistry:
         audit: AuditWriter,
         history: History,
     ) -> None:
-        self._state, self._records, self._namespace, self._history = state, records, namespace, history
-        self._sessions, self._managers, self._outbox, self._audit = sessions, managers, outbox, audit
+        self._state = state
+        self._records = records
+        self._namespace = namespace
+        self._history = history
+        self._sessions = sessions
+        self._managers = managers
+        self._outbox = outbox
+        self._audit = audit
         self.handlers: Handlers = {
             ShareLinkCreate: self._create,
             ShareLinkRevoke: self._revoke,
@@ -72,7 +78,8 @@ class ShareLinkRegistry:
 
     def sweep(self) -> bool:
         """Deletes expired links. Returns True if there may be more."""
-        now_ms, more = self._state.now_ms, False
+        now_ms = self._state.now_ms
+        more = False
         for column, limit_ms in (("expires_ms", now_ms), ("created_ms", now_ms - self._records.max_age_ms)):
             due = list(self._records.select(f"{column} <= ? ORDER BY {column}, id LIMIT ?", limit_ms, EXPIRE_AT_ONCE))
             for link in due:
@@ -103,7 +110,8 @@ class ShareLinkRegistry:
 
     def create(self, command: ShareLinkCreate, more_terms: Sequence[object] = (), is_draft: bool = False) -> ShareLink:
         """Stores a link without details. Its audit record also has those of `more_terms` that are not empty."""
-        state, kind = self._state, command.kind
+        state = self._state
+        kind = command.kind
         owner = self.check_allowed(command)
         found = self._target(owner, command)
         if is_private(found) and not is_draft:
@@ -111,7 +119,8 @@ class ShareLinkRegistry:
         self.check_count(owner)
         if self._records.by_token_hash(command.token_hash) is not None:
             raise Refuse(Code.EXISTS, "another link has this token; try again")
-        content, emails = self._namespace.content(found.inode), sorted(set(command.emails))
+        content = self._namespace.content(found.inode)
+        emails = sorted(set(command.emails))
         state.db.execute(
             "INSERT INTO share_links (id, token_hash, uid, kind, path, inode, version, created_ms, expires_ms, "
             "password_hash, emails, max_downloads) VALUES (?,?,?,?,?,?,?,?,?,?,?,?)",
@@ -156,7 +165,8 @@ class ShareLinkRegistry:
 
     def check_allowed(self, command: ShareLinkCreate) -> Principal:
         """Returns the owner of a new link. Raises Refuse unless they may create one with these terms."""
-        state, kind = self._state, command.kind
+        state = self._state
+        kind = command.kind
         owner = (writer if kind == REQUEST else reader)(state, command.session)
         if kind not in self._records.kinds_of(owner.user):
             raise Refuse(
@@ -179,7 +189,8 @@ class ShareLinkRegistry:
             raise Refuse(Code.LIMIT, f"a user can have at most {MAX_LINKS_PER_USER} links; revoke some first")
 
     def _check_terms(self, command: ShareLinkCreate) -> None:
-        now_ms, max_age_ms = self._state.now_ms, self._records.max_age_ms
+        now_ms = self._state.now_ms
+        max_age_ms = self._records.max_age_ms
         if not now_ms < command.expires_ms <= now_ms + max_age_ms:
             raise Refuse(
                 Code.INVALID, f"a link must expire in the future, and within {counted(max_age_ms // DAY_MS, 'day')}"
@@ -262,7 +273,8 @@ class ShareLinkRegistry:
             return self._history.purge(PURGE_AT_ONCE)
         if self._namespace.profiles.catalog.level < RELEASE_0_4:
             return False
-        db, deleted = self._state.db, 0
+        db = self._state.db
+        deleted = 0
         links = db.execute("SELECT link FROM deleted_links ORDER BY link LIMIT ?", (EXPIRE_AT_ONCE,)).fetchall()
         for link in links:
             deleted += sum(

@@ -63,7 +63,8 @@ class Unfinished(NamedTuple):
 
 def unfinished_of(state: State, link: int, keys: tuple[str, str], *, is_level_13: bool) -> list[Unfinished]:
     """Returns the downloads that the visitor with these keys (`Visit.keys`) has not completed, newest first."""
-    columns, condition = "id, 0, version, size, has_start, requests, received", "1"
+    columns = "id, 0, version, size, has_start, requests, received"
+    condition = "1"
     if is_level_13:
         columns = (
             "id, inode, version, size, has_start, requests, received, running, "

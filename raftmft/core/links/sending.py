@@ -57,10 +57,16 @@ class Sending:
         drafts: Drafts,
     ) -> None:
         self._drafts = drafts
-        self._state, self._settings = context.state, context.settings
-        self._records, self._registry, self._namespace = records, registry, namespace
-        self._sessions, self._identities, self._notices = sessions, identities, notices
-        self._outbox, self._limits = mail.outbox, mail.limits
+        self._state = context.state
+        self._settings = context.settings
+        self._records = records
+        self._registry = registry
+        self._namespace = namespace
+        self._sessions = sessions
+        self._identities = identities
+        self._notices = notices
+        self._outbox = mail.outbox
+        self._limits = mail.limits
         self._outbox.observers[_ABOUT] = self._mail_changed
         self._outbox.obstacles[_ABOUT] = self._obstacle
         self.handlers: Handlers = {
@@ -151,7 +157,8 @@ class Sending:
             raise Refuse(Code.INVALID, "names select the entries of a folder, but the path is that of a file")
         namespace = self._namespace
         check_path((*link.path, max(names, key=len)))
-        folder, ruled = namespace.find(link.user, link.path), namespace.view(link.user).ways.get(link.path, ())
+        folder = namespace.find(link.user, link.path)
+        ruled = namespace.view(link.user).ways.get(link.path, ())
         for name in names:
             check_path((name,))
             path = (*link.path, name)
@@ -163,7 +170,8 @@ class Sending:
             )
 
     def _selected(self, link: ShareLink, found: Resolved) -> Selected:
-        name, namespace = found.name, self._namespace
+        name = found.name
+        namespace = self._namespace
         if (
             found.kind is None
             and self._state.db.execute(

@@ -32,10 +32,13 @@ from raftmft.core.rules.events import FAILED
 from raftmft.core.state import Refuse
 from raftmft.core.wiring import Context
 
-MAX_GUESSES, GUESS_EVERY_MS = 10, 60_000
-CODE_LIFETIME_MS, CODE_EVERY_MS = 600_000, 60_000
+MAX_GUESSES = 10
+GUESS_EVERY_MS = 60_000
+CODE_LIFETIME_MS = 600_000
+CODE_EVERY_MS = 60_000
 TEMPLATE = "link-code"
-MAX_MAILS, MAIL_EVERY_MS = 60, 120_000
+MAX_MAILS = 60
+MAIL_EVERY_MS = 120_000
 TOO_MANY_GUESSES = "too many wrong passwords or codes were tried for this link; try again in a minute"
 
 
@@ -50,8 +53,11 @@ class Unlocking:
     def __init__(
         self, context: Context, records: ShareLinkRecords, brute_force: BruteForceProtection, mail: MailDomain
     ) -> None:
-        self._state, self._settings = context.state, context.settings
-        self._records, self._brute_force, self._mail = records, brute_force, mail
+        self._state = context.state
+        self._settings = context.settings
+        self._records = records
+        self._brute_force = brute_force
+        self._mail = mail
         mail.outbox.observers[TEMPLATE] = self._mail_changed
         self.handlers: Handlers = {
             ShareLinkTry: self._try,
@@ -77,7 +83,8 @@ class Unlocking:
 
     def may_send(self, link: ShareLink, email: str, now_ms: int) -> bool:
         """Like `may_mail`, with the limits that ShareLinkCodeSend adds, so that a refused request needs no commit."""
-        outbox, limits = self._mail.outbox, self._mail.limits
+        outbox = self._mail.outbox
+        limits = self._mail.limits
         return self.may_mail(link, email, now_ms) and (
             self._settings.level < RELEASE_0_4
             or not (outbox.is_full or limits.wait_ms(limits.of_address(TEMPLATE, email), now_ms))
@@ -97,7 +104,9 @@ class Unlocking:
         return {}
 
     def _issue(self, command: ShareLinkCodeIssue) -> dict[str, Any]:
-        link, db, now_ms = self._records.usable(command.link), self._state.db, self._state.access_ms
+        link = self._records.usable(command.link)
+        db = self._state.db
+        now_ms = self._state.access_ms
         if not self.may_mail(link, command.email, now_ms):
             raise Refuse(Code.LIMIT, "no code may be sent to this address now")
         db.execute(
@@ -134,7 +143,8 @@ class Unlocking:
             self._records.record(link, f"refused: link {link.id}: no code was sent to {message.to}: {error}")
 
     def _redeem(self, command: ShareLinkCodeRedeem) -> dict[str, Any]:
-        link, db = self._with_attempt(command.link), self._state.db
+        link = self._with_attempt(command.link)
+        db = self._state.db
         row = db.execute(
             "SELECT code_hash FROM share_link_codes WHERE link = ? AND email = ? AND sent_ms > ? AND code_hash != ''",
             (link.id, command.email, self._state.access_ms - CODE_LIFETIME_MS),

@@ -24,7 +24,8 @@ from raftmft.core.names import path_text, text_of
 from raftmft.core.state import State
 from raftmft.text.display import clipped
 
-MAX_USES, MAX_OLDER_USES = 1000, MAX_SENT_ENTRIES
+MAX_USES = 1000
+MAX_OLDER_USES = MAX_SENT_ENTRIES
 
 
 class Use(NamedTuple):
@@ -57,13 +58,17 @@ class Uses:
     """Records and lists the uses of links."""
 
     def __init__(self, state: State, history: History, identities: Identities, notices: Notices) -> None:
-        self._state, self._history, self._identities, self._notices = state, history, identities, notices
+        self._state = state
+        self._history = history
+        self._identities = identities
+        self._notices = notices
 
     def of(self, link: int, page: int = 1) -> list[Use]:
         """Returns up to MAX_USES uses, newest first. The addresses take turns to fill a page, so none hides another."""
         if not self._identities.is_on:
             return []
-        db, end = self._state.db, page * MAX_USES
+        db = self._state.db
+        end = page * MAX_USES
         source = "FROM link_uses INDEXED BY link_uses_by_file WHERE link = ?"
         latest = [
             db.execute(
@@ -83,7 +88,8 @@ class Uses:
 
     def activity(self, link: ShareLink, page: int) -> Activity:
         """Returns a page, counted from 1, of what a link has offered and transferred."""
-        files, uses = self._history.contents.of(link, page), self.of(link.id, page)
+        files = self._history.contents.of(link, page)
+        uses = self.of(link.id, page)
         has_more_uses = (
             len(uses) == MAX_USES
             and self._state.db.execute(
@@ -162,7 +168,8 @@ class Uses:
         self._state.db.execute("UPDATE link_details SET used_bytes = used_bytes + ? WHERE link = ?", (size, link.id))
 
     def _add(self, link: ShareLink, visitor: Visitor, member: str, path: str, size: int) -> None:
-        db, path = self._state.db, clipped(path, MAX_PATH_CHARS)
+        db = self._state.db
+        path = clipped(path, MAX_PATH_CHARS)
         is_repeated = (
             link.kind == SHARE
             and db.execute(

@@ -39,7 +39,8 @@ from raftmft.core.state import Refuse, State
 
 MAX_NUMBERED_NAMES = 20
 """How many names like "report (2).pdf" are tried, before the Raft index serves as the number."""
-MAX_HIDDEN, LEAST_ROWS_A_QUERY = 20_000, 100
+MAX_HIDDEN = 20_000
+LEAST_ROWS_A_QUERY = 100
 """The most names that one page of a listing skips, and the fewest that it reads at once."""
 UNFINISHED_FACTOR = 2
 """A link's unfinished uploads may have this many times its size limit, so that an abandoned one blocks no other."""
@@ -83,9 +84,14 @@ class Visitors(VisitorPolicy):
     def __init__(
         self, state: State, records: ShareLinkRecords, fs: FsDomain, identities: Identities, uses: Uses, inner: Handlers
     ) -> None:
-        self._state, self._records, self._namespace = state, records, fs.namespace
-        self._identities, self._uses, self._renaming = identities, uses, fs.renaming
-        self._uploads, self._inner = fs.uploads, dict(inner)
+        self._state = state
+        self._records = records
+        self._namespace = fs.namespace
+        self._identities = identities
+        self._uses = uses
+        self._renaming = fs.renaming
+        self._uploads = fs.uploads
+        self._inner = dict(inner)
         self.handlers: Handlers = {BeginUpload: self._begin, Publish: self._publish, ScreenedPublish: self._publish}
 
     def check_login(self, uid: int, source_id: str) -> None:
@@ -182,7 +188,8 @@ class Visitors(VisitorPolicy):
         """See VisitorPolicy."""
         visit = self.visit(who, SHARE)
         directory = self.find(visit, path)
-        link, hidden = visit.link, self._unreachable_in(visit, directory.path)
+        link = visit.link
+        hidden = self._unreachable_in(visit, directory.path)
         is_selection = link.details.selected and directory.path == link.path
         step = max(limit, LEAST_ROWS_A_QUERY)
         shown: Rows = []
@@ -263,7 +270,8 @@ class Visitors(VisitorPolicy):
 
     def _uploaded(self, visit: Visit, name: bytes, size: int, *, is_pending: bool) -> None:
         """Counts and audits a finished upload."""
-        who, link = visit.who, visit.link
+        who = visit.who
+        link = visit.link
         self._state.db.execute(
             "UPDATE share_links SET uploads = uploads + 1, used_ms = ? WHERE id = ?", (self._state.now_ms, link.id)
         )
@@ -290,7 +298,8 @@ class Visitors(VisitorPolicy):
         who = session_of(self._state, command.session)
         if not who.is_visitor:
             return self._inner[BeginUpload](command)
-        path, left = self.free_path(who, command.path), self.check_size(who, 0)
+        path = self.free_path(who, command.path)
+        left = self.check_size(who, 0)
         self._namespace.sent_names.put(self.visit(who).link.inode, path[-1], command.path[-1:])
         value = self._inner[BeginUpload](
             replace(command, path=path, create=True, truncate=True, exclusive=True, append=False, mode=None)
@@ -301,11 +310,13 @@ class Visitors(VisitorPolicy):
         who = session_of(self._state, command.session)
         if not who.is_visitor:
             return self._inner[type(command)](command)
-        visit, upload = self.visit(who, REQUEST), self._uploads.live(command.upload, who.session)
+        visit = self.visit(who, REQUEST)
+        upload = self._uploads.live(command.upload, who.session)
         if command.goes_on:
             raise Refuse(Code.PERMISSION, "this link only accepts complete files")
         self.check_size(who, command.manifest.size)
-        name, publish = upload.name, partial(self._inner[type(command)], command)
+        name = upload.name
+        publish = partial(self._inner[type(command)], command)
         if self._is_published(visit.link, name) or self._is_wanted_by_user(visit.link, name):
             sent = self._namespace.sent_names.at(upload.parent, name) or [name]
             name = self._free_name(visit.link, sent[0])

@@ -37,7 +37,8 @@ class ShareLinksDomain:
         trash_store: TrashStore,
         inner: Handlers,
     ) -> None:
-        state, namespace = context.state, fs.namespace
+        state = context.state
+        namespace = fs.namespace
         self.records = ShareLinkRecords(context, namespace)
         self.history = History(context, self.records, namespace)
         self.registry = ShareLinkRegistry(
@@ -80,7 +81,8 @@ class ShareLinksDomain:
         namespace.fresh.blocks.is_shared = self.records.shares
         namespace.visitors = self.visitors
         identity.sessions.source_checks[SOURCE] = self.visitors.check_login
-        self._on_remove, identity.users.on_remove = identity.users.on_remove, self._removing_user
+        self._on_remove = identity.users.on_remove
+        identity.users.on_remove = self._removing_user
 
     def _removing_user(self, user: str, uid: int) -> None:
         self._on_remove(user, uid)

@@ -55,7 +55,8 @@ class DigestComparison:
     """Stores and compares the latest claims of all members, including this one."""
 
     def __init__(self, me: str, kept_points: int = KEPT_POINTS) -> None:
-        self._me, self._kept_points = me, kept_points
+        self._me = me
+        self._kept_points = kept_points
         self._claims: dict[str, dict[int, Claim]] = {me: {}}
         self._told: set[tuple[int, str, tuple[str, ...]]] = set()
 
@@ -140,13 +141,15 @@ class DigestSchedule:
 
     def __init__(self) -> None:
         self.stride = 1
-        self._began_s, self._took_s = float("-inf"), 0.0
+        self._began_s = float("-inf")
+        self._took_s = 0.0
 
     def is_due(self, point: int, now_s: float) -> bool:
         """Returns whether to compute a digest at `point`."""
         if point // POINT_EVERY % self.stride:
             return False
-        rested, wanted = now_s - self._began_s, DUTY * self._took_s
+        rested = now_s - self._began_s
+        wanted = DUTY * self._took_s
         if rested < wanted:
             self.stride = min(2 * self.stride, MAX_STRIDE)
             return False
@@ -156,4 +159,5 @@ class DigestSchedule:
 
     def ended(self, began_s: float, took_s: float) -> None:
         """Records the start time and duration of a completed digest."""
-        self._began_s, self._took_s = began_s, took_s
+        self._began_s = began_s
+        self._took_s = took_s

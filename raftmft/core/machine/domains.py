@@ -246,14 +246,17 @@ class Domains:
         self.rules = rules.registry
         self.events = rules.events
         self.block_events = rules.block_events
-        self.backlog, self.waits = rules.backlog, rules.waits
+        self.backlog = rules.backlog
+        self.waits = rules.waits
         self.triggers = rules.triggers
         self.inspection = inspection.verdicts
         self.guards = inspection.guards
         self.tombstones = actions.tombstones
         self.senders = actions.senders
         self.file_actions = actions.file_actions
-        self.deliveries, self.skips, self.claims = actions.deliveries, actions.skips, actions.claims
+        self.deliveries = actions.deliveries
+        self.skips = actions.skips
+        self.claims = actions.claims
 
     def _abandon_jobs(self) -> None:
         """Ends the work in progress that a restored state contains."""

@@ -26,7 +26,10 @@ class _Member:
     __slots__ = ("epoch", "fresh", "mark", "pruned", "top")
 
     def __init__(self, epoch: int, mark: int, top: int) -> None:
-        self.epoch, self.mark, self.pruned, self.top = epoch, mark, mark, top
+        self.epoch = epoch
+        self.mark = mark
+        self.pruned = mark
+        self.top = top
         self.fresh: dict[int, bytes] = {}
 
 

@@ -30,7 +30,8 @@ Tables = Mapping[str, str]
 
 def digest_slices(db: sqlite3.Connection, tables: Tables) -> bytes:
     """Returns the SHA-256 of the head and the current slice of each table. Call it in a read transaction."""
-    sha, cursors = hashlib.sha256(), _cursors(db)
+    sha = hashlib.sha256()
+    cursors = _cursors(db)
     for table, key in tables.items():
         sha.update(b"%s\n" % table.encode())
         for count, start in filter(None, [(HEAD_ROWS, ()), cursors.get(table)]):

@@ -83,7 +83,8 @@ class Machine(Domains):
         `known` lists the supported feature levels, and defaults to those of this program.
         """
         self.path = path
-        self._encode, self._decode = encode_outcome, decode_outcome
+        self._encode = encode_outcome
+        self._decode = decode_outcome
         self._known = known or levels.CURRENT
         self._db = database.open_state(path, self._known)
         self._failed = False
@@ -207,14 +208,16 @@ class Machine(Domains):
         is rolled back and the node must stop. Raises ProgramTooOld if an entry raises the feature level beyond what the
         program supports.
         """
-        known, first = self._state.index // POINT_EVERY, 0
+        known = self._state.index // POINT_EVERY
+        first = 0
         if not entries or entries[-1].index // POINT_EVERY == known:
             return self._transact(entries)
         outcomes: list[Outcome] = []
         for at, entry in enumerate(entries):
             if (passed := entry.index // POINT_EVERY) > known:
                 outcomes += self._transact(entries[first:at])
-                known, first = passed, at
+                known = passed
+                first = at
                 if self.on_point is not None:
                     self.on_point(passed * POINT_EVERY, self._state.chain)
         return outcomes + self._transact(entries[first:])
@@ -224,7 +227,8 @@ class Machine(Domains):
             raise RaftmftError(
                 f"an earlier update of the state database {self.path} failed; stop the node and start it again"
             )
-        state, db = self._state, self._db
+        state = self._state
+        db = self._db
         try:
             if not state.cache.is_active:
                 state.cache.activate()
@@ -270,7 +274,8 @@ class Machine(Domains):
             self._outcomes.save()  # the cursors must not depend on how entries are batched
             self._end_series()
             advance_slices(self._db, self.tables)
-        state.index, state.stamp_ms = entry.index, entry.stamp_ms if entry.stamp_ms < MAX_TIME_MS else MAX_TIME_MS
+        state.index = entry.index
+        state.stamp_ms = entry.stamp_ms if entry.stamp_ms < MAX_TIME_MS else MAX_TIME_MS
         if state.stamp_ms > state.now_ms:
             state.now_ms = state.stamp_ms
         is_set_back = (
@@ -283,7 +288,8 @@ class Machine(Domains):
             self._end_series()
             self._sweep()
         envelope = entry.envelope
-        command, identity = envelope.command, envelope.id
+        command = envelope.command
+        identity = envelope.id
         kind = type(command)
         # Bootstrap and MemberBoot run before the member has a valid epoch for an id. Both are safe to repeat.
         if identity is None or kind is Bootstrap or kind is MemberBoot:
@@ -301,7 +307,8 @@ class Machine(Domains):
             outcome = Outcome(entry.index, {}, known)
             encoded = self._encode(outcome)
         else:
-            outcome, encoded = self._decode(known), known
+            outcome = self._decode(known)
+            encoded = known
         state.extend_chain(encoded)
         return outcome
 
@@ -400,7 +407,8 @@ class Machine(Domains):
 
     def _contain(self, what: str, work: Callable[[], bool | None]) -> bool | None:
         """Runs work that has no outcome in a savepoint of its own. If it fails, it is undone and None is returned."""
-        mark, index = self._state.mark(), self._state.index
+        mark = self._state.mark()
+        index = self._state.index
         self._db.execute("SAVEPOINT entry")
         try:
             result = work()

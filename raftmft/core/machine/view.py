@@ -77,7 +77,8 @@ class StateView:
             db.close()
             raise
         self._applied = -1
-        self._settings, audit = Settings(state), AuditWriter(state)
+        self._settings = Settings(state)
+        audit = AuditWriter(state)
         self.options = Options(state, self._settings, audit)
         self._profiles = Profiles(state, Catalog(state, self._settings), self.options)
         context = Context(state, self._settings, self.options, audit)

@@ -15,7 +15,8 @@ class MailBacklog:
     """The queries behind the status document's entries about mail."""
 
     def __init__(self, state: State, events: Events) -> None:
-        self._state, self._events = state, events
+        self._state = state
+        self._events = events
 
     def last_failure(self) -> str:
         """Returns the error of the newest failed message, or "" if there is none among the newest failed events."""

@@ -37,7 +37,8 @@ class MailLimits:
     """The buckets. Only those that are not full have a row."""
 
     def __init__(self, context: Context) -> None:
-        self._state, self._options = context.state, context.options
+        self._state = context.state
+        self._options = context.options
 
     def of_user(self, uid: int) -> Limit:
         """Returns the limit on the messages that a user sends to other people."""

@@ -23,10 +23,12 @@ from raftmft.core.wiring import Context
 
 SEALED_AS = "secret of a message"
 MAX_WAITING = 10_000
-ADDRESS, NEEDS_UTF8 = "address", "utf8"
+ADDRESS = "address"
+NEEDS_UTF8 = "utf8"
 """The causes of an error that lie in the recipient's address: the server's reply was about that mailbox, or the server
 lacks SMTPUTF8. From feature level 14, the cause of a message's last error is the `progress` of its event."""
-UNEXPLAINED, MAX_UNEXPLAINED = "unexplained", 2
+UNEXPLAINED = "unexplained"
+MAX_UNEXPLAINED = 2
 """The cause if the server refuses a recipient without a status, as Exim does for a typo and also if it will not relay.
 Up to MAX_UNEXPLAINED different addresses in a row are assumed to be typos."""
 _UNEXPLAINED_SETTING = "mail_unexplained"
@@ -65,7 +67,8 @@ class Outbox:
     """Queues, changes and withdraws messages. They are identified by the IDs of their events."""
 
     def __init__(self, context: Context, rules: RulesDomain) -> None:
-        self._registry, self._events = rules.registry, rules.events
+        self._registry = rules.registry
+        self._events = rules.events
         self._settings = context.settings
         self.observers: dict[str, Callable[[Message, str, str], None]] = {}
         """For each kind of `about`: gets the message, its new state (or events.DROPPED), and the last error."""

@@ -15,8 +15,11 @@ from raftmft.core.state import Refuse
 from raftmft.core.wiring import Context
 from raftmft.text.display import clipped
 
-_SPEC, _SEALED = SERVER_SETTING, "sealed_mail_server"
-_ROTATED, _HOLDER, _LEASED_AT = "sealed_mail_token", "mail_token_holder", "mail_token_leased_ms"
+_SPEC = SERVER_SETTING
+_SEALED = "sealed_mail_server"
+_ROTATED = "sealed_mail_token"
+_HOLDER = "mail_token_holder"
+_LEASED_AT = "mail_token_leased_ms"
 LEASE_MS = 60_000
 
 
@@ -42,7 +45,9 @@ class MailServerStore:
     """Applies MailServerSet. New settings may end an outage, so the waiting messages are retried."""
 
     def __init__(self, context: Context, events: Events) -> None:
-        self._settings, self._audit, self._events = context.settings, context.audit, events
+        self._settings = context.settings
+        self._audit = context.audit
+        self._events = events
         self._state = context.state
         self.handlers: Handlers = {
             MailServerSet: self._set,
@@ -51,7 +56,8 @@ class MailServerStore:
         }
 
     def _lease(self, command: MailTokenLease) -> dict[str, Any]:
-        settings, now_ms = self._settings, self._state.stamp_ms
+        settings = self._settings
+        now_ms = self._state.stamp_ms
         has_expired = abs(now_ms - settings.get(_LEASED_AT, 0)) >= LEASE_MS  # also if the clocks were set back
         if granted := has_expired or settings.get(_HOLDER, "") in ("", command.holder):
             settings.put(_HOLDER, command.holder)

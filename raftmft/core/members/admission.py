@@ -28,7 +28,10 @@ class Admission:
     """Applies TokenCreate and MemberAdmit."""
 
     def __init__(self, state: State, members: Members, certificates: Certificates, audit: AuditWriter) -> None:
-        self._state, self._members, self._certificates, self._audit = state, members, certificates, audit
+        self._state = state
+        self._members = members
+        self._certificates = certificates
+        self._audit = audit
         self.handlers: Handlers = {MemberAdmit: self.admit, TokenCreate: self.create_token}
 
     def create_token(self, command: TokenCreate) -> dict[str, Any]:
@@ -61,7 +64,8 @@ class Admission:
 
     def admit(self, command: MemberAdmit) -> dict[str, Any]:
         """Adds a new member as a learner, which does not store chunks yet."""
-        state, spec = self._state, command.member
+        state = self._state
+        spec = command.member
         row = state.db.execute(
             "SELECT mode, expires_ms, member, key FROM tokens WHERE token = ?", (command.token,)
         ).fetchone()

@@ -20,7 +20,8 @@ from raftmft.core.state import Refuse, State
 
 MAX_AUTHORITIES = 8
 MAX_CERTIFICATE_CHARS = 2048
-AUTHORITIES, ADOPTED = "authorities", "authorities.adopted"
+AUTHORITIES = "authorities"
+ADOPTED = "authorities.adopted"
 """The keys in the `settings` table."""
 
 
@@ -43,7 +44,10 @@ class Authorities:
     """Applies the commands of a rotation."""
 
     def __init__(self, state: State, settings: Settings, certificates: Certificates, audit: AuditWriter) -> None:
-        self._state, self._settings, self._certificates, self._audit = state, settings, certificates, audit
+        self._state = state
+        self._settings = settings
+        self._certificates = certificates
+        self._audit = audit
         self.handlers: Handlers = {
             AuthorityRotate: self.rotate,
             AuthorityAdopt: self.adopt,
@@ -66,7 +70,8 @@ class Authorities:
 
     def rotate(self, command: AuthorityRotate) -> dict[str, Any]:
         """Makes a new CA the current one."""
-        settings, rows = self._settings, self.rows() or [AuthorityRow(command.base)]
+        settings = self._settings
+        rows = self.rows() or [AuthorityRow(command.base)]
         if not (
             all(0 < len(text) <= MAX_CERTIFICATE_CHARS for text in (command.base, command.certificate, command.cross))
             and command.sealed_keys
@@ -104,7 +109,8 @@ class Authorities:
         rows = self.rows()
         if not self.trusts_former() or command.certificate != rows[0].certificate:
             return {}
-        members, awaited = set(self._certificates.listed().values()), self.awaited() - {command.member}
+        members = set(self._certificates.listed().values())
+        awaited = self.awaited() - {command.member}
         self._settings.put(ADOPTED, " ".join(sorted(members - awaited)))
         if not awaited:
             self._store([rows[0], *(replace(row, is_trusted=False) for row in rows[1:])])

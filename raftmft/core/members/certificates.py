@@ -20,7 +20,9 @@ from raftmft.core.settings import Settings
 from raftmft.core.state import Refuse, State
 from raftmft.text.display import clipped
 
-LISTED, RETIRED, REVOKED = "listed", "retired", "revoked"
+LISTED = "listed"
+RETIRED = "retired"
+REVOKED = "revoked"
 FINGERPRINT_CHARS = 64
 MAX_LISTED = 4
 MAX_EARLIER = MAX_LISTED - 2
@@ -50,7 +52,9 @@ class Certificates:
     """The members' certificates, and the handlers that change them or rotate the cluster key."""
 
     def __init__(self, state: State, settings: Settings, audit: AuditWriter) -> None:
-        self._state, self._settings, self._audit = state, settings, audit
+        self._state = state
+        self._settings = settings
+        self._audit = audit
         self.handlers: Handlers = {
             KeyRotate: self.rotate,
             CertAdd: self.add_command,

@@ -16,11 +16,17 @@ from raftmft.core.outcome import Code
 from raftmft.core.settings import Settings
 from raftmft.core.state import Refuse
 
-NONE, CURRENT, OUTDATED, UNKNOWN = "none", "current", "outdated", "unknown"
+NONE = "none"
+CURRENT = "current"
+OUTDATED = "outdated"
+UNKNOWN = "unknown"
 FIRST_KEY = "first"
 """The name under which the key that the cluster was created with is recorded. Its name in the state is empty."""
-MAX_KEYS, MAX_NAME_CHARS = 8, 64
-_KEYS, _MADE, _UNRECORDED = "key_export.keys", "key_export.made_ms", "key_export.unrecorded"
+MAX_KEYS = 8
+MAX_NAME_CHARS = 64
+_KEYS = "key_export.keys"
+_MADE = "key_export.made_ms"
+_UNRECORDED = "key_export.unrecorded"
 
 
 def export_state(settings: Settings) -> str:
@@ -46,7 +52,8 @@ class KeyExports:
     """Applies KeyExported."""
 
     def __init__(self, settings: Settings, audit: AuditWriter) -> None:
-        self._settings, self._audit = settings, audit
+        self._settings = settings
+        self._audit = audit
         self.handlers: Handlers = {KeyExported: self.record}
 
     def record(self, command: KeyExported) -> dict[str, Any]:

@@ -24,7 +24,10 @@ from raftmft.core.state import Refuse
 from raftmft.core.wiring import Context
 from raftmft.text.display import clipped, counted
 
-FAILED, SUSPECTED, CONFIRMED, IGNORED = "failed", "suspected", "confirmed", "ignored"
+FAILED = "failed"
+SUSPECTED = "suspected"
+CONFIRMED = "confirmed"
+IGNORED = "ignored"
 MAX_ERROR_CHARS = 400
 MAX_CHANGED = 250
 """The number of records that one entry ignores, or deletes because their member is gone."""
@@ -79,7 +82,9 @@ class LocalFailures:
     """Below feature level 14, there are no records."""
 
     def __init__(self, context: Context, members: Members) -> None:
-        self._state, self._settings, self._audit = context.state, context.settings, context.audit
+        self._state = context.state
+        self._settings = context.settings
+        self._audit = context.audit
         self._members = members
         self.handlers: Handlers = {
             LocalFailureReport: self._report,
@@ -108,7 +113,8 @@ class LocalFailures:
 
     # --- apply ---------------------------------------------------------------------------------------------------
     def _report(self, command: LocalFailureReport) -> dict[str, Any]:
-        now_ms, error = self._state.stamp_ms, clipped(command.error, MAX_ERROR_CHARS)
+        now_ms = self._state.stamp_ms
+        error = clipped(command.error, MAX_ERROR_CHARS)
         one = self.of_service(command.service).get(command.member)
         if not command.is_check:
             one = one or LocalFailure(command.service, command.member, "", "", FAILED, "", 0, now_ms, 0)
@@ -155,7 +161,8 @@ class LocalFailures:
         self._state.db.execute(f"INSERT OR REPLACE INTO local_failures VALUES ({','.join('?' * len(one))})", one)
 
     def _delete_of_former_member(self) -> None:
-        db, member = self._state.db, ""
+        db = self._state.db
+        member = ""
         while member := db.execute("SELECT min(member) FROM local_failures WHERE member > ?", (member,)).fetchone()[0]:
             if self._members.get(member) is None:
                 db.execute(

@@ -55,13 +55,15 @@ def ownership(member: str, members: Members, replicas: int) -> Callable[[bytes],
     zones = [one.zone for one in members if one.zone]
     if len({one.weight for one in members}) > 1 or len(set(zones)) < len(zones):
         return lambda chunk_id: member in owners(chunk_id, members, replicas)
-    own, others = _hasher(member), [(_hasher(one.id), one.id > member) for one in members if one.id != member]
+    own = _hasher(member)
+    others = [(_hasher(one.id), one.id > member) for one in members if one.id != member]
 
     def owns(chunk_id: bytes) -> bool:
         # With equal weights, the scores are in the order of the hashes.
         draw = own.copy()
         draw.update(chunk_id)
-        mine, places = draw.digest(), replicas
+        mine = draw.digest()
+        places = replicas
         for hasher, wins_ties in others:
             draw = hasher.copy()
             draw.update(chunk_id)
@@ -76,7 +78,8 @@ def ownership(member: str, members: Members, replicas: int) -> Callable[[bytes],
 
 def ranking(chunk_id: bytes, members: Members) -> tuple[str, ...]:
     """Returns all member ids in the chunk's rendezvous order: first its owners, then their stand-ins."""
-    scored, has_zones = [], False
+    scored = []
+    has_zones = False
     for member, weight, zone in members:
         draw = _hasher(member).copy()
         draw.update(chunk_id)

@@ -32,12 +32,16 @@ class ClusterRecovery:
     """Applies Refound."""
 
     def __init__(self, state: State, settings: Settings, members: Members, audit: AuditWriter) -> None:
-        self._state, self._settings, self._members, self._audit = state, settings, members, audit
+        self._state = state
+        self._settings = settings
+        self._members = members
+        self._audit = audit
         self.handlers: Handlers = {Refound: self.refound}
 
     def refound(self, command: Refound) -> dict[str, Any]:
         """Makes `command.member` the only member and a voter. If it was already a member, it keeps its certificates."""
-        settings, spec = self._settings, command.member
+        settings = self._settings
+        spec = command.member
         if not settings.is_bootstrapped:
             raise Refuse(Code.INVALID, "there is no cluster yet that could be made anew")
         check_spec(spec)

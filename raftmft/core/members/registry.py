@@ -75,7 +75,10 @@ class Members:
     def __init__(
         self, state: State, settings: Settings, sessions: Sessions, certificates: Certificates, audit: AuditWriter
     ) -> None:
-        self._state, self._settings, self._sessions, self._audit = state, settings, sessions, audit
+        self._state = state
+        self._settings = settings
+        self._sessions = sessions
+        self._audit = audit
         self._certificates = certificates
         self.handlers: Handlers = {
             Bootstrap: self.bootstrap,
@@ -210,7 +213,8 @@ class Members:
 
     def set_zone(self, command: MemberZone) -> dict[str, Any]:
         """Sets a member's zone. Placement spreads the copies of each chunk across zones."""
-        member, zone = self._known(command.member), command.zone
+        member = self._known(command.member)
+        zone = command.zone
         if zone and user_name_problem(zone):
             raise Refuse(Code.INVALID, f"a zone's name has {NAME_RULE}")
         (stored_zone,) = self._state.db.execute("SELECT zone FROM members WHERE id = ?", (member.id,)).fetchone()

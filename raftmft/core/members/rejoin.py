@@ -28,8 +28,11 @@ class MemberRejoin:
     def __init__(
         self, state: State, settings: Settings, members: Members, certificates: Certificates, audit: AuditWriter
     ) -> None:
-        self._state, self._settings, self._members = state, settings, members
-        self._certificates, self._audit = certificates, audit
+        self._state = state
+        self._settings = settings
+        self._members = members
+        self._certificates = certificates
+        self._audit = audit
         self.handlers: Handlers = {MemberReturn: self.take_back}
 
     def take_back(self, command: MemberReturn) -> dict[str, Any]:

@@ -16,7 +16,9 @@ from raftmft.core.outcome import Code
 from raftmft.core.settings import Settings
 from raftmft.core.state import Refuse
 
-MAX_KEYS, MAX_LABEL_CHARS, MAX_SEALED_BYTES = 4, 64, 4096
+MAX_KEYS = 4
+MAX_LABEL_CHARS = 64
+MAX_SEALED_BYTES = 4096
 RSA_KEYS = "rsa_keys"
 RSA_MIGRATED_MS = "rsa_keys.migrated_ms"
 """The setting with the time at which an upgraded cluster reached level 14 (cluster/rsa_migration.py)."""
@@ -35,7 +37,8 @@ class RsaKeys:
     """Applies RsaKeyAdd."""
 
     def __init__(self, settings: Settings, audit: AuditWriter) -> None:
-        self._settings, self._audit = settings, audit
+        self._settings = settings
+        self._audit = audit
         self.handlers: Handlers = {RsaKeyAdd: self.add}
 
     def add(self, command: RsaKeyAdd) -> dict[str, Any]:

@@ -33,8 +33,13 @@ class FeatureUpgrade:
         namespace: Namespace,
         audit: AuditWriter,
     ) -> None:
-        self._state, self._settings, self._members = state, settings, members
-        self._known, self._options, self._namespace, self._audit = known, options, namespace, audit
+        self._state = state
+        self._settings = settings
+        self._members = members
+        self._known = known
+        self._options = options
+        self._namespace = namespace
+        self._audit = audit
         self.lookups: list[Lookup] = []
         """The indexes that are filled when the level reaches 13."""
         self.handlers: Handlers = {FeatureRaise: self.raise_level}
@@ -45,7 +50,8 @@ class FeatureUpgrade:
         Raises ProgramTooOld if the member list says that all members support the level but this program does not. The
         node must then stop.
         """
-        present, wanted = self._settings.level, command.level
+        present = self._settings.level
+        wanted = command.level
         if not self._settings.is_bootstrapped:
             raise Refuse(Code.INVALID, "the cluster is not made yet")
         if wanted <= present:

@@ -19,7 +19,8 @@ class Writers:
     """The members that are writers in their current boot epoch."""
 
     def __init__(self, state: State, settings: Settings) -> None:
-        self._state, self._settings = state, settings
+        self._state = state
+        self._settings = settings
         self.handlers: Handlers = {MemberWrites: self.add}
 
     def has(self, member: str) -> bool:

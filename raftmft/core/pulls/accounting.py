@@ -44,7 +44,10 @@ class FileAccounting:
     """The handlers."""
 
     def __init__(self, context: Context, store: PullStore, records: FileRecords) -> None:
-        self._state, self._audit, self._store, self._records = context.state, context.audit, store, records
+        self._state = context.state
+        self._audit = context.audit
+        self._store = store
+        self._records = records
         self.handlers: Handlers = {
             PullObserve: self._observe,
             PullLose: self._lose,
@@ -106,7 +109,8 @@ class FileAccounting:
             raise Refuse(Code.INVALID, "each file needs the key of its record")
         for old_key, file in zip(command.keys, _files_of(command.files), strict=True):
             key = file.key(job.settings.connection)
-            old, present = self._store.file(job.id, old_key), self._store.file(job.id, key)
+            old = self._store.file(job.id, old_key)
+            present = self._store.file(job.id, key)
             if old is None or old.state not in (*READ, EXISTING) or (present and present.state in (*READ, EXISTING)):
                 continue
             self._store.rows(f"DELETE FROM {AT_PATH} AND (key = ? OR state = '{WAITING}')", job.id, file.path, key)

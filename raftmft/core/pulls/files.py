@@ -53,7 +53,8 @@ READ = (TAKEN, HELD, REFUSED)
 OUTSTANDING = (WAITING, READY, FAILED)
 """The states of a file that the job still has to store."""
 MAX_MTIME = 1 << 62
-ZONE_STEP_S, MAX_ZONE_SHIFT_S = 900, 26 * 3600
+ZONE_STEP_S = 900
+MAX_ZONE_SHIFT_S = 26 * 3600
 """Any two time zones differ by a multiple of the first, and by at most the second."""
 
 

@@ -24,11 +24,14 @@ KEEP, DELETE, MOVE = AFTER = ("keep", "delete", "move")
 RENAME, REPLACE, SKIP = IF_EXISTS = ("rename", "replace", "skip")
 TAKE = "take"
 IF_UNCHANGED = (SKIP, TAKE)
-NAME_PLACEHOLDER, STEM_PLACEHOLDER = "{{name}}", "{{stem}}"
+NAME_PLACEHOLDER = "{{name}}"
+STEM_PLACEHOLDER = "{{stem}}"
 SOURCE_KIND = "pull"
 """The kind of a session's source, and of the owner of a resumable upload, that belongs to a job."""
-DEFAULT_STABLE_FOR_S, MAX_STABLE_FOR_S = 30, 3600
-DEFAULT_MAX_WAIT_S, MAX_MAX_WAIT_S = 6 * 3600, 366 * 86_400
+DEFAULT_STABLE_FOR_S = 30
+MAX_STABLE_FOR_S = 3600
+DEFAULT_MAX_WAIT_S = 6 * 3600
+MAX_MAX_WAIT_S = 366 * 86_400
 MAX_TEXT_CHARS = 2048
 LEVEL_13_DEFAULTS = {"max_wait_s": DEFAULT_MAX_WAIT_S, "if_unchanged": SKIP}
 """The settings that require feature level 13. Their defaults are not stored, so that older members read the rest."""
@@ -82,7 +85,8 @@ class JobSettings:
     @classmethod
     def decode(cls, text: str) -> JobSettings:
         """Reverses `encode`. Raises ValueError."""
-        values, example = json.loads(text), asdict(cls(connection="", user=""))
+        values = json.loads(text)
+        example = asdict(cls(connection="", user=""))
         defaults = LEVEL_13_DEFAULTS | dict.fromkeys(LEVEL_14_LISTS, ())
         if (
             type(values) is not dict
@@ -183,7 +187,8 @@ class JobSettings:
             return
         if not self.move_to:
             raise InvalidSetting("move_to", "give the directory on the server that taken files are moved to")
-        source, archive = self.source_path.lower(), self.move_path.lower()
+        source = self.source_path.lower()
+        archive = self.move_path.lower()
         if source == archive or (self.recursive and below(archive, source) is not None):
             raise InvalidSetting("move_to", "moved files could be taken again; move them to another directory")
         if level < RELEASE_0_5 and self.recursive and source.startswith(b"/") != archive.startswith(b"/"):

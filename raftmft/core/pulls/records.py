@@ -54,7 +54,10 @@ class FileRecords:
     """Applies PullNote, PullMark and PullMarkShared, and writes records for the other handlers."""
 
     def __init__(self, state: State, settings: Settings, store: PullStore, resumable: ResumableUploads) -> None:
-        self._state, self._settings, self._store, self._resumable = state, settings, store, resumable
+        self._state = state
+        self._settings = settings
+        self._store = store
+        self._resumable = resumable
         self.handlers: Handlers = {PullNote: self._note, PullMark: self._mark, PullMarkShared: self._mark_shared}
 
     def put(
@@ -162,7 +165,8 @@ class FileRecords:
 
     def _note(self, command: PullNote) -> dict[str, Any]:
         job, _ = self._store.current(command.run, command.attempt)
-        file, now_ms = decoded(command.file), self._settings.schedule_ms
+        file = decoded(command.file)
+        now_ms = self._settings.schedule_ms
         if command.state == HELD and file.rescued_key:
             if (rescued := self._store.rescued(job).get(file.rescued_key)) is None:
                 return {}
@@ -194,7 +198,8 @@ class FileRecords:
 
     def _mark(self, command: PullMark) -> dict[str, Any]:
         job, run = self._store.current(command.run, command.attempt)
-        keys, now_ms = command.keys, self._state.now_ms
+        keys = command.keys
+        now_ms = self._state.now_ms
         if len(keys) > MAX_KEYS:
             raise Refuse(Code.INVALID, f"at most {MAX_KEYS} files can be marked at once")
         match command.mark:

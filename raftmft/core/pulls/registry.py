@@ -38,7 +38,8 @@ from raftmft.core.state import Refuse
 from raftmft.core.wiring import Context
 from raftmft.text.display import clipped, counted
 
-MAX_JOBS, MAX_JOBS_BELOW_13 = 100_000, 1000
+MAX_JOBS = 100_000
+MAX_JOBS_BELOW_13 = 1000
 MAX_JOBS_PER_CONNECTION = 1000
 """The jobs of one connection may share remote files, so the removal of a file visits all of them."""
 MAX_ENDED_RUNS = 50
@@ -67,9 +68,15 @@ class PullJobs:
         connections: Connections,
         profiles: Profiles,
     ) -> None:
-        self._state, self._settings, self._audit = context.state, context.settings, context.audit
-        self._store, self._records, self._members, self._sessions = store, records, members, sessions
-        self._connections, self._profiles = connections, profiles
+        self._state = context.state
+        self._settings = context.settings
+        self._audit = context.audit
+        self._store = store
+        self._records = records
+        self._members = members
+        self._sessions = sessions
+        self._connections = connections
+        self._profiles = profiles
         connections.jobs_using = lambda connection: [job.name for job in store.using(connection)]
         connections.on_redirect = self._redirected
         self.handlers: Handlers = {
@@ -219,7 +226,8 @@ class PullJobs:
         return {}
 
     def _forget(self, command: PullForget) -> Value:
-        job, path = self._store.require(command.job), clipped(text_of(command.path), MAX_LINE_CHARS)
+        job = self._store.require(command.job)
+        path = clipped(text_of(command.path), MAX_LINE_CHARS)
         count = self._state.db.execute(
             f"DELETE FROM {AT_PATH} AND state NOT IN {(HELD, LOST)}", (job.id, command.path)
         ).rowcount
@@ -240,7 +248,8 @@ class PullJobs:
         return {"files": count}
 
     def _rewind(self, command: PullRewind) -> Value:
-        job, now_ms = self._store.require(command.job), self._state.stamp_ms
+        job = self._store.require(command.job)
+        now_ms = self._state.stamp_ms
         due_ms = min(job.due_ms, command.due_ms)
         self._update(
             job,
@@ -271,7 +280,8 @@ class PullJobs:
         self._store.rows(f"UPDATE pull_jobs SET restored_ms = {restored}, retry_ms = 0", self._state.now_ms)
 
     def _begin(self, command: PullBegin) -> Value:
-        state, job = self._state, self._store.require(command.job)
+        state = self._state
+        job = self._store.require(command.job)
         if self._settings.is_paused:
             raise Refuse(
                 Code.CONFLICT, "a restored cluster runs no jobs while it is paused; see raftmft resume --dry-run"
@@ -339,7 +349,8 @@ class PullJobs:
 
     def _end(self, command: PullEnd) -> Value:
         job, run = self._store.current(command.run, command.attempt)
-        error, now_ms = clipped(command.error, MAX_LINE_CHARS), self._settings.schedule_ms
+        error = clipped(command.error, MAX_LINE_CHARS)
+        now_ms = self._settings.schedule_ms
         try:
             report = Report.decode(command.report)
         except (ValueError, TypeError, RecursionError):

@@ -30,14 +30,20 @@ class Rescues:
     def __init__(
         self, context: Context, uploads: Uploads, pending: PendingFiles, store: PullStore, records: FileRecords
     ) -> None:
-        self._state, self._audit, self._uploads = context.state, context.audit, uploads
-        self._pending, self._store, self._records = pending, store, records
+        self._state = context.state
+        self._audit = context.audit
+        self._uploads = uploads
+        self._pending = pending
+        self._store = store
+        self._records = records
         self.handlers: Handlers = {PullRescue: self._rescue}
 
     def _rescue(self, command: PullRescue) -> dict[str, Any]:
         job, run = self._store.current(command.run, command.attempt)
         self._uploads.check_content(command.content, command.placement)
-        file, reason, number = decoded(command.file), clipped(command.reason, MAX_LINE_CHARS), self._state.index
+        file = decoded(command.file)
+        reason = clipped(command.reason, MAX_LINE_CHARS)
+        number = self._state.index
         if not (names := below(job.settings.source_path, file.path)):
             raise Refuse(Code.INVALID, "the file is not in the job's directory")
         record = self._store.file(job.id, key := file.key(job.settings.connection))

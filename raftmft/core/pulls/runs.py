@@ -10,7 +10,8 @@ from typing import Any, NamedTuple
 from raftmft.text.display import clipped
 
 RUNNING, DONE, FAILED, CANCELLED = STATES = ("running", "done", "failed", "cancelled")
-MAX_PROBLEMS, MAX_WARNINGS = 20, 5
+MAX_PROBLEMS = 20
+MAX_WARNINGS = 5
 MAX_LINE_CHARS = 400
 LEVEL_13_COUNTS = ("ignored", "unchanged", "lost")
 """These are 0 below feature level 13, and are then not stored, so that older members read the report."""

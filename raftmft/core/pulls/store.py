@@ -42,7 +42,8 @@ class PullStore:
     """Reads the jobs, their runs and their file records. `job` parameters are ids."""
 
     def __init__(self, state: State, settings: Settings) -> None:
-        self._state, self._settings = state, settings
+        self._state = state
+        self._settings = settings
         self.lookup = Lookup(state, settings, "job", self._indexed)
 
     def rows(self, sql: str, *values: object) -> list[tuple[Any, ...]]:

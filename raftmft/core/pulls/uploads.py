@@ -53,10 +53,17 @@ class PullUploads:
         records: FileRecords,
         inner: Handlers,
     ) -> None:
-        self._state, self._settings, self._audit = context.state, context.settings, context.audit
-        self._namespace, self._uploads, self._pending = fs.namespace, fs.uploads, pending
-        self._store, self._records, self._inner = store, records, dict(inner)
-        self._resumables, self._renaming = ResumableStore(context.state), fs.renaming
+        self._state = context.state
+        self._settings = context.settings
+        self._audit = context.audit
+        self._namespace = fs.namespace
+        self._uploads = fs.uploads
+        self._pending = pending
+        self._store = store
+        self._records = records
+        self._inner = dict(inner)
+        self._resumables = ResumableStore(context.state)
+        self._renaming = fs.renaming
         self.handlers: Handlers = {
             ResumableCreate: self._create,
             ResumablePut: self._put,
@@ -105,7 +112,8 @@ class PullUploads:
     def _put(self, command: ResumablePut) -> Value:
         if (job := self._job_of(command.session)) is None:
             return self._inner[ResumablePut](command)
-        who, file = session_of(self._state, command.session), decoded(command.spec.metadata)
+        who = session_of(self._state, command.session)
+        file = decoded(command.spec.metadata)
         spec, resolved = self._admit(job, who, file)
         if self._settings.level >= RELEASE_0_4:
             spec = replace(spec, length=command.manifest.size)
@@ -116,10 +124,12 @@ class PullUploads:
     def _publish(self, command: Publish | ScreenedPublish) -> Value:
         if (job := self._job_of(command.session)) is None:
             return self._inner[type(command)](command)
-        who, upload = session_of(self._state, command.session), self._uploads.live(command.upload, command.session)
+        who = session_of(self._state, command.session)
+        upload = self._uploads.live(command.upload, command.session)
         if (row := self._resumables.by_id(-upload.base)) is None:
             raise Refuse(Code.CONFLICT, "the directory was removed while the file was being written")
-        file, name = decoded(row.metadata), upload.name
+        file = decoded(row.metadata)
+        name = upload.name
         self._check_location(job)
         self._check_new(job, file)
         if job.settings.if_exists == RENAME and not self._is_free(upload.parent, name):
@@ -208,7 +218,8 @@ class PullUploads:
         refusal: str = "",
     ) -> None:
         """Records a file that this entry has published, left pending or refused."""
-        size, digest = command.manifest.size, command.digest
+        size = command.manifest.size
+        digest = command.digest
         place = self._namespace.place(who.user, *where)
         state = REFUSED if refusal else HELD if self._pending.get(self._state.index) is not None else TAKEN
         rescued = self._store.file(job.id, file.rescued_key) if file.rescued_key else None

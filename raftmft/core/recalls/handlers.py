@@ -63,10 +63,19 @@ class Recalls:
         batches: BatchStore,
         expectations: Expectations,
     ) -> None:
-        self._state, self._audit, self._trash, self._restores = context.state, context.audit, trash, restores
-        self._namespace, self._gate, self._uploads = fs.namespace, fs.namespace.gate, fs.uploads
-        self._sessions, self._events, self._batches, self._expectations = sessions, events, batches, expectations
-        self._queries, self._rows = RecallQueries(context.state, fs), self._gate.policies.rows
+        self._state = context.state
+        self._audit = context.audit
+        self._trash = trash
+        self._restores = restores
+        self._namespace = fs.namespace
+        self._gate = fs.namespace.gate
+        self._uploads = fs.uploads
+        self._sessions = sessions
+        self._events = events
+        self._batches = batches
+        self._expectations = expectations
+        self._queries = RecallQueries(context.state, fs)
+        self._rows = self._gate.policies.rows
         self._messages = MessageStore(context)
         self.handlers: Handlers = {FileRecall: self._recall, DirectoryRecall: self._recall_directory}
 
@@ -98,7 +107,8 @@ class Recalls:
         raise Refuse(Code.CONFLICT, CHANGED)
 
     def _recall(self, command: FileRecall) -> dict[str, Any]:
-        source, target = self._queries.locate(command.path), None
+        source = self._queries.locate(command.path)
+        target = None
         if not command.inode:
             return self._recall_kept(command, source)
         if source.inode != command.inode:
@@ -139,7 +149,8 @@ class Recalls:
 
     def _stop_deliveries(self, command: FileRecall) -> dict[str, Any]:
         """Ends a bounded number of the sessions and events that could still pass the content on."""
-        readers, writers = self._queries.readers(command.inode, command.version), self._queries.writers(command.inode)
+        readers = self._queries.readers(command.inode, command.version)
+        writers = self._queries.writers(command.inode)
         for upload, _ in writers:
             self._uploads.abandon(upload)
         sessions = self._sessions.end_each(sorted({*readers, *(session for _, session in writers)}), SESSION_ENDED)
@@ -155,8 +166,11 @@ class Recalls:
         return {"sessions": sessions, "why": SESSION_ENDED, "events": events, "again": again}
 
     def _remove(self, command: FileRecall, source: Location, file: RestorePut) -> None:
-        namespace, inode, path = self._namespace, command.inode, path_text(source.names)
-        content, versions = file.content or EMPTY, []
+        namespace = self._namespace
+        inode = command.inode
+        path = path_text(source.names)
+        content = file.content or EMPTY
+        versions = []
         if namespace.count_names(inode) == 1:
             versions = [one for (one,) in self._rows("SELECT version FROM kept WHERE file = +? AND file > 0", inode)]
             namespace.fresh.blocks.taken(inode)
@@ -205,7 +219,8 @@ class Recalls:
             )
 
     def _create(self, target: Location, file: RestorePut, *, is_same_tree: bool) -> None:
-        content, name = file.content or EMPTY, target.names[-1]
+        content = file.content or EMPTY
+        name = target.names[-1]
         parent = self._trash.make_directories(target.view, target.names[:-1], file.maker)
         inode = Admission(self._state, self._namespace).store(
             Version(

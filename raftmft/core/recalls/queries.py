@@ -67,14 +67,18 @@ class RecallQueries:
     """Changes nothing. Refusals are raised as Refuse."""
 
     def __init__(self, state: State, fs: FsDomain) -> None:
-        self._state, self._fs, self._namespace, self._profiles = state, fs, fs.namespace, fs.namespace.profiles
+        self._state = state
+        self._fs = fs
+        self._namespace = fs.namespace
+        self._profiles = fs.namespace.profiles
         self._rows = fs.namespace.gate.policies.rows
 
     def locate(self, where: str) -> Location:
         """Resolves a path."""
         tree_name, view, names = self._fs.browser.locate(where)
         check_path(names)
-        chain, kind = [view.home], DIRECTORY
+        chain = [view.home]
+        kind = DIRECTORY
         for depth, name in enumerate(names):
             if kind != DIRECTORY:
                 raise not_a_directory(names[depth - 1])

@@ -78,10 +78,12 @@ def own_directories(namespace: Namespace, old: str, new: str) -> list[OwnDirecto
 def of_template(namespace: Namespace, folder: str, template: str, old: str, new: str) -> list[OwnDirectory]:
     """Returns a directory for each name of a grant's subdirectory that has the placeholder."""
     rows = namespace.profiles.catalog.rows
-    before, after = subdirectory_of(template, old), subdirectory_of(template, new)
+    before = subdirectory_of(template, old)
+    after = subdirectory_of(template, new)
     check_path(after)
     ((tree,),) = rows("SELECT id FROM folders WHERE name = ?", folder)
-    chain, found = namespace.mount_chain(Mount((), tree, tree, folder, before)), []
+    chain = namespace.mount_chain(Mount((), tree, tree, folder, before))
+    found = []
     for depth, (parent, name, new_name) in enumerate(zip(chain, before, after, strict=False), 1):
         inode, kind = namespace.lookup(parent, name) or (0, DIRECTORY)
         if name != new_name and kind == DIRECTORY:

@@ -51,14 +51,22 @@ class Renaming:
         jobs: PullJobs,
         keepers: Keepers,
     ) -> None:
-        self._context, self._state, self._audit = context, context.state, context.audit
-        self._namespace, self._identity, self._rules = namespace, identity, rules
-        self._expectations, self._jobs, self._keepers = expectations, jobs, keepers
+        self._context = context
+        self._state = context.state
+        self._audit = context.audit
+        self._namespace = namespace
+        self._identity = identity
+        self._rules = rules
+        self._expectations = expectations
+        self._jobs = jobs
+        self._keepers = keepers
         self.leftovers = Leftovers(context)
         self.handlers: Handlers = {UserRename: self._rename, UserRenameStep: lambda _: {"more": self.leftovers.step()}}
 
     def _rename(self, command: UserRename) -> dict[str, Any]:
-        old, new, actor = command.name, command.new_name, command.actor
+        old = command.name
+        new = command.new_name
+        actor = command.actor
         if self._identity.managers.part_of(actor) is not None:
             raise Refuse(Code.PERMISSION, "this needs the role operator: a rename also changes rules and folders")
         plan = RenamePlan(self._context, self._namespace, old, new)
@@ -104,7 +112,8 @@ class Renaming:
             )
 
     def _write_account(self, plan: RenamePlan, command: UserRename) -> None:
-        db, names = self._state.db, (plan.new, plan.old)
+        db = self._state.db
+        names = (plan.new, plan.old)
         for table, column in _USER_COLUMNS.items():
             db.execute(f"UPDATE OR REPLACE {table} SET {column} = ? WHERE {column} = ?", names)
         for table in ("terms", "grants"):

@@ -21,7 +21,8 @@ class Leftovers:
     """The remaining work is in the setting RENAMING."""
 
     def __init__(self, context: Context) -> None:
-        self._state, self._settings = context.state, context.settings
+        self._state = context.state
+        self._settings = context.settings
         self.rows_at_once = ROWS_AT_ONCE
 
     def begin(self, uid: int, translation: Translation) -> None:
@@ -35,7 +36,8 @@ class Leftovers:
         if not (stored := self._settings.get(RENAMING, "")):
             return False
         *fields, uid = json.loads(stored)
-        db, translation = self._state.db, Translation(*fields)
+        db = self._state.db
+        translation = Translation(*fields)
         links = db.execute(
             "SELECT id, location FROM ended_links WHERE name = ? AND uid = ? ORDER BY id LIMIT ?",
             (translation.old, uid, self.rows_at_once),
@@ -52,7 +54,8 @@ class Leftovers:
         return not left
 
     def _move_paths(self, translation: Translation, location: str, limit: int) -> int:
-        db, (folder, top) = self._state.db, location[2:].split("/", 1)
+        db = self._state.db
+        folder, top = location[2:].split("/", 1)
         (tree,) = db.execute("SELECT id FROM folders WHERE name = ?", (folder,)).fetchone() or (0,)
         below = "tree = ? AND path >= ? AND path < ?"  # "0" follows "/"
         kept = db.execute(

@@ -47,9 +47,12 @@ class RenamePlan:
     """
 
     def __init__(self, context: Context, namespace: Namespace, old: str, new: str) -> None:
-        self._db, self._index, self._profiles = context.state.db, context.state.index, namespace.profiles
+        self._db = context.state.db
+        self._index = context.state.index
+        self._profiles = namespace.profiles
         self._rows = namespace.profiles.catalog.rows
-        self.old, self.new = old, new
+        self.old = old
+        self.new = new
         self._check_names()
         if context.settings.get(RENAMING, "") or self._rows("SELECT 1 FROM plans WHERE done < steps AND code = ''"):
             raise Refuse(Code.CONFLICT, "another rename, an apply or a removal is in progress; try again after it")
@@ -158,7 +161,8 @@ class RenamePlan:
         return versions
 
     def _plan_events(self, versions: list[int]) -> None:
-        translation, unfinished = self.translation, "state IN ('waiting', 'failed')"
+        translation = self.translation
+        unfinished = "state IN ('waiting', 'failed')"
         texts = [f'"user": "{self._escaped}"', *(json.dumps(f"{root}/")[:-1] for root in translation.roots)]
         ((removed_at,),) = self._rows("SELECT coalesce(max(at), -1) FROM removed_senders WHERE name = ?", self.old)
 
@@ -248,7 +252,9 @@ class RenamePlan:
                 self._add("as2_partners", {"name": name}, spec=json.dumps(spec), version=self._index)
 
     def _plan_columns(self) -> None:
-        old, new, translation = self.old, self.new, self.translation
+        old = self.old
+        new = self.new
+        translation = self.translation
         for table, key, column in (
             ("policies", "tree", "path"),
             ("holds", "id", "path"),

@@ -20,7 +20,10 @@ from raftmft.text.display import clipped, counted
 
 RESTORING_SNAPSHOT = "restoring_snapshot"
 """The setting that has the snapshot's id while the copy is in progress, and is empty otherwise."""
-COPYING, COMPLETE, INCOMPLETE, ABANDONED = "copying", "complete", "incomplete", "abandoned"
+COPYING = "copying"
+COMPLETE = "complete"
+INCOMPLETE = "incomplete"
+ABANDONED = "abandoned"
 MAX_SEALED_BYTES = 256 << 10
 MAX_TEXT = 1024
 MAX_DIFFERENCES = 64
@@ -47,7 +50,9 @@ class RestoreSource:
     """Applies the commands of a restore, and reads its state."""
 
     def __init__(self, context: Context) -> None:
-        self._state, self._settings, self._audit = context.state, context.settings, context.audit
+        self._state = context.state
+        self._settings = context.settings
+        self._audit = context.audit
         self.handlers: Handlers = {
             RestoreBegin: self._begin,
             RestoreEnd: self._end,
@@ -98,7 +103,8 @@ class RestoreSource:
             raise Refuse(Code.INVALID, "a restore needs a snapshot, and either a backup target or a sealed location")
         if not (0 <= command.through < MAX_NUMBER and 0 <= command.total_bytes < MAX_NUMBER):
             raise Refuse(Code.INVALID, "the index or the size of the snapshot is out of range")
-        location, snapshot = clipped(command.location, MAX_TEXT), clipped(command.snapshot)
+        location = clipped(command.location, MAX_TEXT)
+        snapshot = clipped(command.snapshot)
         self._store(
             {
                 RESTORING_SNAPSHOT: snapshot,

@@ -22,7 +22,9 @@ from raftmft.core.wiring import Context
 DELAY_MS = 86_400_000
 """Nothing is removed for this long after a period was set or shortened, so that a mistake can be corrected."""
 MAX_PACKS = 32
-MARKS_PER_PERIOD, MIN_MARK_INTERVAL_MS, MAX_MARK_INTERVAL_MS = 30, 1000, 86_400_000
+MARKS_PER_PERIOD = 30
+MIN_MARK_INTERVAL_MS = 1000
+MAX_MARK_INTERVAL_MS = 86_400_000
 _APPROVAL = "audit_approval"
 
 
@@ -63,8 +65,12 @@ class AuditExpiry:
     """Applies AuditTick and AuditExpire, and guards the option that sets the period."""
 
     def __init__(self, context: Context, retention: Retention) -> None:
-        self._state, self._settings, self._options = context.state, context.settings, context.options
-        self._audit, self._keepers, self._policies = context.audit, retention.keepers, retention.policies
+        self._state = context.state
+        self._settings = context.settings
+        self._options = context.options
+        self._audit = context.audit
+        self._keepers = retention.keepers
+        self._policies = retention.policies
         self._rows = retention.policies.rows
         context.options.guards[DELETE_AFTER_KEY] = self._may_set
         self.handlers: Handlers = {AuditTick: self._tick, AuditExpire: self._expire}
@@ -84,7 +90,8 @@ class AuditExpiry:
         if not self.period_s:
             return Due(), ""
         ((clock_ms, stamp_ms),) = self._rows("SELECT clock_ms, stamp_ms FROM retention")
-        approval, period_ms = self._approval(), 1000 * self.period_s
+        approval = self._approval()
+        period_ms = 1000 * self.period_s
         if self._settings.is_paused:
             return Due(), "the cluster is paused after a restore"
         if holds := self._rows("SELECT name FROM holds ORDER BY name LIMIT 1"):
@@ -117,7 +124,8 @@ class AuditExpiry:
         first = self._rows("SELECT keeper FROM keeper_requests WHERE subject = ?", DELETE_AFTER_KEY)
         if not self._keepers.agree(DELETE_AFTER_KEY, f"config set {DELETE_AFTER_KEY} {period_text(period_s)}", actor):
             return False
-        keepers, clock_ms = f"{first[0][0]} and {name_of(actor)}", self._policies.clock_ms()
+        keepers = f"{first[0][0]} and {name_of(actor)}"
+        clock_ms = self._policies.clock_ms()
         if self.period_s:
             approval = self._approval()._replace(keepers=keepers, clock_ms=clock_ms)
         else:
@@ -145,7 +153,8 @@ class AuditExpiry:
         if not expired or expired[-1].version != command.through:
             raise Refuse(Code.CONFLICT, "these audit records are not due for removal")
         before = removed.summary_in(self._state.db)
-        tree, head = before.tree(), before.head
+        tree = before.tree()
+        head = before.head
         for pack in expired:
             if (pack.start, pack.previous) != (tree.leaves, head):  # a removal must not legitimize a gap
                 raise Refuse(

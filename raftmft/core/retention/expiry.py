@@ -33,8 +33,12 @@ class Expiry:
     """Applies RetentionTick, RetentionCheck, RetentionStep, TrashEvict and KeptDrop."""
 
     def __init__(self, state: State, namespace: Namespace, trash_store: TrashStore, audit: AuditWriter) -> None:
-        self._state, self._namespace, self._trash_store, self._audit = state, namespace, trash_store, audit
-        self._gate, self._policies = namespace.gate, namespace.gate.policies
+        self._state = state
+        self._namespace = namespace
+        self._trash_store = trash_store
+        self._audit = audit
+        self._gate = namespace.gate
+        self._policies = namespace.gate.policies
         self._rows = self._policies.rows
 
     def tick(self, command: RetentionTick) -> dict[str, Any]:
@@ -96,7 +100,8 @@ class Expiry:
 
     def drop(self, command: KeptDrop) -> dict[str, Any]:
         """Removes the entry of lost content. Under a hold or write-once, even that entry is evidence and stays."""
-        version, content = command.version, command.content
+        version = command.version
+        content = command.content
         rows = self._rows(
             "SELECT tree, path, time_ms, digest FROM kept WHERE version = ? AND size = ? AND ids = ?",
             version,
@@ -283,7 +288,9 @@ class Expiry:
         """Deletes or archives a file. Returns "" on success, and otherwise the reason why the file is unchanged."""
         if self._rows("SELECT 1 FROM uploads WHERE file = +? AND file > 0 LIMIT 1", file):
             return "it is being written"
-        db, mark, error = self._state.db, self._state.mark(), ""
+        db = self._state.db
+        mark = self._state.mark()
+        error = ""
         db.execute("SAVEPOINT expiry")
         try:
             (self._trash_store.archive if policy.archive else self._delete)(policy, file)

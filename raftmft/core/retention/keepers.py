@@ -27,7 +27,10 @@ class Keepers:
     """Stores the keepers and their open requests."""
 
     def __init__(self, state: State, policies: Policies, audit: AuditWriter) -> None:
-        self._state, self._policies, self._audit, self._rows = state, policies, audit, policies.rows
+        self._state = state
+        self._policies = policies
+        self._audit = audit
+        self._rows = policies.rows
 
     def all(self) -> dict[str, bool]:
         """Returns each keeper's name and whether it is still valid, meaning that its credential is unchanged."""
@@ -45,7 +48,8 @@ class Keepers:
         names = sorted(set(command.names))
         if not 2 <= len(names) <= MAX_KEEPERS:
             raise Refuse(Code.INVALID, f"name 2 to {MAX_KEEPERS} keepers; with three or more, one may be lost")
-        proofs, people = {name: self._proof(name) for name in names}, dict[str, str]()
+        proofs = {name: self._proof(name) for name in names}
+        people = dict[str, str]()
         for name, proof in proofs.items():
             if not proof:
                 raise Refuse(
@@ -92,7 +96,9 @@ class Keepers:
         Otherwise it stores the request, replacing any other about the same subject, and returns False. Both cases are
         audited. Raises Protected if the actor is not a valid keeper.
         """
-        keepers, name, now = self.all(), name_of(actor), self._policies.clock_ms()
+        keepers = self.all()
+        name = name_of(actor)
+        now = self._policies.clock_ms()
         if not keepers.get(name):
             raise Protected(
                 Code.PERMISSION,

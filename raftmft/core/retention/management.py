@@ -23,8 +23,10 @@ from raftmft.core.retention.trash import TrashStore
 from raftmft.core.state import Refuse, State
 from raftmft.text.display import clipped
 
-MAX_POLICIES, MAX_HOLDS = 50_000, 20_000
-MAX_POLICIES_BELOW_13, MAX_HOLDS_BELOW_13 = 5000, 1000
+MAX_POLICIES = 50_000
+MAX_HOLDS = 20_000
+MAX_POLICIES_BELOW_13 = 5000
+MAX_HOLDS_BELOW_13 = 1000
 _IS_CONFIGURED = "holds OR expire_s OR versions OR trash_s OR max_kept_bytes OR write_once_s"
 """From feature level 13, a tree that only has trash does not count toward MAX_POLICIES, because rules create those."""
 
@@ -41,7 +43,10 @@ class Retention:
         uploads: Uploads,
         audit: AuditWriter,
     ) -> None:
-        self._state, self._namespace, self._locate, self._audit = state, namespace, browser.locate, audit
+        self._state = state
+        self._namespace = namespace
+        self._locate = browser.locate
+        self._audit = audit
         self.policies = namespace.gate.policies
         self._rows = self.policies.rows
         self.keepers = Keepers(state, self.policies, audit)
@@ -109,7 +114,8 @@ class Retention:
         return {"done": True}
 
     def _hold(self, command: c.HoldAdd) -> dict[str, Any]:
-        name, reason = command.name, clipped(command.reason)
+        name = command.name
+        reason = clipped(command.reason)
         if user_name_problem(name) is not None:
             raise Refuse(Code.BAD_NAME, f"a hold's name has {NAME_RULE}")
         if self._rows("SELECT 1 FROM holds WHERE name = ?", name):
@@ -152,7 +158,8 @@ class Retention:
 
     def _policy(self, path: str, tree: int) -> Policy:
         """Returns the tree's policy, or a new, empty one. Raises Refuse(LIMIT) if there are too many policies."""
-        policy, is_level_13 = self.policies.get(tree), self.policies.is_level_13
+        policy = self.policies.get(tree)
+        is_level_13 = self.policies.is_level_13
         if policy is not None and (not is_level_13 or policy.holds or policy.terms != OFF):
             return policy
         counted, most = (_IS_CONFIGURED, MAX_POLICIES) if is_level_13 else ("1", MAX_POLICIES_BELOW_13)

@@ -49,9 +49,15 @@ class TrashStore:
         uploads: Uploads,
         audit: AuditWriter,
     ) -> None:
-        self._state, self._namespace, self._locate, self._partials = state, namespace, browser.locate, partials
-        self._uploads, self._audit, self._policies = uploads, audit, namespace.gate.policies
-        self._rows, self._admission = self._policies.rows, Admission(state, namespace)
+        self._state = state
+        self._namespace = namespace
+        self._locate = browser.locate
+        self._partials = partials
+        self._uploads = uploads
+        self._audit = audit
+        self._policies = namespace.gate.policies
+        self._rows = self._policies.rows
+        self._admission = Admission(state, namespace)
 
     def kept(
         self, where: str, *, trash: bool, after: int, limit: int, contains: str = "", sort: str = "", offset: int = 0
@@ -107,7 +113,8 @@ class TrashStore:
         """Creates a new file with the content, mode and mtime of a kept version. That version remains kept."""
         namespace = self._namespace
         tree, view, names = self._locate(command.path)
-        source, (which, values) = tree + path_text(names), self._of_file(view, names)
+        source = tree + path_text(names)
+        which, values = self._of_file(view, names)
         rows = self._rows(
             f"SELECT version, maker, mode, mtime, size, depth, ids, digest FROM kept WHERE {which} AND "
             "? IN (0, version) ORDER BY at DESC, version DESC LIMIT 1",
@@ -123,7 +130,8 @@ class TrashStore:
         version, maker, mode, mtime, size, depth, ids, digest = rows[0]
         tree, view, names = self._locate(command.to or command.path)
         namespace.profiles.check_not_private(tree + path_text(names))
-        target, parent = tree + path_text(names), self._make_parent(view, names, maker)
+        target = tree + path_text(names)
+        parent = self._make_parent(view, names, maker)
         there = namespace.lookup(parent, names[-1]) if names else (parent, DIRECTORY)
         if there is not None:
             if there[1] == DIRECTORY:
@@ -179,7 +187,8 @@ class TrashStore:
             namespace.changed(parent)
         self._rows("UPDATE inodes SET uid = ?, ctime = ? WHERE id = ?", view.uid, self._state.now_s, file)
         for parent, name in places:
-            path, suffix = (*namespace.gate.path_of(parent), name), b".%d" % version
+            path = (*namespace.gate.path_of(parent), name)
+            suffix = b".%d" % version
             directory = self._make_parent(view, path, maker)
             free = [
                 one

@@ -52,7 +52,10 @@ class UserTrash:
     """Answers the queries of a session, which raise Refuse, and applies CopyKept."""
 
     def __init__(self, state: State, namespace: Namespace, uploads: Uploads, audit: AuditWriter) -> None:
-        self._state, self._namespace, self._uploads, self._audit = state, namespace, uploads, audit
+        self._state = state
+        self._namespace = namespace
+        self._uploads = uploads
+        self._audit = audit
         self._policies = namespace.gate.policies
         self._rows = self._policies.rows
         self.handlers: Handlers = {CopyKept: self._copy}
@@ -192,7 +195,8 @@ class UserTrash:
         count = 8
         while rows := self._rows(query, tree, *after, count):
             yield from rows
-            after, count = rows[-1][:2], 2 * count
+            after = rows[-1][:2]
+            count = 2 * count
 
     def _visible(self, view: View, tree: int, text: str) -> Path | None:
         """Returns the first path in the view at which the user may list and read a tree's path, or None."""

@@ -34,11 +34,16 @@ class Revocation:
     def __init__(
         self, context: Context, identity: IdentityDomain, web_accounts: WebAccountsDomain, links: ShareLinkRegistry
     ) -> None:
-        self._audit, self._identity, self._web_accounts, self._links = context.audit, identity, web_accounts, links
+        self._audit = context.audit
+        self._identity = identity
+        self._web_accounts = web_accounts
+        self._links = links
         self.handlers: Handlers = {UserRevoke: identity.managers.guarded(self._revoke)}
 
     def _revoke(self, command: UserRevoke) -> dict[str, Any]:
-        identity, web_accounts, actor = self._identity, self._web_accounts, command.actor
+        identity = self._identity
+        web_accounts = self._web_accounts
+        actor = command.actor
         user = identity.users.get(command.name)
         if user is None:
             raise Refuse(Code.NO_USER, missing(USER, command.name))

@@ -65,17 +65,24 @@ class AccessInventory:
         tokens: PasswordTokens,
         links: ShareLinkRecords,
     ) -> None:
-        self._state, self._settings, self._tokens = context.state, context.settings, tokens
-        self._profiles, self._identity, self._sign_ins, self._links = profiles, identity, sign_ins, links
+        self._state = context.state
+        self._settings = context.settings
+        self._tokens = tokens
+        self._profiles = profiles
+        self._identity = identity
+        self._sign_ins = sign_ins
+        self._links = links
 
     def of(self, name: str, now_ms: int) -> Access:
         """Returns what gives access to the user's account at this time. Nothing does if there is no such user."""
-        user, profiles = self._identity.users.get(name), self._profiles
+        user = self._identity.users.get(name)
+        profiles = self._profiles
         if user is None:
             return Access()
         terms = profiles.catalog.terms(USER, name)
         directory = terms.get("directory", "")
-        has_password, may_use_web = bool(user.password_hash) and not directory, profiles.allows_protocol(name, HTTPS)
+        has_password = bool(user.password_hash) and not directory
+        may_use_web = profiles.allows_protocol(name, HTTPS)
         may_reset = has_password and may_use_web and self._tokens.is_reset_offered
         return Access(
             sessions=self._count(

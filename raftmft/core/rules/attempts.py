@@ -13,14 +13,18 @@ from raftmft.core.rules.registry import RuleRegistry
 from raftmft.core.settings import Settings
 from raftmft.text.display import clipped
 
-MAX_ACTION_CHARS, MAX_ANSWER_CHARS = 300, 500
+MAX_ACTION_CHARS = 300
+MAX_ANSWER_CHARS = 500
 
 
 class Attempts:
     """Applies EventAttempt, and records the other ways in which an event's step ends."""
 
     def __init__(self, settings: Settings, registry: RuleRegistry, events: Events, audit: AuditWriter) -> None:
-        self._settings, self._registry, self._events, self._audit = settings, registry, events, audit
+        self._settings = settings
+        self._registry = registry
+        self._events = events
+        self._audit = audit
         self.handlers: Handlers = {EventAttempt: self.apply}
         self.on_report: Callable[[Event, bool], None] = lambda event, has_succeeded: None
         events.on_retry = self._retried

@@ -32,7 +32,8 @@ class Backlog:
     """The queries behind the status document's entries about the events of rules. Mail has its own."""
 
     def __init__(self, state: State, rules: RuleRegistry) -> None:
-        self._state, self._rules = state, rules
+        self._state = state
+        self._rules = rules
 
     def failed(self) -> dict[str, int]:
         """Returns the number of failed events of each rule that has any, highest first, and then those of MDN."""
@@ -67,7 +68,8 @@ class Backlog:
             else []
         )
         may_be_more = len(rows) > MAX_EVENTS_EXAMINED
-        retrying, overdue = Delayed(may_be_more), Delayed(may_be_more)
+        retrying = Delayed(may_be_more)
+        overdue = Delayed(may_be_more)
         held_rules = {rule for rule, *_, destination, _ in rows if destination in held}
         for rule, number, its_attempts, error, is_old, destination, blocked in rows[:MAX_EVENTS_EXAMINED]:
             if destination in held or blocked == AWAITING or (blocked and rule in held_rules):

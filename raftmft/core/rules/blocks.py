@@ -21,9 +21,13 @@ class BlockEvents:
     """Wraps the handlers that open uploads, and listens to Blocks."""
 
     def __init__(self, state: State, namespace: Namespace, events: Events, triggers: Triggers) -> None:
-        self._state, self._namespace, self._events, self._triggers = state, namespace, events, triggers
+        self._state = state
+        self._namespace = namespace
+        self._events = events
+        self._triggers = triggers
         self._blocks = blocks = namespace.fresh.blocks
-        blocks.on_change, blocks.on_superseded = self._changed, self._superseded
+        blocks.on_change = self._changed
+        blocks.on_superseded = self._superseded
         blocks.is_observed = lambda: bool(triggers.observer)
         blocks.is_undelivered = lambda sent: events.is_awaited(sent.version)
         self.handlers: Handlers = {FinishBlocks: self._finish}

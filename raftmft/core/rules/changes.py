@@ -31,9 +31,11 @@ _ORIGIN = re.compile(r"(?P<scheme>[a-zA-Z]+://)(?:[^/?#]*@)?(?P<host>[^/?#]*)(?P
 def audit_records(name: str, before: Spec | None, after: Spec | None) -> list[str]:
     """Returns the records of one change. Text that exceeds MAX_TEXT continues in further records and is never cut."""
     if before is not None and after is not None:
-        head, details = f"rule set {name}", _differences(before, after) or ["nothing changed"]
+        head = f"rule set {name}"
+        details = _differences(before, after) or ["nothing changed"]
     else:
-        head, details = f"rule {'add' if before is None else 'remove'} {name}", _content(after or before or {})
+        head = f"rule {'add' if before is None else 'remove'} {name}"
+        details = _content(after or before or {})
     text = one_line("; ".join(details)).encode(errors="backslashreplace").decode()
     size = MAX_TEXT - len(head) - _PART_LABEL_CHARS
     parts = [text[start : start + size] for start in range(0, len(text), size)]
@@ -63,7 +65,8 @@ def _differences(before: Spec, after: Spec) -> list[str]:
     for step, (old, new) in enumerate(zip_longest(_actions(before), _actions(after), fillvalue=("none", None)), 1):
         if old == new:
             continue
-        old_text, new_text = old[0], new[0]
+        old_text = old[0]
+        new_text = new[0]
         found.append(
             f"action {step}: {old_text} -> {new_text}"
             if old_text != new_text

@@ -12,7 +12,9 @@ from raftmft.core.rules.registry import Facts
 
 REQUEST = "request"
 """The fact that names the command and its administrator."""
-ORIGINAL_TIME, COPIES, CONTENT = "original_time", "copies", "content"
+ORIGINAL_TIME = "original_time"
+COPIES = "copies"
+CONTENT = "content"
 """The facts of a resend: the time for placeholders, `ResentFile.copies`, and the version with a detached content."""
 DETACHED = -1
 """The inode of a detached event."""

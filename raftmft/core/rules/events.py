@@ -40,10 +40,12 @@ MAX_DELAY_MS = 900_000
 MAX_REQUESTED_DELAY_MS = 86_400_000
 """The longest retry delay that a receiver can request."""
 MAX_PROGRESS_CHARS = 16_384
-MAX_DONE, AT_ONCE = 10_000, 2000
+MAX_DONE = 10_000
+AT_ONCE = 2000
 MAX_RETRIED = 250
 """The number of events that one entry should retry or drop."""
-KEEP_FAILED_MS, EXPIRE_AT_ONCE = 7 * 86_400_000, 100
+KEEP_FAILED_MS = 7 * 86_400_000
+EXPIRE_AT_ONCE = 100
 """Failed events of built-in rules are deleted after this time."""
 TOLD_EVERY_MS = 60_000
 INCOMPLETE = (
@@ -72,8 +74,12 @@ class Events:
         registry: RuleRegistry,
         audit: AuditWriter,
     ) -> None:
-        self._state, self._settings, self._options = state, settings, options
-        self._members, self._registry, self._audit = members, registry, audit
+        self._state = state
+        self._settings = settings
+        self._options = options
+        self._members = members
+        self._registry = registry
+        self._audit = audit
         self.stirred: set[tuple[str, str]] = set()
         self.on_retry: Callable[[Event, EventRetry, str], None] = lambda event, command, state: None
         self.on_built_in: dict[str, Callable[[Event, str, str], None]] = {}
@@ -119,9 +125,11 @@ class Events:
         An event whose due time is further ahead than any delay allows was postponed before the clock was set back, so
         it is also due.
         """
-        ready, late = "events WHERE", f"due_ms > ?3 + {2 * MAX_DELAY_MS}"
+        ready = "events WHERE"
+        late = f"due_ms > ?3 + {2 * MAX_DELAY_MS}"
         if self._is_ordered:
-            ready, late = "events INDEXED BY events_ready WHERE blocked = 0 AND", f"{late} AND {late} + delay_ms"
+            ready = "events INDEXED BY events_ready WHERE blocked = 0 AND"
+            late = f"{late} AND {late} + delay_ms"
         if self.destinations.exist:
             ready = ready.replace("events_ready", "events_queued")
         ready += " ?5 IS NULL AND" if destination is None else " destination = ?5 AND"
@@ -232,7 +240,8 @@ class Events:
             if not detached.is_resent(subjects[0][0]):  # it has been in a batch, and would be stuck in another
                 self.collect(rule, subjects, delay_ms)
             return
-        state, db = self._state, self._state.db
+        state = self._state
+        db = self._state.db
         (queued,) = db.execute("SELECT waiting + failed FROM rules WHERE name = ?", (rule.name,)).fetchone()
         taken = subjects if rule.version < 0 else subjects[: max(0, self._options.get(QUEUE_KEY) - queued)]
         if len(taken) < len(subjects):
@@ -241,7 +250,9 @@ class Events:
                 self._audit.admin(f"rule {rule.name} misses events: {queued + len(taken)} are not done")
         if not taken:
             return
-        first, common, cluster = self._settings.get("last_event", 0) + 1, taken[0][0], self._settings.cluster_id[:12]
+        first = self._settings.get("last_event", 0) + 1
+        common = taken[0][0]
+        cluster = self._settings.cluster_id[:12]
         self._settings.put("last_event", first + len(taken) - 1)
         if not (member := common.get("member")):
             able = [row.id for row in self._members.list() if row.stores] or [self._members.list()[0].id]
@@ -280,7 +291,8 @@ class Events:
 
     def add_built_in(self, rule: Rule, facts: Facts, member: str, delay_ms: int = 0) -> int:
         """Creates an event of a built-in rule, and returns its ID. It begins in turn 1, so it is never provisional."""
-        state, number = self._state, self._settings.get("last_event", 0) + 1
+        state = self._state
+        number = self._settings.get("last_event", 0) + 1
         self._settings.put("last_event", number)
         able = [row.id for row in self._members.list() if row.stores] or [member]
         member = member if member in able else able[number % len(able)]
@@ -462,7 +474,8 @@ class Events:
                 if event.rule in BUILT_IN:
                     self.on_built_in[event.rule](event, DROPPED, event.error)
                 continue
-            rule, step = self._registry.for_retry(event.rule, event.version), event.step
+            rule = self._registry.for_retry(event.rule, event.version)
+            step = event.step
             assert rule is not None, "a rule with unfinished events cannot be removed"
             old, new = map(comparable_lines, (self._registry.spec_of(event.version), rule.spec))
             while old[:step] != new[:step]:

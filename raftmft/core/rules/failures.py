@@ -46,15 +46,20 @@ class Failures:
     """Follows the failures and retries of events."""
 
     def __init__(self, state: State, settings: Settings, registry: RuleRegistry, events: Events) -> None:
-        self._state, self._settings, self._registry, self._events = state, settings, registry, events
-        events.on_failed, events.before_retry = self._failed, self._cancel
+        self._state = state
+        self._settings = settings
+        self._registry = registry
+        self._events = events
+        events.on_failed = self._failed
+        events.before_retry = self._cancel
 
     def _failed(self, event: Event, error: str) -> None:
         """Creates the events. The fragment of an upload is only reported, because its sender may still resume it."""
         if self._settings.level < RELEASE_0_5 or event.version < 0 or event.rule in BUILT_IN:
             return
         # The current failure actions apply, so that they can be added while an event is being retried.
-        rule, facts = self._registry.all[event.rule], failure_facts(self._registry, event, error)
+        rule = self._registry.all[event.rule]
+        facts = failure_facts(self._registry, event, error)
         for part, spec in enumerate(failure_parts(rule.spec)):
             if spec["actions"] and (part or error != INCOMPLETE):
                 self._add(

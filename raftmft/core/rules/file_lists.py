@@ -29,11 +29,14 @@ from raftmft.core.state import State
 
 MARKER = "marker"
 """The fact of a batch's last file, which conversions pass on unchanged."""
-SUBDIRECTORY, BASE, ENTRY = "subdirectory", "base", "entry"
+SUBDIRECTORY = "subdirectory"
+BASE = "base"
+ENTRY = "entry"
 """The facts of a privately unpacked file and of its results: its directory in the archive, the archive's own directory,
 and [its number from 1, the number of files in the archive].
 """
-MADE_FROM, LIST_BYTES = "made_from", "list_bytes"
+MADE_FROM = "made_from"
+LIST_BYTES = "list_bytes"
 """The facts of a private result: [step, position] of its input, and the size of its list up to and including it."""
 FORMER_NAMES = "former_names"
 """The fact with [step, previous name] for each step that has renamed the file. Rebuilding a result needs them."""
@@ -61,8 +64,10 @@ _INCIDENTAL_OPTIONS = (
     "ssh_rsa",
 )
 """Changing these does not make the files that a step has completed obsolete."""
-ALL_LISTS, NO_LIST = -1, 1 << 30
-CLEANED_WITH_EVENT, CLEANED_BY_SWEEP = 8, 1000
+ALL_LISTS = -1
+NO_LIST = 1 << 30
+CLEANED_WITH_EVENT = 8
+CLEANED_BY_SWEEP = 1000
 _DISCARD = "UPDATE event_files SET file_version = 0, size = 0, depth = 0, ids = x''"
 Spec = dict[str, Any]
 
@@ -122,7 +127,9 @@ class FileLists:
     """Stores the lists. Below feature level 14, all of them are empty."""
 
     def __init__(self, state: State, settings: Settings, registry: RuleRegistry) -> None:
-        self._state, self._settings, self._registry = state, settings, registry
+        self._state = state
+        self._settings = settings
+        self._registry = registry
 
     def page(self, event: Event, step: int, start: int = 0, limit: int = 100) -> list[Event]:
         """Returns up to `limit` files of a list, from the position `start`."""
@@ -243,7 +250,8 @@ class FileLists:
 
     def sweep(self, command: EventFilesSweep, limit: int = CLEANED_BY_SWEEP) -> dict[str, Any]:
         """Applies EventFilesSweep."""
-        db, number = self._state.db, command.event
+        db = self._state.db
+        number = command.event
         some = "WHERE (event, step, position) IN (SELECT event, step, position FROM event_files"
         for (after_step,) in self._rows("SELECT after_step FROM event_leftovers WHERE event = ?", number):
             limit -= db.execute(

@@ -60,7 +60,9 @@ class Markers:
     """The queries return the ID of an event, or 0 if there is none or the given event is not a marker's."""
 
     def __init__(self, state: State, registry: RuleRegistry, get: Callable[[int], Event | None]) -> None:
-        self._state, self._registry, self._get = state, registry, get
+        self._state = state
+        self._registry = registry
+        self._get = get
 
     def failed_of_session(self, event: Event) -> int:
         """Finds an earlier failed event of the same rule and session. Here, only an empty upload is a marker."""
@@ -102,7 +104,9 @@ class Markers:
             f"FROM events INDEXED BY events_of_data WHERE {OPEN_DATA} AND lane = ? AND {SOURCE_DIRECTORY} = ? "
             "AND state = ?"
         )
-        db, key, rule = self._state.db, (event.lane, _directory(event), state), ""
+        db = self._state.db
+        key = (event.lane, _directory(event), state)
+        rule = ""
         while event.role == MARKER and (
             row := db.execute(f"SELECT rule {where} AND rule > ? ORDER BY rule LIMIT 1", (*key, rule)).fetchone()
         ):
@@ -117,7 +121,9 @@ class Markers:
 
     def announces(self, marker: Event, data: Event) -> bool:
         """Returns whether an event of another rule is part of a marker's flow, rather than of one beside it."""
-        registry, rules, chain = self._registry, self._registry.all, marker.facts.get("chain", ())
+        registry = self._registry
+        rules = self._registry.all
+        chain = marker.facts.get("chain", ())
         if marker.rule in (data.rule, *data.facts.get("chain", ())):
             return False
         if is_resent(data.facts) and not is_resent(marker.facts):

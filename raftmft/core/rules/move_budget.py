@@ -27,13 +27,17 @@ from raftmft.core.settings import Settings
 from raftmft.core.state import Refuse, State
 
 MAX_WORK_NS = 450_000_000
-RULE_NS, KEEP_NS = 15_000, 30_000
+RULE_NS = 15_000
+KEEP_NS = 30_000
 """The cost per file of applying one rule, excluding its name patterns, and of keeping the file in the trash."""
-ORDINARY_PATH_BYTES, PATH_BYTE_NS = 256, 100
+ORDINARY_PATH_BYTES = 256
+PATH_BYTE_NS = 100
 """Both operations cost an additional PATH_BYTE_NS for each byte by which a path exceeds ORDINARY_PATH_BYTES."""
-SCOPED_NS, EXPECTATION_NS = 15_000, 25_000
+SCOPED_NS = 15_000
+EXPECTATION_NS = 25_000
 """The cost per file of matching a path, excluding the exclusions, and of counting the file for one expectation."""
-BATCH_NS, MARKER_NS = 250_000, 1_500_000
+BATCH_NS = 250_000
+MARKER_NS = 1_500_000
 """The cost per directory of opening a batch, and per marker of closing one."""
 _NAMES = """WITH RECURSIVE below (id, name) AS (SELECT ?, x'' UNION ALL SELECT inode, d.name FROM below JOIN dentries d
     ON parent = id LIMIT ?) SELECT name FROM below"""
@@ -55,8 +59,13 @@ class MoveBudget:
         triggers: Triggers,
         inner: Handlers,
     ) -> None:
-        self._state, self._settings, self._namespace, self._registry = state, settings, namespace, registry
-        self._moves, self._triggers, self._inner = Moves(state, namespace), triggers, dict(inner)
+        self._state = state
+        self._settings = settings
+        self._namespace = namespace
+        self._registry = registry
+        self._moves = Moves(state, namespace)
+        self._triggers = triggers
+        self._inner = dict(inner)
         self.handlers: Handlers = dict.fromkeys((Rename, ScreenedRename), self._rename)
 
     def _rename(self, command: Rename | ScreenedRename) -> dict[str, Any]:
@@ -106,7 +115,8 @@ class MoveBudget:
         return work_ns
 
     def _work_ns(self, principal: Principal, source: Resolved, target: Resolved, rows: Rows, rules: list[Rule]) -> int:
-        lists, is_kept = self._namespace.profiles.of(principal.user).each("names"), False
+        lists = self._namespace.profiles.of(principal.user).each("names")
+        is_kept = False
         lists += [rule.spec[key] for rule in rules for key in ("names", "batch_marker") if rule.spec.get(key)]
         if source.tree != target.tree:
             is_kept = (policy := self._namespace.gate.policies.get(source.tree)) is not None and policy.trash_ms > 0

@@ -56,8 +56,12 @@ class EventOrder:
         get: Callable[[int], Event | None],
         stirred: set[tuple[str, str]],
     ) -> None:
-        self._state, self._settings, self._registry, self._get = state, settings, registry, get
-        self._markers, self._stirred = Markers(state, registry, get), stirred
+        self._state = state
+        self._settings = settings
+        self._registry = registry
+        self._get = get
+        self._markers = Markers(state, registry, get)
+        self._stirred = stirred
 
     def is_by_sender(self, name: str) -> bool:
         """Returns whether a rule now has the order `sender`."""

@@ -46,7 +46,8 @@ from raftmft.core.settings import Settings
 from raftmft.core.state import Refuse, State
 from raftmft.text.display import clipped
 
-MAX_RULES, MAX_RULES_BELOW_13 = 100_000, 1000
+MAX_RULES = 100_000
+MAX_RULES_BELOW_13 = 1000
 MAX_ALIKE = 1000
 """The most rules with the same key, because one operation is matched against all of them."""
 SPECS_EXAMINED = 16
@@ -74,7 +75,8 @@ COUNTS = ("waiting", "failed", "done", "missed", "loops")
 """The counters of a rule: its events in each state, those that were missed because the queue was full, and those that
 were not created because the rule itself had caused them.
 """
-SELECTION, SIZES = ("path", "exclude", "names"), ("min_bytes", "max_bytes")
+SELECTION = ("path", "exclude", "names")
+SIZES = ("min_bytes", "max_bytes")
 Facts = dict[str, Any]
 SENT_AS = "sent_as"
 """The fact with a file's sent names (fs/sent_names.py). Most files lack it."""
@@ -111,8 +113,12 @@ class RuleRegistry:
     """Stores and matches the rules."""
 
     def __init__(self, state: State, settings: Settings, profiles: Profiles, audit: AuditWriter) -> None:
-        self._settings, self._sent_names = settings, SentNames(state, settings)
-        self._state, self._profiles, self._rows, self._audit = state, profiles, profiles.catalog.rows, audit
+        self._settings = settings
+        self._sent_names = SentNames(state, settings)
+        self._state = state
+        self._profiles = profiles
+        self._rows = profiles.catalog.rows
+        self._audit = audit
         self.all = RuleStore(profiles.catalog)
         self.lookup = Lookup(
             state, settings, "rule", lambda: ((rule.name, _keys(rule.spec)) for rule in self.all.values())
@@ -246,7 +252,8 @@ class RuleRegistry:
             return ""
         if not facts["name"]:
             return "path" if directory else "names"
-        selection, sent = selection_of(spec), sent_names_of(facts)
+        selection = selection_of(spec)
+        sent = sent_names_of(facts)
         name = split(facts["name"])[0] if directory else bytes_of(facts["name"])
         if sent and "inspect" in spec["on"]:  # content under a matching name needs a verdict, even if another is exempt
             return min(selection.unmet(directory, one) for one in (name, *sent))
@@ -302,7 +309,8 @@ class RuleRegistry:
         if version == MDN_RULE.version:
             return MDN_RULE.spec
         if version < 0:
-            parts, part = failure_parts(self.spec_of(-version // MAX_PARTS)), -version % MAX_PARTS
+            parts = failure_parts(self.spec_of(-version // MAX_PARTS))
+            part = -version % MAX_PARTS
             return parts[part] if part < len(parts) else parts[0] | {"actions": []}
         return dict(json.loads(self._rows("SELECT spec FROM rule_specs WHERE version = ?", version)[0][0]))
 
@@ -316,7 +324,9 @@ class RuleRegistry:
 
     def set(self, command: RuleSet) -> dict[str, Any]:
         """Applies RuleSet. A rule with unfinished events cannot be removed, so that no event is lost unnoticed."""
-        state, name, before = self._state, command.name, self.all.get(command.name)
+        state = self._state
+        name = command.name
+        before = self.all.get(command.name)
         limit = MAX_RULES if self._settings.level >= RELEASE_0_4 else MAX_RULES_BELOW_13
         if before is None and (command.version or not command.spec):
             raise Refuse(Code.NOT_FOUND, missing("rule", name))

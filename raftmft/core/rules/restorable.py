@@ -11,7 +11,8 @@ import re
 from collections.abc import Mapping
 from typing import Any
 
-DEFAULT_PERIOD, NO_PERIOD = "7d", "off"
+DEFAULT_PERIOD = "7d"
+NO_PERIOD = "off"
 AFTER_DOWNLOAD = "after_download"
 """A fact of every event that a download has caused indirectly, through the actions of other rules."""
 _PERIOD = re.compile("([0-9]{1,9})([smhd])")

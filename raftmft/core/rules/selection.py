@@ -18,7 +18,8 @@ from raftmft.core.lookups import Key, Lookup, key_of, scope_of
 from raftmft.core.names import bytes_of, text_of
 
 MAX_KEY_NAMES = 8
-SCOPED, RELATIVE = ":scoped", ":relative"
+SCOPED = ":scoped"
+RELATIVE = ":relative"
 """The scopes of an index that list all scoped items, and all with a relative path."""
 
 
@@ -71,7 +72,8 @@ class Selection:
 
     def __init__(self, path: str, names: str, exclude: tuple[str, ...]) -> None:
         self.is_scoped = bool(path or exclude)
-        self._is_absolute, self._is_relative = path.startswith("/"), path[:1] not in ("", "/")
+        self._is_absolute = path.startswith("/")
+        self._is_relative = path[:1] not in ("", "/")
         self.selector = Selector(split(path.removeprefix("/")), names, exclude)
         self.key_parts = [_key("." * self._is_relative, self.selector.directory)] * self.is_scoped
         """What the selection adds to the scopes under which its item is indexed."""
@@ -125,7 +127,8 @@ def is_scoped(spec: Mapping[str, Any]) -> bool:
 
 def check_selection(spec: Mapping[str, Any]) -> None:
     """Raises TypeError or ValueError if the path or the exclusions of a rule or expectation are malformed."""
-    path, exclude = spec.get(PATH, ""), spec.get(EXCLUDE, [])
+    path = spec.get(PATH, "")
+    exclude = spec.get(EXCLUDE, [])
     "".join([path, *exclude]).encode()
     if checked_exclusions(exclude) != exclude or b"" in split(path.removeprefix("/")) or path == "/":
         raise ValueError("the selection is not in its canonical form")

@@ -18,7 +18,8 @@ from raftmft.core.rules.selection import selection_of
 from raftmft.core.rules.tables import MDN_VERSION
 
 MAX_CACHED_RULES = 2048
-SCHEDULE, ACTION_FAILED = "schedule", "action-failed"
+SCHEDULE = "schedule"
+ACTION_FAILED = "action-failed"
 NOTIFICATIONS = ("mail", "report", "webhook", "amqp", "kafka")
 WRITING_ACTIONS = ("copy", "move", "rename", "encrypt", "decrypt", "zip", "unzip", "convert", "command")
 """The actions whose `to=` is a path in this cluster."""

@@ -96,10 +96,12 @@ _FILE_LISTS = (
     "CREATE TABLE event_leftovers (event INTEGER PRIMARY KEY, after_step INTEGER NOT NULL)",
 )
 
-DATA, MARKER = 1, 2
+DATA = 1
+MARKER = 2
 """The roles of events (markers.py). Other events have 0, and so does a failed one whose file was corrected."""
 SOURCE_DIRECTORY = "rtrim(source, replace(source, '/', ''))"  # up to and including the last slash
-OPEN_DATA, FAILED_DATA = f"role = {DATA} AND state != 'done'", f"role = {DATA} AND state = 'failed'"
+OPEN_DATA = f"role = {DATA} AND state != 'done'"
+FAILED_DATA = f"role = {DATA} AND state = 'failed'"
 _SENDER_ORDER = (
     "ALTER TABLE events ADD COLUMN source TEXT NOT NULL DEFAULT ''",
     "ALTER TABLE events ADD COLUMN role INTEGER NOT NULL DEFAULT 0",

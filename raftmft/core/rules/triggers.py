@@ -35,9 +35,15 @@ from raftmft.core.rules.uploads import UPLOAD as UPLOAD
 from raftmft.core.state import Refuse, State
 from raftmft.text.display import clipped
 
-DOWNLOAD, QUOTA, EXPIRY, MEMBER_DOWN = "download", "quota", "expiry", "member-down"
-BACKUP_FAILED, FILE_MISSED, FILE_LATE = "backup-failed", "file-missed", "file-late"
-UPLOAD_FAILED, LINK_USED = "upload-failed", "link-used"
+DOWNLOAD = "download"
+QUOTA = "quota"
+EXPIRY = "expiry"
+MEMBER_DOWN = "member-down"
+BACKUP_FAILED = "backup-failed"
+FILE_MISSED = "file-missed"
+FILE_LATE = "file-late"
+UPLOAD_FAILED = "upload-failed"
+LINK_USED = "link-used"
 _OF_RECORD = {
     "publish": UPLOAD,
     "read_end": DOWNLOAD,
@@ -104,8 +110,12 @@ class Triggers:
     """Creates events for the rules. The audit log calls `recorded` for each new record."""
 
     def __init__(self, state: State, namespace: Namespace, registry: RuleRegistry, events: Events) -> None:
-        self._state, self._namespace, self._registry, self._events = state, namespace, registry, events
-        self._fresh, self.uploads = namespace.fresh, UploadEvents(state, namespace, registry, events)
+        self._state = state
+        self._namespace = namespace
+        self._registry = registry
+        self._events = events
+        self._fresh = namespace.fresh
+        self.uploads = UploadEvents(state, namespace, registry, events)
         self.find_observer: Callable[[], UploadObserver | None] = lambda: None
         self.on_name_left: Callable[[dict[str, Any]], None] = lambda record: None
         self._synced = 0  # the ID of the upload that is being published without a CLOSE, or 0
@@ -124,7 +134,9 @@ class Triggers:
         """Returns the trigger and the facts of an audit record, where "" means no trigger. Records without a client
         address have none, because they describe operations of the cluster itself. Nor do changes of private files.
         """
-        kind, path, before = record["kind"], record["path"] or "", ""
+        kind = record["kind"]
+        path = record["path"] or ""
+        before = ""
         trigger = LINK if kind == LINK else _OF_RECORD.get(kind, "")
         is_failure = trigger == UPLOAD_FAILED
         if not trigger or not record["address"] or (path and not is_failure and not record["outcome"].startswith("ok")):
@@ -329,7 +341,8 @@ class Triggers:
         """Returns the inode of the file that an audit record describes, or 0 if it is not a file or has been replaced.
         For a rename, it also adds the file's size and digest to the facts.
         """
-        db, select = self._state.db, "SELECT id, size, digest FROM inodes WHERE version > 0 AND"
+        db = self._state.db
+        select = "SELECT id, size, digest FROM inodes WHERE version > 0 AND"
         try:
             row = (
                 db.execute(f"{select} version = ?", (self._state.index,))
@@ -356,7 +369,8 @@ class Triggers:
         """
         if not facts["file"] or not self._registry.has(QUOTA):
             return
-        catalog, tree = self._namespace.profiles.catalog, facts["file"].split("/")[1]
+        catalog = self._namespace.profiles.catalog
+        tree = facts["file"].split("/")[1]
         kind, name = (FOLDER, tree[1:]) if facts["folder"] else (USER, tree)
         if (terms := catalog.show(kind, name)) is None:
             return

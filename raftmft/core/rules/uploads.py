@@ -22,7 +22,9 @@ from raftmft.core.rules.registry import Facts, Rule, RuleRegistry, sent_names_of
 from raftmft.core.rules.selection import SCOPED, is_scoped
 from raftmft.core.state import Refuse, State
 
-UPLOAD, RENAME, LINK = "upload", "rename", "link"
+UPLOAD = "upload"
+RENAME = "rename"
+LINK = "link"
 ENTERED_MS = "entered_ms"
 """The fact that says when a client moved or linked the file into a scoped rule's selection, for its tombstone."""
 PROVISIONAL_MS = 5000
@@ -41,8 +43,11 @@ class UploadEvents:
     """Creates the events for uploads and renames."""
 
     def __init__(self, state: State, namespace: Namespace, registry: RuleRegistry, events: Events) -> None:
-        self._state, self._namespace, self._fresh = state, namespace, namespace.fresh
-        self._registry, self._events = registry, events
+        self._state = state
+        self._namespace = namespace
+        self._fresh = namespace.fresh
+        self._registry = registry
+        self._events = events
 
     def unmet(self, rule: Rule, facts: Facts) -> str:
         """Like `RuleRegistry.unmet`, but a temporary name matches only a rule that explicitly selects temporary names,
@@ -105,9 +110,12 @@ class UploadEvents:
             resolved = self._namespace.find(facts["user"], tuple(bytes_of(facts["path"]).split(b"/")[1:]), follow=False)
         except Refuse:
             return
-        before, file, notified = self._before(facts), 0, set[str]()
+        before = self._before(facts)
+        file = 0
+        notified = set[str]()
         if resolved.kind == FILE and (content := self._namespace.content(resolved.inode)) is not None:
-            file, facts = resolved.inode, {**facts, "size": content[1].size, "digest": content[2]}
+            file = resolved.inode
+            facts = {**facts, "size": content[1].size, "digest": content[2]}
             notified = self._file_renamed(facts, before, file)
         elif resolved.kind == DIRECTORY:
             notified = self._directory_moved(facts, resolved.inode)
@@ -181,7 +189,8 @@ class UploadEvents:
         """Creates upload events for the files in a moved directory, in the order in which they were published. Returns
         the rules that got events.
         """
-        notified, source = set[str](), self._before(facts)
+        notified = set[str]()
+        source = self._before(facts)
         rules = self._registry.reaching(UPLOAD, facts, source)
         files = self.moved_files(facts, source, directory) if rules else []
         for rule in rules:
@@ -200,7 +209,8 @@ class UploadEvents:
 
         From feature level 14, a file that is still open is omitted, and arrives at its CLOSE.
         """
-        files, follows = [], self._namespace.profiles.catalog.level >= RELEASE_0_5
+        files = []
+        follows = self._namespace.profiles.catalog.level >= RELEASE_0_5
         for _, file, below, size, digest in sorted(self._files_below(directory)):
             own = {"name": below.rpartition("/")[2], "size": size, "digest": digest}
             own = with_sent_names(own, self._namespace.sent_names.of_location(facts["file"] + below))

@@ -30,7 +30,10 @@ class Waits:
     """Begins and ends the waits. `on_timeout` gets the token and the error, and `report` ends the step."""
 
     def __init__(self, state: State, registry: RuleRegistry, events: Events, attempts: Attempts) -> None:
-        self._state, self._registry, self._events, self._attempts = state, registry, events, attempts
+        self._state = state
+        self._registry = registry
+        self._events = events
+        self._attempts = attempts
         self.on_timeout: Callable[[int, str], None] = lambda token, error: None
         self.report: Callable[[EventAttempt], object] = attempts.apply
         self.handlers: Handlers = {EventsTimeOut: self._time_out}
@@ -75,7 +78,8 @@ class Waits:
 
     def complete(self, event: Event, answer: str) -> None:
         """Lets the event go on. If it had failed, its unfinished failure actions are cancelled as by a retry."""
-        wait, turn = event.wait, event.turn
+        wait = event.wait
+        turn = event.turn
         if event.state == FAILED:
             self._events.before_retry(event, EventRetry((event.id,)))
             self._events.end_turn(event, WAITING, step=event.step, attempts=0)

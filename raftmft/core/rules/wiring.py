@@ -23,7 +23,8 @@ class RulesDomain:
 
     def __init__(self, context: Context, fs: FsDomain, members: MembersDomain) -> None:
         state, settings, options, audit = context
-        self._context, self._namespace = context, fs.namespace
+        self._context = context
+        self._namespace = fs.namespace
         self.registry = RuleRegistry(state, settings, fs.namespace.profiles, audit)
         self.events = Events(state, settings, options, members.registry, self.registry, audit)
         self.attempts = Attempts(settings, self.registry, self.events, audit)

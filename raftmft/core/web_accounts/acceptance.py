@@ -26,7 +26,9 @@ from raftmft.core.web_accounts.password_tokens import CHANGED_MEANWHILE, Passwor
 from raftmft.core.wiring import Context
 from raftmft.text.display import clipped
 
-KEY, PASSWORD, KEEP = "key", "password", "keep"
+KEY = "key"
+PASSWORD = "password"
+KEEP = "keep"
 """The choices of an invited user. KEEP only adds the second factor to the existing credentials."""
 _NOT_OFFERED = {
     KEY: "this account cannot use an SSH key; choose a password",
@@ -39,8 +41,12 @@ class Acceptance:
     """Applies InvitationAccept."""
 
     def __init__(self, context: Context, profiles: Profiles, identity: IdentityDomain, tokens: PasswordTokens) -> None:
-        self._state, self._audit = context.state, context.audit
-        self._profiles, self._users, self._totp, self._tokens = profiles, identity.users, identity.totp, tokens
+        self._state = context.state
+        self._audit = context.audit
+        self._profiles = profiles
+        self._users = identity.users
+        self._totp = identity.totp
+        self._tokens = tokens
         self.handlers: Handlers = {InvitationAccept: self._accept}
 
     def choices(self, user: UserRow) -> list[str]:

@@ -39,8 +39,10 @@ class Enrollment:
     """Applies UserEnroll, and signs out the users to whom a requirement begins to apply."""
 
     def __init__(self, context: Context, identity: IdentityDomain, sign_ins: UserSignIns) -> None:
-        self._state, self._sign_ins = context.state, sign_ins
-        self._totp, self._sessions = identity.totp, identity.sessions
+        self._state = context.state
+        self._sign_ins = sign_ins
+        self._totp = identity.totp
+        self._sessions = identity.sessions
         self.handlers: Handlers = {UserEnroll: self._enroll}
         identity.config_changes.sign_out_unenrolled = self._sign_out_unenrolled
         context.options.observers[TOTP_KEY] = lambda: {"sessions": self._sign_out_unenrolled(OPTION, TOTP_KEY)}

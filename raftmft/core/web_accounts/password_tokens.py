@@ -38,10 +38,15 @@ from raftmft.core.web_accounts import commands as c
 from raftmft.core.wiring import Context
 from raftmft.text.display import clipped
 
-INVITATION, RESET, PASSWORD_CHANGED = "invitation", "reset", "password-changed"
+INVITATION = "invitation"
+RESET = "reset"
+PASSWORD_CHANGED = "password-changed"
 """The names of the mail templates. The first two are also the kinds of tokens, and pages of the web client."""
-INVITATION_MS, MAX_INVITATION_MS, RESET_MS = 7 * 24 * HOUR_MS, 30 * 24 * HOUR_MS, HOUR_MS
-RESETS_OF_USER, RESETS_TO_ADDRESS = 3, 6
+INVITATION_MS = 7 * 24 * HOUR_MS
+MAX_INVITATION_MS = 30 * 24 * HOUR_MS
+RESET_MS = HOUR_MS
+RESETS_OF_USER = 3
+RESETS_TO_ADDRESS = 6
 """The limits for one hour. Several users can share an address."""
 EXPIRE_AT_ONCE = 500
 NOT_VALID = "this link is no longer valid: it has expired, has been used, or has been replaced"
@@ -76,8 +81,11 @@ class PasswordTokens:
         self, context: Context, profiles: Profiles, identity: IdentityDomain, mail: MailDomain, sign_in: Handler
     ) -> None:
         self._state, self._settings, self._options, self._audit = context
-        self._profiles, self._identity, self._sign_in = profiles, identity, sign_in
-        self._outbox, self._limits = mail.outbox, mail.limits
+        self._profiles = profiles
+        self._identity = identity
+        self._sign_in = sign_in
+        self._outbox = mail.outbox
+        self._limits = mail.limits
         guarded = identity.managers.guarded
         self.handlers: Handlers = {
             c.UserInvite: guarded(self._invite),
@@ -136,7 +144,8 @@ class PasswordTokens:
 
     def account_problem(self, user: UserRow, now_ms: int, kind: str = RESET) -> str:
         """Returns why the user could not log in with a password that this kind of token has set, or ""."""
-        name, terms = user.name, self._profiles.of(user.name).own
+        name = user.name
+        terms = self._profiles.of(user.name).own
         if terms.get("directory"):
             return f"the password of {name} is managed in the LDAP directory {terms['directory']}; set it there"
         if not user.enabled:
@@ -191,7 +200,8 @@ class PasswordTokens:
         return value | {"delay_ms": value["expires_ms"] - command.ttl_ms - self._state.stamp_ms}
 
     def _invite(self, command: c.UserInvite) -> dict[str, Any]:
-        user, now_ms = self._user(command.name), self._state.stamp_ms
+        user = self._user(command.name)
+        now_ms = self._state.stamp_ms
         if problem := self.account_problem(user, now_ms, INVITATION):
             raise Refuse(Code.CONFLICT, problem)
         check_ttl(command.ttl_ms)
@@ -239,7 +249,8 @@ class PasswordTokens:
         return {}
 
     def _request_reset(self, command: c.PasswordResetRequest) -> dict[str, Any]:
-        user, now_ms = self._user(command.name), self._state.stamp_ms
+        user = self._user(command.name)
+        now_ms = self._state.stamp_ms
         if problem := self.reset_problem(user, now_ms):
             raise Refuse(Code.PERMISSION, problem)
         self._check_client(user, command.address)

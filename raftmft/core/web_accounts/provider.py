@@ -36,7 +36,9 @@ class UserProvider:
     """The users' identity provider and their bindings. Neither exists below feature level 11."""
 
     def __init__(self, state: State, settings: Settings, audit: AuditWriter) -> None:
-        self._state, self._settings, self._audit = state, settings, audit
+        self._state = state
+        self._settings = settings
+        self._audit = audit
 
     def get(self) -> Provider | None:
         """Returns the provider, or None. Its `claim` contains the user's name, and it has no `grants`."""
@@ -87,7 +89,8 @@ class UserProvider:
     # --- for the handlers in sign_ins.py -------------------------------------------------------------------------
     def set(self, command: UserProviderSet) -> None:
         """Replaces or removes the provider. The bindings remain."""
-        db, what = self._state.db, "remove"
+        db = self._state.db
+        what = "remove"
         db.execute("DELETE FROM user_provider")
         if command.issuer:
             db.execute(

@@ -49,7 +49,10 @@ class SelfService:
 
     def __init__(self, context: Context, profiles: Profiles, users: Users, totp: Totp, sign_ins: UserSignIns) -> None:
         self._state, self._settings, self._options, self._audit = context
-        self._profiles, self._users, self._totp, self._sign_ins = profiles, users, totp, sign_ins
+        self._profiles = profiles
+        self._users = users
+        self._totp = totp
+        self._sign_ins = sign_ins
         self.handlers: Handlers = {
             c.UserConfirm: self._confirm,
             c.OwnPasswordSet: self._set_password,
@@ -79,7 +82,8 @@ class SelfService:
     def owner(self, session: int) -> Owner:
         """Returns who may see the account in this session. Raises Refuse for a session of an API key or a link."""
         who = session_of(self._state, session)
-        user, sign_in = self._users.get(who.user), self._sign_ins.of_session(session)
+        user = self._users.get(who.user)
+        sign_in = self._sign_ins.of_session(session)
         assert user is not None
         if not who.enabled:
             raise Refuse(Code.DISABLED, "the user is disabled")
@@ -131,7 +135,8 @@ class SelfService:
         return {"sessions": ended}
 
     def _add_key(self, command: c.OwnKeyAdd) -> dict[str, Any]:
-        user, db = self._key_owner(command.session), self._state.db
+        user = self._key_owner(command.session)
+        db = self._state.db
         line, fingerprint, chosen = parse_key_line(command.key)
         if any(key.fingerprint == fingerprint for key in self._users.keys(user.name)):
             raise Refuse(Code.EXISTS, f"you have this key already ({fingerprint})")
@@ -157,7 +162,8 @@ class SelfService:
         )
 
     def _remove_key(self, command: c.OwnKeyRemove) -> dict[str, Any]:
-        user, db = self._key_owner(command.session), self._state.db
+        user = self._key_owner(command.session)
+        db = self._state.db
         key = next((key for key in self._users.keys(user.name) if key.fingerprint == command.fingerprint), None)
         if key is None:
             raise Refuse(Code.NOT_FOUND, "you have no key with this fingerprint")
@@ -202,7 +208,9 @@ class SelfService:
     # --- for other handlers --------------------------------------------------------------------------------------
     def remember_restrictions(self, uid: int, key: KeyRow) -> bool:
         """Keeps what an administrator has imposed on a key that is being removed, and returns whether there is any."""
-        db, which, restrictions = self._state.db, (uid, key.fingerprint), (",".join(key.sources), key.expires_ms)
+        db = self._state.db
+        which = (uid, key.fingerprint)
+        restrictions = (",".join(key.sources), key.expires_ms)
         chosen = db.execute(
             "SELECT sources, expires_ms FROM own_keys WHERE uid = ? AND fingerprint = ? AND NOT is_imposed", which
         ).fetchone()
@@ -225,7 +233,8 @@ class SelfService:
         """Wraps the handler of an administrator's UserTotp: it overrides the user's choice, and signs the user out."""
 
         def handler(command: UserTotp) -> dict[str, Any]:
-            value, user = set_totp(command), self._users.get(command.name)
+            value = set_totp(command)
+            user = self._users.get(command.name)
             if user is None or self._settings.level < WEB_ACCESS:
                 return value
             self._state.db.execute("DELETE FROM own_totp WHERE uid = ?", (user.uid,))

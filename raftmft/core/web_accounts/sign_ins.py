@@ -62,7 +62,9 @@ class UserSignIns:
 
     def __init__(self, context: Context, users: Users, sessions: Sessions, totp: Totp) -> None:
         self._state, self._settings, self._options, self._audit = context
-        self._users, self._sessions, self._totp = users, sessions, totp
+        self._users = users
+        self._sessions = sessions
+        self._totp = totp
         self.provider = UserProvider(self._state, self._settings, self._audit)
         self.handlers: Handlers = {
             c.UserSignIn: self._sign_in,
@@ -146,7 +148,8 @@ class UserSignIns:
         return {"id": self._state.index, "sessions": ended}
 
     def _sign_out(self, command: c.UserSignOut) -> dict[str, Any]:
-        rows, reason = self._rows("ticket = ?", command.ticket), clipped(command.reason)
+        rows = self._rows("ticket = ?", command.ticket)
+        reason = clipped(command.reason)
         for row in rows:
             self._audit.record("admin", user=row.user, target="web sign-out", outcome=reason or "ok")
         return {"sessions": self._end(rows, reason or "signed out")}

@@ -18,7 +18,8 @@ from raftmft.node.config.common.spelling import new_name
 from raftmft.node.config.plan import Phase, Plan, about, differences, filled
 from raftmft.text.display import clipped, counted
 
-BAN, USER_CA = "ban", "user-ca"
+BAN = "ban"
+USER_CA = "user-ca"
 
 
 def plan_all(plan: Plan) -> None:
@@ -67,7 +68,8 @@ def _plan_authorities(plan: Plan) -> None:
 
 def _plan_authority(plan: Plan, name: str, fields: Fields) -> None:
     """Only pruning lifts a revocation, so that applying an older file cannot make a stolen certificate valid again."""
-    present, fingerprint = plan.stored.user_cas.get(name), parse_key(fields["key"])[1]
+    present = plan.stored.user_cas.get(name)
+    fingerprint = parse_key(fields["key"])[1]
     words = []
     if present is None or present.fingerprint != fingerprint:
         if present is not None:
@@ -95,7 +97,8 @@ def _plan_provider(plan: Plan, given: Fields) -> None:
     if not given or plan.skips("oidc", "provider", present is not None):
         return
     wanted = model.ProviderInFile.complete(filled(given))
-    reference, before = wanted.pop("client_secret"), provider_fields(present) if present else {}
+    reference = wanted.pop("client_secret")
+    before = provider_fields(present) if present else {}
     is_same_client = all(before.get(field) == wanted[field] for field in ("issuer", "client_id"))
     stored = present.sealed_secret if present is not None and is_same_client else b""
     if (sealed := plan.sealed(model.CLIENT_SECRET, reference, stored, is_new=present is None)) is None:
@@ -135,7 +138,8 @@ def _plan_user_provider(plan: Plan, given: Fields) -> None:
     if plan.stored.level < WEB_ACCESS:
         raise ValueError(not_yet(WEB_ACCESS, plan.stored.level))
     wanted = model.UserProviderInFile.complete(filled(given))
-    reference, before = wanted.pop("client_secret"), user_provider_fields(present) if present else {}
+    reference = wanted.pop("client_secret")
+    before = user_provider_fields(present) if present else {}
     is_same_client = all(before.get(field) == wanted[field] for field in ("issuer", "client_id"))
     stored = present.sealed_secret if present is not None and is_same_client else b""
     if (sealed := plan.sealed(model.USER_CLIENT_SECRET, reference, stored, is_new=present is None)) is None:

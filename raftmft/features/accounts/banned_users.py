@@ -30,7 +30,8 @@ def attention(machine: Machine, now_ms: int) -> Iterator[Entry]:
 
 def _described(machine: Machine, network: str, left_ms: int) -> str:
     """Unknown names are not shown, because people type passwords into that field."""
-    users, failed = machine.brute_force.known.users(network), machine.brute_force.known.failed(network)
+    users = machine.brute_force.known.users(network)
+    failed = machine.brute_force.known.failed(network)
     accounts = [name for name in failed if machine.users.get(name) is not None]
     links = [name.removeprefix(LINK_SOURCE) for name in failed if re.fullmatch(f"{LINK_SOURCE}[0-9]+", name)]
     causes = [named(noun, names) for noun, names in (("account", accounts), ("link", links)) if names]

@@ -61,7 +61,8 @@ def change(view: StateView, group: str, fields: Fields) -> Impact:
     if group:
         view.catalog.require(GROUP, group)
     before = DEFAULTS[GROUP] | view.catalog.terms(GROUP, group) if group else _of_cluster(view)
-    after, impact = before | fields, Impact()
+    after = before | fields
+    impact = Impact()
     if after[TRASH] != before[TRASH]:
         _add_trash(view, impact, group, before[TRASH], after[TRASH])
     if group:
@@ -73,7 +74,9 @@ def change(view: StateView, group: str, fields: Fields) -> Impact:
 
 def limit_change(view: StateView, limit_bytes: int) -> Impact:
     """Previews a new size limit for the default trash."""
-    impact, sizes, paths = Impact(), [], []
+    impact = Impact()
+    sizes = []
+    paths = []
     for tree, path, clock_ms in view.rows(
         "SELECT tree, path, clock_ms FROM policies, retention WHERE default_trash_s AND NOT (trash_s OR "
         "max_kept_bytes OR holds) AND ?1 AND kept_bytes > ?1",

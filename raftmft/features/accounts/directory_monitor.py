@@ -18,7 +18,8 @@ from raftmft.node.auth.directory.accounts import Directories
 from raftmft.node.auth.directory.servers import Health
 from raftmft.node.runtime.tasks import note_run
 
-CHECK_EVERY_S, PAUSE_S = 10.0, 1.0
+CHECK_EVERY_S = 10.0
+PAUSE_S = 1.0
 REFUSED_CHECK_EVERY_S = 1800.0
 """The interval while a server refuses the bind password. Frequent attempts would get the account locked."""
 
@@ -27,7 +28,9 @@ class DirectoryMonitor:
     """Connects `Directories` to `Outages`. `run` must be running."""
 
     def __init__(self, directories: Directories, outages: Outages, is_paused: Callable[[], bool]) -> None:
-        self._directories, self._outages, self._is_paused = directories, outages, is_paused
+        self._directories = directories
+        self._outages = outages
+        self._is_paused = is_paused
         self._failing: dict[str, float] = {}  # the time of the next check, by name
         self._wake = trio.Event()
         directories.on_result = self._note

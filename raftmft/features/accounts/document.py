@@ -85,7 +85,8 @@ def _plan_directory(plan: Plan, name: str, given: Fields) -> None:
     before = DEFAULTS[DIRECTORY] | (present or {})
     fields = wanted.copy() if present is None else _changed(before, wanted)
     words = differences(before, wanted, is_new=present is None)
-    password, sealed = plan.secret(reference), before.get(SEALED, "")
+    password = plan.secret(reference)
+    sealed = before.get(SEALED, "")
     if not wanted["bind_dn"]:
         if reference is not None:
             raise ValueError("a bind password needs bind_dn; give the account that it belongs to")
@@ -135,7 +136,8 @@ def _plan_user(guarded_homes: Container[str], plan: Plan, name: str, given: Fiel
             f"{shlex.quote(name)}, and apply again"
         )
 
-    fields, words = _changed(before, wanted), differences(before, wanted, is_new=present is None)
+    fields = _changed(before, wanted)
+    words = differences(before, wanted, is_new=present is None)
     if fields.get("enabled") and "enabled" not in given and stored_seed != MISSING_SEED:
         plan.lose(f"change user {name}", ["this enables a disabled user; to keep it disabled, add enabled: false"])
     if "keys" in fields and "keys" not in given:
@@ -224,7 +226,8 @@ def _check_named(plan: Plan, fields: Fields) -> None:
 
 
 def _plan_removal(plan: Plan, kind: str, name: str) -> None:
-    view, catalog = plan.stored.view, plan.stored.catalog
+    view = plan.stored.view
+    catalog = plan.stored.catalog
     if kind in (USER, FOLDER) and (files := catalog.stored(kind, name)[0]):
         raise ValueError(not_empty(kind, name, files))
     plan.add(Phase.REMOVED_TENANTS, Change("remove", kind, name, {}))

@@ -62,7 +62,8 @@ async def find_of_users(search: ExpirySearch, user: str = "") -> None:
 def _of_users(view: StateView, search: ExpirySearch, user: str) -> Iterator[Expiry]:
     def rows(query: str, level: int, *values: object) -> list[Any]:
         if user:
-            query, values = f"{query} AND u.name = ?", (*values, user)
+            query = f"{query} AND u.name = ?"
+            values = (*values, user)
         return view.rows(f"{query} AND enabled", *values, level=level)
 
     for name, until in rows(_ACCOUNTS, SHARING):
@@ -84,7 +85,8 @@ def _of_users(view: StateView, search: ExpirySearch, user: str) -> Iterator[Expi
     for name, ids in rows(_CERTIFICATES, RELEASE_0_5):
         ends = dict(map(parts_of_id, ids.split(",")))
         for fingerprint, until in ends.items():
-            fix, command = "Accept its renewal.", f"{command_for('ftp client-cert accept', name)} FILE"
+            fix = "Accept its renewal."
+            command = f"{command_for('ftp client-cert accept', name)} FILE"
             if until < max(ends.values()):
                 fix = "Remove it once the user has moved to the newer certificate."
                 command = f"{command_for('ftp client-cert remove', name)} {fingerprint}"

@@ -81,7 +81,8 @@ def secrets_of_tenants(export: Export) -> Iterator[str]:
 
 def secrets_of_providers(export: Export) -> Iterator[str]:
     """Yields a line for each client secret, which the export lacks."""
-    stored, keyring = export.stored, export.keyring
+    stored = export.stored
+    keyring = export.keyring
     if stored.provider is not None and _has_client_secret(stored.provider, keyring):
         yield f"the client secret of the OpenID Connect provider: for another cluster, provide {SECRETS}/oidc"
     if stored.user_provider is not None and _has_client_secret(stored.user_provider, keyring, model.USER_CLIENT_SECRET):

@@ -106,8 +106,11 @@ class AccountsFeature(Feature):
 
     def operations(self) -> list[Operation]:
         node = self._node
-        state, epoch, kinds = node.state, node.epoch, node.features.kinds
-        sheet, invitations = _sheets(node), InvitationsApi(self._machine, epoch, node.vault, node.me, node.ports.urls)
+        state = node.state
+        epoch = node.epoch
+        kinds = node.features.kinds
+        sheet = _sheets(node)
+        invitations = InvitationsApi(self._machine, epoch, node.vault, node.me, node.ports.urls)
         return [
             *UsersApi(state, epoch, kinds, lambda: bool(node.ports.urls())).operations(),
             *sheet.operations(),
@@ -177,7 +180,10 @@ class SignInFeature(Feature):
 
     def __init__(self, node: Node) -> None:
         super().__init__(node)
-        state, epoch, logins, https = node.state, node.epoch, node.logins, node.https_services
+        state = node.state
+        epoch = node.epoch
+        logins = node.logins
+        https = node.https_services
         self._sign_ins = sign_ins = SignIns(state, epoch, logins)
         https.logins.verifiers[SIGN_IN] = sign_ins.verify
         https.handlers += [
@@ -205,7 +211,8 @@ class SignInFeature(Feature):
         yield from short_passwords.attention(self._machine)
 
     def operations(self) -> list[Operation]:
-        state, epoch = self._node.state, self._node.epoch
+        state = self._node.state
+        epoch = self._node.epoch
         return [
             *UserOidcApi(state, epoch, self._node.vault).operations(),
             *UserCasApi(state, epoch).operations(),

@@ -52,7 +52,8 @@ async def warnings_for(machine: Machine, *, users: Collection[str] = (), group: 
     has_provider = machine.user_sign_ins.provider.get() is not None
 
     def read(view: StateView) -> list[str]:
-        names, lookup = view.catalog.members(group) if group else set(users), cache(view.catalog.show)
+        names = view.catalog.members(group) if group else set(users)
+        lookup = cache(view.catalog.show)
         default = view.context.options.get(PROTOCOLS_KEY)
         return [
             *of_logins(filter(view.totp.is_outstanding, names), lookup, default, has_provider, view.level),
@@ -76,10 +77,12 @@ def warn_in_plan(plan: Plan) -> None:
     """Warns about the logins and links that work before a plan, and not after it."""
     if plan.stored.level < RELEASE_0_4:
         return
-    catalog, context = plan.stored.catalog, plan.stored.view.context
+    catalog = plan.stored.catalog
+    context = plan.stored.view.context
     changed: dict[tuple[str, str], Fields] = {}
     seeds: dict[str, bytes] = {}
-    default, has_provider = context.options.get(PROTOCOLS_KEY), plan.stored.user_provider is not None
+    default = context.options.get(PROTOCOLS_KEY)
+    has_provider = plan.stored.user_provider is not None
     was_default = is_default = context.options.requires_totp()
     candidates: set[str] = set()
     for step in plan.steps:

@@ -286,7 +286,8 @@ def _add_protocol_changes(view: StateView, impact: Impact, group: str, users: li
             view.catalog.terms(USER, user).get("protocols"),
             *(of_group[name] for name in view.catalog.groups_of(user) if name != group),
         ]
-        before, after = allowed([*remaining, of_group[group]]), allowed(remaining)
+        before = allowed([*remaining, of_group[group]])
+        after = allowed(remaining)
         for protocol in before ^ after:
             if protocol != AS2 or as2_profiles.partners_of(user):
                 (losing if protocol in before else gaining)[protocol].append(user)

@@ -16,7 +16,8 @@ from raftmft.node.config.common.model import Resource
 from raftmft.node.keys.publickeys import read_public_key
 from raftmft.text.addresses import is_private_way, is_web_address, network_text
 
-CLIENT_SECRET, USER_CLIENT_SECRET = "oidc client secret", "user oidc client secret"
+CLIENT_SECRET = "oidc client secret"
+USER_CLIENT_SECRET = "user oidc client secret"
 """The names under which the secrets of the administrators' and the users' provider are sealed."""
 MAX_KEY_CHARS = 1 << 14
 

@@ -70,8 +70,11 @@ def after_revocation(machine: Machine, command: UserRevoke, had_keys: bool) -> d
 
 def revocation_impact(machine: Machine, user: UserRow, *, sets_password: bool, removes_password: bool) -> Impact:
     """Previews `raftmft user revoke`."""
-    name, level, impact = user.name, machine.settings.level, Impact()
-    access, keys = machine.access.of(name, now_ms()), machine.users.keys(name)
+    name = user.name
+    level = machine.settings.level
+    impact = Impact()
+    access = machine.access.of(name, now_ms())
+    keys = machine.users.keys(name)
     if level < UserRevoke.feature_level:
         impact.refusal = levels.not_yet(UserRevoke.feature_level, level)
     elif sets_password and access.directory:

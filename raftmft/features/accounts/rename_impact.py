@@ -103,7 +103,9 @@ def _add_address(view: StateView, plan: RenamePlan, email: str, impact: Impact) 
 
 
 def _login_warnings(view: StateView, plan: RenamePlan, email: str | None) -> Iterator[str]:
-    old, new, catalog = plan.old, plan.new, view.catalog
+    old = plan.old
+    new = plan.new
+    catalog = view.catalog
     terms = catalog.terms(USER, old)
     if directory := terms.get("directory"):
         yield (
@@ -126,7 +128,8 @@ def _login_warnings(view: StateView, plan: RenamePlan, email: str | None) -> Ite
 
 
 def _add_rules(view: StateView, plan: RenamePlan, impact: Impact) -> None:
-    groups, translation = set(view.catalog.groups_of(plan.old)), plan.translation
+    groups = set(view.catalog.groups_of(plan.old))
+    translation = plan.translation
     reverse = Translation(plan.new, plan.old, {one.target: one.name.decode() for one in plan.directories})
     templated = []
     for name, _, _, before in RuleStore(view.catalog).containing(""):
@@ -169,7 +172,8 @@ def _coverage(translation: Translation, before: Json, after: Json) -> Iterator[t
     """Yields how much of each renamed directory a rule or expectation selects, before and after the rename."""
 
     def selected(spec: Json, location: str) -> int:
-        selection, directory = selection_of(spec), Directory(location, "", None)
+        selection = selection_of(spec)
+        directory = Directory(location, "", None)
         if not selection.reaches(directory):
             return _NONE
         return _SOME if selection.reaches(directory, directory) else _ALL

@@ -24,7 +24,9 @@ class Account:
     """The account of one attempt. All methods raise RaftmftError."""
 
     def __init__(self, state: JobState, send: Send, directory: Directory) -> None:
-        self._state, self._send, self._directory = state, send, directory
+        self._state = state
+        self._send = send
+        self._directory = directory
         self._spec = state.read().spec
         self._contact = [f"mailto:{self._spec['contact']}"] if self._spec["contact"] else []
         self._has_registered = False
@@ -79,7 +81,8 @@ class Account:
         await self._save(client, acme.sealed_account_key)
 
     async def _register_next(self) -> Client:
-        state, acme = self._state, self._state.read()
+        state = self._state
+        acme = self._state.read()
         # Without a binding, one key serves all CAs, so that a return to a CA finds the account there.
         keeps_key = not acme.is_account_requested and not (acme.account_url and self._spec["eab_kid"])
         sealed = acme.sealed_next_key or (acme.sealed_account_key if keeps_key else "")
@@ -98,7 +101,8 @@ class Account:
         return client
 
     async def _register(self, client: Client, *, may_exist: bool) -> None:
-        spec, eab_key = self._spec, self._state.open(EAB_KEY, self._state.read().sealed_eab_key)
+        spec = self._spec
+        eab_key = self._state.open(EAB_KEY, self._state.read().sealed_eab_key)
         try:
             if spec["eab_kid"] and not eab_key:
                 raise AcmeError(

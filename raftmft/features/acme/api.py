@@ -66,7 +66,8 @@ class AcmeApi(Previews):
 
     def __init__(self, node: Node, service: AcmeService) -> None:
         super().__init__(node.state, node.epoch)
-        self._node, self._service = node, service
+        self._node = node
+        self._service = service
 
     def operations(self) -> list[Operation]:
         """Returns the operations."""
@@ -101,8 +102,10 @@ class AcmeApi(Previews):
 
     async def _show(self, _: Call) -> Any:
         own = await self._service.members_with_own_certificate() if (await self._read()).spec else []
-        acme, now_ms = self._service.state(), self._node.driver.cluster_time_ms()
-        health, certificate = health_of(acme, self._machine.settings.is_paused, now_ms), acme.certificate
+        acme = self._service.state()
+        now_ms = self._node.driver.cluster_time_ms()
+        health = health_of(acme, self._machine.settings.is_paused, now_ms)
+        certificate = acme.certificate
         warning = own and (
             f"the setting https_certificate takes precedence on {named('member', own)}; to use the ACME "
             "certificate there, remove it and restart the node"
@@ -159,7 +162,8 @@ class AcmeApi(Previews):
         return acme.has_account and not acme.needs_other_account and not is_lost
 
     async def _renew(self, call: Call) -> Any:
-        is_new, is_kept = call.body.get("new_account", False), call.body.get("keep_account", False)
+        is_new = call.body.get("new_account", False)
+        is_kept = call.body.get("keep_account", False)
         if is_new and is_kept:
             raise BadRequest("give either --new-account or --keep-account")
         await self._epoch.value(AcmeKeepAccount(call.actor) if is_kept else AcmeRenew(is_new, call.actor))

@@ -54,8 +54,11 @@ class OrderAttempt:
     """Implements node/runtime/jobs.py's Attempt."""
 
     def __init__(self, node: Node, assignment: Assignment, progress: Progress) -> None:
-        self._node, self._progress, self._state = node, progress, JobState(node, assignment)
-        self._job, self._attempt = assignment.job, assignment.attempt
+        self._node = node
+        self._progress = progress
+        self._state = JobState(node, assignment)
+        self._job = assignment.job
+        self._attempt = assignment.attempt
         self._spec = self._state.read().spec
         self._egress = Egress(node, self._spec)
         self._result: Command | None = None
@@ -136,7 +139,8 @@ class OrderAttempt:
         )
 
     async def _read_directory(self) -> Directory:
-        spec, directory = self._spec, await read_directory(self._egress.send, self._spec["directory"])
+        spec = self._spec
+        directory = await read_directory(self._egress.send, self._spec["directory"])
         if directory.meta.termsOfService and not spec["agree_terms"]:
             raise AcmeError(
                 f"the CA requires that you agree to {clipped(directory.meta.termsOfService)}",
@@ -167,13 +171,15 @@ class OrderAttempt:
         key = await trio.to_thread.run_sync(certificates.new_key, self._spec["key_type"])
         sealed_key = await self._node.vault.seal(CERTIFICATE_KEY, key)
         answer = await self._request_order(client)
-        url, order = location_of(answer), parsed(Order, answer)
+        url = location_of(answer)
+        order = parsed(Order, answer)
         await self._state.save(order_url=url, sealed_key=sealed_key)
         return url, order, key
 
     async def _request_order(self, client: Client) -> http.Answer:
         """Names the certificate that the order replaces, which exempts a timely renewal from the CA's rate limits."""
-        spec, old = self._spec, self._state.read().certificate
+        spec = self._spec
+        old = self._state.read().certificate
         fields: dict[str, Any] = {"identifiers": [{"type": "dns", "value": name} for name in spec["names"]]}
         if "profile" in spec:
             fields["profile"] = spec["profile"]

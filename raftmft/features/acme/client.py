@@ -20,10 +20,13 @@ from raftmft.node.egress.http import Answer
 from raftmft.text.display import clipped
 
 MAX_BAD_NONCES = 10
-FIRST_POLL_S, SLOWEST_POLL_S, POLL_LIMIT_S = 0.25, 30.0, 600.0
+FIRST_POLL_S = 0.25
+SLOWEST_POLL_S = 30.0
+POLL_LIMIT_S = 600.0
 MAX_POLL_DELAY_S = 3600.0
 """A longer Retry-After is not an estimate of the work in progress, and is ignored: ZeroSSL asks for a day."""
-MAX_BUSY_RETRIES, MAX_BUSY_DELAY_S = 3, 30.0
+MAX_BUSY_RETRIES = 3
+MAX_BUSY_DELAY_S = 30.0
 """A request that the CA has refused with such a short Retry-After is repeated without failing the order."""
 CHECK_DIRECTORY = "check that --directory is the URL of the CA's ACME directory"
 _ADVICE = {
@@ -57,8 +60,11 @@ class AcmeError(RaftmftError):
         problem: str = "",
     ) -> None:
         super().__init__(text)
-        self.advice, self.kind, self.retry_after_s = advice, kind, retry_after_s
-        self.status, self.problem = status, problem
+        self.advice = advice
+        self.kind = kind
+        self.retry_after_s = retry_after_s
+        self.status = status
+        self.problem = problem
 
     @property
     def line(self) -> str:
@@ -200,13 +206,17 @@ class Client:
     """The requests of one account, whose key is in PEM format. All methods raise AcmeError."""
 
     def __init__(self, send: Send, directory: Directory, key: bytes, account_url: str = "") -> None:
-        self._send, self.directory, self._key = send, directory, ECKey.import_key(key)
-        self._nonce, self.account_url = "", account_url
+        self._send = send
+        self.directory = directory
+        self._key = ECKey.import_key(key)
+        self._nonce = ""
+        self.account_url = account_url
         self._next_poll: dict[str, float] = {}
 
     async def register(self, contact: list[str], agrees: bool, eab_kid: str, eab_key: bytes) -> bool:
         """Registers the key, with a binding if there is an `eab_kid`. Returns False if the CA already knew the key."""
-        url, fields = self.directory.newAccount, dict[str, Any](termsOfServiceAgreed=agrees, contact=contact)
+        url = self.directory.newAccount
+        fields = dict[str, Any](termsOfServiceAgreed=agrees, contact=contact)
         if eab_kid:
             fields["externalAccountBinding"] = _signed(
                 {"alg": "HS256", "kid": eab_kid, "url": url},
@@ -252,7 +262,9 @@ class Client:
 
     async def get(self, model: type[ResourceT], url: str, *, wait_while: Container[str] = ()) -> ResourceT:
         """Reads a resource, and polls while it has such a status."""
-        name, pause_s, deadline = model.__name__.lower(), FIRST_POLL_S, trio.current_time() + POLL_LIMIT_S
+        name = model.__name__.lower()
+        pause_s = FIRST_POLL_S
+        deadline = trio.current_time() + POLL_LIMIT_S
         while True:
             await trio.sleep_until(self._next_poll.pop(url, trio.current_time()))
             answer = await self.post(url, None, f"to show the {name}")
@@ -323,7 +335,8 @@ def _accepted(answer: Answer, what: str, advice: str) -> Answer:
         return answer
     delay_s = min(answer.asked_delay_s, WEEK_MS / 1000)
     if answer.status == 429:
-        advice, delay_s = _ADVICE["rateLimited"], delay_s or 3600
+        advice = _ADVICE["rateLimited"]
+        delay_s = delay_s or 3600
     elif answer.status >= 500:
         advice = _ADVICE["serverInternal"]
     raise _problem_in(answer).error(f"the CA refused {what}", advice, retry_after_s=delay_s, status=answer.status)

@@ -16,7 +16,8 @@ from raftmft.node.config.common.references import Reference
 from raftmft.node.config.plan import Phase, Plan, about, differences, filled
 from raftmft.node.config.sections import SECRETS, Export, reference, without_defaults
 
-SECTION, KIND = "acme", "ACME certificate"
+SECTION = "acme"
+KIND = "ACME certificate"
 
 
 def export_settings(export: Export) -> Fields:
@@ -37,7 +38,8 @@ def omitted_secrets(export: Export) -> Iterator[str]:
 
 def plan_all(plan: Plan) -> None:
     """Plans the section."""
-    given, before = plan.section(SECTION), AcmeState.read(plan.stored.settings)
+    given = plan.section(SECTION)
+    before = AcmeState.read(plan.stored.settings)
     if not given and before.spec and plan.prunes(SECTION):
         plan.add(Phase.REMOVED_CONNECTIONS, AcmeSet("", actor=plan.actor))
         plan.describe("remove", KIND, before.spec["names"][0])

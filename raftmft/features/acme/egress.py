@@ -20,7 +20,8 @@ from raftmft.text.display import clipped
 
 log = logging.getLogger(__name__)
 
-REQUEST_LIMIT_S, PROGRAM_LIMIT_S = 60.0, 300.0
+REQUEST_LIMIT_S = 60.0
+PROGRAM_LIMIT_S = 300.0
 MAX_ANSWER_BYTES = 64 << 10
 
 
@@ -36,7 +37,9 @@ class Egress:
     """`working` has the services whose last use has succeeded. All methods raise AcmeError."""
 
     def __init__(self, node: Node, spec: Mapping[str, Any]) -> None:
-        self._machine, self._settings, self._spec = node.state.machine, node.settings, spec
+        self._machine = node.state.machine
+        self._settings = node.settings
+        self._spec = spec
         self.working: set[Service] = set()
 
     async def send(self, method: str, url: str, headers: Mapping[str, str], body: bytes) -> http.Answer:
@@ -76,7 +79,8 @@ class Egress:
 
     async def run_program(self, verb: str, name: str, digest: str) -> None:
         """Adds or removes the TXT record of a challenge."""
-        program, member = self._spec["dns_program"], self._settings.name
+        program = self._spec["dns_program"]
+        member = self._settings.name
         service = needs.DNS_PROGRAM._replace(detail=f"{name} {digest}")
         self.working.discard(needs.DNS_PROGRAM)
         try:

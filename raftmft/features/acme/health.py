@@ -8,7 +8,11 @@ from raftmft.core.acme.orders import IS_PAUSED
 from raftmft.core.acme.state import AcmeState
 from raftmft.node.members.paused import time_text
 
-OFF, ORDERING, WAITING, FAILED, VALID = "off", "ordering", "waiting", "failed", "valid"
+OFF = "off"
+ORDERING = "ordering"
+WAITING = "waiting"
+FAILED = "failed"
+VALID = "valid"
 _OVERDUE = "its renewal is overdue; if no order is running, see raftmft task list"
 
 
@@ -28,7 +32,8 @@ def health_of(acme: AcmeState, is_paused: bool, now_ms: int) -> Health:
         return Health(VALID)
     if is_paused:
         return Health(WAITING, IS_PAUSED)
-    next_ms, limit = acme.next_order_ms(now_ms), acme.limit(now_ms)
+    next_ms = acme.next_order_ms(now_ms)
+    limit = acme.limit(now_ms)
     if is_idle:
         return Health(
             WAITING,

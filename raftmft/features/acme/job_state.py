@@ -16,9 +16,11 @@ class JobState:
     """`attempt` has the numbers with which each command of a job begins. Changes raise RaftmftError."""
 
     def __init__(self, node: Node, assignment: Assignment) -> None:
-        self._node, self._settings = node, node.state.machine.settings
+        self._node = node
+        self._settings = node.state.machine.settings
         self.attempt = assignment.job, assignment.attempt
-        self.seal, self.now_ms = node.vault.seal, node.driver.cluster_time_ms
+        self.seal = node.vault.seal
+        self.now_ms = node.driver.cluster_time_ms
 
     @property
     def is_upgraded(self) -> bool:

@@ -19,7 +19,8 @@ from raftmft.outbound import tls
 from raftmft.text.display import clipped
 from raftmft.text.mail_addresses import address_of
 
-MAX_NAMES, MAX_NAME_CHARS = 100, 253
+MAX_NAMES = 100
+MAX_NAME_CHARS = 253
 MAX_PEM_CHARS = 64 << 10
 MAX_DNS_WAIT_S = 3600
 EAB_KEY_HELP = "external account binding: the HMAC key, in base64url"

@@ -17,7 +17,9 @@ from raftmft.features.base import Node
 
 log = logging.getLogger(__name__)
 
-MIN_WAIT_S, DEFAULT_WAIT_S, MAX_WAIT_S = 60.0, 6 * 3600.0, 24 * 3600.0
+MIN_WAIT_S = 60.0
+DEFAULT_WAIT_S = 6 * 3600.0
+MAX_WAIT_S = 24 * 3600.0
 RETRIES_S = (60.0, 600.0, 6000.0)
 """The waits after consecutive errors, before DEFAULT_WAIT_S applies."""
 QUIET_ERRORS = 2
@@ -40,14 +42,17 @@ class RenewalPoller:
     """`ask` gets the digest of the certificate, and raises RaftmftError if the cluster has interrupted it."""
 
     def __init__(self, node: Node, ask: Callable[[str], Awaitable[Reading]]) -> None:
-        self._node, self._settings, self._ask = node, node.state.machine.settings, ask
+        self._node = node
+        self._settings = node.state.machine.settings
+        self._ask = ask
         self._asked_for: object = None
         self._asked_ms = self._next_ms = self._errors = 0
         self._uncommitted: Reading | None = None
 
     async def poll_if_due(self) -> None:
         """Raises RaftmftError."""
-        acme, settings = AcmeState.read(self._settings), self._settings
+        acme = AcmeState.read(self._settings)
+        settings = self._settings
         if (certificate := acme.certificate) is None or settings.level < AcmeRenewalInfo.feature_level:
             return
         now_ms = self._node.driver.cluster_time_ms()
@@ -78,7 +83,8 @@ class RenewalPoller:
 
 
 def _is_news(reading: Reading, acme: AcmeState, now_ms: int) -> bool:
-    old, new = acme.window, Window(reading.start_ms, reading.end_ms, reading.explanation_url)
+    old = acme.window
+    new = Window(reading.start_ms, reading.end_ms, reading.explanation_url)
     if reading.error or acme.window_error:
         return not (reading.error and acme.window_error)
     if old and max(old.end_ms, new.end_ms) <= now_ms:  # the window of a revoked certificate moves with the CA's clock

@@ -53,7 +53,8 @@ class AcmeService:
     """This member's part in the orders."""
 
     def __init__(self, node: Node) -> None:
-        self._node, self._settings = node, node.state.machine.settings
+        self._node = node
+        self._settings = node.state.machine.settings
         self.jobs = JobRunner(
             JobKind(
                 "acme",

@@ -67,13 +67,21 @@ class ProfilesApi:
     """The operations behind `raftmft as2 identity` or `raftmft as2 partner`, depending on `kind`."""
 
     def __init__(self, kind: str, machine: Machine, epoch: Epoch, vault: Vault) -> None:
-        self._kind, self._machine, self._epoch, self._vault = kind, machine, epoch, vault
-        self._profiles, self._model, self._paged = machine.as2.profiles, model.MODELS[kind], _LISTS[kind]
+        self._kind = kind
+        self._machine = machine
+        self._epoch = epoch
+        self._vault = vault
+        self._profiles = machine.as2.profiles
+        self._model = model.MODELS[kind]
+        self._paged = _LISTS[kind]
 
     def operations(self) -> list[Operation]:
         """Returns the operations."""
-        things, noun, files = self._paged.things, f"an AS2 {self._kind}", _FILES[self._kind]
-        every, one = f"{V1}/as2/{things}", f"{V1}/as2/{things}/{{name}}"
+        things = self._paged.things
+        noun = f"an AS2 {self._kind}"
+        files = _FILES[self._kind]
+        every = f"{V1}/as2/{things}"
+        one = f"{V1}/as2/{things}/{{name}}"
         shown = {
             "name": str,
             **{name: type(value) for name, value in self._model.defaults().items()},

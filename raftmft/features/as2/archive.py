@@ -32,8 +32,11 @@ class Archive:
     """The leader does the work. Without messages, no timer runs."""
 
     def __init__(self, state: ReplicatedState, epoch: Epoch, contents: Contents) -> None:
-        self._messages, self._epoch, self._contents = state.machine.as2.messages, epoch, contents
-        self._changed, self._expires_at_s = trio.Event(), -math.inf
+        self._messages = state.machine.as2.messages
+        self._epoch = epoch
+        self._contents = contents
+        self._changed = trio.Event()
+        self._expires_at_s = -math.inf
         self.task = Task("as2-evidence", self._run, self._wait, leader_only=True)
         state.subscribe(
             lambda *_: self._changed.set(),

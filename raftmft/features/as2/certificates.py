@@ -19,7 +19,8 @@ from raftmft.node.keys.vault import Sealer
 from raftmft.node.runtime import children
 from raftmft.text.display import clipped
 
-MAX_CERTIFICATES, MAX_CERTIFICATE_BYTES = 8, 8192
+MAX_CERTIFICATES = 8
+MAX_CERTIFICATE_BYTES = 8192
 MAX_KEY_WORK_S = 60.0
 MIN_PREFIX = 8
 

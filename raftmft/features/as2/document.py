@@ -40,9 +40,12 @@ def plan_all(plan: Plan) -> None:
                 plan.warn(f"AS2 partner {name} loses its user {user}, so its messages will be refused")
     if plan.document.keys().isdisjoint(TABLES.values()):
         return
-    store, pruned, identities = store_of(plan.stored.view), [], list[str]()
+    store = store_of(plan.stored.view)
+    pruned = []
+    identities = list[str]()
     for kind, section in TABLES.items():
-        noun, present = f"AS2 {kind}", set(store.names(kind))
+        noun = f"AS2 {kind}"
+        present = set(store.names(kind))
         listed = plan.entries(section, noun, present, partial(new_name, "profile"))
         pruned += [store.get(kind, name) for name in plan.declare(section, noun, listed, present)]
         if kind == IDENTITY:
@@ -60,7 +63,9 @@ def plan_all(plan: Plan) -> None:
 def _plan_one(plan: Plan, before: Profile, given: Fields, identities: list[str]) -> None:
     if plan.stored.level < RELEASE_0_5:
         raise ValueError(not_yet(RELEASE_0_5, plan.stored.level))
-    kind, name, is_new = before.kind, before.name, not before.version
+    kind = before.kind
+    name = before.name
+    is_new = not before.version
     fields = (model.IdentityInFile if kind == IDENTITY else model.PartnerInFile).complete(given)
     entries = fields.pop("certificates")
     profile = model.changed(before, fields, identities)
@@ -98,7 +103,8 @@ def _certificates(plan: Plan, profile: Profile, entries: list[Fields]) -> tuple[
     if (declared := sum(bool(entry.get("active")) for entry in entries)) > 1:
         raise ValueError("only one certificate can be active; give its successor active_from instead")
     stored = {one.encoded: replace(one, active_ms=None) if declared else one for one in profile.certificates}
-    wanted, undecided = dict[str, Certificate](), []
+    wanted = dict[str, Certificate]()
+    undecided = []
     is_ours = profile.kind == IDENTITY
     for entry in entries:
         one, *others = certificates.in_file(entry["certificate"], entry.get("usage", ""), is_ours=is_ours)
@@ -141,7 +147,8 @@ def _text(field: str, value: object) -> str:
 
 def export_profiles(kind: str, export: Export) -> Fields:
     """Returns the section of a kind."""
-    store, defaults = store_of(export.stored.view), model.MODELS[kind].defaults()
+    store = store_of(export.stored.view)
+    defaults = model.MODELS[kind].defaults()
     return {
         name: without_defaults(model.fields_in(profile), defaults) | {"certificates": list(_exported(profile))}
         for name in store.names(kind)

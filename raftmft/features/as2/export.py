@@ -55,7 +55,8 @@ class _Output(io.RawIOBase):
         return len(data)
 
     def take(self) -> bytes:
-        pieces, self._pieces = self._pieces, []
+        pieces = self._pieces
+        self._pieces = []
         return b"".join(pieces)
 
 
@@ -67,9 +68,11 @@ async def evidence_zip(
     why_missing: str,
 ) -> AsyncIterator[bytes]:
     """Yields the archive. `why_missing` completes "The content is" if there is no `body`."""
-    signed, output = signed or Proof(), _Output()
+    signed = signed or Proof()
+    output = _Output()
     convert = CanonicalLines().convert if signed.is_canonical else bytes
-    head, files = convert(signed.data), _mdn_files(mdn) if mdn else {}
+    head = convert(signed.data)
+    files = _mdn_files(mdn) if mdn else {}
     if signed.signature:
         files |= {"message.p7s": signed.signature, "message.pem": pem_of(signed.certificate).encode()}
     if body is None:

@@ -53,7 +53,8 @@ class As2Feature(Feature):
     revocations = staticmethod(revocations)
     panel = "as2"
     status_keys = {"as2_evidence_bytes": int}
-    gauges, counters = GAUGES, COUNTERS
+    gauges = GAUGES
+    counters = COUNTERS
 
     def __init__(self, node: Node) -> None:
         super().__init__(node)

@@ -24,7 +24,8 @@ from raftmft.core.as2.profiles import BOTH, ENCRYPTION, SIGNING
 from raftmft.node.keys.as2_certificates import MIN_RSA_BITS, facts_of
 from raftmft.text.encodings import unquoted
 
-DEFAULT_BITS, DEFAULT_DAYS = 3072, 730
+DEFAULT_BITS = 3072
+DEFAULT_DAYS = 730
 _BLOCK = re.compile(r"-----BEGIN[^-]{1,40}-----([^-]*)-----END")
 _KEY = re.compile(r"(?s)-----BEGIN ([A-Z ]{0,20}PRIVATE KEY)-----.*?-----END \1-----")
 _UNREADABLE = (ValueError, TypeError, UnsupportedAlgorithm, x509.InvalidVersion)
@@ -64,7 +65,8 @@ def imported(certificate: str, key: str, passphrase: str) -> tuple[bytes, rsa.RS
 
 def generated(as2_id: str, bits: int, days: int) -> tuple[bytes, rsa.RSAPrivateKey]:
     """Returns a new self-signed certificate and its key. It is backdated for partners whose clocks are behind."""
-    key, now = rsa.generate_private_key(65537, bits), datetime.now(UTC)
+    key = rsa.generate_private_key(65537, bits)
+    now = datetime.now(UTC)
     name = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, as2_id[:64])])
     usage = x509.KeyUsage(
         digital_signature=True,
@@ -117,7 +119,8 @@ def _text(file: str) -> str:
 
 
 def _certificates(file: str) -> list[x509.Certificate]:
-    text, found = _text(file), []
+    text = _text(file)
+    found = []
     for der in map(_decoded, [file, text, *_BLOCK.findall(text)]):
         for load in _LOADERS:
             with suppress(*_UNREADABLE):

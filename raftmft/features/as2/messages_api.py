@@ -16,7 +16,8 @@ from raftmft.node.api.fields import Field, limit_field
 from raftmft.node.api.operations import ADMIN, V1, Call, Operation
 from raftmft.node.runtime.errors import Rejected
 
-PAGE, MAX_PAGE = 100, 1000
+PAGE = 100
+MAX_PAGE = 1000
 MESSAGE = {
     "id": int,
     "time": str,
@@ -57,7 +58,9 @@ class MessagesApi:
     """The operations behind `raftmft as2 message`."""
 
     def __init__(self, node: Node, archive: Archive) -> None:
-        self._node, self._archive, self._messages = node, archive, node.state.machine.as2.messages
+        self._node = node
+        self._archive = archive
+        self._messages = node.state.machine.as2.messages
 
     def operations(self) -> list[Operation]:
         """Returns the operations."""
@@ -96,8 +99,10 @@ class MessagesApi:
     async def _export(self, call: Call) -> Any:
         from raftmft.features.as2.export import evidence_zip  # it imports ASN.1 definitions, which is slow
 
-        message, contents = await self._find(call), self._node.contents
-        signed, mdn = await self._archive.proof(message.signed), await self._archive.proof(message.mdn)
+        message = await self._find(call)
+        contents = self._node.contents
+        signed = await self._archive.proof(message.signed)
+        mdn = await self._archive.proof(message.mdn)
         state = self._row(message)["content"]
         body = self._messages.body_of(message) if state == KEPT and not call.query.get("no_content") else None
         if body is not None:  # an error cannot be reported once the response has begun

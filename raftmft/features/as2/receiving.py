@@ -33,7 +33,8 @@ from raftmft.wire.worker.routing import handles
 
 log = logging.getLogger(__name__)
 
-PROMPT_REFUSALS, PROMPT_REFUSALS_S = 60, 600.0
+PROMPT_REFUSALS = 60
+PROMPT_REFUSALS_S = 600.0
 """Further refusals of an address within this time are committed only once a minute."""
 _OF_PARTNER = "partner "
 
@@ -51,7 +52,9 @@ class Receiving:
     """Answers the workers' requests about incoming messages and MDNs."""
 
     def __init__(self, node: Node) -> None:
-        self._node, self._machine, self._profiles = node, node.state.machine, node.state.machine.as2.profiles
+        self._node = node
+        self._machine = node.state.machine
+        self._profiles = node.state.machine.as2.profiles
         self._rates = AddressRates(burst_s=PROMPT_REFUSALS_S, max_delay_s=0)
         self._log = LimitedLog(log)
         self.refused_count = 0
@@ -59,7 +62,8 @@ class Receiving:
     @handles
     async def _find(self, _: Worker, request: FindSender) -> Sender:
         await self._node.epoch.barrier()
-        partner, address = self._profiles.find(request.our_id, request.their_id), request.address
+        partner = self._profiles.find(request.our_id, request.their_id)
+        address = request.address
         if not is_enabled(self._machine.options):
             if partner is not None:
                 self._record(partner, address, "AS2 is off; run: raftmft config set as2.enabled on")
@@ -105,14 +109,16 @@ class Receiving:
         return f"the user {partner.user} may not log in from this address" if is_elsewhere else ""
 
     def _is_known(self, partner: Partner, address: str) -> bool:
-        last, brute_force = self._machine.sessions.last_login(partner.uid), self._machine.brute_force
+        last = self._machine.sessions.last_login(partner.uid)
+        brute_force = self._machine.brute_force
         if last is not None and parse_host(last.address) == parse_host(address):
             return True
         return brute_force.known.has(brute_force.network_of(address), partner.uid)
 
     def _record_unknown(self, request: FindSender) -> None:
         """Records wrong IDs under the partner that was probably meant."""
-        theirs, ours = request.their_id, request.our_id
+        theirs = request.their_id
+        ours = request.our_id
         sent = f"AS2-From '{clipped(theirs, 48)}' and AS2-To '{clipped(ours, 48)}'"
         if partner := self._profiles.find(theirs, ours):
             reason = f"{sent} are swapped"
@@ -127,6 +133,7 @@ class Receiving:
         user = partner.user if partner else ""
         reason = clipped(f"{_OF_PARTNER}{partner.name}: {reason}" if partner else reason, 1000)
         self._log.say("refused an AS2 request from %s: %s", address, reason, extra=fields(address=address, user=user))
-        host, rate = parse_host(address), PROMPT_REFUSALS / PROMPT_REFUSALS_S
+        host = parse_host(address)
+        rate = PROMPT_REFUSALS / PROMPT_REFUSALS_S
         is_frequent = host is None or self._rates.take(host, rate, trio.current_time()) is None
         self._node.logins.record_refusal(user, address, reason, AS2, is_repeated=is_frequent)

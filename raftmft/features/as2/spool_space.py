@@ -14,7 +14,8 @@ from raftmft.node.workers.workers import Worker
 from raftmft.wire.worker.as2 import ReserveSpool
 from raftmft.wire.worker.routing import handles
 
-PARTNER_FACTOR, LEAST_PARTNER_BYTES = 4, 1 << 30
+PARTNER_FACTOR = 4
+LEAST_PARTNER_BYTES = 1 << 30
 """The messages of a partner may take this multiple of its maximum size, and at least this much."""
 
 
@@ -22,7 +23,8 @@ class SpoolSpace:
     """`free_bytes` returns the free space above the disk's reserve, and `workers` the running workers."""
 
     def __init__(self, free_bytes: Callable[[], int], workers: Callable[[], Collection[Worker]]) -> None:
-        self._free_bytes, self._workers = free_bytes, workers
+        self._free_bytes = free_bytes
+        self._workers = workers
         self._reserved: dict[tuple[Worker, int], ReserveSpool] = {}
 
     def used_bytes(self) -> int:

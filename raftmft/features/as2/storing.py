@@ -27,7 +27,9 @@ class Storing:
     """Adds itself to the services of the HTTPS port."""
 
     def __init__(self, node: Node) -> None:
-        self._node, self._machine, self._arrivals = node, node.state.machine, node.state.machine.as2.arrivals
+        self._node = node
+        self._machine = node.state.machine
+        self._arrivals = node.state.machine.as2.arrivals
         node.https_services.handlers.append(self)
         node.https_services.logins.verifiers[AS2] = _verified
 
@@ -64,7 +66,10 @@ class Storing:
             await self._node.epoch.barrier()
 
     async def _commit(self, request: StoreMessage) -> None:
-        node, session, payload, body = self._node, request.session, request.payload, request.body
+        node = self._node
+        session = request.session
+        payload = request.payload
+        body = request.body
         verdict = None
         if payload.inline:
             node.inline_uploads.check_content(is_encrypted=len(payload.inline) > payload.manifest.size)

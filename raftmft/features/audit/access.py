@@ -37,7 +37,8 @@ def who_did(audit: AuditLog, wanted: AuditQuery, names: AccountNames) -> dict[st
             user = next((new for period, new in renamed_away(name).items() if period.has(name, record["index"])), name)
             one = seen.setdefault(user, {**NEVER, "first": time, "last": time})
             one["in_place" if to_write else "opens"] += 1
-            one["first"], one["last"] = min(one["first"], time), max(one["last"], time)
+            one["first"] = min(one["first"], time)
+            one["last"] = max(one["last"], time)
     return seen
 
 

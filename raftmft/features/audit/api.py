@@ -89,7 +89,10 @@ class AuditApi:
     def __init__(
         self, state: ReplicatedState, epoch: Epoch, reader: AuditReader, pack_filter: OpenPackFilter = nullcontext
     ) -> None:
-        self._state, self._epoch, self._reader, self._pack_filter = state, epoch, reader, pack_filter
+        self._state = state
+        self._epoch = epoch
+        self._reader = reader
+        self._pack_filter = pack_filter
 
     def operations(self) -> list[Operation]:
         """Returns the operations."""
@@ -143,7 +146,8 @@ class AuditApi:
 
     async def _query(self, call: Call) -> Any:
         query = _filters(call)
-        limit, newest = query.pop("limit", 1000), query.pop("newest", False)
+        limit = query.pop("limit", 1000)
+        newest = query.pop("newest", False)
         await self._epoch.barrier()
         holders = self._follow_account(query)
         records, more = await self._find(lambda audit, _: audit.page(AuditQuery(**query), limit, newest=newest))
@@ -168,7 +172,8 @@ class AuditApi:
 
     def _follow_account(self, query: dict[str, Any]) -> dict[str, bool]:
         """Replaces the query's user with periods if a rename has affected it, and returns the answer's _HOLDERS."""
-        names, user = self._state.machine.users.names, query.get("user", "")
+        names = self._state.machine.users.names
+        user = query.get("user", "")
         if query.pop("any_holder", False) or (periods := names.selected(user)) == [Period(user)]:
             return {"other_holders": False}
         query |= {"user": None, "periods": tuple(periods)}
@@ -197,7 +202,8 @@ class AuditApi:
         await self._epoch.barrier()
         through = self._state.applied
         query = _filters(call)
-        limit, holders = query.pop("limit", 1000), self._follow_account(query)
+        limit = query.pop("limit", 1000)
+        holders = self._follow_account(query)
 
         def page(audit: AuditLog, _: bool) -> tuple[list[Record], Removed]:
             preceding = audit.removed  # before the page, which may end in a later transaction

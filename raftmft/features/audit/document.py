@@ -46,7 +46,8 @@ def _plan_syslog(plan: Plan, given: Fields) -> None:
     if plan.stored.level < AUTOMATION:
         raise ValueError(not_yet(AUTOMATION, plan.stored.level))
     wanted = SyslogInFile.complete(filled(given))
-    identity, before = wanted.pop("identity"), receiver_fields(present) if present else {}
+    identity = wanted.pop("identity")
+    before = receiver_fields(present) if present else {}
     try:
         tls_context(wanted["ca"], (plan.secret(identity) or "").encode())
     except ConfigError as error:

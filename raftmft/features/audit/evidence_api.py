@@ -69,11 +69,15 @@ class EvidenceApi:
     """The operations behind those `raftmft audit` commands that sign, export or summarize the log."""
 
     def __init__(self, state: ReplicatedState, epoch: Epoch, reader: AuditReader, vault: Vault) -> None:
-        self._machine, self._epoch, self._reader, self._vault = state.machine, epoch, reader, vault
+        self._machine = state.machine
+        self._epoch = epoch
+        self._reader = reader
+        self._vault = vault
 
     def operations(self) -> list[Operation]:
         """Returns the operations."""
-        key, syslog = f"{V1}/audit/key", f"{V1}/audit/syslog"
+        key = f"{V1}/audit/key"
+        syslog = f"{V1}/audit/syslog"
         return [
             Operation("GET", key, "Get the public key that verifies audit checkpoints", self._public, {"key": str}),
             Operation("POST", key, "Replace the key that signs audit checkpoints", self._renew, {"key": str}),
@@ -144,8 +148,10 @@ class EvidenceApi:
             ) from None
 
     async def _proof(self, call: Call) -> Any:
-        key, index = await self.signing_key(call.actor), call.query.get("index", -1)
-        count, settings = self._machine.audit.count, self._machine.settings
+        key = await self.signing_key(call.actor)
+        index = call.query.get("index", -1)
+        count = self._machine.audit.count
+        settings = self._machine.settings
         if (records := call.query.get("records", count)) > count:
             raise Rejected(
                 Code.NOT_FOUND,
@@ -172,7 +178,8 @@ class EvidenceApi:
 
     async def _access(self, call: Call) -> Any:
         await self._epoch.barrier()
-        folder, users = call.query["folder"], []
+        folder = call.query["folder"]
+        users = []
 
         def scan(audit: AuditLog) -> dict[str, dict[str, Any]]:
             with open_view(self._machine.path) as view:
@@ -203,7 +210,8 @@ class EvidenceApi:
         return {**status, "address": to.address, "format": to.format, "sent_index": to.sent, "error": to.error or None}
 
     async def _set_syslog(self, call: Call) -> Any:
-        body, identity = call.body | read_resource(Syslog, call.body), call.body.get("identity", "").encode()
+        body = call.body | read_resource(Syslog, call.body)
+        identity = call.body.get("identity", "").encode()
         try:
             await trio.to_thread.run_sync(tls_context, body["ca"], identity)
         except ConfigError as error:

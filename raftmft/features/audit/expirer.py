@@ -39,8 +39,12 @@ class Expirer:
     def __init__(
         self, state: ReplicatedState, epoch: Epoch, reader: AuditReader, packer: Packer, leads: Callable[[], bool]
     ) -> None:
-        self._expiry, self._epoch, self._reader = state.machine.audit_expiry, epoch, reader
-        self._packer, self._leads, self._changed = packer, leads, trio.Event()
+        self._expiry = state.machine.audit_expiry
+        self._epoch = epoch
+        self._reader = reader
+        self._packer = packer
+        self._leads = leads
+        self._changed = trio.Event()
         state.subscribe(lambda *_: self._changed.set(), (Arrange, ClusterResume, ConfigSet, HoldRelease, PlanStep))
         state.on_installed(lambda: self._changed.set())
 
@@ -48,11 +52,13 @@ class Expirer:
         """Runs until cancelled, and retries after errors."""
         last_error = ""
         while True:
-            self._changed, began_s = trio.Event(), trio.current_time()
+            self._changed = trio.Event()
+            began_s = trio.current_time()
             pause_s = min(self._expiry.interval_ms, TICK_MS) / 1000 if self._expiry.period_s else math.inf
             try:
                 if self._expiry.period_s and self._leads() and await self._step():
-                    pause_s, last_error = min(pause_s, (trio.current_time() - began_s) / WORK_SHARE), ""
+                    pause_s = min(pause_s, (trio.current_time() - began_s) / WORK_SHARE)
+                    last_error = ""
             except (RaftmftError, Rejected, OSError) as error:
                 note_error(error)
                 if last_error != (last_error := str(error)):

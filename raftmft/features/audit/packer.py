@@ -29,7 +29,8 @@ log = logging.getLogger(__name__)
 AGAIN_S = 10.0
 MAX_REST_S = 1.0
 STORE_LIMIT_S = 60.0
-LARGE_RECORD_BYTES, MIN_KEPT_RECORDS = 16 << 10, 64
+LARGE_RECORD_BYTES = 16 << 10
+MIN_KEPT_RECORDS = 64
 _CHANGES = (Arrange, AuditPack, ConfigSet, FeatureRaise, PlanStep, Refound)
 """The commands that may change when the next pack is due."""
 
@@ -44,12 +45,16 @@ class Packer:
     def __init__(
         self, state: ReplicatedState, epoch: Epoch, reader: AuditReader, contents: Contents, leads: Callable[[], bool]
     ) -> None:
-        self._machine, self._epoch, self._reader = state.machine, epoch, reader
-        self._contents, self._leads = contents, leads
+        self._machine = state.machine
+        self._epoch = epoch
+        self._reader = reader
+        self._contents = contents
+        self._leads = leads
         self._due_at = math.inf
         """The number of records at which the next pack is due."""
         self._most_kept: int | None = None
-        self._due, self._packing = trio.Event(), trio.Lock()
+        self._due = trio.Event()
+        self._packing = trio.Lock()
         state.subscribe(self._applied)
         state.subscribe(lambda *_: self._due.set(), _CHANGES)
         state.on_installed(lambda: self._due.set())
@@ -63,7 +68,8 @@ class Packer:
         """Packs records whenever enough have accumulated, and retries after errors. Runs until cancelled."""
         last_error = ""
         while True:
-            self._due, keep = trio.Event(), self._machine.options.get(KEEP_RECORDS_KEY)
+            self._due = trio.Event()
+            keep = self._machine.options.get(KEEP_RECORDS_KEY)
             keep = min(keep, self._most_kept or keep)
             is_possible = self._machine.settings.level >= AUTOMATION
             self._due_at = _due_at(self._machine.audit.packed()[0], keep) if is_possible else math.inf

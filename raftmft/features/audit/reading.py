@@ -26,7 +26,8 @@ class AuditReader:
     """Reads the log in the state database at `path`. `fetch` returns a chunk from any member that stores it."""
 
     def __init__(self, path: str, fetch: Fetch) -> None:
-        self._path, self._fetch = path, fetch
+        self._path = path
+        self._fetch = fetch
         self._threads = trio.CapacityLimiter(MAX_THREADS)
 
     async def read(self, work: Callable[[AuditLog], T]) -> T:

@@ -60,10 +60,15 @@ log = logging.getLogger(__name__)
 
 IDENTITY = "syslog identity"
 """The name under which the client's certificate and key are sealed."""
-ROUND_S, LOOK_S, LEADS_S = 2.0, 0.1, 0.5
-FIRST_RETRY_S, MAX_RETRY_S = 0.5, 30.0
-CONNECT_LIMIT_S, ROUND_LIMIT_S = 10.0, 120.0
-PAGE, MAX_PAGES = 2000, 20
+ROUND_S = 2.0
+LOOK_S = 0.1
+LEADS_S = 0.5
+FIRST_RETRY_S = 0.5
+MAX_RETRY_S = 30.0
+CONNECT_LIMIT_S = 10.0
+ROUND_LIMIT_S = 120.0
+PAGE = 2000
+MAX_PAGES = 20
 """The records per read, and the reads per round. Their product limits how many are sent again after a failure."""
 MAX_ERROR_CHARS = 400
 SERVICE = Service("syslog", "syslog receiver")
@@ -107,9 +112,15 @@ class Sender:
         leads_s: float = LEADS_S,
         first_retry_s: float = FIRST_RETRY_S,
     ) -> None:
-        self._machine, self._epoch, self._reader, self._vault, self._leads = state.machine, epoch, reader, vault, leads
-        self.round_s, self.look_s = round_s, look_s
-        self.leads_s, self.first_retry_s = leads_s, first_retry_s
+        self._machine = state.machine
+        self._epoch = epoch
+        self._reader = reader
+        self._vault = vault
+        self._leads = leads
+        self.round_s = round_s
+        self.look_s = look_s
+        self.leads_s = leads_s
+        self.first_retry_s = first_retry_s
         self._setting = trio.CancelScope()
         self._delegated: Delegated | None = None
         state.subscribe(lambda *_: self._setting.cancel(), (SyslogSet, PlanStep))
@@ -135,7 +146,8 @@ class Sender:
                 await trio.sleep(self.leads_s)
                 continue
             try:
-                here, args = partial(self._round, receiver), {"version": receiver.version}
+                here = partial(self._round, receiver)
+                args = {"version": receiver.version}
                 through = await (self._delegated.run(SERVICE, args, ROUND_LIMIT_S, here) if self._delegated else here())
                 await self._epoch.value(SyslogSent(receiver.version, through))
                 retry_s = self.first_retry_s
@@ -243,7 +255,8 @@ async def _close(stream: Stream, look_s: float) -> bool:
 
     Raises an error unless the receiver has read all data.
     """
-    tcp, has_answered = stream.transport_stream, True
+    tcp = stream.transport_stream
+    has_answered = True
     try:
         await stream.unwrap()
     except trio.BrokenResourceError as error:

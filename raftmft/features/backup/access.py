@@ -51,8 +51,12 @@ class TargetAccess:
     """Opens targets. All files are below `backup/` in the data directory, and can be recreated."""
 
     def __init__(self, machine: Machine, vault: Vault, settings: Settings, data_dir: DataDir) -> None:
-        self._machine, self._vault, self._settings, self._data_dir = machine, vault, settings, data_dir
-        self._caches, self._scratch = caches_in(data_dir.path), data_dir.path / "backup" / "scratch"
+        self._machine = machine
+        self._vault = vault
+        self._settings = settings
+        self._data_dir = data_dir
+        self._caches = caches_in(data_dir.path)
+        self._scratch = data_dir.path / "backup" / "scratch"
         self._processes = trio.CapacityLimiter(MAX_PROCESSES)
         self._in_use: list[Path] = []
 
@@ -106,7 +110,8 @@ class TargetAccess:
         variables: Mapping[str, str] | None = None,
     ) -> AsyncIterator[Agent]:
         """Like `open`, for any location. `callbacks` can replace the check of its addresses. See also `started`."""
-        scratch, cache = self._scratch / secrets.token_hex(8), self._cache_of(location, keys)
+        scratch = self._scratch / secrets.token_hex(8)
+        cache = self._cache_of(location, keys)
         setup = {
             "location": [location.url, dict(location.options), dict(location.secrets)],
             "keys": keys,

@@ -20,13 +20,20 @@ class ClientActivity:
     def __init__(
         self, moves_data: Callable[[], bool], applied: Callable[[], int], busy_entries_s: float = BUSY_ENTRIES_S
     ) -> None:
-        self._moves_data, self._applied, self._busy_entries_s = moves_data, applied, busy_entries_s
-        self._since_s, self._index, self._has_entries = trio.current_time(), applied(), False
+        self._moves_data = moves_data
+        self._applied = applied
+        self._busy_entries_s = busy_entries_s
+        self._since_s = trio.current_time()
+        self._index = applied()
+        self._has_entries = False
 
     def is_busy(self) -> bool:
         """Returns whether clients have been busy recently."""
-        elapsed_s, index = trio.current_time() - self._since_s, self._applied()
+        elapsed_s = trio.current_time() - self._since_s
+        index = self._applied()
         has_entries = index - self._index > self._busy_entries_s * max(elapsed_s, WINDOW_S)
         if elapsed_s >= WINDOW_S:
-            self._since_s, self._index, self._has_entries = trio.current_time(), index, has_entries
+            self._since_s = trio.current_time()
+            self._index = index
+            self._has_entries = has_entries
         return has_entries or self._has_entries or self._moves_data()

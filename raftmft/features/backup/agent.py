@@ -43,7 +43,9 @@ class Agent:
     """A running backup process. Use `started` to get one."""
 
     def __init__(self, child: children.Child, nursery: trio.Nursery, callbacks: Callbacks) -> None:
-        self._child, self._nursery, self._sending = child, nursery, trio.StrictFIFOLock()
+        self._child = child
+        self._nursery = nursery
+        self._sending = trio.StrictFIFOLock()
         self._numbers = itertools.count(1)
         self._calls = {0: _Call(callbacks)}
         self.failure = ""
@@ -65,7 +67,8 @@ class Agent:
         """
         if self.failure:
             raise RaftmftError(self.failure)
-        number, call = next(self._numbers), _Call(callbacks or {})
+        number = next(self._numbers)
+        call = _Call(callbacks or {})
         self._calls[number] = call
         try:
             # A task of its own sends it, so that no cancellation of the caller leaves half of the message.

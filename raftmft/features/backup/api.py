@@ -55,11 +55,15 @@ from raftmft.repository.storage.locations import Location
 from raftmft.text.schedules import FORMS
 
 TARGETS = f"{V1}/backup-targets"
-OWNERSHIP, SNAPSHOTS = "raftmft.features.backup.tasks.ownership", "raftmft.features.backup.tasks.snapshots"
+OWNERSHIP = "raftmft.features.backup.tasks.ownership"
+SNAPSHOTS = "raftmft.features.backup.tasks.snapshots"
 TARGET_LIMIT_S = 180.0
 """How long a request may wait for a target."""
 MIN_BANDWIDTH = 64 << 10
-MAX_KEPT, DEFAULT_SNAPSHOTS, MAX_SNAPSHOTS, MAX_WAIT_MS = 100_000, 1000, 10_000, 10_000
+MAX_KEPT = 100_000
+DEFAULT_SNAPSHOTS = 1000
+MAX_SNAPSHOTS = 10_000
+MAX_WAIT_MS = 10_000
 MAX_SETTINGS_BYTES = 128 << 10
 
 JOB = {
@@ -150,7 +154,10 @@ class BackupTargetsApi:
 
     def __init__(self, machine: Machine, epoch: Epoch, service: BackupService, host: str) -> None:
         self._host = host
-        self._machine, self._epoch, self._service, self._access = machine, epoch, service, service.access
+        self._machine = machine
+        self._epoch = epoch
+        self._service = service
+        self._access = service.access
 
     def operations(self) -> list[Operation]:
         """Returns the operations."""
@@ -267,7 +274,8 @@ class BackupTargetsApi:
         return {"targets": [await self._shown(target) for target in self._machine.backups.targets()]}
 
     async def _add(self, call: Call) -> Any:
-        body, name = call.body, call.body["name"]
+        body = call.body
+        name = call.body["name"]
         location = self._location(body)
         level = self._machine.settings.level
         period_s = DEFAULT_VERIFY_EVERY_S if level >= levels.RELEASE_0_4 else 0
@@ -289,7 +297,8 @@ class BackupTargetsApi:
         return {**await self._shown(self._access.require(name)), "is_new": is_new}
 
     def _check_new(self, name: str) -> None:
-        backups, level = self._machine.backups, self._machine.settings.level
+        backups = self._machine.backups
+        level = self._machine.settings.level
         if level < levels.FULL_BACKUPS:
             raise Rejected(Code.CONFLICT, levels.not_yet(levels.FULL_BACKUPS, level))
         if not NAME.fullmatch(name):
@@ -315,11 +324,14 @@ class BackupTargetsApi:
 
     async def _set(self, call: Call) -> Any:
         await self._epoch.barrier()
-        body, target = call.body, self._access.require(call.path["name"])
+        body = call.body
+        target = self._access.require(call.path["name"])
         settings = _changed(target.settings, body, self._machine.settings.level)
-        sealed, take_over = target.sealed, body.get("take_over", False)
+        sealed = target.sealed
+        take_over = body.get("take_over", False)
         if "location" in body:
-            location, keys = self._location(body), self._access.unseal(target)[1]
+            location = self._location(body)
+            keys = self._access.unseal(target)[1]
             async with self._opened(location, keys) as agent:
                 await agent.call(f"{OWNERSHIP}:check", background=False)
             settings = replace(settings, location=location.url, options=location.options)
@@ -339,7 +351,8 @@ class BackupTargetsApi:
         return await self._shown(self._access.require(target.name))
 
     async def _change_passphrase(self, call: Call) -> Any:
-        old, new = call.body["passphrase"], call.body["new_passphrase"]
+        old = call.body["passphrase"]
+        new = call.body["new_passphrase"]
         _check_new_passphrase(old, new)
         await self._epoch.barrier()
         if (level := self._machine.settings.level) < levels.RELEASE_0_4:
@@ -396,7 +409,8 @@ class BackupTargetsApi:
             )
 
     def _location(self, body: dict[str, Any]) -> Location:
-        options, credentials = body.get("options", {}), body.get("credentials", {})
+        options = body.get("options", {})
+        credentials = body.get("credentials", {})
         if any(type(value) is not str for value in (*options.values(), *credentials.values())):
             raise BadRequest("the values of options and credentials must be strings")
         if len(json.dumps([options, credentials])) > MAX_SETTINGS_BYTES:
@@ -432,7 +446,8 @@ class BackupTargetsApi:
             raise Rejected(Code.CONFLICT, str(error)) from None
 
     async def _shown(self, target: Target) -> dict[str, Any]:
-        settings, now = target.settings, now_ms()
+        settings = target.settings
+        now = now_ms()
         job = next((job for job in self._machine.backups.running() if job.target == target.name), None)
         good = (
             {

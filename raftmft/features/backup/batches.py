@@ -22,7 +22,8 @@ BATCHES_AT_ONCE = 2
 """On each member, so that one pack is read and encrypted while the other is sent."""
 MIN_STREAM_BYTES_S = 1 << 20
 """A bandwidth limit is not divided into slower streams, because servers drop uploads that are nearly idle."""
-MIN_BATCH_BYTES, BATCH_S = 1 << 20, 10
+MIN_BATCH_BYTES = 1 << 20
+BATCH_S = 10
 """Under a limit, a batch takes about BATCH_S, so that progress is visible and an interruption loses little."""
 
 
@@ -42,7 +43,8 @@ def divide(chunks: int, size: int, available: int, bandwidth: int) -> Division:
         return Division(members, BATCHES_AT_ONCE, BATCH_BYTES, 0)
     streams = max(1, bandwidth // MIN_STREAM_BYTES_S)
     members = min(members, streams)
-    at_once, bytes_per_s = min(BATCHES_AT_ONCE, streams // members), bandwidth // members
+    at_once = min(BATCHES_AT_ONCE, streams // members)
+    bytes_per_s = bandwidth // members
     return Division(
         members, at_once, min(BATCH_BYTES, max(MIN_BATCH_BYTES, BATCH_S * bytes_per_s // at_once)), bytes_per_s
     )
@@ -70,10 +72,15 @@ class BatchQueue:
         batch_bytes: int,
     ) -> None:
         self._batch_bytes = batch_bytes
-        self.members, self._read_page, self._owners = set(members), read_page, owners
+        self.members = set(members)
+        self._read_page = read_page
+        self._owners = owners
         self._waiting: list[Chunk] = []
-        self._read, self._is_exhausted, self._taken = 0, False, 0
-        self._lock, self._changed = trio.Lock(), trio.Event()
+        self._read = 0
+        self._is_exhausted = False
+        self._taken = 0
+        self._lock = trio.Lock()
+        self._changed = trio.Event()
         self.finished = trio.Event()
         """Is set once everything has been sent."""
 
@@ -117,7 +124,8 @@ class BatchQueue:
         while size < self._batch_bytes and len(batch) < MAX_BATCH_CHUNKS:
             if at == len(self._waiting) and (len(others) >= MAX_WAITING_CHUNKS or not await self._read_more()):
                 break
-            chunk, at = self._waiting[at], at + 1
+            chunk = self._waiting[at]
+            at = at + 1
             if member in chunk.owners or self.members.isdisjoint(chunk.owners):
                 batch.append(chunk)
                 size += chunk.size

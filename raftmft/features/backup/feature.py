@@ -97,7 +97,9 @@ class BackupFeature(Feature):
 
     def __init__(self, node: StorageNode) -> None:
         super().__init__(node)
-        machine, epoch, view = self._machine, node.epoch, node.view
+        machine = self._machine
+        epoch = node.epoch
+        view = node.view
         access = TargetAccess(machine, node.vault, node.settings, node.data_dir)
         uploader = Uploader(machine, epoch, node.links, access, node.local_chunks, node.fetcher, node.failover)
         losses = LossCheck(
@@ -164,7 +166,8 @@ class BackupFeature(Feature):
         self._recreation = Recreation(node.state, epoch, node.vault, sources.open_tree)
 
     def tasks(self) -> list[Task]:
-        node, source = self._node, self._node.restore_source
+        node = self._node
+        source = self._node.restore_source
         return [
             *self._service.tasks(),
             Task("restore-source", lambda: source.run(self._service.access, node.vault)),
@@ -187,7 +190,9 @@ class BackupFeature(Feature):
 
     def operations(self) -> list[Operation]:
         node = self._node
-        state, epoch, reader = node.state, node.epoch, node.features.get(AuditFeature).reader
+        state = node.state
+        epoch = node.epoch
+        reader = node.features.get(AuditFeature).reader
         return [
             *RecreationApi(self._recreation).operations(),
             *BackupsApi(state, epoch, node.snapshotter, node.snapshots, reader).operations(),

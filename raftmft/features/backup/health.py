@@ -21,10 +21,13 @@ from raftmft.node.runtime import schedules
 from raftmft.text.ages import age_text
 from raftmft.text.display import counted
 
-OVERDUE, DAMAGED, UNVERIFIED = "overdue", "damaged", "unverified"
+OVERDUE = "overdue"
+DAMAGED = "damaged"
+UNVERIFIED = "unverified"
 PROBLEMS = (RUN, OVERDUE, DAMAGED, VERIFY, PRUNE, UNVERIFIED)
 """The kinds of problem, the most serious first. A kind of job stands for the failure of the latest such job."""
-MIN_GRACE_MS, MAX_GRACE_MS = 15 * 60_000, 12 * 3_600_000
+MIN_GRACE_MS = 15 * 60_000
+MAX_GRACE_MS = 12 * 3_600_000
 FIRST_BACKUP_MS = 24 * 3_600_000
 """A target without a schedule is overdue only if it has no good backup this long after it was added."""
 MIN_BACKLOG_S = 24 * 3600
@@ -104,7 +107,8 @@ def describe_targets(machine: Machine, now_ms: int) -> list[dict[str, Any]]:
 
 
 def _describe(health: TargetHealth, machine: Machine) -> dict[str, Any]:
-    target, job = health.target, health.job
+    target = health.target
+    job = health.job
     running = None
     if job is not None:
         member = machine.members.get(job.member)

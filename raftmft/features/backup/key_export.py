@@ -15,13 +15,15 @@ from raftmft.core.settings import Settings
 from raftmft.node.api.finding import OK, WARNING, Finding
 
 KEY_EXPORT = {"state": str, "made": (str, None), "rotation_due": bool, "warning": str}
-CHECK, ADVICE = "key export", "create a new one with raftmft key export"
+CHECK = "key export"
+ADVICE = "create a new one with raftmft key export"
 _UNRECORDED = "the cluster key has been rotated, so a key export from before the rotation cannot restore new backups"
 
 
 def key_export_status(settings: Settings, has_good_backup: bool) -> dict[str, Any]:
     """Returns a document of the form KEY_EXPORT. `warning` is empty unless the operator has to act."""
-    finding, made_ms = key_export_finding(settings, has_good_backup), exported_ms(settings)
+    finding = key_export_finding(settings, has_good_backup)
+    made_ms = exported_ms(settings)
     return {
         "state": export_state(settings),
         "made": iso_or_none(made_ms),

@@ -30,7 +30,8 @@ TARGET_COUNTERS = {"backup_failures": "Backups, verifications and prunes that ha
 
 def measure(status: Mapping[str, Any]) -> dict[str, float]:
     """Returns the values of GAUGES."""
-    export, restore = status["key_export"], status.get("restore")
+    export = status["key_export"]
+    restore = status.get("restore")
     return {
         "backup_targets": len(status["backups"]),
         "key_export_outdated": export["state"] == OUTDATED and bool(export["warning"]),

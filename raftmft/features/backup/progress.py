@@ -18,7 +18,10 @@ class Progress:
 
     def begin(self, phase: str, total: int = 0, unit: str = "items") -> None:
         """Starts the next phase."""
-        self.phase, self.done, self.total, self.unit = phase, 0, total, unit
+        self.phase = phase
+        self.done = 0
+        self.total = total
+        self.unit = unit
 
     async def report(self, phase: str, done: int, total: int) -> None:
         """The callback "progress" of a backup process."""

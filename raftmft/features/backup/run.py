@@ -47,7 +47,8 @@ PLANNING = "raftmft.features.backup.tasks.planning"
 MAX_ROUNDS = 3
 ROUND_PAUSE_S = 2.0
 MAX_MISSING_CHUNKS = 100_000
-BUSY_REST, LONGEST_REST_S = 4.0, 10.0
+BUSY_REST = 4.0
+LONGEST_REST_S = 10.0
 """While clients are busy, each member sends one batch at a time, and then rests BUSY_REST times as long as it took."""
 PLAN_WAIT_S = 5.0
 
@@ -74,7 +75,11 @@ class BackupRun:
     """One attempt, on the member to which it is assigned. Cancellation leaves only packs, which the next run uses."""
 
     def __init__(self, services: RunServices, job: Job, target: Target, agent: Agent, progress: Progress) -> None:
-        self._node, self._job, self._target, self._agent, self._progress = services, job, target, agent, progress
+        self._node = services
+        self._job = job
+        self._target = target
+        self._agent = agent
+        self._progress = progress
         self._activity = ClientActivity(services.view.is_busy, lambda: services.machine.applied)
         self._planned = trio.Event()
         self._missing: list[bytes] = []
@@ -99,17 +104,21 @@ class BackupRun:
         raise RaftmftError("the cluster key was being rotated; run the backup again")
 
     async def _round(self, *, is_last: bool) -> dict[str, Any] | None:
-        node, agent = self._node, self._agent
+        node = self._node
+        agent = self._agent
         self._progress.begin("listing the target")
         await agent.call(f"{PLANNING}:begin", {}, {"found": self._upkeep.found})
-        self._planned, self._missing = trio.Event(), []
+        self._planned = trio.Event()
+        self._missing = []
         # The protection begins before the barrier, so the state has nothing that an earlier sweep could still delete.
         with node.in_use.consulting(self._needed):
             self._progress.begin("copying the state")
             await node.epoch.barrier(timed=True)
-            key_name, key = node.machine.settings.key, node.keys.present()
+            key_name = node.machine.settings.key
+            key = node.keys.present()
             clock_ms = node.machine.stamp_ms
-            term, callbacks = node.driver.status().term, {"chunk": node.uploader.chunk}
+            term = node.driver.status().term
+            callbacks = {"chunk": node.uploader.chunk}
             async with node.snapshotter.pinned() as image:  # Other work waits for the pin, hence the normal priority.
                 damaged = await agent.call(
                     f"{PLANNING}:read_state",
@@ -158,7 +167,8 @@ class BackupRun:
 
     async def _send_all(self, chunks: int, size: int) -> None:
         node = self._node
-        storing, replicas = node.view.storing(), node.view.replicas()
+        storing = node.view.storing()
+        replicas = node.view.replicas()
         everyone = frozenset(member.id for member in storing)
         available = [node.me, *sorted(member for member in everyone - {node.me} if node.view.is_here(member))]
         division = divide(chunks, size, len(available), self._target.settings.bandwidth)
@@ -199,10 +209,12 @@ class BackupRun:
 
     async def _send_batch(self, member: str, queue: BatchQueue, bytes_per_s: int) -> bool:
         """Returns False if there was no batch. A failure of another member is only noted, but one here is raised."""
-        node, job = self._node, self._job
+        node = self._node
+        job = self._job
         if not (batch := await queue.take(member)):
             return False
-        ids, size = [chunk.id for chunk in batch], sum(chunk.size for chunk in batch)
+        ids = [chunk.id for chunk in batch]
+        size = sum(chunk.size for chunk in batch)
         if member == node.me:
             written, missing = await node.uploader.send(self._agent, ids, bytes_per_s)
         else:

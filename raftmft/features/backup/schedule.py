@@ -20,7 +20,8 @@ from raftmft.raft.driver import RaftDriver
 
 LOOK_EVERY_S = 1.0
 PRUNE_EVERY_MS = 3600_000
-RETRY_AFTER_MS, MAX_RETRIES = 600_000, 3
+RETRY_AFTER_MS = 600_000
+MAX_RETRIES = 3
 """A target with a schedule repeats a failed run, so that a short outage does not cost a whole day's backup."""
 _ARGUMENTS = {RUN: "{}", PRUNE: '{"incremental": true}'}
 
@@ -54,7 +55,10 @@ class BackupScheduler:
     """Starts jobs on schedule, and chooses the member for each job."""
 
     def __init__(self, machine: Machine, epoch: Epoch, driver: RaftDriver, view: ClusterView) -> None:
-        self._machine, self._epoch, self._driver, self._view = machine, epoch, driver, view
+        self._machine = machine
+        self._epoch = epoch
+        self._driver = driver
+        self._view = view
 
     def tasks(self) -> list[Task]:
         """Returns the background tasks."""

@@ -44,7 +44,9 @@ class BackupService:
     """This member's part in backups."""
 
     def __init__(self, node: Node, services: RunServices, access: TargetAccess) -> None:
-        self._services, self._machine, self.access = services, services.machine, access
+        self._services = services
+        self._machine = services.machine
+        self.access = access
         self._failover = node.failover
         node.failover.checks[SERVICE] = partial(access.check, node.failover)
         self.scheduler = BackupScheduler(services.machine, services.epoch, services.driver, services.view)
@@ -104,9 +106,14 @@ class _Attempt:
     def __init__(
         self, services: RunServices, access: TargetAccess, failover: Failover, job: Job, progress: Progress
     ) -> None:
-        self._node, self._machine, self._access = services, services.machine, access
-        self._job, self._progress, self._result = job, progress, JobResult()
-        self._failover, self._has_reached = failover, False
+        self._node = services
+        self._machine = services.machine
+        self._access = access
+        self._job = job
+        self._progress = progress
+        self._result = JobResult()
+        self._failover = failover
+        self._has_reached = False
 
     async def perform(self) -> None:
         job = self._job = self._machine.backups.job(self._job.id) or self._job
@@ -144,7 +151,8 @@ class _Attempt:
             await self._node.epoch.value(BackupClaimed(target.name))
 
     async def conclude(self, error: Exception | None) -> BackupEnd | BackupAssign:
-        job, result = self._job, self._result if error is None else JobResult(str(error) or type(error).__name__)
+        job = self._job
+        result = self._result if error is None else JobResult(str(error) or type(error).__name__)
         if error is None:  # other members may have failed to send their shares meanwhile
             await self._failover.succeeded(service_of(job.target))
         elif not self._has_reached and LOGIN_REFUSED not in result.error:  # more logins could lock the account

@@ -76,7 +76,10 @@ class BackupsApi:
         folder: SnapshotFolder,
         reader: AuditReader,
     ) -> None:
-        self._state, self._epoch, self._snapshotter, self._folder = state, epoch, snapshotter, folder
+        self._state = state
+        self._epoch = epoch
+        self._snapshotter = snapshotter
+        self._folder = folder
         self._reader = reader
         self._open: dict[_Key, _OpenBackup] = {}
 
@@ -177,7 +180,8 @@ class BackupsApi:
             os.close(backup.fd)
 
     async def _block(self, call: Call) -> Any:
-        key, number = (call.actor, call.query["root"]), call.query["number"]
+        key = (call.actor, call.query["root"])
+        number = call.query["number"]
         backup = self._open.get(key)
         if backup is None or number >= len(backup.snapshot.blocks):
             raise Rejected(Code.NOT_FOUND, "this backup block is not available on this node; create another backup")

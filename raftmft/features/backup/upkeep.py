@@ -41,8 +41,12 @@ class Upkeep:
     def __init__(
         self, machine: Machine, epoch: Epoch, job: Job, target: Target, agent: Agent, progress: Progress
     ) -> None:
-        self._machine, self._epoch, self._job, self._target = machine, epoch, job, target
-        self._agent, self._progress = agent, progress
+        self._machine = machine
+        self._epoch = epoch
+        self._job = job
+        self._target = target
+        self._agent = agent
+        self._progress = progress
         self._findings: list[str] = []
         self._warnings: list[str] = []
         self._read_bytes = 0
@@ -71,7 +75,8 @@ class Upkeep:
 
     async def _read_share(self) -> bool:
         """Reads the packs that are due. Returns whether any was damaged."""
-        target, now = self._target, self._machine.stamp_ms or now_ms()
+        target = self._target
+        now = self._machine.stamp_ms or now_ms()
         if not target.settings.verify_every_s:
             return False
         limit_s = None
@@ -115,7 +120,8 @@ class Upkeep:
         except RaftmftError as error:
             self._warnings.append(f"the older snapshots were not checked, because {error}")
             return result
-        damaged, own = checked.damaged or (), result.result.get("snapshot")
+        damaged = checked.damaged or ()
+        own = result.result.get("snapshot")
         self._warnings += checked.result.get("problems", [checked.error])[:MAX_FINDINGS]
         if checked.result:
             with suppress(RaftmftError):  # The next run then verifies again.

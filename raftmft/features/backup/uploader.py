@@ -40,8 +40,13 @@ class Uploader:
         fetcher: Fetcher,
         failover: Failover,
     ) -> None:
-        self._machine, self._epoch, self._links, self._access = machine, epoch, links, access
-        self._local_chunks, self._fetcher, self._failover = local_chunks, fetcher, failover
+        self._machine = machine
+        self._epoch = epoch
+        self._links = links
+        self._access = access
+        self._local_chunks = local_chunks
+        self._fetcher = fetcher
+        self._failover = failover
         self._nursery: trio.Nursery | None = None
         self._agents: dict[_Attempt, Agent] = {}
         self._starting = trio.Lock()

@@ -89,12 +89,16 @@ class ConnectionsApi:
         everywhere: TestEverywhere | None = None,
         features: FeatureKinds = (),
     ) -> None:
-        self._machine, self._epoch, self._vault, self._features = machine, epoch, vault, features
+        self._machine = machine
+        self._epoch = epoch
+        self._vault = vault
+        self._features = features
         self._tester = ConnectionTester(machine, epoch, settings, everywhere)
 
     def operations(self) -> list[Operation]:
         """Returns the operations. As with rules, viewers cannot see connections."""
-        every, one = f"{V1}/connections", f"{V1}/connections/{{name}}"
+        every = f"{V1}/connections"
+        one = f"{V1}/connections/{{name}}"
         return [
             Operation(
                 "GET",
@@ -160,7 +164,8 @@ class ConnectionsApi:
 
     async def _list(self, call: Call) -> Any:
         await self._epoch.barrier()
-        store, member_names = self._machine.connections, self._machine.members.names()
+        store = self._machine.connections
+        member_names = self._machine.members.names()
         return await listing(
             "connections",
             await _LIST.names(self._machine.path, call.query),
@@ -249,7 +254,8 @@ class ConnectionsApi:
         await self._epoch.barrier()
         if (level := self._machine.settings.level) < RELEASE_0_5:
             raise Rejected(Code.CONFLICT, not_yet(RELEASE_0_5, level))
-        connection, duration_ms = self._known(call.path["name"]), 1000 * call.body.get("duration_s", 0)
+        connection = self._known(call.path["name"])
+        duration_ms = 1000 * call.body.get("duration_s", 0)
         await self._epoch.value(ConnectionPause(connection.name, is_paused, duration_ms, call.actor))
         return self._shown(connection, self._machine.members.names())
 
@@ -282,7 +288,8 @@ class ConnectionsApi:
         return connection
 
     def _shown(self, connection: Connection, member_names: Mapping[str, str]) -> dict[str, Any]:
-        server, use = endpoints.assembled(connection.spec, {}), self._machine.connections.last_use(connection.name)
+        server = endpoints.assembled(connection.spec, {})
+        use = self._machine.connections.last_use(connection.name)
         return {
             "name": connection.name,
             "kind": server.kind,
@@ -308,7 +315,8 @@ class ConnectionsApi:
         }
 
     def _queue(self, name: str) -> dict[str, Any]:
-        store, now = self._machine.events.destinations, now_ms()
+        store = self._machine.events.destinations
+        now = now_ms()
         one = store.of_connection(name)
         paused = (
             {"since": iso(one.paused_ms), "until": iso(one.resume_ms) if one.resume_ms else None, "by": one.paused_by}

@@ -19,7 +19,8 @@ from raftmft.node.config.common.spelling import new_name
 from raftmft.node.config.plan import Phase, Plan, about, differences
 from raftmft.node.config.sections import Export, reference, without_defaults
 
-KIND, SECTION = "connection", "connections"
+KIND = "connection"
+SECTION = "connections"
 
 
 def plan_all(plan: Plan) -> None:
@@ -63,7 +64,8 @@ def _plan_one(plan: Plan, name: str, given: Fields) -> None:
         raise ValueError(not_yet(PULL_JOBS, plan.stored.level))
     fields = model.ConnectionInFile.read(given)
     references = {secret: fields.pop(secret) for secret in model.SECRETS if secret in fields}
-    before, spec = plan.stored.connections.get(name), model.changed({}, fields)
+    before = plan.stored.connections.get(name)
+    spec = model.changed({}, fields)
     model.check_level(spec, plan.stored.level)
     opened = plan.keyring.peek(specs.SEALED_AS, before.sealed) if before else None
     stored = json.loads(opened) if opened else None

@@ -29,7 +29,8 @@ class ConnectionPreviews(Previews):
 
 def connection_removal(machine: Machine, name: str) -> Impact:
     """Previews `connection remove`. Raises Refuse if there is no such connection."""
-    connection, impact = machine.connections.require(name), Impact()
+    connection = machine.connections.require(name)
+    impact = Impact()
     if references := machine.connections.references(name):
         impact.refusal = in_use(name, references)
     elif not connection.spec.get("secrets"):

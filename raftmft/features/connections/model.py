@@ -202,7 +202,8 @@ def changed(before: Fields, fields: Fields) -> Fields:
     """
     if not (url := fields.get("url", before.get("url"))):
         raise ValueError(f"a connection needs a URL; {urls.FORMS}")
-    kind, defaults = urls.kind_of(url, (before | fields).get("as2_partner")), Connection.defaults()
+    kind = urls.kind_of(url, (before | fields).get("as2_partner"))
+    defaults = Connection.defaults()
     kept = {name: before[name] for name in defaults if name in before and applies(name, kind)}
     if fields.get("ca") or fields.get("fingerprint"):
         kept |= {"ca": "", "fingerprint": ""}

@@ -27,15 +27,19 @@ from raftmft.node.runtime.jobs import available_members
 from raftmft.outbound.remote.base import Step
 from raftmft.outbound.remote.endpoint import DIRECTORY, Endpoint
 
-CHECK_LIMIT_S, TEST_LIMIT_S = mounts.MAX_CHECK_S + 5, 70.0
-USABLE, ALLOWED, NOT_ALLOWED = "usable", "allowed", "not allowed"
+CHECK_LIMIT_S = mounts.MAX_CHECK_S + 5
+TEST_LIMIT_S = 70.0
+USABLE = "usable"
+ALLOWED = "allowed"
+NOT_ALLOWED = "not allowed"
 
 
 class MountFinder:
     """Asks the other members about directories, and answers them."""
 
     def __init__(self, node: Node) -> None:
-        self._node, self._machine = node, node.state.machine
+        self._node = node
+        self._machine = node.state.machine
         self._check = MemberRequest(node.me, node.links, "mount.check", contained(self._answer_check))
         self._test = MemberRequest(node.me, node.links, "mount.test", contained(self._answer_test))
 
@@ -44,7 +48,8 @@ class MountFinder:
         connection = self._machine.connections.get(name)
         if connection is None or urls.kind_of(connection.url) != DIRECTORY:
             return ""
-        node, args = self._node, {"url": connection.url, "writes": writes}
+        node = self._node
+        args = {"url": connection.url, "writes": writes}
         own, error = await self._own_state(args)
         if own == USABLE:
             return ""
@@ -89,7 +94,8 @@ class MountFinder:
 
     async def _own_state(self, args: dict[str, Any]) -> tuple[str, str]:
         """Returns whether this member can use the directory, and the error if it cannot."""
-        endpoint, settings = _directory(args), self._node.settings
+        endpoint = _directory(args)
+        settings = self._node.settings
         try:
             await mounts.mounted(endpoint, settings, writes=bool(args.get("writes")))
         except Failed as error:

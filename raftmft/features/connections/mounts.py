@@ -22,7 +22,8 @@ from raftmft.text.display import clipped
 ANSWER_LIMIT_S = 10.0
 MAX_CHECK_S = 25.0
 """The process reports a hung mount by itself. This limit also covers its start."""
-VALID_S, HUNG_VALID_S = 2.0, 30.0
+VALID_S = 2.0
+HUNG_VALID_S = 30.0
 """How long the result of a check is used."""
 _CHECKER = "raftmft.outbound.remote.mount"
 
@@ -70,7 +71,8 @@ def impatient(endpoint: Endpoint) -> Endpoint:
 async def _error_of(endpoint: Endpoint, is_test: bool, writes: bool) -> str:
     if (states := _STATES.get()) is None:
         _STATES.set(states := {})
-    state, began_s = states.setdefault(endpoint.root, _State()), trio.current_time()
+    state = states.setdefault(endpoint.root, _State())
+    began_s = trio.current_time()
     if state.is_hung and state.checking.locked():
         return state.error
     async with state.checking:

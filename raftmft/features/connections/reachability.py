@@ -18,7 +18,8 @@ from raftmft.node.runtime.failover import Service
 from raftmft.outbound.remote.base import RemoteError, Step
 from raftmft.outbound.remote.endpoint import DIRECTORY, SFTP, Endpoint
 
-KIND, WRITABLE_MOUNT = "connection", "writable mount"
+KIND = "connection"
+WRITABLE_MOUNT = "writable mount"
 _BEFORE_LOGIN = (Step.RESOLVE, Step.CONNECT, Step.HANDSHAKE, Step.VERIFY)
 
 

@@ -26,7 +26,9 @@ MAX_RUNNING = 4
 MAX_RESOLVE_S = 15
 MAX_PROBE_S = 70
 """The process ends by itself after 60 s, and then reports the step that it had reached."""
-PASSED, FAILED, SKIPPED = "passed", "failed", "skipped"
+PASSED = "passed"
+FAILED = "failed"
+SKIPPED = "skipped"
 REPORT = {
     "ok": bool,
     "steps": [{"step": str, "result": str, "detail": str}],
@@ -49,7 +51,9 @@ class ConnectionTester:
     def __init__(
         self, machine: Machine, epoch: Epoch, settings: Settings, everywhere: TestEverywhere | None = None
     ) -> None:
-        self._machine, self._epoch, self._settings = machine, epoch, settings
+        self._machine = machine
+        self._epoch = epoch
+        self._settings = settings
         self._everywhere = everywhere
         self._running = 0
 

@@ -14,7 +14,8 @@ from raftmft.repository.storage import urls
 from raftmft.text.addresses import host_of
 
 FORMS = "give sftp://USER@HOST/PATH, ftps://USER@HOST/PATH, s3://BUCKET/PREFIX or an absolute directory"
-FTP_PORT, IMPLICIT_TLS_PORT = 21, 990
+FTP_PORT = 21
+IMPLICIT_TLS_PORT = 990
 _WORDING = {
     urls.FORMS: FORMS,
     "the location": "the URL",
@@ -75,7 +76,8 @@ def web_server_of(url: str) -> Endpoint:
     """Returns the endpoint of an AS2 server. Raises ValueError."""
     try:
         parts = urlsplit(url)
-        user, uses_tls = unquote(parts.username or ""), parts.scheme == "https"
+        user = unquote(parts.username or "")
+        uses_tls = parts.scheme == "https"
         if not parts.hostname or parts.port == 0 or parts.fragment or ":" in user or not user.isprintable():
             raise ValueError
         host = host_of(parts.hostname)

@@ -39,8 +39,13 @@ from raftmft.text.holidays import WEEKDAYS, holidays_of
 
 MAX_HOLIDAY_FILE_CHARS = 2 << 20
 MAX_FILTERS = 100
-MAX_SHOWN_DEADLINES, MAX_SHOWN_FILES = 5, 20
-WAITING, ARRIVED, MISSED, COLLECTED, DISABLED = "waiting", "arrived", "missed", "collected", "disabled"
+MAX_SHOWN_DEADLINES = 5
+MAX_SHOWN_FILES = 20
+WAITING = "waiting"
+ARRIVED = "arrived"
+MISSED = "missed"
+COLLECTED = "collected"
+DISABLED = "disabled"
 
 _FILTER = "one of these texts; summary:, description:, category:, location: or kind: before a text searches only there"
 _IMPORT_FIELDS = (
@@ -118,12 +123,16 @@ class ExpectationsApi:
         troubled: Callable[[], Collection[str]] = tuple,
     ) -> None:
         self._troubled = troubled
-        self._machine, self._epoch, self._clock = state.machine, epoch, clock
+        self._machine = state.machine
+        self._epoch = epoch
+        self._clock = clock
         self._expectations = state.machine.expectations
 
     def operations(self) -> list[Operation]:
         """Returns the operations."""
-        every, one, most_bytes = f"{V1}/expectations", f"{V1}/expectations/{{name}}", 4 * MAX_HOLIDAY_FILE_CHARS
+        every = f"{V1}/expectations"
+        one = f"{V1}/expectations/{{name}}"
+        most_bytes = 4 * MAX_HOLIDAY_FILE_CHARS
         return [
             Operation(
                 "GET",
@@ -202,14 +211,17 @@ class ExpectationsApi:
 
     async def _list(self, call: Call) -> Any:
         await self._epoch.barrier()
-        store, exists = self._expectations.store, self._machine.catalog.has
+        store = self._expectations.store
+        exists = self._machine.catalog.has
         names = await _LIST.names(self._machine.path, call.query, troubled=self._troubled())
         return await listing("expectations", names, lambda name: (one := store.get(name)) and self._shown(one, exists))
 
     async def _show(self, call: Call) -> Any:
         expectation = await self._known(call.path["name"])
-        progress, upcoming = self._expectations.store.progress(expectation.name), []
-        warnings, business_days = [], []
+        progress = self._expectations.store.progress(expectation.name)
+        upcoming = []
+        warnings = []
+        business_days = []
         if progress.deadline_ms and not _zone_problems(expectation.spec):
             schedule = Schedule(expectation.spec)
             upcoming = [
@@ -240,7 +252,8 @@ class ExpectationsApi:
             spec, file = await trio.to_thread.run_sync(_spec, before.spec if before else {}, call.body, self._clock())
             model.check_level(spec, level)
             command = set_command(name, spec, before.version if before else 0, self._clock(), call.actor)
-        terms, exists = Terms.of(spec), self._machine.catalog.has
+        terms = Terms.of(spec)
+        exists = self._machine.catalog.has
         for kind, called in references.references(terms):  # not users: an LDAP directory may create them later
             if kind == FOLDER and (before is None or before.terms.folder != terms.folder) and not exists(kind, called):
                 raise BadRequest(catalog.missing(kind, called))
@@ -265,7 +278,8 @@ class ExpectationsApi:
         return await self._epoch.value(ExpectationSet(expectation.name, "", expectation.version, actor=call.actor))
 
     async def _preview(self, call: Call) -> Any:
-        name, impact = (await self._known(call.query["name"])).name, Impact()
+        name = (await self._known(call.query["name"])).name
+        impact = Impact()
         if misses := len(self._expectations.history.page(name=name)):
             impact.count("misses", Amount(misses))
             impact.lines.append(
@@ -276,7 +290,8 @@ class ExpectationsApi:
 
     async def _misses(self, call: Call) -> Any:
         await self._epoch.barrier()
-        query, limit = call.query, call.query.pop("limit", 100)
+        query = call.query
+        limit = call.query.pop("limit", 100)
         if "name" in query:
             query["name"] = (await self._known(query["name"])).name
         if "user" in query:
@@ -318,12 +333,16 @@ class ExpectationsApi:
         return [*lines, *selection.warnings(terms.path, folders, users, self._machine.namespace)]
 
     def _shown(self, expectation: Expectation, exists: Callable[[str, str], bool]) -> dict[str, Any]:
-        name, spec, terms = expectation.name, expectation.spec, expectation.terms
-        progress, open_misses = self._expectations.store.progress(name), self._expectations.history.open_count(name)
+        name = expectation.name
+        spec = expectation.spec
+        terms = expectation.terms
+        progress = self._expectations.store.progress(name)
+        open_misses = self._expectations.history.open_count(name)
         problems = [*references.problems(terms, exists), *_zone_problems(spec)]
         if terms.collect_s and progress.dropped_ms > self._clock() - 1000 * terms.collect_s:
             problems.append(f"more than {MAX_UNCOLLECTED} files were waiting, so some are not tracked")
-        deadline_ms, label = progress.deadline_ms, progress.label
+        deadline_ms = progress.deadline_ms
+        label = progress.label
         for _, _, deadline_ms in self._expectations.collection.waiting(name, 1):
             label = iso(deadline_ms) if _zone_problems(spec) else Schedule(spec).label(deadline_ms)
         return {

@@ -19,7 +19,8 @@ from raftmft.node.config.sections import Export, without_defaults
 from raftmft.node.config.stored import OnDemand, Stored
 from raftmft.text.display import counted
 
-KIND, SECTION = "expectation", "expectations"
+KIND = "expectation"
+SECTION = "expectations"
 
 
 def plan_all(plan: Plan) -> None:

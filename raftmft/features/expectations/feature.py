@@ -42,7 +42,8 @@ class ExpectationsFeature(Feature):
     }
     exported_tables = ("expectations",)
     panel = "expectations"
-    gauges, counters = GAUGES, COUNTERS
+    gauges = GAUGES
+    counters = COUNTERS
     checks: ItemChecks[attention.Problems]
     plan = staticmethod(document.plan_all)
     dependents = staticmethod(references.dependents)

@@ -18,7 +18,9 @@ MAX_PLAUSIBLE_WEEKS = 4
 ENDS_SOON_DAYS = 30
 MIN_CALENDAR_MONTHS = 4
 """Dates in fewer months are one-time closures, which nobody needs to renew."""
-MAX_LISTED_LEFT_OUT, MAX_NAMES_OF_A_DAY, MAX_NAMED_KINDS = 1000, 3, 5
+MAX_LISTED_LEFT_OUT = 1000
+MAX_NAMES_OF_A_DAY = 3
+MAX_NAMED_KINDS = 5
 _ROW = {"day": str, "name": str, "kind": str}
 IMPORT = {
     "summary": [str],
@@ -64,7 +66,8 @@ def warnings(spec: Fields, now_ms: int, file: HolidayFile | None = None) -> list
     if not spec["holidays"]:
         return []
     schedule = Schedule(spec)
-    today, weekdays = schedule.day_of(now_ms), schedule.business_days()
+    today = schedule.day_of(now_ms)
+    weekdays = schedule.business_days()
     lines = [
         f"the filter '{clipped(text, 60)}' matches nothing in the holiday file"
         for text in (file.unused_filters if file else ())

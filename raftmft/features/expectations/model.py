@@ -25,7 +25,8 @@ from raftmft.text.display import clipped
 from raftmft.text.holidays import WEEKDAYS, holidays_of
 from raftmft.text.schedules import FORMS
 
-MAX_TIMES, MAX_DATE_OFFSET = 24, 366
+MAX_TIMES = 24
+MAX_DATE_OFFSET = 366
 BUSINESS = "business"
 _TIME = re.compile(r"([0-9]{1,2})(?:[:.h]?([0-5][0-9]))?(?::00)? ?(am|pm)?")
 _DAY_NAMES = ("monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday")
@@ -77,7 +78,8 @@ def days_of(text: str) -> str:
     days: set[int] = set()
     for part in re.findall(r"[^\s,;]+", re.sub(r"\s*[-\u2013]\s*", "-", text.lower())):
         start, _, end = _DAY_SETS.get(part, part).partition("-")
-        first, last = number(start), number(end or start)
+        first = number(start)
+        last = number(end or start)
         days.update((first + step) % 7 for step in range((last - first) % 7 + 1))
     names = [WEEKDAYS[day] for day in sorted(days)]
     if len(days) in (0, 7):
@@ -172,7 +174,8 @@ def changed(before: Fields, given: Fields) -> Fields:
     It has every field, except for an empty `offset_days`, `path` or `exclude`, so that specs of earlier versions
     compare as equal.
     """
-    fields, defaults = Expectation.read(given), Expectation.defaults()
+    fields = Expectation.read(given)
+    defaults = Expectation.defaults()
     resets = {name: defaults[name] for field, names in _REPLACES.items() if fields.get(field) for name in names}
     spec = defaults | before | resets | fields
     cron, zone = schedules.split_zone(spec["schedule"])

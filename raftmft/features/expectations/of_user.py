@@ -21,7 +21,8 @@ def expectations_of(view: StateView, user: str) -> dict[str, str]:
             for (name,) in view.rows(f"SELECT name FROM expectations WHERE {condition}", *values, level=EXPECTED_FILES)
         ]
 
-    places, reasons = UserPlaces(view, user), {}
+    places = UserPlaces(view, user)
+    reasons = {}
     for location in places.locations:
         below = f"{PLACE} >= ?1 || '/' AND {PLACE} < ?1 || '0'"  # "0" follows "/"
         if places.is_home(location):

@@ -41,7 +41,8 @@ class Schedule:
             self.zone = ZoneInfo(spec["zone"])
         except (KeyError, OSError):
             raise ValueError(f"this host does not know the time zone {spec['zone']}; update its tzdata") from None
-        self._spec, self._holidays = spec, frozenset(spec["holidays"])
+        self._spec = spec
+        self._holidays = frozenset(spec["holidays"])
         days = spec["days"].replace("-sun", "-7") or "*"  # cron begins its week with Sunday
         daily = [f"{one[3:]} {one[:2]} * * {days}" for one in spec["by"].split(",") if one]
         self._expressions = [one for one in (spec["schedule"], *daily) if one and spec["enabled"]]
@@ -96,7 +97,8 @@ class Schedule:
         offset: int = self._spec["date_offset"]
         if "offset_days" not in self._spec:
             return day + offset * _DAY
-        weekdays, remaining = self.business_days(), abs(offset)
+        weekdays = self.business_days()
+        remaining = abs(offset)
         for _ in range(MAX_OFFSET_STEPS):
             day += _DAY if offset > 0 else -_DAY
             remaining -= day.weekday() in weekdays and not is_holiday(day, self._holidays)

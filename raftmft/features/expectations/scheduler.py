@@ -42,7 +42,9 @@ class ExpectationScheduler:
     """Checks the deadlines in rounds. `clock` returns Unix milliseconds."""
 
     def __init__(self, state: ReplicatedState, epoch: Epoch, clock: Callable[[], int] = now_ms) -> None:
-        self._machine, self._epoch, self._clock = state.machine, epoch, clock
+        self._machine = state.machine
+        self._epoch = epoch
+        self._clock = clock
         self._expectations = state.machine.expectations
         self._changed = trio.Event()
         self._clock_checked_ms = 0
@@ -64,7 +66,8 @@ class ExpectationScheduler:
         """Proposes what is due at `now`, in Unix milliseconds. A paused cluster does so when it is resumed."""
         if self._machine.settings.is_paused:
             return
-        deadlines, collection = self._expectations.deadlines, self._expectations.collection
+        deadlines = self._expectations.deadlines
+        collection = self._expectations.collection
         for _ in range(MAX_TICKS):
             is_due = deadlines.has_ready_uploads(now) or collection.has_overdue(now)
             if not is_due or not (await self._epoch.value(ExpectationsTick()))["handled"]:

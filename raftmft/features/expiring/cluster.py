@@ -22,14 +22,16 @@ class ClusterCertificates:
     """The CA, the members' certificates, those of their ports, and the CAs of FTPS clients."""
 
     def __init__(self, node: Node) -> None:
-        self._node, self._machine = node, node.state.machine
+        self._node = node
+        self._machine = node.state.machine
         self._request = MemberRequest(
             node.me, node.links, "expiring.ports", contained(self._own_ports), "it runs an older version"
         )
 
     async def find(self, search: ExpirySearch) -> None:
         """Adds them all."""
-        node, names = self._node, self._machine.members.names()
+        node = self._node
+        names = self._machine.members.names()
         search.add(self._in_state())
         present = [member for member in names if member == node.me or node.view.is_here(member)]
         answers = await self._request.ask_all(present, {}, ASK_LIMIT_S)

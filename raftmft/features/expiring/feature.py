@@ -34,7 +34,8 @@ from raftmft.node.runtime.tasks import Task
 from raftmft.text.amounts import duration_of
 from raftmft.text.display import counted
 
-FIRST_AFTER_S, EVERY_S = 5.0, 300.0
+FIRST_AFTER_S = 5.0
+EVERY_S = 300.0
 SLOW_WORK_S = 0.7
 """A request begins no slow work after this time. The background search does the rest."""
 MAX_DAYS = 36_500
@@ -61,7 +62,8 @@ class ExpiringFeature(Feature):
         super().__init__(node)
         self._cluster = ClusterCertificates(node)
         self._urgent: list[Expiry] = []
-        self._searched_s, self._pause_s = 0.0, FIRST_AFTER_S
+        self._searched_s = 0.0
+        self._pause_s = FIRST_AFTER_S
 
     def tasks(self) -> list[Task]:
         return [Task("expiry-warnings", lambda: self._search_all(self._new_search(SOON_MS)), self._pause)]
@@ -95,7 +97,8 @@ class ExpiringFeature(Feature):
 
     def attention(self, now_ms: int) -> Iterator[Entry]:
         if self._urgent:
-            first, others = self._urgent[0], len(self._urgent) - 1
+            first = self._urgent[0]
+            others = len(self._urgent) - 1
             owner = f"{first.owner} {first.name}".strip()
             text = (
                 f"The {first.what} ({owner}) {'expires' if now_ms < first.end_ms else 'expired'} on "
@@ -129,8 +132,11 @@ class ExpiringFeature(Feature):
         if within_ms > MAX_DAYS * DAY_MS:
             raise BadRequest(f"within is too long; give at most {MAX_DAYS}d")
         await self._node.epoch.barrier()
-        managers, users, search = self._machine.managers, self._machine.users, self._new_search(within_ms)
-        part, given = managers.part_of(call.actor), call.query.get("user", "")
+        managers = self._machine.managers
+        users = self._machine.users
+        search = self._new_search(within_ms)
+        part = managers.part_of(call.actor)
+        given = call.query.get("user", "")
         user = given if users.get(given) else composed(given)
         if user and not (users.get(user) and managers.has(part, user)):
             raise Rejected(Code.NO_USER, missing(USER, user))

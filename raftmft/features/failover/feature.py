@@ -22,7 +22,8 @@ from raftmft.node.runtime.errors import Rejected
 from raftmft.node.runtime.tasks import Task
 from raftmft.text.display import clipped, counted
 
-KIND, COMMAND = "local-failures", "raftmft member failures list"
+KIND = "local-failures"
+COMMAND = "raftmft member failures list"
 MAX_LISTED = 500
 """For each member and state. A broken proxy causes a failure for every partner."""
 _FAILURE = {"member": str, "service": str, "error": str, "since": str, "ignored": bool}
@@ -126,7 +127,10 @@ class FailoverFeature(Feature):
         await self._node.epoch.barrier()
         if (level := self._machine.settings.level) < RELEASE_0_5:
             raise Rejected(Code.CONFLICT, not_yet(RELEASE_0_5, level))
-        name, wanted, count, after = call.path["name"], call.body.get("service"), 0, ""
+        name = call.path["name"]
+        wanted = call.body.get("service")
+        count = 0
+        after = ""
         member = next((row.id for row in self._machine.members.list() if row.name == name), "")
         while page := self._machine.local_failures.of_member(
             member, CONFIRMED if is_ignored else IGNORED, MAX_CHANGED, after

@@ -48,11 +48,13 @@ class GatewaysApi(Previews):
 
     def __init__(self, state: ReplicatedState, epoch: Epoch, vault: Sealer, health: GatewayHealth) -> None:
         super().__init__(state, epoch)
-        self._vault, self._health = vault, health
+        self._vault = vault
+        self._health = health
 
     def operations(self) -> list[Operation]:
         """Returns the operations."""
-        every, one = f"{V1}/gateways", f"{V1}/gateways/{{name}}"
+        every = f"{V1}/gateways"
+        one = f"{V1}/gateways/{{name}}"
         return [
             Operation("GET", every, "List the gateways, as this member sees them", self._list, {"gateways": [SHAPE]}),
             Operation(
@@ -89,7 +91,8 @@ class GatewaysApi(Previews):
         return {"gateways": [one.document() for one in self._health.all(now_ms())]}
 
     async def _add(self, call: Call) -> Any:
-        name, (host, port) = call.body["name"], _address(call)
+        name = call.body["name"]
+        host, port = _address(call)
         new = await self._credentials(name)
         settings = self._settings(name, call)
         await self._epoch.value(
@@ -119,7 +122,8 @@ class GatewaysApi(Previews):
 
     def _settings(self, name: str, call: Call) -> GatewayConfigure | None:
         """Returns the command for the request's settings, if any. It is checked here, before anything has changed."""
-        requires_reuse, pool = call.body.get("require_session_reuse"), call.body.get("pool")
+        requires_reuse = call.body.get("require_session_reuse")
+        pool = call.body.get("pool")
         if (level := self._machine.settings.level) < RELEASE_0_5:
             if requires_reuse or pool or call.body.get("address") is None:
                 raise Rejected(Code.CONFLICT, not_yet(RELEASE_0_5, level))
@@ -136,7 +140,9 @@ class GatewaysApi(Previews):
         return await self._epoch.value(GatewayRemove(call.path["name"], call.actor))
 
     async def _revocation(self, call: Call) -> Impact:
-        gateway, impact, now = self._machine.gateways.require(call.query["name"]), Impact(), now_ms()
+        gateway = self._machine.gateways.require(call.query["name"])
+        impact = Impact()
+        now = now_ms()
         if not gateway.certificate:
             impact.lines.append(f"The gateway {gateway.name} is not enrolled. Its current token will no longer work.")
             return impact

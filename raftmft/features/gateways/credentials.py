@@ -23,5 +23,6 @@ class Credentials(NamedTuple):
 async def create(name: str, vault: Sealer) -> Credentials:
     """Returns new credentials for a gateway."""
     certificate, key = new_identity("member")
-    secret, sealed = secrets.token_bytes(SECRET_BYTES), await vault.seal(SEALED_AS, key)
+    secret = secrets.token_bytes(SECRET_BYTES)
+    sealed = await vault.seal(SEALED_AS, key)
     return Credentials(certificate, sealed, token_hash(secret), encode(GatewayToken(name, secret, certificate)))

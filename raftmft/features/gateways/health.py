@@ -21,8 +21,13 @@ from raftmft.text.display import counted
 from raftmft.text.passive import DIALED
 from raftmft.wire.gateway import Report
 
-CONNECTED, DEGRADED, UNREACHABLE, PENDING, EXPIRED = "connected", "degraded", "unreachable", "pending", "expired"
-PAUSED, UNKNOWN = "paused", "unknown"
+CONNECTED = "connected"
+DEGRADED = "degraded"
+UNREACHABLE = "unreachable"
+PENDING = "pending"
+EXPIRED = "expired"
+PAUSED = "paused"
+UNKNOWN = "unknown"
 """The states on a member that does not dial."""
 SETTLING_MS = 5000
 """A link that has changed this recently needs no attention yet, because the members may be connecting."""
@@ -89,7 +94,8 @@ class Condition(NamedTuple):
 
     def document(self) -> dict[str, Any]:
         """Returns the gateway in the form SHAPE."""
-        gateway, report = self.gateway, self.report
+        gateway = self.gateway
+        report = self.report
         ftps = {
             "passive_ports": report.passive_ports,
             "advertise": report.advertise or DIALED,
@@ -122,7 +128,9 @@ class GatewayHealth:
     """`states` returns this member's links."""
 
     def __init__(self, machine: Machine, view: ClusterView, states: Callable[[], Mapping[str, LinkState]]) -> None:
-        self._machine, self._view, self._states = machine, view, states
+        self._machine = machine
+        self._view = view
+        self._states = states
         self._refused: dict[str, int] = {}
 
     def all(self, now_ms: int) -> list[Condition]:
@@ -134,19 +142,25 @@ class GatewayHealth:
         link = self._states().get(gateway.name)
         cause = f" (last attempt: {link.error})" if link and link.error else ""
         if self._machine.settings.is_paused:
-            state, detail = PAUSED, "a restored cluster does not connect until you run raftmft resume"
+            state = PAUSED
+            detail = "a restored cluster does not connect until you run raftmft resume"
         elif not gateway.certificate and now_ms >= gateway.token_expires_ms:
-            state, detail = EXPIRED, "its token expired before it was enrolled"
+            state = EXPIRED
+            detail = "its token expired before it was enrolled"
         elif not gateway.certificate:
             left = age_text((gateway.token_expires_ms - now_ms) // 1000)
-            state, detail = PENDING, f"not enrolled yet, and its token expires in {left}{cause}"
+            state = PENDING
+            detail = f"not enrolled yet, and its token expires in {left}{cause}"
         elif link is None:
-            state, detail = UNKNOWN, "this member does not connect to it; ask a member that serves clients"
+            state = UNKNOWN
+            detail = "this member does not connect to it; ask a member that serves clients"
         elif not link.is_connected:
             age = age_text(max(0, now_ms - link.since_ms) // 1000)
-            state, detail = UNREACHABLE, f"this member has had no connection for {age}{cause}"
+            state = UNREACHABLE
+            detail = f"this member has had no connection for {age}{cause}"
         elif link.report is None:
-            state, detail = CONNECTED, ""
+            state = CONNECTED
+            detail = ""
         else:
             missing = sorted(
                 member.name
@@ -205,7 +219,8 @@ class GatewayHealth:
     def measure(self, now_ms: int) -> Iterator[tuple[str, dict[str, float]]]:
         """Yields the metrics of each gateway that this member dials."""
         # The counter keeps its last value during an outage, because Prometheus would count it again after a drop to 0.
-        known, self._refused = self._refused, {}
+        known = self._refused
+        self._refused = {}
         for one in self.all(now_ms):
             if one.link is not None:
                 name = one.gateway.name

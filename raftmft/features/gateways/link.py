@@ -41,7 +41,8 @@ from raftmft.wire.preface import FtpPreface, Preface
 
 log = logging.getLogger(__name__)
 
-FIRST_PAUSE_S, LONGEST_PAUSE_S = 0.1, 2.0
+FIRST_PAUSE_S = 0.1
+LONGEST_PAUSE_S = 2.0
 GOODBYE_LIMIT_S = 1.0
 PROBE_AFTER_S = 10
 """A gateway's host that has restarted within LOST_S resets its old client links only when it receives something."""
@@ -66,7 +67,9 @@ class Channel:
     """The messages of one TLS connection. Its methods raise one of _FAILURES."""
 
     def __init__(self, stream: TlsStream) -> None:
-        self._stream, self._reader, self._sending = stream, wire.MessageReader(), trio.Lock()
+        self._stream = stream
+        self._reader = wire.MessageReader()
+        self._sending = trio.Lock()
         self._buffer = memoryview(bytearray(RECEIVE_BYTES))
         self._received: deque[Message] = deque()
 
@@ -93,10 +96,13 @@ class GatewayLink:
     """Dials one gateway again and again, until `revoke` is called."""
 
     def __init__(self, node: Node, gateway: Gateway) -> None:
-        self._node, self.gateway, self._origin = node, gateway, gateway_origin(gateway.name)
+        self._node = node
+        self.gateway = gateway
+        self._origin = gateway_origin(gateway.name)
         self._policy = ReplicatedPolicy(node.state)
         self.state = LinkState(False, "", now_ms(), None)
-        self._attempt, self._revoked = trio.CancelScope(), trio.Event()
+        self._attempt = trio.CancelScope()
+        self._revoked = trio.Event()
         self._channel: Channel | None = None
         self._reason = ""
         self._lost_at_s = math.inf
@@ -138,7 +144,8 @@ class GatewayLink:
             except* _FAILURES as group:
                 error = _description(group)
             if self.state.is_connected:
-                pause_s, self._lost_at_s = FIRST_PAUSE_S, trio.current_time() + wire.LOST_S
+                pause_s = FIRST_PAUSE_S
+                self._lost_at_s = trio.current_time() + wire.LOST_S
                 self.state = LinkState(False, "", now_ms(), None)
             if error != self.state.error:
                 log.warning(
@@ -153,7 +160,8 @@ class GatewayLink:
             pause_s = min(2 * pause_s, LONGEST_PAUSE_S)
 
     async def _connect(self) -> None:
-        node, gateway = self._node, self.gateway
+        node = self._node
+        gateway = self.gateway
         context = member_context(gateway.member_certificate, node.vault.open(SEALED_AS, gateway.sealed_member_key))
         with await connect(gateway.host, gateway.port) as sock:
             address = sock.getpeername()[:2]
@@ -162,7 +170,8 @@ class GatewayLink:
                 channel = Channel(stream)
                 await self._authenticate(channel, stream.peer_certificate())
                 await channel.send(Welcome(node.state.machine.settings.cluster_id, node.me, node.settings.name))
-                self._channel, self._handled = channel, 0
+                self._channel = channel
+                self._handled = 0
                 try:
                     async with trio.open_nursery() as nursery:
                         nursery.start_soon(self._send_offers, channel)
@@ -204,7 +213,8 @@ class GatewayLink:
             await beat(wire.HEARTBEAT_S)
 
     def _rules(self) -> Rules:
-        policy, options = self._policy, self._node.state.machine.options
+        policy = self._policy
+        options = self._node.state.machine.options
         gateways = self._node.state.machine.gateways.all() if self.gateway.pool else ()
         peers = tuple(
             Peer(one.name, one.host, one.port, one.certificate)
@@ -238,7 +248,8 @@ class GatewayLink:
                     self.gateway.address,
                     extra=fields(address=self.gateway.address),
                 )
-                self.state, self._lost_at_s = LinkState(True, "", now_ms(), None), math.inf
+                self.state = LinkState(True, "", now_ms(), None)
+                self._lost_at_s = math.inf
             if isinstance(message, Report):
                 report = self._node.ports.sftp.origins.gateway_reports[self._origin] = sanitized(message)
                 self.state = replace(self.state, report=report)

@@ -60,7 +60,8 @@ def findings(machine: Machine, conditions: Sequence[Condition], *, has_ftp_port:
 
 
 def _of_gateway(machine: Machine, gateway: Gateway) -> Finding:
-    name, protected = gateway.name, "so it cannot read or replace FTPS transfers, except those of exempt users"
+    name = gateway.name
+    protected = "so it cannot read or replace FTPS transfers, except those of exempt users"
     if source := requiring(gateway, machine.gateways.all()):
         reason = "" if source.name == name else f" by {source.name} of the same pool"
         return Finding(CHECK, OK, f"required for the gateway {name}{reason}, {protected}")
@@ -75,7 +76,8 @@ def _of_gateway(machine: Machine, gateway: Gateway) -> Finding:
         "ones if the client does not or cannot reuse its session, or seems to have parallel logins"
     )
     if machine.settings.level < RELEASE_0_5:
-        exposed, advice = "FTPS transfers and listings", f"Finish the upgrade of all members. {advice}"
+        exposed = "FTPS transfers and listings"
+        advice = f"Finish the upgrade of all members. {advice}"
     return Finding(
         CHECK,
         WARNING,

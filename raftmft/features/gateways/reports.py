@@ -11,8 +11,10 @@ from raftmft.text.display import one_line
 from raftmft.text.passive import HIGHEST_PORT, advertised_of, port_range_of, port_range_text
 from raftmft.wire.gateway import MAX_ADDRESSES, Report
 
-MAX_NAME_CHARS, MAX_SETTING_CHARS = 100, 2000
-MAX_MEMBERS, MAX_KEYS = 1024, 16
+MAX_NAME_CHARS = 100
+MAX_SETTING_CHARS = 2000
+MAX_MEMBERS = 1024
+MAX_KEYS = 16
 
 
 def sanitized(report: Report) -> Report:

@@ -40,7 +40,8 @@ from raftmft.node.runtime.errors import BadRequest, Rejected
 from raftmft.wire.frames import FrameError
 from raftmft.wire.imports import SentEntry, decode
 
-MAX_PATHS, PAGE = 500, 1000
+MAX_PATHS = 500
+PAGE = 1000
 MAX_REQUEST_BYTES = 8 << 20
 STALL_LIMIT_S = 120.0
 _MAX_PATH_CHARS = 8 * MAX_PATH_BYTES
@@ -74,7 +75,9 @@ class ImportsApi:
     """The operations. All of them need the role admin."""
 
     def __init__(self, machine: Machine, epoch: Epoch, writer: Writer) -> None:
-        self._machine, self._epoch, self._writer = machine, epoch, writer
+        self._machine = machine
+        self._epoch = epoch
+        self._writer = writer
 
     def operations(self) -> list[Operation]:
         """Returns the operations."""
@@ -155,7 +158,8 @@ class ImportsApi:
 
     async def _start(self, call: Call) -> Any:
         await self._barrier()
-        machine, path = self._machine, call.body["path"]
+        machine = self._machine
+        path = call.body["path"]
         with _refusals():
             name, view, names = machine.browser.locate(path)
             check_path(names)
@@ -184,14 +188,16 @@ class ImportsApi:
         }
 
     async def _compare(self, call: Call) -> Any:
-        body, keys = call.body, _keys(call.body)
+        body = call.body
+        keys = _keys(call.body)
         await self._barrier()
         return self._machine.imports.records.compare(
             _tree(body), keys, body["stamps"], restores=body.get("restore_deleted", False)
         )._asdict()
 
     async def _entries(self, call: Call) -> Any:
-        body, walk = bytearray(), Walk()
+        body = bytearray()
+        walk = Walk()
         async for piece in _received(call):
             body += piece
             if len(body) > MAX_REQUEST_BYTES:
@@ -256,7 +262,8 @@ class ImportsApi:
         }
 
     async def _remove(self, call: Call) -> Any:
-        tree, paths = _tree(call.body), [tuple(key.split(b"/")) for key in _keys(call.body)]
+        tree = _tree(call.body)
+        paths = [tuple(key.split(b"/")) for key in _keys(call.body)]
         candidates = list(zip(paths, call.body["stamps"], strict=True))
         await self._barrier()
         with _refusals():
@@ -306,9 +313,11 @@ async def _received(call: Call) -> AsyncIterator[bytes]:
 
 
 def _command(sent: SentEntry, call: Call) -> ImportEntry:
-    size, digest = sent.size, sent.digest
+    size = sent.size
+    digest = sent.digest
     if sent.content is not None:
-        size, digest = len(sent.content), blake3(sent.content).hexdigest()
+        size = len(sent.content)
+        digest = blake3(sent.content).hexdigest()
     return ImportEntry(
         _tree(call.query),
         tuple(sent.path.split(b"/")) if sent.path else (),

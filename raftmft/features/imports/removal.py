@@ -50,7 +50,8 @@ def _steps(candidates: Sequence[Candidate]) -> Iterator[list[Candidate]]:
     for path, stamp in candidates:
         if len(step) == MAX_ENTRIES or names + len(path) > MAX_NAMES:
             yield step
-            step, names = [], 0
+            step = []
+            names = 0
         step.append((path, stamp))
         names += len(path)
     if step:

@@ -31,7 +31,8 @@ from raftmft.node.runtime.errors import BadRequest, Rejected
 from raftmft.node.services.inspector import Inspector
 from raftmft.text.wording import reworded
 
-NEEDS_CONTENT, LEFT_OUT = "needs_content", "left_out"
+NEEDS_CONTENT = "needs_content"
+LEFT_OUT = "left_out"
 COMMAND_LIMIT_S = 30.0
 """Long enough for an import to outlast the election of a new leader."""
 MAX_STORING = 16
@@ -51,7 +52,10 @@ class Writer:
         inspector: Inspector,
         may_log_content: Callable[[bool], bool],
     ) -> None:
-        self._machine, self._epoch, self._contents, self._inspector = machine, epoch, contents, inspector
+        self._machine = machine
+        self._epoch = epoch
+        self._contents = contents
+        self._inspector = inspector
         self._may_log_content = may_log_content
 
     def foresee(self, entry: ImportEntry, *, is_dry: bool) -> Result | None:
@@ -70,9 +74,11 @@ class Writer:
         Raises RaftmftError if the cluster fails. After that, or a cancellation, any of them may have been imported.
         """
         ends: dict[int, Result | Outcome | RaftmftError] = {}
-        keys, room = self._contents.keys(), memoryview(bytearray(MAX_INLINE_BYTES + ENCRYPTION_BYTES))
+        keys = self._contents.keys()
+        room = memoryview(bytearray(MAX_INLINE_BYTES + ENCRYPTION_BYTES))
         may_log = self._may_log_content(len(keys.encrypt(b"-", room)) > 1)
-        all_ended, storing = trio.Event(), trio.CapacityLimiter(MAX_STORING)
+        all_ended = trio.Event()
+        storing = trio.CapacityLimiter(MAX_STORING)
 
         def ended(position: int, end: Result | Outcome | RaftmftError) -> None:
             ends[position] = end

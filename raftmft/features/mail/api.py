@@ -56,7 +56,10 @@ class MailApi:
     """The operations behind `raftmft mail`."""
 
     def __init__(self, machine: Machine, epoch: Epoch, vault: Sealer, settings: Settings) -> None:
-        self._machine, self._epoch, self._vault, self._settings = machine, epoch, vault, settings
+        self._machine = machine
+        self._epoch = epoch
+        self._vault = vault
+        self._settings = settings
         self._tests = 0
 
     def operations(self) -> list[Operation]:
@@ -86,7 +89,8 @@ class MailApi:
     async def _show(self, _: Call) -> Any:
         await self._epoch.barrier()
         machine = self._machine
-        stored, counts = stored_server(machine.settings), machine.rules.counts(MAIL)
+        stored = stored_server(machine.settings)
+        counts = machine.rules.counts(MAIL)
         found = list(problems.of_settings(machine, self._vault))
         return {
             "server": stored and stored.spec,
@@ -105,7 +109,8 @@ class MailApi:
             raise Rejected(Code.CONFLICT, not_yet(RELEASE_0_4, level))
         for name in model.SECRETS:
             refuse_file_reference(call, name, "raftmft mail set")
-        before, fields = stored_server(self._machine.settings), read_resource(model.MailServer, call.body)
+        before = stored_server(self._machine.settings)
+        fields = read_resource(model.MailServer, call.body)
         with validating():
             given = {name: model.read_secret(name, call.body[name]) for name in model.SECRETS if name in call.body}
             spec = model.changed(before.spec if before else {}, fields, given)
@@ -137,7 +142,8 @@ class MailApi:
             self._tests -= 1
 
     async def _send_test(self, to: str) -> dict[str, Any]:
-        site, has_url = site_of(self._machine), self._machine.options.get(PUBLIC_URL_KEY)
+        site = site_of(self._machine)
+        has_url = self._machine.options.get(PUBLIC_URL_KEY)
         letter = Letter(
             f"Test message from {site}",
             [f"An administrator has sent this test. {site} can send mail."],

@@ -14,14 +14,16 @@ from raftmft.node.keys.vault import Sealer
 from raftmft.text.display import counted
 
 DELAYED = "delayed-mail"
-DELAYED_AFTER_ATTEMPTS, DELAYED_AFTER_MS = 3, 15 * 60_000
+DELAYED_AFTER_ATTEMPTS = 3
+DELAYED_AFTER_MS = 15 * 60_000
 
 
 def entries(machine: Machine, vault: Sealer, now_ms: int) -> Iterator[Entry]:
     """Yields at most one entry of each kind."""
     if problem := next(problems.of_server(machine, vault), ""):
         yield Entry("mail-server", 1, f"The mail server cannot be used: {clipped_error(problem)}.", "raftmft mail show")
-    counts, backlog = machine.rules.counts(MAIL), machine.mail.backlog
+    counts = machine.rules.counts(MAIL)
+    backlog = machine.mail.backlog
     if failed := counts[FAILED]:
         text = f"{_messages(failed)} could not be delivered{_cause(backlog.last_failure())}"
         yield Entry("failed-mail", failed, text, f"raftmft event list --failed --rule {MAIL}")

@@ -16,7 +16,8 @@ from raftmft.node.config.common.references import Reference
 from raftmft.node.config.plan import Phase, Plan, about, differences, filled
 from raftmft.node.config.sections import SECRETS, Export, reference, without_defaults
 
-SECTION, KIND = "mail", "mail server"
+SECTION = "mail"
+KIND = "mail server"
 
 
 def export_server(export: Export) -> Fields:
@@ -36,7 +37,8 @@ def omitted_secrets(export: Export) -> Iterator[str]:
 
 def plan_all(plan: Plan) -> None:
     """Plans the section."""
-    given, before = plan.section(SECTION), stored_server(plan.stored.settings)
+    given = plan.section(SECTION)
+    before = stored_server(plan.stored.settings)
     if not given and before is not None and plan.prunes(SECTION):
         plan.add(Phase.REMOVED_CONNECTIONS, MailServerSet("", actor=plan.actor))
         plan.describe("remove", KIND, before.spec["server"])

@@ -45,7 +45,8 @@ class MailFeature(Feature):
         )
     }
     panel = "mail"
-    gauges, counters = GAUGES, COUNTERS
+    gauges = GAUGES
+    counters = COUNTERS
     plan = staticmethod(document.plan_all)
     omitted_secrets = staticmethod(document.omitted_secrets)
 

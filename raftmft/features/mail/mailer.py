@@ -59,7 +59,9 @@ class Mailer:
     """
 
     def __init__(self, machine: Machine, vault: Sealer, settings: Settings, epoch: Epoch | None = None) -> None:
-        self._machine, self._vault, self._settings = machine, vault, settings
+        self._machine = machine
+        self._vault = vault
+        self._settings = settings
         self._tokens = AccessTokens(machine, settings, RefreshTokens(machine, epoch, vault).exchange if epoch else None)
         self.link_action: Callable[[Sealer | None], Options | None] = lambda vault: None
 
@@ -108,7 +110,8 @@ class Mailer:
         Only a refusal of the recipient or the content is final. The same `key` gives the same Message-ID. The `secret`
         and the letter's code never appear in the reply or an error.
         """
-        options, site = self.server_for(template), site_of(self._machine)
+        options = self.server_for(template)
+        site = site_of(self._machine)
         if not (origin := self._machine.options.get(PUBLIC_URL_KEY)) and letter.button:
             raise Failed(NO_URL)
         message = render.with_headers(

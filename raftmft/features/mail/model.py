@@ -27,7 +27,8 @@ from raftmft.outbound import tls
 from raftmft.text.mail_addresses import address_of
 
 SEALED_AS = "secrets of the mail server"
-MAX_PEM_CHARS, MAX_SECRET_CHARS = 64 << 10, 4096
+MAX_PEM_CHARS = 64 << 10
+MAX_SECRET_CHARS = 4096
 SECRETS = {
     "password": "the user's password",
     "client_secret": "OAuth: the client secret",

@@ -20,7 +20,8 @@ from raftmft.text.display import clipped
 MICROSOFT_URL = "https://login.microsoftonline.com/{tenant}/oauth2/v2.0/token"
 MICROSOFT_SCOPE = "https://outlook.office365.com/.default"
 MAX_ANSWER_BYTES = 64 << 10
-MAX_CACHED_S, RENEW_BEFORE_S = 3600, 120
+MAX_CACHED_S = 3600
+RENEW_BEFORE_S = 120
 _HEADERS = {"content-type": "application/x-www-form-urlencoded", "accept": "application/json"}
 
 
@@ -53,10 +54,13 @@ class AccessTokens:
         settings: Settings,
         exchange: Callable[[Options, Request], Awaitable[Grant]] | None = None,
     ) -> None:
-        self._machine, self._settings, self._exchange = machine, settings, exchange
+        self._machine = machine
+        self._settings = settings
+        self._exchange = exchange
         self._lock = trio.Lock()
         self._options: Mapping[str, Any] = {}
-        self._token, self._until_s = "", 0.0
+        self._token = ""
+        self._until_s = 0.0
 
     def cached(self, options: Mapping[str, Any]) -> str:
         """Returns the token for these settings and secrets, or "" if a new one is needed."""
@@ -77,11 +81,13 @@ class AccessTokens:
             self._token, lifetime_s, _ = await (
                 self._exchange(options, self._request) if self._exchange else self._request(options)
             )
-            self._options, self._until_s = options, began_s + min(lifetime_s, MAX_CACHED_S) - RENEW_BEFORE_S
+            self._options = options
+            self._until_s = began_s + min(lifetime_s, MAX_CACHED_S) - RENEW_BEFORE_S
             return self._token
 
     async def _request(self, options: Mapping[str, Any]) -> Grant:
-        url, refresh_token = token_url_of(options), options.get("refresh_token", "")
+        url = token_url_of(options)
+        refresh_token = options.get("refresh_token", "")
         form = {
             "grant_type": "refresh_token" if refresh_token else "client_credentials",
             "client_id": options["client_id"],
@@ -94,7 +100,8 @@ class AccessTokens:
             self._machine, self._settings, "POST", url, _HEADERS, body, ca=options["ca"], most_bytes=MAX_ANSWER_BYTES
         )
         fields = _object_in(answer.body)
-        token, lifetime = fields.get("access_token"), str(fields.get("expires_in"))
+        token = fields.get("access_token")
+        lifetime = str(fields.get("expires_in"))
         if answer.status == 200 and isinstance(token, str) and re.fullmatch(r"[!-~]+", token):
             rotated = fields.get("refresh_token")
             return Grant(

@@ -42,7 +42,8 @@ def blocked_hosts(machine: Machine) -> dict[str, str]:
     """Returns each HOST:PORT of the settings that an administrator has yet to allow, with the reason."""
     if (stored := stored_server(machine.settings)) is None:
         return {}
-    endpoints, blocked = [Server.of(stored.spec).endpoint], {}
+    endpoints = [Server.of(stored.spec).endpoint]
+    blocked = {}
     if (url := urlsplit(stored.spec["token_url"])).hostname:
         endpoints.append((url.hostname or "", url.port or 443))
     for host, port in endpoints:

@@ -33,7 +33,8 @@ class Recipients:
     """
 
     def __init__(self, addresses: Iterable[str], progress: str, connected: Callable[[], None] = lambda: None) -> None:
-        self.connected, self.cause = connected, ""
+        self.connected = connected
+        self.cause = ""
         self._addresses = list(dict.fromkeys(addresses))
         self._accepted: set[str] = set()
         self.refused: dict[str, str] = {}

@@ -25,15 +25,19 @@ from raftmft.node.egress.errors import Failed
 from raftmft.node.keys.vault import Sealer
 from raftmft.node.runtime.epoch import Epoch
 
-MAX_REQUEST_S, RETRY_S = 20.0, 1.0
-LEASE_ATTEMPTS, RELEASE_ATTEMPTS = 20, 3
+MAX_REQUEST_S = 20.0
+RETRY_S = 1.0
+LEASE_ATTEMPTS = 20
+RELEASE_ATTEMPTS = 3
 
 
 class RefreshTokens:
     """Makes requests with the newest refresh token, for one caller at a time."""
 
     def __init__(self, machine: Machine, epoch: Epoch, vault: Sealer) -> None:
-        self._machine, self._epoch, self._vault = machine, epoch, vault
+        self._machine = machine
+        self._epoch = epoch
+        self._vault = vault
         self._holder = secrets.token_hex(8)
         self._uncommitted: MailTokenRelease | None = None
 
@@ -46,7 +50,9 @@ class RefreshTokens:
             return await request(options)
         await self._release()
         await self._lease()
-        name, before, after = _sealed_as(options), rotated_token(self._machine.settings), b""
+        name = _sealed_as(options)
+        before = rotated_token(self._machine.settings)
+        after = b""
         try:
             token = self._newest(name, before)
             with trio.move_on_after(MAX_REQUEST_S) as limit:

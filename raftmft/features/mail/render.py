@@ -131,7 +131,8 @@ def with_headers(
     lines = [f"From: {phrase}<{sender}>" if name else f"From: {sender}", "To: " + ",\n ".join(plain_to or to)]
     if is_address(reply_to, allows_utf8=not plain_to):
         lines.append(f"Reply-To: {reply_to}")
-    content["Date"], content["Auto-Submitted"] = formatdate(usegmt=True), "auto-generated"
+    content["Date"] = formatdate(usegmt=True)
+    content["Auto-Submitted"] = "auto-generated"
     content["Message-ID"] = f"<{hashlib.sha256(key.encode()).hexdigest()[:32]}@{sender.split('@')[1]}>"
     return "\n".join([*lines, ""]).encode() + content.as_bytes()
 

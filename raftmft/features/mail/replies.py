@@ -11,7 +11,11 @@ from typing import NamedTuple
 
 from raftmft.core.mail.outbox import ADDRESS, NEEDS_UTF8, UNEXPLAINED
 
-CONNECT, AUTH, MAIL, RCPT, DATA = "connect", "AUTH", "MAIL", "RCPT", "DATA"
+CONNECT = "connect"
+AUTH = "AUTH"
+MAIL = "MAIL"
+RCPT = "RCPT"
+DATA = "DATA"
 ACCOUNT = "account"
 _STATUS = re.compile(r"\s*#?[45]\.(\d{1,3}\.\d{1,3})(?!\.?\d)")
 _ACCOUNT_CODES = (421, 432, 530, 534, 535, 538)
@@ -37,7 +41,8 @@ _OF_ACCOUNT = {
 }  # its further limits of a whole tenant
 _OF_ADDRESS = {"1.1", "1.2", "1.3", "1.4", "1.6", "1.10"}
 _OF_ADDRESS_AT_RCPT = {"2.1", "2.2", "4.4"}
-_MAILBOX_CODES, _MAILBOX_OR_POLICY_CODES = (450, 501, 556), (550, 551, 553)
+_MAILBOX_CODES = (450, 501, 556)
+_MAILBOX_OR_POLICY_CODES = (550, 551, 553)
 
 
 class Verdict(NamedTuple):

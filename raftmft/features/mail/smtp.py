@@ -144,7 +144,8 @@ async def _session(
             raise refusal(code, text) from None
         recipients.reject(addresses, verdict, reply_text(code, hide(text)))
 
-    host, client = server.endpoint[0], session.client or _new_client(Client, server)
+    host = server.endpoint[0]
+    client = session.client or _new_client(Client, server)
     stage = CONNECT
     try:
         if session.client:
@@ -169,7 +170,8 @@ async def _session(
         if client.last_reply and client.last_reply.code >= 400:
             raise refusal(client.last_reply.code, client.last_reply.message) from None
         raise
-    stage, envelope = RCPT, []
+    stage = RCPT
+    envelope = []
     for address in recipients.pending():
         try:
             await client.rcpt(address, encoding="utf-8")

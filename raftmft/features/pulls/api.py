@@ -90,11 +90,14 @@ class PullJobsApi:
         self, machine: Machine, epoch: Epoch, service: PullService, troubled: Callable[[], Collection[str]] = tuple
     ) -> None:
         self._troubled = troubled
-        self._machine, self._epoch, self._service = machine, epoch, service
+        self._machine = machine
+        self._epoch = epoch
+        self._service = service
 
     def operations(self) -> list[Operation]:
         """Returns the operations."""
-        every, one = f"{V1}/jobs", f"{V1}/jobs/{{name}}"
+        every = f"{V1}/jobs"
+        one = f"{V1}/jobs/{{name}}"
         return [
             Operation(
                 "GET",

@@ -65,10 +65,12 @@ MAX_BROKEN_FILES = 3
 """The run fails if this many files in a row have broken the connection each time."""
 MAX_IDLE_CONNECTION_S = 10.0
 """For a longer wait, the run gives up its connection and its slot."""
-MAX_INSPECTION_WAIT_S, INSPECTION_POLL_S = 60.0, 0.1
+MAX_INSPECTION_WAIT_S = 60.0
+INSPECTION_POLL_S = 0.1
 """How long a run waits for the verdicts on its files, so that it can remove them from the server."""
 EDIT_POLL_S = 1.0
-MAX_RECHECKED_FILES, MAX_RECHECKED_BYTES = 20, 64 << 20
+MAX_RECHECKED_FILES = 20
+MAX_RECHECKED_BYTES = 64 << 20
 """Limits the kept files without a time that a run reads again, because nothing else would show a rewrite."""
 MAX_WASTED_FILES = 2
 """After this many downloads that were not stored, a listing checks whether they have used up the files."""
@@ -76,7 +78,8 @@ LOSING = (
     "files were lost when they were downloaded, so the job opens no others; fix the cause that raftmft job files "
     "shows, and then run raftmft job acknowledge"
 )
-MAX_RESCUED_FILES, MAX_RESCUED_BYTES = 10, 1 << 30
+MAX_RESCUED_FILES = 10
+MAX_RESCUED_BYTES = 1 << 30
 AFTER_RESCUED = "it waits for a rescued earlier version, which would replace it; see raftmft inspection list"
 AWAITS_DATA = "it is a marker for a rule, and a file before it has not been stored"
 RESCUING = (
@@ -109,8 +112,13 @@ class Attempt:
         rescuer: Rescuer,
         index: JobIndex,
     ) -> None:
-        self._store, self._job, self._settings, self._run = machine.pulls, job, job.settings, run
-        self._fetcher, self._progress, self._profiles = fetcher, progress, machine.profiles
+        self._store = machine.pulls
+        self._job = job
+        self._settings = job.settings
+        self._run = run
+        self._fetcher = fetcher
+        self._progress = progress
+        self._profiles = machine.profiles
         self._directories = Directories(machine, index, job, fetcher)
         self._planner = Planner(machine, job, self._directories, retries_at_once=bool(run.is_manual))
         self._recorder = Recorder(epoch, machine.pulls, job, run)
@@ -132,7 +140,8 @@ class Attempt:
         """The files that this attempt has stored, and must remove from the server once they have passed inspection."""
         self._has_worked = self._has_moving_times = self._has_checked_waste = False
         self._broken_files = 0
-        self.report, self.has_unsettled = Report(), False
+        self.report = Report()
+        self.has_unsettled = False
 
     async def perform(self) -> None:
         """Does the work of the run. Raises RaftmftError or JobEdited."""
@@ -145,7 +154,8 @@ class Attempt:
             raise KeepsLosing(LOSING)
         waits = extra_listings = 0
         for number in range(1, MAX_LISTINGS + 1):
-            listing, removed = await self._list(), self._removal.count
+            listing = await self._list()
+            removed = self._removal.count
             try:
                 await self._work_through(listing, rechecks=number == 1)
             except (RaftmftError, JobEdited):
@@ -289,7 +299,8 @@ class Attempt:
     def _note_gap(self, gaps: dict[bytes, int], file: RemoteFile) -> None:
         """Keeps, for each directory, the time of the oldest file that has yet to be stored."""
         if self._state_of(file) not in (*READ, SKIPPED):
-            directory, time = dirname(file.path), file.mtime or 0
+            directory = dirname(file.path)
+            time = file.mtime or 0
             gaps[directory] = min(time, gaps.get(directory, time))
 
     async def _record_ready(self, decisions: list[Decision]) -> None:
@@ -334,7 +345,8 @@ class Attempt:
         """Compares some kept files with their digests: those that were taken last, and others at random."""
         found = [(record, file) async for file in sliced(files) if (record := self._recorder.record_of(file))]
         found.sort(key=lambda pair: pair[0].number, reverse=True)
-        latest, older = found[: MAX_RECHECKED_FILES // 2], found[MAX_RECHECKED_FILES // 2 :]
+        latest = found[: MAX_RECHECKED_FILES // 2]
+        older = found[MAX_RECHECKED_FILES // 2 :]
         budget_bytes = MAX_RECHECKED_BYTES
         for record, file in latest + random.sample(older, min(len(older), MAX_RECHECKED_FILES // 2)):
             if record.size <= budget_bytes:
@@ -352,7 +364,8 @@ class Attempt:
         if self._settings.if_exists == REPLACE and any(record.path == planned.file.path for record in rescued):
             return self._count(Decision(planned.file, Action.PROBLEM, AFTER_RESCUED))
         self._has_worked = True
-        file, times = planned.file, Times.REAL
+        file = planned.file
+        times = Times.REAL
         if file.key(self._settings.connection) in listing.moving:
             times = Times.UNPROVEN if planned.must_settle else Times.MEANINGLESS
         try:
@@ -385,13 +398,15 @@ class Attempt:
 
     async def _persistently(self, step: Callable[[], Awaitable[_T]]) -> _T:
         """Repeats a step that has lost its connection. A server that was never reached is left to the next run."""
-        failures, reached = 0, 0
+        failures = 0
+        reached = 0
         while True:
             try:
                 return await step()
             except RemoteError as error:
                 if self._progress.done >= reached + MIN_ADVANCE_BYTES:
-                    failures, reached = 0, self._progress.done
+                    failures = 0
+                    reached = self._progress.done
                 was_connected = error.step in (Step.LIST, Step.TRANSFER)
                 is_back_soon = bool(failures) and error.step in (Step.CONNECT, Step.HANDSHAKE)
                 if failures == len(RECONNECT_PAUSES_S) or not (was_connected or is_back_soon):

@@ -51,11 +51,17 @@ from raftmft.node.egress.errors import Failed
 from raftmft.outbound.remote import checks
 from raftmft.outbound.remote.endpoint import SFTP, Endpoint
 
-FEW_JOBS, FEW_CHANGES = 100, 20
+FEW_JOBS = 100
+FEW_CHANGES = 20
 """Beyond FEW_JOBS, only the jobs that share a server, user or folder with one of FEW_CHANGES are followed."""
-MAX_STEPS, MAX_STEPS_PER_CHANGE, STEPS_PER_JOB = 30_000, 20, 15
+MAX_STEPS = 30_000
+MAX_STEPS_PER_CHANGE = 20
+STEPS_PER_JOB = 15
 """Limits how often a sample is compared with a rule or job."""
-MAX_SAMPLES, MAX_RELATED_JOBS, MAX_JOBS_IN_CIRCLE, MAX_WARNINGS = 64, 500, 3, 5
+MAX_SAMPLES = 64
+MAX_RELATED_JOBS = 500
+MAX_JOBS_IN_CIRCLE = 3
+MAX_WARNINGS = 5
 INCOMPLETE = (
     "there are too many related jobs and rules to check all of them for endless loops; make sure that no "
     "rule pushes files into a directory from which a job takes them"
@@ -78,11 +84,15 @@ class _Search:
     """The configuration after some changes."""
 
     def __init__(self, view: StateView, changes: dict[tuple[str, str], Any], accounts: Lookup) -> None:
-        self._view, self._changes, self._accounts = view, changes, accounts
-        self._profiles, self._steps_left = view.fs.namespace.profiles, MAX_STEPS + MAX_STEPS_PER_CHANGE * len(changes)
+        self._view = view
+        self._changes = changes
+        self._accounts = accounts
+        self._profiles = view.fs.namespace.profiles
+        self._steps_left = MAX_STEPS + MAX_STEPS_PER_CHANGE * len(changes)
         self._is_cut = False
         self._registry = RuleRegistry(view.context.state, view.context.settings, self._profiles, view.context.audit)
-        self._connection, self._jobs = cache(self._read_connection), dict[str, JobSettings]()
+        self._connection = cache(self._read_connection)
+        self._jobs = dict[str, JobSettings]()
         self._jobs_at: dict[tuple[Account, bytes], list[str]] = defaultdict(list)
         """The jobs by their accounts and the last names of their directories."""
         self._new_rules: dict[str, list[Rule]] = defaultdict(list)
@@ -92,7 +102,8 @@ class _Search:
 
     def warnings(self) -> Iterator[str]:
         self._load()
-        reported, has_other_changes = set[tuple[str, str]](), any(kind != "job" for kind, _ in self._changes)
+        reported = set[tuple[str, str]]()
+        has_other_changes = any(kind != "job" for kind, _ in self._changes)
         for name in sorted(self._jobs, key=lambda name: ("job", name) not in self._changes):
             if self._changes.keys() <= reported or not (has_other_changes or ("job", name) in self._changes):
                 break
@@ -129,7 +140,8 @@ class _Search:
                 self._jobs_at[account_of(server), basename(whole_path(server, settings.source_path))].append(name)
 
     def _related_jobs(self, step: Any) -> Iterator[str]:
-        servers, pulls = [], self._view.pulls
+        servers = []
+        pulls = self._view.pulls
         if isinstance(step, PullJobSet):
             servers = [self._connection(JobSettings.decode(step.settings).connection)]
         elif isinstance(step, ConnectionSet):
@@ -194,8 +206,10 @@ class _Search:
 
     def _take(self, job: str, path: bytes, trail: Trail) -> Iterator[Trail]:
         """Yields the circles on which a remote file returns to a job for the second time."""
-        settings, passed = self._jobs[job], [name for kind, name in trail if kind == "job"]
-        selection, user = Selection(settings, self._view.fs.namespace.fresh.names), settings.user
+        settings = self._jobs[job]
+        passed = [name for kind, name in trail if kind == "job"]
+        selection = Selection(settings, self._view.fs.namespace.fresh.names)
+        user = settings.user
         self._hints[settings.patterns, ()] = None
         if not selection.selects(path) or (account := self._accounts(USER, user)) is None:
             return
@@ -219,7 +233,8 @@ class _Search:
             if (server := self._server(options)) is not None:
                 ends = sorted({b"", server.user.encode(), *whole_path(server, target).split(b"/")[:-1]})
                 for other in self._limited(one for end in ends for one in self._jobs_at[account_of(server), end]):
-                    source, own = self._jobs[other].source_path, self._connection(self._jobs[other].connection)
+                    source = self._jobs[other].source_path
+                    own = self._connection(self._jobs[other].connection)
                     for names, home in _below(whole_path(own or server, source), whole_path(server, target), server):
                         yield from self._take(other, joined(source, *names), (*way, *home))
 
@@ -235,7 +250,9 @@ class _Search:
         for rule in rules:
             if ("rule", rule.name) in chain:
                 continue
-            way, files, actions = (*chain, ("rule", rule.name)), {0: facts}, _actions(rule.spec)
+            way = (*chain, ("rule", rule.name))
+            files = {0: facts}
+            actions = _actions(rule.spec)
             with suppress(Failed, ValueError):  # the event would fail
                 private = specs.private_steps(rule.spec)
                 for step, source in enumerate(inputs.input_steps(actions, private)):

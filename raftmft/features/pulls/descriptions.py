@@ -105,7 +105,8 @@ def shown_status(machine: Machine, health: JobHealth, progress: Document | None 
 
 def shown_run(machine: Machine, run: Run, progress: Document | None = None) -> Document:
     """Returns a run in the form RUN."""
-    member, report = machine.members.get(run.member), run.report
+    member = machine.members.get(run.member)
+    report = run.report
     progress = progress and {key: progress.get(key) or kind() for key, kind in _PROGRESS.items()}
     return {
         "id": run.id,

@@ -49,7 +49,8 @@ class JobIndex:
     """The jobs by their accounts and directories. It is in memory, because only the node can parse a URL."""
 
     def __init__(self, machine: Machine) -> None:
-        self._machine, self._lock = machine, trio.Lock()
+        self._machine = machine
+        self._lock = trio.Lock()
         self._versions = (0, 0)
         self._sorted: dict[Account, list[tuple[bytes, int]]] = defaultdict(list)
         self._of_job: dict[int, tuple[Account, set[bytes]]] = {}
@@ -80,7 +81,8 @@ class JobIndex:
 
     def near(self, account: Account, directory: bytes) -> set[int]:
         """Returns the jobs with a directory that is spelled like this one, or like one above or below it."""
-        entries, stem = self._sorted[account], directory.rstrip(b"/")
+        entries = self._sorted[account]
+        stem = directory.rstrip(b"/")
         ranges = [(one, one + b"\0") for one in (directory, *ancestors(directory))]
         ranges.append((stem + b"/", stem + b"0") if directory else (b"", b"\xff\xff"))  # "0" follows "/"
         return {
@@ -117,11 +119,15 @@ class Directories:
     """The remote directories of one job, for one attempt. Coroutines may ask the server, and raise RemoteError."""
 
     def __init__(self, machine: Machine, index: JobIndex, job: Job, fetcher: Fetcher) -> None:
-        self._machine, self._index, self._job, self._fetcher = machine, index, job, fetcher
+        self._machine = machine
+        self._index = index
+        self._job = job
+        self._fetcher = fetcher
         self._server = _server(machine, job) or Endpoint(kind="", host="", port=0, addresses=[])
         self._account = account_of(self._server)
         self._real_paths: dict[bytes, bytes] = {}
-        self._source, self._versions = b"", (0, 0)
+        self._source = b""
+        self._versions = (0, 0)
         self.neighbors: list[Neighbor] = []
         """Valid after `find_neighbors`. It includes disabled jobs."""
 
@@ -141,7 +147,8 @@ class Directories:
 
     async def check_archive(self) -> None:
         """Raises RemoteError if the job would move files to where they are."""
-        settings, server = self._job.settings, self._server
+        settings = self._job.settings
+        server = self._server
         if settings.after == MOVE and (
             await self._real(server, settings.source_path) == await self._real(server, settings.move_path)
         ):
@@ -155,11 +162,13 @@ class Directories:
         """Updates `neighbors`. This is cheap unless a job or a connection has changed."""
         if (versions := await self._index.refresh()) == self._versions:
             return
-        candidates, neighbors = self._index.few(self._account), []
+        candidates = self._index.few(self._account)
+        neighbors = []
         if candidates != {self._job.id}:
             self._source = await self._real(self._server, self._job.settings.source_path)
         if candidates is None:
-            home, spellings = await self._resolved(b""), {self._source}
+            home = await self._resolved(b"")
+            spellings = {self._source}
             spellings.add(checks.joined(home, whole_path(self._server, self._job.settings.source_path)))
             spellings |= {relative for one in spellings if (relative := rebased(one, home, b"")) is not None}
             if rebased(home, self._source, b"") is not None:
@@ -170,7 +179,8 @@ class Directories:
                 self._index.drop(number)
             elif (server := _server(self._machine, job)) is not None:
                 neighbors.append(await self._located(job, server))
-        self.neighbors, self._versions = neighbors, versions
+        self.neighbors = neighbors
+        self._versions = versions
 
     def sharing(self, file: RemoteFile) -> list[tuple[Neighbor, RemoteFile]]:
         """Returns the other jobs that select a listed file, each with the file as that job lists it."""
@@ -189,7 +199,8 @@ class Directories:
 
     async def respelled(self, records: Iterable[FileRecord], listing: Listing) -> dict[bytes, FileRecord]:
         """Returns those of the records that describe a listed file under another spelling, by that file's key."""
-        files, found = {file.path: (key, file) async for key, file in sliced(listing.files.items())}, {}
+        files = {file.path: (key, file) async for key, file in sliced(listing.files.items())}
+        found = {}
         self._source = await self._real(self._server, self._job.settings.source_path)
         connections = self._connections(self._job, self._server)
         async for record in sliced(records):

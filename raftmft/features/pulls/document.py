@@ -23,7 +23,8 @@ from raftmft.node.config.sections import Export, without_defaults
 from raftmft.node.config.stored import OnDemand
 from raftmft.text.display import clipped
 
-KIND, SECTION = "job", "jobs"
+KIND = "job"
+SECTION = "jobs"
 
 
 def plan_all(plan: Plan) -> None:
@@ -34,7 +35,8 @@ def plan_all(plan: Plan) -> None:
     stored = plan.affected(present, [*listed, *_of_changed_accounts(plan)])
     if not stored and not listed:
         return
-    afterwards, unchanged = _accounts_afterwards(plan), []
+    afterwards = _accounts_afterwards(plan)
+    unchanged = []
     for name, job in stored.items():
         if name not in listed and plan.prunes(SECTION):
             if problem := pulls.removal_problem(job):

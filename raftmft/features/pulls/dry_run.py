@@ -85,7 +85,8 @@ def _foreseen(machine: Machine, job: Job, planner: Planner, decision: Decision) 
 
 def _check_limits(machine: Machine, job: Job, planner: Planner, file: RemoteFile) -> None:
     """Raises Refuse if the user's rights or limits would refuse this file, even if it were the only one."""
-    user, namespace = job.settings.user, machine.namespace
+    user = job.settings.user
+    namespace = machine.namespace
     profile = machine.profiles.of(user)
     rule = profile.view.rule(planner.selection.local_path(file.path))
     rights.need(rule.rights, rights.WRITE)

@@ -25,11 +25,13 @@ from raftmft.text.addresses import address_text
 from raftmft.wire.pull import Offer
 
 MODULE = "raftmft.features.pulls.process"
-MAX_STALL_S, MIN_PROGRESS_BYTES = 600.0, 64 << 10
+MAX_STALL_S = 600.0
+MIN_PROGRESS_BYTES = 64 << 10
 """A call fails unless it ends, or transfers this much, in this time. A client's own limits apply to single replies."""
 MAX_STORING_S = 3600.0
 """The limit for publishing a file, which includes its inspection."""
-MAX_RESOLVE_S, MAX_LOGOUT_S = 60.0, 2.0
+MAX_RESOLVE_S = 60.0
+MAX_LOGOUT_S = 2.0
 MAX_SPOOLED_BYTES = 1 << 30
 """A larger file cannot be rescued. This also ends the reading of an endless file that was refused."""
 _FILE_ERRORS = {kind.__name__: kind for kind in ERRORS}
@@ -49,7 +51,10 @@ class Progress:
 
     def begin(self, phase: str, file: str = "", total: int = 0) -> None:
         """Starts the next phase."""
-        self.phase, self.file, self.done, self.total = phase, file, 0, total
+        self.phase = phase
+        self.file = file
+        self.done = 0
+        self.total = total
 
 
 class Fetcher:
@@ -68,8 +73,12 @@ class Fetcher:
         answers: Mapping[str, Callable[..., Awaitable[Any]]] | None = None,
         spool_directory: str = "",
     ) -> None:
-        self._answers, self._spool_directory = answers or {}, spool_directory
-        self._endpoint, self._slots, self._progress, self._idle = endpoint, slots, progress, idle
+        self._answers = answers or {}
+        self._spool_directory = spool_directory
+        self._endpoint = endpoint
+        self._slots = slots
+        self._progress = progress
+        self._idle = idle
         self._process: FetchProcess | None = None
         self._address = ""
 
@@ -153,7 +162,8 @@ class Fetcher:
 
     async def _connected(self) -> FetchProcess:
         if self._process is None:
-            phase, self._progress.phase = self._progress.phase, "queued"
+            phase = self._progress.phase
+            self._progress.phase = "queued"
             await self._slots.acquire()
             try:
                 self._progress.phase = "connecting"
@@ -170,7 +180,8 @@ class Fetcher:
                 await self.close()
                 raise RemoteError(Step.CONNECT, str(error)) from None
             first = address_text(endpoint.addresses[0], endpoint.port) if endpoint.addresses else "localhost"
-            self._progress.phase, self._address = phase, answered or first
+            self._progress.phase = phase
+            self._address = answered or first
         assert self._process is not None
         return self._process
 
@@ -186,7 +197,8 @@ class Fetcher:
         """Returns the result of a function, or None if `on_entries` has ended it by returning False."""
         process = await self._connected()
         process.is_reusable &= call[0] in ("connect", "real_path", "entries", "close")
-        child, reached = process.child, 0
+        child = process.child
+        reached = 0
         step = Step.CONNECT if call[0] == "connect" else Step.TRANSFER
         error = RemoteError(
             step, f"the server has made no progress for {MAX_STALL_S:g} s; check it with raftmft connection test"

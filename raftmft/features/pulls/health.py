@@ -15,7 +15,11 @@ from raftmft.core.rules.destinations.health import REFUSED
 from raftmft.features.pulls.targets import Target, current_target
 from raftmft.node.runtime import schedules
 
-NEW, OK, INCOMPLETE, BROKEN, DISABLED = "new", "ok", "incomplete", "broken", "disabled"
+NEW = "new"
+OK = "ok"
+INCOMPLETE = "incomplete"
+BROKEN = "broken"
+DISABLED = "disabled"
 FAILING_AFTER_RUNS = 3
 NEXT_CHANCE_MS = 15 * 60_000
 """A job that has failed less often needs attention only if it does not run again within this time."""
@@ -40,7 +44,9 @@ class JobHealth:
     """The health of one job. Each part is read when it is first needed."""
 
     def __init__(self, machine: Machine, job: Job, now_ms: int) -> None:
-        self._machine, self._pulls, self._now_ms = machine, machine.pulls, now_ms
+        self._machine = machine
+        self._pulls = machine.pulls
+        self._now_ms = now_ms
         self.job = job
 
     @cached_property

@@ -19,8 +19,10 @@ from raftmft.wakeups import beat
 
 MAX_IDLE = 16
 """Each idle process has about 12 MiB of its own."""
-MAX_IDLE_S, EXPIRE_EVERY_S = 6 * 60.0, 30.0
-MAX_POLLS, MAX_ENTRIES = 100, 10_000
+MAX_IDLE_S = 6 * 60.0
+EXPIRE_EVERY_S = 30.0
+MAX_POLLS = 100
+MAX_ENTRIES = 10_000
 """A process that has made more polls, or has listed more entries in one call, is replaced to return its memory."""
 MAX_CHECK_S = 2.0
 

@@ -43,7 +43,8 @@ def of_change(before: Job | None, settings: JobSettings, level: int) -> Iterator
     """Yields what new settings do to the files that a job has already taken, or has left out."""
     if before is None:
         return
-    old, also = before.settings, "" if settings.after == KEEP else f", and {settings.after}s them"
+    old = before.settings
+    also = "" if settings.after == KEEP else f", and {settings.after}s them"
     if again := [text_of(one) or "." for one in old.archive_paths if _enters(settings, one) and not _enters(old, one)]:
         yield (
             f"the next run takes the files that were moved to {some_of(again)} again{also}; check with raftmft job "

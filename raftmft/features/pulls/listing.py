@@ -69,7 +69,8 @@ class Listing:
 
 async def list_source(fetcher: Fetcher, settings: JobSettings, selection: Selection) -> Listing:
     """Returns the job's remote files. Raises RemoteError, also if its directory cannot be listed."""
-    listing, count = Listing(trio.current_time()), 0
+    listing = Listing(trio.current_time())
+    count = 0
     directories = deque([(settings.source_path, 0)])
     while directories and not listing.is_cut:
         directory, depth = directories.popleft()

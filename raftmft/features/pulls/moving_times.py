@@ -29,7 +29,8 @@ async def list_job(
     """Like `list_source`, without moving times. Directories are listed twice if the server `is_suspected` of those, or
     if a recent file differs from its record.
     """
-    listing, now_s = await list_source(fetcher, job.settings, selection), now_ms() // 1000
+    listing = await list_source(fetcher, job.settings, selection)
+    now_s = now_ms() // 1000
     recent = {
         file.path: (key, file)
         async for key, file in sliced(listing.files.items())

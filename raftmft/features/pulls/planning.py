@@ -70,8 +70,12 @@ class Planner:
     """The decisions for one job. With `retries_at_once`, the pauses after failures do not apply."""
 
     def __init__(self, machine: Machine, job: Job, directories: Directories, *, retries_at_once: bool) -> None:
-        self._machine, self._store, self._job, self._settings = machine, machine.pulls, job, job.settings
-        self.directories, self._retries_at_once = directories, retries_at_once
+        self._machine = machine
+        self._store = machine.pulls
+        self._job = job
+        self._settings = job.settings
+        self.directories = directories
+        self._retries_at_once = retries_at_once
         self.selection = Selection(job.settings, machine.namespace.fresh.names)
         self.failed: set[bytes] = set()
         """The keys of the files that have failed in this run, and are not tried again in it."""
@@ -91,7 +95,8 @@ class Planner:
         survey = await Surveyor(
             self._store, self._job, self.selection, listing, is_accounting=self.is_accounting
         ).survey(self.directories)
-        self._predecessors, self._respelled = survey.predecessors, survey.respelled
+        self._predecessors = survey.predecessors
+        self._respelled = survey.respelled
         return survey
 
     def decide(self, listing: Listing, key: bytes) -> Decision:

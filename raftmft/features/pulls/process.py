@@ -119,7 +119,9 @@ class Calls:
     _remote: Remote
 
     def __init__(self, node: Link, worker: Stream) -> None:
-        self._node, self._worker, self._reported_s = node, worker, 0.0
+        self._node = node
+        self._worker = worker
+        self._reported_s = 0.0
         self._spool = Spool()
         self._refusal: Result | None = None
         """The worker's result, if it has come before the end of the current file."""
@@ -204,9 +206,11 @@ class Calls:
         kind, value = self._worker.receive()
         if kind == Kind.RESULT:
             return Fetched(*value)
-        offset, first = value, Reading(value)
+        offset = value
+        first = Reading(value)
         self._spool.close()
-        self._spool, self._refusal = Spool() if offset else Spool(*spool), None
+        self._spool = Spool() if offset else Spool(*spool)
+        self._refusal = None
         try:
             if not self._send_content(file, first, is_hashed=not offset):
                 return Fetched(*self._end(Kind.SUSPEND), was_opened=True)
@@ -214,7 +218,8 @@ class Calls:
             if offset:
                 if first.is_touched:
                     raise CannotResume(f"the time of {checks.shown(file.path)} has changed")
-                digest, is_verified = self._hashed(file, Reading()).digest if known and not has_vanished else "", False
+                digest = self._hashed(file, Reading()).digest if known and not has_vanished else ""
+                is_verified = False
             else:
                 digest, is_verified = first.digest, not has_vanished and self._confirm(file, first, times)
         except RemoteError as error:

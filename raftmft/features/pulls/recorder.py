@@ -24,7 +24,8 @@ from raftmft.text.display import clipped, counted
 
 log = logging.getLogger(__name__)
 
-SHORT_PAUSE_MS, LONG_PAUSE_MS = 3_600_000, 86_400_000
+SHORT_PAUSE_MS = 3_600_000
+LONG_PAUSE_MS = 86_400_000
 """The longest pause before a failed file is tried again: if the cause may pass by itself, and otherwise."""
 _T = TypeVar("_T")
 
@@ -37,7 +38,10 @@ class Recorder:
     """The commands of one attempt. Methods raise RaftmftError, also if the attempt is no longer the current one."""
 
     def __init__(self, epoch: Epoch, store: PullStore, job: Job, run: Run) -> None:
-        self._epoch, self._store, self._job, self._run = epoch, store, job, run
+        self._epoch = epoch
+        self._store = store
+        self._job = job
+        self._run = run
 
     def record_of(self, file: RemoteFile) -> FileRecord | None:
         """Returns the job's record of a file, in the local state."""

@@ -45,8 +45,13 @@ class Removal:
         recorder: Recorder,
         progress: Progress,
     ) -> None:
-        self._store, self._job, self._run, self._planner = store, job, run, planner
-        self._fetcher, self._recorder, self._progress = fetcher, recorder, progress
+        self._store = store
+        self._job = job
+        self._run = run
+        self._planner = planner
+        self._fetcher = fetcher
+        self._recorder = recorder
+        self._progress = progress
         self._read_s: dict[tuple[bytes, int], float] = {}
         self._unrecorded: list[bytes] = []
         self._shared: dict[int, list[bytes]] = {}
@@ -107,7 +112,8 @@ class Removal:
         while self._shared:
             await self._recorder.mark_shared(*self._shared.popitem())
         await self._recorder.mark(Mark.REMOVED, self._unrecorded)
-        self._unrecorded, self._recorded_s = [], trio.current_time()
+        self._unrecorded = []
+        self._recorded_s = trio.current_time()
 
     async def record_vanished(self, listing: Listing) -> None:
         """Records the vanished files that a new listing lacks as removed, so that their successors count as new."""
@@ -122,7 +128,9 @@ class Removal:
 
     async def remove_markers(self, listing: Listing, report: Report) -> None:
         """Removes the markers that the job has used and that no listed file of any job needs."""
-        directories, own, needed = self._planner.directories, self._planner.selection, set()
+        directories = self._planner.directories
+        own = self._planner.selection
+        needed = set()
         await directories.find_neighbors()
         async for file in sliced(listing.files.values()):
             if own.selects(file.path):

@@ -38,8 +38,12 @@ class Rescuer:
     def __init__(
         self, machine: Machine, epoch: Epoch, contents: Contents, job: Job, run: Run, open_session: OpenSession
     ) -> None:
-        self._pending, self._epoch, self._contents = machine.inspection.pending, epoch, contents
-        self._settings, self._attempt, self._open_session = job.settings, (run.id, run.attempt), open_session
+        self._pending = machine.inspection.pending
+        self._epoch = epoch
+        self._contents = contents
+        self._settings = job.settings
+        self._attempt = (run.id, run.attempt)
+        self._open_session = open_session
 
     async def rescue(self, file: RemoteFile, reason: str, read: Callable[[], AsyncGenerator[bytes, None]]) -> None:
         """Stores the content outside every home and folder. It tries for longer than an election takes."""
@@ -61,7 +65,8 @@ class Rescuer:
         """Uploads a rescued file to the job's current target, or records why not. It ends the job's other session."""
         if (row := self._pending.get(record.number)) is None or not row.is_rescued:
             return
-        path, settings = row.name.split(b"/", 2)[2], self._settings
+        path = row.name.split(b"/", 2)[2]
+        settings = self._settings
         metadata = RemoteFile(
             joined(settings.source_path, path), row.size, record.mtime, marker=record.marker, rescued_key=record.key
         ).encode(RELEASE_0_5)

@@ -25,7 +25,8 @@ from raftmft.node.runtime.errors import BadRequest, Rejected
 
 MAX_WAIT_MS = 10_000
 LOOK_EVERY_S = 0.1
-DEFAULT_FILES, DEFAULT_PLANNED_FILES = 100, 1000
+DEFAULT_FILES = 100
+DEFAULT_PLANNED_FILES = 1000
 _PLAN = {
     "files": [{"path": str, "size": (int, None), "modified": (str, None), "action": str, "reason": str, "target": str}],
     "counts": {action.value: int for action in Action},
@@ -37,7 +38,9 @@ class PullRunsApi:
     """The operations behind `raftmft job run`, `cancel`, `runs`, `files`, `forget` and `acknowledge`."""
 
     def __init__(self, machine: Machine, epoch: Epoch, service: PullService) -> None:
-        self._machine, self._epoch, self._service = machine, epoch, service
+        self._machine = machine
+        self._epoch = epoch
+        self._service = service
         self._pulls = machine.pulls
 
     def operations(self) -> list[Operation]:
@@ -151,15 +154,19 @@ class PullRunsApi:
         return {"runs": await self._shown(self._pulls.runs((await self._job(call)).id))}
 
     async def _run(self, call: Call) -> Any:
-        job, number = await self._job(call), call.path["id"]
+        job = await self._job(call)
+        number = call.path["id"]
         with trio.move_on_after(call.query.get("wait_ms", 0) / 1000):
             while not self._require_run(job, number).is_over:
                 await trio.sleep(LOOK_EVERY_S)
         return (await self._shown([self._require_run(job, number)]))[0]
 
     async def _files(self, call: Call) -> Any:
-        job, query = await self._job(call), call.query
-        state, before, limit = query.get("state"), query.get("before"), query.get("limit", DEFAULT_FILES)
+        job = await self._job(call)
+        query = call.query
+        state = query.get("state")
+        before = query.get("before")
+        limit = query.get("limit", DEFAULT_FILES)
         if "path" in query:
             records = [
                 record
@@ -168,7 +175,8 @@ class PullRunsApi:
             ]
         else:
             records = self._pulls.files(job.id, state=state, before=before, limit=limit + 1)
-        page, more = records[:limit], len(records) > limit
+        page = records[:limit]
+        more = len(records) > limit
         if more and (last := page[-1].number) == records[limit].number:  # `before` cannot continue within one id
             page = [record for record in page if record.number != last] or [
                 record for record in self._pulls.files_numbered(job.id, last) if state in (None, record.state)
@@ -176,14 +184,17 @@ class PullRunsApi:
         return {"files": list(map(shown_file, page)), "more": more}
 
     async def _acknowledge(self, call: Call) -> Any:
-        job, through = await self._job(call), self._machine.applied
+        job = await self._job(call)
+        through = self._machine.applied
         if call.body.get("path") == "":
             raise BadRequest("the path is empty; give one, or omit it to acknowledge all lost files")
         path = self._recorded_path(job, call.body["path"]) if "path" in call.body else b""
-        count, more = 0, bool(self._pulls.lost_files(job.id))
+        count = 0
+        more = bool(self._pulls.lost_files(job.id))
         while more:
             value = await self._epoch.value(PullAcknowledge(job.name, path, through, call.actor))
-            count, more = count + value["files"], value["more"]
+            count = count + value["files"]
+            more = value["more"]
         if path and not count:
             raise Rejected(
                 Code.NOT_FOUND,

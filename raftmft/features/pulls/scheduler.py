@@ -41,7 +41,10 @@ class PullScheduler:
     """Starts runs on schedule, and chooses the member for each run."""
 
     def __init__(self, machine: Machine, epoch: Epoch, driver: RaftDriver, view: ClusterView) -> None:
-        self._machine, self._epoch, self._driver, self._view = machine, epoch, driver, view
+        self._machine = machine
+        self._epoch = epoch
+        self._driver = driver
+        self._view = view
         self._timetable = Timetable(machine.pulls.changed_since)
         self._first: dict[str, tuple[int, int]] = {}
         """The job that has recently had the head start, and when, by connection."""
@@ -61,7 +64,8 @@ class PullScheduler:
         Raises RaftmftError.
         """
         available = available_members(self._view, self._driver, omits_draining=True)
-        runs, loads = Counter(one.member for one in self._machine.pulls.assignments()), self._view.loads()
+        runs = Counter(one.member for one in self._machine.pulls.assignments())
+        loads = self._view.loads()
         last = self._machine.pulls.last_finished(job.id) if job and job.error else None
         # A member that is still starting, or has lost its quorum, comes last.
         available.sort(
@@ -77,7 +81,8 @@ class PullScheduler:
 
     def _must_wait(self, connection: str, now: int) -> bool:
         """After a refused login, a run is a probe (core/rules/destinations/), unless a push or another run is."""
-        store, pulls = self._machine.events.destinations, self._machine.pulls
+        store = self._machine.events.destinations
+        pulls = self._machine.pulls
         one = store.of_connection(connection)
         if one.is_paused(now) or one.result != REFUSED:
             return one.is_paused(now)

@@ -11,7 +11,8 @@ from raftmft.core.pulls.files import name_problem
 from raftmft.core.pulls.jobs import MOVE, NAME_PLACEHOLDER, STEM_PLACEHOLDER, JobSettings, ancestors, below, joined
 from raftmft.text.temporary_names import TemporaryNames
 
-_NAME, _STEM = NAME_PLACEHOLDER.encode(), STEM_PLACEHOLDER.encode()
+_NAME = NAME_PLACEHOLDER.encode()
+_STEM = STEM_PLACEHOLDER.encode()
 _UNMET = {EXCLUDE: "it is excluded", NAMES: "its name does not match the patterns"}
 
 
@@ -19,7 +20,8 @@ class Selection:
     """The paths of one job. `archives` are further spellings of its archives. The case of A to Z is ignored."""
 
     def __init__(self, settings: JobSettings, temporary_names: TemporaryNames, archives: Iterable[bytes] = ()) -> None:
-        self._settings, self._temporary_names = settings, temporary_names
+        self._settings = settings
+        self._temporary_names = temporary_names
         self._selector = Selector(names=settings.patterns, exclude=settings.exclude)
         self._archives = {
             one.lower()

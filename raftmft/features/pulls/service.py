@@ -53,12 +53,14 @@ from raftmft.wire.worker.handover import NewPull
 
 log = logging.getLogger(__name__)
 
-MAX_PROCESSES, MAX_DRY_RUNS = 8, 2
+MAX_PROCESSES = 8
+MAX_DRY_RUNS = 2
 """Limits the runs, and the dry runs, that talk to servers at the same time on this member. The others wait."""
 MAX_ATTEMPT_S = 86_400.0
 MAX_DRY_RUN_S = 120.0
 MAX_INTERRUPTIONS = 10
-MAX_LOGOUT_S, LOGOUT_POLL_S = 5.0, 0.01
+MAX_LOGOUT_S = 5.0
+LOGOUT_POLL_S = 0.01
 _LASTING = (Step.VERIFY, Step.LOGIN)
 """Failures at these steps need an administrator, and repeating a wrong password could lock the account."""
 _COMMANDS = (
@@ -79,10 +81,13 @@ class PullService:
     """This member's part in pull jobs."""
 
     def __init__(self, node: Node) -> None:
-        self._node, self._machine = node, node.state.machine
+        self._node = node
+        self._machine = node.state.machine
         self._scheduler = PullScheduler(self._machine, node.epoch, node.driver, node.view)
-        self._slots, self._dry_run_slots = trio.Semaphore(MAX_PROCESSES), trio.Semaphore(MAX_DRY_RUNS)
-        self._idle, self._mounts = IdleProcesses(), node.features.get(ConnectionsFeature).mounts
+        self._slots = trio.Semaphore(MAX_PROCESSES)
+        self._dry_run_slots = trio.Semaphore(MAX_DRY_RUNS)
+        self._idle = IdleProcesses()
+        self._mounts = node.features.get(ConnectionsFeature).mounts
         self._index = JobIndex(self._machine)
         self._runs = JobRunner(
             JobKind(
@@ -189,9 +194,15 @@ class _AssignedRun:
         substitute: Callable[[str, bool], Awaitable[str]],
         index: JobIndex,
     ) -> None:
-        self._node, self._machine, self._job, self._run = node, node.state.machine, job, run
-        self._progress, self._new_fetcher, self._substitute = progress, new_fetcher, substitute
-        self._index, self._session = index, 0
+        self._node = node
+        self._machine = node.state.machine
+        self._job = job
+        self._run = run
+        self._progress = progress
+        self._new_fetcher = new_fetcher
+        self._substitute = substitute
+        self._index = index
+        self._session = 0
         self._has_failures = node.failover.has_failures(reachability.service_of(job.settings.connection))
 
     async def perform(self) -> None:
@@ -204,7 +215,8 @@ class _AssignedRun:
 
     async def _attempt_once(self) -> bool:
         """Returns False if the job was edited."""
-        fetcher, is_done = self._new_fetcher(), False
+        fetcher = self._new_fetcher()
+        is_done = False
         rescuer = Rescuer(
             self._machine, self._node.epoch, self._node.contents, self._job, self._run, self._open_session
         )
@@ -236,7 +248,8 @@ class _AssignedRun:
     async def conclude(self, error: Exception | None) -> PullEnd | PullAssign:
         await self._await_logout()
         text = "" if error is None else str(error) or type(error).__name__
-        failover, connection = self._node.failover, self._job.settings.connection
+        failover = self._node.failover
+        connection = self._job.settings.connection
         if error is None and self._has_failures:
             await failover.succeeded(reachability.service_of(connection))
         elif reachability.may_be_local(self._machine, connection, error):
@@ -261,7 +274,8 @@ class _AssignedRun:
 
     async def _report_login(self, error: Exception | None) -> None:
         """Jobs and pushes share an account, and therefore the delay after a refused login."""
-        store, is_refused = self._machine.events.destinations, isinstance(error, LoginRefused)
+        store = self._machine.events.destinations
+        is_refused = isinstance(error, LoginRefused)
         one = store.of_connection(self._job.settings.connection)
         if store.exist and (is_refused or (error is None and one.refusals)):
             with suppress(RaftmftError):
@@ -276,7 +290,9 @@ class _AssignedRun:
                 )
 
     async def _open_session(self, stream: socket.socket, address: str) -> None:
-        node, run, user = self._node, self._run, self._job.settings.user
+        node = self._node
+        run = self._run
+        user = self._job.settings.user
         if reason := (await revoked_among(node.logins.directories, [user])).get(user):
             raise UserProblem(f"the user {user} has lost access ({reason}); enable the user, or disable the job")
         await self._await_logout()

@@ -12,7 +12,8 @@ from tempfile import SpooledTemporaryFile
 
 from cryptography.hazmat.primitives.ciphers import Cipher, CipherContext, algorithms, modes
 
-MEMORY_BYTES, PIECE_BYTES = 16 << 20, 1 << 20
+MEMORY_BYTES = 16 << 20
+PIECE_BYTES = 1 << 20
 MIN_FREE_BYTES = 3 << 30
 """Leaves the disk's reserve alone, and space to store the file itself."""
 
@@ -21,9 +22,11 @@ class Spool:
     """Without a `directory`, or beyond its limits, it keeps nothing, and `is_whole` is False."""
 
     def __init__(self, directory: str = "", max_bytes: int = 0) -> None:
-        self._directory, self._key = directory, algorithms.AES(os.urandom(32))
+        self._directory = directory
+        self._key = algorithms.AES(os.urandom(32))
         self._file, self._encryptor = SpooledTemporaryFile(MEMORY_BYTES, dir=directory), self._cipher_at(0)
-        self.is_whole, self._max_bytes = bool(directory), max_bytes
+        self.is_whole = bool(directory)
+        self._max_bytes = max_bytes
 
     def write(self, data: memoryview) -> None:
         """Appends content. Raises nothing."""

@@ -51,7 +51,8 @@ def of_archives(jobs: Mapping[str, JobSettings]) -> Iterator[tuple[str, str, str
 async def of_listing(name: str, settings: JobSettings, listing: Listing, directories: Directories) -> list[str]:
     """Returns lines about the subdirectories that a job has listed."""
     owners = {directories.own_path(path): one.job.name for one in directories.neighbors for path in one.archives}
-    negative, lines = [one for one in settings.patterns.split(",") if one.startswith("!")], set[str]()
+    negative = [one for one in settings.patterns.split(",") if one.startswith("!")]
+    lines = set[str]()
     async for path in sliced(listing.directories):
         last = path.rpartition(b"/")[2]
         lines.update(_only_files(settings, one) for one in negative if not name_fits(one, last))

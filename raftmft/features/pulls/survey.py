@@ -80,7 +80,10 @@ class Surveyor:
     def __init__(
         self, store: PullStore, job: Job, selection: Selection, listing: Listing, *, is_accounting: bool
     ) -> None:
-        self._store, self._job, self._selection, self._listing = store, job, selection, listing
+        self._store = store
+        self._job = job
+        self._selection = selection
+        self._listing = listing
         self._is_accounting = is_accounting
         self._survey = Survey()
         self._by_path: dict[bytes, RemoteFile] = {}
@@ -112,7 +115,8 @@ class Surveyor:
         return self._survey
 
     def _examine(self, record: FileRecord) -> None:
-        marks, is_outstanding = self._survey.marks, self._is_accounting and record.state in OUTSTANDING
+        marks = self._survey.marks
+        is_outstanding = self._is_accounting and record.state in OUTSTANDING
         if record.state == LOST:
             return
         if record.key in self._listing.files and record.state != ACKNOWLEDGED:

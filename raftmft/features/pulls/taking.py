@@ -41,9 +41,15 @@ class Taker:
         check_user: Callable[[], None],
         rescuer: Rescuer,
     ) -> None:
-        self._settings, self._planner, self._fetcher = job.settings, planner, fetcher
-        self._recorder, self._removal, self._progress = recorder, removal, progress
-        self._open_session, self._check_user, self._rescuer = open_session, check_user, rescuer
+        self._settings = job.settings
+        self._planner = planner
+        self._fetcher = fetcher
+        self._recorder = recorder
+        self._removal = removal
+        self._progress = progress
+        self._open_session = open_session
+        self._check_user = check_user
+        self._rescuer = rescuer
         self._elusive: set[RemoteFile] = set()
         """The listed files that were gone or different when this attempt tried to read them."""
         self._tried: set[bytes] = set()
@@ -91,7 +97,8 @@ class Taker:
         self._planner.failed.add(file.key(self._settings.connection))
 
     async def _take(self, file: RemoteFile, times: Times) -> bool:
-        key, path = file.key(self._settings.connection), self._planner.selection.local_path(file.path)
+        key = file.key(self._settings.connection)
+        path = self._planner.selection.local_path(file.path)
         earlier = {record.digest: record for record in reversed(self._planner.comparable(key))}
         if self._planner.is_skipped(file):
             await self._recorder.note(file, SKIPPED, EXISTS)
@@ -101,7 +108,8 @@ class Taker:
         if (level := self._planner.level) < RELEASE_0_5 and file.ctime_ns:  # the partial upload's ctime is unknown
             await self._recorder.abandon(key)
         offer = Offer(key, b"/".join(path), file.size, self._settings.if_exists == REPLACE, file.encode(level))
-        was_unopened, may_have_lost = key in self.unopened, self.may_have_lost
+        was_unopened = key in self.unopened
+        may_have_lost = self.may_have_lost
         self.unopened.discard(key)
         self.may_have_lost = True
         self._progress.begin("fetching", text_of(file.path), file.size)

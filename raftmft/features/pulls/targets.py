@@ -42,8 +42,10 @@ def current_target(machine: Machine, settings: JobSettings) -> Target | None:
 
 
 def _target(settings: JobSettings, view: View, is_read_only: bool) -> Target:
-    user, path = settings.user, settings.target_path
-    rule, needed = view.rule(path), rights.WRITE | (rights.OVERWRITE if settings.if_exists == REPLACE else 0)
+    user = settings.user
+    path = settings.target_path
+    rule = view.rule(path)
+    needed = rights.WRITE | (rights.OVERWRITE if settings.if_exists == REPLACE else 0)
     location = location_of(settings, view)
     problem = ""
     if is_read_only:
@@ -71,7 +73,8 @@ def view_of(user: str, account: Fields, lookup: Lookup) -> View:
     rules = []
     for groups, holder in holders:
         for grant in holder["grants"] if holder else ():
-            at, below = path_of(grant["at"]), grant.get(SUBDIRECTORY, "").replace(USER_PLACEHOLDER, user)
+            at = path_of(grant["at"])
+            below = grant.get(SUBDIRECTORY, "").replace(USER_PLACEHOLDER, user)
             mount = Mount(at, 0, 0, grant["folder"], tuple(below.encode().split(b"/")[1:]))
             rules.append(Rule(mount, at + path_of(grant["path"]), rights.rights_of(grant["rights"]), groups))
     return View(0, 0, rules)

@@ -49,7 +49,9 @@ class RecallsApi:
     """The operations behind `raftmft file remove` and `file move`."""
 
     def __init__(self, node: Node, transfers: Transfers) -> None:
-        self._node, self._machine, self._transfers = node, node.state.machine, transfers
+        self._node = node
+        self._machine = node.state.machine
+        self._transfers = transfers
 
     def operations(self) -> list[Operation]:
         """Returns the operations."""
@@ -99,7 +101,8 @@ class RecallsApi:
 
     async def _recall(self, call: Call) -> Any:
         fields = dict(call.body)
-        reason, fingerprint = fields.pop("reason", ""), fields.pop("fingerprint", None)
+        reason = fields.pop("reason", "")
+        fingerprint = fields.pop("fingerprint", None)
         plan = await self._read(lambda view: make_plan(view, Request(**fields)))
         if fingerprint not in (None, plan.fingerprint):
             raise Rejected(Code.CONFLICT, f"{clipped(plan.source.text)}: {CHANGED}")

@@ -28,12 +28,16 @@ class Effects:
     """The preview of one plan. Use it in the thread of the view."""
 
     def __init__(self, view: StateView, plan: Plan, now_ms: int) -> None:
-        self._view, self._plan, self._now_ms, self._files = view, plan, now_ms, plan.of_kind(FILE)
+        self._view = view
+        self._plan = plan
+        self._now_ms = now_ms
+        self._files = plan.of_kind(FILE)
         self._queries = RecallQueries(view.context.state, view.fs)
 
     def impact(self) -> Impact:
         """Returns the preview."""
-        plan, amount = self._plan, Amount(len(self._files), sum(file.size for file in self._files))
+        plan = self._plan
+        amount = Amount(len(self._files), sum(file.size for file in self._files))
         impact = Impact(refusal=plan.refusal.text if plan.refusal else "")
         if not plan.refusal:
             impact.count("files", amount)
@@ -120,7 +124,8 @@ class Effects:
             impact.warnings.append(f"Can still be delivered by {_events(continuing)}; see raftmft event drop.")
 
     def _remaining(self) -> Iterator[str]:
-        gate, tree = self._view.fs.namespace.gate, self._plan.source.tree_name
+        gate = self._view.fs.namespace.gate
+        tree = self._plan.source.tree_name
         names = {
             tree + path_text((*gate.path_of(parent), name))
             for file in self._files[:MAX_EXAMINED]
@@ -133,7 +138,8 @@ class Effects:
 
     def _restorable(self) -> Iterator[str]:
         """Names the kept content of other paths: copies in this tree, and what a move has left in other trees."""
-        view, files = self._view, [file for file in self._files[:MAX_EXAMINED] if file.size]
+        view = self._view
+        files = [file for file in self._files[:MAX_EXAMINED] if file.size]
         if not files:
             return
         contents = {file.digest for file in files if file.digest} | {
@@ -154,7 +160,8 @@ class Effects:
             ),
             *view.rows(f"{_KEPT} tree = ? ORDER BY version DESC LIMIT ?", self._plan.source.tree, MAX_KEPT_EXAMINED),
         ]
-        paths, inodes = {file.path for file in self._files}, {file.inode for file in self._files} - {0}
+        paths = {file.path for file in self._files}
+        inodes = {file.inode for file in self._files} - {0}
         same = {
             (view.policies.path_of(tree) + path, version)
             for version, tree, file, path, ids, digest in rows
@@ -169,11 +176,13 @@ class Effects:
             )
 
     def _add_destination(self, impact: Impact, to: str) -> None:
-        view, (state, settings, _, audit) = self._view, self._view.context
+        view = self._view
+        state, settings, _, audit = self._view.context
         merged = [self._queries.locate(one.to).inode for one in self._plan.of_kind(DIRECTORY)]
         if links := self._links(to, filter(None, merged)):
             impact.warnings.append(f"Becomes available through {some_of(links)}.")
-        registry, rules = RuleRegistry(state, settings, view.fs.namespace.profiles, audit), set[str]()
+        registry = RuleRegistry(state, settings, view.fs.namespace.profiles, audit)
+        rules = set[str]()
         if any(self._plan.source.tree_name == f"/:{rule.spec.get('quarantine')}" for rule in registry.on(INSPECT)):
             impact.warnings.append(f"{self._plan.source.tree_name} is a quarantine, whose files failed inspection.")
         for file in self._files[:MAX_EXAMINED]:

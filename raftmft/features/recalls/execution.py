@@ -37,8 +37,13 @@ class Execution:
     def __init__(
         self, machine: Machine, epoch: Epoch, inspector: Inspector, plan: Plan, reason: str, actor: str
     ) -> None:
-        self._machine, self._epoch, self._inspector, self._plan = machine, epoch, inspector, plan
-        self._reason, self._actor, self._to_tree = reason, actor, plan.target.tree if plan.target else 0
+        self._machine = machine
+        self._epoch = epoch
+        self._inspector = inspector
+        self._plan = plan
+        self._reason = reason
+        self._actor = actor
+        self._to_tree = plan.target.tree if plan.target else 0
         self._done: set[Item] = set()
         self._sessions: set[int] = set()
         self._events: set[int] = set()
@@ -48,7 +53,8 @@ class Execution:
 
     async def run(self) -> dict[str, Any]:
         """Returns RESULT. Raises Rejected if anything is refused, and RaftmftError if the cluster fails."""
-        plan, files = self._plan, self._plan.of_kind(FILE)
+        plan = self._plan
+        files = self._plan.of_kind(FILE)
         if plan.protected:  # the state machine decides this, and audits its refusal
             await self._step(plan.protected)
         elif plan.refusal:
@@ -121,7 +127,8 @@ class Execution:
 
     async def _end_late_readers(self) -> None:
         """Ends the sessions whose opens were answered before the removal, but recorded after it."""
-        versions, removed_at = {item.version for item in self._done}, self._machine.applied
+        versions = {item.version for item in self._done}
+        removed_at = self._machine.applied
         await trio.sleep(LATE_OPENS_S)
         await self._epoch.barrier()
         opens = await read_view(

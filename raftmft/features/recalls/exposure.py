@@ -57,7 +57,8 @@ class Exposure:
             who = actor_text(one.user, one.link, one.visitor_email, one.visitor_name)
             groups.setdefault((who, one.result == OK), []).append(one)
         for (who, is_complete), downloads in groups.items():
-            last, times = downloads[-1], f" {len(downloads)} times, last" * (len(downloads) > 1)
+            last = downloads[-1]
+            times = f" {len(downloads)} times, last" * (len(downloads) > 1)
             time = iso(last.time_ms)[:19].replace("T", " ")
             impact.warnings.append(
                 f"{'Already' if is_complete else 'Partly'} downloaded by {who}{times} at {time} UTC"
@@ -94,7 +95,8 @@ class Exposure:
 
 def exposure_of(db: sqlite3.Connection, files: Sequence[Item]) -> Exposure:
     """Reads the index. What a rule has copied or unpacked from one upload counts as the same file."""
-    found, places = Exposure(gaps=warnings_of(db)), Places(db, 0)
+    found = Exposure(gaps=warnings_of(db))
+    places = Places(db, 0)
     if len(files) > MAX_EXAMINED:
         found.gaps.append(f"only {MAX_EXAMINED:,} of {len(files):,} files were looked up")
     uploads = {file: _uploads(db, places, file) for file in files[:MAX_EXAMINED]}
@@ -122,7 +124,8 @@ def exposure_of(db: sqlite3.Connection, files: Sequence[Item]) -> Exposure:
     if len(keys) > MAX_DOWNLOADS:
         found.gaps.append(f"only the last {MAX_DOWNLOADS:,} downloads are included")
     found.downloads = [transfer_at(db, no) for no in sorted(keys)[-MAX_DOWNLOADS:]]
-    paths, known = {file.path for file in files}, set(origins)
+    paths = {file.path for file in files}
+    known = set(origins)
     found.copies -= paths
     if receivers := {
         actor_text(*who)

@@ -139,8 +139,11 @@ def _walk(view: StateView, source: Location, to: str) -> list[Item]:
 
 
 def _predict(view: StateView, queries: RecallQueries, plan: Plan) -> None:
-    source, target, namespace = plan.source, plan.target, view.fs.namespace
-    subject, new_directories = source.text, 0
+    source = plan.source
+    target = plan.target
+    namespace = view.fs.namespace
+    subject = source.text
+    new_directories = 0
     try:
         for item in plan.items:
             if item.kind == LINK:

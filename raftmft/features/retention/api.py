@@ -71,12 +71,16 @@ class RetentionApi:
     """The retention operations. A response with "done": false means that a second keeper must repeat the request."""
 
     def __init__(self, state: ReplicatedState, epoch: Epoch, presence: Presence) -> None:
-        self._machine, self._presence, self._path = state.machine, presence, state.machine.path
-        self._retention, self._epoch = state.machine.retention, epoch
+        self._machine = state.machine
+        self._presence = presence
+        self._path = state.machine.path
+        self._retention = state.machine.retention
+        self._epoch = epoch
 
     def operations(self) -> list[Operation]:
         """Returns the operations."""
-        top, holds = f"{V1}/retention", f"{V1}/holds"
+        top = f"{V1}/retention"
+        holds = f"{V1}/holds"
         return [
             Operation(
                 "GET",

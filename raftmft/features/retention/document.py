@@ -19,7 +19,8 @@ LEAST_KEEPERS = 2
 
 def read(plan: Plan) -> dict[str, Fields]:
     """Returns the complete terms of each policy that the document lists, by path."""
-    stored, policies = plan.stored.policies, {}
+    stored = plan.stored.policies
+    policies = {}
     for path, given in plan.entries("retention", KIND, stored, tree_of).items():
         with about(KIND, path):
             terms = policies[path] = stored[path].terms if given is None else RetentionPolicy.complete(given)

@@ -92,12 +92,16 @@ class RetentionDuty:
     """Performs the retention work that is due, in rounds."""
 
     def __init__(self, state: ReplicatedState, epoch: Epoch) -> None:
-        self._retention, self._epoch = state.machine.retention, epoch
-        self._path, self._evicted_s = state.machine.path, -EVICT_EVERY_S
-        self._settings, self._changed = state.machine.settings, trio.Event()
+        self._retention = state.machine.retention
+        self._epoch = epoch
+        self._path = state.machine.path
+        self._evicted_s = -EVICT_EVERY_S
+        self._settings = state.machine.settings
+        self._changed = trio.Event()
         state.subscribe(lambda *_: self._wake(), _CHANGES)
         state.subscribe(self._plan_advanced, (PlanStep,))
-        self._is_idle, self._pause_s = False, 0.0
+        self._is_idle = False
+        self._pause_s = 0.0
         self._schedule = TreeSchedule(self._retention.policies)
         self._full: set[int] = set()
         state.subscribe(lambda *_: self._wake() if self._is_idle else None, _FIRST_TRASH)
@@ -113,7 +117,8 @@ class RetentionDuty:
         with trio.move_on_after(self._pause_s):
             await self._changed.wait()
         while True:
-            self._changed, self._pause_s = trio.Event(), LOOK_EVERY_S
+            self._changed = trio.Event()
+            self._pause_s = LOOK_EVERY_S
             self._is_idle = not self._retention.is_in_use() and not self._default_trash.is_pending
             if not self._is_idle:
                 return

@@ -28,7 +28,8 @@ async def checked_restore(machine: Machine, presence: Presence, command: FileRes
 
 async def _version_to_restore(machine: Machine, command: FileRestore) -> int | None:
     """The requested version, or else the one that was removed or replaced last; None if it is not kept."""
-    candidates, after = [], -1 << 63
+    candidates = []
+    after = -1 << 63
     while page := machine.retention.trash_store.kept(command.path, trash=False, after=after, limit=MAX_CANDIDATES):
         if isinstance(page, Rejection):
             return None

@@ -44,7 +44,8 @@ MAX_RUNNING = 4
 MAX_TEST_S = 60
 MAX_ANSWER_CHARS = 500
 SAMPLE = b"This is a test by raftmft. No file was transferred.\n"
-_NAME, _USER = "raftmft-test.txt", "raftmft-test"
+_NAME = "raftmft-test.txt"
+_USER = "raftmft-test"
 SAMPLE_FACTS = {
     "user": _USER,
     "name": _NAME,
@@ -82,9 +83,13 @@ class ActionTester:
         *,
         max_test_s: float = MAX_TEST_S,
     ) -> None:
-        self._machine, self._epoch, self._vault, self._settings = machine, epoch, vault, settings
+        self._machine = machine
+        self._epoch = epoch
+        self._vault = vault
+        self._settings = settings
         self.max_test_s = max_test_s
-        self._transfers, self._running = transfers, 0
+        self._transfers = transfers
+        self._running = 0
 
     async def test(
         self, step: Mapping[str, Any], rule: str, stored: Sequence[Spec], actor: str, *, inspects: bool
@@ -95,7 +100,8 @@ class ActionTester:
         """
         self._check_member()
         name, kind, options = self._opened(step, stored, inspects)
-        job, subject = self._job(rule), f"rule {clipped(rule, 64)}" if rule else "a new rule"
+        job = self._job(rule)
+        subject = f"rule {clipped(rule, 64)}" if rule else "a new rule"
         try:
             record = f"test of {subject}: {name} {kind.destination(options, job.facts)}".strip()
         except Failed as error:
@@ -113,7 +119,8 @@ class ActionTester:
         )
 
     def _check_member(self) -> None:
-        settings, name = self._machine.settings, self._settings.name
+        settings = self._machine.settings
+        name = self._settings.name
         if settings.level < AUTOMATION:
             raise ValueError(not_yet(AUTOMATION, settings.level))
         if settings.is_paused:
@@ -134,7 +141,9 @@ class ActionTester:
         wanted = steps.wanted(step, stored)
         if wanted.stored is None:
             wanted.action.check()
-            name, kind, options = wanted.action.name, wanted.action.kind, wanted.action.options()
+            name = wanted.action.name
+            kind = wanted.action.kind
+            options = wanted.action.options()
         elif specs.lacks_secrets(wanted.stored):
             raise ValueError(f"{wanted.action.name}: {specs.NO_SECRETS}")
         else:
@@ -147,7 +156,8 @@ class ActionTester:
         return name, INSPECTORS[name] if inspects else kind, endpoints.for_action(options, self._machine)
 
     async def _run(self, kind: Kind, options: Options, job: Job, inspects: bool) -> Result:
-        limit_s, attempt = min(duration_of(options["timeout"]), self.max_test_s), kind.test or kind.perform
+        limit_s = min(duration_of(options["timeout"]), self.max_test_s)
+        attempt = kind.test or kind.perform
         assert attempt is not None
         try:
             with trio.move_on_after(limit_s):

@@ -101,13 +101,18 @@ class RulesApi:
         troubled: Callable[[], Collection[str]] = tuple,
     ) -> None:
         self._troubled = troubled
-        self._machine, self._epoch, self._vault, self._reader = state.machine, epoch, vault, reader
-        self._settings, self._features = settings, features
+        self._machine = state.machine
+        self._epoch = epoch
+        self._vault = vault
+        self._reader = reader
+        self._settings = settings
+        self._features = features
         self._tester = None if settings is None else ActionTester(self._machine, epoch, vault, settings, transfers)
 
     def operations(self) -> list[Operation]:
         """Returns the operations. Viewers cannot see rules, because some URLs are as sensitive as a password."""
-        every, one = f"{V1}/rules", f"{V1}/rules/{{name}}"
+        every = f"{V1}/rules"
+        one = f"{V1}/rules/{{name}}"
         return [
             Operation("GET", every, "List the rules", self._list, {"rules": [RULE]}, OPERATOR, query=_LIST.fields),
             Operation(
@@ -189,7 +194,8 @@ class RulesApi:
 
     async def _list(self, call: Call) -> Any:
         await self._epoch.barrier()
-        rules, checker = self._machine.rules.all, self._checker()
+        rules = self._machine.rules.all
+        checker = self._checker()
         names = await _LIST.names(self._machine.path, call.query, troubled=self._troubled())
         return await listing("rules", names, lambda name: (rule := rules.read(name)) and self._shown(rule, checker))
 
@@ -253,15 +259,18 @@ class RulesApi:
 
     async def _check(self, call: Call) -> Any:
         await self._epoch.barrier()
-        name, is_new = composed(call.body.pop("name", "")), call.body.pop("new", False)
-        rule, errors = self._machine.rules.all.get(name), list(self._missing(name, call.body))
+        name = composed(call.body.pop("name", ""))
+        is_new = call.body.pop("new", False)
+        rule = self._machine.rules.all.get(name)
+        errors = list(self._missing(name, call.body))
         if not is_new and rule is None:
             raise Rejected(Code.NOT_FOUND, missing("rule", name))
         if is_new and (rule or user_name_problem(name)):
             errors.insert(
                 0, Invalid(f"the rule {name} exists already" if rule else f"a rule's name has {NAME_RULE}", "name")
             )
-        before, sealer = rule.spec if rule and not is_new else {}, drafts.DryRunSealer(self._vault)
+        before = rule.spec if rule and not is_new else {}
+        sealer = drafts.DryRunSealer(self._vault)
         draft = await drafts.checked(before, call.body, sealer, self._machine.settings.level)
         for numbered in drafts.numbered_steps(before, call.body).values():
             errors += self._missing_connections(numbered)
@@ -304,7 +313,9 @@ class RulesApi:
         return await self._epoch.value(RuleSet(rule.name, "", self._machine.rules.all.revision(rule), call.actor))
 
     async def _test(self, call: Call) -> Any:
-        rule, machine, index = await self._known(call), self._machine, call.query.get("index")
+        rule = await self._known(call)
+        machine = self._machine
+        index = call.query.get("index")
         if len(call.query) != 1:
             raise BadRequest("give the index of an audit record, or the id of an event")
         if index is None:
@@ -344,7 +355,9 @@ class RulesApi:
         facts = placeholder_values(self._machine, rule.name, {**past, "event": trigger})
         if unmet:
             return {"facts": facts, "unmet": unmet, "actions": [], "inputs": []}
-        lines, files, steps = [], {0: facts}, specs.inputs_of(rule.spec)
+        lines = []
+        files = {0: facts}
+        steps = specs.inputs_of(rule.spec)
         private = specs.private_steps(rule.spec)
         try:
             for step in range(1, len(steps) + 1):

@@ -81,7 +81,8 @@ def content_for_retry(machine: Machine, event: Event) -> Manifest:
     if rule is None or not event.size:
         return EMPTY
     done = machine.rules.spec_of(event.version)["actions"][: event.step]
-    actions, step = rule.spec["actions"], 0
+    actions = rule.spec["actions"]
+    step = 0
     while step < min(len(done), len(actions)) and done[step]["line"] == actions[step]["line"]:
         step += 1
     if step == len(actions):
@@ -104,14 +105,19 @@ class Attempt:
     """
 
     def __init__(self, services: Services, event: Event, redo: int = 0, discarded: Event | None = None) -> None:
-        self._services, self._machine, self._event, self._redo = services, services.machine, event, redo
-        spec, self._step = self._machine.rules.spec_of(event.version), redo or event.step + 1
+        self._services = services
+        self._machine = services.machine
+        self._event = event
+        self._redo = redo
+        spec = self._machine.rules.spec_of(event.version)
+        self._step = redo or event.step + 1
         spec = with_current_login(self._machine, event.rule, spec, self._step - 1)
         self._name, self._kind, self._options = specs.opened_step(spec, self._step, services.vault)
         if event.version < 0 and self._options.get("exists") == "" and exists_of(self._options) != OVERWRITE:
             self._options["exists"] = NUMBER  # an error folder gets the same names again and again
         self.input_step = specs.inputs_of(spec)[self._step - 1]
-        self._discarded, self._is_private = discarded, bool(discarded) or self._step in specs.private_steps(spec)
+        self._discarded = discarded
+        self._is_private = bool(discarded) or self._step in specs.private_steps(spec)
         self._may_lack_input = any(
             spec["actions"][step - 1]["line"].startswith("unzip")
             for step in specs.private_steps(spec)
@@ -120,7 +126,8 @@ class Attempt:
         if discarded:
             self.input_step, item = discarded.facts[MADE_FROM]
             self._event = event._replace(step=redo - 1, item=item, progress="")
-        self.label, self.answer = self._name, ""
+        self.label = self._name
+        self.answer = ""
         self.secrets = [self._options[name] for name in self._kind.secrets]
         self.on_connected: Callable[[], None] = lambda: None
         self._limit = trio.CancelScope()
@@ -130,7 +137,8 @@ class Attempt:
 
     async def run(self) -> None:
         """Raises Failed or RaftmftError. An action on files ends the event's turn itself."""
-        event, lists = self._event, self._machine.events.files
+        event = self._event
+        lists = self._machine.events.files
         converts = self._name == "unzip" or has_result(self._name, self._options)
         if (self._kind.needs_file or converts) and not event.file and not lists.has_any(event):
             raise Failed(NO_FILE, final=True)
@@ -270,7 +278,8 @@ class Attempt:
                 yield piece
 
     async def _listed(self) -> AsyncGenerator[File, None]:
-        start, events = 0, self._machine.events
+        start = 0
+        events = self._machine.events
         while (file := events.files.first(self._event, self.input_step, start)) and not file.facts.get(MARKER):
             file = await self._usable(file)
             yield {SUBDIRECTORY: "", **self._facts(file)}, partial(self._content, file)
@@ -396,7 +405,8 @@ class Attempt:
             case = self._machine.file_actions.case_of(action)
         except Refuse as refusal:
             raise Failed(str(refusal)) from None
-        left_s, self._limit.deadline = self._limit.deadline - trio.current_time(), math.inf
+        left_s = self._limit.deadline - trio.current_time()
+        self._limit.deadline = math.inf
         verdict = await self._services.inspection_runner.judge(case, read=read)
         self._limit.deadline = trio.current_time() + left_s
         if verdict.is_doubt:

@@ -110,11 +110,13 @@ def _lost_events(backlog: Backlog, now_ms: int) -> Iterator[Entry]:
 
 
 def _delayed_events(machine: Machine, now_ms: int) -> Iterator[Entry]:
-    backlog, held = machine.backlog, HeldDestinations(machine, now_ms, MAIL)  # mail has entries of its own
+    backlog = machine.backlog
+    held = HeldDestinations(machine, now_ms, MAIL)  # mail has entries of its own
     retrying, overdue = backlog.delayed(RETRYING_AFTER_ATTEMPTS, before_ms=now_ms - OVERDUE_MS, held=held.names)
     yield from held.entries(retrying)
     if retrying.by_rule and not held.down:
-        oldest, order = machine.events.get(retrying.oldest), machine.events.order
+        oldest = machine.events.get(retrying.oldest)
+        order = machine.events.order
         blocks = oldest and order.is_by_sender(oldest.rule) and order.blocked_by(oldest)
         effect = f", and event {retrying.oldest} blocks the later events of its sender" if blocks else ""
         yield _delayed(
@@ -131,7 +133,8 @@ def _delayed_events(machine: Machine, now_ms: int) -> Iterator[Entry]:
 
 
 def _delayed(kind: str, events: Delayed, singular: str, plural: str, rest: str) -> Entry:
-    count, rules = sum(events.by_rule.values()), events.by_rule
+    count = sum(events.by_rule.values())
+    rules = events.by_rule
     text = (
         f"{'At least ' if events.may_be_more else ''}{counted(count, 'event')} of {named('rule', rules)} "
         f"{singular if count == 1 else plural} {rest}"

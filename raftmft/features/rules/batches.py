@@ -41,12 +41,16 @@ class BatchScheduler:
     """
 
     def __init__(self, machine: Machine, epoch: Epoch) -> None:
-        self._machine, self._batches, self._epoch = machine, machine.batches, epoch
-        self._timetable, self._after = Timetable(machine.rules.all.changed_since), 0
+        self._machine = machine
+        self._batches = machine.batches
+        self._epoch = epoch
+        self._timetable = Timetable(machine.rules.all.changed_since)
+        self._after = 0
 
     async def look(self, now_ms: int) -> None:
         """Does one round of bounded work. The next round continues with the closed batches that this one has left."""
-        store, walk = self._batches.store, Walk()
+        store = self._batches.store
+        walk = Walk()
         if not store.select("1"):
             return
         await self._timetable.visit_due(now_ms, partial(self._close_due, now_ms))
@@ -69,7 +73,8 @@ class BatchScheduler:
         if rule is None or not (schedule := rule.spec.get("batch_schedule")):
             return 0
         try:
-            due_ms, next_ms = schedules.last_run(schedule, now_ms), schedules.run_after(schedule, now_ms)
+            due_ms = schedules.last_run(schedule, now_ms)
+            next_ms = schedules.run_after(schedule, now_ms)
         except ValueError:  # this host does not know the time zone
             return now_ms + schedules.UNKNOWN_ZONE_PAUSE_MS
         await self._epoch.barrier()
@@ -150,7 +155,8 @@ def overdue(machine: Machine, now_ms: int) -> Iterator[Entry]:
     """Yields the entry for the batches that have waited too long for their marker, or for their start."""
     limit_s = machine.options.get(BATCH_WAIT_KEY)
     if not machine.settings.is_paused and (late := machine.batches.store.late(now_ms - 1000 * limit_s)):
-        rules, count = [rule for rule, _, _ in late], sum(number for _, number, _ in late)
+        rules = [rule for rule, _, _ in late]
+        count = sum(number for _, number, _ in late)
         yield Entry(
             "overdue-batches",
             count,

@@ -29,7 +29,8 @@ from raftmft.outbound.remote.endpoint import S3, SFTP, Endpoint
 from raftmft.outbound.sftp.pins import pins_in
 
 NOTIFICATIONS = ("webhook", "mail", "amqp", "kafka", "command")
-MAX_WAIT_S, LOOK_EVERY_S = 10, 0.05
+MAX_WAIT_S = 10
+LOOK_EVERY_S = 0.05
 """How long an attempt waits for another push to the same place, before it leaves that to its retry."""
 MAX_REMOVAL_S = 30
 _REMOVER = "raftmft.outbound.push.leftovers"
@@ -106,7 +107,8 @@ async def push_in_order(
     The claim is the entry that saves the stage CLOSING. It needs an entry of its own only if the push overwrites in
     place, or if an earlier attempt has reached that stage.
     """
-    guard, stage = _Guard(epoch, file, result, label, options, job), _parsed(job.progress).stage
+    guard = _Guard(epoch, file, result, label, options, job)
+    stage = _parsed(job.progress).stage
     try:
         if stage == Stage.CLOSING or (stage != Stage.DELIVERED and guard.must_claim_first()):
             await guard.claim(is_sent=stage == Stage.CLOSING)
@@ -125,8 +127,12 @@ class _Guard:
     """The claims of one attempt. `temporary` is its latest temporary file or multipart upload."""
 
     def __init__(self, epoch: Epoch, file: Event, result: int, label: str, options: Options, job: Job) -> None:
-        self._epoch, self._file, self._options, self._job = epoch, file, options, job
-        self._server, self._target = server_of(options, job.machine), remote_path(options["to"], job.facts)
+        self._epoch = epoch
+        self._file = file
+        self._options = options
+        self._job = job
+        self._server = server_of(options, job.machine)
+        self._target = remote_path(options["to"], job.facts)
         self._command = PushClaim(
             file.id,
             file.turn,
@@ -136,7 +142,9 @@ class _Guard:
             label,
             result,
         )
-        self.temporary, self.has_claimed, self._is_refused = _parsed(job.progress).temporary, False, False
+        self.temporary = _parsed(job.progress).temporary
+        self.has_claimed = False
+        self._is_refused = False
 
     def must_claim_first(self) -> bool:
         """Returns whether the first write would change the target, or the claim is going to be refused anyway."""
@@ -156,7 +164,8 @@ class _Guard:
 
     async def claim(self, progress: str = "", *, is_sent: bool, replaces: bool = True) -> None:
         """Returns when the push may change the target. Raises Failed or RaftmftError."""
-        replaces, claims = replaces and self._command.replaces, self._job.machine.claims
+        replaces = replaces and self._command.replaces
+        claims = self._job.machine.claims
         command = replace(
             self._command,
             progress=progress,
@@ -185,7 +194,8 @@ class _Guard:
         """Tries to remove temporary files beside the target, or its multipart uploads."""
         if not names:
             return
-        job, connection = self._job, self._options["connection"]
+        job = self._job
+        connection = self._options["connection"]
         with trio.move_on_after(MAX_REMOVAL_S), suppress(Failed, children.ChildFailed):
             server = await (
                 job.endpoint(connection) if connection else endpoints.resolved(self._server, job.machine, job.settings)

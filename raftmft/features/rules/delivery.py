@@ -62,8 +62,12 @@ class Delivery:
         failover: Failover | None = None,
     ) -> None:
         """`hand_over` returns True if it has given an event to a member that is better able to perform it."""
-        self._me, self._machine, self._epoch, self._services = me, state.machine, services.epoch, services
-        self.look_every_s, self._hand_over = look_every_s, hand_over
+        self._me = me
+        self._machine = state.machine
+        self._epoch = services.epoch
+        self._services = services
+        self.look_every_s = look_every_s
+        self._hand_over = hand_over
         self._dispatcher = Dispatcher(me, state, services.epoch, self._deliver, available)
         self._failover = EventFailover(me, state.machine, services.epoch, failover) if failover else None
 
@@ -90,7 +94,8 @@ class Delivery:
         note_run()
 
     async def _perform(self, slot: Slot) -> None:
-        event, failover = slot.event, self._failover
+        event = slot.event
+        failover = self._failover
         service = failover.service(slot) if failover else None
         has_failures = failover and service and failover.has_failures(service)
         outcome = await self._attempt(event, slot)
@@ -130,8 +135,10 @@ class Delivery:
             await self._report(event, EventAttempt(event.id, event.turn, text))
 
     async def _attempt(self, event: Event, slot: Slot | None = None) -> EventAttempt:
-        spec, least_ms = self._machine.rules.spec_of(event.version), 0
-        attempt, answer = None, ""
+        spec = self._machine.rules.spec_of(event.version)
+        least_ms = 0
+        attempt = None
+        answer = ""
         try:
             if earlier := self._machine.events.failed_before(event):
                 raise Failed(
@@ -154,7 +161,8 @@ class Delivery:
             least_ms = int(min(1000 * getattr(error, "retry_after_s", 0), MAX_REQUESTED_DELAY_MS))
         except Exception as error:
             contain(error, f"event {event.id} of rule {event.rule}", index=event.facts["index"])
-            text, is_final = "internal error; see the log of the member that ran the event", False
+            text = "internal error; see the log of the member that ran the event"
+            is_final = False
         failure = EventAttempt(event.id, event.turn, text[:500], answer=sanitized(text))
         if attempt is not None:
             failure = replace(

@@ -16,7 +16,8 @@ from raftmft.node.api.attention import Entry, clipped_error, command_for, named,
 from raftmft.text.ages import age_text
 from raftmft.text.display import counted
 
-RETRYING, PAUSED = "retrying-events", "paused-connections"
+RETRYING = "retrying-events"
+PAUSED = "paused-connections"
 
 
 def with_current_login(machine: Machine, rule: str, spec: dict[str, Any], step: int) -> dict[str, Any]:
@@ -47,7 +48,9 @@ class HeldDestinations:
     """The destinations that are paused, and those that are down while events wait for them."""
 
     def __init__(self, machine: Machine, now_ms: int, omitted_rule: str = "") -> None:
-        self._store, self._now_ms, self._omitted_rule = machine.events.destinations, now_ms, omitted_rule
+        self._store = machine.events.destinations
+        self._now_ms = now_ms
+        self._omitted_rule = omitted_rule
         troubled = self._store.troubled()
         self.paused = [one for one in troubled if one.is_paused(now_ms)]
         self.down = [
@@ -79,7 +82,8 @@ class HeldDestinations:
             login = f" The next login is at {iso(first.retry_ms)}." * (
                 first.result == REFUSED and first.is_backing_off(self._now_ms)
             )
-            rules, count = self.waiting(self.down) + retrying.by_rule, retrying.by_rule.total()
+            rules = self.waiting(self.down) + retrying.by_rule
+            count = retrying.by_rule.total()
             rest = (
                 (
                     f"{counted(count, 'event')} of {named('rule', retrying.by_rule)} "
@@ -101,7 +105,8 @@ class HeldDestinations:
             )
         if self.paused:
             names = [one.name.removeprefix(CONNECTION) for one in self.paused]
-            first, name = min(self.paused, key=lambda one: one.paused_ms), only(names)
+            first = min(self.paused, key=lambda one: one.paused_ms)
+            name = only(names)
             end = f", until {iso(first.resume_ms)}" if name and first.resume_ms else ""
             yield Entry(
                 PAUSED,

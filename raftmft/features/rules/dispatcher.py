@@ -31,7 +31,9 @@ from raftmft.node.runtime.state import ReplicatedState
 MAX_LOCAL = 128
 DEFAULT_LIMIT = 32
 """Of one destination, unless a rule's `parallel` is higher."""
-MAX_FIRST, MAX_FURTHER, MAX_PROBES = 256, 128, 64
+MAX_FIRST = 256
+MAX_FURTHER = 128
+MAX_PROBES = 64
 """Separate capacities, so that destinations that hang cannot take the first slot of one that works."""
 MAX_COMMANDS = 16
 LOGIN_PROVEN_S = 5.0
@@ -86,9 +88,13 @@ class Dispatcher:
         deliver: Callable[[Slot], Awaitable[None]],
         available: Callable[[], Sequence[str]],
     ) -> None:
-        self._me, self._machine, self._epoch = me, state.machine, epoch
-        self._deliver, self._available = deliver, available
-        self._events, self._store = state.machine.events, state.machine.events.destinations
+        self._me = me
+        self._machine = state.machine
+        self._epoch = epoch
+        self._deliver = deliver
+        self._available = available
+        self._events = state.machine.events
+        self._store = state.machine.events.destinations
         self._queues: dict[str, _Queues] = {}
         """By destination. The cluster's own messages have the key MAIL until they have a destination."""
         self._busy: dict[int, Event] = {}
@@ -101,11 +107,14 @@ class Dispatcher:
 
     async def run(self, every_s: float) -> None:
         """Starts due events until cancelled. Checks after each relevant commit, and regularly while events wait."""
-        self._every_s, all_at, walk = every_s, 0.0, Walk()
+        self._every_s = every_s
+        all_at = 0.0
+        walk = Walk()
         async with trio.open_nursery() as self._nursery:
             while True:
                 self._wake = trio.Event()
-                rules, self._changed_rules = self._changed_rules, set()
+                rules = self._changed_rules
+                self._changed_rules = set()
                 if is_regular := trio.current_time() >= all_at:
                     rules |= {name async for name in walk.over(self._events.waiting_rules(self._me), 4)}
                     all_at = trio.current_time() + max(every_s, len(rules) / RULES_PER_S)
@@ -115,7 +124,8 @@ class Dispatcher:
                         key = MAIL if rule == MAIL and not name else name
                         self._queues.setdefault(key, _Queues()).rules.setdefault(rule)
                         self._changed.add(key)
-                keys, self._changed = self._changed, set()
+                keys = self._changed
+                self._changed = set()
                 async for key in walk.over(keys & self._queues.keys(), QUERY_COST):
                     await self._serve(key, walk, is_regular)
                 is_owner = self._machine.rules.may_have_work and self._me in self._events.owners()
@@ -124,7 +134,8 @@ class Dispatcher:
 
     def confirm(self, slot: Slot) -> bool:
         """Returns whether the attempt may begin. Call this after a barrier."""
-        one, slot.began = self._store.get(slot.target.name), self._machine.applied
+        one = self._store.get(slot.target.name)
+        slot.began = self._machine.applied
         return (
             one.member in ("", self._me)
             and not one.holds(slot.target.subject, now_ms())
@@ -135,7 +146,8 @@ class Dispatcher:
         """Returns the command that records an attempt's finding, unless it changes nothing."""
         if not (name := slot.target.name) or not slot.result:
             return None
-        one, needs_member = self._store.get(name), self._store.needs_member(slot.target)
+        one = self._store.get(name)
+        needs_member = self._store.needs_member(slot.target)
         if slot.result == REACHED:
             is_news = one.reached(now_ms(), needs_member=needs_member) != one
             return DestinationReport(name, REACHED, slot.began, needs_member=needs_member) if is_news else None
@@ -158,7 +170,8 @@ class Dispatcher:
         return min(self._members(), key=lambda member: member <= self._me)
 
     async def _serve(self, key: str, walk: Walk, is_regular: bool) -> None:
-        queues, name = self._queues[key], "" if key == MAIL else key
+        queues = self._queues[key]
+        name = "" if key == MAIL else key
         one = self._store.get(name)
         if not is_regular and one.holds(0, now_ms()):
             return
@@ -181,7 +194,8 @@ class Dispatcher:
 
     def _start_next(self, key: str, rule: str, one: Destination) -> bool | None:
         """Returns whether an event of the rule was started, or None if the destination has no free slot."""
-        queues, now = self._queues[key], now_ms()
+        queues = self._queues[key]
+        now = now_ms()
         if one.is_paused(now):
             return None
         running = sum(slot.event.rule == rule for slot in queues.slots)

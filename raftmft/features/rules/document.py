@@ -85,7 +85,8 @@ def _revision(plan: Plan, name: str) -> int:
 
 def _resolved(plan: Plan, action: Action) -> specs.Wanted:
     """Replaces references by their values. As on the command line, an option that is not secret may have one, too."""
-    values, unresolved = {}, {}
+    values = {}
+    unresolved = {}
     for option, text in action.given.items():
         reference = in_option(text)
         if is_escaped(text):
@@ -93,7 +94,8 @@ def _resolved(plan: Plan, action: Action) -> specs.Wanted:
         elif (value := plan.secret(reference)) is not None:
             values[option] = value
         elif option in action.secrets and (reference is not None or text == specs.HIDDEN):
-            values[option], unresolved[option] = specs.HIDDEN, reference
+            values[option] = specs.HIDDEN
+            unresolved[option] = reference
         elif reference is not None:
             raise ValueError(
                 f"{action.name}: {option}= needs {reference}; provide it to raftmft apply, or write @@ "

@@ -52,7 +52,8 @@ EVENT = {
     "batch": (batches.SUMMARY, None),
     "destination": str,
 }
-_ID, _RULE = Field("id", "whole", "the event's id", low=1), Field("rule", "text", "only events of this rule")
+_ID = Field("id", "whole", "the event's id", low=1)
+_RULE = Field("rule", "text", "only events of this rule")
 _WHICH = (
     _ID,
     Field("rule", "text", "instead of id: select all failed events of this rule"),
@@ -71,8 +72,11 @@ class EventsApi:
         reader: AuditReader | None = None,
         transfers: Transfers | None = None,
     ) -> None:
-        self._checks, self._reader, self._transfers = checks, reader, transfers
-        self._machine, self._epoch = state.machine, epoch
+        self._checks = checks
+        self._reader = reader
+        self._transfers = transfers
+        self._machine = state.machine
+        self._epoch = epoch
 
     def operations(self) -> list[Operation]:
         """Returns the operations."""
@@ -165,7 +169,10 @@ class EventsApi:
         return await self._epoch.value(BatchClose(self._known(call.body["id"]).id, call.actor))
 
     async def _retry(self, drop: bool, call: Call) -> Any:
-        body, count, skipped, first_error = call.body, 0, 0, ""
+        body = call.body
+        count = 0
+        skipped = 0
+        first_error = ""
         is_unstarted = self._machine.batches.store.unstarted
         if ("id" in body) == ("rule" in body):
             raise BadRequest("give either an event's id or a rule")

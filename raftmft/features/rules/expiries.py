@@ -28,7 +28,8 @@ GPG_LIMIT_S = 30.0
 _CANDIDATES = """SELECT name, version FROM rules CROSS JOIN rule_specs USING (version)
     WHERE instr(spec, 'crypt ') OR instr(spec, 'BEGIN CERTIFICATE')"""
 _CAPABILITIES = {"key": "e", "signer": "s"}
-_PARTNERS, _OWN = "Ask the partner for the renewed key.", "Renew your key, and send the partner its public part."
+_PARTNERS = "Ask the partner for the renewed key."
+_OWN = "Renew your key, and send the partner its public part."
 _FIXES = {"encrypt": {"key": _PARTNERS, "signer": _OWN}, "decrypt": {"key": _OWN, "signer": _PARTNERS}}
 
 
@@ -36,7 +37,8 @@ class RuleExpiries:
     """Examines each version of a rule once."""
 
     def __init__(self, machine: Machine, vault: Sealer) -> None:
-        self._machine, self._vault = machine, vault
+        self._machine = machine
+        self._vault = vault
         self._known: dict[tuple[str, int], list[Expiry]] = {}
 
     async def find(self, search: ExpirySearch) -> None:
@@ -61,7 +63,8 @@ class RuleExpiries:
 
     async def _examine(self, rule: str, version: int, keys: dict[bytes, list[Key]]) -> list[Expiry]:
         """`keys` has the listings of this search, because many rules share the site's own key."""
-        found, command = [], command_for("rule set", rule)
+        found = []
+        command = command_for("rule set", rule)
         for stored in self._actions(version):
             await trio.lowlevel.checkpoint()  # Parsing a line with certificates takes milliseconds.
             action, _, options = opened(stored)

@@ -22,8 +22,10 @@ from raftmft.node.egress.errors import Failed
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.failover import Failover, Service
 
-ACTION, GPG = "action", "program gpg"
-FIRST_MOVES, MOVE_EVERY = (2, 4), 10
+ACTION = "action"
+GPG = "program gpg"
+FIRST_MOVES = (2, 4)
+MOVE_EVERY = 10
 """After so many failures that count, the next member makes the following attempts. Each move costs a log entry."""
 
 
@@ -39,8 +41,12 @@ class EventFailover:
     """Decides what follows an attempt of this member."""
 
     def __init__(self, me: str, machine: Machine, epoch: Epoch, failover: Failover) -> None:
-        self._me, self._machine, self._epoch, self._failover = me, machine, epoch, failover
-        self._store, self.has_failures = machine.events.destinations, failover.has_failures
+        self._me = me
+        self._machine = machine
+        self._epoch = epoch
+        self._failover = failover
+        self._store = machine.events.destinations
+        self.has_failures = failover.has_failures
 
     def service(self, slot: Slot) -> Service | None:
         """Returns the service that an attempt is going to use."""
@@ -52,7 +58,8 @@ class EventFailover:
 
     async def hand_over(self, slot: Slot, service: Service | None, error: str, may_move: bool) -> bool:
         """Returns whether another member repeats an attempt that has failed. Raises RaftmftError."""
-        failure, event = slot.failure, slot.event
+        failure = slot.failure
+        event = slot.event
         if isinstance(failure, NotInspected):
             service = scanner_of(failure.rule)
         if not (service and isinstance(failure, Failed) and (failure.is_local or slot.result == UNREACHABLE)):
@@ -79,7 +86,8 @@ class EventFailover:
 
     async def move_retry(self, slot: Slot, service: Service) -> None:
         """Gives an event that keeps failing to the next member. It still waits for its delay."""
-        event, name = self._machine.events.get(slot.event.id), slot.target.name
+        event = self._machine.events.get(slot.event.id)
+        name = slot.target.name
         if (
             event is None
             or event.state != WAITING

@@ -73,7 +73,8 @@ class RulesFeature(Feature):
     sections = {"rules": Section(Rule, "rules and inspections, by name", document.export_rules, needs_admin=True)}
     exported_tables = ("rules", "rule_specs")
     forms = {"rule": Rule}
-    gauges, counters = GAUGES, COUNTERS
+    gauges = GAUGES
+    counters = COUNTERS
     checks: ItemChecks[BrokenRule]
     plan = staticmethod(document.plan_all)
     omitted_secrets = staticmethod(document.secrets_of_rules)
@@ -82,7 +83,8 @@ class RulesFeature(Feature):
 
     def __init__(self, node: Node) -> None:
         super().__init__(node)
-        view, self._transfers = node.view, node.features.get(TransfersFeature).index
+        view = node.view
+        self._transfers = node.features.get(TransfersFeature).index
         self.checks = attention.rule_checks(node.state, node.settings)
         self.inspector = InspectionRunner(
             node.me,
@@ -140,7 +142,9 @@ class RulesFeature(Feature):
 
     def operations(self) -> list[Operation]:
         node = self._node
-        state, epoch, reader = node.state, node.epoch, node.features.get(AuditFeature).reader
+        state = node.state
+        epoch = node.epoch
+        reader = node.features.get(AuditFeature).reader
         reuse = ReuseChecks(self._machine, node.presence)
         return [
             *RulesApi(

@@ -18,7 +18,8 @@ from collections.abc import Collection, Sequence
 from raftmft.core.rules.file_lists import FOR_EACH_FILE
 from raftmft.features.rules.actions.base import Invalid, Options
 
-SOURCE, RESULT = "source", "result"
+SOURCE = "source"
+RESULT = "result"
 CONVERSIONS = ("encrypt", "decrypt", "zip", "convert", "command")
 RESULT_NEEDS = {"command": "to"}
 """The conversions that have a result only if an option is given."""

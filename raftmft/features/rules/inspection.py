@@ -54,7 +54,10 @@ MAX_WAITING = 128
 """The limit on clients that wait for a verdict. Each occupies one of a worker's limited concurrent requests."""
 MAX_RUNNING = 64
 """The limit on pending files that are being inspected."""
-LOOK_EVERY_S, PAUSE_S, MAX_DELAY_S, SETTLE_LIMIT_S = 1.0, 0.05, 300.0, 10.0
+LOOK_EVERY_S = 1.0
+PAUSE_S = 0.05
+MAX_DELAY_S = 300.0
+SETTLE_LIMIT_S = 10.0
 Read = Callable[[], AsyncGenerator[bytes, None]]
 SCANNER = "scanner"
 PENDING_TIMEOUTS = 3
@@ -91,8 +94,13 @@ class InspectionRunner:
         settings: Settings,
         living: Callable[[], list[str]],
     ) -> None:
-        self._me, self._machine, self._epoch, self._living = me, state.machine, epoch, living
-        self._vault, self._contents, self._settings = vault, contents, settings
+        self._me = me
+        self._machine = state.machine
+        self._epoch = epoch
+        self._living = living
+        self._vault = vault
+        self._contents = contents
+        self._settings = settings
         self._slots: WeakValueDictionary[str, trio.CapacityLimiter] = WeakValueDictionary()
         self._waiting = 0
         self._delegated: Delegated | None = None

@@ -22,7 +22,8 @@ class InspectionApi:
 
     def __init__(self, state: ReplicatedState, epoch: Epoch, checks: ReuseChecks) -> None:
         self._checks = checks
-        self._inspection, self._epoch = state.machine.inspection, epoch
+        self._inspection = state.machine.inspection
+        self._epoch = epoch
 
     def operations(self) -> list[Operation]:
         """Returns the operations."""

@@ -29,10 +29,16 @@ class MessageAttempt:
     input_step = 0
 
     def __init__(self, machine: Machine, epoch: Epoch, vault: Sealer, mailer: Mailer, event: Event) -> None:
-        self._machine, self._vault, self._mailer, self._event = machine, vault, mailer, event
-        self._epoch, self._message, self._cause = epoch, message_of(event), event.progress
+        self._machine = machine
+        self._vault = vault
+        self._mailer = mailer
+        self._event = event
+        self._epoch = epoch
+        self._message = message_of(event)
+        self._cause = event.progress
         self.on_connected: Callable[[], None] = lambda: None
-        self.label, self.answer = f"mail {event.facts['detail']}", ""
+        self.label = f"mail {event.facts['detail']}"
+        self.answer = ""
 
     @property
     def concerns_only_user(self) -> bool:
@@ -41,7 +47,8 @@ class MessageAttempt:
 
     async def run(self) -> None:
         """Raises Failed or RaftmftError."""
-        message, error = self._message, self._event.error
+        message = self._message
+        error = self._event.error
         if 0 < message.expires_ms <= now_ms():
             raise Failed(error if error.startswith(EXPIRED) else f"{EXPIRED}{error and ': '}{error}", final=True)
         try:

@@ -51,9 +51,11 @@ class MdnAttempt:
     sanitized = staticmethod(sanitized)
 
     def __init__(self, services: Services, event: Event) -> None:
-        self._services, self._event = services, event
+        self._services = services
+        self._event = event
         self.on_connected: Callable[[], None] = lambda: None
-        self.label, self.answer = f"mdn {event.facts['detail']}", ""
+        self.label = f"mdn {event.facts['detail']}"
+        self.answer = ""
 
     async def run(self) -> None:
         """Raises Failed or RaftmftError."""

@@ -36,7 +36,8 @@ from raftmft.text.display import clipped
 from raftmft.text.schedules import FORMS
 
 KINDS = {**INSPECTORS, **ACTIONS}
-MAX_ACTIONS, MAX_TIMEOUT_S = 16, 86_400
+MAX_ACTIONS = 16
+MAX_TIMEOUT_S = 86_400
 _BATCH_PLACEHOLDER = re.compile(r"\{\{\s*(batch|count|names)\s*\}\}")
 MAX_RULE_BYTES = 128 << 10
 _CONDITIONS = (

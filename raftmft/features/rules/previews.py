@@ -47,9 +47,11 @@ class RulePreviews(Previews):
         ]
 
     async def _rule_remove(self, call: Call) -> Impact:
-        name, inspection = call.query["name"], self._machine.inspection
+        name = call.query["name"]
+        inspection = self._machine.inspection
         require_rule(self._machine, name)
-        spec, sizes = self._machine.rules.all[name].spec, []
+        spec = self._machine.rules.all[name].spec
+        sizes = []
         for position, number in enumerate(inspection.pending.owners(), 1):
             row = inspection.pending.get(number)
             if row is not None and any(rule.name == name for rule in inspection.case_of_pending(row).rules):
@@ -59,7 +61,8 @@ class RulePreviews(Previews):
         return await self._scan(rule_removal, name, spec["on"], spec["enabled"], Amount(len(sizes), sum(sizes)))
 
     async def _event_drop(self, call: Call) -> Impact:
-        number, rule = call.query.get("id"), call.query.get("rule")
+        number = call.query.get("id")
+        rule = call.query.get("rule")
         if (number is None) == (rule is None):
             raise BadRequest("give either an event's id or a rule")
         if rule is not None and self._machine.rules.of_events(rule) is None:

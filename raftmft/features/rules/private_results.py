@@ -60,8 +60,13 @@ class PrivateResults:
         options: Options,
         discarded: Event | None,
     ) -> None:
-        self._machine, self._epoch, self._judge, self._source = machine, epoch, judge, source
-        self._command, self.options, self._is_rebuilding = command, options, discarded is not None
+        self._machine = machine
+        self._epoch = epoch
+        self._judge = judge
+        self._source = source
+        self._command = command
+        self.options = options
+        self._is_rebuilding = discarded is not None
         self._lists = machine.events.files
         self.start = self.needed = discarded.item if discarded else self._lists.end(source, command.step)
         known = discarded or self._lists.last(source, command.step)
@@ -125,7 +130,10 @@ class PrivateUnpacker(Unpacker):
         self._private = private
 
     async def _unpack(self, files: Files, directories: list[bytes]) -> None:
-        private, facts, outer, wanted = self._private, self._archive.facts, "", []
+        private = self._private
+        facts = self._archive.facts
+        outer = ""
+        wanted = []
         if ENTRY in facts:  # the archives in an archive may have entries with the same names
             outer = posixpath.join(facts[SUBDIRECTORY], posixpath.basename(self._directory))
             if private.start + len(files) > int(most := private.options["entries"]):

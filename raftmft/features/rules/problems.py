@@ -87,7 +87,9 @@ class RuleChecker:
 
     def warnings(self, name: str, spec: Spec) -> list[str]:
         """Returns lines about a path that is probably mistyped or that another rule empties, and unused options."""
-        path, folders, rules = spec.get("path", ""), [f"/:{one}" for one in spec["folders"]], self._machine.rules
+        path = spec.get("path", "")
+        folders = [f"/:{one}" for one in spec["folders"]]
+        rules = self._machine.rules
         lines = list(selection.warnings(path, folders, spec["users"], self._machine.namespace))
         if path and UPLOAD in spec["on"] and _takes_files(spec):
             user = next(iter(spec["users"]), "")

@@ -37,7 +37,10 @@ class ActionChecks:
     """Tries the steps of an action that precede its login."""
 
     def __init__(self, node: Node, mailer: Mailer) -> None:
-        self._machine, self._vault, self._settings, self._mailer = node.state.machine, node.vault, node.settings, mailer
+        self._machine = node.state.machine
+        self._vault = node.vault
+        self._settings = node.settings
+        self._mailer = mailer
         self._failover = node.failover
 
     async def check(self, failure: LocalFailure) -> None:
@@ -65,7 +68,8 @@ class ActionChecks:
 
     async def check_action(self, name: str, options: Options, error: str) -> None:
         """Raises Failed or RaftmftError. `error` is that of the last attempt or check."""
-        machine, settings = self._machine, self._settings
+        machine = self._machine
+        settings = self._settings
         match name:
             case "webhook":
                 await self._webhook(options, error)

@@ -20,7 +20,10 @@ Spec = Mapping[str, Any]
 Exists = Callable[[str, str], bool]
 """Given a kind (user, group or folder) and a name, returns whether that exists."""
 
-CONDITION, PATH, QUARANTINE, TARGET = "condition", "path", "quarantine", "target"
+CONDITION = "condition"
+PATH = "path"
+QUARANTINE = "quarantine"
+TARGET = "target"
 MAX_NAME_CHARS = 64
 MAX_PARSED_LINES = 4096
 """Status checks all rules every few seconds, and splitting a line is slow."""

@@ -63,7 +63,8 @@ class ResultGuard:
         check_sender: Callable[[int], None] = lambda size: None,
     ) -> None:
         """Raises Failed if the size that an earlier run has measured, `known_bytes`, still does not fit."""
-        self._check, self._check_sender = partial(check_size, path, limits), check_sender
+        self._check = partial(check_size, path, limits)
+        self._check_sender = check_sender
         check_sender(known_bytes)
         self._check(known_bytes)
         unmeasured_bytes = max(MAX_UNMEASURED_BYTES, MAX_UNMEASURED_EXPANSION * input_bytes)
@@ -132,7 +133,8 @@ def quota_limits(machine: Machine, path: str, exists: str, *, is_published: bool
     except Refuse as refusal:
         raise Failed(str(refusal)) from None
     terms = machine.catalog.show(kind, name) or {}
-    quota, max_files = terms.get("quota_bytes", 0), terms.get("max_files", 0)
+    quota = terms.get("quota_bytes", 0)
+    max_files = terms.get("max_files", 0)
     whole = Limit(
         quota,
         f"is larger than the quota of {kind} {name} ({quota} bytes); raise the quota, then retry the event",
@@ -142,7 +144,8 @@ def quota_limits(machine: Machine, path: str, exists: str, *, is_published: bool
         return [whole] if quota else []
     files, used_bytes = machine.catalog.stored(kind, name)
     if (freed_bytes := _freed_bytes(machine, path, exists)) is not None:
-        files, used_bytes = files - 1, used_bytes - freed_bytes
+        files = files - 1
+        used_bytes = used_bytes - freed_bytes
     if 0 < max_files <= files:
         raise Failed(f"the quota of {max_files} files of {kind} {name} is used up; remove files or raise the quota")
     free = max(0, quota - used_bytes)
@@ -157,7 +160,8 @@ def _freed_bytes(machine: Machine, path: str, exists: str) -> int | None:
     kind, tree = owner_of(path)
     query = "SELECT id FROM folders WHERE name = ?" if kind == FOLDER else "SELECT home FROM users WHERE name = ?"
     [(inode,)] = machine.catalog.rows(query, tree)
-    found_kind, reached = DIRECTORY, "/" + path.split("/")[1]
+    found_kind = DIRECTORY
+    reached = "/" + path.split("/")[1]
     for name in path.split("/")[2:]:
         if found_kind != DIRECTORY:
             raise Failed(f"{reached} is not a directory")

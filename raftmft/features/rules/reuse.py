@@ -20,7 +20,8 @@ class ReuseChecks:
     """Call the methods after a barrier. They raise as Presence.require does, unless they say otherwise."""
 
     def __init__(self, machine: Machine, presence: Presence) -> None:
-        self._machine, self._presence = machine, presence
+        self._machine = machine
+        self._presence = presence
 
     async def release(self, number: int) -> None:
         """Checks the content of a file that is pending inspection."""
@@ -29,7 +30,8 @@ class ReuseChecks:
 
     async def retry(self, events: Sequence[Event]) -> tuple[tuple[int, ...], list[Unavailable]]:
         """Returns the ids of the events that can be retried, and an error for each of the others."""
-        ids, errors = [], list[Unavailable]()
+        ids = []
+        errors = list[Unavailable]()
         for event, content in [(event, content_for_retry(self._machine, event)) for event in events]:
             try:
                 await self._presence.require(content, f"event {event.id}")

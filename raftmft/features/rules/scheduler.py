@@ -39,7 +39,8 @@ from raftmft.raft.driver import RaftDriver
 from raftmft.text.display import clipped
 from raftmft.wakeups import beat
 
-LOOK_EVERY_S, ENDS_EVERY_S = 1.0, 30.0
+LOOK_EVERY_S = 1.0
+ENDS_EVERY_S = 30.0
 TOMBSTONES_LATE_MS = 5000
 """Expired tombstones are deleted in batches, about this far apart."""
 MAX_SWEEPS_PER_LOOK = 50
@@ -69,8 +70,12 @@ class RuleScheduler:
         is_distant: Callable[[str], bool] = lambda _: False,
         urgent: Callable[[], Iterable[Expiry]] = tuple,
     ) -> None:
-        self._machine, self._epoch, self._driver, self._dead = machine, epoch, driver, dead
-        self._validities, self._urgent = validities, urgent
+        self._machine = machine
+        self._epoch = epoch
+        self._driver = driver
+        self._dead = dead
+        self._validities = validities
+        self._urgent = urgent
         self._ends_at = float("-inf")
         self._is_distant = is_distant
         self._batches = BatchScheduler(machine, epoch)
@@ -170,7 +175,9 @@ class RuleScheduler:
 
     async def report_expiries(self, now: int) -> None:
         """Proposes the events for this host's certificates, and on the leader for everything else that expires soon."""
-        machine, walk, leads = self._machine, Walk(), self._driver.status().role == "leader"
+        machine = self._machine
+        walk = Walk()
+        leads = self._driver.status().role == "leader"
         ends = {what: one.end_ms for what, one in self._validities().items() if now >= one.warning_ms()}
         if leads:
             ends |= {

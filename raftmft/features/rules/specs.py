@@ -295,7 +295,8 @@ def _take_same(action: Action, unused: list[Spec], every: Sequence[Spec]) -> Spe
 
 
 async def _stored(wanted: Wanted, same: Spec | None, vault: Sealer, may_lack_secrets: bool) -> Spec:
-    action, unresolved = wanted.action, wanted.unresolved
+    action = wanted.action
+    unresolved = wanted.unresolved
     known = {option: value for option, value in action.secrets.items() if option not in unresolved}
     if same is not None:
         if not known or (unresolved and lacks_secrets(same)):

@@ -40,8 +40,10 @@ def shown(spec: Spec) -> dict[str, list[dict[str, Any]]]:
 
 def wanted(step: Mapping[str, Any], stored_actions: Sequence[Spec]) -> Wanted:
     """Reads one step of a request. `stored_actions` are those of the rule as it is now. Raises ValueError."""
-    name, options = step.get("kind"), step.get("options", {})
-    kept, number = step.get("secrets", []), step.get("stored", 0)
+    name = step.get("kind")
+    options = step.get("options", {})
+    kept = step.get("secrets", [])
+    number = step.get("stored", 0)
     if (
         step.keys() - SHAPE.keys()
         or not isinstance(name, str)
@@ -79,7 +81,8 @@ def option_at_fault(name: str, error: ValueError) -> str:
         return error.field
     if name not in KINDS:
         return ""
-    own, text = KINDS[name].options, str(error)
+    own = KINDS[name].options
+    text = str(error)
     leading = _LEADING_WORD.match(text)
     words = [*(leading.groups() if leading else ()), *re.findall(r"(\w+)=", text), *re.findall(r"from (\w+)$", text)]
     return next((word for word in words if word in (*own, "file", "timeout")), next(iter(own)) if len(own) == 1 else "")

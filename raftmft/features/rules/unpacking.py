@@ -129,8 +129,14 @@ class Unpacker:
         archive: Event,
         command: EventEntry,
     ) -> None:
-        self._machine, self._epoch, self._contents, self._volume, self._judge = machine, epoch, contents, volume, judge
-        self._archive, self._command, self._source = archive, command, source_of(archive, "unzip")
+        self._machine = machine
+        self._epoch = epoch
+        self._contents = contents
+        self._volume = volume
+        self._judge = judge
+        self._archive = archive
+        self._command = command
+        self._source = source_of(archive, "unzip")
         self._reader = ZipReader(partial(contents.read, archive.content), archive.size)
         self._directory = self._usual_directory = ""
 
@@ -189,9 +195,13 @@ class Unpacker:
 
         This only avoids a partial result. The state machine decides again for each file.
         """
-        machine, walk, base = self._machine, Walk(), tuple(bytes_of(self._directory).split(b"/")[2:])
+        machine = self._machine
+        walk = Walk()
+        base = tuple(bytes_of(self._directory).split(b"/")[2:])
         root = _root_of(machine, self._directory)
-        inode, reached, new_directories = root, "/" + self._directory.split("/")[1], 0
+        inode = root
+        reached = "/" + self._directory.split("/")[1]
+        new_directories = 0
         for name in base:
             reached += f"/{text_of(name)}"
             inode = self._subdirectory(inode, name, reached)
@@ -207,10 +217,13 @@ class Unpacker:
             check_path((*base, *path.split(b"/")))
             results.check_sender(machine, self._source, text_of(path), entry.size)
             freed_bytes = self._replaced_bytes(inodes[parent], name, self._target(path))
-            more_bytes, more_files = more_bytes + entry.size - (freed_bytes or 0), more_files + (freed_bytes is None)
-            peak_bytes, peak_files = max(peak_bytes, more_bytes), max(peak_files, more_files)
+            more_bytes = more_bytes + entry.size - (freed_bytes or 0)
+            more_files = more_files + (freed_bytes is None)
+            peak_bytes = max(peak_bytes, more_bytes)
+            peak_files = max(peak_files, more_files)
         missing = [path for path in directories if not inodes[path]]
-        tree, size = machine.namespace.tree_of(root), sum(entry.size for _, entry in files)
+        tree = machine.namespace.tree_of(root)
+        size = sum(entry.size for _, entry in files)
         whole_quota = results.quota_limits(machine, self._directory, self._command.exists, is_published=False)
         results.check_size(self._directory, whole_quota + results.disk_limits(self._volume), size)
         check_space(Space(machine.file_actions.admission.quota(tree), peak_bytes, peak_files), self._source.origin)

@@ -26,7 +26,8 @@ from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.errors import Rejected
 from raftmft.node.runtime.state import ReplicatedState
 
-MAX_LISTED, MAX_NAMES = 1000, 3
+MAX_LISTED = 1000
+MAX_NAMES = 3
 LINK = {
     "id": int,
     "user": str,
@@ -91,7 +92,10 @@ class ShareLinksApi:
     """The operations behind `raftmft link`. A manager sees only the links of the users in its groups."""
 
     def __init__(self, state: ReplicatedState, epoch: Epoch, settings: Settings, mailer: Mailer) -> None:
-        self._machine, self._epoch, self._settings, self._mailer = state.machine, epoch, settings, mailer
+        self._machine = state.machine
+        self._epoch = epoch
+        self._settings = settings
+        self._mailer = mailer
 
     def operations(self) -> list[Operation]:
         """Returns the operations."""
@@ -151,9 +155,11 @@ class ShareLinksApi:
 
     async def _list(self, call: Call) -> Any:
         await self._epoch.barrier()
-        managers, user = self._machine.managers, self._user(call)
+        managers = self._machine.managers
+        user = self._user(call)
         part = managers.part_of(call.actor)
-        records, page = self._machine.share_links.records, []
+        records = self._machine.share_links.records
+        page = []
         async for link in Walk().over(records.active(now_ms(), user, call.query.get("after", 0)), 4):
             if managers.has(part, link.user):
                 page.append(link.id)
@@ -163,7 +169,8 @@ class ShareLinksApi:
 
     async def _history(self, call: Call) -> Any:
         await self._epoch.barrier()
-        machine, query = self._machine, call.query
+        machine = self._machine
+        query = call.query
         found, following = await search(
             machine,
             partial(_is_visible, machine, machine.managers.part_of(call.actor)),

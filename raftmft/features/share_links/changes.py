@@ -23,7 +23,9 @@ class LinkChangeRequests:
     """Proposes the commands of core/links/changes.py."""
 
     def __init__(self, epoch: Epoch, mailer: Mailer, owners: LinkOwners) -> None:
-        self._epoch, self._mailer, self._owners = epoch, mailer, owners
+        self._epoch = epoch
+        self._mailer = mailer
+        self._owners = owners
 
     @handles
     async def _extend(self, worker: Worker, request: m.ExtendLink) -> None:

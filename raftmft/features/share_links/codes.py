@@ -56,7 +56,11 @@ class CodeIssuer:
     def __init__(
         self, epoch: Epoch, member: str, vault: Vault, mailer: Mailer, refused: Callable[[int, str, str], None]
     ) -> None:
-        self._epoch, self._member, self._vault, self._mailer, self._refused = epoch, member, vault, mailer, refused
+        self._epoch = epoch
+        self._member = member
+        self._vault = vault
+        self._mailer = mailer
+        self._refused = refused
         self._add, self._requests = trio.open_memory_channel[CodeRequest](MAX_WAITING)
         self._waiting: set[tuple[int, str]] = set()
 

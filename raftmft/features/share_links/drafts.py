@@ -28,7 +28,10 @@ class DraftOwners:
     """
 
     def __init__(self, machine: Machine, epoch: Epoch, owners: LinkOwners) -> None:
-        self._machine, self._epoch, self._owners, self._links = machine, epoch, owners, machine.share_links
+        self._machine = machine
+        self._epoch = epoch
+        self._owners = owners
+        self._links = machine.share_links
 
     @handles
     async def _prepare(self, worker: Worker, request: m.PrepareDraft) -> m.OwnDraft:

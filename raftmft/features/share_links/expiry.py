@@ -28,7 +28,8 @@ class SendingDeletion:
     """An owner's request performs the first step of a deletion, and the leader's task all others."""
 
     def __init__(self, machine: Machine, epoch: Epoch) -> None:
-        self._expiry, self._epoch = machine.sendings.expiry, epoch
+        self._expiry = machine.sendings.expiry
+        self._epoch = epoch
         self.task = Task("sending-expiry", self._round, every(LOOK_EVERY_S), leader_only=True)
 
     @handles

@@ -30,7 +30,8 @@ from raftmft.node.runtime.tasks import note_run
 from raftmft.text.display import counted
 
 MAX_LISTED = 1000
-MIN_PAUSE_S, PAUSE_FACTOR = 3.0, 100
+MIN_PAUSE_S = 3.0
+PAUSE_FACTOR = 100
 RECHECK_EVERY_S = 600.0
 _NAMES = (b"Sent", b"Received")
 _DATED = "####-##-## ##.##.##".replace("#", "[0-9]")
@@ -104,9 +105,11 @@ class ExposedDirectories:
     """Lists the directories, and looks for them in the background so that a request for the status does not have to."""
 
     def __init__(self, state: ReplicatedState, epoch: Epoch) -> None:
-        self._machine, self._epoch = state.machine, epoch
+        self._machine = state.machine
+        self._epoch = epoch
         self._found: list[dict[str, Any]] = []
-        self._changed, self._granted = trio.Event(), trio.Event()
+        self._changed = trio.Event()
+        self._granted = trio.Event()
         state.subscribe(self._wake, _CHANGES)
         state.subscribe(lambda *_: self._changed.set(), _REMEDIES)
         state.on_installed(self._wake)
@@ -118,7 +121,8 @@ class ExposedDirectories:
     async def run(self) -> None:
         """Looks after each change of grants or links, and after removals while there is a directory to report."""
         while True:
-            self._changed, self._granted = trio.Event(), trio.Event()
+            self._changed = trio.Event()
+            self._granted = trio.Event()
             self._found, cpu_s = await read_view(self._machine.path, _timed)
             note_run()
             await trio.sleep(max(MIN_PAUSE_S, PAUSE_FACTOR * cpu_s))

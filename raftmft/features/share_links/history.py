@@ -14,7 +14,8 @@ from raftmft.node.runtime.errors import Rejected
 from raftmft.text.name_query import NameQuery
 
 PAGE_LINKS = 50
-MAX_EXAMINED, MAX_TERMS = 5000, 500_000
+MAX_EXAMINED = 5000
+MAX_TERMS = 500_000
 """A page ends early after this many links or search terms, so that a rare match does not make a request time out."""
 
 
@@ -30,7 +31,8 @@ async def search(
 
     Unless `text` is empty, it must match an address, a visitor's name, or the name of a file or folder.
     """
-    history, walk = machine.share_links.history, Walk()
+    history = machine.share_links.history
+    walk = Walk()
     if not history.is_on:
         raise Rejected(Code.CONFLICT, not_yet(RELEASE_0_5, machine.settings.level))
     try:

@@ -65,8 +65,13 @@ class LinkOwners:
         mailer: Mailer,
         threads: trio.CapacityLimiter,
     ) -> None:
-        self._machine, self._epoch, self._threads, self._vault, self._mailer = machine, epoch, threads, vault, mailer
-        self._records, self._settings = machine.share_links.records, settings
+        self._machine = machine
+        self._epoch = epoch
+        self._threads = threads
+        self._vault = vault
+        self._mailer = mailer
+        self._records = machine.share_links.records
+        self._settings = settings
         self._hashing: Counter[str] = Counter()
 
     @handles
@@ -93,7 +98,8 @@ class LinkOwners:
             raise Rejected(Code.CONFLICT, f"an address that is not ASCII: {not_yet(RELEASE_0_5, self._epoch.level)}")
         if is_allowed:
             self._check_mail(user, has_codes=bool(emails), has_recipients=bool(recipients), notifies=details.notifies)
-        expires_ms, token = self.expiry_ms(request.expires), new_token()
+        expires_ms = self.expiry_ms(request.expires)
+        token = new_token()
         password_hash = await self._hashed(user, request) if is_allowed and request.password else ""
         terms = (
             request.session,
@@ -132,7 +138,8 @@ class LinkOwners:
 
     @handles
     async def _list(self, worker: Worker, request: m.ListLinks) -> m.OwnLinks:
-        user, records = worker.sessions[own_session(worker, request.session)], self._records
+        user = worker.sessions[own_session(worker, request.session)]
+        records = self._records
         await self._epoch.barrier()
         links = [
             self._shown(link, request.origin, is_brief=True)
@@ -236,7 +243,8 @@ class LinkOwners:
             self._hashing -= Counter([user])
 
     def _shown(self, link: ShareLink, origin: str, *, is_brief: bool = False) -> m.OwnLink:
-        details, records = link.details, self._records
+        details = link.details
+        records = self._records
         selected, names = self._machine.share_links.history.names(link, 1 if is_brief else MAX_SELECTED)
         record = self._machine.share_links.history.get(link.id, now_ms()) or LinkRecord(link, "")
         return m.OwnLink(

@@ -24,7 +24,8 @@ from raftmft.node.workers.workers import Worker
 from raftmft.wire.worker import share_links as m
 from raftmft.wire.worker.routing import handles
 
-MAX_NAMED, MAX_EXAMINED = 10, 200
+MAX_NAMED = 10
+MAX_EXAMINED = 200
 
 
 class Readers(NamedTuple):
@@ -52,7 +53,8 @@ def readers_of(
     namespace: Namespace, records: ShareLinkRecords, mount: Mount, place: Path, inode: int, owner: int
 ) -> Readers:
     """Returns the readers of the directory `inode`, which is at `place` in the mount's tree. `owner` is a uid."""
-    profiles, is_linked = namespace.profiles, records.shares(inode)
+    profiles = namespace.profiles
+    is_linked = records.shares(inode)
     users: set[str] = set()
     for examined, user in enumerate(_grantees(profiles.catalog, mount.folder, place)):
         if examined == MAX_EXAMINED or len(users) == MAX_NAMED:
@@ -105,7 +107,8 @@ class LinkReaders:
     """Tells users who may create links who else can read a directory to which they can write."""
 
     def __init__(self, machine: Machine, epoch: Epoch) -> None:
-        self._machine, self._epoch = machine, epoch
+        self._machine = machine
+        self._epoch = epoch
 
     @handles
     async def _find(self, worker: Worker, request: m.FindReaders) -> str:

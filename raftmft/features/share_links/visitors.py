@@ -50,7 +50,9 @@ from raftmft.wire.worker.routing import handles
 REFUSAL_DELAY_S = 1.0
 MAX_REFUSALS = 20
 """Limits the records of refusals in each REFUSAL_DELAY_S."""
-CUT_WAIT_S, CUT_POLL_S, MAX_AWAITING_CUT = 2.0, 0.05, 32
+CUT_WAIT_S = 2.0
+CUT_POLL_S = 0.05
+MAX_AWAITING_CUT = 32
 """A client may retry before the cut of its first attempt is committed, so its request waits for that report."""
 MAX_TIME_LAG_S = 1.0
 """A shared folder hides provisional files for a few seconds of the state's time, which stands still without entries."""
@@ -77,10 +79,16 @@ class LinkVisitors:
         queue: Stage,
         failed_logins: FailedLogins,
     ) -> None:
-        self._machine, self._epoch, self._member, self._proofs, self._threads = machine, epoch, member, proofs, threads
-        self._links, self._queue = machine.share_links, queue
+        self._machine = machine
+        self._epoch = epoch
+        self._member = member
+        self._proofs = proofs
+        self._threads = threads
+        self._links = machine.share_links
+        self._queue = queue
         self._codes = CodeIssuer(epoch, member, vault, mailer, self._refused)
-        self._recent, self._failed_logins = RecentPasswords(), failed_logins
+        self._recent = RecentPasswords()
+        self._failed_logins = failed_logins
         self._waiting: Counter[int] = Counter()
         self._awaiting_cut = trio.CapacityLimiter(MAX_AWAITING_CUT)
         self._timed_s = -math.inf
@@ -142,7 +150,8 @@ class LinkVisitors:
             # This proof never leaves the server. It changes only hourly, so that requests share a pooled session.
             proof = self._proofs.issue(link, email, (now_ms() // _PROOF_MS + 2) * _PROOF_MS)
             secret = f"{request.token} {proof} {identity} {request.name if link.kind == REQUEST else ''}"
-        content, details = self._machine.namespace.content(link.inode), link.details
+        content = self._machine.namespace.content(link.inode)
+        details = link.details
         return m.OpenedLink(
             link.kind,
             link.path,
@@ -203,7 +212,8 @@ class LinkVisitors:
 
     @handles
     async def _unlock(self, _: Worker, request: m.UnlockLink) -> str:
-        link, email = await self._current(request.token, request.address), ""
+        link = await self._current(request.token, request.address)
+        email = ""
         await self._check_password(link, request.password, request.address)
         if link.emails:
             email = link.recipient or email_of(request.email)[:MAX_ADDRESS_CHARS]
@@ -220,7 +230,8 @@ class LinkVisitors:
     @handles
     async def _count(self, worker: Worker, request: m.CountDownload) -> m.CountedDownload:
         session = own_session(worker, request.session)
-        address, link = worker.addresses[session], self._links.visitors.link_of(session)
+        address = worker.addresses[session]
+        link = self._links.visitors.link_of(session)
         command = c.ShareLinkDownload(session, request.path, request.span)
         await self._await_cut(command)
         try:
@@ -234,7 +245,8 @@ class LinkVisitors:
     @handles
     async def _count_archived(self, worker: Worker, request: m.CountArchived) -> list[int]:
         session = own_session(worker, request.session)
-        address, link = worker.addresses[session], self._links.visitors.link_of(session)
+        address = worker.addresses[session]
+        link = self._links.visitors.link_of(session)
         command = c.ShareLinkArchive(session, request.download, tuple(request.paths))
         if request.directory is not None:
             await self._await_cut(c.ShareLinkDownload(session, request.directory))
@@ -336,7 +348,8 @@ class LinkVisitors:
             self._recorder.add(None)
 
     async def _record_refusals(self, _: list[None]) -> None:
-        taken, self._refusals = self._refusals, {}
+        taken = self._refusals
+        self._refusals = {}
         for (link, reason), (address, times) in taken.items():
             with suppress(RaftmftError):  # a retry could record it twice
                 await self._epoch.execute(c.ShareLinkRefused(link, self._member, address, reason, times))

@@ -48,7 +48,8 @@ def warnings_of(machine: Machine, settings: Settings, mailer: Mailer, link: Shar
 
 
 def _of_account(machine: Machine, link: ShareLink) -> Iterator[str]:
-    profile, namespace = machine.profiles.of(link.user), machine.namespace
+    profile = machine.profiles.of(link.user)
+    namespace = machine.namespace
     if networks := [text for text in profile.each("networks") if _EVERYWHERE.isdisjoint(text.split(","))]:
         yield (
             f"the link works only from the networks in which {link.user} may log in "

@@ -22,12 +22,15 @@ class Accounts:
     """The accounts as a manager of the groups `part` sees them, or all if that is None. The methods block."""
 
     def __init__(self, db: sqlite3.Connection, view: StateView, part: set[str] | None) -> None:
-        self._db, self._catalog, self._part = db, view.catalog, part
+        self._db = db
+        self._catalog = view.catalog
+        self._part = part
         self.view = view
         self.names = view.account_names
         self._managers = Managers(view.context.state, view.context.settings, view.catalog)
         self.is_limited = part is not None
-        self.periods, self._holders = cache(self._periods), cache(self.names.holders)
+        self.periods = cache(self._periods)
+        self._holders = cache(self.names.holders)
         self._renamed_away = cache(
             lambda name: {self._narrowed(one): new for one, new in self.names.renamed_away(name).items()}
         )
@@ -106,7 +109,8 @@ class Scope:
     def __init__(
         self, users_and_names: Iterable[tuple[str, str]], periods: Callable[[str], list[Period]], *, is_limited: bool
     ) -> None:
-        self._periods, self.is_limited = periods, is_limited
+        self._periods = periods
+        self.is_limited = is_limited
         self.names: dict[str, list[str]] = defaultdict(list)
         for user, name in users_and_names:
             self.names[name].append(user)

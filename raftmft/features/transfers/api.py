@@ -116,7 +116,8 @@ class TransfersApi:
     """The operations behind `raftmft transfer list` and `show`. A manager gets only those of their own users."""
 
     def __init__(self, state: ReplicatedState, transfers: Transfers) -> None:
-        self._machine, self._transfers = state.machine, transfers
+        self._machine = state.machine
+        self._transfers = transfers
 
     def operations(self) -> list[Operation]:
         """Returns the operations."""
@@ -213,7 +214,8 @@ def _step(step: Step) -> dict[str, Any]:
 
 
 def _completeness(completeness: Completeness) -> dict[str, Any]:
-    progress, since_ms = completeness.indexing, completeness.indexed_since_ms
+    progress = completeness.indexing
+    since_ms = completeness.indexed_since_ms
     return {
         "indexing": progress._asdict() if progress else None,
         "warnings": list(completeness.warnings),

@@ -11,7 +11,8 @@ from raftmft.features.transfers.indexing.actions import ADDED_TEXT
 from raftmft.features.transfers.model import FAILED, OK, Step, Timeline
 from raftmft.text.display import counted
 
-MAX_EVENTS, MAX_MESSAGES = 20, 50
+MAX_EVENTS = 20
+MAX_MESSAGES = 50
 _RECEIPTS = {
     as2.RECEIVED: (OK, "Issued a receipt (MDN) for message {id}, with the MIC {mic}"),
     as2.CONFIRMED: (OK, "The receipt (MDN) from {partner} confirms message {id}, with the MIC {mic}"),

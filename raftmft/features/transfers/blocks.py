@@ -35,7 +35,8 @@ MANY_USERS = 32
 _CLASSES = {combination: number for number, combination in enumerate(product(KINDS, RESULTS, (False, True)))}
 """The number of each (kind, result, whether the delivery has failed)."""
 _KEY = struct.Struct("=Q")
-_USER_BITS, _FOLDER_BITS = 32, 24
+_USER_BITS = 32
+_FOLDER_BITS = 24
 _USER_OFFSET = _KEY.pack(1).index(1) // 4 * 4
 
 
@@ -61,7 +62,8 @@ class Candidate(NamedTuple):
 
 def update(db: sqlite3.Connection, before: int, records: int, changed: Iterable[int]) -> None:
     """Stores the complete blocks that are new or have a changed transfer, after a batch from `before` to `records`."""
-    first, complete = start_of(db).records // BLOCK_RECORDS, (records + 1) // BLOCK_RECORDS
+    first = start_of(db).records // BLOCK_RECORDS
+    complete = (records + 1) // BLOCK_RECORDS
     for number in sorted({*range((before + 1) // BLOCK_RECORDS, complete), *(no // BLOCK_RECORDS for no in changed)}):
         if first <= number < complete:
             entries = _entries(db, number)
@@ -80,7 +82,8 @@ class BlockSearch:
             and query.result in (None, result)
             and (not query.failed or result == FAILED or is_undelivered)
         ]
-        self._scope, self._has_all_users = scope, scope is None and query.user is None
+        self._scope = scope
+        self._has_all_users = scope is None and query.user is None
         self._users: dict[int, list[str]] = {}
         for name in scope.names if scope else [query.user or ""]:
             self._users.setdefault(_user_hash(name), []).append(name)
@@ -96,7 +99,8 @@ class BlockSearch:
             where = (self._field, number)
             row = db.execute("SELECT rowid, keys FROM blocks WHERE field = ? AND block = ?", where).fetchone()
             block = None if row else _build(_entries(db, number), self._field)
-            keys, first = block.keys if block else row[1], number * BLOCK_RECORDS
+            keys = block.keys if block else row[1]
+            first = number * BLOCK_RECORDS
             if self._glob and not self._finds_derived and len(self._users) > MANY_USERS and row:
                 (text,) = db.execute("SELECT text FROM blocks WHERE rowid = ?", row[:1]).fetchone()
                 if next(iter(self._glob.line_numbers(text, 0, len(text) - 1)), None) is None:
@@ -126,7 +130,9 @@ class BlockSearch:
         """Returns the sections of the wanted users in the block that begins at the key `first`."""
         hashes = memoryview(packed).cast("I")[_USER_OFFSET // 4 :: 2]
         if len(self._users) == 1:
-            wanted, own, at = struct.pack("=I", *self._users), [], -1
+            wanted = struct.pack("=I", *self._users)
+            own = []
+            at = -1
             while (at := packed.find(wanted, at + 1)) >= 0:
                 own += [at // _KEY.size] * (at % _KEY.size == _USER_OFFSET)
         else:
@@ -148,7 +154,8 @@ class BlockSearch:
 
     def _sections(self, packed: bytes, own: list[int] | None, in_folder: int | None) -> list[tuple[int, int]]:
         """Returns the ranges of the matching sections among `own`, or among all."""
-        keys, ranges = memoryview(packed).cast("Q"), []
+        keys = memoryview(packed).cast("Q")
+        ranges = []
         if own is None:
             for number in self._classes:
                 low = _key(number, in_folder or 0, 0)
@@ -162,10 +169,12 @@ class BlockSearch:
         return ranges
 
     def _rows(self, block: Block, sections: list[tuple[int, int]], glob: NamePattern | None) -> set[int]:
-        starts, rows = memoryview(block.starts).cast("I"), memoryview(block.rows).cast("H")
+        starts = memoryview(block.starts).cast("I")
+        rows = memoryview(block.rows).cast("H")
         found: set[int] = set()
         for first, end in sections:
-            start, line = starts[2 * first], starts[2 * first + 1]
+            start = starts[2 * first]
+            line = starts[2 * first + 1]
             if glob is None:
                 found.update(rows[line : starts[2 * end + 1]])
             else:
@@ -212,8 +221,12 @@ def _entries(db: sqlite3.Connection, number: int) -> list[tuple[int, int, str, s
 
 
 def _build(entries: list[tuple[int, int, str, str | None, str | None]], field: int) -> Block:
-    keys, starts, rows = array("Q"), array("I"), array("H")
-    lines, position, last_key = [""], 0, -1
+    keys = array("Q")
+    starts = array("I")
+    rows = array("H")
+    lines = [""]
+    position = 0
+    last_key = -1
     for key, row, path, alias, label in entries:
         if key != last_key:
             keys.append(last_key := key)

@@ -40,14 +40,17 @@ class Builder:
     """
 
     def __init__(self, db: sqlite3.Connection, state_path: str | Path, read: ReadChunk) -> None:
-        self._db, self._state_path, self._read = db, str(state_path), read
+        self._db = db
+        self._state_path = str(state_path)
+        self._read = read
 
     def set_start(self, newest: int) -> Start:
         """Makes an empty index begin about `newest` records before the end of the log, and any other after the removed
         records. Returns the start.
         """
         db = self._db
-        position, start = position_of(db), start_of(db)
+        position = position_of(db)
+        start = start_of(db)
         with self._state() as state:
             audit = AuditLog(state)
             removed = audit.removed

@@ -41,7 +41,8 @@ def main(link: Link) -> None:
         try:
             with closing(open_writer(Path(index))) as db:
                 db.execute(f"PRAGMA cache_size = -{CACHE_KIB}")
-                builder, is_at_end = Builder(db, state, partial(_fetch, link)), False
+                builder = Builder(db, state, partial(_fetch, link))
+                is_at_end = False
                 while not is_at_end:
                     position, is_at_end = builder.add_batch(BATCH_RECORDS)
                     if not is_at_end:

@@ -5,7 +5,8 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 
-NAMES, PATHS = 0, 1
+NAMES = 0
+PATHS = 1
 _TOKEN = re.compile(r"\*+|\?|\[!?\]?[^\]]*\]|.", re.DOTALL)
 _ANY = "[^\n]"
 

@@ -49,7 +49,9 @@ class Lineage:
     """The history of the upload with the key `no`. `handled` has the (event, stay) pairs of each rule's first run."""
 
     def __init__(self, db: sqlite3.Connection, no: int) -> None:
-        self._db, self.no, self.upload = db, no, transfer_at(db, no)
+        self._db = db
+        self.no = no
+        self.upload = transfer_at(db, no)
         upload = self.upload
         content = Content(
             upload.size or 0,
@@ -98,7 +100,8 @@ class Lineage:
         """Returns the last upload that has brought other content to the location of a stay, or to the upload's own."""
         for one in (self.first, stay):
             location = follow_tree(self._db, one.location, one.raft_index)[0]
-            place, mark = Places(self._db, 0).last(location), mark_of(one.content.digest)
+            place = Places(self._db, 0).last(location)
+            mark = mark_of(one.content.digest)
             if place is not None and place.upload > self.no and not (mark and place.mark == mark):
                 return transfer_at(self._db, place.upload)
         return None

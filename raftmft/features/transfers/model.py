@@ -15,7 +15,8 @@ from raftmft.features.transfers.indexing.values import PENDING as PENDING
 from raftmft.features.transfers.indexing.values import RESULTS as RESULTS
 from raftmft.features.transfers.indexing.values import UPLOAD as UPLOAD
 
-DEFAULT_LIMIT, MAX_LIMIT = 100, 10_000
+DEFAULT_LIMIT = 100
+MAX_LIMIT = 10_000
 _ID = re.compile(r"([0-9]{1,18})(?:\.([0-9]{1,9}))?")
 
 

@@ -51,16 +51,19 @@ BACKGROUND_RECORDS = 8192
 """The backlog at which the child process is started."""
 MAX_QUERY_BACKLOG = 16_384
 """The largest backlog that a query indexes itself."""
-FIRST_PASS_RECORDS, PASS_FACTOR = 8192, 16
+FIRST_PASS_RECORDS = 8192
+PASS_FACTOR = 16
 """A rebuild first indexes this many of the newest records, and then this many times as many in each further pass."""
 BARRIER_AGAIN_S = 1.0
-WAIT_S, READ_WAIT_S = 2.0, 15.0
+WAIT_S = 2.0
+READ_WAIT_S = 15.0
 """How long a query, and `read`, wait for the child process to reduce a larger backlog."""
 MAX_BACKLOG_IN_RESERVE = 65_536
 MAX_CATCH_UP_S = 8.0
 LINGER_S = 30.0
 """How long the child process waits for more work, so that a busy node does not start one for each batch."""
-AGAIN_S, GAPS_AGAIN_S = 10.0, 60.0
+AGAIN_S = 10.0
+GAPS_AGAIN_S = 60.0
 MAX_SYNC_S = 5.0
 MAX_THREADS = 2
 MAX_GAPS_TRIED = 8
@@ -102,19 +105,31 @@ class Transfers:
         wait_s: float = WAIT_S,
         read_wait_s: float = READ_WAIT_S,
     ) -> None:
-        self._path, self._machine, self._barrier, self._audit = path, state.machine, barrier, audit
-        self.wait_s, self.read_wait_s = wait_s, read_wait_s
-        self._disk, self._is_witness, self._had_crashed = disk, is_witness, had_crashed
+        self._path = path
+        self._machine = state.machine
+        self._barrier = barrier
+        self._audit = audit
+        self.wait_s = wait_s
+        self.read_wait_s = read_wait_s
+        self._disk = disk
+        self._is_witness = is_witness
+        self._had_crashed = had_crashed
         self._done: int | None = None
         """The number of the last indexed record, or None until the file has been checked against the log."""
         self._problem = ""
         self._generation = 0
         """Counts the times that the file was deleted."""
-        self._gaps_due, self._gaps_tried_s = False, -math.inf
-        self._writing, self._threads = trio.Lock(), trio.CapacityLimiter(MAX_THREADS)
-        self._due, self._advanced, self._child_work = trio.Event(), trio.Event(), trio.CancelScope()
+        self._gaps_due = False
+        self._gaps_tried_s = -math.inf
+        self._writing = trio.Lock()
+        self._threads = trio.CapacityLimiter(MAX_THREADS)
+        self._due = trio.Event()
+        self._advanced = trio.Event()
+        self._child_work = trio.CancelScope()
         self._start = Start()
-        self._next_path, self._next_done, self._next_problem = Path(f"{path}.next"), 0, ""
+        self._next_path = Path(f"{path}.next")
+        self._next_done = 0
+        self._next_problem = ""
         """The file of a rebuild's next pass, the number of records in it, and why it does not advance."""
         self._replacing = threading.Lock()
         """Keeps a reader from opening one file with the write-ahead log of another."""
@@ -244,9 +259,11 @@ class Transfers:
                         "see the node's log, or ask another node"
                     ) from None
         if warnings and trio.current_time() - self._gaps_tried_s >= GAPS_AGAIN_S:
-            self._gaps_due, self._gaps_tried_s = True, trio.current_time()
+            self._gaps_due = True
+            self._gaps_tried_s = trio.current_time()
             self._due.set()
-        removed, is_current = self._machine.audit.removed.records, position.records >= total
+        removed = self._machine.audit.removed.records
+        is_current = position.records >= total
         if is_current and start.records <= removed:
             return result, Completeness(None, tuple(warnings))
         if problem := self._problem or self._next_problem:
@@ -338,7 +355,8 @@ class Transfers:
     def _report(self, done: int | None, problem: str) -> None:
         if problem and problem != self._problem:
             log.warning("the transfer index cannot be updated: %s", problem, extra=fields(file=self._path))
-        self._done, self._problem = done, problem
+        self._done = done
+        self._problem = problem
         self._advanced.set()
         self._advanced = trio.Event()
 
@@ -517,7 +535,8 @@ class Transfers:
             raise
         async with self._writing:
             self._generation += 1
-            self._done, self._next_done = None, 0
+            self._done = None
+            self._next_done = 0
             await trio.to_thread.run_sync(install)
             self._start = start
         await self._in_thread(0)

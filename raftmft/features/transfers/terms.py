@@ -27,7 +27,8 @@ def add(db: sqlite3.Connection, records: Sequence[Record]) -> None:
     """Stores the terms of consecutive records."""
     while records:
         segment, offset = divmod(records[0].no - 1, MAX_RECORDS)
-        part, records = records[: MAX_RECORDS - offset], records[MAX_RECORDS - offset :]
+        part = records[: MAX_RECORDS - offset]
+        records = records[MAX_RECORDS - offset :]
         hosts = _PORT.sub("", "\n".join({record.address or "" for record in part}))
         odd_digests = {record.digest for record in part if record.digest and not _HEX.fullmatch(record.digest)}
         texts = {hosts, *(record.path for record in part), *(record.target or "" for record in part), *odd_digests}
@@ -47,13 +48,15 @@ class PackFilter:
     """Decides whether a pack may have records that match a query. The index must be that of the pack's log."""
 
     def __init__(self, db: sqlite3.Connection) -> None:
-        self._db, self._indexed = db, position_of(db).records
+        self._db = db
+        self._indexed = position_of(db).records
         self._first = first_whole_segment(start_of(db).records)
         self._gaps = {start // MAX_RECORDS for (start,) in db.execute("SELECT start FROM gaps")}
 
     def may_match(self, pack: Pack, wanted: AuditQuery) -> bool:
         """Returns False only if no record of the pack matches."""
-        segment, required = pack.start // MAX_RECORDS, _required(wanted)
+        segment = pack.start // MAX_RECORDS
+        required = _required(wanted)
         if not required or pack.start + pack.records > self._indexed or segment in self._gaps or segment < self._first:
             return True
         try:

@@ -74,7 +74,9 @@ class UserOverviewApi:
     """The operation behind `raftmft user overview`. Each role gets only what it can also list."""
 
     def __init__(self, machine: Machine, epoch: Epoch, settings: Settings | None) -> None:
-        self._machine, self._epoch, self._settings = machine, epoch, settings
+        self._machine = machine
+        self._epoch = epoch
+        self._settings = settings
 
     def operations(self) -> list[Operation]:
         """Returns the operation."""
@@ -91,7 +93,8 @@ class UserOverviewApi:
 
     async def _show(self, call: Call) -> Any:
         await self._epoch.barrier()
-        machine, part = self._machine, self._machine.managers.part_of(call.actor)
+        machine = self._machine
+        part = self._machine.managers.part_of(call.actor)
         user = await read_view(machine.path, lambda view: stored_user(view, call.path["name"]))
         if not machine.managers.has(part, user):
             raise Rejected(Code.NO_USER, missing(USER, call.path["name"]))
@@ -133,7 +136,8 @@ class UserOverviewApi:
         }
 
     async def _broken_rules(self, names: Reasons) -> dict[str, str]:
-        checker, rules = RuleChecker(self._machine, self._settings), self._machine.rules.all
+        checker = RuleChecker(self._machine, self._settings)
+        rules = self._machine.rules.all
         return {
             name: problems[0]
             async for name in Walk().over(islice(names, MAX_CHECKED), QUERY_COST)
@@ -177,7 +181,8 @@ async def _items(reasons: Reasons | None, summarize: Callable[[str], Summary]) -
 
 
 def _find(view: StateView, user: str, *, is_manager: bool, sees_rules: bool) -> _Found:
-    folders, problems = sorted(UserPlaces(view, user).folders), list(_quota(view, USER, user))
+    folders = sorted(UserPlaces(view, user).folders)
+    problems = list(_quota(view, USER, user))
     if is_manager:
         return _Found(folders, problems)
     expectations = expectations_of(view, user)

@@ -74,7 +74,9 @@ class ChunkReader:
     def __init__(
         self, link: NodeLink, directory: str, keys: ContentKeys | None = None, remote: RemoteChunks | None = None
     ) -> None:
-        self._link, self._keys, self._remote = link, keys or ContentKeys(), remote
+        self._link = link
+        self._keys = keys or ContentKeys()
+        self._remote = remote
         self.segments = SegmentReader(directory)
         self.threads = ThreadPoolExecutor(READ_THREADS, "read")
         self.cache = ChunkCache()
@@ -173,7 +175,8 @@ class Content:
         self.manifest = manifest
         self._reader = reader
         self._ids = manifest.id_list()
-        known, self._indexed = places or [], manifest.indexed
+        known = places or []
+        self._indexed = manifest.indexed
         self._index_ids = index_count(self._indexed)
         self._places: dict[int, Location | None] = dict(enumerate(known[self._index_ids :], self._indexed))
         self._index_places = known[: self._index_ids]
@@ -208,7 +211,8 @@ class Content:
         if data is not None:
             return data
         if slot != self._awaited and self._next - 1 <= slot <= self._next and self._is_elsewhere(slot):
-            self._awaited, self._distance = slot, min(2 * self._distance, MAX_AHEAD)
+            self._awaited = slot
+            self._distance = min(2 * self._distance, MAX_AHEAD)
         return await asyncio.shield(self._start(slot))
 
     def ahead(self, slot: int) -> None:
@@ -220,7 +224,8 @@ class Content:
             return
         if abs(slot - self._next) > 2:  # the reader has jumped
             self._distance = 1
-        self._next, self._early = slot, range(slot + 1, slot + self._distance)
+        self._next = slot
+        self._early = range(slot + 1, slot + self._distance)
         for needed in (slot - 1, slot):  # chunks from different members arrive in any order
             if needed in self._chunks:
                 self._chunks.move_to_end(needed)
@@ -246,7 +251,8 @@ class Content:
     async def ids(self, first: int, end: int) -> bytes:
         """Returns the concatenated ids of the slots `first` to `end - 1`, which must exist and share one index chunk."""
         group = first // IDS_PER_INDEX
-        index, start = (await self.index(group) if first < self._indexed else b""), group * IDS_PER_INDEX
+        index = await self.index(group) if first < self._indexed else b""
+        start = group * IDS_PER_INDEX
         own = self._ids[self._index_ids + max(0, first - self._indexed) : self._index_ids + max(0, end - self._indexed)]
         return index[(first - start) * ID_SIZE : (end - start) * ID_SIZE] + b"".join(own)
 

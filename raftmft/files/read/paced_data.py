@@ -15,7 +15,9 @@ class PacedData:
     """
 
     def __init__(self, parts: list[memoryview], pace: Pace, traffic: Traffic) -> None:
-        self._parts, self._pace, self._traffic = parts, pace, traffic
+        self._parts = parts
+        self._pace = pace
+        self._traffic = traffic
         self.size = sum(map(len, parts))
         """In bytes; 0 at the end of the file."""
 

@@ -65,13 +65,16 @@ class RemoteChunks:
         """
         candidates = self._candidates(chunk_id)
         asked: dict[asyncio.Future[Reply], str] = {}
-        latest, waits, patience_s = None, 0, self.patience_s
+        latest = None
+        waits = 0
+        patience_s = self.patience_s
         try:
             while candidates or (asked and waits < MAX_WAITS):
                 if candidates and (latest is None or latest not in asked or self._gives_up(asked[latest], waits)):
                     member = candidates.pop(0)
                     self._sources[member].waiting += 1
-                    latest, waits = self._peers.request(member, GET, (chunk_id, length, False)), 0
+                    latest = self._peers.request(member, GET, (chunk_id, length, False))
+                    waits = 0
                     asked[latest], patience_s = member, self._patience_s(member)
                 done, _ = await asyncio.wait(asked, timeout=patience_s, return_when=asyncio.FIRST_COMPLETED)
                 if not done:
@@ -91,13 +94,15 @@ class RemoteChunks:
         """Returns the reachable owners, the nearest and then the least busy first. Ties keep the rendezvous order, so
         that normally only one owner needs the chunk in its page cache.
         """
-        view, now = self._peers.view, time.monotonic()
+        view = self._peers.view
+        now = time.monotonic()
         owners = placement.owners(chunk_id, view.storing, view.replicas)
         if view.me in owners:
             return []
         order = {}
         for member in owners:
-            peer, source = view.peers.get(member), self._sources[member]
+            peer = view.peers.get(member)
+            source = self._sources[member]
             if peer is not None and source.skipped_until < now:
                 order[member] = (not peer.is_alive or source.demoted_until > now, peer.tier, source.waiting)
         return sorted(order, key=order.__getitem__)
@@ -108,7 +113,8 @@ class RemoteChunks:
 
     def _gives_up(self, member: str, waits: int) -> bool:
         """Returns whether the next owner should be asked, and demotes this one if so."""
-        source, now = self._sources[member], time.monotonic()
+        source = self._sources[member]
+        now = time.monotonic()
         if waits < MAX_WAITS and (not waits or now - source.answered_at < self._patience_s(member)):
             return False
         source.demoted_until = now + DEMOTED_S

@@ -41,7 +41,9 @@ class ChunkServer:
     """Answers the requests that arrive at one worker."""
 
     def __init__(self, peers: Peers, link: NodeLink, segments: SegmentReader, threads: Executor) -> None:
-        self._link, self._segments, self._threads = link, segments, threads
+        self._link = link
+        self._segments = segments
+        self._threads = threads
         self.places: SharedPlaces | None = None
         """The shared cache of locations, once the node has passed it."""
         self._has_asked_for_places = False

@@ -27,13 +27,15 @@ SMALL_SLOT_BYTES = 256 << 10
 MAX_ISLANDS = 256
 MAX_LISTINGS = 64
 """How many directory listings of a worker may keep unsent names (up to 500 names, or 270 KiB, each)."""
-WORKER_HANDLES, LEAST_HANDLES = 16_384, 256
+WORKER_HANDLES = 16_384
+LEAST_HANDLES = 256
 """Limits the open handles of a worker, except that each session may always have LEAST_HANDLES. A handle uses 2 KiB, or
 20 KiB for a large file.
 """
 WINDOWS_BYTES = 256 << 20
 """Limits the sum of the windows of a worker's channels, except that each gets at least LEAST_WINDOW_BYTES."""
-MAX_WINDOW_BYTES, LEAST_WINDOW_BYTES = 4 << 20, 128 << 10
+MAX_WINDOW_BYTES = 4 << 20
+LEAST_WINDOW_BYTES = 128 << 10
 _ZEROS = memoryview(bytes(CHUNK_SIZE))
 
 
@@ -58,7 +60,8 @@ class Slot:
 
     def write(self, position: int, data: memoryview) -> None:
         """Writes bytes at a position, filling any gap before them with zeros."""
-        have, end = len(self.buffer), position + len(data)
+        have = len(self.buffer)
+        end = position + len(data)
         if end > have:
             self._resize(end)
         if position > have:
@@ -106,7 +109,8 @@ class ChangeSignal:
 
     def notify_all(self) -> None:
         """Wakes all waiting tasks."""
-        waiting, self._waiting = self._waiting, []
+        waiting = self._waiting
+        self._waiting = []
         for waiter in waiting:
             if not waiter.done():
                 waiter.set_result(None)
@@ -175,7 +179,8 @@ class Budget:
     """The memory budget of one session, over all its uploads."""
 
     def __init__(self, most_slots: int = MAX_SLOTS, worker: WorkerBudget | None = None) -> None:
-        self._most, self.worker = most_slots, worker
+        self._most = most_slots
+        self.worker = worker
         # Keyed by the upload object, because a rebased upload (closing.py) has the same id as the original.
         self._slots: OrderedDict[tuple[SlotOwner, int], None] = OrderedDict()
         self._leaving = 0

@@ -86,7 +86,8 @@ class Checkpoints:
     """Runs the checkpoints of one upload, one at a time. `is_kept` is False if it cannot leave a partial upload."""
 
     def __init__(self, upload: Checkpointed, timings: CheckpointTimings, *, is_kept: bool) -> None:
-        self._upload, self.timings = upload, timings
+        self._upload = upload
+        self.timings = timings
         self._is_kept = is_kept
         self._done = upload.size
         self._written_at: float | None = None
@@ -98,7 +99,8 @@ class Checkpoints:
         self._interval_bytes = EVERY_BYTES
         self._reach_bytes = MAX_BEHIND_BYTES
         """How far the client is known to write beyond a checkpoint."""
-        self._slots_end, self._last_slot_at = chunk_count(upload.size) * CHUNK_SIZE, -math.inf
+        self._slots_end = chunk_count(upload.size) * CHUNK_SIZE
+        self._last_slot_at = -math.inf
         """The end of the furthest slot that the upload has reached, and when it did."""
 
     @property
@@ -128,7 +130,8 @@ class Checkpoints:
         if self._written_at is None and self._is_kept:
             self._written_at = time.monotonic()
         if self._upload.size > self._slots_end:
-            self._slots_end, self._last_slot_at = chunk_count(self._upload.size) * CHUNK_SIZE, time.monotonic()
+            self._slots_end = chunk_count(self._upload.size) * CHUNK_SIZE
+            self._last_slot_at = time.monotonic()
 
     def written_since(self, began_s: float) -> None:
         """Records that the bytes so far were acknowledged to the client as early as this monotonic time."""
@@ -205,7 +208,8 @@ class Checkpoints:
                 length = covered
             may_be_piece = upload.writer.stores_pieces and self.are_made
             start = upload.table.next_piece_start(number, slot.stable, length) if may_be_piece else 0
-            slot.is_dirty, slot.stable = length < len(slot.buffer), length
+            slot.is_dirty = length < len(slot.buffer)
+            slot.stable = length
             upload.saves.begin(number, bytes(slot.buffer[:length]), None, start)
 
     def _needs_copy(self, number: int) -> bool:
@@ -244,12 +248,15 @@ class Checkpoints:
 
     async def _run(self, with_tail: bool, is_asked: bool) -> None:
         upload = self._upload
-        began, self._written_at, is_next_late = time.monotonic(), None, False
+        began = time.monotonic()
+        self._written_at = None
+        is_next_late = False
         try:
             end = upload.prefix.end
             if with_tail:
                 if not is_asked and self._may_omit_tail(began):
-                    end, self._written_at = self._slots_end - CHUNK_SIZE, self._last_slot_at
+                    end = self._slots_end - CHUNK_SIZE
+                    self._written_at = self._last_slot_at
                 else:
                     await self.store_copies(only_prefix=upload.writer.stores_pieces)
                 await self._saved_up_to(end)
@@ -273,7 +280,8 @@ class Checkpoints:
 
     def _may_omit_tail(self, now: float) -> bool:
         """Returns whether the only unfinished slot is so new that the next checkpoint is early enough for it."""
-        upload, start = self._upload, self._slots_end - CHUNK_SIZE
+        upload = self._upload
+        start = self._slots_end - CHUNK_SIZE
         return (
             now - self._last_slot_at < min(TICK_S, self.timings.every_s)
             and self._done < start < upload.prefix.end
@@ -294,10 +302,12 @@ class Checkpoints:
         A requested checkpoint (`is_asked`) is committed even if the prefix is unchanged, because another session's file
         may have been published and removed at the same name.
         """
-        upload, table = self._upload, self._upload.table
+        upload = self._upload
+        table = self._upload.table
         size = self._stored_prefix()
         # Track changes from here on, because a truncation would leave fewer chunks than were counted above.
-        changed_before, table.lowest_change = table.lowest_change, UNCHANGED
+        changed_before = table.lowest_change
+        table.lowest_change = UNCHANGED
         is_done = False
         try:
             end, tail_id = await self._store_tail(size) if with_tail else (size, b"")
@@ -335,7 +345,8 @@ class Checkpoints:
         limit = min([*unstored, *upload.saves.numbers], default=None)
         end = upload.prefix.end
         if limit is not None and limit * CHUNK_SIZE < end:
-            start, slot = limit * CHUNK_SIZE, upload.slots.get(limit)
+            start = limit * CHUNK_SIZE
+            slot = upload.slots.get(limit)
             # If a slot has only grown since a copy of it was stored, the length of that copy counts.
             is_grown = slot is not None and limit not in upload.saves and slot.stable == upload.table.length_of(limit)
             end = min(start + slot.stable, end) if slot is not None and is_grown else start
@@ -348,7 +359,8 @@ class Checkpoints:
 
         Returns the end of the prefix and the new chunk's id, or otherwise `size` and b"".
         """
-        upload, end = self._upload, self._upload.prefix.end
+        upload = self._upload
+        end = self._upload.prefix.end
         number, length = divmod(end, CHUNK_SIZE)
         if not length or size != number * CHUNK_SIZE:
             return size, b""

@@ -62,7 +62,8 @@ class ChunkWriter:
         on_broken: Callable[[str], None],
         keys: ContentKeys | None = None,
     ) -> None:
-        self._link, self._keys = link, keys or ContentKeys()
+        self._link = link
+        self._keys = keys or ContentKeys()
         self._segments = SegmentWriter(directory, writer, segment_bytes, last_number=0)  # each worker has a new name
         self._on_broken = on_broken
         self._appending = ThreadPoolExecutor(1, "append")
@@ -124,7 +125,8 @@ class ChunkWriter:
             self.outbox.discard(place)
 
     async def _put_held(self, upload: int, number: int, *, is_index: bool = False, is_disk_full: bool = False) -> None:
-        chunk, is_put = self.outbox.get(number), False
+        chunk = self.outbox.get(number)
+        is_put = False
         assert chunk is not None
         try:
             is_put = await self._link.request(

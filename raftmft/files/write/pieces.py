@@ -70,7 +70,9 @@ async def read(reader: ChunkReader, first_id: bytes, pieces: Pieces, length: int
     stored: list[bytes] = []
     for at in range(0, len(places), READ_AT_ONCE):
         stored += await asyncio.gather(*map(reader.load, pieces.ids[at : at + READ_AT_ONCE], places[at:]))
-    parts, starts, end = list[Buffer](), list[int](), length
+    parts = list[Buffer]()
+    starts = list[int]()
+    end = length
     for piece in reversed(stored):
         content = piece if piece.startswith(MAGIC) else await reader.decrypt(piece, len(piece) - ENCRYPTION_BYTES)
         start = end - (len(content) - _HEADER.size)

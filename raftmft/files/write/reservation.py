@@ -36,7 +36,8 @@ class Reservation:
     def announce(self, size: int) -> None:
         """Has the next write reserve the whole file, so that competing uploads are refused before they take space."""
         if size > self._allowed:
-            self._announced, self._allowed = size, 0
+            self._announced = size
+            self._allowed = 0
 
     def admits(self, offset: int, end: int) -> bool:
         """Returns whether a range may be written. If not, it is requested, and `saves.changed` signals the answer."""
@@ -65,12 +66,14 @@ class Reservation:
             self._running = asyncio.get_running_loop().create_task(self._request(unchanged))
 
     async def _request(self, unchanged: int) -> None:
-        upload, size = self._upload, max(self._reached, self._announced)
+        upload = self._upload
+        size = max(self._reached, self._announced)
         request = ReserveSpace(upload.session, upload.id, upload.path, size, unchanged, size == self._announced)
         try:
             allowed = await upload.link.request(request, upload.begun_by)
             self._renew_after = (size + allowed) // 2 if allowed > self._allowed else allowed
-            self._allowed, self._unchanged = allowed, unchanged
+            self._allowed = allowed
+            self._unchanged = unchanged
         except RaftmftError as error:
             upload.saves.poison(error)
         finally:

@@ -23,7 +23,8 @@ from raftmft.files.node_link import NodeLink
 from raftmft.wire.worker.names import OLD_VERSION, PARTIAL, TAKEN
 from raftmft.wire.worker.uploads import NoteOverwrite, Overwritten
 
-FINGERPRINTED_BYTES, LEAST_CONCLUSIVE_BYTES = 1024, 256
+FINGERPRINTED_BYTES = 1024
+LEAST_CONCLUSIVE_BYTES = 256
 """A shorter match could be a header line that an append repeats."""
 NO_BYTES = bytes(2)
 """A fingerprint that matches nothing. An empty one is reserved for an open that truncates (core/fs/attempts.py)."""
@@ -71,7 +72,9 @@ class OverwriteRecord:
     def __init__(self, link: NodeLink, session: int, overwritten: Overwritten, age_s: float = 0.0) -> None:
         """`age_s` is how long the upload may have had its first bytes."""
         self._delay_s = NOTE_AFTER_S - age_s
-        self._link, self._session, self._overwritten = link, session, overwritten
+        self._link = link
+        self._session = session
+        self._overwritten = overwritten
         self._note: NoteOverwrite | None = None
         self._timer: asyncio.TimerHandle | None = None
         self._sending: asyncio.Task[None] | None = None

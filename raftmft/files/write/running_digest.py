@@ -36,7 +36,8 @@ class RunningDigest:
 
     def __init__(self, number: int, checksums: Sequence[Checksum] = ()) -> None:
         algorithms = frozenset({"blake3", *(checksum.algorithm for checksum in checksums)})
-        self._identity, self._checksums = (number, algorithms), checksums
+        self._identity = (number, algorithms)
+        self._checksums = checksums
         self._hashes = (_kept.get(self._identity) or Hashes(algorithms)).copy()
         self._read_back_s = 0.0
 
@@ -53,7 +54,8 @@ class RunningDigest:
     async def catch_up(self, upload: Upload) -> None:
         """Reads back the upload's missing bytes until the time limit is reached. Raises RaftmftError."""
         while self.size < upload.size and self._read_back_s < MAX_READ_BACK_S:
-            began_s, first = time.monotonic(), self.size // CHUNK_SIZE
+            began_s = time.monotonic()
+            first = self.size // CHUNK_SIZE
             numbers = range(first, min(first + READ_AHEAD_CHUNKS, chunk_count(upload.size)))
             for number, chunk in zip(numbers, await asyncio.gather(*map(upload.bytes_of, numbers)), strict=True):
                 self.update(self.size, memoryview(chunk)[self.size - number * CHUNK_SIZE :])

@@ -48,7 +48,8 @@ class StreamDigest:
     def copy(self) -> StreamDigest:
         """Returns an independent copy in the same state."""
         copied = StreamDigest(is_possible=False)
-        copied.slots, copied._hash = self.slots, None if self._hash is None else self._hash.copy()
+        copied.slots = self.slots
+        copied._hash = None if self._hash is None else self._hash.copy()
         return copied
 
     def void(self) -> None:
@@ -73,8 +74,12 @@ class Saves:
         on_done: Callable[[int], None],
     ) -> None:
         """`on_done` is called with the slot's number after each save, successful or not."""
-        self._writer, self._table, self._budget = writer, table, budget
-        self._upload, self._window, self._on_done = upload, max(1, window), on_done
+        self._writer = writer
+        self._table = table
+        self._budget = budget
+        self._upload = upload
+        self._window = max(1, window)
+        self._on_done = on_done
         self._bytes: dict[int, Buffer | None] = {}
         self._places: dict[int, Location | int] = {}
         self._piece_numbers: set[int] = set()
@@ -215,7 +220,8 @@ class Saves:
 
     async def _stored(self, data: Buffer, digest: blake3 | None) -> Appended:
         """Returns the chunk's id and where it was appended. The location is None if no put is needed."""
-        writer, repeats = self._writer, self._repeats
+        writer = self._writer
+        repeats = self._repeats
         try:
             if not repeats.is_offered(len(data)):
                 return await writer.append(data, digest, repeats)

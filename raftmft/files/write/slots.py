@@ -82,7 +82,8 @@ class SlotTable:
     def add_piece(self, slot: int, chunk_id: bytes, start: int, length: int) -> None:
         """Sets the slot's bytes from `start`, a result of `next_piece_start`, up to `length` to this piece."""
         self.pieces[slot] = self.pieces.get(slot, Pieces([], [])).followed_by(chunk_id, start)
-        self.short[slot], self._had_pieces = length, True
+        self.short[slot] = length
+        self._had_pieces = True
         self._touched(slot)
 
     def forget_index_but(self, kept: list[bytes]) -> None:
@@ -143,7 +144,8 @@ class SlotTable:
 
         A short hole at the end is filled with a chunk of its own.
         """
-        slots, tail = chunk_count(size), size % CHUNK_SIZE
+        slots = chunk_count(size)
+        tail = size % CHUNK_SIZE
         if not self.has_holes(slots):
             return b""
         if tail and not self.is_stored(slots - 1):
@@ -184,7 +186,8 @@ class SlotTable:
         ids: list[bytes] = []
         hole = b""  # the id of an index chunk that contains only holes
         for group in range(index_count(slots)):
-            first, end = group * IDS_PER_INDEX, min(slots, (group + 1) * IDS_PER_INDEX)
+            first = group * IDS_PER_INDEX
+            end = min(slots, (group + 1) * IDS_PER_INDEX)
             if end - first == IDS_PER_INDEX and self._is_hole(group):
                 hole = hole or await store_index(zero_id * IDS_PER_INDEX)
                 ids.append(hole)
@@ -216,7 +219,8 @@ class SlotTable:
             own = self._pages.get(page)
             if own is None:
                 continue
-            start, stop = max(first, page * PAGE_SLOTS), min(end, (page + 1) * PAGE_SLOTS)
+            start = max(first, page * PAGE_SLOTS)
+            stop = min(end, (page + 1) * PAGE_SLOTS)
             window = own[start % PAGE_SLOTS * ID_SIZE : (stop - page * PAGE_SLOTS) * ID_SIZE]
             if NO_CHUNK not in window:  # the usual case: a page without gaps
                 ids[(start - first) * ID_SIZE : (stop - first) * ID_SIZE] = window

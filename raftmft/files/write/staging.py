@@ -21,8 +21,13 @@ class StagedChunk:
     """Starts to store `data`, which must not change. The node protects the chunk from the sweep until `release`."""
 
     def __init__(self, link: NodeLink, writer: ChunkWriter, session: int, data: bytearray) -> None:
-        self._link, self._writer, self._session, self._data = link, writer, session, data
-        self.number, self.content, self.digest = 0, EMPTY, ""
+        self._link = link
+        self._writer = writer
+        self._session = session
+        self._data = data
+        self.number = 0
+        self.content = EMPTY
+        self.digest = ""
         self._storing = asyncio.get_running_loop().create_task(self._store())
 
     async def is_stored_within(self, seconds: float) -> bool:
@@ -36,7 +41,8 @@ class StagedChunk:
             await upload.checkpoints.stop()
             await asyncio.shield(self._storing)
             await self._link.request(AdoptStaged(self._session, self.number, upload.id, self.content))
-            slot, size = upload.slots.get(0), len(self._data)
+            slot = upload.slots.get(0)
+            size = len(self._data)
             # Another channel may have truncated the upload, or its slot may have been evicted.
             if slot is not None and 0 not in upload.saves and upload.size == size and self._data == slot.buffer:
                 with suppress(SessionOver):  # the client has closed the file, so it is still published
@@ -56,13 +62,16 @@ class StagedChunk:
             self._link.notify(EndStaging(self.number))
 
     async def _store(self) -> None:
-        writer, digest = self._writer, blake3()
+        writer = self._writer
+        digest = blake3()
         self.number = await self._link.request(BeginStaging(self._session))
         async with writer.in_flight:
             try:
                 chunk_id, place = await writer.offer(self.number, self._data, digest, ())
             except StoreFull:
-                chunk_id, place = await writer.pass_on(self.number, self._data), None
+                chunk_id = await writer.pass_on(self.number, self._data)
+                place = None
             if place is not None:
                 await asyncio.gather(writer.sync(), writer.put(self.number, chunk_id, place))
-        self.content, self.digest = Manifest(len(self._data), 0, chunk_id), digest.hexdigest()
+        self.content = Manifest(len(self._data), 0, chunk_id)
+        self.digest = digest.hexdigest()

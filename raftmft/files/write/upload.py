@@ -68,11 +68,15 @@ class Upload:
         path: Path = (),
     ) -> None:
         """`begun` is the node's reply to BeginUpload. `path` is only for reports, since the file may be renamed."""
-        self.path, self.begun_by = path, operation_ids.present()
-        self.id, self.file = begun.upload, begun.file
-        self.mode, self.session = begun.mode, session
+        self.path = path
+        self.begun_by = operation_ids.present()
+        self.id = begun.upload
+        self.file = begun.file
+        self.mode = begun.mode
+        self.session = session
         self.size = begun.base.content.size
-        self._most, self._may_publish_inline = begun.max_size, begun.may_publish_inline
+        self._most = begun.max_size
+        self._may_publish_inline = begun.may_publish_inline
         self.attrs: dict[str, int] = {}
         # A commit always publishes a new name, but publishes an existing file only if it has changed.
         self.is_changed = is_truncated or not self.file or begun.fixed_size is not None
@@ -97,9 +101,14 @@ class Upload:
         self.appends = is_append and bool(self.file)
         # The offset at which the appended bytes begin, or None if the upload has made any other change.
         self.appended_from = self.size if self.appends and not is_truncated else None
-        self.version, self._copied_digest, self._window = begun.base.version, "", window
+        self.version = begun.base.version
+        self._copied_digest = ""
+        self._window = window
         self._touched_s = time.time() if begun.mtime is None else begun.mtime
-        self.link, self.writer, self._reader, self._budget = link, writer, reader, budget
+        self.link = link
+        self.writer = writer
+        self._reader = reader
+        self._budget = budget
         self._base = Content(reader, begun.base.content, places_of(begun.base.places))
         self.table = SlotTable(self._base)
         self.prefix = Prefix(self.size)
@@ -154,7 +163,8 @@ class Upload:
             return False
         if self.saves.is_full or self.checkpoints.is_behind():
             return False
-        slot, position = self.slots.get(offset // CHUNK_SIZE), offset % CHUNK_SIZE
+        slot = self.slots.get(offset // CHUNK_SIZE)
+        position = offset % CHUNK_SIZE
         if slot is not None and position + size < CHUNK_SIZE:
             slot.write(position, data)
         elif not self._try_write_slots(offset, data):
@@ -171,8 +181,10 @@ class Upload:
     def _try_write_slots(self, offset: int, data: memoryview) -> bool:
         """Performs a write that begins or completes a slot. Returns False, and changes nothing, if it must wait."""
         size = len(data)
-        first, last = offset // CHUNK_SIZE, (offset + size - 1) // CHUNK_SIZE
-        slots, new = self.slots, 0
+        first = offset // CHUNK_SIZE
+        last = (offset + size - 1) // CHUNK_SIZE
+        slots = self.slots
+        new = 0
         for number in range(first, last + 1):
             if number not in slots:
                 if number in self.saves or self.table.is_stored(number):
@@ -205,7 +217,8 @@ class Upload:
         if (guard := self.guard) is None:
             return
         self.saves.check()
-        self.guard, self._record = None, guard.record
+        self.guard = None
+        self._record = guard.record
         try:
             intent = await guard.first_write(offset, data, self.size, is_published=bool(self.file))
         except CannotResume as error:
@@ -275,11 +288,14 @@ class Upload:
         self.saves.check()
         check_size(size)
         if self.guard is not None and not size:
-            self.guard.reported, self.guard.is_emptied = None, True
+            self.guard.reported = None
+            self.guard.is_emptied = True
         elif self.guard is not None and self.guard.reported == (size, TAKEN):  # lftp ends a resume in this way
             self.saves.poison(CannotResume(DELIVERED))
             self.saves.check()
-        self.is_changed, self._copied_digest, self.appended_from = True, "", None
+        self.is_changed = True
+        self._copied_digest = ""
+        self.appended_from = None
         if size < self.size:
             await self.saves.acknowledged()
             # There is no await between these changes, so a concurrent checkpoint sees a consistent prefix and table.
@@ -298,7 +314,9 @@ class Upload:
 
     def continue_inline(self, attrs: dict[str, int], is_changed: bool, began_s: float, touched_s: float) -> None:
         """Takes over the state of an inline upload (files/inline.py) whose bytes were just written to this one."""
-        self.attrs, self.is_changed, self._touched_s = dict(attrs), is_changed, touched_s
+        self.attrs = dict(attrs)
+        self.is_changed = is_changed
+        self._touched_s = touched_s
         if self.size:
             self.checkpoints.written_since(began_s)
 
@@ -320,7 +338,9 @@ class Upload:
         self._base.close()
         self._base = Content(self._reader, content)
         self.table.rebase(self._base)
-        self.size, self.prefix, self.is_changed = content.size, Prefix(content.size), True
+        self.size = content.size
+        self.prefix = Prefix(content.size)
+        self.is_changed = True
         self._digest.void()
         self._copied_digest = digest
         self._touched_s = time.time()
@@ -365,7 +385,8 @@ class Upload:
             is_truncated=False,
             path=self.path,
         )
-        fresh.attrs, fresh.is_changed = self.attrs, True
+        fresh.attrs = self.attrs
+        fresh.is_changed = True
         return fresh
 
     def follow(self, other: Upload) -> None:
@@ -376,7 +397,8 @@ class Upload:
         self._base.close()
         self._base = Content(self._reader, other._published)
         self.table.rebase(self._base)
-        self.size, self.prefix = other.size, Prefix(other.size)
+        self.size = other.size
+        self.prefix = Prefix(other.size)
         self._digest.void()
         self._copied_digest = ""
         self.reports_close = other.reports_close
@@ -452,7 +474,8 @@ class Upload:
         if published is not None and not goes_on:
             self.published_version = published.version
         elif published is not None:
-            self._published, self.reports_close = manifest, published.reports_close
+            self._published = manifest
+            self.reports_close = published.reports_close
             self._goes_on(
                 manifest, published.file, published.version, self.mode & ~MODE_BITS | published.mode, published.mtime
             )
@@ -487,8 +510,12 @@ class Upload:
 
     def _goes_on(self, content: Manifest, file: int, version: int, mode: int, mtime: float) -> None:
         """Resets the upload to be an unchanged continuation of the version that it has just published."""
-        self.file, self.version, self.mode, self._touched_s = file, version, mode, mtime
-        self.attrs, self.is_changed = {}, False
+        self.file = file
+        self.version = version
+        self.mode = mode
+        self._touched_s = mtime
+        self.attrs = {}
+        self.is_changed = False
         if self.reservation is not None:
             self.reservation = Reservation(self, is_of_file=True)
         # Stored chunks that are not part of this version may be deleted from here on (node/chunks/inuse.py).
@@ -626,7 +653,8 @@ class Upload:
         tail: Buffer | None = None
         for number in sorted({*self.slots, *self.saves.numbers, *self.table.short}):
             length = min(CHUNK_SIZE, self.size - number * CHUNK_SIZE)
-            slot, data = self.slots.get(number), self.saves.bytes_of(number)
+            slot = self.slots.get(number)
+            data = self.saves.bytes_of(number)
             have = self.table.length_of(number) if data is None else len(data)
             if have == length and (slot is None or not slot.is_dirty) and not self.saves.is_in_pieces(number):
                 if slot is not None and number == last:

@@ -23,7 +23,8 @@ from raftmft.node.runtime.tasks import contain, note_run
 
 T = TypeVar("T")
 MAX_CHECKED_AT_ONCE = 50
-MIN_PAUSE_S, PAUSE_FACTOR = 1.0, 30
+MIN_PAUSE_S = 1.0
+PAUSE_FACTOR = 30
 """After a walk, the next one waits this many times its CPU time."""
 REPEAT_AFTER_S = 600.0
 """The interval without a relevant command. An account can expire without one."""
@@ -49,13 +50,17 @@ class ItemChecks(Generic[T]):
         begin: Callable[[], Callable[[str], T | None]],
         is_problem: Callable[[T], bool] = bool,
     ) -> None:
-        self.noun, self.command = noun, command
-        self._names, self._begin, self._is_problem = names, begin, is_problem
+        self.noun = noun
+        self.command = command
+        self._names = names
+        self._begin = begin
+        self._is_problem = is_problem
         self._results: dict[str, T] = {}
         self._problems: dict[str, T] = {}
         self._changed = trio.Event()
         # When the last complete walk, and the one in progress, become overdue.
-        self._overdue_s, self._next_overdue_s = -math.inf, math.inf
+        self._overdue_s = -math.inf
+        self._next_overdue_s = math.inf
         state.subscribe(self._note_change, (*_ACCOUNTS, *commands))
         state.on_installed(self._note_change)
 
@@ -106,8 +111,10 @@ class ItemChecks(Generic[T]):
         return names if len(names) <= MAX_CHECKED_AT_ONCE else None
 
     async def _walk(self) -> float:
-        check, cpu_s = self._begin(), 0.0
-        results, problems = {}, {}
+        check = self._begin()
+        cpu_s = 0.0
+        results = {}
+        problems = {}
         self._next_overdue_s = math.inf
         async for name in Walk(pause=yield_to_requests).over(self._names(), QUERY_COST):
             began_s = time.thread_time()
@@ -116,6 +123,7 @@ class ItemChecks(Generic[T]):
                 if self._is_problem(result):
                     problems[name] = result
             cpu_s += time.thread_time() - began_s
-        self._results, self._problems = results, problems
+        self._results = results
+        self._problems = problems
         self._overdue_s = self._next_overdue_s
         return cpu_s

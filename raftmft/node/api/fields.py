@@ -93,7 +93,8 @@ def from_body(fields: tuple[Field, ...], body: Any) -> Fields:
 
 def from_query(fields: tuple[Field, ...], items: Iterable[tuple[str, str]]) -> Fields:
     """Returns the given parameters of a query or path, each checked. Raises BadRequest."""
-    kinds, given = {field.name: field.kind for field in fields}, Fields()
+    kinds = {field.name: field.kind for field in fields}
+    given = Fields()
     for name, text in items:
         if name in given and name in kinds:
             raise BadRequest(f"{name} is given twice")

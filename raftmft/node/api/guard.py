@@ -20,7 +20,8 @@ Authenticate = Callable[[bytes], Awaitable[Caller | None]]
 Recognise = Callable[[HTTPConnection], Awaitable[Caller | None]]
 LOCAL = Caller("local administrator", ADMIN)
 OPEN_PATHS = ("/", "/healthz", "/readyz", "/servingz", "/metrics")
-STATIC, PANEL = "/static/", "/panel/"
+STATIC = "/static/"
+PANEL = "/panel/"
 PANEL_HEADER = "x-raftmft-panel"
 NO_TOKEN = "an admin token is required; use --admin-token-file, or set RAFTMFT_ADMIN_TOKEN_FILE"
 WRONG_TOKEN = "the admin token is invalid or was revoked; create a new one with raftmft admin-token create"
@@ -45,7 +46,9 @@ class Guard:
     """
 
     def __init__(self, app: App, authenticate: Authenticate | None, recognise: Recognise | None = None) -> None:
-        self._app, self._authenticate, self._recognise = app, authenticate, recognise
+        self._app = app
+        self._authenticate = authenticate
+        self._recognise = recognise
 
     async def __call__(self, scope: dict[str, Any], receive: App, send: App) -> None:
         """Handles one ASGI request."""
@@ -62,7 +65,8 @@ class Guard:
         await app(scope, receive, send_with_headers)
 
     async def _admit(self, request: HTTPConnection) -> Caller | Response:
-        path, is_read = request.scope["path"], request.scope["method"] in ("GET", "HEAD")
+        path = request.scope["path"]
+        is_read = request.scope["method"] in ("GET", "HEAD")
         if self._authenticate is None:
             return LOCAL
         if path in OPEN_PATHS or path.startswith(STATIC):

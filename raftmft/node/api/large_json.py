@@ -20,7 +20,8 @@ from raftmft.node.host.allocator import trim_heap
 
 T = TypeVar("T")
 MAX_BYTES_AT_ONCE = 256 << 10
-_NEVER, _USUAL = (1 << 31) - 1, gc.get_threshold()[2]
+_NEVER = (1 << 31) - 1
+_USUAL = gc.get_threshold()[2]
 _ENCODER = json.JSONEncoder(ensure_ascii=False, allow_nan=False, separators=(",", ":"))
 
 
@@ -29,7 +30,8 @@ async def listing(key: str, items: Iterable[T], describe: Callable[[T], Any]) ->
 
     Log entries are applied between the items, so it must return None for an item that has been removed.
     """
-    body, separator = bytearray(f'{{"{key}":['.encode()), ""
+    body = bytearray(f'{{"{key}":['.encode())
+    separator = ""
     async for item in Walk().over(items, QUERY_COST):
         if isawaitable(description := describe(item)):
             description = await description

@@ -26,8 +26,11 @@ from raftmft.text.display import clipped
 from raftmft.wire.frames import NONSENSE, unpack
 
 MESSAGE = "outages"
-DIRECTORY, INSPECTOR, COUNTS = "directory", "inspector", "counts"
-PROXY, TASK = "proxy", "task"
+DIRECTORY = "directory"
+INSPECTOR = "inspector"
+COUNTS = "counts"
+PROXY = "proxy"
+TASK = "task"
 REPLACED_STATE = "replaced state"
 """The member has recently replaced a differing state (server/state_repair.py). The name is empty."""
 MAX_OUTAGES = 100
@@ -57,7 +60,9 @@ class Outages:
     """
 
     def __init__(self, me: str, links: PeerLinks, may_send: Callable[[], bool]) -> None:
-        self._me, self._links, self._may_send = me, links, may_send
+        self._me = me
+        self._links = links
+        self._may_send = may_send
         self._own: dict[Service, Outage] = {}
         self._reported: dict[str, Mapping[Service, Outage]] = {}
         self._working: set[Service] = set()

@@ -34,7 +34,8 @@ class Previews:
     """The base of a group of previews, which `--dry-run`, confirmation prompts and the panel show."""
 
     def __init__(self, state: ReplicatedState, epoch: Epoch) -> None:
-        self._machine, self._epoch = state.machine, epoch
+        self._machine = state.machine
+        self._epoch = epoch
 
     def _route(self, command: str, role: str, preview: Preview, *query: Field, managers: bool = False) -> Operation:
         return Operation(

@@ -43,7 +43,8 @@ async def run(app: App, listener: socket.socket, tls: AdminTls | None = None) ->
     config.errorlog = logging.getLogger("hypercorn.error")
     config.include_server_header = False
     guarded = wrap_app(app, config.wsgi_max_body_size, "asgi")
-    context, open_now = WorkerContext(None), 0
+    context = WorkerContext(None)
+    open_now = 0
     is_tcp = listener.family != socket.AF_UNIX
 
     async def handle(stream: Any) -> None:

@@ -55,7 +55,9 @@ class AdminTls:
         *,
         look_every_s: float = LOOK_EVERY_S,
     ) -> None:
-        self._settings, self._data_dir, self._authority = settings, data_dir, authority
+        self._settings = settings
+        self._data_dir = data_dir
+        self._authority = authority
         self.look_every_s = look_every_s
         self.is_on = needs_tls(bound) or bool(settings.admin_certificate)
         host = settings.advertise if ipaddress.ip_address(bound).is_unspecified else bound
@@ -66,7 +68,8 @@ class AdminTls:
         self.context: ssl.SSLContext | None = None
         self.validity = Validity()
         self._installed: Issued | None = None
-        self._uses_site_certificate, self._last_problem = False, ""
+        self._uses_site_certificate = False
+        self._last_problem = ""
         if self.is_on:  # a host that has just joined cannot sign yet
             self._install(Issued(read_file(data_dir.certificates.certificate), read_file(data_dir.certificates.key)))
             self._refresh(self._signer())
@@ -84,7 +87,9 @@ class AdminTls:
             return None
 
     def _refresh(self, signer: Issued | None) -> None:
-        settings, folder, problem = self._settings, self._data_dir.path, ""
+        settings = self._settings
+        folder = self._data_dir.path
+        problem = ""
         if settings.admin_certificate:
             try:
                 self._install(read_pair(folder, settings.admin_certificate, settings.admin_key))
@@ -102,7 +107,8 @@ class AdminTls:
 
     def _own(self, signer: Issued) -> Issued:
         """Returns this host's certificate. The stored one is reused while it is valid, since browsers remember it."""
-        files, names = self._data_dir.certificates, _names(self._settings)
+        files = self._data_dir.certificates
+        names = _names(self._settings)
         key = read_file(files.key)
         with suppress(ConfigError, *UNUSABLE):
             kept = read_file(self._data_dir.admin_certificate)
@@ -127,7 +133,8 @@ class AdminTls:
         context.minimum_version = ssl.TLSVersion.TLSv1_3
         context.set_alpn_protocols(["http/1.1"])
         leaf = x509.load_pem_x509_certificate(both)
-        self.context, self._installed = context, files
+        self.context = context
+        self._installed = files
         self.validity = Validity.from_seconds(
             leaf.not_valid_before_utc.timestamp(), leaf.not_valid_after_utc.timestamp()
         )

@@ -49,7 +49,9 @@ class Tokens:
     """Authenticates tokens for guard.py. `barrier()` waits until this node has applied every acknowledged change."""
 
     def __init__(self, own: bytes, state: ReplicatedState, barrier: Callable[[], Awaitable[None]]) -> None:
-        self._own, self._state, self._barrier = own, state, barrier
+        self._own = own
+        self._state = state
+        self._barrier = barrier
 
     async def authenticate(self, given: bytes) -> Caller | None:
         """Returns the caller that a token belongs to, or None if the token is invalid."""
@@ -64,7 +66,8 @@ class Tokens:
         match = _SHAPE.fullmatch(given)
         if match is None:
             return ""
-        index, token_hash = int(match[1]), _hash(salt.encode() + match[2])
+        index = int(match[1])
+        token_hash = _hash(salt.encode() + match[2])
         if 0 < index - self._state.applied <= MAX_AHEAD:
             with trio.move_on_after(WAIT_LIMIT_S):
                 while self._state.applied < index:

@@ -31,7 +31,8 @@ def name_in(claims: Mapping[str, Any]) -> str:
 
 def user_in(claims: Mapping[str, Any], provider: Provider) -> str:
     """Returns the user name in the provider's claim. Raises Rejected."""
-    who, values = clipped(name_in(claims), 64), values_in(claims, provider) or []
+    who = clipped(name_in(claims), 64)
+    values = values_in(claims, provider) or []
     if len(values) != 1 or not isinstance(values[0], str) or not values[0].isprintable():
         raise Rejected(
             Code.PERMISSION,
@@ -45,7 +46,9 @@ def user_in(claims: Mapping[str, Any], provider: Provider) -> str:
 
 def person_in(claims: Mapping[str, Any]) -> dict[str, str]:
     """Returns the user's display name and email address, as far as the claims have usable ones."""
-    person, name, email = {}, claims.get("name"), claims.get("email")
+    person = {}
+    name = claims.get("name")
+    email = claims.get("email")
     if isinstance(name, str):
         person[DISPLAY_NAME] = display_name_of(name[:MAX_CLAIM_CHARS])
     if isinstance(email, str) and len(email) <= MAX_CLAIM_CHARS and not is_unverified(claims):

@@ -35,7 +35,8 @@ from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.login_queue import LoginQueue
 
 HASHER = PasswordHasher(time_cost=2, memory_cost=19 * 1024, parallelism=1, type=Type.ID)
-NO_SECOND_FACTOR, MALFORMED_CODE = "password without second factor", "no one-time code"
+NO_SECOND_FACTOR = "password without second factor"
+MALFORMED_CODE = "no one-time code"
 UNCHECKED_CODE = frozenset({NO_SECOND_FACTOR, MALFORMED_CODE, NO_TRIES_LEFT})
 """These count as failures, because otherwise the delays would reveal that the password was correct."""
 WRONG_RECOVERY_CODE = "wrong or used recovery code"
@@ -58,7 +59,8 @@ WRONG = frozenset(
 """The refusals that count as failed logins. A client that authenticates and then hits a limit is not counted."""
 BY_DIRECTORY = "directory: "
 """The prefix of the reasons for which an LDAP directory refuses a user regardless of credentials. These count too."""
-REPORT_DELAY_S, MAX_UNREPORTED = 0.1, 1000
+REPORT_DELAY_S = 0.1
+MAX_UNREPORTED = 1000
 MAX_REPEAT_DELAY_MS = 1000
 FINGERPRINT_BYTES = 16
 
@@ -80,8 +82,10 @@ class FailedLogins:
     """Reports failed logins to the cluster while `run` is running."""
 
     def __init__(self, machine: Machine, epoch: Epoch, queue: LoginQueue, cluster_key: Callable[[], bytes]) -> None:
-        self._brute_force, self._epoch = machine.brute_force, epoch
-        self._queue, self._cluster_key = queue, cluster_key
+        self._brute_force = machine.brute_force
+        self._epoch = epoch
+        self._queue = queue
+        self._cluster_key = cluster_key
         self._seen: RecentSecrets[_Seen] = RecentSecrets()
         self._deferred: Counter[tuple[str, str, bytes]] = Counter()
         self._unreported: Batcher[tuple[str, str, bytes, int]] = Batcher(
@@ -141,7 +145,8 @@ class FailedLogins:
 
     async def report_deferred(self) -> None:
         """Commits the repetitions since the last call."""
-        deferred, self._deferred = self._deferred, Counter()
+        deferred = self._deferred
+        self._deferred = Counter()
         if deferred:
             await self._report([(*attempt, times) for attempt, times in deferred.items()])
 

@@ -66,7 +66,8 @@ DUMMY_HASH = "$argon2id$v=19$m=19456,t=2,p=1$6dAS9VB111E44utxL0c+aw$ZkWvbdm7VNya
 """The hash of a random, discarded password, which is checked for users without one. Computing it would delay startup.
 """
 MAX_REFUSALS_A_SECOND = 100
-REFUSALS_DELAY_S, SPARING_DELAY_S = 1.0, 60.0
+REFUSALS_DELAY_S = 1.0
+SPARING_DELAY_S = 60.0
 MAX_REASON_CHARS = 256
 CREDENTIAL_ATTEMPTS = 3
 NEWCOMER = -1
@@ -105,7 +106,9 @@ class Logins:
         self.queue = LoginQueue()
         self.failed = FailedLogins(state.machine, epoch, self.queue, cluster_key)
         self._limit_waiter = limit_waiter
-        self._state, self._epoch, self._member = state, epoch, member
+        self._state = state
+        self._epoch = epoch
+        self._member = member
         vault = Vault(state, epoch, cluster_key)
         self.codes = Codes(state, epoch, vault, member)
         self.directories = Directories(state, vault, partial(arrange, epoch), self.queue.directory)
@@ -288,7 +291,8 @@ class Logins:
     async def _proven_to_directory(
         self, user: str, password: str, address: str, protocol: str, uses_cache: bool
     ) -> tuple[int, str]:
-        typed, row = password.encode("utf-8", "surrogatepass"), self._state.machine.users.get(user)
+        typed = password.encode("utf-8", "surrogatepass")
+        row = self._state.machine.users.get(user)
         cache = self._verified if uses_cache and row is not None and row.enabled else None
         vouched = await self.directories.authenticate(
             user,
@@ -315,7 +319,8 @@ class Logins:
             if not await self.directories.follow(user, vouched, may_add=False):
                 problem = _problem(vouched) or await self._problem_of_newcomer(user, key, address, vouched)
                 return Verdict(0 if problem else NEWCOMER, False, problem)
-        row, proofs = self._state.machine.users.get(user), self._state.machine.sessions.proofs
+        row = self._state.machine.users.get(user)
+        proofs = self._state.machine.sessions.proofs
         if row is None or not row.enabled:
             return Verdict(0, False, "unknown user" if row is None else "disabled")
         verdict = proofs.judge(row.uid, user, key, address)
@@ -371,7 +376,8 @@ class Logins:
         `sign_in` turns the login into the command that is committed in its place. Unless `protocol` names another,
         that is a sign-in by HTTPS. `secret` identifies a repeated attempt.
         """
-        step, user = 0, self.directories.account(user)
+        step = 0
+        user = self.directories.account(user)
         protocol = protocol or (SFTP if sign_in is None else HTTPS)
         is_password = key is None and method != OIDC
         try:
@@ -410,7 +416,9 @@ class Logins:
 
         A login with a `source` does not depend on the password, so it gets the user's current credential number.
         """
-        machine, user, address = self._state.machine, command.user, command.address
+        machine = self._state.machine
+        user = command.user
+        address = command.address
         if command.source:
             if self.directories.owner(user):
                 await self._looked_up(user, address)
@@ -443,7 +451,8 @@ class Logins:
         A new password is refused unless a change is required.
         """
         machine = self._state.machine
-        row, terms = machine.users.get(user), machine.catalog.terms(USER, user)
+        row = machine.users.get(user)
+        terms = machine.catalog.terms(USER, user)
         if row is None or not must_change_password(terms):
             if new is not None:
                 raise Rejected(Code.PERMISSION, "a new password that was not asked for")

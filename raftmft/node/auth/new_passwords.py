@@ -34,7 +34,8 @@ def min_chosen_length(options: Options) -> int:
 
 def password_requirements(options: Options, user: str) -> str:
     """Returns the sentences that forms and prompts show before a password is chosen, or "" if any is accepted."""
-    length, kinds = min_chosen_length(options), options.get(KINDS_KEY)
+    length = min_chosen_length(options)
+    kinds = options.get(KINDS_KEY)
     sentences = []
     if length > 1:
         sentences.append(f"Use at least {length} characters.")

@@ -35,8 +35,12 @@ class Flow:
     def __init__(
         self, vault: Vault, cluster_key: Callable[[], bytes], secret_name: str, purpose: str, proxy: OptionalProxy
     ) -> None:
-        self._vault, self._cluster_key, self._secret_name, self._purpose = vault, cluster_key, secret_name, purpose
-        self._threads, self._proxy = trio.CapacityLimiter(MAX_THREADS), proxy
+        self._vault = vault
+        self._cluster_key = cluster_key
+        self._secret_name = secret_name
+        self._purpose = purpose
+        self._threads = trio.CapacityLimiter(MAX_THREADS)
+        self._proxy = proxy
 
     async def begin(self, provider: Provider, redirect_uri: str) -> tuple[str, str]:
         """Returns the URL to send the browser to, and the value of the cookie. Raises Rejected."""

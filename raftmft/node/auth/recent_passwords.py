@@ -25,7 +25,8 @@ class RecentPasswords:
 
     async def result(self, inputs: tuple[str, ...], compute: Callable[[], Awaitable[bool]]) -> bool:
         """Returns the recent result for these inputs, or else `await compute()`."""
-        results, now_s = self._results, trio.current_time()
+        results = self._results
+        now_s = trio.current_time()
         while results and (len(results) >= MAX_RESULTS or next(iter(results.values()))[0] <= now_s):
             del results[next(iter(results))]
         key = hashlib.blake2b(repr(inputs).encode(), key=self._key, digest_size=32).digest()

@@ -9,7 +9,8 @@ from raftmft.core.identity.credentials.recovery_codes import CODES_PER_USER
 
 ALPHABET = "0123456789abcdefghjkmnpqrstvwxyz"
 """Crockford's base 32, which omits the letters that look like digits."""
-GROUPS, GROUP_CHARS = 6, 4
+GROUPS = 6
+GROUP_CHARS = 4
 _LOOKALIKES = str.maketrans("oil", "011")
 
 

@@ -27,7 +27,9 @@ from raftmft.node.workers.workers import Workers
 from raftmft.wire.gateway import HEARTBEAT_S
 
 OPERATION = "sessions.alive"
-ASK_LIMIT_S, WAIT_LIMIT_S, LOOK_EVERY_S = 1.0, 10.0, 0.1
+ASK_LIMIT_S = 1.0
+WAIT_LIMIT_S = 10.0
+LOOK_EVERY_S = 0.1
 GATEWAY_QUIET_S = 1.5 * HEARTBEAT_S
 MAX_WAITING = 96
 MAX_IDLE_ENDED = 64
@@ -48,8 +50,13 @@ class SessionLimitWaiter:
         is_dead: Callable[[str], bool],
         is_failing: Callable[[str], bool],
     ) -> None:
-        self._me, self._machine, self._links, self._epoch = me, machine, links, epoch
-        self._workers, self._origins, self._is_dead = workers, origins, is_dead
+        self._me = me
+        self._machine = machine
+        self._links = links
+        self._epoch = epoch
+        self._workers = workers
+        self._origins = origins
+        self._is_dead = is_dead
         self._is_failing = is_failing
         self._waiting = trio.CapacityLimiter(MAX_WAITING)
         links.handle(OPERATION, self._answer)

@@ -29,7 +29,8 @@ def denial_reason(machine: Machine, user: str, address: str, protocol: str | Non
 
     The protocol is checked only if one is given. Restrictions on logins do not apply to the session of a pull job.
     """
-    profile, now = machine.profiles.get(user), now_ms()
+    profile = machine.profiles.get(user)
+    now = now_ms()
     if profile is None or protocol == PULL:
         return ""
     if protocol is not None and not machine.profiles.allows_protocol(user, protocol):
@@ -49,7 +50,8 @@ async def enforce_session_policy(machine: Machine, workers: Workers) -> None:
 
 async def check_sessions(machine: Machine, workers: Workers, known: dict[int, str | None]) -> dict[int, str | None]:
     """Ends the sessions that are no longer allowed. Returns the protocols of all, as `known` for the next call."""
-    walk, protocols = Walk(), {}
+    walk = Walk()
+    protocols = {}
     for worker in list(workers.live.values()):
         async for session in walk.over(list(worker.sessions), CHECK_COST):
             if (user := worker.sessions.get(session)) is None:

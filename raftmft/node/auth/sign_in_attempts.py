@@ -15,7 +15,8 @@ from raftmft.node.auth.recent_secrets import RecentSecrets
 from raftmft.node.runtime.errors import Rejected
 from raftmft.text.addresses import address_text
 
-MAX_FAILURES, FORGIVEN_EVERY_S = 10, 10.0
+MAX_FAILURES = 10
+FORGIVEN_EVERY_S = 10.0
 MAX_AT_ONCE = 16
 MAX_ADDRESSES = 16_384
 
@@ -46,7 +47,8 @@ class Attempts:
         `secret` has everything that decides the attempt. While a client repeats one that was refused, it gets the same
         refusal without another check, which does not count.
         """
-        ip, now = parse_host(address), trio.current_time()
+        ip = parse_host(address)
+        now = trio.current_time()
         key = b"" if ip is None else ip.packed[:8]  # an IPv6 /64 counts as one address
         if (earlier := self._refused.get(key, name, secret)) is not None:
             self._refused.put(earlier, key, name, secret)

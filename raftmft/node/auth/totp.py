@@ -39,7 +39,8 @@ log = logging.getLogger(__name__)
 
 DIGITS = 6
 SEED_BYTES = 20
-LEAST_SEED_BYTES, MAX_SEED_BYTES = 10, 64
+LEAST_SEED_BYTES = 10
+MAX_SEED_BYTES = 64
 """The accepted sizes of imported seeds. RFC 4226 requires 16 bytes, but some programs use fewer."""
 _URI = re.compile(r"otpauth://[^\s\"'<>]+", re.IGNORECASE)
 
@@ -48,7 +49,10 @@ class Codes:
     """Checks one-time codes, and enables and disables them for users."""
 
     def __init__(self, state: ReplicatedState, epoch: Epoch, vault: Vault, member: str) -> None:
-        self._state, self._epoch, self._vault, self._member = state, epoch, vault, member
+        self._state = state
+        self._epoch = epoch
+        self._vault = vault
+        self._member = member
 
     @property
     def is_used(self) -> bool:

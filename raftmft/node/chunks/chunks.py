@@ -98,11 +98,20 @@ class Chunks:
         extra: ExtraCopies | None = None,
     ) -> None:
         self._extra = extra or ExtraCopies()
-        self._presence, self._outgoing = presence, outgoing
-        self._write_quorum, self._deduplicator, self.in_use = write_quorum, deduplicator, in_use
-        self._me, self._storage, self._coverage, self.disk_bytes = me, storage, coverage, disk_bytes
-        self._replicator, self._fetcher, self._repairer = replicator, fetcher, repairer
-        self._members, self._replicas = members, replicas
+        self._presence = presence
+        self._outgoing = outgoing
+        self._write_quorum = write_quorum
+        self._deduplicator = deduplicator
+        self.in_use = in_use
+        self._me = me
+        self._storage = storage
+        self._coverage = coverage
+        self.disk_bytes = disk_bytes
+        self._replicator = replicator
+        self._fetcher = fetcher
+        self._repairer = repairer
+        self._members = members
+        self._replicas = replicas
         self._uploads: dict[int, Upload] = {}
         self._last_staged = 0
 
@@ -235,7 +244,8 @@ class Chunks:
 
     def _reported(self, worker: Worker, request: PutChunk) -> tuple[Upload, bytes, Location]:
         """Validates the request and marks its chunk as in use. Returns the upload and the chunk's id and location."""
-        chunk_id, location = _id(request.id), _location(request)
+        chunk_id = _id(request.id)
+        location = _location(request)
         if not location.segment.startswith(f"{worker.name}-"):
             raise RaftmftError("a worker may only report chunks in its own segments")
         upload = self._live(worker, request.upload)
@@ -268,7 +278,8 @@ class Chunks:
         """Like `_reported`, for a chunk without a local copy. Returns the upload and the members to store it."""
         if not 0 < length <= MAX_STORED:
             raise ValueError("the chunk is empty or too large")
-        chunk_id, upload = _id(request.id), self._live(worker, request.upload)
+        chunk_id = _id(request.id)
+        upload = self._live(worker, request.upload)
         self.in_use.stores(request.upload, chunk_id)
         others = [member for member in self._members() if member.id != self._me]
         return upload, self._owners(chunk_id, others, request.is_index)
@@ -301,7 +312,9 @@ class Chunks:
 
         If so, the chunk counts for the upload as if it had been put. Otherwise, the worker must store it as usual.
         """
-        chunk_id, upload, members = _id(request.id), self._live(worker, request.upload), self._members()
+        chunk_id = _id(request.id)
+        upload = self._live(worker, request.upload)
+        members = self._members()
         self.in_use.stores(request.upload, chunk_id)
         if upload.uid is None:
             upload.uid = await self._deduplicator.begin(request.upload, upload.staged_by)
@@ -386,7 +399,9 @@ def _id(value: bytes) -> bytes:
 
 
 def _location(request: PutChunk) -> Location:
-    segment, offset, length = request.segment, request.offset, request.length
+    segment = request.segment
+    offset = request.offset
+    length = request.length
     if "/" in segment or offset < 0 or not 0 < length <= MAX_STORED:
         raise ValueError("the chunk location is invalid")
     return Location(segment, offset, length)

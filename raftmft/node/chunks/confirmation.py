@@ -55,8 +55,13 @@ class Confirmation:
         takers: Callable[[bytes], Sequence[str]],
         ensure: Callable[[list[bytes]], Awaitable[None]],
     ) -> None:
-        self._me, self._logged, self._applied, self._placed = me, logged, applied, placed
-        self._markers, self._takers, self._ensure = markers, takers, ensure
+        self._me = me
+        self._logged = logged
+        self._applied = applied
+        self._placed = placed
+        self._markers = markers
+        self._takers = takers
+        self._ensure = ensure
         self._last_error = ""
 
     async def run(self) -> None:

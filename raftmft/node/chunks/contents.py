@@ -52,8 +52,13 @@ class Contents:
         secrets: Callable[[], Sequence[bytes]],
         presence: Presence,
     ) -> None:
-        self._me, self._machine, self._epoch, self._fetcher = me, machine, epoch, fetcher
-        self._coverage, self._in_use, self._secrets = coverage, in_use, secrets
+        self._me = me
+        self._machine = machine
+        self._epoch = epoch
+        self._fetcher = fetcher
+        self._coverage = coverage
+        self._in_use = in_use
+        self._secrets = secrets
         self.require = presence.require
         """Call this before content gets a new name by reference."""
 
@@ -62,7 +67,8 @@ class Contents:
 
         The replicated state must keep referencing the content while it is read.
         """
-        keys, left = self.keys(), manifest.size - skip * CHUNK_SIZE
+        keys = self.keys()
+        left = manifest.size - skip * CHUNK_SIZE
         for index_id in [*manifest.index_ids(), None]:
             ids = manifest.data_ids() if index_id is None else split_ids(await self._fetch(index_id))
             ids, skip = ids[skip:], max(0, skip - len(ids))
@@ -118,7 +124,10 @@ class Contents:
     async def _put_all(
         self, content: AsyncIterator[bytes], used: Used, keys: ContentKeys, is_pack: bool
     ) -> tuple[Manifest, str]:
-        room, digest, size, ids = memoryview(bytearray(MAX_STORED)), blake3(), 0, []
+        room = memoryview(bytearray(MAX_STORED))
+        digest = blake3()
+        size = 0
+        ids = []
 
         def encrypted(plain: bytes) -> bytes:
             digest.update(plain)

@@ -31,8 +31,10 @@ from raftmft.text.display import counted
 
 log = logging.getLogger(__name__)
 
-KIND, FORMAT = "gc audit", 1
-LOOK_EVERY_S, AGAIN_S = 3600.0, 20.0
+KIND = "gc audit"
+FORMAT = 1
+LOOK_EVERY_S = 3600.0
+AGAIN_S = 20.0
 DAY_MS = 86_400_000
 PARTS_PER_STEP = 8
 
@@ -60,9 +62,14 @@ class CountAudit:
         days: Callable[[], int],
         publish: Callable[[str], None],
     ) -> None:
-        self._counts, self._days, self._publish = counts, days, publish
-        self._report_path, self._recount_path = report_path, str(recount_path)
-        self._wake, self._scope, self._saving = trio.Event(), trio.CancelScope(), trio.Lock()
+        self._counts = counts
+        self._days = days
+        self._publish = publish
+        self._report_path = report_path
+        self._recount_path = str(recount_path)
+        self._wake = trio.Event()
+        self._scope = trio.CancelScope()
+        self._saving = trio.Lock()
         self.counted = 0
         """The number of references that the audit in progress has counted."""
         self.last_error = ""
@@ -153,7 +160,8 @@ class CountAudit:
 
     async def _compare(self, recount: Tally) -> int:
         """Completes the recount, and counts the buckets in which it differs from the counts at the same log row."""
-        counts, until = self._counts, self._counts.head()
+        counts = self._counts
+        until = self._counts.head()
         recount.require_before(until)
         while not await counts.advance(recount, until := counts.target(recount, until), rests=True):
             self.counted = recount.progress.staged
@@ -189,7 +197,8 @@ class CountAudit:
         await self._save()
 
     def _set(self, report: Report) -> None:
-        self.report, self._counts.is_distrusted = report, report.is_distrusted
+        self.report = report
+        self._counts.is_distrusted = report.is_distrusted
         self._publish(report.problem)
 
     async def _save(self) -> None:

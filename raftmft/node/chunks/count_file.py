@@ -21,7 +21,8 @@ from raftmft.core.sqlite_errors import InvalidContent
 from raftmft.node.chunks.tally import BUCKET, FAN_OUT, FOUR_VALUES, PART, PARTS, WEIGHT, Tally, keys_in
 from raftmft.node.host.clock import now_ms
 
-MAX_TAKEN, MAX_RETRIED = 1 << 14, 1 << 11
+MAX_TAKEN = 1 << 14
+MAX_RETRIED = 1 << 11
 """The numbers of new and of spared entries that one pass examines."""
 _EACH_ID = f"SELECT substr(?1, value, {ID_SIZE}) AS id FROM json_each(?2)"
 

@@ -56,11 +56,17 @@ class Coverage:
         extra: ExtraCopies | None = None,
         reserve: ReserveCopies | None = None,
     ) -> None:
-        self._extra, self._reserve = extra or ExtraCopies(), reserve
+        self._extra = extra or ExtraCopies()
+        self._reserve = reserve
         self._write_quorum = write_quorum
-        self._me, self._links, self._local_chunks = me, links, local_chunks
-        self._fetcher, self._replicator = fetcher, replicator
-        self._storing, self._replicas, self._epoch = storing, replicas, epoch
+        self._me = me
+        self._links = links
+        self._local_chunks = local_chunks
+        self._fetcher = fetcher
+        self._replicator = replicator
+        self._storing = storing
+        self._replicas = replicas
+        self._epoch = epoch
         links.handle(OPERATION, self._answer)
 
     def epoch(self) -> int:
@@ -73,7 +79,9 @@ class Coverage:
         Returns the placement epoch whose owners or stand-ins store them. Raises RaftmftError on failure. Cancellation
         may leave additional copies behind.
         """
-        epoch, storing, replicas = self._epoch(), self._storing(), self._replicas()
+        epoch = self._epoch()
+        storing = self._storing()
+        replicas = self._replicas()
         # A sparse file references the same few chunks many times.
         index_ids = list(dict.fromkeys(manifest.index_ids()))
         if index_ids:
@@ -91,8 +99,10 @@ class Coverage:
 
     async def put(self, chunk_id: bytes, data: bytes, *, is_index: bool) -> None:
         """Stores a new chunk durably on a write quorum of its current owners or stand-ins. Raises RaftmftError."""
-        storing, replicas = self._storing(), self._replicas()
-        owners, own = placement.owners(chunk_id, storing, len(storing) if is_index else replicas), 0
+        storing = self._storing()
+        replicas = self._replicas()
+        owners = placement.owners(chunk_id, storing, len(storing) if is_index else replicas)
+        own = 0
         if self._me in owners:
             with suppress(StoreFull):
                 await self._local_chunks.put(chunk_id, data)

@@ -11,14 +11,16 @@ from raftmft.raft.checkpointer import readers_awaited
 
 WORK_SHARE = 0.2
 """The fraction of time that the work may use."""
-LEAST_SLEEP_S, LONGEST_SLEEP_S = 0.01, 1.0
+LEAST_SLEEP_S = 0.01
+LONGEST_SLEEP_S = 1.0
 
 
 class CpuThrottle:
     """Limits a thread's CPU time to WORK_SHARE of the elapsed time."""
 
     def __init__(self) -> None:
-        self._worked_s, self._began_s = time.thread_time(), time.monotonic()
+        self._worked_s = time.thread_time()
+        self._began_s = time.monotonic()
 
     def rest(self) -> None:
         """Sleeps if the thread has used more than its share so far, unless a checkpoint waits for readers.
@@ -28,7 +30,8 @@ class CpuThrottle:
         with suppress(RuntimeError):  # no task started this thread
             trio.from_thread.check_cancelled()
         if readers_awaited.is_set():
-            self._worked_s, self._began_s = time.thread_time(), time.monotonic()
+            self._worked_s = time.thread_time()
+            self._began_s = time.monotonic()
         worked = time.thread_time() - self._worked_s
         ahead = worked / WORK_SHARE - (time.monotonic() - self._began_s)
         if ahead > LEAST_SLEEP_S:

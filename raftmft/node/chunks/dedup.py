@@ -49,7 +49,10 @@ class Deduplicator:
         state: ReplicatedState,
         references: ReferenceCounts | None = None,
     ) -> None:
-        self._me, self._links, self._local_chunks, self._state = me, links, local_chunks, state
+        self._me = me
+        self._links = links
+        self._local_chunks = local_chunks
+        self._state = state
         self._homes = HomeIndex(lambda: state.machine.references, state.machine.path, read_index, references)
         self.run = self._homes.run
         self.counts: Counter[str] = Counter()
@@ -106,11 +109,14 @@ class Deduplicator:
 
     async def touch(self, ids: list[bytes]) -> list[bool]:
         """Returns which of the chunks are durable on this node, after a sync that begins after this call."""
-        left, failure, done = 1, "", trio.Event()
+        left = 1
+        failure = ""
+        done = trio.Event()
 
         def one(refusal: str) -> None:
             nonlocal left, failure
-            left, failure = left - 1, failure or refusal
+            left = left - 1
+            failure = failure or refusal
             if not left:
                 done.set()
 

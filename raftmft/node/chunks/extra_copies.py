@@ -16,7 +16,8 @@ import trio
 
 from raftmft.core.members.placement import Members
 
-WARN_S, PATIENCE_S = 6.0, 10.0
+WARN_S = 6.0
+PATIENCE_S = 10.0
 """A put is reported as short before it gives up, so that all members know of it by the time it is acknowledged."""
 REPORTED_S = 10.0
 """How long the report lasts. The owners' repairers notice a missing copy within that time."""
@@ -32,7 +33,10 @@ class ExtraCopies:
         storing: Callable[[], Members] = tuple,
         can_take: Callable[[str], bool] = lambda _: True,
     ) -> None:
-        self._me, self._goal, self._storing, self._can_take = me, goal, storing, can_take
+        self._me = me
+        self._goal = goal
+        self._storing = storing
+        self._can_take = can_take
         self._short_uploads: set[object] = set()
         self._short_until = -math.inf
 

@@ -13,8 +13,12 @@ from raftmft.node.host.clock import now_ms
 from raftmft.node.runtime.asking import MemberRequest
 
 OPERATION = "gc.control"
-STATUS, AUDIT, CANCEL, REBUILD = "status", "audit", "cancel", "rebuild"
-STATUS_LIMIT_S, ACTION_LIMIT_S = 3.0, 8.0
+STATUS = "status"
+AUDIT = "audit"
+CANCEL = "cancel"
+REBUILD = "rebuild"
+STATUS_LIMIT_S = 3.0
+ACTION_LIMIT_S = 8.0
 NEEDS_UPGRADE = "this member's version does not report its garbage collection; upgrade it to 0.4.0 or later"
 
 
@@ -22,7 +26,9 @@ class GcControl:
     """Reports and manages garbage collection."""
 
     def __init__(self, me: str, links: PeerLinks, counts: ReferenceCounts, audit: CountAudit, sweeper: Sweeper) -> None:
-        self._counts, self._audit, self._sweeper = counts, audit, sweeper
+        self._counts = counts
+        self._audit = audit
+        self._sweeper = sweeper
         self._actions = {STATUS: None, AUDIT: audit.begin, CANCEL: audit.cancel, REBUILD: audit.rebuild}
         self._request = MemberRequest(me, links, OPERATION, self._answer, NEEDS_UPGRADE)
 
@@ -43,16 +49,24 @@ class GcControl:
     async def _answer(self, _: str, args: dict[str, Any]) -> dict[str, Any]:
         if (action := self._actions[args["action"]]) is not None:
             await action()
-        counts, audit, numbers = self._counts, self._audit, self.numbers()
-        state, counted, waiting = "ok", 0, self._sweeper.last_error
+        counts = self._counts
+        audit = self._audit
+        numbers = self.numbers()
+        state = "ok"
+        counted = 0
+        waiting = self._sweeper.last_error
         if counts.obstacle:
-            state, waiting = "sweeping", "; ".join(filter(None, [counts.obstacle, waiting]))
+            state = "sweeping"
+            waiting = "; ".join(filter(None, [counts.obstacle, waiting]))
         elif counts.is_building:
-            state, counted = "building", counts.counted
+            state = "building"
+            counted = counts.counted
         elif audit.report.is_wanted and not audit.last_error:
-            state, counted = "auditing", audit.counted
+            state = "auditing"
+            counted = audit.counted
         elif self._sweeper.is_paused:
-            state, waiting = "paused", "the restored cluster is paused; see raftmft status"
+            state = "paused"
+            waiting = "the restored cluster is paused; see raftmft status"
         elif waiting := waiting or (audit.last_error if audit.report.is_wanted else ""):
             state = "waiting"
         return {

@@ -25,7 +25,11 @@ WhoHolds = Callable[[Sequence[bytes], Sequence[str]], Awaitable[dict[str, list[b
 ReadIndex = Callable[[bytes], Awaitable[bytes | bytearray]]
 InBackup = Callable[[list[bytes]], Awaitable[set[bytes]]]
 """Returns those of the chunks that are in the backup which is being restored. Raises RaftmftError."""
-OK, RESTORING, DEGRADED, UNKNOWN, LOST = "ok", "restoring", "degraded", "unknown", "lost"
+OK = "ok"
+RESTORING = "restoring"
+DEGRADED = "degraded"
+UNKNOWN = "unknown"
+LOST = "lost"
 VERDICTS = (OK, RESTORING, DEGRADED, UNKNOWN, LOST)
 """Ordered from best to worst."""
 
@@ -78,7 +82,8 @@ class HealthQuery:
     """Checks the chunks of many files in shared batches. Their Health objects are complete after `flush`."""
 
     def __init__(self, placing: Placing, who_holds: WhoHolds) -> None:
-        self._placing, self._who_holds = placing, who_holds
+        self._placing = placing
+        self._who_holds = who_holds
         self._members = [member.id for member in placing.members]
         self._asked: list[tuple[Health, bytes, bool]] = []
         self.silent: set[str] = set()
@@ -97,7 +102,8 @@ class HealthQuery:
 
     async def flush(self) -> None:
         """Checks all queued chunks and updates their Health objects."""
-        asked, self._asked = self._asked, []
+        asked = self._asked
+        self._asked = []
         if not asked:
             return
         held = await self._who_holds(
@@ -151,7 +157,8 @@ def content_totals(machine: Machine) -> tuple[int, int]:
 
 async def examine(manifest: Manifest, placing: Placing, who_holds: WhoHolds, read_index: ReadIndex) -> Health:
     """Checks every chunk of one file. Missing chunks are reported in the result rather than raised."""
-    health, inquiry = Health(), HealthQuery(placing, who_holds)
+    health = Health()
+    inquiry = HealthQuery(placing, who_holds)
     for part in range(parts(manifest)):
         await add_part(manifest, part, health, inquiry, read_index)
     await inquiry.flush()

@@ -38,10 +38,12 @@ HOME_CHUNKS = 1 << 19
 """A rebuilt set is filled to half of this limit, so that rebuilds are rare."""
 MAX_CHUNKS = 1 << 20
 """Each entry takes 16 bytes."""
-PREFIX, NUMBER = 12, 4
+PREFIX = 12
+NUMBER = 4
 ENTRY = PREFIX + NUMBER
 """To learn about another home's chunk, an attacker would have to match 96 bits of its id."""
-SLICE, RUN = 1 << 13, 1 << 16
+SLICE = 1 << 13
+RUN = 1 << 16
 """Entries sorted in one step (which blocks other threads for a few milliseconds), and the length of the longest run."""
 PAGE = 1 << 10
 """Manifests in memory at a time. Each has up to 2 KiB of ids."""
@@ -60,7 +62,8 @@ class Home:
     """The chunk set of one home."""
 
     def __init__(self) -> None:
-        self.files, self.versions = array("Q"), array("Q")
+        self.files = array("Q")
+        self.versions = array("Q")
         self.runs: list[bytes] = []
         self.through = 0
 
@@ -69,7 +72,9 @@ class Home:
 
     def clear(self) -> None:
         """Removes all entries."""
-        self.files, self.versions, self.runs = array("Q"), array("Q"), []
+        self.files = array("Q")
+        self.versions = array("Q")
+        self.runs = []
 
     def number(self, file: int, version: int) -> bytes:
         """Registers a file version and returns its encoded number."""
@@ -128,9 +133,12 @@ class HomeIndex:
         most_chunks: int = MAX_CHUNKS,
         load_limit_s: float = LOAD_LIMIT_S,
     ) -> None:
-        self._references, self._state_path, self._read_index = references, state_path, read_index
+        self._references = references
+        self._state_path = state_path
+        self._read_index = read_index
         self.load_limit_s = load_limit_s
-        self._home_chunks, self._most_chunks = home_chunks, most_chunks
+        self._home_chunks = home_chunks
+        self._most_chunks = most_chunks
         self._counts = counts
         self._homes: OrderedDict[int, Home] = OrderedDict()
         self._loading: dict[int, trio.Event] = {}
@@ -188,12 +196,14 @@ class HomeIndex:
             self._homes.popitem(last=False)
 
     async def _add_published(self, uid: int, home: Home) -> None:
-        newest, after = self._references().newest(uid), home.through
+        newest = self._references().newest(uid)
+        after = home.through
         if len(home) and not await self._fits(uid, after, newest, self._home_chunks - len(home)):
             # Most entries belong to replaced versions or old files.
             home.clear()
             after = home.through = 0
-        chunks, entries = 0, list[bytes]()
+        chunks = 0
+        entries = list[bytes]()
         async with aclosing(self._published(uid, after, newest)) as published:
             async for found in published:
                 await self._add_ids(home, found, entries)
@@ -219,7 +229,8 @@ class HomeIndex:
             for found in page:
                 yield found
             return
-        before, counts = newest + 1, None if after else self._counts
+        before = newest + 1
+        counts = None if after else self._counts
         with closing(await self._in_thread(open_reader, self._state_path)) as reader:
             content = HomeContent(reader)
             while before:

@@ -16,7 +16,9 @@ class IncomingCopies:
     """Serves the requests of workers that receive copies."""
 
     def __init__(self, index: ChunkIndex, local_chunks: LocalChunks, deduplicator: Deduplicator) -> None:
-        self._index, self._local_chunks, self._deduplicator = index, local_chunks, deduplicator
+        self._index = index
+        self._local_chunks = local_chunks
+        self._deduplicator = deduplicator
 
     @handles
     def stored(self, worker: Worker, request: CopiesStored) -> None:

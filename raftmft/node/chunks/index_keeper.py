@@ -17,7 +17,9 @@ RETRY_S = 2.0
 
 async def keep_index(index: StoredTable) -> None:
     """Runs until cancelled. Raises StoreBroken if the index is damaged or its disk fails, and the node must stop."""
-    token, due, is_full = trio.lowlevel.current_trio_token(), trio.Event(), False
+    token = trio.lowlevel.current_trio_token()
+    due = trio.Event()
+    is_full = False
     limiter = trio.CapacityLimiter(1)  # other work that occupies all threads must not delay a checkpoint
 
     def work() -> None:

@@ -87,7 +87,9 @@ class InUse:
         is_current: Callable[[int, int], bool],
         read_index: Callable[[bytes], Awaitable[bytes | bytearray]],
     ) -> None:
-        self._is_live, self._is_current, self._read_index = is_live, is_current, read_index
+        self._is_live = is_live
+        self._is_current = is_current
+        self._read_index = read_index
         self._uploads: dict[int, Used] = {}
         self._made: dict[Used, float] = {}  # the value is the time until which the content counts
         self._reads: dict[int, dict[int, tuple[int, int, Manifest]]] = {}

@@ -27,7 +27,9 @@ class ChunkLocator:
     def __init__(
         self, me: str, links: PeerLinks, find_many: Callable[[Sequence[bytes]], Awaitable[Sequence[Place | None]]]
     ) -> None:
-        self._me, self._links, self._find_many = me, links, find_many
+        self._me = me
+        self._links = links
+        self._find_many = find_many
         links.handle(OPERATION, self._answer)
 
     async def who_holds(self, ids: Sequence[bytes], members: Collection[str]) -> dict[str, list[bool] | None]:

@@ -30,7 +30,9 @@ class LogOpener:
     """`store()` provides the chunk store, which takes the small files in dropped entries. The methods block."""
 
     def __init__(self, data_dir: DataDir, store: Callable[[], AbstractContextManager[SegmentStore]]) -> None:
-        self._data_dir, self._store, self._path = data_dir, store, str(data_dir.journal)
+        self._data_dir = data_dir
+        self._store = store
+        self._path = str(data_dir.journal)
         self.repairs = 0
 
     def open(self) -> Journal:

@@ -31,14 +31,16 @@ from raftmft.wakeups import beat
 log = logging.getLogger(__name__)
 
 LOOK_EVERY_S = 1.0
-FIRST_SCRUB_S, SCRUB_EVERY_S = 60.0, 3600.0
+FIRST_SCRUB_S = 60.0
+SCRUB_EVERY_S = 3600.0
 """The first scrub is early, because the start may have read the log from the page cache."""
 RETRY_S = 30.0
 MAX_ANCHOR_BYTES = 4 << 20
 """No anchor is written if more log than this follows the checkpoint. The base of a segment is near it then."""
 REST_S = 0.001
 """The reading thread pauses, because it competes with the event loop for the interpreter."""
-_POLL_S, _MAX_POLLS = 0.05, 200
+_POLL_S = 0.05
+_MAX_POLLS = 200
 
 
 class LogScrubber:
@@ -59,12 +61,19 @@ class LogScrubber:
         aside: Path,
         repairs: int = 0,
     ) -> None:
-        self._journal, self._driver, self._logged, self._aside = journal, driver, logged, aside
-        self._save, self._saved_index, self._is_on = save, saved_index, is_on
+        self._journal = journal
+        self._driver = driver
+        self._logged = logged
+        self._aside = aside
+        self._save = save
+        self._saved_index = saved_index
+        self._is_on = is_on
         self._lock = trio.Lock()
         self._reported: set[Segment] = set()
         self._anchored: int | None = None
-        self.read_bytes, self.bad, self.repaired = 0, repairs, repairs
+        self.read_bytes = 0
+        self.bad = repairs
+        self.repaired = repairs
         """The bytes read, and the damaged and the repaired segments, since the node started."""
 
     def standing(self) -> dict[str, int]:
@@ -121,7 +130,8 @@ class LogScrubber:
             self.read_bytes += size
 
     async def _repair(self) -> None:
-        journal, compaction = self._journal, self._driver.compaction
+        journal = self._journal
+        compaction = self._driver.compaction
         for part in journal.damaged_segments():
             if part not in self._reported:
                 self._reported.add(part)

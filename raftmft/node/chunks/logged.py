@@ -59,8 +59,11 @@ class LoggedChunks:
         local_chunks: LocalChunks,
         owns: Callable[[bytes], bool],
     ) -> None:
-        self._state, self._journal, self._owns = state, replica.journal, owns
-        self._storage, self._local_chunks = storage, local_chunks
+        self._state = state
+        self._journal = replica.journal
+        self._owns = owns
+        self._storage = storage
+        self._local_chunks = local_chunks
         self._unsynced: dict[str, Place] = {}
         """For each segment, the last chunk in it that has to be synced."""
         self.unconfirmed: dict[bytes, int] = {}
@@ -127,7 +130,8 @@ class LoggedChunks:
 
     def recall(self) -> bool:
         """Lists the unconfirmed chunks of the next entries from `recall_from`. Returns whether it can continue now."""
-        first, applied = self.recall_from, self._state.applied
+        first = self.recall_from
+        applied = self._state.applied
         if first is None or first > applied:
             self.recall_from = None
             return False
@@ -187,7 +191,8 @@ class LoggedChunks:
     def _installed(self) -> None:
         """Forgets the previous log. The leader had compacted those entries, so it had confirmed their chunks."""
         self.unconfirmed.clear()
-        self.recall_from, self.last_gap = None, self._state.applied
+        self.recall_from = None
+        self.last_gap = self._state.applied
 
 
 def chunks_in(entries: list[LogEntry]) -> Iterator[tuple[int, bytes, bytes]]:

@@ -15,7 +15,8 @@ from raftmft.core.manifest import ID_SIZE
 
 WORD = 8
 BYTES_A_CHUNK = 8
-LEAST_BYTES, MAX_BYTES = 1 << 16, 1 << 28
+LEAST_BYTES = 1 << 16
+MAX_BYTES = 1 << 28
 _WORDS = ID_SIZE // WORD
 _SHIFTS = (0, 20, 33)
 
@@ -47,5 +48,6 @@ class Marks:
 
     def _places(self, ids: bytes) -> Sequence[int]:
         words = memoryview(ids).cast("Q")[self._word :: _WORDS].tolist()
-        shift, mask = self._shift, self._mask
+        shift = self._shift
+        mask = self._mask
         return [word >> shift & mask for word in words]

@@ -53,7 +53,9 @@ class OutgoingCopies:
     def __init__(
         self, chain: Chain, reachable: Callable[[str], bool], read_unverified: Callable[[Location, bytes], Buffer]
     ) -> None:
-        self._chain, self._reachable, self._read_unverified = chain, reachable, read_unverified
+        self._chain = chain
+        self._reachable = reachable
+        self._read_unverified = read_unverified
         self._orders: dict[int, _Order] = {}
         self._numbers = count()
         self._budgets: dict[tuple[str, str], ByteBudget] = {}

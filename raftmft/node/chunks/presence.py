@@ -55,8 +55,12 @@ class Presence:
         read_index: ReadIndex,
         in_backup: InBackup | None = None,
     ) -> None:
-        self._is_here, self._others, self._is_alive = is_here, others, is_alive
-        self._who_holds, self._read_index, self._in_backup = who_holds, read_index, in_backup
+        self._is_here = is_here
+        self._others = others
+        self._is_alive = is_alive
+        self._who_holds = who_holds
+        self._read_index = read_index
+        self._in_backup = in_backup
 
     async def require(self, manifest: Manifest, what: str) -> None:
         """Checks that each chunk is stored somewhere. Raises ContentLost or ContentUnreachable, which name `what`."""
@@ -83,7 +87,8 @@ class Presence:
             raise ContentLost(what)
 
     async def _lost(self, ids: Sequence[bytes], what: str) -> set[bytes]:
-        missing, silent = set(ids), list[str]()
+        missing = set(ids)
+        silent = list[str]()
         for _ in range(MAX_ROUNDS):
             missing = {chunk_id async for chunk_id in Walk().over(missing) if not self._is_here(chunk_id)}
             if missing:
@@ -105,7 +110,8 @@ class Presence:
 
         Once all chunks have been found, it does not wait for slow members.
         """
-        ids, unanswered = list(missing), dict(self._others())
+        ids = list(missing)
+        unanswered = dict(self._others())
 
         async def ask(member: str) -> None:
             if (answer := (await self._who_holds(ids, [member]))[member]) is not None:

@@ -33,12 +33,15 @@ MOST_BYTES_S = 50 << 20
 """The maximum rate at which data is rewritten."""
 WORK_SHARE = 0.3
 """The fraction of a core that reclaiming may use."""
-BUSY_BYTES_S, BUSY_FACTOR = 10 << 20, 5
+BUSY_BYTES_S = 10 << 20
+BUSY_FACTOR = 5
 """While clients transfer more than this per second, reclaiming is slower by the factor."""
-SHORTEST_NAP_S, LONGEST_NAP_S = 0.005, 0.25
+SHORTEST_NAP_S = 0.005
+LONGEST_NAP_S = 0.25
 MOST_CREDIT_S = 0.02
 """The most idle time that can be saved up for later work. A thread that works without pause delays the event loop."""
-FINISH_BUSY, FINISH_IDLE = 16 << 20, 1 << 20
+FINISH_BUSY = 16 << 20
+FINISH_IDLE = 1 << 20
 """The amount of garbage at which an open segment is finished, while busy and while idle."""
 AHEAD = 1 << 20
 """The space that an open segment may occupy beyond its content while the node is idle."""
@@ -63,8 +66,12 @@ class Reclaimer:
         idle_s: float = IDLE_S,
         settle_s: float = SETTLE_S,
     ) -> None:
-        self._storage, self._workers, self._uploads_of = storage, workers, uploads_of
-        self._client_bytes_s, self._idle_s, self._settle_s = client_bytes_s, idle_s, settle_s
+        self._storage = storage
+        self._workers = workers
+        self._uploads_of = uploads_of
+        self._client_bytes_s = client_bytes_s
+        self._idle_s = idle_s
+        self._settle_s = settle_s
         self._wake = trio.Event()
         self._wake.set()
         self._awaited: dict[str, set[int]] = {}
@@ -160,11 +167,13 @@ class Pace:
 
     def __init__(self, is_busy: Callable[[], bool]) -> None:
         self._is_busy = is_busy
-        self._free_at_s, self._worked_s = time.monotonic(), -1.0
+        self._free_at_s = time.monotonic()
+        self._worked_s = -1.0
 
     def __call__(self, size: int) -> None:
         trio.from_thread.check_cancelled()
-        before, self._worked_s = self._worked_s, time.thread_time()
+        before = self._worked_s
+        self._worked_s = time.thread_time()
         worked_s = self._worked_s - before if before >= 0 else 0.0
         cost_s = max(size / MOST_BYTES_S, worked_s / WORK_SHARE) * (BUSY_FACTOR if self._is_busy() else 1)
         self._free_at_s = max(time.monotonic() - MOST_CREDIT_S, self._free_at_s) + cost_s

@@ -33,7 +33,8 @@ from raftmft.node.runtime.tasks import note_run
 
 log = logging.getLogger(__name__)
 
-BACKLOG_ROWS, BACKLOG_BYTES = 8192, 2 << 20
+BACKLOG_ROWS = 8192
+BACKLOG_BYTES = 2 << 20
 LOOK_EVERY_S = 1.0
 """How often the backlog is measured while entries are being applied."""
 RETRY_S = 600.0
@@ -59,12 +60,19 @@ class ReferenceCounts:
     def __init__(
         self, path: Path, state: ReplicatedState, read_index: ReadIndex, has_space: Callable[[], bool] = lambda: True
     ) -> None:
-        self.path, self._machine, self._read_index, self._has_space = path, state.machine, read_index, has_space
+        self.path = path
+        self._machine = state.machine
+        self._read_index = read_index
+        self._has_space = has_space
         self._file: CountFile | None = None
-        self._lock, self._applied = trio.Lock(), trio.Event()
+        self._lock = trio.Lock()
+        self._applied = trio.Event()
         self._is_running = self._must_rebuild = False
-        self._failure, self._retry_at_s, self._blocked_since_s = "", -math.inf, math.inf
-        self._queue, self._measured = QueueSize(), 0
+        self._failure = ""
+        self._retry_at_s = -math.inf
+        self._blocked_since_s = math.inf
+        self._queue = QueueSize()
+        self._measured = 0
         self.is_distrusted = False
         """Set by the audit after a disagreement."""
         self.on_damage: Callable[[str], None] = lambda problem: None
@@ -138,7 +146,8 @@ class ReferenceCounts:
 
     async def rebuild(self) -> None:
         """Deletes the counts, which are then built again in the background. Raises OSError."""
-        self._must_rebuild, self._retry_at_s = True, -math.inf
+        self._must_rebuild = True
+        self._retry_at_s = -math.inf
         with trio.CancelScope(shield=True):
             async with self._lock:
                 await self._discard()
@@ -178,7 +187,8 @@ class ReferenceCounts:
                 file = await self._settle(may_build)
                 yield file
                 if file.progress.commits != self._measured:
-                    self._queue, self._measured = await in_thread(file.queue_size), file.progress.commits
+                    self._queue = await in_thread(file.queue_size)
+                    self._measured = file.progress.commits
             except (sqlite3.Error, OSError) as error:
                 with trio.CancelScope(shield=True):
                     raise await self._failed(error) from None
@@ -233,7 +243,8 @@ class ReferenceCounts:
 
     async def _with_contents(self, rows: list[Unexpanded]) -> tuple[list[Unexpanded], dict[bytes, bytes]]:
         """Reads the index chunks for as many of the rows as one step expands."""
-        contents, size = dict[bytes, bytes](), 0
+        contents = dict[bytes, bytes]()
+        size = 0
         for at, row in enumerate(rows):
             if size >= STEP_KEYS * ID_SIZE:
                 return rows[:at], contents
@@ -270,22 +281,26 @@ class ReferenceCounts:
         return self._suspend(problem) if was_building else RaftmftError(problem)
 
     def _suspend(self, problem: str) -> CountsUnavailable:
-        self._failure, self._retry_at_s = problem, trio.current_time() + RETRY_S
+        self._failure = problem
+        self._retry_at_s = trio.current_time() + RETRY_S
         return CountsUnavailable(problem)
 
     async def _discard(self) -> None:
         await self._close()
-        self._queue, self._measured = QueueSize(), 0
+        self._queue = QueueSize()
+        self._measured = 0
         await trio.to_thread.run_sync(discard, str(self.path))
 
     async def _close(self) -> None:
-        file, self._file = self._file, None
+        file = self._file
+        self._file = None
         if file is not None:
             with trio.CancelScope(shield=True):
                 await trio.to_thread.run_sync(file.close)
 
     def _lags(self, tally: Tally) -> bool:
-        cursor, machine = tally.progress.cursor, self._machine
+        cursor = tally.progress.cursor
+        machine = self._machine
         return self.head().seq - cursor.seq >= BACKLOG_ROWS or (
             machine.settings.level >= RELEASE_0_5 and machine.browser.contents.log_bytes_after(cursor) >= BACKLOG_BYTES
         )

@@ -28,7 +28,10 @@ class ReserveCopies:
     """Sends such packs, and stores those of other members."""
 
     def __init__(self, me: str, links: PeerLinks, storage: SegmentStore, local_chunks: LocalChunks) -> None:
-        self._me, self._links, self._storage, self._local_chunks = me, links, storage, local_chunks
+        self._me = me
+        self._links = links
+        self._storage = storage
+        self._local_chunks = local_chunks
         links.handle(OPERATION, self._store)
 
     async def put(self, data: bytes, owners: Sequence[str]) -> int:

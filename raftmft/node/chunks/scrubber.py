@@ -37,7 +37,8 @@ from raftmft.store.walk import Copy, SegmentWalk
 from raftmft.wire.frames import NONSENSE, unpack
 
 BURST_BYTES = 64 << 20
-REST, REST_ASKED = 4.0, 1.0
+REST = 4.0
+REST_ASKED = 1.0
 QUIET_BYTES_S = 32 << 20
 """The maximum read rate, unless an administrator started the round or it must be faster to finish in time."""
 MAX_SLEEP_S = 3600.0
@@ -50,7 +51,10 @@ MAX_KEPT = 1000
 """The number of damaged copies that are remembered across a restart."""
 MAX_LOST = 10_000
 """The number of damaged copies per round that are tracked until repaired. The rest are counted at its end."""
-OFF, WAITING, READING, COMPARING = "off", "waiting", "reading", "comparing"
+OFF = "off"
+WAITING = "waiting"
+READING = "reading"
+COMPARING = "comparing"
 
 log = logging.getLogger(__name__)
 FilesOf = Callable[[Sequence[bytes]], Awaitable[dict[bytes, str]]]
@@ -87,7 +91,8 @@ class MarkFile:
     """The mark's file: magic, version (u16), the mark in msgpack, and a CRC-32, in big-endian. Methods block."""
 
     _HEAD = struct.Struct(">8sH")
-    _MAGIC, _VERSION = b"RMFTSCRB", 1
+    _MAGIC = b"RMFTSCRB"
+    _VERSION = 1
 
     def __init__(self, path: Path) -> None:
         self._path = path
@@ -147,14 +152,19 @@ class Scrubber:
         log_scrubber: LogScrubber | None = None,
     ) -> None:
         self._log_scrubber = log_scrubber
-        self._storage, self._local_chunks, self._repairer = storage, local_chunks, repairer
+        self._storage = storage
+        self._local_chunks = local_chunks
+        self._repairer = repairer
         self.max_sleep_s = max_sleep_s
-        self._days, self._now_ms, self._files_of = days, now_ms, files_of
+        self._days = days
+        self._now_ms = now_ms
+        self._files_of = files_of
         self._file = MarkFile(path)
         self._mark = self._file.read()
         self._lost: dict[bytes, None] = {}
         self._untold: list[Copy] = []
-        self._saved_damage, self._is_saved = 0, True
+        self._saved_damage = 0
+        self._is_saved = True
         self._done_bytes = self._all_bytes = 0
         self._is_comparing = False
         storage.index.set_cursor(self._mark.segment)
@@ -244,7 +254,8 @@ class Scrubber:
             if self._storage.damaged != self._saved_damage:
                 await self._save()  # a reader found damaged copies
             self._measure()
-            days, wait_s = self._days(), self.max_sleep_s
+            days = self._days()
+            wait_s = self.max_sleep_s
             if days:
                 self._mark.now = replace(
                     self._mark.now,
@@ -264,7 +275,8 @@ class Scrubber:
 
     def _measure(self) -> None:
         """Updates the total of the round, and estimates the part that is done."""
-        index, mark = self._storage.index, self._mark
+        index = self._storage.index
+        mark = self._mark
         self._all_bytes = index.live_bytes()
         done = index.live_bytes_before_cursor + min(mark.offset, index.live_bytes(mark.segment))
         self._done_bytes = min(self._all_bytes, done) if mark.segment else 0
@@ -279,7 +291,8 @@ class Scrubber:
 
     async def _burst(self) -> bool:
         """Reads up to BURST_BYTES, and returns whether the round has read everything."""
-        asked, read = self._mark, 0
+        asked = self._mark
+        read = 0
         self._measure()
         for segment in self._remaining():
             start = self._mark.offset if segment == self._mark.segment else 0
@@ -293,7 +306,9 @@ class Scrubber:
                         return False
                     began = trio.current_time()
                     step = await trio.to_thread.run_sync(walker.step)
-                    took_s, read, end = trio.current_time() - began, read + step.bytes, step.end
+                    took_s = trio.current_time() - began
+                    read = read + step.bytes
+                    end = step.end
                     if self._mark is asked:
                         self._take(segment, step)
                     await trio.sleep(self._rest_s(took_s, step.bytes))
@@ -310,12 +325,14 @@ class Scrubber:
     def _take(self, segment: str, step: walk.Step) -> None:
         """Counts what a step has read, drops the damaged copies, and schedules their repair."""
         bad = [copy for copy in step.bad if self._is_dropped(copy)]
-        now, self.read_bytes = self._mark.now, self.read_bytes + step.bytes
+        now = self._mark.now
+        self.read_bytes = self.read_bytes + step.bytes
         self._mark.now = replace(
             now, copies=now.copies + step.copies, bytes=now.bytes + step.bytes, bad=now.bad + len(bad)
         )
         self._storage.index.set_cursor(segment)
-        self._mark.segment, self._mark.offset = segment, MAX_SEGMENT if step.end is None else step.end
+        self._mark.segment = segment
+        self._mark.offset = MAX_SEGMENT if step.end is None else step.end
         self._done_bytes = min(self._all_bytes, self._done_bytes + step.bytes)
 
     def _is_dropped(self, copy: Copy) -> bool:
@@ -332,7 +349,8 @@ class Scrubber:
 
     async def _tell(self) -> None:
         """Logs the damaged copies that have not been logged yet."""
-        bad, self._untold = self._untold, []
+        bad = self._untold
+        self._untold = []
         if not bad:
             return
         names = await self._files_of([chunk_id for chunk_id, _ in bad[:MAX_TOLD]])
@@ -356,7 +374,8 @@ class Scrubber:
 
     async def _end_round(self) -> None:
         """Checks for missing copies, ends the round, and schedules the next one for the end of its period."""
-        mark, self._is_comparing = self._mark, True
+        mark = self._mark
+        self._is_comparing = True
         try:
             if self._log_scrubber is not None:
                 await self._log_scrubber.scrub()

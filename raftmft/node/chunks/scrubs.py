@@ -9,7 +9,8 @@ from raftmft.cluster.links import PeerLinks
 from raftmft.node.chunks.scrubber import Scrubber
 from raftmft.node.runtime.asking import MemberRequest
 
-STANDING, BEGIN = "scrub.standing", "scrub.begin"
+STANDING = "scrub.standing"
+BEGIN = "scrub.begin"
 ASK_LIMIT_S = 3.0
 
 

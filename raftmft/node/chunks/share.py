@@ -35,14 +35,18 @@ class ShareTracker:
     def __init__(
         self, me: str, repairer: Repairer, is_working: Callable[[str], bool], reported: Callable[[str], Share]
     ) -> None:
-        self._me, self._repairer, self._is_working, self._reported = me, repairer, is_working, reported
+        self._me = me
+        self._repairer = repairer
+        self._is_working = is_working
+        self._reported = reported
         self._baseline: _Baseline | None = None
         self._skipped_at = -math.inf
         """When an upload may last have been acknowledged without this member's copy, or one in its place."""
 
     def update(self, now: float, storing: Members, replicas: int, *, has_space: bool, is_short: bool) -> Share:
         """Returns the share to report. `is_short` is ExtraCopies.is_short."""
-        repairer, ids = self._repairer, [member.id for member in storing]
+        repairer = self._repairer
+        ids = [member.id for member in storing]
         if self._me not in ids:
             self._baseline = None
             return Share.UNCHECKED

@@ -32,7 +32,8 @@ FILLING_SHARE = 20
 """A disk is reported as filling up when less than 1/FILLING_SHARE of it (5 %) is left for content."""
 LEAST_ROOM_BYTES = 4 * CHUNK_SIZE
 """With less space, the disk counts as full, because several writers may each add a chunk before the next check."""
-RESUME_SHARE, MOST_RESUME_BYTES = 100, 256 << 20
+RESUME_SHARE = 100
+MOST_RESUME_BYTES = 256 << 20
 STALLED_S = 2.0
 """A longer sync is reported to the other members, which then route new sessions elsewhere."""
 ANSWERS_S = 0.5
@@ -80,7 +81,8 @@ def percent_full(size: int, free: int) -> int:
 def look_at(directory: str | os.PathLike[str], segment_bytes: int) -> DiskUsage:
     """Measures the file system that contains `directory`. Raises OSError."""
     disk = os.statvfs(directory)
-    whole, free = disk.f_blocks * disk.f_frsize, disk.f_bavail * disk.f_frsize
+    whole = disk.f_blocks * disk.f_frsize
+    free = disk.f_bavail * disk.f_frsize
     used = (disk.f_blocks - disk.f_bfree) * disk.f_frsize
     return DiskUsage(used + free, free, max(0, free - reserve_bytes(whole, segment_bytes)), free <= floor_bytes(whole))
 
@@ -101,8 +103,12 @@ class DiskSpace:
         syncing_s: Callable[[], float],
         usage: Callable[[], Usage],
     ) -> None:
-        self._name, self._directory, self._segment_bytes = name, directory, segment_bytes
-        self._load_of, self._syncing_s, self._usage = load_of, syncing_s, usage
+        self._name = name
+        self._directory = directory
+        self._segment_bytes = segment_bytes
+        self._load_of = load_of
+        self._syncing_s = syncing_s
+        self._usage = usage
         self.now = look_at(directory, segment_bytes)
         self.disk = Disk.FINE
         self.counts_as_full = False  # in a drill
@@ -116,14 +122,17 @@ class DiskSpace:
                 "cannot determine the free space of %s: %s", self._directory, error, extra=fields(file=self._directory)
             )
             return self.disk
-        before, self.disk = self.disk, self._judge()
+        before = self.disk
+        self.disk = self._judge()
         if self.disk is not before:
             self._log_change(before)
         return self.disk
 
     def report(self) -> dict[str, Any]:
         """Measures the disk, and returns the disk-related fields of this member's Load."""
-        disk, now, used = self.look(), self.now, self._usage()
+        disk = self.look()
+        now = self.now
+        used = self._usage()
         return {
             "disk": disk,
             "disk_free": now.free,
@@ -135,7 +144,8 @@ class DiskSpace:
 
     def numbers(self) -> dict[str, float]:
         """Returns the metrics of the last measurement."""
-        now, used = self.now, self._usage()
+        now = self.now
+        used = self._usage()
         return {
             "disk_free_bytes": now.free,
             "disk_size_bytes": now.size,
@@ -185,7 +195,8 @@ class DiskSpace:
         return Disk.FILLING if now.room < now.size // FILLING_SHARE else Disk.FINE
 
     def _log_change(self, before: Disk) -> None:
-        text, more = describe_disk(self._name, self.disk, self.now.percent), fields(file=self._directory)
+        text = describe_disk(self._name, self.disk, self.now.percent)
+        more = fields(file=self._directory)
         if not self.disk.has_space:
             log.error("%s; free space there or add members", text, extra=more)
         elif not before.has_space:
@@ -205,7 +216,8 @@ class GrowthRate:
     """
 
     def __init__(self, over_s: float = PACE_S, *, omits_idle_start: bool = False) -> None:
-        self._over_s, self._omits_idle_start = over_s, omits_idle_start
+        self._over_s = over_s
+        self._omits_idle_start = omits_idle_start
         self._seen: deque[tuple[float, int]] = deque()
 
     def per_s(self, now: float, count: int) -> float:
@@ -225,7 +237,8 @@ def files_bytes(rooms: Iterable[int], replicas: int) -> int:
 
     Files get `replicas` copies while that many members have space, and then fewer, as long as a write quorum has space.
     """
-    left, total = [room for room in rooms if room > 0], 0
+    left = [room for room in rooms if room > 0]
+    total = 0
     while len(left) >= write_quorum(replicas):
         if not (fits := cluster_bytes(left, min(replicas, len(left)))):
             break
@@ -236,7 +249,8 @@ def files_bytes(rooms: Iterable[int], replicas: int) -> int:
 
 def cluster_bytes(rooms: Iterable[int], replicas: int) -> int:
     """Returns how many bytes of content fit on members with these amounts of space, at `replicas` copies."""
-    left, copies = sorted(rooms, reverse=True), max(1, replicas)
+    left = sorted(rooms, reverse=True)
+    copies = max(1, replicas)
     # A member with more than its share of space stores a copy of everything. The others share the other copies.
     while left and copies > 1 and left[0] * copies > sum(left):
         left.pop(0)

@@ -63,9 +63,16 @@ class StandIns:
         queue: RepairQueue | None = None,
         budget: RateBudget | None = None,
     ) -> None:
-        self._me, self._storing, self._replicas, self._dead, self._after_s = me, storing, replicas, dead, after_s
-        self._applied, self._epoch, self._boot_epoch = applied, epoch, boot_epoch
-        self._marker, self._queue = marker, queue or RepairQueue()
+        self._me = me
+        self._storing = storing
+        self._replicas = replicas
+        self._dead = dead
+        self._after_s = after_s
+        self._applied = applied
+        self._epoch = epoch
+        self._boot_epoch = boot_epoch
+        self._marker = marker
+        self._queue = queue or RepairQueue()
         self._since: dict[str, float] = {}
         self._gone: frozenset[str] = frozenset()
         self._walking_for: frozenset[str] = frozenset()
@@ -118,14 +125,17 @@ class StandIns:
 
     async def _watch(self) -> None:
         while True:
-            now, dead, after_s = trio.current_time(), self._dead(), self._after_s()
+            now = trio.current_time()
+            dead = self._dead()
+            after_s = self._after_s()
             self._since = {member: self._since.get(member, now) for member in dead}
             gone = frozenset(member for member, since in self._since.items() if after_s and now - since >= after_s)
             storing = {member.id for member in self._storing()}
             # If every member owns every chunk, there is nothing to stand in for.
             gone &= storing if self._me in storing and len(storing) > self._replicas() else set()
             if gone != self._gone:
-                returned, self._gone = self._gone - gone, gone
+                returned = self._gone - gone
+                self._gone = gone
                 self._boot_epochs = [(member, self._boot_epoch(member)) for member in sorted(gone)]
                 self._walking_for &= gone
                 if returned:  # the copies for those members are about to be deleted
@@ -137,7 +147,8 @@ class StandIns:
         return int.from_bytes(blake3(repr((self._epoch(), self._boot_epochs)).encode()).digest(7), "big")
 
     def _stands_in(self, chunk_id: bytes) -> bool:
-        storing, replicas = self._storing(), self._replicas()
+        storing = self._storing()
+        replicas = self._replicas()
         here = [member for member in storing if member.id not in self._gone]
         return self._me in placement.owners(chunk_id, here, replicas) and (
             self._me not in placement.owners(chunk_id, storing, replicas)

@@ -82,11 +82,18 @@ class Surplus:
         is_working: Callable[[str], bool] = lambda _: True,
     ) -> None:
         self._is_working = is_working
-        self._counts, self._mark_path = counts, mark_path
+        self._counts = counts
+        self._mark_path = mark_path
         self._mark = self._saved = SurplusMark() if mark_path is None else read_mark(mark_path)
-        self._me, self._links, self._local_chunks = me, links, local_chunks
-        self._storage, self._state_path = storage, state_path
-        self._placed, self._shares, self._read_index, self._is_coming = placed, shares, read_index, is_coming
+        self._me = me
+        self._links = links
+        self._local_chunks = local_chunks
+        self._storage = storage
+        self._state_path = state_path
+        self._placed = placed
+        self._shares = shares
+        self._read_index = read_index
+        self._is_coming = is_coming
         links.handle(OPERATION, self._confirm)
         self.dropped_chunks = self.dropped_bytes = 0
         """Totals since this node started."""
@@ -128,7 +135,9 @@ class Surplus:
         return self.dropped_chunks != dropped or self._can_walk()
 
     async def _look_at_all(self) -> None:
-        repeats, strays, after = await trio.to_thread.run_sync(self._repeated), list[bytes](), b""
+        repeats = await trio.to_thread.run_sync(self._repeated)
+        strays = list[bytes]()
+        after = b""
         while (
             self._may_have_strays()
             and len(strays) < MAX_AT_ONCE
@@ -140,7 +149,9 @@ class Surplus:
 
     # --- progress --------------------------------------------------------------------------------
     def _notice_changes(self) -> None:
-        mark, epoch, shares = self._mark, self._placed()[0], self._shares()
+        mark = self._mark
+        epoch = self._placed()[0]
+        shares = self._shares()
         if (epoch != mark.epoch and self._may_have_strays()) or (shares and not mark.shares):
             mark = mark._replace(walks=1, after=b"")
         self._mark = mark._replace(epoch=mark.epoch if self._is_coming() else epoch, shares=shares)
@@ -165,7 +176,8 @@ class Surplus:
     async def _candidates(self, ids: Sequence[bytes]) -> tuple[list[bytes], list[bytes]]:
         """Returns those of the chunks that are stored more than once, and those that are stored but not owned."""
         _, storing, replicas = self._placed()
-        may_have_strays, owns = self._may_have_strays(), placement.ownership(self._me, storing, replicas)
+        may_have_strays = self._may_have_strays()
+        owns = placement.ownership(self._me, storing, replicas)
 
         def select() -> tuple[list[bytes], list[bytes]]:
             places = dict(zip(ids, map(self._storage.index.all, ids), strict=True))
@@ -197,7 +209,8 @@ class Surplus:
                 {chunk_id: found[chunk_id].homes for chunk_id in repeats if chunk_id in found},
                 {chunk_id for chunk_id, referenced in found.items() if referenced.is_index},
             )
-        keys, homes = set(map(key_of, repeats)), dict[int, set[int]]()
+        keys = set(map(key_of, repeats))
+        homes = dict[int, set[int]]()
         indexed = await trio.to_thread.run_sync(self._look_in_state, keys, homes)
         for index_id, uids in indexed.items() if keys else ():
             for key in keys.intersection(keys_of(bytes(await self._read_index(index_id)))):
@@ -222,7 +235,8 @@ class Surplus:
                 self._drop(chunk_id, places[wanted:])
 
     def _repeated(self) -> list[bytes]:
-        found, throttle = list[bytes](), CpuThrottle()
+        found = list[bytes]()
+        throttle = CpuThrottle()
         for chunk_id in self._storage.index.repeated():
             found.append(chunk_id)
             throttle.rest()
@@ -236,7 +250,8 @@ class Surplus:
         Returns the index chunks, each with the homes that reference it.
         """
         indexed: dict[bytes, set[int]] = {}
-        reader, throttle = open_reader(self._state_path), CpuThrottle()
+        reader = open_reader(self._state_path)
+        throttle = CpuThrottle()
         try:
             for page in all_contents(reader):
                 for uid, content in page:

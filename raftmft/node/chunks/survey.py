@@ -30,7 +30,8 @@ from raftmft.node.chunks.locator import ids_in
 from raftmft.node.runtime.asking import MemberRequest
 from raftmft.node.runtime.state import ReplicatedState
 
-OWED, LACKING = "repair.owed", "repair.lacking"
+OWED = "repair.owed"
+LACKING = "repair.lacking"
 PAGE_S = 1.5
 MAX_FILES = 4096
 """The maximum number of files in one page."""
@@ -102,10 +103,16 @@ class Survey:
         patience_s: float = PATIENCE_S,
         page_s: float = PAGE_S,
     ) -> None:
-        self._me, self._links, self._state, self._repairer = me, links, state, repairer
+        self._me = me
+        self._links = links
+        self._state = state
+        self._repairer = repairer
         self.page_s = page_s
-        self._placing, self._who_holds, self._read_index = placing, who_holds, read_index
-        self._is_here, self._patience_s = is_here, patience_s
+        self._placing = placing
+        self._who_holds = who_holds
+        self._read_index = read_index
+        self._is_here = is_here
+        self._patience_s = patience_s
         self._owed_request = MemberRequest(me, links, OWED, self._owed)
         links.handle(LACKING, self._told)
 
@@ -116,8 +123,11 @@ class Survey:
     async def look(self, position: Position, *, owed: bool = False) -> Page:
         """Returns the page at `position`. With `owed`, checks only files for which a member reports missing copies."""
         placing = self._placing()
-        versions, until = await self._all_owed(placing) if owed else None, trio.current_time() + self.page_s
-        inquiry, healths, looked = HealthQuery(placing, self._who_holds), dict[_Part, Health](), 0
+        versions = await self._all_owed(placing) if owed else None
+        until = trio.current_time() + self.page_s
+        inquiry = HealthQuery(placing, self._who_holds)
+        healths = dict[_Part, Health]()
+        looked = 0
         following: Position | None = None
         walk = Walk()
         async for part in walk.over(self._parts(position, versions), 1 if versions is None else QUERY_COST):
@@ -130,7 +140,8 @@ class Survey:
             healths[part] = Health()
             await add_part(part.manifest, part.part, healths[part], inquiry, self._read_index)
         await inquiry.flush()
-        chunks, silent = inquiry.chunks, inquiry.silent
+        chunks = inquiry.chunks
+        silent = inquiry.silent
         healths = await self._after_repair(placing, _bad(healths), inquiry)
         browser = self._state.machine.browser
         found: list[Found] = []
@@ -172,11 +183,13 @@ class Survey:
         """Notifies members of what they lack, waits, and returns the content that is still unhealthy."""
         for member, ids in inquiry.wanted.items():
             await self._tell(member, ids[:MAX_IDS])
-        until, pause_s = trio.current_time() + self._patience_s, LOOK_AGAIN_S
+        until = trio.current_time() + self._patience_s
+        pause_s = LOOK_AGAIN_S
         while inquiry.wanted and trio.current_time() < until:
             await trio.sleep(pause_s)
             pause_s *= 2
-            inquiry, bad = HealthQuery(placing, self._who_holds), {part: Health() for part in bad}
+            inquiry = HealthQuery(placing, self._who_holds)
+            bad = {part: Health() for part in bad}
             async for part, health in Walk().over(bad.items()):
                 await add_part(part.manifest, part.part, health, inquiry, self._read_index)
             await inquiry.flush()

@@ -95,13 +95,15 @@ MAX_CONDEMNED = 1 << 16
 """The number of chunks that one full sweep may drop. The next one continues with the rest."""
 MAX_MARKED = 1 << 22
 """Limits the memory of a full sweep. With more chunks, it has more false positives."""
-EXAMINED_AT_ONCE, EXAMINE_STEPS = 8192, 32
+EXAMINED_AT_ONCE = 8192
+EXAMINE_STEPS = 32
 """One pass examines up to the product of these of the new copies."""
 WALK_STEPS = 2
 """The steps of the walk over all copies in one pass. Deletions wait for them, and for the pause that follows."""
 STRIDE = 37
 """The first id byte at which a pass starts advances by this much with each pass."""
-ASK_LIMIT_S, POLL_S = 10.0, 0.25
+ASK_LIMIT_S = 10.0
+POLL_S = 0.25
 SLICE = 256
 """The number of chunks that are condemned or dropped before yielding to other tasks."""
 _CONTENT_FIELDS = {
@@ -175,10 +177,18 @@ class Sweeper:
         pause_s: float = PAUSE_S,
     ) -> None:
         self.has_fork: Callable[[], bool] = lambda: False
-        self._me, self._state, self._epoch, self._links = me, state, epoch, links
-        self.settle_s, self.pause_s = settle_s, pause_s
-        self._local_chunks, self._storage, self._in_use, self._read_index = local_chunks, storage, in_use, read_index
-        self._surplus, self._counts = surplus, counts
+        self._me = me
+        self._state = state
+        self._epoch = epoch
+        self._links = links
+        self.settle_s = settle_s
+        self.pause_s = pause_s
+        self._local_chunks = local_chunks
+        self._storage = storage
+        self._in_use = in_use
+        self._read_index = read_index
+        self._surplus = surplus
+        self._counts = counts
         self._has_more = False
         """Whether the last pass left work in the queue, or copies to examine."""
         self._obstacle = ""
@@ -208,7 +218,8 @@ class Sweeper:
 
     async def run(self) -> None:
         """Runs passes after each change that may have freed content, until cancelled."""
-        held, pause_s = 0, LOOK_EVERY_S
+        held = 0
+        pause_s = LOOK_EVERY_S
         while True:
             # No log entry signals that an owner has received its copy of a stray, or that a spared chunk has stopped
             # being used. Both are therefore checked again, at growing intervals.
@@ -218,12 +229,14 @@ class Sweeper:
             is_retry = is_waiting and not self._changed.is_set()
             pause_s = min(2 * pause_s, LONGEST_PAUSE_S) if is_retry else LOOK_EVERY_S
             self._changed = trio.Event()
-            quiet, has_surplus = 0, True
+            quiet = 0
+            has_surplus = True
             while self._may_delete() and quiet < QUIET_PASSES:
                 if not has_surplus and self._would_only_count_checkpoints():
                     break
                 self._has_checkpoints = False
-                began, self._waited_s = trio.current_time(), 0.0
+                began = trio.current_time()
+                self._waited_s = 0.0
                 try:
                     with suppress(CountsUnavailable):
                         await self._counts.catch_up()
@@ -313,7 +326,8 @@ class Sweeper:
                 await in_thread(file.finish, taken, spared)
             has_more |= len(taken.unreferenced) + len(taken.referenced) - len(spared) >= SLICE
             has_more |= len(spared) >= MAX_TAKEN
-        self._has_more, self._has_spared = has_more, bool(self._counts.queue.length)
+        self._has_more = has_more
+        self._has_spared = bool(self._counts.queue.length)
         return dropped
 
     async def _look_at_all(self, names: Names) -> int:
@@ -411,7 +425,8 @@ class Sweeper:
 
     def _mark_changes(self, marks: Marks) -> list[bytes]:
         """Like `_mark_contents`, but in short transactions."""
-        index_ids, throttle = Counter[bytes](), CpuThrottle()
+        index_ids = Counter[bytes]()
+        throttle = CpuThrottle()
         with closing(open_reader(self._state.machine.path)) as reader:
             for page in all_changes(reader):
                 marks.add(bytes.fromhex("".join([ids for *_, ids in page])))
@@ -424,7 +439,8 @@ class Sweeper:
     def _mark_contents(self, marks: Marks) -> list[bytes]:
         """Marks the chunks that manifests list directly, and returns the index chunks. Runs in a thread."""
         index_ids: dict[bytes, None] = {}
-        reader, throttle = open_reader(self._state.machine.path), CpuThrottle()
+        reader = open_reader(self._state.machine.path)
+        throttle = CpuThrottle()
         try:
             for page in all_contents(reader):
                 marks.add(b"".join([content.ids for _, content in page]))
@@ -512,7 +528,9 @@ class Sweeper:
 
     async def _drop(self, condemned: dict[bytes, list[Location]], names: Names) -> int:
         """Drops the copies that are still condemned and unreferenced from the index, and returns their number."""
-        ids, chunks, size = list(condemned), 0, 0
+        ids = list(condemned)
+        chunks = 0
+        size = 0
         try:
             for start in range(0, len(ids), SLICE):
                 while names.index_ids:
@@ -523,12 +541,14 @@ class Sweeper:
                     if chunk_id in self._local_chunks.condemned and key_of(chunk_id) not in names.keys:
                         for place in condemned[chunk_id]:
                             self._storage.drop(chunk_id, place)
-                            chunks, size = chunks + 1, size + place.length
+                            chunks = chunks + 1
+                            size = size + place.length
                 self._local_chunks.dropped += chunks
                 await trio.lowlevel.checkpoint()
         finally:
             if chunks:
-                self.dropped_chunks, self.dropped_bytes = self.dropped_chunks + chunks, self.dropped_bytes + size
+                self.dropped_chunks = self.dropped_chunks + chunks
+                self.dropped_bytes = self.dropped_bytes + size
                 log.info(
                     "garbage collection: %d chunks (%d MiB) that nobody needs any more were deleted from this node",
                     chunks,

@@ -32,17 +32,25 @@ from raftmft.core.manifest import IN_PIECES, Manifest
 from raftmft.core.sqlite_errors import InvalidContent, read_failure
 from raftmft.node.host.clock import now_ms
 
-APPLICATION_ID, FORMAT_VERSION = 0x724D4643, 1  # "rMFC"
+APPLICATION_ID = 0x724D4643  # "rMFC"
+FORMAT_VERSION = 1
 STEP_KEYS = 1 << 14
 """A transaction ends once it has staged this many changes."""
-STEP_PAGES, STEP_INDEXES, STAGED_AT_ONCE = 32, 256, 256
-FOLD_ROWS, MAX_PART_ROWS = 2048, 1 << 16
+STEP_PAGES = 32
+STEP_INDEXES = 256
+STAGED_AT_ONCE = 256
+FOLD_ROWS = 2048
+MAX_PART_ROWS = 1 << 16
 """A transaction folds whole parts until it has FOLD_ROWS changes, each of which may be on a page of its own."""
-CACHE_KIB, WAL_BYTES = 4096, 1 << 20
-PART, BUCKET = 56, 48
+CACHE_KIB = 4096
+WAL_BYTES = 1 << 20
+PART = 56
+BUCKET = 48
 """The number of low bits by which the keys in one part or bucket differ."""
-PARTS, FAN_OUT = range(-128, 128), 256
-_MASK, _MODULUS = (1 << 63) - 1, (1 << 24) - 3
+PARTS = range(-128, 128)
+FAN_OUT = 256
+_MASK = (1 << 63) - 1
+_MODULUS = (1 << 24) - 3
 FOUR_VALUES = ", ".join(f"json_extract(value, '$[{at}]')" for at in range(4))
 WEIGHT = f"((key & {_MASK}) % {_MODULUS} + 1)"
 
@@ -54,7 +62,8 @@ def keys_in(ids: bytes) -> list[int]:
 
 def _without_replaced_checkpoints(changes: Sequence[Change]) -> list[Change]:
     """Omits the checkpoints in pieces that are both added and removed. Each repeats most ids of the previous one."""
-    kept, added = dict(enumerate(changes)), dict[tuple[int, int, str], int]()
+    kept = dict(enumerate(changes))
+    added = dict[tuple[int, int, str], int]()
     for number, (delta, owner, _, _, size, depth, _, ids) in enumerate(changes):
         if depth == IN_PIECES and delta > 0:
             added[owner, size, ids] = number
@@ -152,7 +161,9 @@ class Tally:
 
     def follow(self, state_path: str, until: int) -> None:
         """Stages the next changes of the state, up to log row `until`. Also raises LogGap and RaftmftError."""
-        changes, cursor, keys = list[Change](), self.progress.cursor, 0
+        changes = list[Change]()
+        cursor = self.progress.cursor
+        keys = 0
         try:
             with closing(open_reader(state_path)) as reader:
                 reader.execute("BEGIN")
@@ -165,7 +176,8 @@ class Tally:
         except sqlite3.Error as error:
             raise read_failure(error, "the state") from None
         with self._transaction():
-            self.progress.cursor, self.is_settled = cursor, False
+            self.progress.cursor = cursor
+            self.is_settled = False
             for start in range(0, len(changes), STAGED_AT_ONCE):
                 self._stage_changes(changes[start : start + STAGED_AT_ONCE])
 
@@ -186,7 +198,8 @@ class Tally:
 
         The file keeps each content while it is referenced, because all members may delete the chunk after that.
         """
-        db, limit = self._db, self.progress.staged + STEP_KEYS
+        db = self._db
+        limit = self.progress.staged + STEP_KEYS
         with self._transaction():
             for index_id, owner, delta, position, _ in rows:
                 count, content = db.execute(

@@ -51,8 +51,12 @@ class UnreferencedCounter:
     def __init__(
         self, me: str, links: PeerLinks, machine: Machine, storage: SegmentStore, read_index: ReadIndex, seed: Path
     ) -> None:
-        self._me, self._links, self._machine, self._storage = me, links, machine, storage
-        self._read_index, self._seed = read_index, seed
+        self._me = me
+        self._links = links
+        self._machine = machine
+        self._storage = storage
+        self._read_index = read_index
+        self._seed = seed
         self._turn = trio.Lock()
         links.handle(OPERATION, self._answer)
 
@@ -87,7 +91,8 @@ class UnreferencedCounter:
         raise RaftmftError(f"counting the chunks took more than {COUNT_LIMIT_S:g} s")
 
     async def _count_here(self, only_former: bool) -> Unreferenced:
-        found, former = Unreferenced(), await trio.to_thread.run_sync(self._former_segments)
+        found = Unreferenced()
+        former = await trio.to_thread.run_sync(self._former_segments)
         if not len(self._storage) or (only_former and not former):
             return found
         expected = max(len(self._storage), self._machine.namespace.all_chunk_totals()[0])

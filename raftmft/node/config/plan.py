@@ -127,7 +127,8 @@ class Plan:
 
     def declare(self, section: str, kind: str, listed: Iterable[str], present: Collection[str]) -> list[str]:
         """Records which items of a kind exist afterwards. Returns the sorted names of those that are pruned."""
-        self.names[kind], self.kept[kind] = set(listed), () if self.prunes(section) else present
+        self.names[kind] = set(listed)
+        self.kept[kind] = () if self.prunes(section) else present
         return sorted(set(present) - self.names[kind]) if self.prunes(section) else []
 
     def affected(self, stored: Mapping[str, T], names: Iterable[str]) -> dict[str, T]:

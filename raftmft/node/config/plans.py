@@ -78,7 +78,8 @@ async def run_plan(
     if len(lines) == 1 and changes and not dry_run:
         return list((await arrange(epoch, changes, actor))["sessions"])
     names = await trio.to_thread.run_sync(excerpt.named_by, steps) if level >= RELEASE_0_4 else None
-    count, (*parts, rest) = len(lines), await trio.to_thread.run_sync(_parts, lines)
+    count = len(lines)
+    *parts, rest = await trio.to_thread.run_sync(_parts, lines)
     for items in (changes, steps):  # the rehearsal needs their memory
         async for _ in walk.over(range(len(items))):
             items.pop()
@@ -116,7 +117,8 @@ async def run_plan(
 
 def _parts(lines: list[bytes]) -> list[bytes]:
     """Joins the lines and divides them into parts. It empties the list as it goes, so the plan is in memory once."""
-    parts, rest = [], bytearray()
+    parts = []
+    rest = bytearray()
     lines.reverse()
     while lines:
         rest += lines.pop()
@@ -181,7 +183,8 @@ async def _start(epoch: Epoch, staging: Sequence[Stage], start: Start) -> None:
 
 async def _finish(epoch: Epoch, plan: str) -> list[int]:
     """Proposes steps until none is left. Raises Rejected if the plan stopped, and otherwise only OutcomeUnknown."""
-    failures, sessions = 0, []
+    failures = 0
+    sessions = []
     while failures < MAX_STEP_ATTEMPTS:
         try:
             outcome = await epoch.execute(PlanStep(plan))
@@ -203,7 +206,9 @@ class PlanFinisher:
     """Finishes a plan whose node has died or whose caller has left. Runs on every member; acts on the leader."""
 
     def __init__(self, state: ReplicatedState, epoch: Epoch, leads: Callable[[], bool]) -> None:
-        self._state, self._epoch, self._leads = state, epoch, leads
+        self._state = state
+        self._epoch = epoch
+        self._leads = leads
         self._progress = trio.Event()
         state.subscribe(lambda *_: self._progress.set(), (PlanStart, PlanStartStaged, PlanStep))
         state.on_installed(lambda: self._progress.set())
@@ -211,7 +216,8 @@ class PlanFinisher:
     async def run(self) -> None:
         """Until cancelled."""
         while True:
-            self._progress, plan = trio.Event(), self._state.machine.plans.in_progress()
+            self._progress = trio.Event()
+            plan = self._state.machine.plans.in_progress()
             with trio.move_on_after(float("inf") if plan is None else ABANDONED_AFTER_S):
                 await self._progress.wait()
                 continue

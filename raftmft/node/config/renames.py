@@ -15,7 +15,8 @@ def check_no_rename_undone(plan: Plan, stored: object, wanted: object) -> None:
     """
     if not stored or stored == wanted:
         return
-    before, after = set(_words(stored)), set(_words(wanted))
+    before = set(_words(stored))
+    after = set(_words(wanted))
     for old in sorted(after - before):
         for new in plan.stored.view.account_names.holders(old)[1:]:
             if new in before - after and not {old, new} <= plan.section("users").keys():

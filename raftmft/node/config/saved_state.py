@@ -41,7 +41,8 @@ class SavedState:
     """A state that no node is using. The caller closes `db`."""
 
     def __init__(self, db: sqlite3.Connection) -> None:
-        self._db, self.state = db, State(db)
+        self._db = db
+        self.state = State(db)
         self.settings = Settings(self.state)
         self.catalog = Catalog(self.state, self.settings)
         self.options = Options(self.state, self.settings, AuditWriter(self.state))

@@ -55,7 +55,8 @@ def check_level(spec: Fields, level: int) -> None:
 
 def contradictions(spec: Fields, folders: Sequence[str]) -> Iterator[tuple[str, str]]:
     """Yields a message and a field for each condition that cannot work. `folders` are the locations of --folder."""
-    path, exclude = spec.get(PATH, ""), spec.get(EXCLUDE, ())
+    path = spec.get(PATH, "")
+    exclude = spec.get(EXCLUDE, ())
     is_absolute = path.startswith("/")
     if is_absolute and folders and not any(f"{path}/".startswith(f"{folder}/") for folder in folders):
         remedy = (
@@ -89,7 +90,8 @@ def mistaken_exclusions(directory: str, names: str, exclude: Sequence[str]) -> I
 
 def warnings(path: str, folders: Sequence[str], users: Sequence[str], namespace: Namespace) -> Iterator[str]:
     """Yields lines about a path that is valid, but at which no upload can currently arrive."""
-    catalog, (kind, first) = namespace.profiles.catalog, owner_of(path)
+    catalog = namespace.profiles.catalog
+    kind, first = owner_of(path)
 
     def exists(location: str) -> bool:
         where = namespace.sent_names.locate(location)

@@ -31,7 +31,8 @@ class OnDemand(Mapping[str, T]):
     """Items by name. A lookup reads only one of them, unless an iteration has already read them all."""
 
     def __init__(self, read_one: Callable[[str], T | None], read_all: Callable[[], dict[str, T]]) -> None:
-        self._read_one, self._read_all = read_one, read_all
+        self._read_one = read_one
+        self._read_all = read_all
 
     @cached_property
     def _all(self) -> dict[str, T]:
@@ -60,7 +61,9 @@ class Stored:
     """
 
     def __init__(self, view: StateView) -> None:
-        self.view, self.catalog, self.level = view, view.catalog, view.level
+        self.view = view
+        self.catalog = view.catalog
+        self.level = view.level
         self.state = State(view.db)
         self._audit = AuditWriter(self.state)
         self.settings = Settings(self.state)

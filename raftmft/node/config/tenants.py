@@ -153,7 +153,8 @@ def _model(kind: str) -> type[Resource]:
         name: (_TYPES[name], Field(default, description=TERMS[name].help)) for name, default in DEFAULTS[kind].items()
     }
     model = create_model(kind.title(), __base__=_Tenant, **fields)
-    model.kind, model.unknown = kind, f"a {kind} has no"
+    model.kind = kind
+    model.unknown = f"a {kind} has no"
     return model
 
 

@@ -13,7 +13,8 @@ class UserPlaces:
     """A user's groups, home and mounted directories. A location is /USER/path or /:FOLDER/path."""
 
     def __init__(self, view: StateView, user: str) -> None:
-        self.user, self.groups = user, view.catalog.groups_of(user)
+        self.user = user
+        self.groups = view.catalog.groups_of(user)
         self.folders: set[str] = set()
         self.locations = {f"/{user}"}
         for rule in view.fs.namespace.profiles.of(user).view.rules.values():

@@ -18,7 +18,8 @@ from raftmft.text.encodings import text_of_bytes
 
 MAX_FILE_BYTES = 24 << 20
 MAX_DEPTH = 32
-MAX_GROWTH, LEAST_LIMIT_BYTES = 1000, 1 << 20
+MAX_GROWTH = 1000
+LEAST_LIMIT_BYTES = 1 << 20
 """Aliases may multiply the size of a file by MAX_GROWTH, and may always bring it to LEAST_LIMIT_BYTES."""
 _SYNTAX_HINT = "; indent with spaces, and put quotes around text that begins with * or !"
 _TOO_DEEP = f"this is nested more than {MAX_DEPTH} levels deep, counting what its aliases stand for"
@@ -110,7 +111,8 @@ def _measure(text: str) -> None:
     """Raises MarkedYAMLError for a file that is too large or deep with its aliases written out, or has a wrong key."""
     limit = min(MAX_FILE_BYTES, max(LEAST_LIMIT_BYTES, MAX_GROWTH * len(text)))
     anchors: dict[str, _Value] = {}
-    parents, total = [_Value()], 0
+    parents = [_Value()]
+    total = 0
     for event in yaml.parse(text, _Loader):
         if isinstance(event, yaml.CollectionStartEvent):
             if len(parents) > MAX_DEPTH:

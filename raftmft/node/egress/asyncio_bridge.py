@@ -37,7 +37,8 @@ MAX_CONNECTIONS = 64
 MAX_RECEIVED_BYTES = 4 << 20
 MAX_END_S = 1.0
 MAX_FIRST_ANSWER_S = 3.0
-MAX_IDLE, MAX_USES = 32, 100
+MAX_IDLE = 32
+MAX_USES = 100
 LOOK_EVERY_S = 0.1
 _THREADS = trio.CapacityLimiter(MAX_THREADS)
 
@@ -88,9 +89,13 @@ class _Loop(asyncio.SelectorEventLoop):
     def __init__(self, machine: Machine, settings: Settings) -> None:
         super().__init__()
         self.limit: threading.Semaphore | None = None
-        self.machine, self.settings = machine, settings
-        self.received, self.refusal, self.last_error = 0, "", ""
-        self.session, self.uses = Session(), 0
+        self.machine = machine
+        self.settings = settings
+        self.received = 0
+        self.refusal = ""
+        self.last_error = ""
+        self.session = Session()
+        self.uses = 0
         self.sockets: list[_Socket] = []
         self.transports: list[asyncio.Transport] = []
         self.set_exception_handler(lambda *_: None)
@@ -150,7 +155,9 @@ class _Loop(asyncio.SelectorEventLoop):
         return bool(poll.poll(0))
 
     async def supervise(self, operation: Operation, is_over: threading.Event) -> None:
-        self.received, self.last_error, self.uses = 0, "", self.uses + 1
+        self.received = 0
+        self.last_error = ""
+        self.uses = self.uses + 1
         task = self.create_task(operation(self.session))
         while not (task.done() or self.refusal or is_over.is_set()):
             await asyncio.wait([task], timeout=LOOK_EVERY_S)
@@ -285,7 +292,8 @@ async def run(
             if not is_kept:
                 loop.end()
 
-    idle, key = idle_loops(), (library, login, tuple(machine.options.get(HOSTS_KEY)))
+    idle = idle_loops()
+    key = (library, login, tuple(machine.options.get(HOSTS_KEY)))
     limit = idle.limits.setdefault(account, threading.Semaphore(max_sessions)) if max_sessions else None
     is_over = threading.Event()
     try:

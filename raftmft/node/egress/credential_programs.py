@@ -42,11 +42,14 @@ class Program:
     def __init__(
         self, command: str, run: Callable[[Sequence[str]], Awaitable[running.Ran]], *, limit_s: float = MAX_RUN_S
     ) -> None:
-        self._words, self._run = credentials.words_of(command), run
+        self._words = credentials.words_of(command)
+        self._run = run
         self._limit_s = limit_s
         self._lock = trio.Lock()
         self._issued = Credentials("", "", until_s=0)
-        self._renew_s, self._ran_s, self._error = 0.0, 0.0, ""
+        self._renew_s = 0.0
+        self._ran_s = 0.0
+        self._error = ""
 
     async def get(self, refused: str = "") -> Credentials:
         """Returns valid credentials, and avoids those with the access key `refused`. Raises RaftmftError."""
@@ -66,7 +69,8 @@ class Program:
     async def _renew(self) -> None:
         self._renew_s = min(self._issued.until_s, time.time() + RETRY_S)  # remains if the job is cancelled
         try:
-            self._issued, self._error = await self._fetch(), ""
+            self._issued = await self._fetch()
+            self._error = ""
         except Failed as failure:
             self._error = str(failure)
         self._ran_s = time.time()

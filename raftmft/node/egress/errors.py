@@ -31,13 +31,18 @@ class Failed(Exception):
         is_local: bool = False,
     ) -> None:
         super().__init__(text)
-        self.final, self.retry_after_s, self.answer = final, retry_after_s, answer
-        self.unavailable, self.login_refused = unavailable or login_refused, login_refused
-        self.bad_input, self.is_local = bad_input, is_local
+        self.final = final
+        self.retry_after_s = retry_after_s
+        self.answer = answer
+        self.unavailable = unavailable or login_refused
+        self.login_refused = login_refused
+        self.bad_input = bad_input
+        self.is_local = is_local
 
     def caused_by(self, cause: Failed | None) -> Failed:
         """Adopts what another failure says about the destination, and returns this one."""
         if cause is not None:
-            self.unavailable, self.login_refused = cause.unavailable, cause.login_refused
+            self.unavailable = cause.unavailable
+            self.login_refused = cause.login_refused
             self.is_local = cause.is_local
         return self

@@ -132,7 +132,8 @@ async def request(
     `connected` is called before the request is sent.
     """
     parts = check_url(url)
-    host, port = parts.hostname or "", parts.port or _PORTS[parts.scheme]
+    host = parts.hostname or ""
+    port = parts.port or _PORTS[parts.scheme]
     has_tls = parts.scheme == "https"
     try:
         route = await (
@@ -202,7 +203,8 @@ async def request(
 async def _exchange(
     link: keep_alive.Link, head: h11.Request, body: bytes | AsyncIterable[bytes], most_bytes: int, *, keeps: bool
 ) -> Answer:
-    stream, connection = link.stream, h11.Connection(h11.CLIENT)
+    stream = link.stream
+    connection = h11.Connection(h11.CLIENT)
     with ExitStack() as closing:
         closing.enter_context(link.plain.socket)
         await stream.send_all(connection.send(head))
@@ -245,7 +247,10 @@ async def _connect(addresses: list[str], host: str, port: int, proxy: Proxy | No
 
 
 async def _answer(stream: trio.abc.Stream, connection: h11.Connection, most_bytes: int) -> Answer:
-    status, headers, body, received = 0, dict[str, str](), b"", 0
+    status = 0
+    headers = dict[str, str]()
+    body = b""
+    received = 0
     reason = ""
     while not status or len(body) < most_bytes:
         event = connection.next_event()
@@ -254,7 +259,8 @@ async def _answer(stream: trio.abc.Stream, connection: h11.Connection, most_byte
             received += len(data)
             connection.receive_data(data)
         elif isinstance(event, h11.Response):
-            status, headers = event.status_code, {k.decode(): v.decode("latin-1") for k, v in event.headers}
+            status = event.status_code
+            headers = {k.decode(): v.decode("latin-1") for k, v in event.headers}
             reason = event.reason.decode("latin-1")
         elif isinstance(event, h11.Data):
             body += event.data

@@ -31,7 +31,8 @@ async def in_time(*hosts: str, is_essential: bool = False) -> list[str]:
 
 async def _result(future: Future[T]) -> T:
     if not future.done():
-        done, token = trio.Event(), trio.lowlevel.current_trio_token()
+        done = trio.Event()
+        token = trio.lowlevel.current_trio_token()
 
         def wake(_: object) -> None:
             with suppress(trio.RunFinishedError):

@@ -100,7 +100,8 @@ async def open_tunnel(
     stream: trio.SocketStream, proxy: Proxy, host: str, port: int, *, limit_s: float = MAX_HANDSHAKE_S
 ) -> None:
     """Does in the event loop what `dialer.reach` does after it has reached a proxy. Raises ProxyError."""
-    handshake, target = proxy.handshake(host, port), address_text(host, port)
+    handshake = proxy.handshake(host, port)
+    target = address_text(host, port)
     with trio.move_on_after(limit_s):
         request, size = next(handshake)
         while True:

@@ -181,7 +181,8 @@ async def _start_supervisor(program: str) -> AsyncIterator[trio.SocketStream]:
 
 async def _send_request(supervisor: trio.SocketStream, request: dict[str, Any], kept: ExitStack) -> list[FdStream]:
     """Sends the request and three pipes to the supervisor. Returns this process's ends of stdin, stdout and stderr."""
-    ours, theirs = [], []
+    ours = []
+    theirs = []
     with ExitStack() as given:
         for our_end in (1, 0, 0):
             ends = os.pipe()
@@ -201,7 +202,9 @@ async def _communicate(
     supervisor: trio.SocketStream, request: dict[str, Any], stdin: AsyncIterable[bytes] | None, sink: Sink | None
 ) -> Ran:
     program = request["args"][0]
-    output, errors, end = bytearray(), bytearray(), bytearray()
+    output = bytearray()
+    errors = bytearray()
+    end = bytearray()
 
     async def feed(pipe: FdStream) -> None:
         if stdin is not None:

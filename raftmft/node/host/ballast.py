@@ -21,7 +21,8 @@ class Ballast:
     """The ballast in a directory. Any thread may use it. After an error, the ballast is missing until the next call."""
 
     def __init__(self, folder: Path) -> None:
-        self._folder, self._path = folder, folder / NAME
+        self._folder = folder
+        self._path = folder / NAME
 
     def is_due(self, free: int, floor: int) -> bool:
         """Returns whether `adjust` has work to do, given the disk's free space and floor in bytes."""

@@ -30,7 +30,8 @@ class CpuLimits:
     """Samples the limits. `proc` is the mount point of procfs."""
 
     def __init__(self, proc: str = "/proc", busy_s: Callable[[], float | None] = host_busy_s) -> None:
-        self._proc, self._busy_s = proc, busy_s
+        self._proc = proc
+        self._busy_s = busy_s
         self._boot_id = _read(f"{proc}/sys/kernel/random/boot_id") or os.urandom(16).hex()
         self._membership = ""
         self._groups: list[tuple[str, str | None]] = []
@@ -39,8 +40,10 @@ class CpuLimits:
 
     def sample(self, now: float) -> tuple[Usage, Usage]:
         """Returns the usage of the cores, and that of the tightest quota, since the last call."""
-        before, self._counters = self._counters, dict(self._read_counters())
-        elapsed_s, self._sampled_at = now - self._sampled_at, now
+        before = self._counters
+        self._counters = dict(self._read_counters())
+        elapsed_s = now - self._sampled_at
+        self._sampled_at = now
 
         def tightest(kind: str) -> Usage:
             return max(
@@ -61,7 +64,8 @@ class CpuLimits:
             if (busy_s := self._busy_s()) is not None:
                 yield f"cores {sorted(os.sched_getaffinity(0))}", (busy_s,)
         if (membership := _read(f"{self._proc}/self/cgroup")) != self._membership:
-            self._membership, self._groups = membership, []
+            self._membership = membership
+            self._groups = []
             with suppress(*_UNREADABLE):
                 self._groups = _groups(membership, _read(f"{self._proc}/self/mountinfo"))
         for directory, accounting in self._groups:

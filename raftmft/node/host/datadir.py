@@ -32,8 +32,10 @@ from raftmft.node.host import jsonfile
 from raftmft.node.host.owner import as_owner, user_text
 from raftmft.store.files import LABEL, fsync_directory
 
-SEED, SEED_FORMAT = "seed", 2
-CLEAN_MAGIC, CLEAN_FORMAT = b"raftmft clean ", 1
+SEED = "seed"
+SEED_FORMAT = 2
+CLEAN_MAGIC = b"raftmft clean "
+CLEAN_FORMAT = 1
 CLEAN_DIGITS = 49
 """Pads the marker's first line to 64 bytes. The first release reads only that much, and so ignores the second line."""
 _CLEAN_LINE = b"%s%0*d\n" % (CLEAN_MAGIC, CLEAN_DIGITS, CLEAN_FORMAT)
@@ -282,7 +284,10 @@ class DataDir:
         top = next((path for path in reversed([self.path, *self.path.parents]) if not path.exists()), None)
         if top is None:
             self._check_empty()
-        mode, locked, ours, whole = 0o700, -1, False, False
+        mode = 0o700
+        locked = -1
+        ours = False
+        whole = False
         try:
             try:
                 self.path.mkdir(mode=0o700, parents=True, exist_ok=True)

@@ -49,10 +49,12 @@ class DiskProbe:
         self._due.set()
 
     def _serve(self) -> None:
-        file, has_failed = None, False
+        file = None
+        has_failed = False
         with ExitStack() as stack:
             while not self._is_closed and self._due.wait() and not self._is_closed:
-                block, began_s = os.urandom(BLOCK_BYTES), time.monotonic()  # a file system may skip unchanged data
+                block = os.urandom(BLOCK_BYTES)  # a file system may skip unchanged data
+                began_s = time.monotonic()
                 self._began_s = min(self._began_s, began_s)
                 try:
                     file = file or stack.enter_context(tempfile.TemporaryFile(dir=self._directory, buffering=0))

@@ -15,7 +15,8 @@ from raftmft.errors import ConfigError
 from raftmft.node.host import jsonfile
 from raftmft.node.host.datadir import DataDir
 
-KIND, FORMAT = "key export receipt", 1
+KIND = "key export receipt"
+FORMAT = 1
 PATTERN = "key-export.*.json"
 
 

@@ -15,9 +15,11 @@ from contextlib import suppress
 from ipaddress import IPv4Address, IPv6Address, ip_address, ip_network
 from pathlib import Path
 
-ANY_IPV4, ANY_IPV6 = "0.0.0.0", "::"
+ANY_IPV4 = "0.0.0.0"
+ANY_IPV6 = "::"
 """A socket on ANY_IPV6 accepts IPv4 too (cluster/listener.py)."""
-LOOPBACK_IPV4, LOOPBACK_IPV6 = "127.0.0.1", "::1"
+LOOPBACK_IPV4 = "127.0.0.1"
+LOOPBACK_IPV6 = "::1"
 _NET = Path("/proc/thread-self/net")
 _TRANSLATED = ip_network("192.0.0.0/29")
 """A host without IPv4 gets one of these for outgoing connections through 464XLAT (RFC 7335)."""

@@ -13,9 +13,13 @@ from collections.abc import Sequence
 import trio
 
 Program = Sequence[tuple[int, int, int, int]]
-_ATTACH, _DETACH = 26, 27
-_LOAD_BYTE, _IF_ANY_BIT, _KEEP_BYTES = 0x30, 0x45, 0x06
-_TCP_FLAGS_AT, _SYN = 13, 0x02
+_ATTACH = 26
+_DETACH = 27
+_LOAD_BYTE = 0x30
+_IF_ANY_BIT = 0x45
+_KEEP_BYTES = 0x06
+_TCP_FLAGS_AT = 13
+_SYN = 0x02
 
 NEW_CONNECTIONS: Program = (
     (_LOAD_BYTE, 0, 0, _TCP_FLAGS_AT),

@@ -38,7 +38,8 @@ class FullDiskWait:
     """Blocks threads while the disk is full, until `give_up` is called or `is_over()` returns True."""
 
     def __init__(self, folder: Path, is_over: Callable[[], bool] = lambda: False) -> None:
-        self._folder, self._is_over = folder, is_over
+        self._folder = folder
+        self._is_over = is_over
         self._over = threading.Event()
         self._ample_until = 0.0
 

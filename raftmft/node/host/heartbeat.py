@@ -38,7 +38,8 @@ class Heartbeat:
         self._is_from_event_loop = self._has_failed = False
         self._systemd_limit_s = self._own_limit_s = self._period_s = 0.0
         self._watchdog: subprocess.Popen[bytes] | None = None
-        self._stopped, self._sending = threading.Event(), threading.Lock()
+        self._stopped = threading.Event()
+        self._sending = threading.Lock()
 
     def start(self, *, in_container: bool) -> None:
         """Starts the heartbeat if there is a time limit. Raises ConfigError if LIMIT_VARIABLE is not valid."""
@@ -66,7 +67,8 @@ class Heartbeat:
     @contextmanager
     def from_event_loop(self, is_required: bool) -> Iterator[None]:
         """Sets whether only `run` sends the heartbeat within the block. With False, the block may take any time."""
-        before, self._is_from_event_loop = self._is_from_event_loop, is_required
+        before = self._is_from_event_loop
+        self._is_from_event_loop = is_required
         self._send()
         try:
             yield

@@ -26,7 +26,8 @@ from raftmft.wire.history import ID_BYTES, decode_position, decode_run
 
 log = logging.getLogger(__name__)
 
-MAGIC, VERSION = b"RMFTHIST", 1
+MAGIC = b"RMFTHIST"
+VERSION = 1
 _HEAD = struct.Struct(">8sII")
 
 
@@ -34,7 +35,8 @@ class HistoryFile:
     """Reads and writes the record of the member in `seed`. All methods block, and may raise OSError."""
 
     def __init__(self, data_dir: DataDir, seed: Seed) -> None:
-        self._path, self._identity = data_dir.history, [seed.cluster_id, seed.me]
+        self._path = data_dir.history
+        self._identity = [seed.cluster_id, seed.me]
 
     def open(self) -> Record:
         """Returns the record. Raises MemberCloned or PromisesLost if this member must not run again."""

@@ -12,7 +12,8 @@ from collections.abc import Sequence
 from pathlib import Path, PurePosixPath
 from typing import NamedTuple
 
-MOUNTINFO, FSTAB = Path("/proc/self/mountinfo"), Path("/etc/fstab")
+MOUNTINFO = Path("/proc/self/mountinfo")
+FSTAB = Path("/etc/fstab")
 IN_MEMORY = frozenset({"tmpfs", "ramfs", "devtmpfs"})
 LAYERED = frozenset({"overlay", "aufs", "fuse.fuse-overlayfs"})
 TEMPORARY_DIRECTORIES = ("/tmp", "/var/tmp", "/run", "/var/cache")
@@ -110,7 +111,9 @@ def _mount_of(path: PurePosixPath, mounts: Sequence[Mount]) -> Mount:
 
 
 def _resolved(path: PurePosixPath, mounts: Sequence[Mount]) -> PurePosixPath:
-    done, waiting, links = _ROOT, list(path.parts[1:]), 0
+    done = _ROOT
+    waiting = list(path.parts[1:])
+    links = 0
     while waiting:
         name = waiting.pop(0)
         done = done.parent if name == ".." else done / name
@@ -120,7 +123,9 @@ def _resolved(path: PurePosixPath, mounts: Sequence[Mount]) -> PurePosixPath:
                 target = done.parent / os.readlink(done)
             except (OSError, ValueError):
                 continue
-            done, waiting, links = _ROOT, [*target.parts[1:], *waiting], links + 1
+            done = _ROOT
+            waiting = [*target.parts[1:], *waiting]
+            links = links + 1
     return done
 
 

@@ -31,7 +31,8 @@ def as_owner(path: Path) -> Iterator[None]:
     if os.geteuid() != 0 or info is None or info.st_uid == 0:
         yield
         return
-    group, groups = os.getegid(), os.getgroups()
+    group = os.getegid()
+    groups = os.getgroups()
     try:
         try:
             os.setgroups([info.st_gid])

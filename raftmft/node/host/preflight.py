@@ -16,7 +16,9 @@ from raftmft.node.host.sockets import MAX_SOCKET_PATH_BYTES
 from raftmft.text.addresses import address_text
 
 LEAST_FILES = 256
-_PR_CAP_AMBIENT, _PR_CAP_AMBIENT_RAISE, _PR_CAP_AMBIENT_CLEAR_ALL = 47, 2, 4
+_PR_CAP_AMBIENT = 47
+_PR_CAP_AMBIENT_RAISE = 2
+_PR_CAP_AMBIENT_CLEAR_ALL = 4
 _CAP_NET_BIND_SERVICE = 10
 
 

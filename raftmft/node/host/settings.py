@@ -401,7 +401,8 @@ def _model() -> type[Resource]:
     from raftmft.node.config.common.model import model_of
 
     model = model_of(Settings)
-    model.unknown, model.between = "unknown key", ".."
+    model.unknown = "unknown key"
+    model.between = ".."
     return model
 
 

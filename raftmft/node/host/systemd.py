@@ -71,7 +71,8 @@ def take_watchdog_limit_s() -> float:
 
     Removes the variables that say so, because they do not apply to child processes.
     """
-    limit_us, pid = os.environ.pop("WATCHDOG_USEC", ""), os.environ.pop("WATCHDOG_PID", str(os.getpid()))
+    limit_us = os.environ.pop("WATCHDOG_USEC", "")
+    pid = os.environ.pop("WATCHDOG_PID", str(os.getpid()))
     is_watched = bool(os.environ.get("NOTIFY_SOCKET")) and pid == str(os.getpid()) and limit_us.isdecimal()
     return int(limit_us) / 1e6 if is_watched else 0.0
 

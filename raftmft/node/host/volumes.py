@@ -33,7 +33,8 @@ from raftmft.wire.frames import FrameError, unpack
 
 log = logging.getLogger(__name__)
 
-MAGIC, VERSION = b"RMFTDISK", 1
+MAGIC = b"RMFTDISK"
+VERSION = 1
 LOOK_EVERY_S = 0.25
 OTHER_DIRECTORIES = ("keys", "raft", "state", "opens")
 _HEAD = struct.Struct(">8sII")

@@ -63,9 +63,11 @@ def facts_of(der: bytes) -> Facts:
 
 def described(profile: Profile, now_ms: int) -> list[dict[str, Any]]:
     """Returns a profile's certificates in the shape CERTIFICATE."""
-    active, result = active_of(profile.certificates, now_ms), []
+    active = active_of(profile.certificates, now_ms)
+    result = []
     for one in profile.certificates:
-        facts, is_scheduled = facts_of(one.der), one is not active and (one.active_ms or 0) > now_ms
+        facts = facts_of(one.der)
+        is_scheduled = one is not active and (one.active_ms or 0) > now_ms
         active_from = iso(one.active_ms or 0) if is_scheduled else None
         state = "active" if one is active else "scheduled" if is_scheduled else "accepted"
         result.append(

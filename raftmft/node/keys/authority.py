@@ -26,7 +26,9 @@ class Authority:
     def __init__(
         self, state: ReplicatedState, file: Path, unsealed: Callable[[], bytes], clock_ms: Callable[[], int]
     ) -> None:
-        self._state, self._unsealed, self._clock_ms = state, unsealed, clock_ms
+        self._state = state
+        self._unsealed = unsealed
+        self._clock_ms = clock_ms
         self._first = AuthorityRow(certificate_pem(x509.load_pem_x509_certificate(file.read_bytes())).decode())
 
     def rows(self) -> list[AuthorityRow]:
@@ -35,7 +37,8 @@ class Authority:
 
     def bundle(self) -> list[AuthorityRow]:
         """Returns the CAs that clients should trust, newest first. The last issues the certificates that they see."""
-        found, from_ms = list[AuthorityRow](), self._clock_ms()
+        found = list[AuthorityRow]()
+        from_ms = self._clock_ms()
         for row in reversed(self.rows()):
             if row.until_ms > from_ms:
                 found.insert(0, row)
@@ -62,7 +65,8 @@ class Authority:
 
     def keys(self) -> list[bytes]:
         """Returns the private keys, in the order of `rows`."""
-        keys, rows = _KEY.findall(self._unsealed()), self.rows()
+        keys = _KEY.findall(self._unsealed())
+        rows = self.rows()
         current = x509.load_pem_x509_certificate(rows[0].certificate.encode())
         if len(keys) != len(rows) or load_key(keys[0]).public_key() != current.public_key():
             raise KeyMissing("this node has not caught up with a rotation of the cluster's CA yet; try again")

@@ -35,7 +35,8 @@ from raftmft.wakeups import beat
 
 log = logging.getLogger(__name__)
 
-OFFER, GET = "key.offer", "key.get"
+OFFER = "key.offer"
+GET = "key.get"
 LOOK_EVERY_S = 0.25
 ASK_TIMEOUT_S = 2.0
 COMPLAIN_EVERY_S = 10.0
@@ -60,8 +61,15 @@ class ClusterKeys:
         voters: Callable[[], Sequence[str]],
         execute: Execute,
     ) -> None:
-        self._ring, self._seed, self._state, self._links, self._users = ring, seed, state, links, users
-        self._retired, self._leads, self._voters, self._execute = retired, leads, voters, execute
+        self._ring = ring
+        self._seed = seed
+        self._state = state
+        self._links = links
+        self._users = users
+        self._retired = retired
+        self._leads = leads
+        self._voters = voters
+        self._execute = execute
         self._rotation: Rotation | None = None
         self._lacking: str | None = None
         self._quiet_since = 0.0
@@ -161,7 +169,8 @@ class ClusterKeys:
             return  # The state is from before a restore or recovery, whose entry in the log replaces the key.
         # It is normal to lack a key briefly after a change, and to lack the previous one while the log is replayed.
         if name != self._lacking or name in self._retired:
-            self._lacking, self._quiet_since = name, trio.current_time()
+            self._lacking = name
+            self._quiet_since = trio.current_time()
         elif trio.current_time() - self._quiet_since > COMPLAIN_EVERY_S:
             self._quiet_since = trio.current_time()
             log.warning(
@@ -186,7 +195,8 @@ class ClusterKeys:
         if not rotation.may_commit(voters) or not rotation.suits(settings.key, settings.owes_rotation):
             return
         old = self.present()
-        host_keys, host_keys_at = unseal(old, HOST_KEY, settings.sealed_host_key), settings.host_keys_at
+        host_keys = unseal(old, HOST_KEY, settings.sealed_host_key)
+        host_keys_at = settings.host_keys_at
         authority_key = unseal(old, AUTHORITY_KEY, settings.sealed_ca_key)
         log.warning("rotating the cluster key to %s", rotation.name)
         await self._execute(
@@ -215,7 +225,9 @@ class ClusterKeys:
 
     # --- requests from other members ----------------------------------------------------------------------------------
     async def _offered(self, member: str, args: dict[str, Any]) -> dict[str, Any]:
-        base, name, key = args["base"], args["name"], args["key"]
+        base = args["base"]
+        name = args["name"]
+        key = args["key"]
         if not (isinstance(base, str) and isinstance(name, str) and isinstance(key, bytes)):
             raise ValueError("a key offer must consist of two names and the key's bytes")
         if base != self._state.machine.settings.key:

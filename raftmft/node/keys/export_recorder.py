@@ -20,7 +20,8 @@ from raftmft.wakeups import beat
 
 log = logging.getLogger(__name__)
 
-LOOK_EVERY_S, RETRY_AFTER_S = 1.0, 5.0
+LOOK_EVERY_S = 1.0
+RETRY_AFTER_S = 5.0
 
 
 async def record_key_exports(me: str, data_dir: DataDir, settings: Settings, epoch: Epoch) -> None:

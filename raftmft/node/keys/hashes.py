@@ -34,8 +34,11 @@ CRYPT_DATA_BYTES = 1 << 18
 """The buffer for `struct crypt_data`: 32 KiB in libxcrypt, a little over 128 KiB in glibc's libcrypt."""
 
 _DIGITS = "./0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz"
-_DIGIT, _BASE64, _SALT = "[./0-9A-Za-z]", "[+/0-9A-Za-z]", r"(?:(?![$:;*!\\])[!-~])"
-_COUNT, _ROUNDS = "([1-9][0-9]{0,9})", r"(?:rounds=([1-9][0-9]{3,9})\$|(?!rounds=))"
+_DIGIT = "[./0-9A-Za-z]"
+_BASE64 = "[+/0-9A-Za-z]"
+_SALT = r"(?:(?![$:;*!\\])[!-~])"
+_COUNT = "([1-9][0-9]{0,9})"
+_ROUNDS = r"(?:rounds=([1-9][0-9]{3,9})\$|(?!rounds=))"
 _RESET_HINT = "give the user a new password"
 
 Check = Callable[[bytes], bool]
@@ -162,7 +165,8 @@ def _crypt_r() -> Callable[..., bytes | None] | None:
             function = ctypes.CDLL(library).crypt_r
         except (OSError, AttributeError):
             continue
-        function.argtypes, function.restype = (ctypes.c_char_p, ctypes.c_char_p, ctypes.c_void_p), ctypes.c_char_p
+        function.argtypes = (ctypes.c_char_p, ctypes.c_char_p, ctypes.c_void_p)
+        function.restype = ctypes.c_char_p
         return function
     return None
 

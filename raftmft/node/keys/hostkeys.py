@@ -55,7 +55,11 @@ class HostKeys:
     def __init__(
         self, state: ReplicatedState, epoch: Epoch, keys: ClusterKeys, driver: RaftDriver, clock_ms: Callable[[], int]
     ) -> None:
-        self._state, self._epoch, self._keys, self._driver, self._clock_ms = state, epoch, keys, driver, clock_ms
+        self._state = state
+        self._epoch = epoch
+        self._keys = keys
+        self._driver = driver
+        self._clock_ms = clock_ms
 
     def list(self) -> tuple[HostKey, ...]:
         """Returns all host keys in the locally applied state."""
@@ -88,7 +92,8 @@ class HostKeys:
         for attempt in range(ATTEMPTS):
             await self._epoch.barrier(timed=True)
             machine = self._state.machine
-            base, key = machine.settings.host_keys_at, machine.settings.key
+            base = machine.settings.host_keys_at
+            key = machine.settings.key
             private: Mapping[str, bytes] = {**self._keys.host_keys(), **{line: data for data, line in new}}
             unlisted = {*self._unlisted()}.intersection(lines)
             try:

@@ -71,9 +71,11 @@ def read_public_key(text: str) -> str:
 def _lines(text: str, start: int, end: int) -> list[str]:
     first = text.count("\n", 0, start) + 1
     lines = [line.strip() for line in text[start:end].split("\n")]
-    found, at = [], 0
+    found = []
+    at = 0
     while at < len(lines):
-        line, at = lines[at], at + 1
+        line = lines[at]
+        at = at + 1
         if not line or line.startswith("#"):
             continue
         if _IN_QUOTES.match(line):
@@ -94,7 +96,8 @@ def _lines(text: str, start: int, end: int) -> list[str]:
             )
         while not comment and "".join(lines[at : at + 1]) and len(blob) < MAX_LINE_CHARS and not _is_whole(kind, blob):
             more, comment = (*lines[at].split(None, 1), "")[:2]
-            blob, at = blob.rstrip("=") + more.strip(_QUOTES), at + 1
+            blob = blob.rstrip("=") + more.strip(_QUOTES)
+            at = at + 1
         found.append(" ".join(part for part in (options, kind, blob, comment) if part))
     return found
 
@@ -110,7 +113,8 @@ def _is_whole(kind: str, blob: str) -> bool:
 
 def _of_ssh2(body: str) -> str:
     """Parses RFC 4716: headers, which can be continued with a backslash, followed by base64."""
-    comment, data = "", []
+    comment = ""
+    data = []
     for line in re.sub(r"\\\s*\n\s*", "", body).split("\n"):
         name, colon, value = line.partition(":")
         if not colon:

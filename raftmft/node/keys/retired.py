@@ -20,15 +20,19 @@ from raftmft.wakeups import beat
 
 log = logging.getLogger(__name__)
 
-LOOK_EVERY_S, RETRY_S = 0.25, 30.0
+LOOK_EVERY_S = 0.25
+RETRY_S = 30.0
 
 
 class RetiredKeys:
     """The keys in the file `path`, which has the format of a key ring. `current()` names the state's key."""
 
     def __init__(self, path: Path, current: Callable[[], str], save_checkpoint: Callable[[], Awaitable[None]]) -> None:
-        self._path, self._current, self._save_checkpoint = path, current, save_checkpoint
-        self._ring, self._due = KeyRing(path, read_retired(path)), trio.Event()
+        self._path = path
+        self._current = current
+        self._save_checkpoint = save_checkpoint
+        self._ring = KeyRing(path, read_retired(path))
+        self._due = trio.Event()
         if path.exists():
             self._due.set()
 

@@ -68,7 +68,9 @@ class Vault:
     """Seals and opens secrets. `cluster_key` returns the current cluster key, or raises KeyMissing."""
 
     def __init__(self, state: ReplicatedState, epoch: Epoch, cluster_key: Callable[[], bytes]) -> None:
-        self._state, self._epoch, self._cluster_key = state, epoch, cluster_key
+        self._state = state
+        self._epoch = epoch
+        self._cluster_key = cluster_key
 
     async def seal(self, name: str, secret: bytes) -> bytes:
         """Encrypts a secret, which can be opened only under the same name. Raises RaftmftError or Rejected."""

@@ -41,7 +41,8 @@ class VerifiedPasswords:
     """
 
     def __init__(self, kept_s: Callable[[], float]) -> None:
-        self._kept_s, self._key = kept_s, secrets.token_bytes(32)
+        self._kept_s = kept_s
+        self._key = secrets.token_bytes(32)
         self._entries: OrderedDict[str, _Entry] = OrderedDict()
         self._verifying: dict[bytes, trio.Event] = {}
 

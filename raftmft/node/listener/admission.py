@@ -21,7 +21,8 @@ from raftmft.store import descriptors
 from raftmft.wire.fair_queue import MAX_WAITING, FairQueue
 
 DECIDE_EVERY_S = 0.05
-BANNED_SHARE, BANNED_ADDRESS_SHARE = 2, 5
+BANNED_SHARE = 2
+BANNED_ADDRESS_SHARE = 5
 """All banned addresses together, and each of them, may have these fractions of the `start` of `login.max_startups`."""
 BANNED_TURN_S = 0.5
 """A banned address keeps each place for at least this long, which limits the rate of its handshakes."""
@@ -39,12 +40,18 @@ class PortAdmission:
         on_drop: Callable[[str], None],
         fresh_s: float = FRESH_S,
     ) -> None:
-        self._workers, self._rules, self._half_open_of, self._on_drop = workers, rules, half_open_of, on_drop
-        self.fresh_s, self.rates, self.pending = fresh_s, AddressRates(), PendingLogins()
+        self._workers = workers
+        self._rules = rules
+        self._half_open_of = half_open_of
+        self._on_drop = on_drop
+        self.fresh_s = fresh_s
+        self.rates = AddressRates()
+        self.pending = PendingLogins()
         self.rate = Stage("rate", FairQueue(math.inf, 1, descriptors.share(MAX_WAITING)))
         self.handshake = Stage("handshake", FairQueue(0, max_waiting=descriptors.share(MAX_WAITING)))
         self.banned = Stage("penalty", FairQueue(0, max_waiting=descriptors.share(MAX_BANNED_WAITING)))
-        self._observed, self._has_waiters = Handshakes(fresh_s), trio.Event()
+        self._observed = Handshakes(fresh_s)
+        self._has_waiters = trio.Event()
 
     async def pace(self, connection: socket.socket, client: str, address: Address, rate: int) -> None:
         """Delays a connection that exceeds the rate of its address. Raises Overloaded."""
@@ -70,8 +77,10 @@ class PortAdmission:
     @asynccontextmanager
     async def _banned_place(self, connection: socket.socket, client: str) -> AsyncIterator[None]:
         """Banned addresses wait in a queue of their own. The block ends only after the handshake."""
-        start, queue = self._rules.startups().start, self.banned.queue
-        queue.places, queue.places_of_address = max(1, start // BANNED_SHARE), max(1, start // BANNED_ADDRESS_SHARE)
+        start = self._rules.startups().start
+        queue = self.banned.queue
+        queue.places = max(1, start // BANNED_SHARE)
+        queue.places_of_address = max(1, start // BANNED_ADDRESS_SHARE)
         async with self.banned.turn(client):
             _check_connected(connection, self.banned)
             async with nullcontext() if self._is_uncontended() else self._place(connection, client):
@@ -110,7 +119,8 @@ class PortAdmission:
                 self._has_waiters = trio.Event()
 
     def _decide(self, nursery: trio.Nursery) -> None:
-        limit_s, queue = self._rules.limit_s(), self.handshake.queue
+        limit_s = self._rules.limit_s()
+        queue = self.handshake.queue
         found = {
             client: (worker, number, deadline - limit_s)
             for worker in self._workers.live.values()

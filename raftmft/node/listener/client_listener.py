@@ -107,13 +107,19 @@ class ClientListener:
         closing_s: float = CLOSING_S,
         fresh_s: float = FRESH_S,
     ) -> None:
-        self._me, self._workers, self._rules, self._choose, self._relay = me, workers, rules, choose, relay
+        self._me = me
+        self._workers = workers
+        self._rules = rules
+        self._choose = choose
+        self._relay = relay
         self.admission = PortAdmission(
             workers, rules, self._half_open_of, partial(self._record_close, "dropped"), fresh_s
         )
         self._nursery: trio.Nursery | None = None
-        self.proxy_limit_s, self.patience_s = proxy_limit_s, patience_s
-        self.refusal_limit_s, self.closing_s = refusal_limit_s, closing_s
+        self.proxy_limit_s = proxy_limit_s
+        self.patience_s = patience_s
+        self.refusal_limit_s = refusal_limit_s
+        self.closing_s = closing_s
         self._can_serve = can_serve
         self._open = True
         self._listener: trio.socket.SocketType | None = None
@@ -127,7 +133,8 @@ class ClientListener:
         self._logs = {
             what: LimitedLog(log, logging.INFO if what == "banned" else logging.WARNING) for what in _CLOSE_MESSAGES
         }
-        self._unaccepted, self._untaken = LimitedLog(log), LimitedLog(log)
+        self._unaccepted = LimitedLog(log)
+        self._untaken = LimitedLog(log)
         self.accepted = 0
         self.counts: Counter[str] = Counter()
         """The number of closed connections by reason: "rate", or a key of _CLOSE_MESSAGES."""
@@ -224,7 +231,8 @@ class ClientListener:
                     return
                 client = format_address(given)
                 self._connections[scope] = parse_host(client)
-                left_s, scope.deadline = scope.deadline - trio.current_time(), float("inf")
+                left_s = scope.deadline - trio.current_time()
+                scope.deadline = float("inf")
                 if self._is_banned(client) or not await self._apply_rate_limit(connection, client):
                     return
                 scope.deadline = trio.current_time() + left_s
@@ -435,7 +443,8 @@ class ClientListener:
 
 def format_address(address: tuple[str, int]) -> str:
     """Returns HOST:PORT, with brackets around IPv6. An IPv4-mapped address becomes IPv4, as in bans and limits."""
-    host, port = str(parse_host(address[0]) or address[0]), address[1]
+    host = str(parse_host(address[0]) or address[0])
+    port = address[1]
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 

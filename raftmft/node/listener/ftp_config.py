@@ -20,7 +20,8 @@ from raftmft.wire.worker.ftp import FtpConfig
 
 def ftp_config(settings: Settings, machine: Machine, listen: str) -> FtpConfig:
     """Returns the current settings. `listen` is the IP address to which the FTP ports are bound."""
-    options, gateways = machine.options, machine.gateways.all()
+    options = machine.options
+    gateways = machine.gateways.all()
     lenient = [gateway.name for gateway in gateways if not requiring(gateway, gateways)]
     return FtpConfig(
         lenient_gateways=lenient if machine.settings.level >= RELEASE_0_5 else None,

@@ -45,7 +45,9 @@ class FtpListener(TlsListener):
         is_implicit: bool,
     ) -> None:
         super().__init__(me, workers, rules, routing.choose, self._relay_session, lambda: not routing.unavailable())
-        self._routing, self._relays, self._is_implicit = routing, relays, is_implicit
+        self._routing = routing
+        self._relays = relays
+        self._is_implicit = is_implicit
         self.origins = origins
         self._prefaces: dict[socket.socket, FtpPreface] = {}
         self._early_links: dict[bytes, socket.socket | None] = {}

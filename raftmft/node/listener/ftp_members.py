@@ -41,7 +41,10 @@ class FtpMembers:
     def __init__(
         self, me: str, settings: Settings, links: PeerLinks, view: ClusterView, unavailable: Callable[[], str]
     ) -> None:
-        self._me, self._settings, self._links, self._view = me, settings, links, view
+        self._me = me
+        self._settings = settings
+        self._links = links
+        self._view = view
         self._unavailable = unavailable
         links.handle(OPERATION, self._answer)
 

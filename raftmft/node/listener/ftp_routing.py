@@ -43,7 +43,8 @@ class FtpRouting:
     """Routes between members with the very same certificate, because many FTP clients pin its fingerprint."""
 
     def __init__(self, node: RoutingParts, certificate: Callable[[], Certificate | None]) -> None:
-        self._node, self._certificate = node, certificate
+        self._node = node
+        self._certificate = certificate
 
     @property
     def audience(self) -> int:
@@ -53,7 +54,8 @@ class FtpRouting:
 
     def unavailable(self) -> Unavailable | None:
         """Returns why this node does not serve new sessions now, or None. During a stop notice, it still does."""
-        node, mine = self._node, self._node.roster.mine()
+        node = self._node
+        mine = self._node.roster.mine()
         if mine is not None and mine.mode not in SERVING:
             return Unavailable(f"this node is {'a ' * (mine.mode == WITNESS)}{mine.mode}; connect to another one")
         if not node.view.has_quorum() or not node.epoch.is_valid:

@@ -84,7 +84,8 @@ class Handshakes:
         for client, since_s in self._since_s.items():
             if client not in self._completed and (client in checked or client not in admitted_s):
                 self._completed.add(client)
-                self._progress_s, self._batch = now_s, 1
+                self._progress_s = now_s
+                self._batch = 1
                 self._newest_completed_s = max(self._newest_completed_s, since_s)
         self._completed.intersection_update(admitted_s)
         is_first = not self._since_s  # later, an unknown client has just returned from a slow stage

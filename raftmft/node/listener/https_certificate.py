@@ -38,7 +38,9 @@ log = logging.getLogger(__name__)
 
 LOOPBACK = ("localhost", "127.0.0.1", "::1")
 AUDIENCE_BYTES = 4
-SITE, ACME, CLUSTER = "site", "acme", "cluster"
+SITE = "site"
+ACME = "acme"
+CLUSTER = "cluster"
 """The sources of a certificate, in the order of precedence."""
 ACME_PROBLEM = "the ACME certificate"
 UNREADABLE = (RaftmftError, x509.DuplicateExtension, x509.UnsupportedGeneralNameType, *UNUSABLE)
@@ -85,7 +87,8 @@ class CertificateSource:
     """Loads or issues the certificate. `problem` says why `current` is missing or is not the configured one."""
 
     def __init__(self, settings: Settings, data_dir: DataDir) -> None:
-        self._settings, self._data_dir = settings, data_dir
+        self._settings = settings
+        self._data_dir = data_dir
         self.current: Certificate | None = None
         self.problem = ""
         self._loaded: dict[str, tuple[Issued, Certificate]] = {}
@@ -142,7 +145,8 @@ class CertificateSource:
     def _load_acme(self) -> None:
         if not isinstance(self._acme, Issued):
             raise RaftmftError(str(self._acme))
-        self.current, self._issued_for = self._parse("", self._acme, ACME), None
+        self.current = self._parse("", self._acme, ACME)
+        self._issued_for = None
 
     def _load(self) -> None:
         main = self._read(self._settings.https_certificate, self._settings.https_key)
@@ -156,7 +160,8 @@ class CertificateSource:
         self.current = _paired(main, rsa)
 
     def _issue(self, hosts: Iterable[str], cluster_authority: Issued) -> None:
-        names, now = sorted({host.lower().rstrip(".") for host in (*hosts, *LOOPBACK)}), datetime.now(UTC)
+        names = sorted({host.lower().rstrip(".") for host in (*hosts, *LOOPBACK)})
+        now = datetime.now(UTC)
         if (names, period_start(now), cluster_authority.certificate) != self._issued_for:
             template = Template(https_authority(cluster_authority), alternative_names(names), period_start(now))
             issued = issue_https(template)

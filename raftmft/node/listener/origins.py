@@ -30,7 +30,8 @@ class Origins:
     """Maps a client's address and port to its origin. Stale entries are removed in batches."""
 
     def __init__(self, workers: Workers) -> None:
-        self._workers, self._most = workers, MAX_STALE
+        self._workers = workers
+        self._most = MAX_STALE
         self._members: dict[str, str] = {}
         self.gateways_heard_s: dict[str, float] = {}
         """When each gateway that has a control link last sent a message, by its origin."""

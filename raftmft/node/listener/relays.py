@@ -40,7 +40,9 @@ class Relays:
         guard: PrefaceGuard,
         addresses: Callable[[], Mapping[str, tuple[str, int]]],
     ) -> None:
-        self._workers, self._guard, self._addresses = workers, guard, addresses
+        self._workers = workers
+        self._guard = guard
+        self._addresses = addresses
         self._count = 0
         self._signers: dict[int, Callable[[], bytes]] = {}
         self._clients: dict[int, tuple[str, str]] = {}

@@ -46,9 +46,14 @@ class RsaCertificates:
         has_quorum: Callable[[], bool],
         source: Callable[[], CertificateSource],
     ) -> None:
-        self._me, self._state, self._epoch, self._vault = me, state, epoch, vault
-        self._has_quorum, self._source = has_quorum, source
-        self._turn, self._served_previous = trio.Lock(), trio.Event()
+        self._me = me
+        self._state = state
+        self._epoch = epoch
+        self._vault = vault
+        self._has_quorum = has_quorum
+        self._source = source
+        self._turn = trio.Lock()
+        self._served_previous = trio.Event()
         self._warned_of = ""
 
     async def run(self, discard: Callable[[], None]) -> None:

@@ -28,7 +28,8 @@ class AddressRates:
     def __init__(self, *, burst_s: float = BURST_S, max_delay_s: float = MAX_DELAY_S) -> None:
         # Each bucket is represented only by the time at which it will be full again (GCRA, ITU-T I.371).
         self._full_at: OrderedDict[int | Address, float] = OrderedDict()
-        self.burst_s, self.max_delay_s = burst_s, max_delay_s
+        self.burst_s = burst_s
+        self.max_delay_s = max_delay_s
 
     def __len__(self) -> int:
         return len(self._full_at)

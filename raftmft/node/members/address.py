@@ -32,11 +32,15 @@ class Address:
     """Keeps this member's entry in the member list consistent with the host's settings."""
 
     def __init__(self, settings: Settings, roster: Roster, epoch: Epoch, level: Callable[[], int]) -> None:
-        self._settings, self._roster, self._epoch, self._level = settings, roster, epoch, level
+        self._settings = settings
+        self._roster = roster
+        self._epoch = epoch
+        self._level = level
 
     def is_stale(self) -> bool:
         """Returns whether the member list has a different address or port for this member."""
-        row, here = self._roster.mine(), self._settings
+        row = self._roster.mine()
+        here = self._settings
         return row is not None and (row.host, row.peer_port, row.gossip_port, row.sftp_port) != (
             here.advertise,
             here.peer_port,
@@ -51,7 +55,8 @@ class Address:
 
     async def run(self) -> None:
         """Updates the member list whenever it is stale, until cancelled. Start it once the boot epoch has begun."""
-        here, has_zone_to_tell = self._settings, bool(self._settings.zone)
+        here = self._settings
+        has_zone_to_tell = bool(self._settings.zone)
         while True:
             row = self._roster.mine()
             if row is not None and self.is_stale():

@@ -23,7 +23,8 @@ from raftmft.node.runtime.state import ReplicatedState
 from raftmft.wire.joining import Admitted, decode_join, decode_renew, decode_return, return_statement, statement
 from raftmft.wire.token import hash_of
 
-DEAD_WAIT_S, LOOK_EVERY_S = 4.5, 0.1
+DEAD_WAIT_S = 4.5
+LOOK_EVERY_S = 0.1
 """How long to wait for a member that has just stopped to be declared dead. Less than joining.ANSWER_LIMIT_S."""
 _SPEC = ("id", "name", "host", "peer_port", "gossip_port", "sftp_port", "fingerprint", "mode", "weight")
 
@@ -45,9 +46,13 @@ class Admitting:
         is_dead: Callable[[str], bool],
         authority: Authority,
     ) -> None:
-        self._is_dead, self._authority = is_dead, authority
-        self._state, self._epoch, self._files = state, epoch, files
-        self._cluster_key, self._clock_ms = cluster_key, clock_ms
+        self._is_dead = is_dead
+        self._authority = authority
+        self._state = state
+        self._epoch = epoch
+        self._files = files
+        self._cluster_key = cluster_key
+        self._clock_ms = clock_ms
 
     async def join(self, table: dict[str, Any]) -> Admitted:
         """Commits the host's admission, and returns the data from which it creates its data directory.
@@ -114,7 +119,8 @@ class Admitting:
         request = decode_renew(table)
         check_clock(request.clock_ms, self._clock_ms(), "this cluster")
         await self._epoch.barrier()
-        machine, authority = self._state.machine, self._authority.file_content()
+        machine = self._state.machine
+        authority = self._authority.file_content()
         said = statement(machine.settings.cluster_id, request.member, request.public_key, request.clock_ms)
         if not is_signed_by(request.certificate, authority, said, request.signature):
             raise RaftmftError("the renewal request is not signed by the key of a certificate of this cluster")
@@ -145,7 +151,8 @@ class Admitting:
         if request.asked != fingerprint_of_pem(self._files.certificate.read_bytes()):
             raise RaftmftError("the request was addressed to another member")
         await self._epoch.barrier()
-        machine, authority = self._state.machine, self._authority.file_content()
+        machine = self._state.machine
+        authority = self._authority.file_content()
         said = return_statement(machine.settings.cluster_id, request)
         if not is_signed_by(request.certificate, authority, said, request.signature):
             raise RaftmftError("the rejoin request is not signed by the key of a certificate of this cluster")
@@ -210,7 +217,8 @@ class Admitting:
         (cluster/succession.py). If all have expired, it is the newest. The certificate that a member joined with cannot
         be used, because it is retired at the first renewal.
         """
-        now, found = self._clock_ms(), dict[str, str]()
+        now = self._clock_ms()
+        found = dict[str, str]()
         rows = [row for row in self._state.machine.certificates.list() if row.state == LISTED]
         for row in [*rows, *(row for row in reversed(rows) if not 0 < row.not_after_ms <= now)]:
             found[row.member] = row.fingerprint

@@ -16,7 +16,8 @@ from raftmft.node.members.commit_watch import CommitWatch
 from raftmft.node.members.view import ClusterView
 from raftmft.raft.driver import RaftDriver
 
-BROKEN_SAMPLES, MAX_BROKEN_SAMPLES = 12, 20
+BROKEN_SAMPLES = 12
+MAX_BROKEN_SAMPLES = 20
 """A link counts as broken once this many more samples have found it down than up. There are four per second."""
 
 
@@ -26,7 +27,11 @@ class Assurance:
     def __init__(
         self, me: str, view: ClusterView, driver: RaftDriver, gossip: Gossip, repairer: Repairer, space: DiskSpace
     ) -> None:
-        self._me, self._view, self._driver, self._gossip, self._space = me, view, driver, gossip, space
+        self._me = me
+        self._view = view
+        self._driver = driver
+        self._gossip = gossip
+        self._space = space
         self._commits = CommitWatch(self._can_acknowledge)
         self._tracker = ShareTracker(me, repairer, self.is_working, self._reported_share)
         self._goal = self._broken_samples = 0
@@ -41,7 +46,9 @@ class Assurance:
 
     def sample(self) -> None:
         """Updates `share`, the number of copies that uploads await, and whether the cluster can commit."""
-        now, status, replicas = trio.current_time(), self._driver.status(), self._view.replicas()
+        now = trio.current_time()
+        status = self._driver.status()
+        replicas = self._view.replicas()
         self._commits.observe(status, now)
         is_broken = any(
             member.id != self._me and self._view.is_link_broken(member.id) and self.is_working(member.id)

@@ -30,7 +30,9 @@ log = logging.getLogger(__name__)
 
 REACHED = "links.reached"
 LOOK_EVERY_S = 0.25
-PROBE_LIMIT_S, ASK_LIMIT_S, HAND_OVER_LIMIT_S = 0.3, 0.8, 2.0
+PROBE_LIMIT_S = 0.3
+ASK_LIMIT_S = 0.8
+HAND_OVER_LIMIT_S = 2.0
 PATIENCE_S = 10.0
 """How long a link may take to recover by itself if the member behind it has no sessions."""
 PAUSE_S = 10.0
@@ -43,7 +45,11 @@ class BrokenLinks:
     def __init__(
         self, me: str, links: PeerLinks, driver: RaftDriver, view: ClusterView, is_stopping: Callable[[], bool]
     ) -> None:
-        self._me, self._links, self._driver, self._view, self._is_stopping = me, links, driver, view, is_stopping
+        self._me = me
+        self._links = links
+        self._driver = driver
+        self._view = view
+        self._is_stopping = is_stopping
         links.handle(REACHED, self._asked)
 
     async def run(self) -> None:
@@ -51,7 +57,8 @@ class BrokenLinks:
         lost_at: dict[str, float] = {}
         while True:
             await beat(LOOK_EVERY_S)
-            now, status = trio.current_time(), self._driver.status()
+            now = trio.current_time()
+            status = self._driver.status()
             members = status.contacts if status.role == "leader" else ()
             lost_at = {member: lost_at.get(member, now) for member in members if self._view.is_link_broken(member)}
             lost = {

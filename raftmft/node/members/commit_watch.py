@@ -26,7 +26,8 @@ class CommitWatch:
 
     def observe(self, status: RaftStatus, now: float) -> None:
         """Takes a sample. It should be called at least once a second."""
-        step_s, self._observed_at = min(MAX_STEP_S, now - self._observed_at), now
+        step_s = min(MAX_STEP_S, now - self._observed_at)
+        self._observed_at = now
         voters = status.configuration.voters
         is_stuck = status.last_index > status.commit_index or 2 * sum(map(self._can_acknowledge, voters)) <= len(voters)
         self._stuck_s = self._stuck_s + step_s if is_stuck and status.commit_index == self._stuck_at_index else 0.0

@@ -30,7 +30,8 @@ class Departure:
     def __init__(
         self, me: str, links: PeerLinks, workers: Workers, relayed: Callable[[], Mapping[str, list[str]]]
     ) -> None:
-        self._workers, self._relayed = workers, relayed
+        self._workers = workers
+        self._relayed = relayed
         self._request = MemberRequest(me, links, OPERATION, self._answer)
 
     async def end_idle(self) -> int:

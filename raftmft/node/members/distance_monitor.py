@@ -45,15 +45,21 @@ class DistanceMonitor:
         view: ClusterView,
         on_change: Callable[[], None],
     ) -> None:
-        self._me, self._replica, self._driver, self._links = replica.member, replica, driver, links
-        self._gossip, self._view, self._on_change = gossip, view, on_change
+        self._me = replica.member
+        self._replica = replica
+        self._driver = driver
+        self._links = links
+        self._gossip = gossip
+        self._view = view
+        self._on_change = on_change
         self._placement = LeaderPlacement()
         self.position: Position | None = None
         links.handle(KEEP_LEADING, self._asked_to_keep)
 
     async def run(self) -> None:
         """Runs until cancelled."""
-        gossip, view = self._gossip, self._view
+        gossip = self._gossip
+        view = self._view
         while True:
             await beat(LOOK_EVERY_S)
             members = [row.id for row in view.members()]
@@ -84,7 +90,8 @@ class DistanceMonitor:
         self._placement.keep(self._replica.engine.term(), self._view.distances)
 
     def _adopt(self, distances: Distances) -> None:
-        before, self._view.distances = self._view.distances, distances
+        before = self._view.distances
+        self._view.distances = distances
         self._replica.engine.distant = distances.distant
         for member in distances.distant ^ before.distant:
             self._gossip.round_trips.doubt(member)
@@ -100,7 +107,8 @@ class DistanceMonitor:
             self._on_change()
 
     async def _place_leader(self, loads: dict[str, Load]) -> None:
-        view, engine = self._view, self._replica.engine
+        view = self._view
+        engine = self._replica.engine
         working = [voter for voter in engine.configuration.voters if view.health(voter).is_working]
         if successor := self._placement.successor(engine.term(), view.distances, loads, working, trio.current_time()):
             log.info(

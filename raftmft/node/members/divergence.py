@@ -32,7 +32,8 @@ from raftmft.wire.digests import decode_claims, encode_claims
 
 log = logging.getLogger(__name__)
 
-DIGESTS, IDLE_DIGESTS = "digests", "idle-digests"
+DIGESTS = "digests"
+IDLE_DIGESTS = "idle-digests"
 """The kinds of control message that carry digests. Releases up to 0.4.0 ignore the second."""
 REPEAT_S = 10.0
 IDLE_EVERY_S = 600.0
@@ -70,13 +71,19 @@ class Divergence:
     """Exchanges and compares digests. `run` must be running, and raises Diverged if this member is the outlier."""
 
     def __init__(self, me: str, state: ReplicatedState, raft: Raft, links: Links) -> None:
-        self._me, self._state, self._raft, self._links = me, state, raft, links
-        self._comparison, self._pace = DigestComparison(me), DigestSchedule()
+        self._me = me
+        self._state = state
+        self._raft = raft
+        self._links = links
+        self._comparison = DigestComparison(me)
+        self._pace = DigestSchedule()
         self._idle = DigestComparison(me, kept_points=1)
         self._comparisons = {DIGESTS: self._comparison, IDLE_DIGESTS: self._idle}
-        self._seen_index, self._idle_digest_at = 0, trio.current_time()
+        self._seen_index = 0
+        self._idle_digest_at = trio.current_time()
         self._pinned: tuple[DigestComparison, Claim, sqlite3.Connection, Tables | None] | None = None
-        self._news, self._work = trio.Event(), trio.Event()
+        self._news = trio.Event()
+        self._work = trio.Event()
         self._limiter = trio.CapacityLimiter(1)
         state.machine.on_point = self._at_point
         for kind in self._comparisons:
@@ -115,7 +122,8 @@ class Divergence:
             self._pin(self._comparison, claim, sliced)
 
     def _compare_if_idle(self) -> None:
-        machine, now = self._state.machine, trio.current_time()
+        machine = self._state.machine
+        now = trio.current_time()
         is_due = machine.applied == self._seen_index and now - self._idle_digest_at >= IDLE_EVERY_S
         self._seen_index = machine.applied
         is_possible = self._pinned is None and machine.settings.level >= RELEASE_0_4
@@ -186,7 +194,8 @@ class Divergence:
             self._work = trio.Event()
             assert self._pinned is not None
             comparison, claim, reader, sliced = self._pinned
-            began, took_s = trio.current_time(), 0.0
+            began = trio.current_time()
+            took_s = 0.0
             try:
                 # Cancellation waits for the thread, because it is using the reader.
                 rows, took_s = await trio.to_thread.run_sync(_timed_digest, reader, sliced, limiter=self._limiter)

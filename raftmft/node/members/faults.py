@@ -31,7 +31,8 @@ KILL, RESTART, PAUSE, DISK_FULL, PARTITION, SLOW_DISK = KINDS = (
     "slow-disk",
 )
 MAX_SECONDS = 60
-BEGIN, STANDING = "drill.begin", "drill.standing"
+BEGIN = "drill.begin"
+STANDING = "drill.standing"
 ANSWER_LIMIT_S = 2.0
 ANSWER_LEAVES_S = 0.3
 Harm = Callable[[float], Awaitable[None]]
@@ -62,7 +63,11 @@ class Faults:
         injectors: Mapping[str, Harm],
         not_ready: Callable[[], str | None],
     ) -> None:
-        self._me, self._links, self._facts, self._injectors, self._not_ready = me, links, facts, injectors, not_ready
+        self._me = me
+        self._links = links
+        self._facts = facts
+        self._injectors = injectors
+        self._not_ready = not_ready
         self._present = ""
         self._order, self._orders = trio.open_memory_channel[float](1)
         links.handle(BEGIN, self._begin)
@@ -107,12 +112,14 @@ class Faults:
         return {"fault": self._present, "not_ready": self._not_ready() or "", "kinds": list(self._injectors)}
 
     async def _begin(self, _: str, order: dict[str, Any]) -> str:
-        kind, seconds = order["kind"], max(0, min(MAX_SECONDS, int(order["seconds"])))
+        kind = order["kind"]
+        seconds = max(0, min(MAX_SECONDS, int(order["seconds"])))
         if kind not in self._injectors:
             return "this fault is only available in clusters started by raftmft dev"
         if self._present:
             return "it is already in a drill"
-        self._present, refusal = kind, "cancelled"
+        self._present = kind
+        refusal = "cancelled"
         try:
             refusal = why_not(self._facts(), self._me) or await self._objection()
         finally:

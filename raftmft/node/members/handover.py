@@ -20,11 +20,15 @@ from raftmft.errors import NoQuorum, RaftmftError
 from raftmft.node.members.roster import Roster
 from raftmft.raft.driver import RaftDriver
 
-HAND_OVER, STANDING = "raft.hand_over", "repair.standing"
+HAND_OVER = "raft.hand_over"
+STANDING = "repair.standing"
 HAND_OVER_LIMIT_S = 4.0
 LOOK_EVERY_S = 0.05
 ANSWER_LIMIT_S = 2.0
-COPYING, STUCK, SILENT, DEAD = "copying", "stuck", "silent", "dead"
+COPYING = "copying"
+STUCK = "stuck"
+SILENT = "silent"
+DEAD = "dead"
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,8 +65,15 @@ class Handover:
         nominate: Callable[[str], None] = lambda _: None,
         keep: Callable[[str], Awaitable[None]] | None = None,
     ) -> None:
-        self._me, self._links, self._driver, self._roster, self._repairer = me, links, driver, roster, repairer
-        self.states, self._is_restoring, self._nominate, self._keep = states, is_restoring, nominate, keep
+        self._me = me
+        self._links = links
+        self._driver = driver
+        self._roster = roster
+        self._repairer = repairer
+        self.states = states
+        self._is_restoring = is_restoring
+        self._nominate = nominate
+        self._keep = keep
         links.handle(HAND_OVER, self._asked_to_hand_over)
         links.handle(STANDING, self._asked_for_standing)
 

@@ -38,16 +38,24 @@ class HealthMonitor:
         view: ClusterView,
         on_change: Callable[[], None],
     ) -> None:
-        self._data_dir, self._replica, self._chunks = data_dir, replica, chunks
-        self._gossip, self._view, self._on_change = gossip, view, on_change
+        self._data_dir = data_dir
+        self._replica = replica
+        self._chunks = chunks
+        self._gossip = gossip
+        self._view = view
+        self._on_change = on_change
         self.work = Work()
 
     async def run(self) -> None:
         """Runs until cancelled."""
-        replica, engine = self._replica, self._replica.engine
+        replica = self._replica
+        engine = self._replica.engine
         stall_s = engine.timing.stall_s
-        judge, pauses, gaps = HealthJudge(stall_s), PauseMeter(), GapMeter()
-        log_meter, content_meter = SyncMeter(stall_s), SyncMeter(stall_s)
+        judge = HealthJudge(stall_s)
+        pauses = PauseMeter()
+        gaps = GapMeter()
+        log_meter = SyncMeter(stall_s)
+        content_meter = SyncMeter(stall_s)
         with (
             closing(DiskProbe(self._data_dir.journal.parent)) as log_probe,
             closing(DiskProbe(self._data_dir.chunks)) as content_probe,
@@ -55,7 +63,8 @@ class HealthMonitor:
             while True:
                 due_s = next_beat(SAMPLE_S)
                 await beat(SAMPLE_S)
-                now_s, late_s = time.monotonic(), trio.current_time() - due_s
+                now_s = time.monotonic()
+                late_s = trio.current_time() - due_s
                 self.work = Work(
                     log_meter.sample(
                         max(replica.last_sync, log_probe.last_sync), max(replica.persisting_s, log_probe.pending_s)
@@ -79,7 +88,8 @@ class HealthMonitor:
                 note_run()
 
     def _adopt(self, assessment: Assessment) -> None:
-        before, self._view.assessment = self._view.assessment, assessment
+        before = self._view.assessment
+        self._view.assessment = assessment
         apply_health(self._replica, assessment)  # the driver's next tick sends a resulting message
         for member, health in assessment.members.items():
             if health.is_working != before.members.get(member, Health()).is_working:

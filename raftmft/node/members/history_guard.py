@@ -46,7 +46,8 @@ log = logging.getLogger(__name__)
 
 POSITION = "position"
 """The kind of control message with which a member reports its position."""
-GREETED, IS_RUNNING = "history.greeted", "history.is-running"
+GREETED = "history.greeted"
+IS_RUNNING = "history.is-running"
 STILL_RUNNING = "this member is running on another host"
 """The refusal of a clone's request to rejoin. Its host recognizes this text (server/offline/rejoin.py)."""
 LOOK_EVERY_S = 1.0
@@ -89,8 +90,13 @@ class HistoryGuard:
         restart: Callable[[], None],
         is_other_host: Callable[[], bool],
     ) -> None:
-        self._file, self._record, self._engine = file, record, replica.engine
-        self._links, self._roster, self._restart, self._is_other_host = links, roster, restart, is_other_host
+        self._file = file
+        self._record = record
+        self._engine = replica.engine
+        self._links = links
+        self._roster = roster
+        self._restart = restart
+        self._is_other_host = is_other_host
         self._history = History(replica, record, lambda: state.machine.settings.get(TIMELINE, b""))
         self._checked: set[str] = set()
         """The members whose latest link was opened with a check, which releases before 0.5.0 do not have."""
@@ -227,7 +233,8 @@ class HistoryGuard:
     # --- requests to rejoin -------------------------------------------------------------------------------------------
     async def ensure_stopped(self, member: str) -> None:
         """Raises RaftmftError if the member answers this one or the leader, and NotApplied if that is still open."""
-        is_running, leader = await self._is_running(member), self._engine.leader()
+        is_running = await self._is_running(member)
+        leader = self._engine.leader()
         if is_running is False and leader is not None and leader != self._engine.member:
             try:
                 is_running = await self._links.request(
@@ -304,7 +311,8 @@ class HistoryGuard:
 
     def _find_regressions(self) -> None:
         """Notices followers that keep refusing entries which they have acknowledged to this leader."""
-        before, progress = self._regressions, self._engine.progress
+        before = self._regressions
+        progress = self._engine.progress
         self._regressions = {
             member: one.regressions for member, one in progress.items() if one.regressions >= MIN_REGRESSIONS
         }

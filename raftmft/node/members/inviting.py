@@ -30,7 +30,10 @@ class Inviting:
     def __init__(
         self, seed: Seed, authority: Authority, epoch: Epoch, view: ClusterView, cluster_key: Callable[[], bytes]
     ) -> None:
-        self._seed, self._epoch, self._view, self._cluster_key = seed, epoch, view, cluster_key
+        self._seed = seed
+        self._epoch = epoch
+        self._view = view
+        self._cluster_key = cluster_key
         self._authority = authority
 
     async def token(self, mode: str, ttl_s: int, actor: str) -> JoinToken:

@@ -35,7 +35,9 @@ LOOK_EVERY_S = 0.5
 LATE_COPY_S = 1.0
 HOLD_S = 2.0
 """How long repair pauses after a notice that copies are still on their way."""
-BUSY_BYTES_PER_S, LATE_LOG_S, LEADER_LOOKS = 64 << 10, 1.0, 40
+BUSY_BYTES_PER_S = 64 << 10
+LATE_LOG_S = 1.0
+LEADER_LOOKS = 40
 """While its clients exceed this rate, a member measures its line to any that is this late in the log, and to the leader
 at every so many looks.
 """
@@ -57,9 +59,17 @@ class LaggingCopies:
         budget: RateBudget,
         on_change: Callable[[], None],
     ) -> None:
-        self._me, self._view, self._gossip, self._links, self._dial = me, view, gossip, links, dial
-        self._replicator, self._repairer, self._budget, self._on_change = replicator, repairer, budget, on_change
-        self._meter, self._flows = view.lines, replicator.flows
+        self._me = me
+        self._view = view
+        self._gossip = gossip
+        self._links = links
+        self._dial = dial
+        self._replicator = replicator
+        self._repairer = repairer
+        self._budget = budget
+        self._on_change = on_change
+        self._meter = view.lines
+        self._flows = replicator.flows
         self._notifying: set[str] = set()
         self._busy_looks = 0
         self._reported_slow: frozenset[str] = frozenset()
@@ -111,15 +121,18 @@ class LaggingCopies:
         return sum(load.activity.lag_ms for load in loads if load and load.activity) / 1000
 
     def _map(self) -> None:
-        meter, distances = self._meter, self._view.distances
+        meter = self._meter
+        distances = self._view.distances
         zones = {member.id: member.zone for member in self._view.members() if member.id != self._me}
         for member in meter.rates.keys() - zones.keys():
             del meter.rates[member]
         # Any member may forward copies over a line that another one has found to be slow.
-        reported, self._reported_slow = distances.slow - self._reported_slow, distances.slow
+        reported = distances.slow - self._reported_slow
+        self._reported_slow = distances.slow
         for member in zones if self._me in reported else reported:
             meter.suspect(member, is_urgent=True)
-        before, meter.map = meter.map, map_lines(zones, distances.round_trips_s, meter.rates)
+        before = meter.map
+        meter.map = map_lines(zones, distances.round_trips_s, meter.rates)
         if meter.map == before:
             return
         for row in self._view.members():
@@ -147,7 +160,8 @@ class LaggingCopies:
             self._meter.suspect(leader)  # nobody lags behind a slow leader
 
     def _update_lag(self) -> None:
-        repairer, before = self._repairer, self.own.lag
+        repairer = self._repairer
+        before = self.own.lag
         queued = repairer.lacking_bytes if repairer.has_queue else 0
         self.own.update(RepairState(repairer.repaired_bytes, queued, repairer.complete_at), trio.current_time())
         if (lag := self.own.lag) is None:
@@ -172,7 +186,8 @@ class LaggingCopies:
 
     async def _notify(self, member: str) -> None:
         flow = self._flows.to[member]
-        chunks, size = flow.deferred_chunks, flow.deferred_bytes
+        chunks = flow.deferred_chunks
+        size = flow.deferred_bytes
         try:
             with suppress(RaftmftError):  # its repairer finds the chunks anyway, also before version 0.5.0
                 await self._links.request(
@@ -184,7 +199,8 @@ class LaggingCopies:
             self._notifying.remove(member)
 
     async def _noticed(self, _: str, args: dict[str, Any]) -> None:
-        chunks, size = args.get("chunks"), args.get("bytes")
+        chunks = args.get("chunks")
+        size = args.get("bytes")
         if not (isinstance(chunks, int) and isinstance(size, int) and 0 <= chunks <= size < MAX_ANNOUNCED):
             raise ValueError("chunks and bytes must be counts")
         if chunks:

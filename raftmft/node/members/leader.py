@@ -49,8 +49,13 @@ class LeaderDuties:
         avoided: Callable[[], Collection[str]] = frozenset,
         outlying: Callable[[], Collection[str]] = frozenset,
     ) -> None:
-        self._driver, self._state, self._bootstrap, self._dead = driver, state, bootstrap, dead_members
-        self._me, self._avoided, self._outlying = me, avoided, outlying
+        self._driver = driver
+        self._state = state
+        self._bootstrap = bootstrap
+        self._dead = dead_members
+        self._me = me
+        self._avoided = avoided
+        self._outlying = outlying
         self._voters = VoterPolicy()
 
     async def run(self) -> None:
@@ -112,7 +117,8 @@ class LeaderDuties:
             await self._driver.propose(Envelope(FeatureRaise(level)), timeout_s=ATTEMPT_S)
 
     async def _walk_members(self) -> None:
-        members, status = self._state.machine.members, self._driver.status()
+        members = self._state.machine.members
+        status = self._driver.status()
         rows = members.list()
         if not any(row.id == self._me for row in rows):
             with trio.move_on_after(HAND_OVER_LIMIT_S):

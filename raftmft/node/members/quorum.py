@@ -30,7 +30,9 @@ class QuorumWatch:
     def __init__(
         self, epoch: Epoch, has_quorum: Callable[[], bool], end_sessions: Callable[[str], Awaitable[None]]
     ) -> None:
-        self._epoch, self._has_quorum, self._end_sessions = epoch, has_quorum, end_sessions
+        self._epoch = epoch
+        self._has_quorum = has_quorum
+        self._end_sessions = end_sessions
         self.has_given_up = False
 
     async def run(self) -> None:
@@ -43,7 +45,8 @@ class QuorumWatch:
         lost_at: float | None = None
         while True:
             if self._has_quorum():
-                lost_at, self.has_given_up = None, False
+                lost_at = None
+                self.has_given_up = False
             elif lost_at is None:
                 lost_at = trio.current_time()
             elif not self.has_given_up and trio.current_time() - lost_at >= WITHOUT_QUORUM_S:

@@ -6,7 +6,8 @@ from raftmft.coordination.health import Assessment
 from raftmft.raft.base import LEADER
 from raftmft.raft.replica import Replica
 
-GRACE_PAUSES, MAX_GRACE_S = 10, 1.8
+GRACE_PAUSES = 10
+MAX_GRACE_S = 1.8
 """Under overload, a connected member may be silent for this many of the measured pauses, up to the limit. That leaves
 time to replace a silently failed leader within the 3 s of docs/contract.md.
 """
@@ -18,7 +19,8 @@ def apply_health(replica: Replica, assessment: Assessment) -> None:
     It may be called during a sync, and needs no disk.
     """
     engine = replica.engine
-    engine.avoided, engine.vote_s = assessment.avoided, assessment.vote_s
+    engine.avoided = assessment.avoided
+    engine.vote_s = assessment.vote_s
     engine.set_grace(min(MAX_GRACE_S, GRACE_PAUSES * assessment.pause_s))
     # Without a working majority, a successor would have to wait for this member too.
     if engine.state() == LEADER and replica.member in assessment.avoided and assessment.has_working_majority:

@@ -38,7 +38,10 @@ class RedundancyCheck:
     """
 
     def __init__(self, me: str, links: PeerLinks, facts: Callable[[], Facts], relays: Callable[[], int]) -> None:
-        self._me, self._links, self._facts, self._relays = me, links, facts, relays
+        self._me = me
+        self._links = links
+        self._facts = facts
+        self._relays = relays
         links.handle(RELAYS, self._answer)
 
     async def obstacles(self, member: MemberRow) -> dict[str, Any]:

@@ -59,8 +59,14 @@ class Renewal:
         reloads: Sequence[Callable[[CertificateFiles], None]],
         clock_ms: Callable[[], int],
     ) -> None:
-        self._cluster_id, self._me, self._files, self._state, self._epoch = cluster_id, me, files, state, epoch
-        self._authority, self._reloads, self._clock_ms = authority, reloads, clock_ms
+        self._cluster_id = cluster_id
+        self._me = me
+        self._files = files
+        self._state = state
+        self._epoch = epoch
+        self._authority = authority
+        self._reloads = reloads
+        self._clock_ms = clock_ms
         self._trusted = files.authority.read_bytes()
         self._one_at_a_time = trio.Lock()
 

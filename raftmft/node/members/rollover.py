@@ -28,10 +28,12 @@ DAY_MS = 86_400_000
 MAX_OVERLAP_MS = 365 * DAY_MS
 MARGIN_MS = DAY_MS
 """An overlap ends this long before the former CA expires, because the clocks of clients may be ahead."""
-LOOK_EVERY_S, RETRY_S = 60.0, 2.0
+LOOK_EVERY_S = 60.0
+RETRY_S = 2.0
 STAGGER_S = 1.0
 """A renewal reopens the member's links, so members renew this far apart."""
-KEY_WAIT_S, KEY_POLL_S = 4.0, 0.05
+KEY_WAIT_S = 4.0
+KEY_POLL_S = 0.05
 _CHANGES = (c.AuthorityRotate, c.AuthorityAdopt, c.AuthorityFinish, c.MemberRemove, c.CertRevoke, c.FeatureRaise)
 
 
@@ -62,10 +64,17 @@ class Rollover:
         stagger_s: float = STAGGER_S,
         key_wait_s: float = KEY_WAIT_S,
     ) -> None:
-        self._me, self._machine, self._epoch = me, state.machine, epoch
-        self.stagger_s, self.key_wait_s = stagger_s, key_wait_s
-        self._authority, self._renewal, self._cluster_key = authority, renewal, cluster_key
-        self._leads, self._on_change, self._clock_ms = leads, on_change, clock_ms
+        self._me = me
+        self._machine = state.machine
+        self._epoch = epoch
+        self.stagger_s = stagger_s
+        self.key_wait_s = key_wait_s
+        self._authority = authority
+        self._renewal = renewal
+        self._cluster_key = cluster_key
+        self._leads = leads
+        self._on_change = on_change
+        self._clock_ms = clock_ms
         self._cluster_time_ms = cluster_time_ms
         self._changed = trio.Event()
         state.subscribe(lambda *_: self._changed.set(), _CHANGES)
@@ -127,7 +136,8 @@ class Rollover:
 
     async def _propose(self, overlap_ms: int, actor: str) -> None:
         """Each attempt has a key of its own, because a removed host may be able to decrypt a rejected command."""
-        base, keys = self._authority.rows()[0].certificate, self._authority.keys()
+        base = self._authority.rows()[0].certificate
+        keys = self._authority.keys()
         now_ms = max(self._clock_ms(), self._cluster_time_ms())  # a clock that is behind must not shorten the overlap
         if overlap_ms and utc(now_ms) < begins_at(base.encode()):
             raise ConfigError(

@@ -78,7 +78,9 @@ class Roster:
     """
 
     def __init__(self, seed: Seed, state: ReplicatedState, on_change: Callable[[set[str]], None]) -> None:
-        self._seed, self._state, self._on_change = seed, state, on_change
+        self._seed = seed
+        self._state = state
+        self._on_change = on_change
         self._introduced: tuple[int, tuple[Contact, ...]] = (0, ())
         self._endorsed: dict[str, tuple[bytes, Chain]] = {}
         self.is_cut_off = False
@@ -245,7 +247,8 @@ class Roster:
         self._changed()
 
     def _changed(self) -> None:
-        before, self._rows = self._contacts, None
+        before = self._contacts
+        self._rows = None
         self._contacts = self._gather()
         self._on_change({contact.member for key, contact in before.items() if key not in self._contacts})
 

@@ -38,7 +38,8 @@ from raftmft.wire.frames import FrameError, unpack
 
 log = logging.getLogger(__name__)
 
-MAGIC, VERSION = b"RMFTSPAR", 1
+MAGIC = b"RMFTSPAR"
+VERSION = 1
 LOOK_EVERY_S = 5.0
 MAX_FLIPPED = 8
 """A file that differs from its copy in at most this many bytes is damaged. A new cluster id alone changes more."""
@@ -183,7 +184,8 @@ class SpareUpdater:
     def __init__(
         self, data_dir: DataDir, others: Callable[[], tuple[Other, ...]], *, look_every_s: float = LOOK_EVERY_S
     ) -> None:
-        self._data_dir, self._others = data_dir, others
+        self._data_dir = data_dir
+        self._others = others
         self.look_every_s = look_every_s
         self._copied: object = None
         self._kicked = trio.Event()
@@ -196,7 +198,8 @@ class SpareUpdater:
         """Checks for changes every LOOK_EVERY_S until cancelled. A failed write is logged and retried."""
         while True:
             self._kicked = trio.Event()
-            files, others = self._data_dir.certificates, self._others()
+            files = self._data_dir.certificates
+            others = self._others()
             try:
                 present = (
                     others,

@@ -239,7 +239,8 @@ def _health(facts: Facts, member: MemberRow) -> dict[str, Any]:
 
 
 def _distance(facts: Facts, member: MemberRow) -> dict[str, Any]:
-    distances, is_known = facts.distances, facts.is_reporting(member)
+    distances = facts.distances
+    is_known = facts.is_reporting(member)
     times = {"round_trip_s": distances.round_trips_s, "majority_round_trip_s": distances.to_majority_s}
     return {
         "is_distant": is_known and member.id in distances.distant,

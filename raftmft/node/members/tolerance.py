@@ -46,7 +46,8 @@ def tolerance(facts: Facts) -> Tolerance:
     )
     if names := with_broken_links(facts, working):
         # Without all but one of them, the remaining members reach each other.
-        members, note = members - max(1, len(names) - 1), f"links of {', '.join(names)} are down (raftmft doctor)"
+        members = members - max(1, len(names) - 1)
+        note = f"links of {', '.join(names)} are down (raftmft doctor)"
     return Tolerance(max(0, members), note)
 
 

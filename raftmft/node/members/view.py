@@ -35,7 +35,10 @@ class ClusterView:
     """Provides the members, their liveness, the owners of chunks, and the member that gets a new session."""
 
     def __init__(self, seed: Seed, state: ReplicatedState, driver: RaftDriver, roster: Roster) -> None:
-        self._seed, self._state, self._driver, self._roster = seed, state, driver, roster
+        self._seed = seed
+        self._state = state
+        self._driver = driver
+        self._roster = roster
         self._gossip: Gossip | None = None
         self.history_problems: Callable[[], list[str]] = list
         self._router = routing.Router(seed.me, self._announce)
@@ -61,7 +64,9 @@ class ClusterView:
         `my_load` returns this node's current load rather than its last report. `hears` returns whether a member's link
         has recently delivered data.
         """
-        self._gossip, self._my_load, self._hears = gossip, my_load, hears
+        self._gossip = gossip
+        self._my_load = my_load
+        self._hears = hears
 
     def members(self) -> tuple[MemberRow, ...]:
         """Returns the members in the replicated list, or those of the seed while that list is empty."""
@@ -172,7 +177,8 @@ class ClusterView:
 
     def owns(self, chunk_id: bytes) -> bool:
         """Returns whether this member should store the chunk."""
-        storing, replicas = self.storing(), self._wanted_replicas()
+        storing = self.storing()
+        replicas = self._wanted_replicas()
         if replicas not in self._ownership:
             self._ownership[replicas] = placement.ownership(self._seed.me, storing, replicas)
         return self._ownership[replicas](chunk_id)
@@ -256,7 +262,8 @@ class ClusterView:
 
         If an audience is given, only members that report the same one are considered.
         """
-        loads, now = self._live_loads(), trio.current_time()
+        loads = self._live_loads()
+        now = trio.current_time()
         joined = [member for member in self.members() if member.joined and member.id not in tried]
         if https_audience:
             joined = [m for m in joined if m.id in loads and loads[m.id].https_audience == https_audience]
@@ -275,7 +282,8 @@ class ClusterView:
 
     def standing(self) -> routing.Standing | None:
         """Returns how a gateway should rate this member, or None if it cannot serve a session."""
-        loads, leader = self._live_loads(), self._driver.status().leader
+        loads = self._live_loads()
+        leader = self._driver.status().leader
         return routing.standing(
             self.members(), loads, self._seed.me, leader, self.distances.gateway_delays_s(loads, leader)
         )

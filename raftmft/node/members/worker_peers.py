@@ -35,8 +35,12 @@ class WorkerPeers:
         linked: Callable[[], Collection[str]],
         workers: Callable[[], Workers],
     ) -> None:
-        self._seed, self._state, self._roster, self._view = seed, state, roster, view
-        self._linked, self._workers = linked, workers
+        self._seed = seed
+        self._state = state
+        self._roster = roster
+        self._view = view
+        self._linked = linked
+        self._workers = workers
         self._credentials = credentials_of(files)
         self._accepted = 0
         self._members: Members | None = None
@@ -100,7 +104,9 @@ class WorkerPeers:
             worker.link.notify(news)
 
     def _gather(self) -> Members:
-        view, addresses, linked = self._view, self._roster.peer_addresses(), self._linked()
+        view = self._view
+        addresses = self._roster.peer_addresses()
+        linked = self._linked()
         lines = view.lines.map
         peers = {
             row.id: Peer(

@@ -93,8 +93,10 @@ def _zone(members: Sequence[MemberRow], member_id: str) -> str:
 def _most_copies(zone: str, storing: Sequence[MemberRow], replicas: int) -> int:
     """Returns the maximum number of copies of one chunk in the zone."""
     room = Counter(member.zone or f"\0{member.id}" for member in storing if member.weight)
-    rounds, left = 0, replicas
+    rounds = 0
+    left = replicas
     while left > 0 and (taking := sum(size > rounds for size in room.values())):
-        rounds, left = rounds + 1, left - taking
+        rounds = rounds + 1
+        left = left - taking
     spare = sum(member.zone == zone for member in storing if not member.weight)
     return min(room[zone], rounds) + max(0, min(left, spare))

@@ -36,8 +36,11 @@ class MemberRequest:
     """
 
     def __init__(self, me: str, links: PeerLinks, operation: str, answer: Answer, needs_upgrade: str = "") -> None:
-        self._me, self._links, self._operation = me, links, operation
-        self._answer, self._needs_upgrade = answer, needs_upgrade
+        self._me = me
+        self._links = links
+        self._operation = operation
+        self._answer = answer
+        self._needs_upgrade = needs_upgrade
         links.handle(operation, answer)
 
     async def ask(self, member: str, args: dict[str, Any], limit_s: float) -> Any:

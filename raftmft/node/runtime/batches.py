@@ -26,8 +26,10 @@ class Batcher(Generic[Item]):
     def __init__(
         self, flush: Callable[[list[Item]], Awaitable[None]], *, delay_s: float, most_at_once: int, most_waiting: int
     ) -> None:
-        self._flush, self.delay_s = flush, delay_s
-        self._most_at_once, self._most_waiting = most_at_once, most_waiting
+        self._flush = flush
+        self.delay_s = delay_s
+        self._most_at_once = most_at_once
+        self._most_waiting = most_waiting
         self._items: list[Item] = []
         self._wake = trio.Event()
         self._due = 0.0
@@ -58,7 +60,8 @@ class Batcher(Generic[Item]):
 
         It also waits for earlier calls, so that what the caller commits next cannot overtake their items.
         """
-        earlier, sent = list(self._in_progress), trio.Event()
+        earlier = list(self._in_progress)
+        sent = trio.Event()
         self._in_progress.add(sent)
         try:
             await self._send()

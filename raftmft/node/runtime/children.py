@@ -68,8 +68,11 @@ class Child(trio.abc.AsyncResource):
         kill: Callable[[], Awaitable[None]],
         max_message_bytes: int,
     ) -> None:
-        self._name, self._kill, self._max_message_bytes = name, kill, max_message_bytes
-        self._stream, self._tether = trio.SocketStream(trio.socket.from_stdlib_socket(stream)), tether
+        self._name = name
+        self._kill = kill
+        self._max_message_bytes = max_message_bytes
+        self._stream = trio.SocketStream(trio.socket.from_stdlib_socket(stream))
+        self._tether = tether
         self.answers: Mapping[str, Callable[..., Awaitable[Any]]] = {}
         """They answer the child's `link.ask` during `receive`, and may raise RaftmftError."""
 
@@ -115,7 +118,8 @@ class Child(trio.abc.AsyncResource):
             await self._kill()
 
     async def _exactly(self, size: int) -> bytearray:
-        data, filled = bytearray(size), 0
+        data = bytearray(size)
+        filled = 0
         while filled < size:
             if not (count := await self._stream.socket.recv_into(memoryview(data)[filled : filled + READ_BYTES])):
                 raise EOFError
@@ -183,7 +187,8 @@ class _ForkServer:
     """The node's side of child/fork_server.py. The process ends at the latest with the event loop."""
 
     def __init__(self, max_idle_s: float = MAX_IDLE_S) -> None:
-        self._max_idle_s, self._lock = max_idle_s, trio.Lock()
+        self._max_idle_s = max_idle_s
+        self._lock = trio.Lock()
         self._running: tuple[trio.Process, trio.socket.SocketType] | None = None
         self.stuck: Counter[str] = Counter()
 

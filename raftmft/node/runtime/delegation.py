@@ -31,7 +31,9 @@ class Delegated:
     def __init__(
         self, failover: Failover, node: JobNode, operation: str, answer: Callable[[dict[str, Any]], Awaitable[Any]]
     ) -> None:
-        self._failover, self._node, self._answer = failover, node, answer
+        self._failover = failover
+        self._node = node
+        self._answer = answer
         self._request = MemberRequest(node.me, node.links, operation, contained(self._asked))
         self._places = trio.Semaphore(MAX_DELEGATED)
 
@@ -42,8 +44,12 @@ class Delegated:
 
         `here` replaces `answer` on this member.
         """
-        me, failover, deadline = self._node.me, self._failover, trio.current_time() + limit_s
-        here, failures, tried = here or partial(self._answer, args), list[Failed](), set[str]()
+        me = self._node.me
+        failover = self._failover
+        deadline = trio.current_time() + limit_s
+        here = here or partial(self._answer, args)
+        failures = list[Failed]()
+        tried = set[str]()
         while trio.current_time() < deadline:
             others = failover.candidates() if tried or failover.own(service) else []
             if not (left := [member for member in (me, *others) if member not in tried]):

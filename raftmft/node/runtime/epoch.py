@@ -61,8 +61,11 @@ class Epoch:
         """`level` and `recorded` return the feature level and this member's epoch in the locally applied state.
         `level_due` returns the level that the leader is about to activate, or 0.
         """
-        self._driver, self._member, self._level = driver, member, level
-        self._recorded, self._level_due = recorded, level_due
+        self._driver = driver
+        self._member = member
+        self._level = level
+        self._recorded = recorded
+        self._level_due = level_due
         self._proposer: Proposer | None = None
         self.number = 0
         self.gate = SpaceGate()

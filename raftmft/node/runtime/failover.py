@@ -28,7 +28,8 @@ from raftmft.text.display import clipped
 
 log = logging.getLogger(__name__)
 
-FIRST_PAUSE_S, MAX_PAUSE_S = 2.0, 60.0
+FIRST_PAUSE_S = 2.0
+MAX_PAUSE_S = 60.0
 """The time between two rounds of checks."""
 SERVER_DELAYS_S = (60.0, 300.0, 900.0)
 """Between the checks of a partner's server. By default, fail2ban bans an address after five failures in ten minutes."""
@@ -66,7 +67,8 @@ class Failover:
     """Below feature level 14, it records nothing and never names another member. Features add to `checks`."""
 
     def __init__(self, node: JobNode) -> None:
-        self._node, self._failures = node, node.state.machine.local_failures
+        self._node = node
+        self._failures = node.state.machine.local_failures
         self.checks: dict[str, Check] = {}
         self._after = dict.fromkeys((SUSPECTED, CONFIRMED, IGNORED, FAILED), "")
         self._delays: dict[str, tuple[int, float]] = {}  # by service: (checks, time of the next one)
@@ -110,7 +112,8 @@ class Failover:
         node = self._node
         if not self._failures.exist or len(node.view.members()) == 1:
             return ""
-        own, now_ms = self.own(service), node.driver.cluster_time_ms()
+        own = self.own(service)
+        now_ms = node.driver.cluster_time_ms()
         try:
             if own is None or (own.work < work and not rest_ms) or abs(now_ms - own.failed_ms) > REPORT_EVERY_MS:
                 await node.epoch.value(

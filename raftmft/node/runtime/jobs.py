@@ -28,7 +28,8 @@ from raftmft.node.runtime.state import ReplicatedState
 from raftmft.node.runtime.tasks import Task, contain, every, note_run
 from raftmft.raft.driver import RaftDriver
 
-DEAD_AFTER_S, CUT_OFF_AFTER_S = 3.0, 15.0
+DEAD_AFTER_S = 3.0
+CUT_OFF_AFTER_S = 15.0
 """Seconds without a Raft acknowledgment until a member's work moves: if gossip reports it dead, and otherwise."""
 TAKEOVER_EVERY_S = 1.0
 LOOK_EVERY_S = 5.0
@@ -148,7 +149,8 @@ class JobRunner(Generic[ProgressT]):
     """This member's part in the jobs of one kind. Its `tasks` must be running."""
 
     def __init__(self, kind: JobKind[ProgressT], node: JobNode) -> None:
-        self._kind, self._node = kind, node
+        self._kind = kind
+        self._node = node
         self._attempts: dict[Assignment, tuple[trio.CancelScope, ProgressT]] = {}
         self._progress = MemberRequest(node.me, node.links, f"{kind.name}.progress", contained(self._answer))
         self.changed = trio.Event()
@@ -175,7 +177,8 @@ class JobRunner(Generic[ProgressT]):
         return next((_fields(progress) for one, (_, progress) in self._attempts.items() if one[:2] == wanted), None)
 
     async def _take_over(self) -> None:
-        node, kind = self._node, self._kind
+        node = self._node
+        kind = self._kind
         assignments = list(kind.assignments())
         unfit = _unfit_members(node.view, node.driver, kind.leaves_draining_members) if assignments else set()
         for one in assignments:

@@ -99,9 +99,12 @@ class Stage:
     def __init__(
         self, name: str, queue: FairQueue, pending: PendingLogins | None = None, *, max_wait_s: float = MAX_WAIT_S
     ) -> None:
-        self.name, self.queue, self.max_wait_s = name, queue, max_wait_s
+        self.name = name
+        self.queue = queue
+        self.max_wait_s = max_wait_s
         self._pending = pending or PendingLogins()
-        self._long_waits, self._turned_away = LimitedLog(log, logging.INFO), LimitedLog(log)
+        self._long_waits = LimitedLog(log, logging.INFO)
+        self._turned_away = LimitedLog(log)
 
     @asynccontextmanager
     async def turn(self, address: str) -> AsyncIterator[None]:

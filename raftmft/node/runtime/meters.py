@@ -100,7 +100,8 @@ LOGIN_WAITS = Histogram(
     registry=REGISTRY,
 )
 # All series are created at the start, because Prometheus sees no increase in the first sample of a series.
-LOGINS_OK, LOGINS_REFUSED = _LOGINS.labels("ok"), _LOGINS.labels("refused")
+LOGINS_OK = _LOGINS.labels("ok")
+LOGINS_REFUSED = _LOGINS.labels("refused")
 LOGINS_QUEUED = {stage: _QUEUED.labels(stage) for stage in LOGIN_STAGES}
 LOGINS_TURNED_AWAY = {stage: _TURNED_AWAY.labels(stage) for stage in LOGIN_STAGES}
 LOGINS_ABANDONED = {stage: _ABANDONED.labels(stage) for stage in LOGIN_STAGES}

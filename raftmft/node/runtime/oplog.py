@@ -110,8 +110,10 @@ def write(operation: Operation, operation_id: str, who: tuple[str, str], began_s
 
     `who` is the session's user and address, if known. `began_s` is a value of time.monotonic.
     """
-    request, error = operation.message, operation.error
-    name, level = request.NAME, LEVELS[request.NAME]
+    request = operation.message
+    error = operation.error
+    name = request.NAME
+    level = LEVELS[request.NAME]
     fields = _fields(
         request,
         operation_id,

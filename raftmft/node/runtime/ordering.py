@@ -44,7 +44,8 @@ class Position:
     __slots__ = ("_run", "_predecessor", "_successors", "_seq")
 
     def __init__(self, run: Callable[[list[Callable[[], None]]], None], predecessor: Position | None) -> None:
-        self._run, self._predecessor = run, predecessor
+        self._run = run
+        self._predecessor = predecessor
         self._successors: list[Callable[[], None]] | None = []
         self._seq: int | None = None
 
@@ -77,7 +78,8 @@ class Position:
 
     def _release(self, seq: int | None) -> None:
         self._seq = seq
-        successors, self._successors = self._successors, None
+        successors = self._successors
+        self._successors = None
         if successors:
             self._run(successors)
 

@@ -51,9 +51,12 @@ class ReserveKeeper:
         of_cluster: Callable[[Shortage], Shortage],
         restrict: Callable[[Shortage], None],
     ) -> None:
-        self._data_dir, self._replica = data_dir, replica
-        self._checkpointer, self._snapshotter = checkpointer, snapshotter
-        self._of_cluster, self._restrict = of_cluster, restrict
+        self._data_dir = data_dir
+        self._replica = replica
+        self._checkpointer = checkpointer
+        self._snapshotter = snapshotter
+        self._of_cluster = of_cluster
+        self._restrict = restrict
         is_separate = data_dir.chunks.stat().st_dev != data_dir.path.stat().st_dev
         folders = [data_dir.chunks, data_dir.path] if is_separate else [data_dir.path]
         self._ballasts = {folder: Ballast(folder) for folder in folders}
@@ -61,7 +64,8 @@ class ReserveKeeper:
         self.on_tight: Callable[[int | None], None] = lambda floor: None
         """Called with the floor in bytes when space becomes tight, and with None when that ends."""
         self._shrink_due = trio.Event()
-        self._shrunk_at, self._free_after = -math.inf, 0
+        self._shrunk_at = -math.inf
+        self._free_after = 0
 
     async def run(self) -> None:
         """Runs until it is cancelled. Raises OSError."""
@@ -85,7 +89,8 @@ class ReserveKeeper:
         self._checkpointer.truncates_wal = is_tight
         self._replica.compaction.tight_bytes = floor // LOG_SHARE if is_tight else None
         if not is_tight:
-            self.shortage, self._shrunk_at = Shortage.NONE, -math.inf
+            self.shortage = Shortage.NONE
+            self._shrunk_at = -math.inf
             return
         # The next checkpoint frees the WAL, and takes as much as the state has grown. A long read or a backup can
         # delay it indefinitely, so at most one floor of the WAL counts as free.

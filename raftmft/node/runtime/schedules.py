@@ -103,7 +103,8 @@ def last_run(schedule: str, moment_ms: int) -> int:
 
 def cron_run(expression: str, zone: tzinfo, moment_ms: int, *, back: bool, is_fixed: bool) -> int:
     """Returns `last_run` or `run_after` of a cron expression. With `is_fixed`, it follows the wall clock."""
-    local, found = datetime.fromtimestamp(moment_ms // 1000, zone), []
+    local = datetime.fromtimestamp(moment_ms // 1000, zone)
+    found = []
     # In a repeated hour, the order of wall times differs from that of moments, so both offsets are searched.
     for offset in {local.replace(fold=fold).utcoffset() or timedelta() for fold in (0, 1)}:
         start = local.astimezone(UTC).replace(tzinfo=None) + offset + timedelta(seconds=back)

@@ -35,7 +35,8 @@ REFUSED = (
 """The commands that begin something which frees no space. Those that end or record something are never refused."""
 NO_SPACE = Rejection(Code.LIMIT, "No space left on this server, even for its audit log; delete files, then try again")
 TOO_FREQUENT = Rejection(Code.LIMIT, "No space left on this server, so logins are limited; try again in a minute")
-LOGIN_BURST, LOGIN_EVERY_S = 10, 60.0
+LOGIN_BURST = 10
+LOGIN_EVERY_S = 60.0
 MAX_CLIENTS = 10_000
 
 

@@ -30,8 +30,12 @@ from raftmft.wakeups import beat
 
 log = logging.getLogger(__name__)
 
-RUNNING, STANDBY, FAILING, FINISHED = "running", "standby", "failing", "finished"
-FIRST_BACKOFF_S, MAX_BACKOFF_S = 1.0, 60.0
+RUNNING = "running"
+STANDBY = "standby"
+FAILING = "failing"
+FINISHED = "finished"
+FIRST_BACKOFF_S = 1.0
+MAX_BACKOFF_S = 60.0
 STABLE_AFTER_S = 300.0
 """After this time without a failure, a restarted task counts as working even if it has had nothing to do, and its
 backoff starts again from the beginning.
@@ -88,15 +92,18 @@ class _Reporter:
     """Updates a task's record, and calls `on_health` when the task begins or ceases to fail."""
 
     def __init__(self, record: TaskRecord, on_health: Callable[[str, str], None]) -> None:
-        self.record, self._on_health = record, on_health
+        self.record = record
+        self._on_health = on_health
 
     def set_state(self, state: str) -> None:
-        had_failed, self.record.state = self.record.state == FAILING, state
+        had_failed = self.record.state == FAILING
+        self.record.state = state
         if had_failed or state == FAILING:
             self._on_health(self.record.name, self.record.last_error if state == FAILING else "")
 
     def set_error(self, text: str) -> None:
-        self.record.last_error, self.record.last_error_ms = clipped(text), now_ms()
+        self.record.last_error = clipped(text)
+        self.record.last_error_ms = now_ms()
 
 
 _CURRENT: ContextVar[_Reporter | None] = ContextVar("task", default=None)
@@ -159,7 +166,8 @@ class TaskRunner:
     """
 
     def __init__(self, is_leader: Callable[[], bool], on_health: Callable[[str, str], None]) -> None:
-        self._is_leader, self._on_health = is_leader, on_health
+        self._is_leader = is_leader
+        self._on_health = on_health
         self.records: dict[str, TaskRecord] = {}
 
     def start(self, nursery: trio.Nursery, tasks: Iterable[Task]) -> None:

@@ -22,7 +22,8 @@ class Timetable:
     """
 
     def __init__(self, changed_since: Callable[[int], Iterable[tuple[int, str]]]) -> None:
-        self._changed_since, self._level = changed_since, 0
+        self._changed_since = changed_since
+        self._level = 0
         self.clear()
 
     def clear(self) -> None:
@@ -41,7 +42,8 @@ class Timetable:
         if now_ms < self._latest_ms or level != self._level or len(self._heap) > 2 * len(self._times):
             self.clear()
         self._level = level
-        self._latest_ms, walk = now_ms, Walk()
+        self._latest_ms = now_ms
+        walk = Walk()
         async for version, name in walk.over(self._changed_since(self._version), 4):
             self._version = version
             self._set(name, now_ms)

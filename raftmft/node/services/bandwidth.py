@@ -39,7 +39,9 @@ class Lessor:
     """Grants leases while this node is the leader. `send(member, lease)` must not block."""
 
     def __init__(self, driver: RaftDriver, rates: Rates, send: Callable[[str, Note], None]) -> None:
-        self._driver, self._rates, self._send = driver, rates, send
+        self._driver = driver
+        self._rates = rates
+        self._send = send
         self._wants: dict[tuple[str, str], Note] = {}
         self._wake = trio.Event()
         self._term = 0
@@ -60,7 +62,9 @@ class Lessor:
             await self._wake.wait()
             now = trio.current_time()
             term = await self._confirmed_term()
-            wants, self._wants, self._wake = self._wants, {}, trio.Event()
+            wants = self._wants
+            self._wants = {}
+            self._wake = trio.Event()
             if term:
                 if term != self._term:
                     self._term = term
@@ -101,7 +105,11 @@ class Bandwidth:
     def __init__(
         self, me: str, links: PeerLinks, driver: RaftDriver, rates: Rates, workers: Callable[[], Iterable[Worker]]
     ) -> None:
-        self._me, self._links, self._driver, self._rates, self._workers = me, links, driver, rates, workers
+        self._me = me
+        self._links = links
+        self._driver = driver
+        self._rates = rates
+        self._workers = workers
         self._lessor = Lessor(driver, rates, self._lease_to)
         self._changed = trio.Event()
         links.on_message(WANT, lambda member, body: self._lessor.wanted(member, leases.decode(body)))
@@ -130,7 +138,8 @@ class Bandwidth:
     @handles
     async def want(self, worker: Worker, want: Want) -> None:
         """Forwards a worker's request to the leader. It is dropped if no leader is reachable."""
-        note, leader = leases.checked(want.note)._replace(worker=worker.name), self._driver.status().leader
+        note = leases.checked(want.note)._replace(worker=worker.name)
+        leader = self._driver.status().leader
         if leader == self._me:
             self._lessor.wanted(leader, note)
         elif leader is not None:

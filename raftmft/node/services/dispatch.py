@@ -79,16 +79,23 @@ class Dispatch:
         failures: Failures | None = None,
         others: Sequence[object] = (),
     ) -> None:
-        self._epoch, self._logins, self._files, self._chunks = epoch, logins, files, chunks
-        self._greeting, self._settled, self._bandwidth = greeting, settled, bandwidth
+        self._epoch = epoch
+        self._logins = logins
+        self._files = files
+        self._chunks = chunks
+        self._greeting = greeting
+        self._settled = settled
+        self._bandwidth = bandwidth
         self.operations = 0
         """The number of client requests, as reported by the workers."""
-        self._local_opens, self._logouts = local_opens, logouts
+        self._local_opens = local_opens
+        self._logouts = logouts
         self._routes = Routes(self, files, chunks, bandwidth, local_opens, inline_uploads, failures, *others)
 
     def handle(self, worker: Worker, reply: Responder[Any]) -> None:
         """Begins to serve a message. The link reports Rejected and any other RaftmftError to the worker."""
-        message, call = reply.message, reply.call
+        message = reply.message
+        call = reply.call
         route = self._routes.route_of(message)
         if call.trace:
             reply.span = traces.continued(message.NAME, call.trace)
@@ -130,7 +137,8 @@ class Dispatch:
         worker.bytes_out = max(worker.bytes_out, load.bytes_out)
         self.operations += max(0, load.operations)
         worker.note_busy(load.sessions)
-        worker.idle_sessions, worker.lag_ms = max(0, load.idle_sessions), max(0, load.lag_ms)
+        worker.idle_sessions = max(0, load.idle_sessions)
+        worker.lag_ms = max(0, load.lag_ms)
         worker.cpu = max(0, min(100, load.cpu_percent)) / 100
         meters.transferred(load.transfers)
 
@@ -162,7 +170,8 @@ class Dispatch:
 
     @handles
     async def _login(self, worker: Worker, request: LogIn) -> LoggedIn:
-        user, proof = self._logins.known_as(request.user), request.proof
+        user = self._logins.known_as(request.user)
+        proof = request.proof
         value = await self._logins.login(
             user,
             request.address,

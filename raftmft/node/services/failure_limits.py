@@ -30,7 +30,9 @@ class Rate(NamedTuple):
     per_s: float
 
 
-SESSION_RATE, USER_RATE, NODE_RATE = Rate(100, 0.5), Rate(500, 1.0), Rate(5000, 20.0)
+SESSION_RATE = Rate(100, 0.5)
+USER_RATE = Rate(500, 1.0)
+NODE_RATE = Rate(5000, 20.0)
 COUNT_S = 10.0
 MAX_WAITING = 5000
 """Limits the records and counts that are not committed yet, apart from the node's own counts."""
@@ -75,7 +77,8 @@ class Failed:
 
 class _Bucket:
     def __init__(self, rate: Rate) -> None:
-        self._rate, self._at_s = rate, float("-inf")
+        self._rate = rate
+        self._at_s = float("-inf")
         self.tokens = 0.0
 
     def refill(self, now_s: float) -> None:

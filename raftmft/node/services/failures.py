@@ -53,10 +53,13 @@ class Failures:
     """Records the failed operations of this node's clients while `run` is running."""
 
     def __init__(self, machine: Machine, epoch: Epoch, member: str) -> None:
-        self._machine, self._epoch, self._member = machine, epoch, member
+        self._machine = machine
+        self._epoch = epoch
+        self._member = member
         self._limiter = FailureLimiter()
         self._batch: RecordFailures | None = None
-        self._committing, self._wake = trio.Lock(), trio.Event()
+        self._committing = trio.Lock()
+        self._wake = trio.Event()
         self._is_failing = False
         self._lacking: Batcher[tuple[str, str, int]] = Batcher(
             self._commit_lacking, delay_s=0, most_at_once=AT_ONCE, most_waiting=MAX_WAITING
@@ -64,7 +67,8 @@ class Failures:
 
     @handles
     def _report(self, worker: Worker, report: OperationFailed) -> None:
-        user, path = worker.sessions[own_session(worker, report.session)], report.path
+        user = worker.sessions[own_session(worker, report.session)]
+        path = report.path
         if report.reason not in REASONS or sum(map(len, path)) + len(path) > 2 * MAX_PATH_BYTES:
             raise RaftmftError("the worker reported a failure with an unknown reason or an overlong path")
         if report.operation == MKDIR and self._is_directory(user, path):
@@ -169,10 +173,12 @@ class Failures:
                         rejection.text,
                         extra=fields(count=len(self._batch.failures)),
                     )
-                self._batch, self._is_failing = None, False
+                self._batch = None
+                self._is_failing = False
 
     def _next_batch(self) -> RecordFailures:
-        ready, chars = self._limiter.ready, 0
+        ready = self._limiter.ready
+        chars = 0
         records: list[FailedOperation] = []
         while ready and len(records) < MAX_FAILURES and chars < MAX_BATCH_CHARS:
             records.append(record := self._record_of(ready.popleft()))

@@ -41,12 +41,14 @@ from raftmft.wire.worker import answers, names, reads, uploads
 from raftmft.wire.worker.routing import handles
 
 PUBLISH_LIMIT_S = 4.5
-TAKE_LIMIT_S, TAKE_POLL_S = 3.0, 0.02
+TAKE_LIMIT_S = 3.0
+TAKE_POLL_S = 0.02
 MAX_PLACEMENTS = 8
 """How often to try a publish or checkpoint if the membership keeps changing, before it fails."""
 MAX_INSPECTIONS = 3
 """How often to try a publish if the inspection rules keep changing, before it fails."""
-RELEASE_DELAY_S, RELEASES_AT_ONCE = 0.1, 256
+RELEASE_DELAY_S = 0.1
+RELEASES_AT_ONCE = 256
 MAX_RELEASED = 10_000
 """Limits the closed uploads whose end is not committed yet. One that is dropped ends with its session."""
 _Value = TypeVar("_Value")
@@ -65,7 +67,10 @@ class Files:
     ) -> None:
         """Without an `inspection_runner`, uploads that a rule wants inspected are refused."""
         self._inspection_runner = inspection_runner
-        self._state, self._epoch, self._chunks, self._reads = state, epoch, chunks, read_service
+        self._state = state
+        self._epoch = epoch
+        self._chunks = chunks
+        self._reads = read_service
         self._takeovers = Takeovers(chunks.worker_of)
         self._digests = Digests()
         machine = state.machine
@@ -128,7 +133,8 @@ class Files:
 
     @handles
     def _open(self, worker: Worker, request: reads.OpenFile, reply: Responder[reads.Opened]) -> None:
-        user, runner = _user(worker, request.session), self._inspection_runner
+        user = _user(worker, request.session)
+        runner = self._inspection_runner
         if runner and runner.is_pending(user, request.path):
             reply.in_task(runner.settled, user, request.path, then=lambda _: self._open_version(worker, request, reply))
         else:
@@ -139,10 +145,14 @@ class Files:
 
         That works by name, or through a handle if the sender has the right to read there.
         """
-        session, path, in_use = own_session(worker, request.session), request.path, self._chunks.in_use
+        session = own_session(worker, request.session)
+        path = request.path
+        in_use = self._chunks.in_use
 
         def opened(value: dict[str, Any]) -> None:
-            file, version, content = value["file"], value["version"], answers.content_of(value)
+            file = value["file"]
+            version = value["version"]
+            content = answers.content_of(value)
             in_use.opened(session, value["open"], file, version, content)
             reply.send(
                 answers.opened(
@@ -246,7 +256,8 @@ class Files:
     @handles
     async def _checkpoint(self, worker: Worker, request: uploads.Checkpoint) -> None:
         manifest = _valid(request.content, is_checkpoint=True)
-        upload, session = request.upload, own_session(worker, request.session)
+        upload = request.upload
+        session = own_session(worker, request.session)
         await self._under_one_placement(
             upload, manifest, lambda placement: c.Checkpoint(session, upload, manifest, placement), is_prefix=True
         )
@@ -255,7 +266,8 @@ class Files:
     async def _publish(self, worker: Worker, request: uploads.Publish) -> uploads.Published | None:
         upload = request.upload
         self._chunks.check_all_held(upload)
-        manifest, session = _valid(request.content), own_session(worker, request.session)
+        manifest = _valid(request.content)
+        session = own_session(worker, request.session)
         stored = self._chunks.in_use.stored(upload)
         value = await self._publish_inspected(
             c.Publish(session, upload, manifest, 0, request.digest, request.attrs, request.base, request.goes_on),
@@ -441,7 +453,8 @@ class Files:
     @handles
     async def _base(self, worker: Worker, request: uploads.CurrentBase) -> uploads.Base:
         """Returns the current version of the file that an upload appends to."""
-        session, machine = own_session(worker, request.session), self._state.machine
+        session = own_session(worker, request.session)
+        machine = self._state.machine
         await self._epoch.barrier()
         upload = machine.uploads.get(request.upload)
         if upload is None or upload.session != session:
@@ -459,24 +472,28 @@ class Files:
     @handles
     async def _statvfs(self, worker: Worker, request: names.StatSpace) -> names.Space:
         """Returns the space in bytes: the quota of the home or folder, or the cluster's capacity if there is none."""
-        session, path = own_session(worker, request.session), request.path
+        session = own_session(worker, request.session)
+        path = request.path
         await self._epoch.barrier()
         quota, read_only = _answer(self._state.machine.namespace.quota_at(session, path))
         total, free = self._chunks.disk_bytes()
         if quota.quota_bytes:
-            total, free = quota.quota_bytes, quota.largest_size()
+            total = quota.quota_bytes
+            free = quota.largest_size()
         return names.Space(total, free, quota.files, bool(read_only))
 
     @handles
     def _read_end(self, worker: Worker, request: reads.ReadEnded) -> None:
-        session, number = own_session(worker, request.session), request.open
+        session = own_session(worker, request.session)
+        number = request.open
         self._chunks.in_use.closed(session, number)
         self._reads.ended(End.of(request, number))
 
     @handles
     def _digest_computed(self, worker: Worker, request: reads.DigestComputed) -> None:
         row = self._state.machine.users.get(_user(worker, request.session))
-        file, version = request.file, request.version
+        file = request.file
+        version = request.version
         # Ignore digests of other users' files and of outdated versions.
         if row is not None and self._state.machine.references.is_current(row.uid, file, version):
             self._digests.add(file, version, request.algorithm, request.digest)

@@ -55,13 +55,19 @@ class FtpLogins:
     """Answers the workers' messages about FTP. `data_problems` counts each of DATA_PROBLEMS."""
 
     def __init__(self, state: ReplicatedState, epoch: Epoch, logins: Logins, bandwidth: Bandwidth) -> None:
-        self._state, self._epoch, self._logins, self._bandwidth = state, epoch, logins, bandwidth
+        self._state = state
+        self._epoch = epoch
+        self._logins = logins
+        self._bandwidth = bandwidth
         self.data_problems: Counter[str] = Counter(dict.fromkeys(DATA_PROBLEMS, 0))
-        self._unusable, self._ignored = LimitedLog(log), LimitedLog(log, logging.INFO)
+        self._unusable = LimitedLog(log)
+        self._ignored = LimitedLog(log, logging.INFO)
 
     @handles
     async def _log_in(self, worker: Worker, request: LogInByFtp) -> LoggedIn:
-        machine, logins, transport = self._state.machine, self._logins, request.transport
+        machine = self._state.machine
+        logins = self._logins
+        transport = request.transport
         code_is_pending = False
 
         def objection(user: str) -> str:

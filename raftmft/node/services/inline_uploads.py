@@ -47,8 +47,11 @@ class InlineUploads:
         can_store: Callable[[], bool],
         has_witness: Callable[[], bool],
     ) -> None:
-        self._machine, self._epoch, self._chunks = state.machine, epoch, chunks
-        self._can_store, self._has_witness = can_store, has_witness
+        self._machine = state.machine
+        self._epoch = epoch
+        self._chunks = chunks
+        self._can_store = can_store
+        self._has_witness = has_witness
         self._can_store_until_s = 0.0
 
     @handles
@@ -89,7 +92,9 @@ class InlineUploads:
 
     @handles
     def _put(self, worker: Worker, request: uploads.PutFile, reply: Responder[uploads.Synced | int | None]) -> None:
-        session, stored, manifest = own_session(worker, request.session), request.stored, EMPTY
+        session = own_session(worker, request.session)
+        stored = request.stored
+        manifest = EMPTY
         if stored:
             self.check_content(is_encrypted=len(stored) > request.size)
             manifest = Manifest(request.size, 0, blake3(stored).digest())
@@ -115,7 +120,8 @@ class InlineUploads:
             self._chunks.end(request.upload)
             reply.send(value["version"])
 
-        session, stored = own_session(worker, request.session), request.stored
+        session = own_session(worker, request.session)
+        stored = request.stored
         self.check_content(is_encrypted=len(stored) > request.size)
         manifest = Manifest(request.size, 0, blake3(stored).digest())
         command = c.PublishInline(session, request.upload, manifest, stored, request.digest, request.attrs)

@@ -100,7 +100,10 @@ class LocalOpens:
     def __init__(
         self, state: ReplicatedState, reads: Reads, in_use: InUse, places: PlaceCache, journals: JournalService
     ) -> None:
-        self._state, self._reads, self._in_use, self._places = state, reads, in_use, places
+        self._state = state
+        self._reads = reads
+        self._in_use = in_use
+        self._places = places
         self._journals = journals
         self._without_pipe: set[Worker] = set()
         self._pipes: dict[Worker, _Pipe] = {}
@@ -223,8 +226,11 @@ class LocalOpens:
     async def _keep_confirming(self, pipe: _Pipe) -> None:
         """Has the worker confirm its reports, with one request at a time, which also says whether it may open files."""
         while True:
-            confirmed, pipe.confirmed, pipe.is_due = pipe.confirmed, trio.Event(), trio.Event()
-            applied, pipe.may_open = self._state.applied, not self._reads.is_full
+            confirmed = pipe.confirmed
+            pipe.confirmed = trio.Event()
+            pipe.is_due = trio.Event()
+            applied = self._state.applied
+            pipe.may_open = not self._reads.is_full
             pipe.released = pipe.recorded
             try:
                 await pipe.worker.link.request(ConfirmReports(pipe.may_open, pipe.released))
@@ -274,14 +280,17 @@ class LocalOpens:
 
     # --- reports -------------------------------------------------------------------------------------------------
     def _opened(self, pipe: _Pipe, report: OpenedLocally) -> None:
-        worker, session, content = pipe.worker, report.session, report.content
+        worker = pipe.worker
+        session = report.session
+        content = report.content
         if session not in worker.sessions:
             raise ValueError("the session is not one of this worker")
         if not 0 < report.at <= self._state.applied or max(report.file, report.version) >= 1 << 63 or content.problem():
             raise ValueError("the state has never had this version of a file")
         if max(report.time_ms, report.position) >= 1 << 63:
             raise ValueError("a time or position is out of range")
-        user, address = worker.sessions[session], worker.addresses[session]
+        user = worker.sessions[session]
+        address = worker.addresses[session]
         number = pipe.ids[session, report.open] = self._reads.answered(
             (
                 session,

@@ -43,8 +43,12 @@ class Logouts:
         failures: Failures,
         workers: Callable[[], Iterable[Worker]],
     ) -> None:
-        self._machine, self._epoch, self._member = machine, epoch, member
-        self._files, self._failures, self._workers = files, failures, workers
+        self._machine = machine
+        self._epoch = epoch
+        self._member = member
+        self._files = files
+        self._failures = failures
+        self._workers = workers
         self._reasons: dict[int, str] = {}
 
     def note(self, session: int, reason: str) -> None:
@@ -67,7 +71,8 @@ class Logouts:
         unserved: set[int] = set()
         while True:
             await beat(CHECK_EVERY_S)
-            before, unserved = unserved, self._unserved()
+            before = unserved
+            unserved = self._unserved()
             if orphans := before & unserved:
                 await self._end_orphans(sorted(orphans))
             note_run()

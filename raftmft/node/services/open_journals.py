@@ -34,7 +34,8 @@ from raftmft.wire.worker.reports import decode_open
 
 log = logging.getLogger(__name__)
 
-FIRST_RETRY_S, MAX_RETRY_S = 0.5, 60.0
+FIRST_RETRY_S = 0.5
+MAX_RETRY_S = 60.0
 MIN_FREE_BYTES = 16 * open_journal.RING_BYTES
 """With less free space, no journal is created, because the Raft log needs the rest."""
 NAME_BYTES = 16
@@ -54,9 +55,14 @@ class JournalService:
         *,
         sync_limit_s: float = SYNC_LIMIT_S,
     ) -> None:
-        self._state, self._epoch, self._member, self._reads = state, epoch, member, reads
+        self._state = state
+        self._epoch = epoch
+        self._member = member
+        self._reads = reads
         self.sync_limit_s = sync_limit_s
-        self._folder, self._data_dir, self._poller = data_dir.open_journals, data_dir, poller
+        self._folder = data_dir.open_journals
+        self._data_dir = data_dir
+        self._poller = poller
         self._in_use: set[str] = set()
         self._replaying = trio.Lock()
         self._changed = trio.Event()
@@ -137,7 +143,8 @@ class JournalService:
     async def _retire(self, name: str) -> None:
         await self._reads.record()  # the opens that are also in memory would otherwise be recorded twice
         await self._epoch.barrier()
-        path, recorded = self._folder / name, self._recorded(name)
+        path = self._folder / name
+        recorded = self._recorded(name)
         try:
             contents = await trio.to_thread.run_sync(open_journal.read, path, recorded or 0)
         except FileNotFoundError:

@@ -137,8 +137,11 @@ class Reads:
         record_delay_s: float = RECORD_DELAY_S,
         sync_limit_s: float = SYNC_LIMIT_S,
     ) -> None:
-        self._state, self._epoch, self._member = state, epoch, member
-        self.record_delay_s, self.sync_limit_s = record_delay_s, sync_limit_s
+        self._state = state
+        self._epoch = epoch
+        self._member = member
+        self.record_delay_s = record_delay_s
+        self.sync_limit_s = sync_limit_s
         self._waiting: list[Open] = []
         self._last_number = 0
         self._recording = trio.Lock()
@@ -194,7 +197,8 @@ class Reads:
             if isinstance(found, Rejection):
                 rejected(Rejected(found.code, found.text))
                 return
-            value, record = found[0], machine.opens.deferred(*found, self._state.applied, now_ms())
+            value = found[0]
+            record = machine.opens.deferred(*found, self._state.applied, now_ms())
             if not machine.options.opens_are_journaled:
                 opened({"open": self.answered(record), **value})
             elif not self._open_journaled(record, value, reply, opened):
@@ -258,7 +262,8 @@ class Reads:
         opened: Callable[[dict[str, Any]], object],
     ) -> bool:
         """Calls the step `opened` once the record is durable. Returns False if the journal cannot take it."""
-        journal, payload = self.journal, encode_open(record)
+        journal = self.journal
+        payload = encode_open(record)
         if journal is None or not (position := journal.end_of(payload)):
             return False
         value = {"open": self.answered(record, journal.name, position), **value}
@@ -296,7 +301,8 @@ class Reads:
         Returns whether it has also recorded `ends`, which is possible if no open is left behind.
         """
         length = batch_length(one.record for one in self._waiting)
-        taken, left = self._waiting[:length], self._waiting[length:]
+        taken = self._waiting[:length]
+        left = self._waiting[length:]
         oldest = min([self._state.applied, *self.uncollected_from(), *[one.at for one in left]])
         positions = {one.journal: one.position for one in taken if one.position}
         if is_combined := self._state.machine.settings.level >= RELEASE_0_4:
@@ -343,7 +349,8 @@ class Reads:
         reported_at = trio.current_time()
         while True:
             await beat(LOOK_EVERY_S)
-            opens, is_deferred = self._state.machine.opens, self._state.machine.options.opens_are_deferred
+            opens = self._state.machine.opens
+            is_deferred = self._state.machine.options.opens_are_deferred
             if not opens.reads_from(self._member):
                 continue
             if is_deferred and (self._waiting or trio.current_time() - reported_at < REPORT_EVERY_S):

@@ -36,7 +36,10 @@ class ResumableUploads:
     """Serves the resumable.* requests."""
 
     def __init__(self, state: ReplicatedState, epoch: Epoch, chunks: Chunks, inline: InlineUploads) -> None:
-        self._machine, self._epoch, self._chunks, self._inline = state.machine, epoch, chunks, inline
+        self._machine = state.machine
+        self._epoch = epoch
+        self._chunks = chunks
+        self._inline = inline
 
     @handles
     async def _create(self, worker: Worker, request: resumable.CreateResumable) -> resumable.Resumed:
@@ -48,8 +51,11 @@ class ResumableUploads:
 
     @handles
     async def _put(self, worker: Worker, request: resumable.PutResumable) -> resumable.Progress | None:
-        session, spec, stored = own_session(worker, request.session), request.spec, request.stored
-        machine, size = self._machine, spec.length or 0
+        session = own_session(worker, request.session)
+        spec = request.spec
+        stored = request.stored
+        machine = self._machine
+        size = spec.length or 0
         try:
             # The local state may be stale, which is harmless: these checks only keep refused content out of the log.
             if machine.inspection.scope.may_apply(*machine.resumable.check_new(session, spec)):
@@ -63,7 +69,8 @@ class ResumableUploads:
 
     @handles
     async def _check_put(self, worker: Worker, request: resumable.CheckPut) -> bool:
-        session, machine = own_session(worker, request.session), self._machine
+        session = own_session(worker, request.session)
+        machine = self._machine
         try:
             self._inline.check_content(is_encrypted=True)
             return not machine.inspection.scope.may_apply(*machine.resumable.check_put(session, request.spec))

@@ -26,7 +26,10 @@ class StagedUploads:
     """`can_store` returns whether a write quorum of members is available and has space for content."""
 
     def __init__(self, state: ReplicatedState, epoch: Epoch, chunks: Chunks, can_store: Callable[[], bool]) -> None:
-        self._machine, self._epoch, self._chunks, self._can_store = state.machine, epoch, chunks, can_store
+        self._machine = state.machine
+        self._epoch = epoch
+        self._chunks = chunks
+        self._can_store = can_store
 
     @handles
     def _limit(self, worker: Worker, request: uploads.StagingLimit) -> int:

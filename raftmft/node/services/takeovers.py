@@ -60,7 +60,8 @@ class Takeovers:
         while True:
             await self._wake.wait()
             self._wake = trio.Event()
-            revoked, self._revoked = self._revoked, []
+            revoked = self._revoked
+            self._revoked = []
             for request in revoked:
                 upload = request.upload
                 worker = self._worker_of(upload)

@@ -29,11 +29,16 @@ class WholeFiles:
     """Serves descriptions, conditional removals, the ends of archives, and users' requests about their trash."""
 
     def __init__(self, state: ReplicatedState, epoch: Epoch, chunks: Chunks, reads: Reads) -> None:
-        self._machine, self._epoch, self._chunks, self._reads = state.machine, epoch, chunks, reads
+        self._machine = state.machine
+        self._epoch = epoch
+        self._chunks = chunks
+        self._reads = reads
 
     @handles
     def _describe(self, worker: Worker, request: messages.Describe, reply: Responder[messages.Described]) -> None:
-        session, path, machine = own_session(worker, request.session), request.path, self._machine
+        session = own_session(worker, request.session)
+        path = request.path
+        machine = self._machine
         user = worker.sessions[session]
 
         def describe() -> messages.Described:
@@ -67,7 +72,8 @@ class WholeFiles:
     def _unfinished(
         self, worker: Worker, request: messages.ListUnfinished, reply: Responder[list[UnfinishedUpload]]
     ) -> None:
-        session, limit = own_session(worker, request.session), max(1, min(request.limit, MAX_LISTED))
+        session = own_session(worker, request.session)
+        limit = max(1, min(request.limit, MAX_LISTED))
         self._query(reply, lambda: self._machine.unfinished.of_session(session, request.after, limit))
 
     @handles

@@ -32,13 +32,17 @@ class WriterProbes:
     def __init__(
         self, state: ReplicatedState, me: str, links: PeerLinks, workers: Callable[[], Iterable[Worker]]
     ) -> None:
-        self._state, self._me, self._links, self._workers = state, me, links, workers
+        self._state = state
+        self._me = me
+        self._links = links
+        self._workers = workers
         links.handle(OPERATION, self._answer)
 
     @handles
     async def _probe(self, worker: Worker, request: ProbeWriter) -> bool:
         sessions = self._state.machine.sessions
-        asking, writer = sessions.get(own_session(worker, request.session)), sessions.get(request.writer)
+        asking = sessions.get(own_session(worker, request.session))
+        writer = sessions.get(request.writer)
         if asking is None or writer is None or asking.protocol == writer.protocol == FTPS:
             return False
         if asking.id == writer.id:

@@ -27,7 +27,8 @@ class Board:
     """The node's side of the board. Workers inherit `descriptor`. `is_serving` returns whether they may use a lease."""
 
     def __init__(self, state: ReplicatedState, is_serving: Callable[[], bool]) -> None:
-        self._state, self.is_serving = state, is_serving
+        self._state = state
+        self.is_serving = is_serving
         self.descriptor = create_memory_file("board")
         os.ftruncate(self.descriptor, RECORD_BYTES)
         self._page = mmap.mmap(self.descriptor, RECORD_BYTES)

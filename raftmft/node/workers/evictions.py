@@ -48,7 +48,8 @@ class Evictions:
     """The commands that `applied` needs."""
 
     def __init__(self, workers: Workers, cut: Callable[[Network], None]) -> None:
-        self._workers, self._cut = workers, cut
+        self._workers = workers
+        self._cut = cut
         self._users: set[str] = set()
         self._sessions: dict[int, tuple[int, str]] = {}
         self._networks: set[Network] = set()
@@ -86,7 +87,8 @@ class Evictions:
                 await self._wake.wait()
             self._wake = trio.Event()
             await self._end_connections()
-            users, self._users = self._users, set()
+            users = self._users
+            self._users = set()
             for worker in list(self._workers.live.values()):
                 for session, user in list(worker.sessions.items()):
                     if user in users:
@@ -110,7 +112,8 @@ class Evictions:
 
     async def _end_connections(self) -> None:
         """Closes the connections from banned addresses that have not logged in yet."""
-        networks, self._networks = self._networks, set()
+        networks = self._networks
+        self._networks = set()
         for network in networks:
             self._cut(network)
         for worker in list(self._workers.live.values()):

@@ -59,7 +59,8 @@ class Link:
     ) -> None:
         sock.setblocking(False)
         self.stall_limit_s = stall_limit_s
-        self._sock, self._poller = sock, poller or Poller()
+        self._sock = sock
+        self._poller = poller or Poller()
         self._watch: Watch | None = None
         self._reader = frames.FrameReader(wire.MAX_WORKER_FRAME)
         self._backlog: deque[object] = deque()
@@ -68,7 +69,8 @@ class Link:
         self._in_progress: dict[Responder[Any], None] = {}
         self._awaited: Responder[Any] | None = None  # a notification that has not ended
         self._starting = 0  # the tasks that have not run yet; trio would run them in any order
-        self._unsent, self._has_unsent = bytearray(), trio.Event()
+        self._unsent = bytearray()
+        self._has_unsent = trio.Event()
         self._order = RequestOrder()
         self._next_id = 0
         self._lanes = Lanes(self._send)
@@ -194,7 +196,8 @@ class Link:
 
     def _take_backlog(self, watch: Watch) -> None:
         """Handles the frames that have arrived, as far as their order and MAX_IN_PROGRESS allow."""
-        backlog, self._is_blocked = self._backlog, False
+        backlog = self._backlog
+        self._is_blocked = False
         while backlog and not (self._starting or self._awaited or watch.is_stopped):
             arrived = wire.parse(backlog[0])
             if not isinstance(arrived, wire.Call):
@@ -257,7 +260,8 @@ class Link:
 
 def _frame_of(responder: Responder[Any]) -> bytes:
     """Returns the reply of a request that has ended. Raises its error if that must stop the node."""
-    call, error = responder.call, responder.error
+    call = responder.call
+    error = responder.error
     number = call.id or 0
     if error is None:
         try:

@@ -19,7 +19,8 @@ from raftmft.wire.worker.chunks import SharePlaces
 from raftmft.wire.worker.handover import PlacesFile
 from raftmft.wire.worker.routing import handles
 
-MAX_PRELOADED, PRELOADED_AT_ONCE = CAPACITY // 2, 256
+MAX_PRELOADED = CAPACITY // 2
+PRELOADED_AT_ONCE = 256
 """How many of the chunks that are already stored are added to a new cache."""
 
 
@@ -27,7 +28,8 @@ class PlaceCache:
     """The node's side of the cache."""
 
     def __init__(self, index: ChunkTable) -> None:
-        self._index, self._fd = index, -1
+        self._index = index
+        self._fd = -1
         self._is_created = trio.Event()
 
     async def run(self) -> None:
@@ -56,7 +58,8 @@ class PlaceCache:
             except OSError:
                 os.close(fd)
                 raise
-            self._fd, self._index.on_added = fd, self._places.put
+            self._fd = fd
+            self._index.on_added = self._places.put
             self._is_created.set()
         await worker.pass_file(PlacesFile(), self._fd)
 

@@ -54,10 +54,14 @@ class PressureMeter:
         """Records samples until it is cancelled."""
         limits = CpuLimits()
         for number in itertools.count():
-            began, cpu_s, due = trio.current_time(), time.thread_time(), next_beat(SAMPLE_EVERY_S)
+            began = trio.current_time()
+            cpu_s = time.thread_time()
+            due = next_beat(SAMPLE_EVERY_S)
             await beat(SAMPLE_EVERY_S)
-            now, workers = trio.current_time(), self._workers()
-            lag_s, count = max(0.0, now - due), max(1, len(workers))
+            now = trio.current_time()
+            workers = self._workers()
+            lag_s = max(0.0, now - due)
+            count = max(1, len(workers))
             LOOP_LAG.observe(lag_s)
             if number % SAMPLES_PER_HOST_SAMPLE == 0:
                 self._host, self._quota = limits.sample(now)

@@ -49,7 +49,8 @@ class Responder(Generic[_Reply]):
     message: Message
 
     def __init__(self, owner: Owner, call: Call) -> None:
-        self._owner, self.call = owner, call
+        self._owner = owner
+        self.call = call
         self.value: object = None
         self.error: Exception | None = None
         self.index = 0
@@ -172,8 +173,11 @@ class Responder(Generic[_Reply]):
     def _end(self, value: object, error: Exception | None) -> None:
         if self.is_over:
             return
-        self.is_over, self.value, self.error = True, value, error
-        at_end, self._at_end = self._at_end, ()  # they may refer to this object
+        self.is_over = True
+        self.value = value
+        self.error = error
+        at_end = self._at_end
+        self._at_end = ()  # they may refer to this object
         for release in at_end:
             try:
                 release()

@@ -61,7 +61,10 @@ class WorkerSettings:
         content_keys: Callable[[], Sequence[bytes]],
         workers: Workers,
     ) -> None:
-        self._state, self._private, self._content_keys, self._workers = state, private, content_keys, workers
+        self._state = state
+        self._private = private
+        self._content_keys = content_keys
+        self._workers = workers
         self._settings: Settings | None = None
         self._https_certificate = b""
         self.ftp_config: Callable[[], FtpConfig | None] = lambda: None
@@ -131,7 +134,8 @@ class WorkerSettings:
         if self._read == self._version:
             return
         try:
-            private, content_keys = self._private(), self._content_keys()
+            private = self._private()
+            content_keys = self._content_keys()
         except KeyMissing:
             return
         machine = self._state.machine

@@ -46,7 +46,9 @@ FORGOTTEN_AFTER_S = 300.0
 HANDOVER_LIMIT_S = 5.0
 UNMEASURED_S = 3.0
 """About how long a relay or a data connection counts as a session. After that, its cost shows in the CPU use."""
-STALLED_CHECKS, LOGGED_CHECKS, HUNG_CHECKS = 4, 40, 480
+STALLED_CHECKS = 4
+LOGGED_CHECKS = 40
+HUNG_CHECKS = 480
 """After so many calls of `check_progress` without progress (four per second), a worker counts as stalled, a warning is
 logged, and the worker is replaced.
 """
@@ -78,7 +80,10 @@ class Worker:
         link: Link,
         handover_socket: trio.socket.SocketType,
     ) -> None:
-        self.number, self.name, self.process, self.link = number, name, process, link
+        self.number = number
+        self.name = name
+        self.process = process
+        self.link = link
         self.handover_socket = handover_socket
         self.sessions: dict[int, str] = {}
         self.addresses: dict[int, str] = {}  # the client's address, by session id
@@ -87,10 +92,14 @@ class Worker:
         self.ftp_half_open: dict[int, tuple[str, float]] = {}
         self.relays: dict[int, trio.Event] = {}  # each is set when its relay has ended (listener/relays.py)
         self._handed_over = 0
-        self._has_served_https, self._extra_connections = False, 0
+        self._has_served_https = False
+        self._extra_connections = 0
         self._handover_lock = trio.Lock()  # trio allows only one task at a time to wait on a socket
         self.bytes_in = self.bytes_out = 0
-        self.idle_sessions, self.cpu, self.lag_ms = 0, 0.0, 0  # from its last report
+        # From its last report.
+        self.idle_sessions = 0
+        self.cpu = 0.0
+        self.lag_ms = 0
         self._unmeasured = scores.RecentCount(UNMEASURED_S)
         self._unread_bytes = self._checks_without_progress = 0
         self._has_sent_since_check = False
@@ -150,7 +159,8 @@ class Worker:
         unread = int.from_bytes(fcntl.ioctl(self.handover_socket, termios.TIOCOUTQ, bytes(4)), sys.byteorder)
         has_read = unread < self._unread_bytes or (unread == self._unread_bytes and self._has_sent_since_check)
         self._checks_without_progress = 0 if has_read else self._checks_without_progress + 1
-        self._unread_bytes, self._has_sent_since_check = unread, False
+        self._unread_bytes = unread
+        self._has_sent_since_check = False
         if self._checks_without_progress == LOGGED_CHECKS:
             log.warning(
                 "worker %d (process %d) does not respond; check the disk, or kill that process to replace it",
@@ -325,8 +335,13 @@ class Workers:
         poller: Poller | None = None,
     ) -> None:
         self._poller = poller
-        self._count, self._handler, self._on_gone, self._name_of = count, handler, on_gone, name_of
-        self._options, self._log_fd, self._inherited_fds = options, log_fd, inherited_fds
+        self._count = count
+        self._handler = handler
+        self._on_gone = on_gone
+        self._name_of = name_of
+        self._options = options
+        self._log_fd = log_fd
+        self._inherited_fds = inherited_fds
         self._started: set[Worker] = set()
         self._stopping = False
         self._starts = 0

@@ -16,7 +16,8 @@ from raftmft.outbound.s3.responses import retry_after_s
 
 
 def _post(endpoint: Endpoint, mdn: RawMdn) -> tuple[str, str, float, bool]:
-    delay_s, is_connected = 0.0, False
+    delay_s = 0.0
+    is_connected = False
     try:
         with http.connect(endpoint) as sock:
             is_connected = True

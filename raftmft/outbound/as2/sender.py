@@ -44,13 +44,16 @@ class Sender:
     """Writes messages to one partner, and interprets the replies. Its methods raise As2Error."""
 
     def __init__(self, terms: dict[str, Any], agreement: dict[str, Any], mdn_url: str) -> None:
-        self.terms, self.agreement, self._mdn_url = Terms(**terms), Agreement(**agreement), mdn_url
+        self.terms = Terms(**terms)
+        self.agreement = Agreement(**agreement)
+        self._mdn_url = mdn_url
 
     def write(
         self, message_id: str, name: str, content: Callable[[], Iterable[bytes]]
     ) -> tuple[PreparedMessage, Iterator[Buffer]]:
         """Reads the content once, and returns the message with a body that reads it again."""
-        terms, agreement = self.terms, self.agreement
+        terms = self.terms
+        agreement = self.agreement
         protection = Protection(None, SIGNING[0], None, None, terms.compress, oaep=terms.oaep, base64=terms.base64)
         if terms.signing != NONE:
             protection = replace(
@@ -120,7 +123,9 @@ def _send(node: Link, order: dict[str, Any]) -> Result:
         node.send("read")
         return bytes(node.receive()[0])
 
-    sender, endpoint, delay_s = Sender(**order["sender"]), Endpoint(**order["endpoint"]), 0.0
+    sender = Sender(**order["sender"])
+    endpoint = Endpoint(**order["endpoint"])
+    delay_s = 0.0
     try:
         message, body = sender.write(order["message_id"], order["name"], lambda: iter(read, b""))
         with http.connect(endpoint) as sock:

@@ -48,7 +48,8 @@ def main(node: Link) -> None:
 
 def _run(endpoint: Endpoint, sock: socket.socket, on_passed: OnPassed, sends_file: bool, **order: Any) -> None:
     """Sends the test message with the Sender of `order`. Raises RemoteError."""
-    sender, message_id = Sender(**order), new_message_id()
+    sender = Sender(**order)
+    message_id = new_message_id()
     terms = sender.terms
     if terms.mdn == ASYNC or not sends_file:
         sender.terms = replace(terms, mdn=SYNC, unsigned_mdn=terms.unsigned_mdn or terms.mdn == NONE)
@@ -61,7 +62,8 @@ def _run(endpoint: Endpoint, sock: socket.socket, on_passed: OnPassed, sends_fil
         message, body = sender.write(message_id, NAME, lambda: [CONTENT])
     except As2Error as error:
         raise RemoteError(Step.MESSAGE, str(error)) from None
-    response, mdn = http.post(endpoint, sock, message.headers | {"Subject": "Connection test"}, body), None
+    response = http.post(endpoint, sock, message.headers | {"Subject": "Connection test"}, body)
+    mdn = None
     with suppress(As2Error):
         _, mdn = mdn_in(response)
     if mdn is None:
@@ -128,7 +130,8 @@ def _check_mdn(mdn: Mdn, agreement: Agreement, on_passed: OnPassed) -> None:
 
 
 def _certificate_without_key() -> bytes:
-    key, now = rsa.generate_private_key(65537, 2048), datetime.now(UTC)
+    key = rsa.generate_private_key(65537, 2048)
+    now = datetime.now(UTC)
     name = x509.Name.from_rfc4514_string("CN=raftmft connection test")
     builder = x509.CertificateBuilder(name, name, key.public_key(), x509.random_serial_number(), now, now)
     return builder.sign(key, hashes.SHA256()).public_bytes(Encoding.DER)

@@ -17,7 +17,8 @@ from raftmft.outbound.timed_socket import TimedSocket
 MAX_OVERHEAD_BYTES = 1 << 20
 """The most that the server may send without any content, such as in the handshake."""
 MAX_PROXIED_END_S = 3.0
-_RESET_ON_CLOSE, _CLOSE_NORMALLY = struct.pack("ii", 1, 0), struct.pack("ii", 0, 0)
+_RESET_ON_CLOSE = struct.pack("ii", 1, 0)
+_CLOSE_NORMALLY = struct.pack("ii", 0, 0)
 
 
 class DataConnection:
@@ -43,7 +44,8 @@ class DataConnection:
         sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET_ON_CLOSE)
         self._socket = TimedSocket(sock, stall_limit_s)
         self._socket.begin(math.inf)
-        self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
+        self._incoming = ssl.MemoryBIO()
+        self._outgoing = ssl.MemoryBIO()
         self._tls = context.wrap_bio(self._incoming, self._outgoing, server_hostname=host, session=session)
         self._buffer = memoryview(bytearray(PIECE_BYTES))
         self._overhead_bytes = 0

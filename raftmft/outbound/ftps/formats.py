@@ -91,7 +91,8 @@ def name_of(line: bytes) -> Listed:
 def _unix(line: bytes) -> Listed | None:
     if not _UNIX_MODE.match(line) or not (columns := _UNIX_END.search(line) or _UNIX_TRANSLATED.match(line)):
         return None
-    kind, name = _UNIX_KINDS.get(line[:1], Kind.SPECIAL), line[columns.end() :]
+    kind = _UNIX_KINDS.get(line[:1], Kind.SPECIAL)
+    name = line[columns.end() :]
     return Listed(name.partition(b" -> ")[0] if kind == Kind.LINK else name, kind, int(columns[1]))
 
 

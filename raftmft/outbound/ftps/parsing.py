@@ -121,7 +121,8 @@ def says_truncated(text: str, line_count: int) -> bool:
 
 def without_path(path: bytes, text: str) -> str:
     """Returns the text of a reply without the path that it repeats, whose words must not be taken for the reason."""
-    whole, name = path.decode("latin-1"), posixpath.basename(path).decode("latin-1")
+    whole = path.decode("latin-1")
+    name = posixpath.basename(path).decode("latin-1")
     text = re.sub(rf"(?<!\w){re.escape(whole)}(?!\w)", "", text, count=1)
     return text.removeprefix(f"{name}:").removesuffix(f": {name}")
 

@@ -35,7 +35,8 @@ class DirectoryStore(DirectoryRemote):
 
     def __init__(self, endpoint: Endpoint, *, overwrite: bool) -> None:
         super().__init__(endpoint, lambda step, detail: None)
-        self._file_mode, self._overwrite = endpoint.file_mode, overwrite
+        self._file_mode = endpoint.file_mode
+        self._overwrite = overwrite
 
     def size_of(self, path: bytes) -> int | None:
         """See Store."""
@@ -74,14 +75,16 @@ class DirectoryStore(DirectoryRemote):
     @contextmanager
     def storing(self, path: bytes, offset: int = 0) -> Iterator[_Writer]:
         """See Store. Without an offset, it raises Exists rather than truncate a file."""
-        whole, synced = self._path(path), offset
+        whole = self._path(path)
+        synced = offset
         run = partial(self._mount.run, "write", whole)
 
         def write(piece: bytes) -> None:
             nonlocal offset, synced
             while piece:
                 count = os.pwrite(file, piece, offset)
-                piece, offset = piece[count:], offset + count
+                piece = piece[count:]
+                offset = offset + count
             if offset - synced >= SYNC_EVERY_BYTES:
                 os.fsync(file)
                 synced = offset

@@ -32,7 +32,8 @@ class Session(AsyncExitStack):
         """Delivers a file. Raises PushError or RemoteError, after which the session must be closed."""
         if endpoint.kind == SFTP:
             return await self._deliver_by_sftp(endpoint, task)
-        source, journal = Source(self._node), Journal(self._node, task)
+        source = Source(self._node)
+        journal = Journal(self._node, task)
         if await journal.has_delivered(source):
             return journal.finish()
         if endpoint.kind == FTPS:
@@ -71,7 +72,8 @@ def main(node: Link) -> None:
     """Carries out the orders that the node sends."""
 
     async def deliver(order: dict[str, Any]) -> None:
-        endpoint, size = Endpoint(**order.pop("endpoint")), order.pop("size", 0)
+        endpoint = Endpoint(**order.pop("endpoint"))
+        size = order.pop("size", 0)
         try:
             await session.deliver(endpoint, Task(**order), size)
         except FileError as error:

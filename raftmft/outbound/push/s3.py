@@ -147,9 +147,11 @@ class S3Delivery:
 
     async def _send_parts(self, first_part: bytes, uploaded: Mapping[int, Part]) -> list[str]:
         """Returns the ETags of all parts."""
-        source, earlier = self._source, self._journal.progress
+        source = self._source
+        earlier = self._journal.progress
         etags = []
-        content, first_part = first_part, b""
+        content = first_part
+        first_part = b""
         is_aligned = True
         for number in itertools.count(1):
             if number > MAX_PARTS:

@@ -224,7 +224,8 @@ class SequentialDelivery(Generic[StoreT]):
             await self._journal.save(replace(progress, stage=Stage.WRITING, offset=0, digest=""))
 
     async def _write(self, path: bytes, offset: int, progress: Progress) -> None:
-        source, journal = self._source, self._journal
+        source = self._source
+        journal = self._journal
         await source.seek(offset)
 
         def sent(stage: Stage) -> Progress:

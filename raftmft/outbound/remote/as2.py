@@ -67,7 +67,8 @@ def summary_of(response: Response) -> str:
 
 def check_status(response: Response, advice: str = "ask the partner for the cause") -> None:
     """Raises RemoteError unless the request was accepted. That is a FileError if only this message was refused."""
-    status, answer = response.status, f"the server answered {summary_of(response)}"
+    status = response.status
+    answer = f"the server answered {summary_of(response)}"
     if status == 401:
         raise LoginRefused(Step.REQUEST, f"{answer}; check the user in the URL, and the password")
     if 300 <= status < 400:

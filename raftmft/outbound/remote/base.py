@@ -47,7 +47,8 @@ class RemoteError(RaftmftError):
 
     def __init__(self, step: Step, text: str, presented: str = "") -> None:
         super().__init__(text)
-        self.step, self.presented = step, presented
+        self.step = step
+        self.presented = presented
 
 
 class LoginRefused(RemoteError):

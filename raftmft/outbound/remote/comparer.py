@@ -41,7 +41,8 @@ class Comparer:
         try:
             found = self._remote.stat(path)
         except FileError as error:
-            found, refusal = None, error
+            found = None
+            refusal = error
         differences = set() if found is None else _differences(found, listed)
         if found is not None and (
             self._touched == (path, found) or all(self._false_differences[field] >= PROOFS for field in differences)
@@ -78,7 +79,8 @@ class Comparer:
         self.has_vanished = found is None
         if found is None or (not found.size and length == listed.size):
             return
-        differences, text = _differences(found, before or listed), str(checks.changed(path))
+        differences = _differences(found, before or listed)
+        text = str(checks.changed(path))
         if differences == {"mtime"}:
             self._touched = path, found
             raise Touched(text)

@@ -17,8 +17,13 @@ from raftmft.outbound.remote.endpoint import AS2, S3, Endpoint
 from raftmft.text.addresses import address_text
 
 MAX_HANDSHAKE_S = 20.0
-SSH_GREETING, FTP_GREETING = b"SSH-", b"220"
-_NOT_YET_VALID, _EXPIRED, _WRONG_NAME, _WRONG_ADDRESS = 9, 10, 62, 64  # OpenSSL's X509_V_ERR codes
+SSH_GREETING = b"SSH-"
+FTP_GREETING = b"220"
+# OpenSSL's X509_V_ERR codes.
+_NOT_YET_VALID = 9
+_EXPIRED = 10
+_WRONG_NAME = 62
+_WRONG_ADDRESS = 64
 _WEAK_CERTIFICATE = (66, 67, 68)  # a small key, a small key of a CA, a weak digest
 _REFUSED_AS_OLD = (
     "UNSUPPORTED_PROTOCOL",

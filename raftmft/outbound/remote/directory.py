@@ -34,7 +34,8 @@ class DirectoryRemote:
     has_vanished = False
 
     def __init__(self, endpoint: Endpoint, on_passed: OnPassed) -> None:
-        self._mount, self._directory = Mount(endpoint), checks.directory_of(endpoint)
+        self._mount = Mount(endpoint)
+        self._directory = checks.directory_of(endpoint)
         self._last_read: tuple[bytes, int] = b"", 0
         """A path and its time in nanoseconds, which shows a rewrite on a file system without a real ctime."""
         on_passed(Step.MOUNT, f"{endpoint.root} is allowed, and has its marker")
@@ -52,7 +53,8 @@ class DirectoryRemote:
     def entries(self, directory: bytes) -> Iterator[Entry]:
         """See Remote. The marker is omitted, and so are the file server's own entries."""
         path = self._path(directory)
-        listing, bounds = self._scan(path), checks.ListingBounds(path)
+        listing = self._scan(path)
+        bounds = checks.ListingBounds(path)
         try:
             while batch := self._mount.run("list", path, lambda: list(islice(listing, ENTRIES_AT_ONCE))):
                 yield from batch
@@ -99,7 +101,8 @@ class DirectoryRemote:
 
     def move(self, path: bytes, target: bytes, expected: Entry) -> None:
         """See Remote."""
-        old, new = self._path(path), self._path(target)
+        old = self._path(path)
+        new = self._path(target)
 
         def work() -> None:
             with (

@@ -7,7 +7,11 @@ from dataclasses import dataclass, field
 from raftmft.outbound.network import STALL_LIMIT_S
 from raftmft.outbound.remote.base import Step
 
-SFTP, FTPS, S3, DIRECTORY, AS2 = "sftp", "ftps", "s3", "directory", "as2"
+SFTP = "sftp"
+FTPS = "ftps"
+S3 = "s3"
+DIRECTORY = "directory"
+AS2 = "as2"
 KINDS = (SFTP, FTPS, S3, DIRECTORY)
 DEFAULT_FILE_MODE = 0o644
 

@@ -192,7 +192,8 @@ class FtpsRemote:
 
     def rename(self, path: bytes, target: bytes) -> None:
         """Renames a file. Whether that replaces `target` depends on the server. Raises FileError."""
-        old, new = self._begin(Step.TRANSFER, path), self.path_of(target)
+        old = self._begin(Step.TRANSFER, path)
+        new = self.path_of(target)
         old_name, new_name = self._names_of(old, new)
         if (reply := self._control.ask("RNFR", old_name)).code == 350:
             reply = self._control.ask("RNTO", new_name)
@@ -290,7 +291,8 @@ class FtpsRemote:
         """Asks for one file of the directory that has just been listed."""
         names = (each.name for each in listing.entries if each.kind == Kind.FILE and each.name[:1].isalnum())
         name = next(names, b"") if self._dialect.needs_bare_names is None else b""
-        path, control = posixpath.join(directory, name), self._control
+        path = posixpath.join(directory, name)
+        control = self._control
         if name and path.startswith(b"/") and can_send(path) and not control.is_closed:
             verb = "MLST" if self._dialect.has_mlst else "SIZE"
             self._dialect.needs_bare_names = control.ask(verb, path).code >= 500 and control.ask(verb, name).is_ok

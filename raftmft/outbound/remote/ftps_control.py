@@ -322,7 +322,8 @@ class Control:
         self.is_vsftpd = "vsFTPd" in reply.text
 
     def _log_in(self) -> None:
-        user, password = self._endpoint.user, self._endpoint.password
+        user = self._endpoint.user
+        password = self._endpoint.password
         if not can_send(f"{user}{password}".encode(errors="surrogateescape")):
             raise self.failure("the user name or the password is too long or contains a line break; give it again")
         reply = self.ask("USER", user.encode(errors="surrogateescape"))

@@ -67,9 +67,12 @@ class Mount:
 
     def __init__(self, endpoint: Endpoint) -> None:
         """Raises RemoteError."""
-        self._root, self._limit_s = os.fsencode(endpoint.root), endpoint.stall_limit_s
+        self._root = os.fsencode(endpoint.root)
+        self._limit_s = endpoint.stall_limit_s
         self._directory_mode = endpoint.file_mode | (endpoint.file_mode & 0o444) >> 2
-        self._thread, self._is_hung, self._opened = futures.ThreadPoolExecutor(1), False, ExitStack()
+        self._thread = futures.ThreadPoolExecutor(1)
+        self._is_hung = False
+        self._opened = ExitStack()
         self._opened.callback(os.umask, os.umask(0))
         try:
             self.run("open", self._root, self._open_root)
@@ -164,7 +167,8 @@ class Mount:
     @contextmanager
     def _walk(self, names: list[bytes], creates: bool) -> Iterator[list[int]]:
         with ExitStack() as stack:
-            descriptors, path = [self._descriptor], self._root
+            descriptors = [self._descriptor]
+            path = self._root
             for name in names:
                 path += b"/" + name
                 if creates and look_up(name, descriptors[-1]) is None:

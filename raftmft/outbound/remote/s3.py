@@ -104,7 +104,8 @@ class S3Remote:
 
     def move(self, path: bytes, target: bytes, expected: Entry) -> None:
         """See Remote. It copies and then deletes, and accepts the copy that an interrupted move has left."""
-        old, new = self._objects.key_of(path), self._objects.key_of(target)
+        old = self._objects.key_of(path)
+        new = self._objects.key_of(target)
         checks.require(_bytes_of(old), self.stat(path), expected)
         if self.stat(target) is None:
             copy = self._copy if expected.size <= MAX_COPY_BYTES else self._copy_in_parts

@@ -26,7 +26,8 @@ from raftmft.outbound.s3.service import SLOW_LIMITS, USUAL_LIMITS, Service, Unan
 
 RANGE_BYTES = 8 << 20
 MAX_PARTS = 10_000
-MAX_PAGES, MAX_PAGES_OF_PARTS = 10_000, 100
+MAX_PAGES = 10_000
+MAX_PAGES_OF_PARTS = 100
 IF_ABSENT = {"If-None-Match": "*"}
 _CONDITIONS = {"If-Match", "If-None-Match"}
 _REFUSALS_OF_OBJECTS = (

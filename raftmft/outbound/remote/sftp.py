@@ -124,7 +124,8 @@ class SftpRemote:
     def read(self, path: bytes, expected: Entry, offset: int = 0) -> Generator[bytes, None, None]:
         """See Remote."""
         whole = self._path(path)
-        before, position = self._comparer.require(path, expected), offset
+        before = self._comparer.require(path, expected)
+        position = offset
         with self._errors("read", whole):
             file = self._session.call(lambda: self._sftp.open(whole, "rb"))
             try:
@@ -147,7 +148,8 @@ class SftpRemote:
 
     def move(self, path: bytes, target: bytes, expected: Entry) -> None:
         """See Remote."""
-        old, new = self._path(path), self._path(target)
+        old = self._path(path)
+        new = self._path(target)
         if self.stat(target):  # some servers ignore the rule that RENAME never replaces a file
             self._comparer.require(path, expected)
             raise checks.exists(new)
@@ -240,7 +242,8 @@ class SftpRemote:
 
     async def _completed(self, directory: bytes, found: asyncssh.SFTPName) -> Entry:
         """Asks for the attributes that a listing lacks. If the server does not send them, the listed ones apply."""
-        name, attributes = os.fsencode(found.filename), found.attrs
+        name = os.fsencode(found.filename)
+        attributes = found.attrs
         if b"/" in name:
             return _entry_of(name, attributes)
         path = posixpath.join(directory, name)

@@ -44,7 +44,8 @@ class Renewing:
     """The credentials of a program, which any thread may use. Methods raise PermanentError."""
 
     def __init__(self, command: str, issue: Issue) -> None:
-        self._command, self._issue = command, issue
+        self._command = command
+        self._issue = issue
         self._lock = threading.Lock()
         self._current = Credentials("", "", until_s=0)
 

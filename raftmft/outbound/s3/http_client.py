@@ -67,7 +67,8 @@ class HttpClient:
     ) -> None:
         self._server = address_text(host, port)
         self._dial = dial
-        self._pace, self._stall_limit_s = pace, stall_limit_s
+        self._pace = pace
+        self._stall_limit_s = stall_limit_s
         self._lock = threading.Lock()
         self._idle: list[tuple[TimedSocket, float]] = []
 
@@ -135,7 +136,8 @@ class HttpClient:
         before_last_piece: Callable[[], None] | None,
     ) -> bool:
         """Returns False if the server closed the connection first. It may have sent the reason before that."""
-        pieces, end = body if isinstance(body, Iterator) else network.pieces(body), bytearray()
+        pieces = body if isinstance(body, Iterator) else network.pieces(body)
+        end = bytearray()
         try:
             for piece, following in pairwise(chain([head], pieces, [end])):
                 if piece is not head:

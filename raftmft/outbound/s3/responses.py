@@ -206,7 +206,9 @@ def error_of(response: Response, method: str, bucket: Bucket, secrets: Iterable[
             text = text.replace(secret, "***")
         return clipped(text.rstrip("."), 160)
 
-    status, code, message = response.status, code_of(response), field_of(response, "Message")
+    status = response.status
+    code = code_of(response)
+    message = field_of(response, "Message")
     answer = shown(f"{status} {code}".strip())
     region = response.headers.get("x-amz-bucket-region") or field_of(response, "Region")
     skew_s = _seconds_until(response.headers.get("Date", "")) or 0.0

@@ -63,7 +63,8 @@ class Service:
         not_http: Callable[[], Exception] | None = None,
     ) -> None:
         self.needs_md5 = False
-        self._retrier, self._not_http = retrier, not_http
+        self._retrier = retrier
+        self._not_http = not_http
         self._bucket = bucket
         self._advice = advice
         self._credentials = credentials
@@ -89,7 +90,8 @@ class Service:
         TransientError. With `before_last_piece` (see HttpClient), one without an answer raises Unanswered instead.
         Also raises ResponseTooLarge, and the retrier's errors, in which `action` is like "read config".
         """
-        with_md5, may_be_done = self.needs_md5, False
+        with_md5 = self.needs_md5
+        may_be_done = False
         encryption = _encryption_headers(self._bucket, method, query or {})
 
         def last_chance() -> None:
@@ -122,7 +124,8 @@ class Service:
         def attempt() -> T:
             nonlocal with_md5
             # Every repetition has Content-MD5, because a refusal can also arrive as a reset connection.
-            had_md5, with_md5 = with_md5, True
+            had_md5 = with_md5
+            with_md5 = True
             response = send(had_md5)
             if response.status == 400 and method == "PUT" and not had_md5:
                 response = send(True)

@@ -15,8 +15,10 @@ from asyncssh.packet import PacketDecodeError, SSHPacket
 
 from raftmft.text.display import clipped
 
-SHA1_RSA, DSA = "ssh-rsa", "ssh-dss"
-MAX_NAMED, MAX_NAME_CHARS = 3, 40
+SHA1_RSA = "ssh-rsa"
+DSA = "ssh-dss"
+MAX_NAMED = 3
+MAX_NAME_CHARS = 40
 _HOST_KEYS = (
     "ssh-ed25519",
     "ecdsa-sha2-nistp256",

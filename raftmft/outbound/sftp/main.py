@@ -24,12 +24,14 @@ class SftpSession(AsyncExitStack):
 
     def __init__(self, node: Link, names: OptionNames) -> None:
         super().__init__()
-        self._node, self._names = node, names
+        self._node = node
+        self._names = names
         self._sftp: asyncssh.SFTPClient | None = None
 
     async def deliver(self, order: Order) -> None:
         """Carries out an order. Raises PushError, after which the session must be closed."""
-        source, journal = Source(self._node), Journal(self._node, order)
+        source = Source(self._node)
+        journal = Journal(self._node, order)
 
         async def run(work: Callable[[Delivery], Awaitable[None]]) -> None:
             if self._sftp is None:

@@ -31,12 +31,14 @@ def read_to_end(
 ) -> Generator[bytes, None, None]:
     """Yields the content from `offset` to the file's end or to `end`, and closes the file. Raises as Session does."""
     pending: deque[tuple[Future[bytes], int]] = deque()
-    step, requested = piece_bytes(file.read_len), offset
+    step = piece_bytes(file.read_len)
+    requested = offset
     try:
         while offset < end:
             horizon = end if offset > reported_size else min(end, reported_size + 1)
             while requested < horizon and len(pending) < MAX_PENDING_PIECES:
-                count, read = min(step, horizon - requested), read_range
+                count = min(step, horizon - requested)
+                read = read_range
                 if requested < reported_size:
                     pace(count := min(count, reported_size - requested))
                 elif requested == reported_size > 0:

@@ -43,7 +43,8 @@ class Session:
     sftp: asyncssh.SFTPClient
 
     def __init__(self, server: str, log_in: LogIn, stall_limit_s: float = network.STALL_LIMIT_S) -> None:
-        self.is_closed, self.stall_limit_s = False, stall_limit_s
+        self.is_closed = False
+        self.stall_limit_s = stall_limit_s
         self._server = server
         self._reason = _LOST
         self._connection: asyncssh.SSHClientConnection | None = None

@@ -88,7 +88,8 @@ class _Padded(SSHPacket):
 class _Handler(SFTPClientHandler):
     async def _process_packet(self, pkttype: int, pktid: int, packet: SSHPacket) -> None:
         if pkttype == FXP_STATUS:
-            code, message = packet.get_uint32(), b""
+            code = packet.get_uint32()
+            message = b""
             with suppress(PacketDecodeError):
                 message = packet.get_string()
             packet = SSHPacket(UInt32(code) + String(message) + String(""))

@@ -77,7 +77,8 @@ async def password(session: Session, argument: bytes) -> Reply:
     """PASS: the login is committed before it is confirmed."""
     if session.user is not None:
         return Reply(230, "Already logged in")
-    name, session.user_name = session.user_name, None
+    name = session.user_name
+    session.user_name = None
     if name is None:
         raise CommandFailed(503, "Send USER first")
     stream = session.control.stream

@@ -107,7 +107,9 @@ def mode_and_path(argument: bytes) -> tuple[int, bytes]:
 
 def flags_and_path(argument: bytes) -> ListArgument:
     """Parses the argument of a listing. A name that looks like options can be given as "./-name"."""
-    flags, position = b"", 0
+    flags = b""
+    position = 0
     while match := _FLAGS.match(argument, position):
-        flags, position = flags + match[1], match.end()
+        flags = flags + match[1]
+        position = match.end()
     return ListArgument(flags, argument[position:])

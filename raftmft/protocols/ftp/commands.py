@@ -59,7 +59,8 @@ async def execute(session: Session, command: Command) -> Reply | None:
 
 async def _run(session: Session, command: Command) -> Reply | None:
     """Calls the handler, which sees and returns names as they are stored."""
-    handler, argument = COMMANDS[command.verb], command.argument
+    handler = COMMANDS[command.verb]
+    argument = command.argument
     if command.verb in BEFORE_LOGIN:
         return await handler(session, argument)
     if not name_encoding.is_utf8(argument):

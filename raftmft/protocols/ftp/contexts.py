@@ -25,7 +25,9 @@ class SessionTls:
     """
 
     def __init__(self, offers: Offers, client_cas: bytes, address: str) -> None:
-        self._offers, self._client_cas, self._address = offers, client_cas, address
+        self._offers = offers
+        self._client_cas = client_cas
+        self._address = address
         self.offer = offers.usual
         self.is_resuming = False
         """Whether any data connection has resumed a session."""

@@ -41,7 +41,9 @@ class Control:
     def __init__(
         self, connection: socket.socket, stream: TlsStream, login_limit_s: float, timings: ProtocolTimings
     ) -> None:
-        self._socket, self.stream, self._timings = connection, stream, timings
+        self._socket = connection
+        self.stream = stream
+        self._timings = timings
         self._parser = CommandParser()
         self._queued: deque[Command] = deque()
         self._failure: CommandFailed | ConnectionLost | None = None
@@ -178,7 +180,8 @@ class Control:
     def _count_command(self) -> None:
         now = self.active_s = time.monotonic()
         if not self._idle_commands or now - self._idle_since_s > self._timings.ftp_idle_commands_period_s:
-            self._idle_commands, self._idle_since_s = 0, now
+            self._idle_commands = 0
+            self._idle_since_s = now
         self._idle_commands += 1
         if self._idle_commands > limits.MAX_IDLE_COMMANDS:
             raise CommandFailed(421, "Too many commands that do nothing")

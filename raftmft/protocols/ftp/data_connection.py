@@ -28,11 +28,13 @@ class DataConnection:
     """Implements `DataPort` of session.py. In active mode, `port` is the client's address."""
 
     def __init__(self, session: Session, port: PassivePort | RelayedPort | tuple[str, int]) -> None:
-        self._session, self._port = session, port
+        self._session = session
+        self._port = port
         self._loop = asyncio.get_running_loop()
         self._stream: TlsStream | None = None
         self._direction = b""
-        self._has_transfer, self._may_begin = asyncio.Event(), asyncio.Event()
+        self._has_transfer = asyncio.Event()
+        self._may_begin = asyncio.Event()
         self._has_told_entry = self._has_begun_early = self._is_unrelated = False
         self._entry_timeout: asyncio.Timeout | None = None
         self._opening = asyncio.create_task(self._open())
@@ -71,7 +73,8 @@ class DataConnection:
             self._stream.abort()
 
     async def _open(self) -> TlsStream:
-        session, connection = self._session, await self._socket()
+        session = self._session
+        connection = await self._socket()
         try:
             await self._await_beginning(connection)
             stream = TlsStream(
@@ -139,7 +142,8 @@ class DataConnection:
     async def _secure(self, stream: TlsStream) -> None:
         # Go begins the handshake of an upload only when its source has produced the first byte.
         limit_s = limits.STALL_LIMIT_S if self._direction == UPLOAD else limits.HANDSHAKE_LIMIT_S
-        tls, is_checked = self._session.tls, session_reuse.is_checked(self._session)
+        tls = self._session.tls
+        is_checked = session_reuse.is_checked(self._session)
         try:  # A connection from someone else must not obtain a session that passes for that of the login.
             await stream.handshake(
                 time.monotonic() + limit_s,

@@ -23,8 +23,13 @@ import socket
 import struct
 from typing import NamedTuple
 
-PASV, EPSV, CONNECT, OK, FAILED = b"P", b"E", b"C", b"+", b"-"
-UPLOAD, DOWNLOAD = b"U", b"D"
+PASV = b"P"
+EPSV = b"E"
+CONNECT = b"C"
+OK = b"+"
+FAILED = b"-"
+UPLOAD = b"U"
+DOWNLOAD = b"D"
 MAX_TEXT_BYTES = 255
 _HEAD = struct.Struct(">cHB")
 

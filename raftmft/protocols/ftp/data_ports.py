@@ -73,7 +73,9 @@ class PassivePort:
         *,
         connect_limit_s: float = CONNECT_LIMIT_S,
     ) -> None:
-        self._listener, self._settings, self._client = listener, settings, client
+        self._listener = listener
+        self._settings = settings
+        self._client = client
         self.connect_limit_s = connect_limit_s
         self.port: int = listener.getsockname()[1]
         self.advertised = advertised
@@ -98,7 +100,8 @@ class PassivePort:
     async def connection(self) -> socket.socket:
         """Returns the client's connection, which the caller then owns. Raises DataPortError once the port expires."""
         await self._is_released.wait()
-        connection, self._connection = self._connection, None
+        connection = self._connection
+        self._connection = None
         if connection is None:
             raise DataPortError(f"No data connection has arrived on port {self.port}.")
         return connection
@@ -125,7 +128,9 @@ class PassivePort:
 
     def take(self, connection: socket.socket, on_forwarded: Callable[[Pump], None] | None = None) -> None:
         """Takes ownership of a connection that it `admits`, and releases the port."""
-        self._connection, self.on_forwarded, self.outcome = connection, on_forwarded, ARRIVED
+        self._connection = connection
+        self.on_forwarded = on_forwarded
+        self.outcome = ARRIVED
         self._release()
 
     def _time_out(self) -> None:
@@ -347,7 +352,8 @@ async def connect(settings: FtpSettings, client: Client, host: str, port: int) -
             connection.bind((client.server_host, 0))
         async with asyncio.timeout(CONNECT_LIMIT_S):
             await asyncio.get_running_loop().sock_connect(connection, (str(target), port))
-        connected, connection = connection, None
+        connected = connection
+        connection = None
         return connected
     except OSError as error:
         raise DataPortError(f"Cannot connect to port {port}: {error.strerror or 'timed out'}.") from None

@@ -22,7 +22,8 @@ CONCLUSIVE_COUNT = 16
 """Where this many LFs are expected, the chance of none is one in nine million."""
 CONCLUSIVE_PAIRS = 4
 """In random data, only one LF in 256 follows a CR."""
-MAX_KEPT_BYTES, MAX_UNPACKED_BYTES = 1 << 18, 1 << 22
+MAX_KEPT_BYTES = 1 << 18
+MAX_UNPACKED_BYTES = 1 << 22
 _PAIR_IN_BINARY = re.compile(rb"\r\n(?<![ -~]{3}\r\n)(?![ -~]{3})")
 _ZIP_END = re.compile(rb"PK\x05\x06.{8}(.{4})(.{4})\0\0\Z", re.DOTALL)
 _PDF_END = re.compile(rb"startxref\s+(\d{1,9})\s+%%EOF\s*\Z")
@@ -47,7 +48,8 @@ class ConversionDetector:
     def __init__(self, announced: int | None = None) -> None:
         self._announced = announced
         self._size = self._pairs = self._crs = 0
-        self._head, self._last_cr = bytearray(), b""
+        self._head = bytearray()
+        self._last_cr = b""
         self._has_bare_lf = False
         self._counts = dict.fromkeys(_PROBES, 0)
 

@@ -38,7 +38,8 @@ RESET_GRACE_S = 0.1
 async def retrieve(session: Session, argument: bytes) -> Reply:
     """RETR: sends a file or, after REST, the rest of it."""
     path = session.path(argument)
-    offset, session.restart_offset = session.restart_offset, 0
+    offset = session.restart_offset
+    session.restart_offset = 0
     async with Transfer(session) as transfer:
         if offset and session.is_ascii:
             raise CommandFailed(555, NO_ASCII_RESTART)
@@ -95,7 +96,8 @@ async def _send(transfer: Transfer, stream: TlsStream, file: ReadFile, offset: i
             for part in parts:
                 await write(part)
             continue
-        start, content = offset, await files.read(file, offset, MAX_DATA)
+        start = offset
+        content = await files.read(file, offset, MAX_DATA)
         async for piece in content:
             await write(piece)
         if offset - start < content.size:

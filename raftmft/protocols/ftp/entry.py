@@ -25,7 +25,8 @@ from raftmft.protocols.host import Client
 from raftmft.protocols.pump import Policy, Pump, Pumps
 
 DIAL_LIMIT_S = 5.0
-FIRST_PAUSE_S, LONGEST_PAUSE_S = 0.1, 3.0
+FIRST_PAUSE_S = 0.1
+LONGEST_PAUSE_S = 3.0
 LINK_KEEPALIVE_S = 60.0
 MAX_DATA_CONNECTIONS = limits.MAX_CLOSING + 2
 """For each session. Beyond that, the server has given up the oldest one."""
@@ -67,8 +68,13 @@ class Entry:
         dial: Callable[[], Awaitable[socket.socket]],
         listen: Callable[..., Awaitable[PassivePort]] = data_ports.listen,
     ) -> None:
-        self._pumps, self._control, self._settings, self._client, self._dial = pumps, control, settings, client, dial
-        self._listen, self._policies = listen, _policies(client.is_proxied)
+        self._pumps = pumps
+        self._control = control
+        self._settings = settings
+        self._client = client
+        self._dial = dial
+        self._listen = listen
+        self._policies = _policies(client.is_proxied)
         self._data: list[Pump] = []
 
     async def run(self) -> None:
@@ -131,7 +137,8 @@ class Entry:
 
     async def _accept(self, link: socket.socket, *, needs_address: bool) -> None:
         """Opens a passive port, and joins the client's connection with the link."""
-        loop, direction = asyncio.get_running_loop(), b""
+        loop = asyncio.get_running_loop()
+        direction = b""
 
         def read_link() -> None:
             nonlocal direction

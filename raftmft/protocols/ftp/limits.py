@@ -11,7 +11,8 @@ MAX_QUEUED_COMMANDS = 64
 MAX_CLOSING = 8
 """Limits a session's data connections that are still open after their transfer's last reply."""
 MAX_SOFTWARE_CHARS = 128
-MAX_SORTED_NAMES, MAX_SORTED_BYTES = 100_000, 16 << 20
+MAX_SORTED_NAMES = 100_000
+MAX_SORTED_BYTES = 16 << 20
 MAX_ALTERNATIVES = 32
 """Limits the patterns to which the braces of one pattern expand."""
 

@@ -131,18 +131,22 @@ async def _open_facts(session: Session, files: FileSession, path: bytes) -> Line
 async def _open_ls(session: Session, files: FileSession, argument: bytes, *, is_long: bool) -> Lines:
     """Like `_open_facts`, for a directory, a file, or a pattern in the last name. Names that exist are no patterns."""
     flags, given = arguments.flags_and_path(argument)
-    path, owner = session.path(given or b"."), files.user.owner_bytes
+    path = session.path(given or b".")
+    owner = files.user.owner_bytes
     parent, slash, last = given.rpartition(b"/")
-    prefix, pattern = given.rstrip(b"/") + b"/" if given not in (b"", b".") else b"", b"*"
+    prefix = given.rstrip(b"/") + b"/" if given not in (b"", b".") else b""
+    pattern = b"*"
     if given and not given.endswith(b"/"):
         found = await find(files, path, query=Query.ATTRIBUTES if is_long else Query.NO_SIZE)
         if found is None and is_pattern(last):
-            prefix, pattern = parent + slash, last
+            prefix = parent + slash
+            pattern = last
             path = session.path(prefix or b".")
         elif found is not None and (b"d" in flags or not stat.S_ISDIR(found.mode or 0)):
             return _each([longname(last, found, owner) if is_long else given])
     directory = await files.open_directory(path)
-    matches, shows_hidden = matcher(pattern), b"a" in flags.lower() or pattern.startswith(b".")
+    matches = matcher(pattern)
+    shows_hidden = b"a" in flags.lower() or pattern.startswith(b".")
 
     async def dated_lines() -> AsyncIterator[tuple[int, bytes]]:
         async for name, attrs in files.entries(directory):
@@ -157,7 +161,8 @@ async def _open_ls(session: Session, files: FileSession, argument: bytes, *, is_
 
 async def _sorted(dated_lines: AsyncIterator[tuple[int, bytes]], flags: bytes) -> list[bytes]:
     """Returns the lines with the newest first for -t, and in reverse for -r. They arrive in the order of the names."""
-    rows, size = [], 0
+    rows = []
+    size = 0
     async for row in dated_lines:
         rows.append(row)
         size += len(row[1])

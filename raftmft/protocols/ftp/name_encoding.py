@@ -12,7 +12,8 @@ from __future__ import annotations
 import re
 
 _ESCAPE = re.compile(rb"=x=((?:[89A-F][0-9A-F]|3D)+)=")
-_MARKER, _MARKER_OR_HIGH = re.compile(rb"=(?=x)"), re.compile(rb"=(?=x)|[\x80-\xff]+")
+_MARKER = re.compile(rb"=(?=x)")
+_MARKER_OR_HIGH = re.compile(rb"=(?=x)|[\x80-\xff]+")
 
 
 def is_utf8(text: bytes) -> bool:

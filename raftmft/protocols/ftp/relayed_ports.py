@@ -22,7 +22,8 @@ class RelayedPort:
 
     def __init__(self, link: socket.socket) -> None:
         self._link = link
-        self.port, self.advertised = 0, ""
+        self.port = 0
+        self.advertised = ""
 
     async def request(self, message: Message) -> None:
         """Sends the request, and waits for the number of a passive port. Raises DataPortError."""

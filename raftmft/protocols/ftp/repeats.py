@@ -39,7 +39,8 @@ async def before_upload(session: Session, path: bytes, *, truncates: bool) -> No
 
 async def _finish(session: Session, path: bytes, *, is_resume: bool, only_after_size: bool = False) -> None:
     """Returns when a rule has taken the file, if one is going to. Raises CannotResume if it is too slow."""
-    user, resolved = session.files.user, None
+    user = session.files.user
+    resolved = None
     if _name(path) in session.stored_names:
         with suppress(*FILE_ERRORS):  # the command itself reports a bad path
             resolved = await session.files.resolve(path)

@@ -29,7 +29,8 @@ class FtpServer:
     """Serves the FTP connections that the node hands over."""
 
     def __init__(self, host: Host, authenticator: Authenticator) -> None:
-        self._host, self._authenticator = host, authenticator
+        self._host = host
+        self._authenticator = authenticator
 
     async def serve(
         self,
@@ -65,7 +66,9 @@ class Connection:
     """One control connection. Implements `ClientConnection` of protocols/host.py."""
 
     def __init__(self, state: Session) -> None:
-        self._state, self._control, self._host = state, state.control, state.host
+        self._state = state
+        self._control = state.control
+        self._host = state.host
         self.session: UserSession | None = None
         self._is_cut = self._has_quit = False
 
@@ -110,7 +113,8 @@ class Connection:
             await self._end()
 
     async def _execute_commands(self) -> None:
-        control, count = self._control, 0
+        control = self._control
+        count = 0
         if control.stream.is_tls:
             await control.handshake(self._state.tls)
         await control.reply(Reply(220, "raftmft is ready"))

@@ -27,7 +27,8 @@ def is_required(session: Session) -> bool:
 
 def is_checked(session: Session) -> bool:
     """Whether it matters if a data connection resumes the session of this login."""
-    settings, client = session.settings, session.client
+    settings = session.settings
+    client = session.client
     return EXEMPT not in session.reuse_waivers and (settings.requires_reuse(client) or settings.expects_reuse(client))
 
 
@@ -45,7 +46,8 @@ async def check(session: Session, stream: TlsStream) -> None:
         session.has_reused = False
     if waiver not in session.reuse_waivers:
         session.reuse_waivers.add(waiver)
-        user, client = session.files.user, session.client
+        user = session.files.user
+        client = session.client
         route = f" through the gateway {client.gateway}" if client.gateway else ""
         log.info(
             "accepted a data connection without TLS session reuse for %s%s: %s",
@@ -74,7 +76,9 @@ def _evident_waiver(session: Session, stream: TlsStream) -> str:
 
 async def _ask_node(session: Session) -> str:
     """A parallel connection replaces the client's session with its handshake, so its login may still be in progress."""
-    host, required, pause_s = session.host, is_required(session), FIRST_PAUSE_S
+    host = session.host
+    required = is_required(session)
+    pause_s = FIRST_PAUSE_S
     deadline = time.monotonic() + (0 if required else host.timings.ftp_parallel_login_s)
     while True:
         left_s = deadline - time.monotonic()

@@ -36,9 +36,12 @@ def _observe(context: ssl.SSLContext) -> tuple[int, bool]:
     """Returns the lifetime of a client's ticket, and whether it receives an additional one."""
     tls_tickets.set_lifetime(context, limits.TLS_SESSION_S)
     trusting = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    trusting.check_hostname, trusting.verify_mode = False, ssl.CERT_NONE
-    up, down = ssl.MemoryBIO(), ssl.MemoryBIO()
-    client, server = trusting.wrap_bio(down, up), context.wrap_bio(up, down, server_side=True)
+    trusting.check_hostname = False
+    trusting.verify_mode = ssl.CERT_NONE
+    up = ssl.MemoryBIO()
+    down = ssl.MemoryBIO()
+    client = trusting.wrap_bio(down, up)
+    server = context.wrap_bio(up, down, server_side=True)
     for side in (client, server) * _FLIGHTS:
         with suppress(ssl.SSLWantReadError):
             side.do_handshake()

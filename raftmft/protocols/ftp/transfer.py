@@ -34,7 +34,8 @@ class Transfer:
 
     def __init__(self, session: Session, *, is_upload: bool = False) -> None:
         assert session.user is not None
-        self._session, self._is_upload = session, is_upload
+        self._session = session
+        self._is_upload = is_upload
         self.files = session.host.file_session(session.user)
         self.bytes = 0
         """How much has been transferred, for STAT."""
@@ -100,7 +101,8 @@ class Transfer:
     async def stop_watching(self) -> None:
         """Leaves further commands to the control connection's own task."""
         if self._watching is not None:
-            watching, self._watching = self._watching, None
+            watching = self._watching
+            self._watching = None
             watching.cancel()
             await asyncio.wait([watching])
 
@@ -109,10 +111,12 @@ class Transfer:
 
         If there is an `ending`, it runs first, and the transfer's files stay open until it has returned.
         """
-        stream, closing = self._stream, self._session.closing
+        stream = self._stream
+        closing = self._session.closing
         if stream is None:
             return
-        self._stream, self._keeps_files = None, ending is not None
+        self._stream = None
+        self._keeps_files = ending is not None
         still_open = [other for other in closing if not other.is_lost]
         if len(still_open) >= limits.MAX_CLOSING:
             still_open[0].abort()

@@ -20,7 +20,9 @@ from raftmft.protocols.tls import RECORD_BYTES, ConnectionLost, TlsStream, TooSl
 from raftmft.wire.client_guesses import Guess
 
 PIECE_BYTES = MAX_DATA // RECORD_BYTES * RECORD_BYTES
-GRACE_SHARE, LEAST_GRACE_S, MAX_GRACE_S = 0.02, 0.001, 0.1
+GRACE_SHARE = 0.02
+LEAST_GRACE_S = 0.001
+MAX_GRACE_S = 0.1
 """An upload waits this share of its duration for an ABOR, or for the end of the control connection, that its end has
 overtaken."""
 FIRST_BLOCK = WriteMode(create=True, truncate=True, append=True)
@@ -52,8 +54,10 @@ async def store_unique(session: Session, argument: bytes) -> Reply:
 async def _upload(
     session: Session, path: bytes, how: WriteMode, announcement: str | bytes, *, sent_name: bytes = b""
 ) -> Reply:
-    offset, session.restart_offset = session.restart_offset, 0
-    announced, session.announced_bytes = session.announced_bytes, None
+    offset = session.restart_offset
+    session.restart_offset = 0
+    announced = session.announced_bytes
+    session.announced_bytes = None
     async with Transfer(session, is_upload=True) as transfer:
         if offset and session.is_ascii:
             await transfer.files.report_refused_upload(path, FileError(Reason.INVALID, NO_ASCII_RESTART))

@@ -39,7 +39,8 @@ def challenge_context(digests: Mapping[str, bytes]) -> ssl.SSLContext:
 
 @lru_cache(MAX_CONTEXTS)
 def _context_for(name: str, digest: bytes) -> ssl.SSLContext:
-    key, now = ec.generate_private_key(ec.SECP256R1()), datetime.now(UTC)
+    key = ec.generate_private_key(ec.SECP256R1())
+    now = datetime.now(UTC)
     subject = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, "ACME challenge")])
     certificate = (
         x509.CertificateBuilder(subject, subject, key.public_key(), x509.random_serial_number())

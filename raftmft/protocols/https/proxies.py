@@ -40,10 +40,13 @@ class ReverseProxies:
     """Wraps a handler. `trusted` returns the current networks of `https.trusted_proxies`."""
 
     def __init__(self, host: Host, handle: Handler, trusted: Callable[[], Sequence[Network]]) -> None:
-        self._host, self._handle, self._trusted = host, handle, trusted
+        self._host = host
+        self._handle = handle
+        self._trusted = trusted
         self._admitted: set[str] = set()
         self._admitted_since_s = 0.0
-        self._unlisted, self._misconfigured = LimitedLog(log), LimitedLog(log)
+        self._unlisted = LimitedLog(log)
+        self._misconfigured = LimitedLog(log)
 
     async def handle(self, request: Request) -> Response | None:
         """Runs the handler. Raises HttpError or ConnectionLost."""
@@ -92,9 +95,11 @@ class ReverseProxies:
         return f"[{host}]:0" if host.version == 6 else f"{host}:0"
 
     async def _admit(self, request: Request) -> None:
-        address, now_s = request.client.address, time.monotonic()
+        address = request.client.address
+        now_s = time.monotonic()
         if now_s - self._admitted_since_s >= ADMITTED_S:
-            self._admitted, self._admitted_since_s = set(), now_s
+            self._admitted = set()
+            self._admitted_since_s = now_s
         if address in self._admitted and not request.is_first:
             return
         try:

@@ -40,14 +40,16 @@ class HttpsServer:
     """
 
     def __init__(self, host: Host, handle: Handler, *, timings: HttpTimings | None = None) -> None:
-        self._host, self._handle = host, handle
+        self._host = host
+        self._handle = handle
         self.timings = timings or HttpTimings()
         self._context_for = lru_cache(2)(server_context)
         self._connections: set[Connection] = set()
         self._is_draining = False
         self.is_cut: Callable[[Client], bool] = lambda client: False
         """Returns whether the client's gateway was revoked or lost."""
-        self._full, self._unread = LimitedLog(log), LimitedLog(log)
+        self._full = LimitedLog(log)
+        self._unread = LimitedLog(log)
         descriptors, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
         self._capacity = min(limits.MAX_CONNECTIONS, descriptors // 2) if descriptors > 0 else limits.MAX_CONNECTIONS
 

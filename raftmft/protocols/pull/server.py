@@ -37,7 +37,8 @@ class PullConnection:
     _sender: asyncio.StreamWriter
 
     def __init__(self, host: Host, session: UserSession) -> None:
-        self._host, self._files = host, host.file_session(session)
+        self._host = host
+        self._files = host.file_session(session)
         self.session: UserSession | None = session
         self.client = Client(session.address, 0, 0)
         self._resumables = Resumables(self._files)

@@ -164,7 +164,8 @@ class WindowedChannel(asyncssh.SSHServerChannel[bytes]):
     def _take_unsent(self, most_bytes: int) -> memoryview:
         """Removes the beginning of the oldest waiting block, and counts it against the client's window."""
         data, datatype = self._send_buf[0]
-        view, size = memoryview(data), len(data)
+        view = memoryview(data)
+        size = len(data)
         if size > most_bytes:
             size = most_bytes
             self._send_buf[0] = view[size:], datatype

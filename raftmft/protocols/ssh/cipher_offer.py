@@ -57,7 +57,8 @@ class GcmPreferringConnection(NegotiatingConnection):
 
     def __init__(self, loop: asyncio.AbstractEventLoop, options: ServerOptions, timings: ProtocolTimings) -> None:
         super().__init__(loop, options)
-        self._allowed_ciphers, self._timings = self._enc_algs, timings
+        self._allowed_ciphers = self._enc_algs
+        self._timings = timings
         self._offer_timer: asyncio.TimerHandle | None = None
 
     def _recv_version(self) -> bool:

@@ -58,7 +58,8 @@ class PacketCipher(ABC):
 
     def decrypt_packet(self, seq: int, first: bytes, rest: bytes, header_len: int, mac: bytes) -> bytes | None:
         """Returns the packet in `opened` to asyncssh."""
-        packet, self.opened = self.opened, None
+        packet = self.opened
+        self.opened = None
         return packet
 
 
@@ -66,16 +67,19 @@ class _Gcm(PacketCipher):
     """AES-GCM (RFC 5647) with OpenSSH's framing (PROTOCOL, section 1.6)."""
 
     def __init__(self, stock: Any) -> None:
-        self._aead, nonce = AESGCM(stock._cipher._key), stock._cipher._iv
+        self._aead = AESGCM(stock._cipher._key)
+        nonce = stock._cipher._iv
         self._fixed: bytes = nonce[:4]
         self._count = int.from_bytes(nonce[4:], "big")
 
     def encrypt(self, seq: int, header: bytes, packet: bytes) -> tuple[bytes, ...]:
-        nonce, self._count = _NONCE.pack(self._fixed, self._count), (self._count + 1) & 0xFFFFFFFFFFFFFFFF
+        nonce = _NONCE.pack(self._fixed, self._count)
+        self._count = (self._count + 1) & 0xFFFFFFFFFFFFFFFF
         return header, self._aead.encrypt(nonce, packet, header)
 
     def open(self, seq: int, line: memoryview) -> bytes:
-        nonce, self._count = _NONCE.pack(self._fixed, self._count), (self._count + 1) & 0xFFFFFFFFFFFFFFFF
+        nonce = _NONCE.pack(self._fixed, self._count)
+        self._count = (self._count + 1) & 0xFFFFFFFFFFFFFFFF
         try:
             return self._aead.decrypt(nonce, line[HEADER_BYTES:], line[:HEADER_BYTES])
         except InvalidTag:
@@ -100,7 +104,8 @@ class _Ctr(PacketCipher):
     """AES-CTR with a separate MAC. In this mode, encrypting and decrypting are the same operation."""
 
     def __init__(self, stock: Any) -> None:
-        cipher, mac = stock._cipher, stock._mac
+        cipher = stock._cipher
+        mac = stock._mac
         assert isinstance(cipher._cipher.mode, CTR), "no other mode is offered"
         stream: CipherContext = cipher._encryptor or cipher._decryptor or cipher._cipher.encryptor()
         self._crypt = stream.update
@@ -137,7 +142,8 @@ class _EncryptAndMac(_Ctr):
         return self._crypt(header), self._crypt(packet), self._tag(seq, header, packet)
 
     def open(self, seq: int, line: memoryview) -> bytes:
-        header, self._header = self._header, b""
+        header = self._header
+        self._header = b""
         packet = self._crypt(line[HEADER_BYTES : -self.tag_bytes])
         if not hmac.compare_digest(self._tag(seq, header, packet), line[-self.tag_bytes :]):
             raise asyncssh.MACError(_CHANGED)

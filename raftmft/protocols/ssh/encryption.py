@@ -113,7 +113,8 @@ class EncryptedConnection(asyncssh.SSHServerConnection):
         has_more = self._receive_run(cipher)
         if cipher.opened is None:
             return has_more
-        self._expected_bytes, self._pktlen = 0, len(cipher.opened)
+        self._expected_bytes = 0
+        self._pktlen = len(cipher.opened)
         self._packet, self._inpbuf = bytes(self._inpbuf[:BLOCK_BYTES]), self._inpbuf[BLOCK_BYTES:]
         return self._recv_packet()
 
@@ -123,11 +124,14 @@ class EncryptedConnection(asyncssh.SSHServerConnection):
         If that packet is for asyncssh and had to be decrypted to find that out, it is left in `cipher.opened`.
         """
         arrived = memoryview(self._inpbuf)
-        arrived_bytes, framing_bytes = len(arrived), HEADER_BYTES + cipher.tag_bytes
+        arrived_bytes = len(arrived)
+        framing_bytes = HEADER_BYTES + cipher.tag_bytes
         channel: WindowedChannel | None = None
         pieces: list[memoryview] = []
         start = data_bytes = adjustment = 0
-        run_number, packets_left, has_more = -1, MAX_RUN_PACKETS, True
+        run_number = -1
+        packets_left = MAX_RUN_PACKETS
+        has_more = True
         while start + HEADER_BYTES <= arrived_bytes:
             (length,) = cipher.unpack_length(arrived, start)
             if length > self._max_recv_pktlen:
@@ -141,8 +145,12 @@ class EncryptedConnection(asyncssh.SSHServerConnection):
             if number != run_number:
                 if channel is not None:  # this packet is already decrypted, so it becomes a run of its own
                     channel.take(pieces, data_bytes, adjustment, has_more_input=True)
-                    pieces, data_bytes, adjustment, packets_left = [], 0, 0, 1
-                run_number, channel = number, self._fast_path_channel(number)
+                    pieces = []
+                    data_bytes = 0
+                    adjustment = 0
+                    packets_left = 1
+                run_number = number
+                channel = self._fast_path_channel(number)
             body_bytes = length - padding - _HEAD_BYTES
             if (
                 channel
@@ -197,11 +205,13 @@ class EncryptedConnection(asyncssh.SSHServerConnection):
         buffers: list[bytes] = []
         framed_size = 0
         for block in blocks:
-            view, end = memoryview(block), len(block)
+            view = memoryview(block)
+            end = len(block)
             for start in range(0, end, most_bytes):
                 size = most_bytes if start + most_bytes <= end else end - start
                 if size != framed_size:  # packets of equal size share their framing
-                    framed_size, padding = size, _padding_bytes(cipher, _HEAD_BYTES + size)
+                    framed_size = size
+                    padding = _padding_bytes(cipher, _HEAD_BYTES + size)
                     length = _HEAD_BYTES + size + padding
                     header = length.to_bytes(HEADER_BYTES, "big")
                     head = _CHANNEL_HEAD.pack(padding, MSG_CHANNEL_DATA, channel, size)
@@ -224,7 +234,8 @@ class EncryptedConnection(asyncssh.SSHServerConnection):
         return cipher
 
     def _encrypt(self, cipher: PacketCipher, packet: bytes) -> tuple[bytes, ...]:
-        seq, length = self._send_seq, len(packet)
+        seq = self._send_seq
+        length = len(packet)
         self._send_seq = (seq + 1) & 0xFFFFFFFF
         self._rekey_bytes_sent += length
         return cipher.encrypt(seq, length.to_bytes(4, "big"), packet)

@@ -88,7 +88,10 @@ class HardenedConnection(EncryptedConnection):
         self._turn_left_s = TURN_S
         self._arrived_s = self._turn_ends_s = self._timer_restart_due_s = 0.0
         self._login_requests = self._taken_before = 0
-        self._handshake_steps, self._step_count, self._ticket, self._has_step = handshake_steps(loop), 0, 0, False
+        self._handshake_steps = handshake_steps(loop)
+        self._step_count = 0
+        self._ticket = 0
+        self._has_step = False
         super().__init__(loop, options)
 
     # --- reading ---------------------------------------------------------------------------------
@@ -190,7 +193,9 @@ class HardenedConnection(EncryptedConnection):
     def _guard_channel_open(self, kind: int, number: int, packet: SSHPacket) -> Any:
         ahead = SSHPacket(packet.get_remaining_payload())
         ahead.get_string()
-        channel, _, packet_bytes = ahead.get_uint32(), ahead.get_uint32(), ahead.get_uint32()
+        channel = ahead.get_uint32()
+        _ = ahead.get_uint32()
+        packet_bytes = ahead.get_uint32()
         if packet_bytes < LEAST_PACKET_BYTES:
             self.send_channel_open_failure(
                 channel,

@@ -35,7 +35,8 @@ class KeyboardInteractive:
     """The state of the exchange for one user name: what the client has proven, and what it was asked last."""
 
     def __init__(self, check_password: CheckPassword, log_in: LogIn) -> None:
-        self._check_password, self._log_in = check_password, log_in
+        self._check_password = check_password
+        self._log_in = log_in
         self._key: Proof | None = None
         self._first: Proof | None = None
         self._asked: Challenge | None = None
@@ -61,7 +62,8 @@ class KeyboardInteractive:
 
         An unsolicited answer is refused. If the call is cancelled, the challenge counts as answered.
         """
-        asked, self._asked = self._asked, None
+        asked = self._asked
+        self._asked = None
         if asked is None or len(answers) != len(asked[3]):
             return False
         if asked is PASSWORD:

@@ -42,7 +42,9 @@ class KeyVerifier:
     """
 
     def __init__(self, authenticator: Authenticator, client: Client, signatures: frozenset[bytes]) -> None:
-        self._authenticator, self._client, self._signatures = authenticator, client, signatures
+        self._authenticator = authenticator
+        self._client = client
+        self._signatures = signatures
         self._offered: tuple[Proven, asyncssh.SSHKey] | None = None
         self._proven: Proven | None = None
         self.refused: tuple[str, str] | None = None
@@ -74,7 +76,9 @@ class KeyVerifier:
 
     def take(self) -> Proven | None:
         """Returns the last proven key and forgets it, so that another login is checked against current credentials."""
-        proven, self._proven, self._offered = self._proven, None, None
+        proven = self._proven
+        self._proven = None
+        self._offered = None
         return proven
 
     async def _offer(self, user: str, key: bytes) -> str:

@@ -44,7 +44,8 @@ class Receiver(asyncio.BufferedProtocol):
     def __init__(
         self, transport: asyncio.BaseTransport, consumer: Consumer, *, max_delay_s: float = MAX_DELAY_S
     ) -> None:
-        self._transport, self._consumer = transport, consumer
+        self._transport = transport
+        self._consumer = consumer
         self.max_delay_s = max_delay_s
         self._protocol = cast(asyncio.Protocol, transport.get_protocol())
         self._awaited_bytes = 1

@@ -52,7 +52,8 @@ MAX_CHANNELS = 10
 MAX_PASSWORDS = 6
 MAX_OFFERS = 24
 """Limits the failed attempts of any kind on one connection. It is high because agents offer many keys."""
-UNSENT_HIGH_BYTES, UNSENT_LOW_BYTES = 4 << 20, 1 << 20
+UNSENT_HIGH_BYTES = 4 << 20
+UNSENT_LOW_BYTES = 1 << 20
 
 
 def assert_patched_names() -> None:
@@ -102,7 +103,8 @@ class Connection(GcmPreferringConnection):
     def __init__(
         self, loop: asyncio.AbstractEventLoop, options: ServerOptions, client: Client, timings: ProtocolTimings
     ) -> None:
-        self.client, self.address = client, client.address
+        self.client = client
+        self.address = client.address
         self.is_clear = asyncio.Event()
         self._is_full = False
         super().__init__(loop, options, timings)
@@ -189,7 +191,8 @@ class Connection(GcmPreferringConnection):
 
     async def send_userauth_success(self) -> None:
         """Commits the login and then sends the success, unless a newer attempt has replaced this one."""
-        owner, attempt = self.get_owner(), self._auth
+        owner = self.get_owner()
+        attempt = self._auth
         if not isinstance(owner, Server) or not await owner.commit_login():
             if self._transport is not None and self._auth is attempt:
                 self.send_userauth_failure(isinstance(owner, Server) and owner.interactive.has_key)
@@ -202,7 +205,8 @@ class Server(asyncssh.SSHServer):
     """Authenticates the client of one connection and opens its channels."""
 
     def __init__(self, host: Host, authenticator: Authenticator) -> None:
-        self._host, self._authenticator = host, authenticator
+        self._host = host
+        self._authenticator = authenticator
         self._connection: Connection | None = None
         self.key_verifier: KeyVerifier  # set in connection_made
         self._passwords = self._attempts = self._channels = 0
@@ -329,7 +333,8 @@ class Server(asyncssh.SSHServer):
         assert self.session is not None and self._connection is not None and isinstance(channel, WindowedChannel)
         self.session.ping = self._connection.ping
         self.session.resumes_overwrites = Guess.RESUMES_OVERWRITES.applies_to(self.client.software)
-        files, is_clear = self._host.file_session(self.session), self._connection.is_clear
+        files = self._host.file_session(self.session)
+        is_clear = self._connection.is_clear
         engine: Serving
         if command is None:
             engine = Engine(channel, Operations(files, sends_link_first=self._connection.sends_link_first), is_clear)

@@ -42,7 +42,8 @@ class SftpChannel(asyncssh.SSHServerSession[bytes]):
     def __init__(
         self, opened: Callable[[asyncssh.SSHServerChannel[bytes], Command | None], Serving], closed: Callable[[], None]
     ) -> None:
-        self._opened, self._closed = opened, closed
+        self._opened = opened
+        self._closed = closed
         self._channel: asyncssh.SSHServerChannel[bytes]  # set in connection_made
         self._command: Command | None = None
         self._engine: Serving | None = None

@@ -19,10 +19,12 @@ _CONTEXT_BYTES = 4096
 def _load() -> ctypes.PyDLL | None:
     try:
         nettle = ctypes.PyDLL(_LIBRARY)
-        pointer, size = ctypes.c_char_p, ctypes.c_size_t
+        pointer = ctypes.c_char_p
+        size = ctypes.c_size_t
         nettle.nettle_umac128_set_key.argtypes = (pointer, pointer)
         for function in (nettle.nettle_umac128_set_nonce, nettle.nettle_umac128_update, nettle.nettle_umac128_digest):
-            function.argtypes, function.restype = (pointer, size, pointer), None
+            function.argtypes = (pointer, size, pointer)
+            function.restype = None
     except (OSError, AttributeError):
         return None
     return nettle
@@ -37,7 +39,8 @@ class Umac:
 
     def __init__(self, key: bytes) -> None:
         assert _NETTLE is not None and len(key) == KEY_BYTES
-        self._set_nonce, self._update = _NETTLE.nettle_umac128_set_nonce, _NETTLE.nettle_umac128_update
+        self._set_nonce = _NETTLE.nettle_umac128_set_nonce
+        self._update = _NETTLE.nettle_umac128_update
         self._digest = _NETTLE.nettle_umac128_digest
         self._context = ctypes.create_string_buffer(_CONTEXT_BYTES)
         self._tag = ctypes.create_string_buffer(TAG_BYTES)
@@ -45,7 +48,8 @@ class Umac:
 
     def tag(self, seq: int, header: bytes, body: bytes | memoryview) -> bytes:
         """Returns the tag of a packet. Its sequence number is the nonce (draft-miller-secsh-umac-01)."""
-        context, message = self._context, header + body
+        context = self._context
+        message = header + body
         self._set_nonce(context, 8, seq.to_bytes(8, "big"))
         self._update(context, len(message), message)
         self._digest(context, TAG_BYTES, self._tag)

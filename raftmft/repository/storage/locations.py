@@ -160,7 +160,8 @@ def _open_sftp(location: Location, resolve: Resolve | None, pace: Pace) -> Stora
         from raftmft.outbound.sftp.link import Login
         from raftmft.repository.storage.sftp import SftpStorage
 
-    server, secrets = urls.server_of(location.url), location.secrets
+    server = urls.server_of(location.url)
+    secrets = location.secrets
     login = Login(
         addresses=[],
         port=server.port,

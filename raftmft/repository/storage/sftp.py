@@ -158,7 +158,8 @@ class SftpStorage:
     def _connected(self) -> Session:
         with self._lock:
             if self._session is None or self._session.is_closed:
-                host, port = self._server.host, self._server.port
+                host = self._server.host
+                port = self._server.port
                 route = dialer.route_to(host, port, self._resolve)
                 login = replace(self._login, addresses=route.addresses, proxy=route.proxy, host=host)
                 self._session = Session(address_text(host, port), partial(_log_in, login))
@@ -199,7 +200,8 @@ class SftpStorage:
     def _write(self, session: Session, path: bytes, data: Buffer) -> None:
         attributes = asyncssh.SFTPAttrs(permissions=FILE_MODE)
         file = session.call(lambda: session.sftp.open(path, _NEW_FILE, attributes, encoding=None))
-        view, step = memoryview(data).cast("B"), piece_bytes(file.write_len)
+        view = memoryview(data).cast("B")
+        step = piece_bytes(file.write_len)
         pending: deque[Future[int]] = deque()
         try:
             for offset in range(0, len(view), step):
@@ -284,7 +286,8 @@ async def _scan(session: Session, path: bytes) -> tuple[Entry, ...]:
         session.note_progress()
         if (count := count + 1) > MAX_ENTRIES:
             raise PermanentError(f"a directory has more than {MAX_ENTRIES} entries; use one that contains nothing else")
-        raw, attributes = os.fsencode(found.filename), found.attrs
+        raw = os.fsencode(found.filename)
+        attributes = found.attrs
         if raw in (b"", b".", b"..") or b"/" in raw:
             continue
         is_file = attributes.type == asyncssh.FILEXFER_TYPE_REGULAR and attributes.size is not None

@@ -131,7 +131,8 @@ def names_host(url: str) -> bool:
 def server_of(url: str, default_port: int = 22) -> Server:
     """Parses an SFTP location. The path is absolute unless it starts with /~/. Raises ConfigError."""
     if scp := _SCP.fullmatch(url):
-        parts, path = _split(f"sftp://{scp['login']}"), scp["path"]
+        parts = _split(f"sftp://{scp['login']}")
+        path = scp["path"]
         if re.match(r"\d+(/|$)", path):
             raise ConfigError("to give a port, write the location as sftp://USER@HOST:PORT/PATH")
     else:

@@ -21,11 +21,13 @@ class TokensApi:
     """The operations behind `raftmft admin-token`."""
 
     def __init__(self, state: ReplicatedState, epoch: Epoch) -> None:
-        self._state, self._epoch = state, epoch
+        self._state = state
+        self._epoch = epoch
 
     def operations(self) -> list[Operation]:
         """Returns the operations."""
-        tokens, name = f"{V1}/admin-tokens", Field("name", "text", "the token's name", required=True)
+        tokens = f"{V1}/admin-tokens"
+        name = Field("name", "text", "the token's name", required=True)
         role = Field("role", "text", "the role that the token grants", required=True, choices=ADMIN_ROLES)
         return [
             Operation("GET", tokens, "List the admin tokens", self._list, {"tokens": [TOKEN]}, ADMIN),

@@ -31,11 +31,16 @@ class AdminsApi:
     """The operations behind `raftmft admin`. `url` is the address at which browsers reach this node."""
 
     def __init__(self, state: ReplicatedState, epoch: Epoch, vault: Vault, url: str) -> None:
-        self._state, self._epoch, self._vault, self._url = state, epoch, vault, url
+        self._state = state
+        self._epoch = epoch
+        self._vault = vault
+        self._url = url
 
     def operations(self) -> list[Operation]:
         """Returns the operations."""
-        all_, one, oidc = f"{V1}/admins", f"{V1}/admins/{{name}}", f"{V1}/oidc"
+        all_ = f"{V1}/admins"
+        one = f"{V1}/admins/{{name}}"
+        oidc = f"{V1}/oidc"
         name = Field("name", "text", "the administrator's name", required=True)
         return [
             Operation("GET", all_, "List the administrator accounts", self._list, {"admins": [ACCOUNT]}, ADMIN),

@@ -54,8 +54,11 @@ def admin_api(node: Components, faults: Faults) -> tuple[list[Operation], list[R
 
     Some operations also answer other members, so this must be called before the node's peer links start.
     """
-    state, machine, epoch = node.state, node.state.machine, node.epoch
-    me, links = node.me, node.links
+    state = node.state
+    machine = node.state.machine
+    epoch = node.epoch
+    me = node.me
+    links = node.links
     redundancy = RedundancyCheck(me, links, node.view.facts, node.ports.lasting_relays)
     survey = Survey(
         me, links, state, node.repairer, node.placing, node.locator.who_holds, node.fetcher.read, node.logged.is_here

@@ -28,7 +28,9 @@ STATUS = {
     "bundle": str,
 }
 DEFAULT_OVERLAP_S = 30 * 86_400
-ADOPTION_WAIT_S, REOPEN_S, POLL_S = 6.0, 1.0, 0.05
+ADOPTION_WAIT_S = 6.0
+REOPEN_S = 1.0
+POLL_S = 0.05
 
 
 class AuthorityApi:
@@ -75,8 +77,11 @@ class AuthorityApi:
         ]
 
     async def _status(self, _: Call) -> Any:
-        machine, authority = self._node.state.machine, self._node.authority
-        rows, bundle, switch_ms = authority.rows(), authority.bundle(), authority.switch_ms()
+        machine = self._node.state.machine
+        authority = self._node.authority
+        rows = authority.rows()
+        bundle = authority.bundle()
+        switch_ms = authority.switch_ms()
         return {
             "authorities": [
                 {
@@ -100,7 +105,8 @@ class AuthorityApi:
         }
 
     async def _rotate(self, call: Call) -> Any:
-        node, machine = self._node, self._node.state.machine
+        node = self._node
+        machine = self._node.state.machine
         await node.epoch.barrier()
         listed = set(machine.certificates.listed().values()) - {node.seed.me}
         offline = {

@@ -23,7 +23,10 @@ class CertsApi:
     """The operations behind `raftmft cert`."""
 
     def __init__(self, state: ReplicatedState, epoch: Epoch, renewal: Renewal, handover: Handover) -> None:
-        self._state, self._epoch, self._renewal, self._handover = state, epoch, renewal, handover
+        self._state = state
+        self._epoch = epoch
+        self._renewal = renewal
+        self._handover = handover
 
     def operations(self) -> list[Operation]:
         """Returns the operations."""

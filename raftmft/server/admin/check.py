@@ -56,7 +56,10 @@ class CheckApi:
         differing: Callable[[], set[str]] = set,
     ) -> None:
         self._differing = differing
-        self._epoch, self._survey, self._members, self._files = epoch, survey, members, files
+        self._epoch = epoch
+        self._survey = survey
+        self._members = members
+        self._files = files
 
     def operations(self) -> list[Operation]:
         """Returns the operations."""

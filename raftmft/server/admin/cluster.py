@@ -164,7 +164,8 @@ class NodeApi:
     async def _get_members(self, _: Call) -> Any:
         with trio.move_on_after(CATCH_UP_S), suppress(RaftmftError):
             await self._node.epoch.barrier()
-        states, urls = self._node.view.states(), self._node.ports.urls()
+        states = self._node.view.states()
+        urls = self._node.ports.urls()
         return {
             "members": [
                 {

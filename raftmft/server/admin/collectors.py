@@ -31,10 +31,13 @@ def measure(node: Components) -> dict[str, float]:
 
 
 def _of_cluster(node: Components) -> dict[str, float]:
-    facts, machine = node.view.facts(), node.state.machine
-    status, (files, size) = status_of(node), machine.namespace.all_chunk_totals()
+    facts = node.view.facts()
+    machine = node.state.machine
+    status = status_of(node)
+    files, size = machine.namespace.all_chunk_totals()
     load = Load(**facts.loads[node.seed.me])
-    activity, name = load.activity or Activity(), next((m.name for m in facts.members if m.id == node.seed.me), "")
+    activity = load.activity or Activity()
+    name = next((m.name for m in facts.members if m.id == node.seed.me), "")
     health = node.view.health(node.me)
     return {
         "routing_score": sum(member["score"] or 0 for member in status["members"] if member["name"] == name),
@@ -109,8 +112,10 @@ def _file_size(path: str) -> int:
 
 
 def _of_clients(node: Components) -> dict[str, float]:
-    workers, (received, sent) = list(node.workers.live.values()), node.workers.moved
-    https, ftp = node.ports.https, node.ports.ftp.values()
+    workers = list(node.workers.live.values())
+    received, sent = node.workers.moved
+    https = node.ports.https
+    ftp = node.ports.ftp.values()
     protocols = node.state.machine.sessions.count_by_protocol(node.seed.me)
     problems = node.ftp_logins.data_problems
     return {

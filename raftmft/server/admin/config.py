@@ -24,7 +24,8 @@ class ConfigApi:
     """The operations behind `raftmft config`."""
 
     def __init__(self, state: ReplicatedState, epoch: Epoch) -> None:
-        self._state, self._epoch = state, epoch
+        self._state = state
+        self._epoch = epoch
 
     def operations(self) -> list[Operation]:
         """Returns the operations."""
@@ -70,7 +71,8 @@ class ConfigApi:
         return asdict(row)
 
     async def _set(self, call: Call) -> Any:
-        key, level = call.path["key"], self._state.machine.settings.level
+        key = call.path["key"]
+        level = self._state.machine.settings.level
         text = respelt(key, call.body["value"])
         if key in OPTIONS and (needed := OPTIONS[key].level_of(text)) > level:
             raise Rejected(Code.CONFLICT, not_yet(needed, level))

@@ -16,7 +16,8 @@ from raftmft.server.doctor.tls_sessions import TlsSessionCheck
 
 def doctor_operation(node: Components) -> Operation:
     """Returns the operation. It needs the role operator, because it writes to the disk and connects to other hosts."""
-    machine, features = node.state.machine, node.features.all()
+    machine = node.state.machine
+    features = node.features.all()
     doctor = Doctor(
         node.me,
         node.settings,

@@ -36,7 +36,9 @@ class DocumentsApi:
     """Exports and applies configuration documents, one at a time."""
 
     def __init__(self, state: ReplicatedState, epoch: Epoch, vault: Vault) -> None:
-        self._state, self._epoch, self._vault = state, epoch, vault
+        self._state = state
+        self._epoch = epoch
+        self._vault = vault
         self._thread = trio.CapacityLimiter(1)
 
     def operations(self) -> list[Operation]:
@@ -95,7 +97,8 @@ class DocumentsApi:
 
     async def _apply(self, call: Call) -> Any:
         document = call.body["document"]
-        prune, dry_run = call.body.get("prune", False), call.body.get("dry_run", False)
+        prune = call.body.get("prune", False)
+        dry_run = call.body.get("dry_run", False)
         reserved = [
             name
             for name, section in SECTIONS.items()

@@ -19,11 +19,14 @@ class DrillsApi:
     """Injects and reports faults. `member(call)` returns the member that a request names."""
 
     def __init__(self, epoch: Epoch, faults: Faults, member: Callable[[Call], Awaitable[MemberRow]]) -> None:
-        self._epoch, self._faults, self._member = epoch, faults, member
+        self._epoch = epoch
+        self._faults = faults
+        self._member = member
 
     def operations(self) -> list[Operation]:
         """Returns the operations."""
-        path, name = f"{V1}/members/{{name}}/fault", (Field("name", "text", "the member's name or id"),)
+        path = f"{V1}/members/{{name}}/fault"
+        name = (Field("name", "text", "the member's name or id"),)
         return [
             Operation(
                 "GET",
@@ -51,7 +54,8 @@ class DrillsApi:
         return await self._faults.standing((await self._member(call)).id)
 
     async def _begin(self, call: Call) -> Any:
-        member, kind = await self._member(call), call.body["kind"]
+        member = await self._member(call)
+        kind = call.body["kind"]
         await self._epoch.value(AdminDid(f"drill: {kind} of {member.name} is asked for", call.actor))
         if refusal := await self._faults.begin(member.id, kind, call.body["seconds"]):
             raise Rejected(

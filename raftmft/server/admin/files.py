@@ -91,8 +91,11 @@ class FilesApi:
         who_holds: WhoHolds,
         read_index: ReadIndex,
     ) -> None:
-        self._state, self._epoch = state, epoch
-        self._placing, self._who_holds, self._read_index = placing, who_holds, read_index
+        self._state = state
+        self._epoch = epoch
+        self._placing = placing
+        self._who_holds = who_holds
+        self._read_index = read_index
 
     def operations(self) -> list[Operation]:
         """Returns the operations."""
@@ -260,7 +263,8 @@ class FilesApi:
             raise Rejected(Code.CONFLICT, not_yet(RELEASE_0_4, machine.settings.level))
         found: list[dict[str, Any]] = []
         page = {"symlinks": found, "next": None, "scanning": machine.namespace.symlinks.is_scanning}
-        last, limit = call.query.get("after", 0), call.query.get("limit", MAX_NAMES)
+        last = call.query.get("after", 0)
+        limit = call.query.get("limit", MAX_NAMES)
         for examined, (link, finding) in enumerate(machine.blocked_symlinks.examine(last)):
             if link != last and (len(found) >= limit or examined >= MAX_SYMLINKS_EXAMINED):
                 return page | {"next": last}
@@ -325,7 +329,8 @@ class FilesApi:
         found = [
             _Chunk(chunk_id, None, None, placing.owners(chunk_id, is_index=True)) for chunk_id in manifest.index_ids()
         ]
-        at, indexed = wanted.start, min(wanted.stop, manifest.indexed)
+        at = wanted.start
+        indexed = min(wanted.stop, manifest.indexed)
         while at < indexed:
             index, begin = divmod(at, IDS_PER_INDEX)
             try:

@@ -87,7 +87,8 @@ class FtpApi:
         ]
 
     async def _get(self, _: Call) -> Any:
-        ports, options = self._node.ports, self._node.state.machine.options
+        ports = self._node.ports
+        options = self._node.state.machine.options
         members = [
             {"name": member.name, "is_known": ftp is not None, **_shown(member.host, ftp or MemberFtp())}
             for member, ftp in await ports.ftp_members.collect()

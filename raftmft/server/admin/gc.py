@@ -34,7 +34,8 @@ class GcApi:
     """The operations below /gc."""
 
     def __init__(self, control: GcControl, machine: Machine) -> None:
-        self._control, self._machine = control, machine
+        self._control = control
+        self._machine = machine
 
     def operations(self) -> list[Operation]:
         """Returns the operations."""

@@ -27,7 +27,9 @@ class HostKeysApi:
     """The operations behind `raftmft hostkey`. Each change returns the resulting list of keys."""
 
     def __init__(self, epoch: Epoch, keys: HostKeys, settled: Callable[[], Awaitable[None]]) -> None:
-        self._epoch, self._keys, self._settled = epoch, keys, settled
+        self._epoch = epoch
+        self._keys = keys
+        self._settled = settled
 
     def operations(self) -> list[Operation]:
         """Returns the operations."""

@@ -38,7 +38,9 @@ class HttpsApi:
 
     async def _get(self, _: Call) -> Any:
         node = self._node
-        loads, urls, certificate = node.view.loads(), node.ports.urls(), node.ports.certificate
+        loads = node.view.loads()
+        urls = node.ports.urls()
+        certificate = node.ports.certificate
         groups: dict[int, int] = {}
         members = []
         for member in sorted(node.view.members(), key=lambda member: member.name):

@@ -109,7 +109,8 @@ class ClusterPreviews(Previews):
         return cluster.witness_change(facts, member, self._stored()) if call.query["mode"] == "witness" else Impact()
 
     async def _cert_revoke(self, call: Call) -> Impact:
-        facts, which = self._facts(), call.query["which"]
+        facts = self._facts()
+        which = call.query["which"]
         owners = [
             row.member
             for row in self._machine.certificates.list()
@@ -147,7 +148,8 @@ class ClusterPreviews(Previews):
                 return cluster.replicas_change(self._facts(), OPTIONS["replicas"].parse(value), self._stored())
         if key in OPTIONS and self._machine.as2.messages.exist():
             with suppress(ValueError):
-                before, after = str(self._machine.options.get(key)), respelt(key, call.query.get("value", ""))
+                before = str(self._machine.options.get(key))
+                after = respelt(key, call.query.get("value", ""))
                 return Impact(warnings=[f"With this period, {loss}." for loss in evidence_losses(key, before, after)])
         return Impact()
 

@@ -23,7 +23,8 @@ class LogoApi:
     """The operations behind `raftmft logo`."""
 
     def __init__(self, state: ReplicatedState, epoch: Epoch) -> None:
-        self._state, self._epoch = state, epoch
+        self._state = state
+        self._epoch = epoch
 
     def operations(self) -> list[Operation]:
         """Returns the operations."""

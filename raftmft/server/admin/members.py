@@ -41,8 +41,12 @@ class MembersApi:
         redundancy: RedundancyCheck,
         departure: Departure,
     ) -> None:
-        self._state, self._epoch, self._handover, self._redundancy = state, epoch, handover, redundancy
-        self._me, self._departure = me, departure
+        self._state = state
+        self._epoch = epoch
+        self._handover = handover
+        self._redundancy = redundancy
+        self._me = me
+        self._departure = departure
 
     def operations(self) -> list[Operation]:
         """Returns the operations."""
@@ -115,7 +119,8 @@ class MembersApi:
     async def _set(self, call: Call) -> Any:
         if not call.body:
             raise BadRequest("nothing to set; give at least one of mode, weight, zone")
-        member, mode = await self.named(call), call.body.get("mode")
+        member = await self.named(call)
+        mode = call.body.get("mode")
         if call.caller.role != ADMIN:
             self._check_keeps_copies(member, mode)
         copies_before = self._count(self._state.machine.members.list()).kept
@@ -171,7 +176,8 @@ class MembersApi:
     async def _leaving(self, call: Call) -> Any:
         member = await self.named(call)
         machine = self._state.machine
-        placement, sessions = machine.settings.placement, machine.sessions.count(member.id)
+        placement = machine.settings.placement
+        sessions = machine.sessions.count(member.id)
         lacking = [] if member.stores else await self._handover.lacking(placement, placement)
         waiting_for = [one.name if one.state in (COPYING, STUCK) else f"{one.name} (unreachable)" for one in lacking]
         if member.stores:

@@ -139,7 +139,8 @@ class Metrics:
     def __init__(
         self, values: Callable[[], Mapping[str, float]], cluster: str, member: str, features: Sequence[Feature] = ()
     ) -> None:
-        self._values, self._features = values, features
+        self._values = values
+        self._features = features
         self._gauges = GAUGES | {name: text for feature in features for name, text in feature.gauges.items()}
         self._counters = COUNTERS | {name: text for feature in features for name, text in feature.counters.items()}
         self._build = {

@@ -27,7 +27,9 @@ class ResumeApi:
     """The operations behind `raftmft resume`."""
 
     def __init__(self, machine: Machine, epoch: Epoch, unreferenced: UnreferencedCounter) -> None:
-        self._machine, self._epoch, self._unreferenced = machine, epoch, unreferenced
+        self._machine = machine
+        self._epoch = epoch
+        self._unreferenced = unreferenced
 
     def operations(self) -> list[Operation]:
         """Returns the operations."""
@@ -53,7 +55,8 @@ class ResumeApi:
 
     async def _preview(self, call: Call) -> Any:
         await self._epoch.barrier(timed=True)
-        machine, drop_events = self._machine, call.query.get("drop_events", False)
+        machine = self._machine
+        drop_events = call.query.get("drop_events", False)
         if (pause := machine.pause.current()) is None:
             return Impact(refusal=NOT_PAUSED).document()
         counts = await self._count(only_former=False)
@@ -67,7 +70,8 @@ class ResumeApi:
         deletes_former = not self._machine.pause.protects_files() or resume.may_delete_former_content(
             await self._count(only_former=True)
         )
-        command, dropped = ClusterResume(call.body.get("drop_events", False), deletes_former, call.actor), 0
+        command = ClusterResume(call.body.get("drop_events", False), deletes_former, call.actor)
+        dropped = 0
         while True:
             value = await self._epoch.value(command)
             dropped += value["dropped"]

@@ -38,7 +38,9 @@ class ScrubApi:
     """`members()` returns all members; those without storage are skipped. `days()` returns the option scrub.days."""
 
     def __init__(self, scrubs: Scrubs, members: Callable[[], Sequence[MemberRow]], days: Callable[[], int]) -> None:
-        self._scrubs, self._members, self._days = scrubs, members, days
+        self._scrubs = scrubs
+        self._members = members
+        self._days = days
 
     def operations(self) -> list[Operation]:
         """Returns the operations."""
@@ -61,7 +63,8 @@ class ScrubApi:
         return self._report(rows, await self._scrubs.standing([row.id for row in rows]))
 
     async def _begin(self, call: Call) -> Any:
-        rows, name = self._storing(), call.body.get("member")
+        rows = self._storing()
+        name = call.body.get("member")
         if name is not None:
             rows = [row for row in rows if name in (row.name, row.id)]
             if not rows:

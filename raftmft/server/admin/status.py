@@ -19,7 +19,9 @@ def status_of(node: Components) -> dict[str, Any]:
     """Describes the members and their content, and adds what is wrong with the configuration and what needs
     attention.
     """
-    machine, features, now = node.state.machine, node.features.all(), now_ms()
+    machine = node.state.machine
+    features = node.features.all()
+    now = now_ms()
     facts = replace(node.view.facts(), broken_rules=node.features.get(RulesFeature).broken())
     problems = attention(machine, node.outages, features, now, node.symlink_monitor.blocked)
     problems += authority_attention(machine, node.authority, now) + copy_lag_attention(facts)

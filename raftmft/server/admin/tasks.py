@@ -43,7 +43,8 @@ class TasksApi:
     """GET /tasks, which needs no quorum. It also answers the other members' requests for this member's tasks."""
 
     def __init__(self, me: str, links: PeerLinks, machine: Machine, runner: TaskRunner) -> None:
-        self._machine, self._runner = machine, runner
+        self._machine = machine
+        self._runner = runner
         self._request = MemberRequest(me, links, OPERATION, self._answer, NEEDS_UPGRADE)
 
     def operations(self) -> list[Operation]:

@@ -18,8 +18,10 @@ from raftmft.node.api.operations import V1, Call, Operation
 from raftmft.node.host.usage import disk_busy_s, host_busy_s, process_cpu_s
 from raftmft.server.components import Components
 
-OPERATION, ASK_LIMIT_S = "usage", 2.0
-MAX_WORKERS, MAX_COUNTER = 1024, 1e15
+OPERATION = "usage"
+ASK_LIMIT_S = 2.0
+MAX_WORKERS = 1024
+MAX_COUNTER = 1e15
 """The limits for another member's reply."""
 _DEVICES = ("host_busy_s", "log_disk_busy_s", "content_disk_busy_s")
 USAGE = {

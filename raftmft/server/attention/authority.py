@@ -17,7 +17,8 @@ _CLIENTS = "Clients that trust it for HTTPS, FTPS or the admin port need the new
 
 def authority_attention(machine: Machine, authority: Authority, now_ms: int) -> list[Entry]:
     """Returns one entry, or none if there is nothing to do."""
-    rows, sentences = authority.rows(), []
+    rows = authority.rows()
+    sentences = []
     if now_ms >= due_ms(authority):
         advice = (
             "Upgrade all members, so that it can be replaced."

@@ -16,7 +16,9 @@ from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.state import ReplicatedState
 from raftmft.node.runtime.tasks import note_run
 
-MIN_PAUSE_S, MAX_PAUSE_S, PAUSE_FACTOR = 1.0, 3600.0, 50
+MIN_PAUSE_S = 1.0
+MAX_PAUSE_S = 3600.0
+PAUSE_FACTOR = 50
 SCAN_PAUSE_S = 1.0
 RECOUNT_EVERY_S = 600.0
 """The interval while links are blocked, because an upload or a rule can also replace one."""
@@ -42,7 +44,8 @@ class SymlinkMonitor:
     """Keeps `blocked` up to date while `run` is running."""
 
     def __init__(self, state: ReplicatedState, epoch: Epoch) -> None:
-        self._machine, self._epoch = state.machine, epoch
+        self._machine = state.machine
+        self._epoch = epoch
         self._changed = trio.Event()
         self.blocked = 0
         state.subscribe(self._wake, _CHANGES)
@@ -56,7 +59,8 @@ class SymlinkMonitor:
         while True:
             await self._finish_scan()
             self._changed = trio.Event()
-            began_s, count = trio.current_time(), 0
+            began_s = trio.current_time()
+            count = 0
             for _, finding in self._machine.blocked_symlinks.examine():
                 count += finding is not None
                 await trio.lowlevel.checkpoint()

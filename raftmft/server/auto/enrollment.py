@@ -44,7 +44,8 @@ from raftmft.wire.token import decode_token
 
 log = logging.getLogger(__name__)
 
-PAUSE_S, MAX_PAUSE_S = 0.5, 60.0
+PAUSE_S = 0.5
+MAX_PAUSE_S = 60.0
 """The backoff between attempts to join. Each attempt uses a join token, and a cluster keeps only a limited number."""
 
 
@@ -134,7 +135,8 @@ def why_not_found(
 
 
 def _become_member(auto: Auto, data_dir: DataDir, clear: Callable[[], None], wait: Waiting) -> None:
-    settings, pause_s = auto.settings, PAUSE_S
+    settings = auto.settings
+    pause_s = PAUSE_S
     me = DiscoveryReply(settings.name, not data_dir.started_mark.exists() and not any(data_dir.chunks.glob("*")))
     with open_port(settings.listen, settings.peer_port) as listening:
         while token := trio.run(_wait, auto, me, listening, wait):
@@ -159,14 +161,17 @@ class _RecordReader:
     """Reads the cluster record at most every POLL_S. After an error, `cluster_id` keeps its last value."""
 
     def __init__(self, record: ClusterRecord | None) -> None:
-        self._record, self._read_at = record, -math.inf
-        self.cluster_id, self._error = "", ""
+        self._record = record
+        self._read_at = -math.inf
+        self.cluster_id = ""
+        self._error = ""
 
     async def refresh(self) -> None:
         if self._record is None or trio.current_time() < self._read_at + POLL_S:
             return
         try:
-            self.cluster_id, self._error = await trio.to_thread.run_sync(self._record.read), ""
+            self.cluster_id = await trio.to_thread.run_sync(self._record.read)
+            self._error = ""
         except RecordUnavailable as error:
             self._error = str(error)
         self._read_at = trio.current_time()
@@ -228,7 +233,8 @@ async def ask_all(auto: Auto, cluster_id: str = "") -> tuple[str, list[Discovery
 
 
 async def _answer(auto: Auto, me: DiscoveryReply, listening: socket.socket, nursery: trio.Nursery) -> None:
-    slots, unaccepted = trio.Semaphore(MAX_HANDSHAKES), LimitedLog(log)
+    slots = trio.Semaphore(MAX_HANDSHAKES)
+    unaccepted = LimitedLog(log)
 
     async def standing() -> DiscoveryReply:
         return me

@@ -23,7 +23,8 @@ from raftmft.server.auto.record import RECORD, ClusterRecord, record_at
 from raftmft.text.addresses import host_of
 from raftmft.text.encodings import text_of_bytes
 
-SECRET, SET = "RAFTMFT_JOIN_SECRET", "RAFTMFT_SET_"
+SECRET = "RAFTMFT_JOIN_SECRET"
+SET = "RAFTMFT_SET_"
 CERTIFICATE_NAMES = "RAFTMFT_CERTIFICATE_NAMES"
 """Adds to the setting. The chart uses this name, because older images reject unknown variables that begin with SET."""
 LEAST_SECRET_CHARS = 32

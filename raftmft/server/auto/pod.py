@@ -20,9 +20,11 @@ from raftmft.outbound.kubernetes import KubernetesApi
 
 log = logging.getLogger(__name__)
 
-ZONE_LABEL, MACHINE = "RAFTMFT_ZONE_LABEL", "RAFTMFT_NODE_NAME"
+ZONE_LABEL = "RAFTMFT_ZONE_LABEL"
+MACHINE = "RAFTMFT_NODE_NAME"
 IMAGE_USER = "raftmft"
-MAX_ZONE_ATTEMPTS, ZONE_PAUSE_S = 3, 1.0
+MAX_ZONE_ATTEMPTS = 3
+ZONE_PAUSE_S = 1.0
 
 
 def adapt_settings(settings: Settings, environment: Mapping[str, str], pause_s: float = ZONE_PAUSE_S) -> Settings:

@@ -14,7 +14,8 @@ from typing import Any, Protocol
 from raftmft.cluster.certificates import write_file
 from raftmft.errors import ConfigError, RaftmftError
 
-RECORD, CONFIG_MAP = "RAFTMFT_CLUSTER_RECORD", "configmap:"
+RECORD = "RAFTMFT_CLUSTER_RECORD"
+CONFIG_MAP = "configmap:"
 MAX_ID_CHARS = 64
 
 

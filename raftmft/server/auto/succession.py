@@ -31,8 +31,10 @@ from raftmft.server.auto.waiting import MANUAL, Waiting
 
 log = logging.getLogger(__name__)
 
-POLL_S, RETRY_S = 2.0, 15.0
-UNRECORDED, SUPERSEDED = "unrecorded", "superseded"
+POLL_S = 2.0
+RETRY_S = 15.0
+UNRECORDED = "unrecorded"
+SUPERSEDED = "superseded"
 
 
 def record_new_cluster(record: ClusterRecord, data_dir: DataDir, replaced_id: str = "") -> None:
@@ -51,7 +53,8 @@ def is_current(record: ClusterRecord, data_dir: DataDir, cluster_id: str) -> boo
 
     Raises RecordUnavailable.
     """
-    unrecorded, superseded = data_dir.path / UNRECORDED, data_dir.path / SUPERSEDED
+    unrecorded = data_dir.path / UNRECORDED
+    superseded = data_dir.path / SUPERSEDED
     recorded = record.read()
     if recorded not in ("", cluster_id, *_marked_ids(unrecorded, cluster_id)):
         if not _marked_ids(superseded, cluster_id):

@@ -22,8 +22,10 @@ class Waiting:
     """The reason for which this container waits. Use `waiting` to create one."""
 
     def __init__(self, auto: Auto, data_dir: DataDir) -> None:
-        self._auto, self._data_dir = auto, data_dir
-        self._reason, self._repeat_at = "", 0.0
+        self._auto = auto
+        self._data_dir = data_dir
+        self._reason = ""
+        self._repeat_at = 0.0
 
     def report(self, reason: str, event: str = "") -> None:
         """Reports the reason if it has changed. It may block, and ignores errors.
@@ -32,7 +34,8 @@ class Waiting:
         """
         if reason == self._reason and not (event and time.monotonic() >= self._repeat_at):
             return
-        self._reason, self._repeat_at = reason, time.monotonic() + REPEAT_S
+        self._reason = reason
+        self._repeat_at = time.monotonic() + REPEAT_S
         with suppress(OSError):
             self._data_dir.waiting_reason.write_text(reason)
         log.log(logging.WARNING if event else logging.INFO, "waiting: %s", reason)
@@ -43,7 +46,8 @@ class Waiting:
     def _post(self, event: str, message: str) -> None:
         from raftmft.outbound.kubernetes import KubernetesApi  # slow to import, and needed only in a pod
 
-        api, pod = KubernetesApi(), self._auto.settings.name
+        api = KubernetesApi()
+        pod = self._auto.settings.name
         now = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime())
         api.request(
             "POST",

@@ -24,7 +24,8 @@ TASK = "autoscaler"
 ROUND_S = 5.0
 FAILURES_TO_REPORT = 3
 """After this many failed rounds in a row, `raftmft status` reports the error."""
-MAX_START_ATTEMPTS, START_PAUSE_S = 30, 2.0
+MAX_START_ATTEMPTS = 30
+START_PAUSE_S = 2.0
 MAX_MEMBER_START_ATTEMPTS = 2
 """A pod with a member is rarely the only one, and must not wait long for an API server that is down."""
 
@@ -39,7 +40,10 @@ class Autoscaler:
         is_paused: Callable[[], bool],
         on_health: Callable[[str, str], None],
     ) -> None:
-        self._set, self._facts, self._is_paused, self._on_health = stateful_set, facts, is_paused, on_health
+        self._set = stateful_set
+        self._facts = facts
+        self._is_paused = is_paused
+        self._on_health = on_health
         self._trend: Trend | None = None
         self._term = self._failures = 0
         self._logged = ""
@@ -62,13 +66,17 @@ class Autoscaler:
 
     def stand_by(self) -> None:
         """Forgets what this member has seen as the leader."""
-        self._trend, self._failures, self._logged = None, 0, ""
+        self._trend = None
+        self._failures = 0
+        self._logged = ""
         self._on_health(TASK, "")
 
     async def _decide(self) -> None:
-        trend, self._trend = self._trend, None  # a round that cannot watch the load restarts the windows
+        trend = self._trend
+        self._trend = None  # a round that cannot watch the load restarts the windows
         observed = await trio.to_thread.run_sync(self._set.read, abandon_on_cancel=True)
-        facts, before = self._facts(), observed.pods.replicas
+        facts = self._facts()
+        before = observed.pods.replicas
         if observed.policy is None or not facts.has_quorum:
             return
         replicas, reason, self._trend = decide(
@@ -86,7 +94,8 @@ class Autoscaler:
                 self._logged = reason
         elif await trio.to_thread.run_sync(self._set.scale, observed, replicas, abandon_on_cancel=True):
             log.info("autoscaler: scaled from %d to %d pods: %s", before, replicas, reason)
-            self._trend, self._logged = None, ""
+            self._trend = None
+            self._logged = ""
 
 
 def raise_default_size(stateful_set: ScaledSet, is_member: bool) -> None:

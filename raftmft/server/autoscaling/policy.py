@@ -123,7 +123,8 @@ def _why_content_needs(last: MemberRow, facts: Facts) -> str:
     heirs = same_zone if len(zones) <= facts.replicas else others
     weights = sum(max(1, member.weight) for member in heirs)
     for member in heirs:
-        load, share_mib = facts.load_of(member), facts.load_of(last).live_mib * max(1, member.weight) / weights
+        load = facts.load_of(member)
+        share_mib = facts.load_of(last).live_mib * max(1, member.weight) / weights
         if load.room_mib - UNEVEN_SHARE * share_mib < load.disk_mib / FILLING_SHARE:
             return f"{member.name} has too little disk space for its share of {last.name}'s content"
     return ""

@@ -37,7 +37,8 @@ class ScaledSet:
     """The StatefulSet `name`. Raises ConfigError outside Kubernetes, and all methods raise RaftmftError."""
 
     def __init__(self, name: str, account: Path = ACCOUNT) -> None:
-        self._name, self._api = name, KubernetesApi(account)
+        self._name = name
+        self._api = KubernetesApi(account)
 
     def read(self) -> Observed:
         """Returns the present state."""
@@ -89,7 +90,9 @@ class ScaledSet:
 
 
 def _observed(name: str, found: dict[str, Any]) -> Observed:
-    metadata, status, replicas = found["metadata"], found.get("status", {}), int(found["spec"]["replicas"])
+    metadata = found["metadata"]
+    status = found.get("status", {})
+    replicas = int(found["spec"]["replicas"])
     is_changing = (
         status.get("observedGeneration") != metadata.get("generation")
         or status.get("currentRevision") != status.get("updateRevision")

@@ -27,8 +27,10 @@ from raftmft.server.doctor import host, network
 from raftmft.server.doctor.network import LIMIT_S
 from raftmft.text.addresses import address_text
 
-CLOCK, CALL_BACK = "doctor.clock", "doctor.call_back"
-SKEW_S, HOST_LIMIT_S = 1.0, 10.0
+CLOCK = "doctor.clock"
+CALL_BACK = "doctor.call_back"
+SKEW_S = 1.0
+HOST_LIMIT_S = 10.0
 
 
 async def without_node(settings: Settings, data_dir: DataDir) -> list[Finding]:
@@ -52,7 +54,8 @@ async def without_node(settings: Settings, data_dir: DataDir) -> list[Finding]:
                 "stop the program that uses the port, or change raftmft.toml",
             )
         )
-    spare, seed = read_spare(data_dir), data_dir.read_seed()
+    spare = read_spare(data_dir)
+    seed = data_dir.read_seed()
     others = sorted(
         {(one.host, one.port) for one in spare.others}
         if spare
@@ -89,12 +92,20 @@ class Doctor:
         *,
         host_limit_s: float = HOST_LIMIT_S,
     ) -> None:
-        self._me, self._settings, self._data_dir, self._view = me, settings, data_dir, view
+        self._me = me
+        self._settings = settings
+        self._data_dir = data_dir
+        self._view = view
         self.host_limit_s = host_limit_s
-        self._links, self._gossip, self._dial = links, gossip, dial
-        self._had_crashed, self._admin_validity, self._https = had_crashed, admin_validity, https
+        self._links = links
+        self._gossip = gossip
+        self._dial = dial
+        self._had_crashed = had_crashed
+        self._admin_validity = admin_validity
+        self._https = https
         self._others = others
-        self._turn, self._at_disk = trio.Lock(), trio.CapacityLimiter(1)
+        self._turn = trio.Lock()
+        self._at_disk = trio.CapacityLimiter(1)
         links.handle(CLOCK, self._report_clock)
         links.handle(CALL_BACK, lambda member, _: self._connection_error(member))
 
@@ -121,7 +132,8 @@ class Doctor:
         runs: dict[str, list[str]] = {}
         for member in self._view.members():
             runs.setdefault(f"{member.version or 'unknown'} (feature level {member.supports})", []).append(member.name)
-        has_quorum, admin = self._view.facts().can_commit, self._admin_validity()
+        has_quorum = self._view.facts().can_commit
+        admin = self._admin_validity()
         return [
             judged(
                 "node",

@@ -25,7 +25,9 @@ from raftmft.text.passive import DIALED, LEAST_PORTS, advertised_hosts, overlap,
 MAX_SAMPLED_PORTS = 100
 MAX_PROBED_HOSTS = 4
 EPHEMERAL_PORTS = Path("/proc/sys/net/ipv4/ip_local_port_range")
-RANGE, ADDRESS, PROXY = "FTP passive ports", "FTP passive address", "FTP PROXY protocol"
+RANGE = "FTP passive ports"
+ADDRESS = "FTP passive address"
+PROXY = "FTP PROXY protocol"
 
 
 async def examine(
@@ -111,7 +113,8 @@ def _names(ports: ClientPorts, public: list[str]) -> Iterator[Finding]:
 
 
 def _range(ports: range, listen: str) -> Iterator[Finding]:
-    sample, free = ports[:: -(-len(ports) // MAX_SAMPLED_PORTS)], 0
+    sample = ports[:: -(-len(ports) // MAX_SAMPLED_PORTS)]
+    free = 0
     for port in sample:
         with suppress(OSError), open_port(listen, port):
             free += 1
@@ -193,7 +196,8 @@ async def reachability(
                 ADDRESS, PROBLEM, f"{name} has no {'IPv4 ' * needs_ipv4}address", "add it to DNS, or correct the name"
             )
         ]
-    target, local = parse_host(address), parse_host(listen)
+    target = parse_host(address)
+    local = parse_host(listen)
     if target is not None and target.is_loopback and not (local is not None and local.is_loopback):
         return [
             Finding(
@@ -245,7 +249,8 @@ def _proxy(arrival: passive_probe.Arrival, trusted: Sequence[Network]) -> Iterat
 
 
 def _logins(options: Options) -> Iterator[Finding]:
-    check, authorities = "FTPS client CA", options.get(FTP_CAS_KEY)
+    check = "FTPS client CA"
+    authorities = options.get(FTP_CAS_KEY)
     if options.get(FTP_CERTIFICATES_KEY) == ON and not authorities:
         yield Finding(
             check,

@@ -22,7 +22,9 @@ from raftmft.text.passive import DIALED, LEAST_PORTS, default_host, is_frequent,
 from raftmft.wire.gateway import Report
 from raftmft.wire.worker.ftp import BAD_HEADER, EXHAUSTED, STRANGER, TIMED_OUT
 
-PUBLIC, ADDRESS, RANGE = "gateway public address", "gateway passive address", "gateway passive ports"
+PUBLIC = "gateway public address"
+ADDRESS = "gateway passive address"
+RANGE = "gateway passive ports"
 DATA = "gateway data connections"
 _OPTIONS = {SFTP: PUBLIC_ADDRESS_KEY, HTTPS: PUBLIC_URL_KEY, FTPS: FTP_ADDRESS_KEY}
 _ADVERTISE = "on its host, run raftmft gateway install --ftp-advertise {}, and restart it"
@@ -84,7 +86,9 @@ class PassiveChecks:
     """`public` has the IP addresses that FTPS clients dial. `has_proxy` means that PROXY headers are trusted."""
 
     def __init__(self, gateways: Sequence[KnownGateway], public: set[str], *, has_proxy: bool) -> None:
-        self._all, self._public, self._has_proxy = gateways, public, has_proxy
+        self._all = gateways
+        self._public = public
+        self._has_proxy = has_proxy
         self._pools = Pools(gateways)
         self._translated = self._public.difference(*(one.report.addresses for one in gateways))
         """The public addresses that no gateway has, which therefore belong to a router or load balancer."""
@@ -201,7 +205,8 @@ class PassiveChecks:
 
     def _failures(self, one: KnownGateway) -> Iterator[Finding]:
         """One client can cause any of these, so a warning is advisory unless the settings explain it."""
-        report, total = one.report, sum(one.report.outcomes.values())
+        report = one.report
+        total = sum(one.report.outcomes.values())
         others = self._pools.outsiders(one)
         has_rivals = bool(self._at_address_of(one, self._pools.overlapping(one)))
         causes = {

@@ -22,8 +22,10 @@ from raftmft.node.host.preflight import LEAST_FILES
 from raftmft.node.host.settings import Settings
 from raftmft.node.host.volumes import WrongDisk, check_disks
 
-SYNCS, SYNCS_LIMIT_S = 20, 2.0
-SLOW_MS, TOO_SLOW_MS = 20, 500
+SYNCS = 20
+SYNCS_LIMIT_S = 2.0
+SLOW_MS = 20
+TOO_SLOW_MS = 500
 ENOUGH_FILES = 4096
 SOON_DAYS = 21
 """A member's certificate is renewed 30 days before it expires, so fewer days mean that renewal is failing."""
@@ -31,7 +33,8 @@ SOON_DAYS = 21
 
 def examine(settings: Settings, data_dir: DataDir) -> list[Finding]:
     """Checks the disk, the resource limits, SQLite and the certificates. A check that raises reports a problem."""
-    files, findings = data_dir.certificates, []
+    files = data_dir.certificates
+    findings = []
     for check, run in (
         ("disk sync", lambda: _sync(data_dir)),
         ("disks", lambda: _disks(data_dir)),
@@ -93,7 +96,8 @@ def expiry(check: str, end: datetime, advice: str, begin: datetime | None = None
 
 def validity(check: str, period: Validity, advice: str) -> Finding:
     """Returns the finding for a certificate that is valid in this period."""
-    now, end = datetime.now(UTC), datetime.fromtimestamp(period.end_ms // 1000, UTC)
+    now = datetime.now(UTC)
+    end = datetime.fromtimestamp(period.end_ms // 1000, UTC)
     hour = f" at {end:%H:%M} UTC" if abs(end - now).days < 2 else ""
     return judged(
         check,

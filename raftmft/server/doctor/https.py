@@ -12,7 +12,9 @@ from raftmft.server.doctor import host
 
 def examine(ports: ClientPorts) -> list[Finding]:
     """Returns the findings for this node's certificate. There are none while those ports are off."""
-    certificate, problem, findings = ports.certificate, ports.certificates.problem, []
+    certificate = ports.certificate
+    problem = ports.certificates.problem
+    findings = []
     if problem:
         advice = (
             "see raftmft https acme show"

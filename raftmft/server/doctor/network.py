@@ -12,7 +12,8 @@ import trio
 from raftmft.node.api.finding import OK, PROBLEM, Finding, judged
 from raftmft.text.addresses import address_text, is_ipv6
 
-LIMIT_S, SLOW_DNS_S = 3.0, 1.0
+LIMIT_S = 3.0
+SLOW_DNS_S = 1.0
 Check = Callable[[], Awaitable[list[Finding]]]
 
 

@@ -44,7 +44,8 @@ def fill(plan: Plan) -> Plan:
 
 
 def _plan_options(plan: Plan) -> None:
-    stored, given = plan.stored.options, plan.section("options")
+    stored = plan.stored.options
+    given = plan.section("options")
     if unknown := sorted(given.keys() - OPTIONS.keys()):
         raise ValueError(f"there is no option '{clipped(unknown[0], 64)}'; see raftmft config list")
     with about("options"):

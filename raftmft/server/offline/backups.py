@@ -127,7 +127,8 @@ class _Blocks:
     """Verifies the blocks of an open backup, and separates the state from the audit packs. Raises CorruptFile."""
 
     def __init__(self, source: BinaryIO, whole: Snapshot) -> None:
-        self._source, offset = source, HEAD_BYTES
+        self._source = source
+        offset = HEAD_BYTES
         self.packs: dict[bytes, tuple[int, int]] = {}
         for block in blocks_of(source, source.name, whole):
             if block.startswith(packs.MAGIC):  # No zlib stream starts like this.
@@ -173,7 +174,8 @@ def examine(source: BinaryIO, scratch: Path) -> Backup:
 
     The state is left in the new file `scratch`, which the caller removes. Raises CorruptFile or OSError.
     """
-    path, snapshot = source.name, _header(source)
+    path = source.name
+    snapshot = _header(source)
     blocks = _Blocks(source, snapshot)
     unpack_to(source, path, blocks.state, str(scratch))
     return verify_state(
@@ -209,7 +211,8 @@ def _facts(
     (sound,) = reader.execute("PRAGMA integrity_check(1)").fetchone()
     if sound != "ok":
         raise CorruptFile(f"the database in {path} is damaged ({sound}); use another backup")
-    state, audit = State(reader), AuditLog(reader, read_pack)
+    state = State(reader)
+    audit = AuditLog(reader, read_pack)
     settings = StateSettings(state)
     if state.applied > snapshot.index or not settings.is_bootstrapped:
         raise CorruptFile(
@@ -307,14 +310,20 @@ def found_cluster(
     `opened` has the backup's cluster key and its SSH host keys, or is None if they are lost. `begin` gets the command
     that starts the new cluster and the new cluster key, and writes the snapshot and the journal.
     """
-    authority, cluster_key = make_authority(backup.cluster), secrets.token_bytes(CLUSTER_KEY_SIZE)
+    authority = make_authority(backup.cluster)
+    cluster_key = secrets.token_bytes(CLUSTER_KEY_SIZE)
     if opened is None:
-        made_keys, sealed_vault = make_host_keys(SERVED[backup.algorithms][0]), b""
-        host_keys, host_public_key = join_keys(key for key, _ in made_keys), made_keys[0][1]
+        made_keys = make_host_keys(SERVED[backup.algorithms][0])
+        sealed_vault = b""
+        host_keys = join_keys(key for key, _ in made_keys)
+        host_public_key = made_keys[0][1]
     else:
         key, host_keys = opened
-        host_public_key, sealed_vault = backup.host_public_key, resealed(key, cluster_key, backup.sealed_vault)
-    me, cluster_id, key_name = secrets.token_hex(8), secrets.token_hex(8), name_of(cluster_key)
+        host_public_key = backup.host_public_key
+        sealed_vault = resealed(key, cluster_key, backup.sealed_vault)
+    me = secrets.token_hex(8)
+    cluster_id = secrets.token_hex(8)
+    key_name = name_of(cluster_key)
     issued = issue_member(authority, me)
     spec = MemberSpec(
         me,

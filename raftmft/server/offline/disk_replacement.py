@@ -22,7 +22,8 @@ def check_replacement(data_dir: DataDir, *, accepts_foreign: bool) -> None:
             f"{data_dir.chunks} is not writable; mount it for writing, and run chown --reference "
             f"{data_dir.path} {data_dir.chunks}"
         )
-    label, record = volumes.read_label(data_dir.content_label), volumes.read_label(data_dir.disk_record)
+    label = volumes.read_label(data_dir.content_label)
+    record = volumes.read_label(data_dir.disk_record)
     is_own = label is not None and (
         (label.cluster_id, label.name) == volumes.identity_of(data_dir)
         or (record is not None and record.id == label.id)

@@ -26,7 +26,8 @@ class Replacement(DataDir):
 
     def __init__(self, target: DataDir, settings: Settings) -> None:
         super().__init__(target.path / STAGING)
-        self._target, self._segment_bytes = target, settings.segment_bytes
+        self._target = target
+        self._segment_bytes = settings.segment_bytes
 
     @contextmanager
     def made(self) -> Iterator[None]:

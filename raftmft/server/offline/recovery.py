@@ -69,14 +69,17 @@ class Stopped:
     """A member whose node is not running. Use `stopped` to create one."""
 
     def __init__(self, data_dir: DataDir, seed: Seed, raft_log: SurvivingLog) -> None:
-        self.data_dir, self.seed, self._journal = data_dir, seed, raft_log.journal
+        self.data_dir = data_dir
+        self.seed = seed
+        self._journal = raft_log.journal
         self.raft_log = raft_log
         self.is_state_unverified = False
         """Whether the checkpoint is lost, so that the node starts only after `recover` has accepted its state file."""
         self.survivor = self._look()
 
     def _look(self) -> Survivor:
-        journal, path = self._journal, str(self.data_dir.state.parent / SCRATCH)
+        journal = self._journal
+        path = str(self.data_dir.state.parent / SCRATCH)
         founders = [member.id for member in self.seed.members] if self.seed.founder else []
         standing = offline.standing(journal, founders)
         try:
@@ -136,7 +139,8 @@ class Stopped:
 
         If the member lacks the current cluster key and `exported` contains it, it is added to the key ring.
         """
-        ring, survivor = KeyRing.load(self.data_dir.cluster_key), self.survivor
+        ring = KeyRing.load(self.data_dir.cluster_key)
+        survivor = self.survivor
         key = {**{entry.name: entry.key for entry in exported}, **{entry.name: entry.key for entry in ring.keys()}}.get(
             survivor.key
         )
@@ -168,7 +172,8 @@ class Stopped:
         Call `check_key` first. A crash during this call leaves a member that connects to no other member and must be
         recovered again.
         """
-        survivor, cluster_id = self.survivor, secrets.token_hex(8)
+        survivor = self.survivor
+        cluster_id = secrets.token_hex(8)
         certificate = self.data_dir.certificates.certificate.read_bytes()
         row = survivor.me
         spec = MemberSpec(
@@ -182,7 +187,8 @@ class Stopped:
             row.mode,
             row.weight,
         )
-        ring, key = KeyRing.load(self.data_dir.cluster_key), secrets.token_bytes(CLUSTER_KEY_SIZE)
+        ring = KeyRing.load(self.data_dir.cluster_key)
+        key = secrets.token_bytes(CLUSTER_KEY_SIZE)
         old = ring.present(survivor.key)
         ring.offer(name_of(key), survivor.key, key)
         command = Refound(

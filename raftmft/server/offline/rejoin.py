@@ -67,7 +67,8 @@ from raftmft.wire.token import SECRET_BYTES, JoinToken
 
 log = logging.getLogger(__name__)
 
-MAGIC, VERSION = b"RMFTBACK", 1
+MAGIC = b"RMFTBACK"
+VERSION = 1
 PAUSE_S = 1.0
 LOG_EVERY_S = 60.0
 """How often the node logs why it is still waiting."""
@@ -93,7 +94,9 @@ def write_record(data_dir: DataDir, damage: PromisesLost) -> RejoinRecord | None
 
     Raises RaftmftError or OSError if its seed or keys are damaged too.
     """
-    seed, files, spare = data_dir.read_seed(), data_dir.certificates, read_spare(data_dir)
+    seed = data_dir.read_seed()
+    files = data_dir.certificates
+    spare = read_spare(data_dir)
     issued = load_member(files)
     others = (
         spare.others
@@ -174,7 +177,8 @@ async def _ask_all(data_dir: DataDir, settings: Settings, record: RejoinRecord) 
     request = partial(_request, record, settings, _proof_keys(data_dir, token), {o.fingerprint for o in record.others})
     logged_at = float("-inf")
     while True:
-        refusals, errors = list[str](), list[str]()
+        refusals = list[str]()
+        errors = list[str]()
         for address in token.addresses:
             try:
                 status, value, authority = await ask(token, address, request, now_ms)

@@ -30,7 +30,9 @@ def begin_journal(
     The backup may be at any feature level. Raising the level here has the same effects, including those on the defaults
     of options, as when the leader raises it right after the start.
     """
-    me, level, now_ms = refound.member.id, levels.CURRENT.newest, time.time_ns() // 1_000_000
+    me = refound.member.id
+    level = levels.CURRENT.newest
+    now_ms = time.time_ns() // 1_000_000
     source = pause.source.encode(errors="replace").decode()  # A file's name need not be valid UTF-8.
     pause = replace(pause, source=clipped(source, MAX_SOURCE_CHARS))
     commands = (refound, MemberBoot(me, b"restore", __version__, level), FeatureRaise(level), pause, *further)

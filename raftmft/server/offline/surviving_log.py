@@ -30,7 +30,8 @@ class SurvivingLog:
     """The `journal` of a locked data directory. Raises ConfigError if neither a log nor a state remains."""
 
     def __init__(self, data_dir: DataDir) -> None:
-        self._data_dir, self._scratch = data_dir, data_dir.state.parent / SCRATCH
+        self._data_dir = data_dir
+        self._scratch = data_dir.state.parent / SCRATCH
         self._opener = LogOpener(data_dir, self._store)
         self._remains: LogImage | None = None
         self.loss = ""
@@ -56,7 +57,8 @@ class SurvivingLog:
     def _open(self) -> Journal:
         if not Journal.exists(str(self._data_dir.journal)):
             raise PromisesLost(f"{self._data_dir.journal} is lost")
-        journal, checkpoint = self._opener.open(), Checkpoint(self._data_dir.checkpoint)
+        journal = self._opener.open()
+        checkpoint = Checkpoint(self._data_dir.checkpoint)
         if checkpoint.load() and (
             checkpoint.index > journal.last_index
             or (checkpoint.index < journal.base_index and not self._opener.reaches(journal.base_index))
@@ -76,7 +78,8 @@ class SurvivingLog:
                 "backup (raftmft restore)"
             )
         lost = f"Entries {last + 1} to at least {highest}" if highest > last else f"Any entries after {last}"
-        self._remains, self.loss = image, f"{what}. {lost} are lost"
+        self._remains = image
+        self.loss = f"{what}. {lost} are lost"
         shutil.rmtree(self._scratch, ignore_errors=True)
         self._scratch.mkdir(mode=0o700, parents=True)
         path = str(self._scratch / "journal")

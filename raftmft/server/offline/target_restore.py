@@ -70,7 +70,9 @@ def prepare(
         incomplete=choice.incomplete,
         first_good=check.first_good,
     )
-    info, name, state = snapshot.info, f"snapshot {snapshot.id} in {repository}", made.state.parent / "backup.db"
+    info = snapshot.info
+    name = f"snapshot {snapshot.id} in {repository}"
+    state = made.state.parent / "backup.db"
     if info.level > levels.CURRENT.newest:
         raise ProgramTooOld(levels.too_old(info.level, levels.CURRENT.newest))
 
@@ -119,8 +121,12 @@ def restore(
 
     Raises RaftmftError or OSError.
     """
-    snapshot, state, backup, differences = prepared.snapshot, prepared.state, prepared.backup, prepared.differences
-    info, old_key = snapshot.info, cluster_key_of(repository, snapshot)
+    snapshot = prepared.snapshot
+    state = prepared.state
+    backup = prepared.backup
+    differences = prepared.differences
+    info = snapshot.info
+    old_key = cluster_key_of(repository, snapshot)
 
     def begin(refound: Refound, cluster_key: bytes) -> None:
         sealed = sealed_with(
@@ -164,7 +170,8 @@ def _verified(
     info = snapshot.info
     try:
         with closing(open_reader(str(state))) as reader:
-            pack_ids, content_bytes = [pack.chunk_id for pack in AuditLog(reader).packs()], total_bytes(reader)
+            pack_ids = [pack.chunk_id for pack in AuditLog(reader).packs()]
+            content_bytes = total_bytes(reader)
     except sqlite3.DatabaseError as error:
         raise failure(error, f"the database in {name}", CorruptFile, "use another backup") from None
 

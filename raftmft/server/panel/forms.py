@@ -34,7 +34,8 @@ def form_of(model: type[Resource]) -> list[Fields]:
 
 
 def _described(name: str, field: FieldInfo) -> Fields:
-    shape, word = Shape.of(field), name.replace("_", "-")
+    shape = Shape.of(field)
+    word = name.replace("_", "-")
     form: Fields = {
         "name": name,
         "help": field.description or "",

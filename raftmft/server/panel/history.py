@@ -22,9 +22,11 @@ from raftmft.errors import RaftmftError
 from raftmft.text.addresses import is_web_address
 from raftmft.wire.frames import NONSENSE, unpack
 
-EVERY_S, KEPT_S = 5, 3600
+EVERY_S = 5
+KEPT_S = 3600
 ASK_LIMIT_S = 1.0
-PULSE, PAST = "pulse", "pulse.past"
+PULSE = "pulse"
+PAST = "pulse.past"
 Values = list[float]
 """Bytes received, bytes sent and operations, each per second, followed by the number of sessions."""
 Sample = tuple[int, dict[str, Values]]
@@ -47,7 +49,10 @@ class LoadHistory:
         url: str,
         may_tell: Callable[[], bool],
     ) -> None:
-        self._me, self._links, self._counts, self._may_tell = me, links, counts, may_tell
+        self._me = me
+        self._links = links
+        self._counts = counts
+        self._may_tell = may_tell
         self._heard: dict[str, tuple[float, Values]] = {}
         self._gave_past: set[str] = set()
         self.samples: deque[Sample] = deque(maxlen=KEPT_S // EVERY_S)
@@ -57,12 +62,16 @@ class LoadHistory:
 
     async def run(self) -> None:
         """Takes and broadcasts a sample every EVERY_S seconds until canceled."""
-        before, at = self._counts(), trio.current_time()
+        before = self._counts()
+        at = trio.current_time()
         while True:
             await trio.sleep(EVERY_S)
-            counts, now = self._counts(), trio.current_time()
+            counts = self._counts()
+            now = trio.current_time()
             mine = [*(round((counts[i] - before[i]) / (now - at), 1) for i in range(3)), counts[3]]
-            before, at, second = counts, now, int(time.time())
+            before = counts
+            at = now
+            second = int(time.time())
             for member in self._links.connected() if self._may_tell() else ():
                 self._links.send(member, PULSE, msgpack.packb([mine, self.panels[self._me]]))
             self._heard = {member: heard for member, heard in self._heard.items() if now - heard[0] < 1.5 * EVERY_S}

@@ -33,7 +33,9 @@ class Live:
     """Serves event streams to signed-in browsers. A stream ends when its sign-in does."""
 
     def __init__(self, node: Components, history: LoadHistory, tickets: Tickets) -> None:
-        self._node, self._history, self._tickets = node, history, tickets
+        self._node = node
+        self._history = history
+        self._tickets = tickets
         self._open: set[_Stream] = set()
 
     def operations(self) -> list[Operation]:
@@ -84,7 +86,8 @@ class _Events(AsyncIterator[str]):
     """Not an async generator, because one that is abandoned at a yield would be finalized by the garbage collector."""
 
     def __init__(self, live: Live, ticket: str) -> None:
-        self._live, self._ticket = live, ticket
+        self._live = live
+        self._ticket = ticket
         self._after: int | None = None
 
     async def __anext__(self) -> str:

@@ -26,7 +26,8 @@ class Names:
     """The route /panel/names."""
 
     def __init__(self, state: ReplicatedState, epoch: Epoch) -> None:
-        self._state, self._epoch = state, epoch
+        self._state = state
+        self._epoch = epoch
 
     def operations(self) -> list[Operation]:
         """Returns the route."""
@@ -43,7 +44,8 @@ class Names:
 
     async def _search(self, call: Call) -> Any:
         await self._epoch.barrier()
-        kind, text = call.query["of"], composed(call.query.get("contains", ""))
+        kind = call.query["of"]
+        text = composed(call.query.get("contains", ""))
         part = self._state.machine.managers.part_of(call.actor)
         if kind in ("managers", "keepers") and call.caller.role == ADMIN and part is None:
             names = matching(self._administrators(MANAGER if kind == "managers" else ADMIN), text)

@@ -47,9 +47,12 @@ class Oidc:
         url: str,
         proxy: OptionalProxy,
     ) -> None:
-        self._state, self._epoch = state, epoch
+        self._state = state
+        self._epoch = epoch
         self._flow = Flow(vault, cluster_key, CLIENT_SECRET, "oidc sign-in", proxy)
-        self._tickets, self._attempts, self._url = tickets, attempts, url
+        self._tickets = tickets
+        self._attempts = attempts
+        self._url = url
         self._cookie = f"{tickets.cookie}-oidc"
         self._failures = LimitedLog(log)
 
@@ -96,7 +99,8 @@ class Oidc:
     async def _finish(self, request: Request, address: str) -> Response:
         provider = await self._provider()
         claims = await self._flow.finish(provider, request.cookies.get(self._cookie, ""), request.query_params)
-        name, role = name_in(claims), role_in(claims, provider)
+        name = name_in(claims)
+        role = role_in(claims, provider)
         if role is None:
             raise no_role(claims, provider)
         return await self._tickets.begin(

@@ -43,7 +43,9 @@ class Onboarding:
     """The routes behind the page "Onboard a partner". `is_served` says whether a member has a protocol's port."""
 
     def __init__(self, state: ReplicatedState, epoch: Epoch, is_served: Callable[[str], Awaitable[bool]]) -> None:
-        self._state, self._epoch, self._is_served = state, epoch, is_served
+        self._state = state
+        self._epoch = epoch
+        self._is_served = is_served
         self._hashing = trio.CapacityLimiter(1)
 
     def operations(self) -> list[Operation]:
@@ -95,7 +97,8 @@ class Onboarding:
 
     async def _onboard(self, call: Call) -> Any:
         await self._epoch.barrier()
-        password, check = call.body.get("password"), call.body.get("check")
+        password = call.body.get("password")
+        check = call.body.get("check")
         if call.body.get("person") and (web_problem := await self._web_problem()):
             raise Rejected(Code.CONFLICT, web_problem)
         with validating():
@@ -122,7 +125,8 @@ class Onboarding:
 
     async def _reach(self, user: Fields, call: Call) -> Fields:
         """Returns the `protocols` that the user can log in with, and `warnings`. Raises BadRequest if there is none."""
-        machine, is_person = self._state.machine, call.body.get("person")
+        machine = self._state.machine
+        is_person = call.body.get("person")
         if (part := machine.managers.part_of(call.actor)) is not None and not part.issuperset(user.get("groups", ())):
             return {}  # the state machine refuses this, without revealing the settings of other groups
         if user.get("expires") and moment_ms(user["expires"]) <= now_ms():
@@ -179,7 +183,8 @@ class Onboarding:
             unused = self._unused(FOLDER, name, "choose another name, or add it as an existing folder")
             with about(FOLDER, name):
                 folders.append(Change("add", FOLDER, unused, MODELS[FOLDER].read(table(fields, "it"))))
-        fields, name = User.read(given), call.body.get("name", "")
+        fields = User.read(given)
+        name = call.body.get("name", "")
         if call.body.get("person"):
             fields.setdefault("protocols", HTTPS)
             name = self._name_of_person(name, fields.get(EMAIL, ""))

@@ -43,8 +43,12 @@ class Passwords:
     def __init__(
         self, state: ReplicatedState, epoch: Epoch, vault: Vault, tokens: Tokens, tickets: Tickets, attempts: Attempts
     ) -> None:
-        self._state, self._epoch, self._vault = state, epoch, vault
-        self._tokens, self._tickets, self._attempts = tokens, tickets, attempts
+        self._state = state
+        self._epoch = epoch
+        self._vault = vault
+        self._tokens = tokens
+        self._tickets = tickets
+        self._attempts = attempts
         self._hashing = trio.CapacityLimiter(1)
 
     def operations(self) -> list[Operation]:
@@ -128,7 +132,8 @@ class Passwords:
         return {"name": row.name, "seed": seed, "picture": await trio.to_thread.run_sync(totp.qr_code, uri)}
 
     async def _accept(self, call: Call) -> Any:
-        password, seed = call.body["password"], totp.seed_of(call.body["seed"])
+        password = call.body["password"]
+        seed = totp.seed_of(call.body["seed"])
         if length_of(password) < LEAST_PASSWORD_CHARS:
             raise BadRequest(f"the password must have at least {LEAST_PASSWORD_CHARS} characters")
         with self._attempts.one(call, secret=(call.body["token"], seed, call.body["code"])) as address:

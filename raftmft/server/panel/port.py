@@ -38,7 +38,9 @@ class AdminPort:
 
     def __init__(self, node: Components, faults: Faults) -> None:
         self._node = node
-        state, epoch, url = node.state, node.epoch, node.admin_tls.url
+        state = node.state
+        epoch = node.epoch
+        url = node.admin_tls.url
         self._tokens = Tokens(node.data_dir.admin_token.read_bytes().strip(), state, epoch.barrier)
         tickets = self._tickets = Tickets(state, epoch, self._tokens, node.seed.cluster_id, url.startswith("https"))
         all_on_one_host = is_private_way(f"http://{address_text(node.settings.advertise, 80)}")
@@ -50,7 +52,8 @@ class AdminPort:
             lambda: state.machine.settings.level >= ADMIN_PANEL,
         )
         # Counted separately, so that an unresponsive provider cannot lock out administrators who have a password.
-        attempts, at_provider = Attempts(node.logins.record_refusal), Attempts(node.logins.record_refusal)
+        attempts = Attempts(node.logins.record_refusal)
+        at_provider = Attempts(node.logins.record_refusal)
         oidc = Oidc(
             state,
             epoch,
@@ -100,7 +103,8 @@ class AdminPort:
             nursery.start_soon(self._history.run)
 
     async def _me(self, call: Call) -> Any:
-        node, person = self._node, self._tickets.find(call.caller.ticket)
+        node = self._node
+        person = self._tickets.find(call.caller.ticket)
         return {
             "name": person and person.name,
             "role": person and person.role,

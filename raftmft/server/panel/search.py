@@ -59,7 +59,8 @@ class Search:
     """The route /panel/search."""
 
     def __init__(self, state: ReplicatedState, epoch: Epoch) -> None:
-        self._state, self._epoch = state, epoch
+        self._state = state
+        self._epoch = epoch
 
     def operations(self) -> list[Operation]:
         """Returns the route."""
@@ -117,7 +118,8 @@ def _search(view: StateView, text: str, role: str, part: set[str] | None) -> dic
 
 
 def _users(view: StateView, text: str, part: set[str] | None) -> Iterator[Hit]:
-    catalog, state = view.catalog, view.context.state
+    catalog = view.catalog
+    state = view.context.state
     former = dict(AccountNames(state, catalog).search(text))
     found = {*search_users(view.db, view.level, contains=text), *former}
     if part is not None:

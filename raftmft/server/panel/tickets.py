@@ -33,7 +33,10 @@ class Tickets:
     """Issues, verifies and ends sign-ins. `is_secure` is whether browsers connect over HTTPS."""
 
     def __init__(self, state: ReplicatedState, epoch: Epoch, tokens: Tokens, cluster_id: str, is_secure: bool) -> None:
-        self._state, self._epoch, self._tokens, self._cluster_id = state, epoch, tokens, cluster_id
+        self._state = state
+        self._epoch = epoch
+        self._tokens = tokens
+        self._cluster_id = cluster_id
         self.is_secure = is_secure
         self.cookie = f"{'__Host-' if is_secure else ''}raftmft-{cluster_id[:8]}"
 

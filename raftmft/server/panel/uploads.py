@@ -41,7 +41,8 @@ class Uploads:
     """The routes that take a file."""
 
     def __init__(self, state: ReplicatedState, epoch: Epoch) -> None:
-        self._state, self._epoch = state, epoch
+        self._state = state
+        self._epoch = epoch
         self._imports = UserImportApi(state, epoch)
         self._in_thread = partial(trio.to_thread.run_sync, limiter=trio.CapacityLimiter(1))
 
@@ -102,7 +103,8 @@ class Uploads:
         await self._epoch.barrier()
         machine = self._state.machine
         names = await read_view(machine.path, lambda view: {kind: set(view.catalog.names(kind)) for kind in SECTIONS})
-        level, rules = machine.settings.level, (machine.options.get(LENGTH_KEY), machine.options.get(KINDS_KEY))
+        level = machine.settings.level
+        rules = (machine.options.get(LENGTH_KEY), machine.options.get(KINDS_KEY))
         return Cluster(names.__getitem__, lambda: level, lambda: rules)
 
 

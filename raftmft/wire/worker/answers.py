@@ -48,12 +48,16 @@ class Answers:
         principal_of: Callable[[int], Principal] | None = None,
     ) -> None:
         self._principal_of = principal_of
-        self._namespace, self._uploads, self._pending, self._tombstones = namespace, uploads, pending, tombstones
+        self._namespace = namespace
+        self._uploads = uploads
+        self._pending = pending
+        self._tombstones = tombstones
         self._facts = SenderFacts(namespace, uploads, tombstones)
 
     def stat(self, user: str, request: names.Stat, now_ms: int) -> names.Found | Rejection:
         """Returns what the session sees at a path, including its own upload, pending file or tombstone."""
-        path, follow = request.path, request.follow
+        path = request.path
+        follow = request.follow
         try:
             if self._principal_of and (who := self._principal_of(request.session)).is_visitor:
                 seen = self._namespace.visitors.look(who, path, now_ms, follow=follow)
@@ -64,7 +68,8 @@ class Answers:
         if isinstance(looked, Rejection):
             return looked
         own = self._uploads.seen_at(user, request.session, path, follow=follow, among=request.own) if request.own else 0
-        entry, caveat = looked["entry"], None
+        entry = looked["entry"]
+        caveat = None
         if (pending := self._pending.own(user, path, follow=follow)) is not None:
             entry = pending.entry
         elif entry is not None:
@@ -76,7 +81,8 @@ class Answers:
 
     def page(self, user: str, request: names.ListDirectory, now_ms: int) -> names.Page | Rejection:
         """Returns one page of a directory."""
-        path, after = request.path, request.after
+        path = request.path
+        after = request.after
         limit = max(1, min(request.limit, MAX_NAMES_A_PAGE))  # SQLite treats a negative limit as unlimited
         try:
             who = self._principal_of(request.session) if self._principal_of else None

@@ -58,7 +58,8 @@ _LIST = frozenset({list})
 
 def codec_of(annotation: object) -> Codec:
     """Builds the codec of a type, which is slow: keep the result. Raises TypeError if the type is not supported."""
-    origin, arguments = get_origin(annotation), get_args(annotation)
+    origin = get_origin(annotation)
+    arguments = get_args(annotation)
     if isinstance(annotation, type) and annotation in (NoneType, bool, int, str, bytes):
         return Codec(frozenset({annotation}))
     if annotation is float:
@@ -113,7 +114,9 @@ def _fields(name: str, annotations: Sequence[object], values_of: _Convert | None
 
 
 def _sequence(kind: type, item: Codec) -> Codec:
-    has_only_item_types, encode, decode = item.plain_types.issuperset, item.to_plain, item.from_plain
+    has_only_item_types = item.plain_types.issuperset
+    encode = item.to_plain
+    decode = item.from_plain
 
     def from_plain(values: list[object]) -> object:
         if not values:
@@ -157,7 +160,8 @@ def _packed_rows(key: object, *numbers: object) -> Codec:
     """Returns the codec that sends rows as their first column and one array of integers, which needs no type checks."""
     if set(numbers) != {int}:
         raise TypeError("all columns except the first must be integers")
-    keys_codec, count = _sequence(list, codec_of(key)), len(numbers)
+    keys_codec = _sequence(list, codec_of(key))
+    count = len(numbers)
     row_bytes = struct.calcsize(f"{count}q")
 
     def to_plain(rows: list[tuple[object, ...]]) -> tuple[object, bytes]:

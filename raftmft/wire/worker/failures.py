@@ -6,7 +6,9 @@ from raftmft.core.command import Path
 from raftmft.wire.worker.lanes import CONTROL
 from raftmft.wire.worker.message import Notification, Request, message
 
-UPLOAD, DOWNLOAD, MKDIR = "upload", "download", "mkdir"
+UPLOAD = "upload"
+DOWNLOAD = "download"
+MKDIR = "mkdir"
 
 
 @message("failure.report")

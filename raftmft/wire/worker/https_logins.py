@@ -7,10 +7,14 @@ from dataclasses import dataclass, field
 from raftmft.wire.worker.lanes import LOGINS
 from raftmft.wire.worker.message import Request, message
 
-PASSWORD, API_KEY, SIGN_IN, LINK = "password", "api-key", "sign-in", "link"
+PASSWORD = "password"
+API_KEY = "api-key"
+SIGN_IN = "sign-in"
+LINK = "link"
 """The kinds of credential. Except for a password, the kind is also the prefix of a session's `source`."""
 
-UNAUTHENTICATED, UNAVAILABLE = "unauthenticated", "unavailable"
+UNAUTHENTICATED = "unauthenticated"
+UNAVAILABLE = "unavailable"
 """The codes of the rejections for a credential that is not valid, and for a feature level that is too low."""
 
 

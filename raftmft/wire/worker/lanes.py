@@ -61,7 +61,8 @@ class Lanes:
     def __init__(
         self, write: Callable[[bytes], object], is_cancelled: Callable[[int], bool] = lambda number: False
     ) -> None:
-        self._write, self._is_cancelled = write, is_cancelled
+        self._write = write
+        self._is_cancelled = is_cancelled
         self._free = {lane: lane.slots for lane in LANES}
         self._waiting: dict[Lane, OrderedDict[int, bytes]] = {lane: OrderedDict() for lane in LANES}
         self._sent: dict[int, Lane] = {}

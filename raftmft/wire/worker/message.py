@@ -61,7 +61,8 @@ def message(name: str, lane: Lane = SESSIONS) -> Callable[[type[_Message]], type
         if name in _BY_NAME:
             raise TypeError(f"two messages are named {name}")
         kind = dataclass(slots=True)(declared)
-        kind.NAME, kind.LANE = name, lane
+        kind.NAME = name
+        kind.LANE = lane
         kind.REPLY = get_args(vars(kind)["__orig_bases__"][0])[0] if issubclass(kind, Request) else type(None)
         kind.CODEC, kind.REPLY_CODEC = codec_of(kind), codec_of(kind.REPLY)
         _BY_NAME[name] = kind

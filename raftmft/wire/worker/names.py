@@ -14,7 +14,9 @@ Row = tuple[bytes, int, int, int, int, int, int, int]
 GUARDED = "guarded"
 """The kind of a Caveat that changes no answer: the size is true, but a resume from it is refused."""
 HIDDEN_SIZE = -1
-OLD_VERSION, PARTIAL, TAKEN = "old version", "partial", "taken"
+OLD_VERSION = "old version"
+PARTIAL = "partial"
+TAKEN = "taken"
 
 
 @dataclass(slots=True)

@@ -25,14 +25,18 @@ class SenderFacts:
     """`session` is always the one that asks, and `user` is its user. Paths have already been resolved once."""
 
     def __init__(self, namespace: Namespace, uploads: Uploads, tombstones: Tombstones) -> None:
-        self._namespace, self._tombstones = namespace, tombstones
-        self._uploads, self._partials, self._clients = uploads, uploads.partials, uploads.clients
+        self._namespace = namespace
+        self._tombstones = tombstones
+        self._uploads = uploads
+        self._partials = uploads.partials
+        self._clients = uploads.clients
 
     def of_entry(self, user: str, session: int, path: Path, entry: Entry, now_ms: int) -> Caveat | None:
         """Returns the caveat of a published file or a partial upload."""
         if entry["kind"] != "file" or (entry["id"] and not self._uploads.overwrites.may_exist()):
             return None
-        resolved, uid = self._namespace.find(user, path), self._namespace.view(user).uid
+        resolved = self._namespace.find(user, path)
+        uid = self._namespace.view(user).uid
         if not entry["id"]:
             may_look_finished = _skips_equal_size(self._clients.of(session)) and not self._partials.is_short(
                 uid, resolved.parent, resolved.name
@@ -51,7 +55,8 @@ class SenderFacts:
         guarded = Caveat(GUARDED, None, overwrite.writer)
         if not overwrite.hides_size or not (overwrite.writer or now_ms < overwrite.since_ms + EXPIRE_AFTER_MS):
             return guarded
-        asking, partial = self._clients.of(session), self._partials.get(uid, parent, name)
+        asking = self._clients.of(session)
+        partial = self._partials.get(uid, parent, name)
         resumes = asking.protocol == SFTP and Guess.RESUMES_OVERWRITES.applies_to(asking.software)
         if overwrite.upload:
             is_sender = True
@@ -78,7 +83,8 @@ class SenderFacts:
 
         Returns None if the session must not find the tombstone at all, because some FTP clients resume from MLST.
         """
-        asking, uploading = self._clients.of(session), self._clients.of(tombstone.session)
+        asking = self._clients.of(session)
+        uploading = self._clients.of(tombstone.session)
         has_ended = uploading == ENDED or uploading.protocol == HTTPS != asking.protocol  # it outlives its client
         is_later = session != tombstone.session and session > tombstone.version
         if is_later and has_ended and asking.protocol == FTPS:
@@ -92,7 +98,8 @@ class SenderFacts:
     ) -> list[Row]:
         """Adds the sender's own entries to `rows`, which are the first `limit` published ones after a name."""
         asking = self._clients.of(session)
-        directory, uid = self._namespace.find(user, path), self._namespace.view(user).uid
+        directory = self._namespace.find(user, path)
+        uid = self._namespace.view(user).uid
         if asking.protocol not in (SFTP, FTPS) or not directory.rights & WRITE:
             return rows
         # rclone verifies an FTP upload through any of its connections.

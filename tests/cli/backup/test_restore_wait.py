@@ -16,7 +16,9 @@ class Node:
     """Answers with one report of a member after the other, and then repeats the last. Only pauses take time."""
 
     def __init__(self, *reports):
-        self.reports, self.asked, self.now = reports, 0, 0.0
+        self.reports = reports
+        self.asked = 0
+        self.now = 0.0
 
     def get(self, _):
         applied_index, missing_chunks = self.reports[min(self.asked, len(self.reports) - 1)]

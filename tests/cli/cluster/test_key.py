@@ -23,7 +23,8 @@ from tests.support.suite.host_keys import shared_rsa_key  # noqa: F401
 pytestmark = pytest.mark.slow
 
 PASSPHRASE = "correct horse battery"
-K1, K2 = b"1" * 32, b"2" * 32
+K1 = b"1" * 32
+K2 = b"2" * 32
 
 
 def make_member(folder: Path) -> DataDir:
@@ -60,7 +61,8 @@ def refused(done: subprocess.CompletedProcess[str]) -> str:
 
 
 def test_an_export_is_private_opens_again_and_shows_no_key(member: DataDir, passphrase: Path, tmp_path: Path) -> None:
-    out, (ours,) = tmp_path / "export", KeyRing.load(member.cluster_key).keys()
+    out = tmp_path / "export"
+    (ours,) = KeyRing.load(member.cluster_key).keys()
     done = run("export", "--data-dir", member.path, "--passphrase-file", passphrase, "--out", out)
     assert done.returncode == 0, done.stderr
     assert stat.S_IMODE(out.stat().st_mode) == 0o600
@@ -173,7 +175,8 @@ def test_older_exports_still_open_with_their_unnormalized_passphrase(monkeypatch
     apart = "cafe\u0301 au lait, s'il vous plai\u0302t"
     with monkeypatch.context() as before:
         before.setattr(keyexport, "password_of", str)
-        marked, typed = encode_export(export, f"\ufeff{PASSPHRASE}"), encode_export(export, apart)
+        marked = encode_export(export, f"\ufeff{PASSPHRASE}")
+        typed = encode_export(export, apart)
     assert decode_export("f", marked, PASSPHRASE) == decode_export("f", typed, apart) == export
     assert decode_export("f", encode_export(export, apart), "café au lait, s'il vous plaît") == export
     with pytest.raises(WrongPassphrase):

@@ -32,7 +32,8 @@ class Node:
     """Returns these responses, and then repeats the last one."""
 
     def __init__(self, *answers: Any) -> None:
-        self.answers, self.last = iter(answers), answers[-1]
+        self.answers = iter(answers)
+        self.last = answers[-1]
 
     def get(self, path: str) -> Any:
         assert path == "/n4/leaving"

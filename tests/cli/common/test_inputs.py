@@ -213,7 +213,8 @@ def test_a_terminal_prompts_for_the_password_twice_without_echo() -> None:
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
 def test_an_audit_export_is_verified_however_it_was_saved(tmp_path: Path, encoding: str) -> None:
     record: dict[str, Any] = dict.fromkeys(FIELDS, None) | {"index": 5, "time": 7, "kind": "login", "user": "zoë"}
-    lines, before = [], GENESIS
+    lines = []
+    before = GENESIS
     for index in (5, 6):
         record["index"] = index
         before = chain(before, tuple(record.values()))

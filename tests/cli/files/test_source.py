@@ -64,7 +64,8 @@ def test_a_source_id_depends_on_the_host_directory_and_mounted_file_system(tmp_p
     monkeypatch.setattr(source_ids, "MOUNT_TABLE", table := tmp_path / "mounts")
     table.write_text("sda / ext4\nnas:/a /old/acme/on\\040nas nfs\n")
     ids = source_ids.SourceIds("/old/acme", b"")
-    local, mounted = ids.of(b"in/x"), ids.of(b"on nas/x")
+    local = ids.of(b"in/x")
+    mounted = ids.of(b"on nas/x")
     assert source_ids.SourceIds("/old/acme/in/", b"in").of(b"x") == local
     assert source_ids.SourceIds("/old/other", b"").of(b"in/x") != local
     table.write_text("sda / ext4\n")

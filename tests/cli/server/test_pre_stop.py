@@ -27,7 +27,8 @@ from tests.support.kubernetes_api import Wanted, stateful_set_api
 
 pytestmark = pytest.mark.slow
 
-TIMEOUT_S, STEP_S = 60, 20
+TIMEOUT_S = 60
+STEP_S = 20
 LOADS = {"stopping": {"mode": "draining"}, "starting": {"has_quorum": False}, "fetching": {"missing_chunks": 5}}
 
 
@@ -35,8 +36,11 @@ class Pod:
     """The pod files-0: its node, its clock and its API server. `others` has one word for each other member."""
 
     def __init__(self, folder: Path) -> None:
-        self._folder, self.wanted = folder, Wanted(3)
-        self.others, self.copies, self.is_running = "up up", 3, True
+        self._folder = folder
+        self.wanted = Wanted(3)
+        self.others = "up up"
+        self.copies = 3
+        self.is_running = True
         self.now_s = 0.0
         self.meanwhile: Callable[[], None] = lambda: None
         self._row: MemberRow = World(folder / "state").machine.members.list()[0]
@@ -137,7 +141,9 @@ def test_a_needed_member_waits_until_the_timeout(pod: Pod, others: str, copies: 
     ],
 )  # the cluster is being shut down
 def test_the_hook_returns_immediately_if_waiting_cannot_help(pod: Pod, others: str, copies: int, replicas: int) -> None:
-    pod.others, pod.copies, pod.wanted.replicas = others, copies, replicas
+    pod.others = others
+    pod.copies = copies
+    pod.wanted.replicas = replicas
     assert (pod.run_hook(), pod.now_s) == ("", 0)
 
 
@@ -160,12 +166,14 @@ def test_the_hook_stops_waiting_once_the_reason_is_resolved(pod: Pod, target: st
 
 
 def test_a_failing_api_server_does_not_release_a_needed_member(pod: Pod) -> None:
-    pod.others, pod.wanted.status = "dead up", 503
+    pod.others = "dead up"
+    pod.wanted.status = 503
     assert "still needed" in pod.run_hook()
 
 
 def test_a_deleted_service_account_ends_the_hook_at_once(pod: Pod) -> None:
-    pod.others, pod.wanted.status = "dead up", 401
+    pod.others = "dead up"
+    pod.wanted.status = 401
     assert "HTTP 401" in pod.run_hook() and pod.now_s == 0
 
 

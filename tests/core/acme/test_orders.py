@@ -12,7 +12,8 @@ from raftmft.core.levels import RELEASE_0_4, RELEASE_0_5
 from tests.support.node.api_world import MEMBERS, World
 
 DAY_MS = 24 * HOUR_MS
-PRIVATE, PUBLIC = "https://ca.example/dir", "https://public.example/dir"
+PRIVATE = "https://ca.example/dir"
+PUBLIC = "https://public.example/dir"
 
 
 class Orders(World):
@@ -177,7 +178,8 @@ def test_renewal_follows_the_window_but_precedes_the_warnings(upgraded, window, 
 
 def test_early_renewals_are_exempt_from_the_weekly_limit_but_cause_no_loop(upgraded, monkeypatch):
     monkeypatch.setattr("raftmft.core.acme.state.LETS_ENCRYPT", PRIVATE)
-    w, minutes = upgraded, []
+    w = upgraded
+    minutes = []
     for _ in range(6):
         w.issue()
         w.suggest(-2, -1)
@@ -194,7 +196,8 @@ def test_another_profile_needs_another_certificate(upgraded):
 
 
 def test_a_stuck_order_is_replaced_long_before_a_short_certificate_expires(upgraded):
-    w, orders = upgraded, set()
+    w = upgraded
+    orders = set()
     w.issue(160 / 24)
     w.suggest(5, 6)
     while w.now_ms < w.acme.certificate.end_ms - DAY_MS:

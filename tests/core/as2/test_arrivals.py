@@ -19,7 +19,8 @@ from tests.support.core.tenant_world import change
 
 pytestmark = pytest.mark.slow
 
-SIGNED, MDN = Proof(b"head", b"theirs", b"signature"), Proof(b"mdn", b"ours")
+SIGNED = Proof(b"head", b"theirs", b"signature")
+MDN = Proof(b"mdn", b"ours")
 ACME = Partner(
     "acme", 0, "ACME", (Certificate(base64.b64encode(b"theirs").decode()),), identity="us", user="ann", directory="/f"
 )
@@ -69,7 +70,8 @@ def test_one_entry_stores_the_file_its_event_and_its_evidence(w, body):
     w.put(w.ann, "f/by-sftp", 3)
     w.ok(sent := message(w, body=body))
 
-    messages, stored = w.machine.as2.messages, record(w, sent)
+    messages = w.machine.as2.messages
+    stored = record(w, sent)
     assert w.sizes("f") == {"a.edi": 10, "by-sftp": 3}
     assert w.events() == ["upload /:f/a.edi 10"]
     assert (messages.proofs.get(stored.signed), messages.proofs.get(stored.mdn)) == (SIGNED, MDN)
@@ -167,7 +169,9 @@ def test_a_temporary_name_is_changed_so_that_rules_see_the_file(w, sent, stored)
 
 def test_a_numbered_name_does_not_avoid_inspection(w):
     w.ok(message(w))
-    passed, sent, arrivals = w.rule("scan", ["inspect"], names="a.edi"), message(w), w.machine.as2.arrivals
+    passed = w.rule("scan", ["inspect"], names="a.edi")
+    sent = message(w)
+    arrivals = w.machine.as2.arrivals
 
     assert arrivals.case_of(arrivals.target_of(w.as2, sent.arrival), sent.manifest, "").rules
     assert w.refused(sent) == Code.UNINSPECTED

@@ -111,7 +111,8 @@ def test_an_mdn_or_its_timeout_updates_the_last_result_of_the_connection(r):
 
 def test_a_retry_ends_the_wait_so_that_the_mdn_completes_no_other_action(r):
     upload(r, "a b")
-    first, second = send(r), send(r, 2)
+    first = send(r)
+    second = send(r, 2)
     r.rule(actions=[{"line": "push connection=other"}, {"line": "delete"}])
     r.ok(c.EventRetry((1,)))
     r.ok(c.EventRetry((2,), drop=True))
@@ -122,7 +123,8 @@ def test_a_retry_ends_the_wait_so_that_the_mdn_completes_no_other_action(r):
 
 def test_the_files_of_a_session_wait_together_and_their_marker_waits_for_all(r):
     upload(r, "a b x.done")
-    first, second = send(r), send(r, 2)
+    first = send(r)
+    second = send(r, 2)
     for number, message in ((2, second), (1, first)):
         assert r.due() == [] and r.machine.events.blocker(event(r, 3)) == f"event {number}"
         answer(r, message)
@@ -184,7 +186,8 @@ def test_each_partner_has_a_bounded_queue_of_our_mdns(r, monkeypatch):
 def test_a_change_of_the_partner_or_its_connection_ends_the_delay_after_a_refused_login(r):
     r.ok(c.As2ProfileSet("identity", "us", Identity("us", 0, "US").spec()))
     r.ok(c.As2MdnQueue("acme", "1@x", b"receipt", "id-n1"))
-    destinations, name = r.machine.events.destinations, event(r).destination
+    destinations = r.machine.events.destinations
+    name = event(r).destination
     for change in (
         c.As2ProfileSet("partner", "acme", Partner("acme", 0, "ACME", identity="us").spec()),
         c.ConnectionSet("login", '{"url": "https://us@example.com", "as2_partner": "acme"}'),
@@ -197,7 +200,8 @@ def test_a_change_of_the_partner_or_its_connection_ends_the_delay_after_a_refuse
 
 @pytest.mark.parametrize("seed", range(10))
 def test_no_mix_of_verdicts_retries_and_changes_of_order_leaves_an_event_stuck(r, seed):
-    chance, messages = random.Random(seed), {}
+    chance = random.Random(seed)
+    messages = {}
     upload(r, "a b x.done c")
     r.ann = r.login("ann")
     upload(r, "e f y.done g")

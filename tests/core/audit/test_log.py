@@ -113,7 +113,8 @@ def test_anyone_can_check_the_chain_from_an_export(busy: World) -> None:
     ],
 )
 def test_a_changed_record_is_found(busy: World, column: str) -> None:
-    audit, db = busy.machine.audit, busy.machine._db
+    audit = busy.machine.audit
+    db = busy.machine._db
     victim = audit.query(kind="publish")[0]["index"]
     value = b"x" * 32 if column == "hash" else 12 if column in ("time", "session", "size", "n") else "other"
     if column == "idx":
@@ -126,7 +127,8 @@ def test_a_changed_record_is_found(busy: World, column: str) -> None:
 
 
 def test_removed_added_and_swapped_records_are_found(busy: World) -> None:
-    audit, db = busy.machine.audit, busy.machine._db
+    audit = busy.machine.audit
+    db = busy.machine._db
     indexes = [r["index"] for r in audit.query()]
     for victim, expected in ((indexes[3], indexes[4]), (indexes[-1], indexes[-2] + 1), (indexes[0], indexes[1])):
         row = db.execute("SELECT * FROM audit WHERE idx = ?", (victim,)).fetchone()
@@ -169,7 +171,8 @@ def test_queries_filter_by_user_kind_path_index_and_time(busy: World) -> None:
 def test_paging_by_index_loses_nothing_when_an_entry_has_many_records(world: World) -> None:
     world.ok(c.LoginRefused("id-n1", tuple((f"a{i}", "u", "r", 1) for i in range(7))))
     world.ok(c.LoginRefused("id-n1", tuple((f"b{i}", "u", "r", 1) for i in range(3))))
-    seen, after = [], 0
+    seen = []
+    after = 0
     while page := world.machine.audit.query(kind="login_refused", after_index=after, limit=2):
         seen += [r["address"] for r in page]
         after = page[-1]["index"]

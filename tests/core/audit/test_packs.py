@@ -39,7 +39,8 @@ def world(tmp_path):
             world.put(session, name)
             opens = [world.ok(c.OpenRead(session, path(name)))["open"] for _ in range(5)]
             world.ok(c.ReadEnd(tuple((session, one, 10, True) for one in opens)))
-    world.chunks, world.reads = {}, []
+    world.chunks = {}
+    world.reads = []
     world.log = AuditLog(world.machine._db, lambda chunk: world.reads.append(chunk) or world.chunks[chunk])
     return world
 
@@ -54,7 +55,8 @@ def pack(world, *sizes):
 
 
 def answers(world):
-    log, now = world.log, world.now_ms
+    log = world.log
+    now = world.now_ms
     for given, limit in product(
         (
             {},
@@ -136,11 +138,13 @@ def test_a_changed_record_is_neither_packed_nor_signed(world):
 
 def test_a_compacted_database_copy_omits_the_space_of_packed_records(world, tmp_path, monkeypatch):
     monkeypatch.setattr(database, "MAX_FREE_PAGES", 0)
-    session, copy = world.login(), str(tmp_path / "copy.db")
+    session = world.login()
+    copy = str(tmp_path / "copy.db")
     for number in range(4096):  # the records must outweigh the empty tables
         world.ok(c.Mkdir(session, path("d" * 255)) if number % 2 == 0 else c.Rmdir(session, path("d" * 255)))
     copy_state(world.machine.path, copy)
-    before, packed = os.path.getsize(copy), str(tmp_path / "packed.db")
+    before = os.path.getsize(copy)
+    packed = str(tmp_path / "packed.db")
     assert not database.copy_if_sparse(copy, packed)
     pack(world, 2048, 2048)
     copy_state(world.machine.path, copy)

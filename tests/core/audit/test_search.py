@@ -9,7 +9,8 @@ from tests.support.core.machine_world import World
 
 def test_a_paged_search_returns_each_match_exactly_once(tmp_path, monkeypatch):
     world = World(tmp_path / "state.db")
-    log, began = world.machine.audit, world.now_ms
+    log = world.machine.audit
+    began = world.now_ms
     for number in range(40):
         world.now_ms += number % 3
         world.ok(c.LoginRefused("id-n1", tuple((f"Host{number}", f"u{n}", "wrong", 1) for n in range(number % 4))))
@@ -18,7 +19,8 @@ def test_a_paged_search_returns_each_match_exactly_once(tmp_path, monkeypatch):
         (1, 7, 1000), (1, 5), (None, "u2"), ("", "hOST1"), ((0, 99), (10, 30), (99, 100))
     ):
         monkeypatch.setattr(audit, "SEARCH_ENTRIES", step)
-        found, before = [], 1 << 40
+        found = []
+        before = 1 << 40
         while before is not None:
             records, before = log.search(
                 user=user, contains=text, since=began + since, until=began + until, before=before, limit=limit

@@ -19,7 +19,8 @@ from tests.support.core.transfers_world import Indexed, digest
 
 pytestmark = pytest.mark.slow
 
-BAD, DOUBT = Verdict((), "r", "a virus"), Verdict((), "r", "no answer", True)
+BAD = Verdict((), "r", "a virus")
+DOUBT = Verdict((), "r", "no answer", True)
 
 
 @pytest.fixture
@@ -317,7 +318,8 @@ def test_a_replayed_open_shows_its_time_and_is_completed_only_by_a_resume(w):
     w.send("a", 100)
     w.ok(c.ConfigSet("audit.opens", "journaled"))
     w.ok(c.OpenJournalBegin("j", "id-n1"))
-    opens, began_ms = w.machine.opens, w.now_ms
+    opens = w.machine.opens
+    began_ms = w.now_ms
     replay = c.OpenJournalReplay("j", ((64, opens.deferred(*opens.look(w.ann, (b"a",)), w.index, began_ms)),))
     w.ok(c.Logout(w.ann))
     w.now_ms += 3_600_000
@@ -331,7 +333,8 @@ def test_a_replayed_open_shows_its_time_and_is_completed_only_by_a_resume(w):
 
 def test_a_copy_on_the_server_is_an_upload_and_no_download(w):
     w.send("a")
-    end, upload = w.read("a", part=(0, 0)), w.begin(w.ann, "b")["upload"]
+    end = w.read("a", part=(0, 0))
+    upload = w.begin(w.ann, "b")["upload"]
     w.ok(c.CopyData(session=w.ann, upload=upload, open=end[1], content=content(10), size=10))
     w.publish(w.ann, upload)
     w.ok(c.ReadReport((end,)))

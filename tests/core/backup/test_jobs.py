@@ -85,7 +85,8 @@ def test_a_change_needs_the_current_version_and_cannot_end_append_only(world):
 
 
 def test_a_target_runs_one_job_at_a_time_in_order(world):
-    first, second = begin(world), begin(world, "prune")
+    first = begin(world)
+    second = begin(world, "prune")
     assert states(world) == ["running", "waiting"]
     assert world.refused(c.BackupEnd(second, 1)) == Code.CONFLICT
     world.ok(c.BackupEnd(first, 1, summary="made", good_snapshot="s1", good_ms=5))
@@ -154,7 +155,8 @@ def test_a_paused_cluster_abandons_its_jobs_and_only_verifies(world):
 
 
 def test_a_change_of_the_passphrase_replaces_the_keys_unless_the_target_is_append_only(world):
-    stale, base = change(world, bandwidth=1), target(world).version
+    stale = change(world, bandwidth=1)
+    base = target(world).version
     world.ok(c.BackupPassphraseChange("nas", base))
     assert target(world).sealed == b"sealed"
     world.ok(c.BackupPassphraseChange("nas", base, b"new"))

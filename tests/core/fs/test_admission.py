@@ -28,7 +28,8 @@ from tests.support.tiers import scaled
 
 pytestmark = pytest.mark.slow
 
-TARGET, CONTENT = "g/x.exe", content(20)
+TARGET = "g/x.exe"
+CONTENT = content(20)
 
 
 class Site(Linking, Pulling):
@@ -259,7 +260,8 @@ each_origin = pytest.mark.parametrize("origin", origins.ORIGINS, ids=lambda orig
 def test_each_origin_is_subject_to_exactly_its_declared_policies(template, origin, monkeypatch):
     expected, ways = WAYS[origin]
     assert expected == set(origins.POLICIES) - set(origin.exempt)
-    seen, check_space = set(), admission.check_space
+    seen = set()
+    check_space = admission.check_space
     monkeypatch.setattr(admission, "check_space", lambda space, origin: seen.add(origin) or check_space(space, origin))
     for way in ways:
         last_step = way(w := template.copied(":memory:"))
@@ -288,12 +290,14 @@ def test_below_level_14_each_write_path_is_refused_as_in_the_released_version(tm
     class OldSite(AtLevel, Site):
         pass
 
-    template, worlds = OldSite(RELEASE_0_4), []
+    template = OldSite(RELEASE_0_4)
+    worlds = []
     order = (INSPECTION, SIZE, RIGHTS, QUOTA, EXCLUDED_NAMES)
     for way in (way for _, ways in WAYS.values() for way in ways if way not in (recall, rescue, staged)):
         for first in scaled([1], range(len(order))):
             worlds.append(w := template.copied(":memory:"))
-            w.outcomes, w.digests = list(w.outcomes), {}
+            w.outcomes = list(w.outcomes)
+            w.digests = {}
             last_step = way(w)
             for policy in order[first:]:
                 RESTRICTIONS[policy](w)

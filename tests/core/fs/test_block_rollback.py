@@ -43,7 +43,8 @@ def test_the_old_file_returns_and_cannot_be_resumed(r, versions):
     if versions:
         r.policy(versions=versions)
     r.put(r.bob, "f/a", 7)
-    old, ftp = r.stat("f/a"), login(r)
+    old = r.stat("f/a")
+    ftp = login(r)
     r.now_ms += 5000
     send(r, ftp)
     assert ("source", 7) in references(r)
@@ -135,7 +136,8 @@ def test_a_file_or_its_sender_can_be_removed_during_a_block(r):
 
 def test_rollbacks_cannot_multiply_the_quota(r):
     r.do("set folder f", quota_bytes=200)
-    ftp, names = login(r), ("f/a", "f/b", "f/c")
+    ftp = login(r)
+    names = ("f/a", "f/b", "f/c")
     for name in names:
         r.put(r.ann, name, 150)
         send(r, ftp, name)
@@ -148,7 +150,8 @@ def test_rollbacks_cannot_multiply_the_quota(r):
 def test_a_first_block_that_inspection_releases_is_rolled_back_only_if_the_next_has_failed(r, has_failed):
     r.put(r.bob, "f/a", 7)
     r.rule()
-    accepted, ftp = r.rule("scan", on=["inspect"], hold=True), login(r)
+    accepted = r.rule("scan", on=["inspect"], hold=True)
+    ftp = login(r)
     upload = r.begin(ftp, "f/a", truncate=True, append=True)["upload"]
     r.ok(ScreenedPublish(ftp, upload, content(65_536), r.placement, "", c.Attrs(), 0, False, Verdict(())))
     pending = r.index

@@ -65,7 +65,8 @@ def test_pieces_postpone_the_expiry(w):
 def test_a_checkpoint_writes_fewer_than_eight_pages(w, is_resumable):
     upload = w.create() if is_resumable else w.begin(w.ann, "f/a")["upload"]
     epoch = w.ok(c.MemberBoot("id-n2", b"again", "1.0", w.machine.settings.level))["epoch"]
-    numbers, wal = Numbers("id-n2", epoch), f"{w.machine.path}-wal"
+    numbers = Numbers("id-n2", epoch)
+    wal = f"{w.machine.path}-wal"
     before = os.path.getsize(wal)
     for count in range(1, 17):
         envelope = numbers.begin(c.Checkpoint(w.ann, upload, pieces(count, count), w.placement))

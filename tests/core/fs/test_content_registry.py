@@ -16,16 +16,19 @@ pytestmark = pytest.mark.slow
 
 @pytest.fixture
 def scenes(request):
-    world, seeds = World(":memory:"), count(1)
+    world = World(":memory:")
+    seeds = count(1)
     world.rise(getattr(request, "param", LEVELS[-1].number))
     yield Scenes(world.machine, "id-n1", world.ok, lambda: content(10, next(seeds)))
     world.machine.close()
 
 
 def walk(machine, limit, between_pages=lambda: None):
-    found, after = [], 0
+    found = []
+    after = 0
     while page := machine.browser.contents.manifests_since(after, limit):
-        found, after = found + page, page[-1][0]
+        found = found + page
+        after = page[-1][0]
         between_pages()
     return found
 
@@ -58,7 +61,8 @@ def test_each_kind_is_swept_walked_and_described(scenes):
     assert list(scenes.all) == [kind.name for kind in content_registry.KINDS[: len(scenes.all)]]
     for name, scene in scenes.all.items():
         scene(name)
-    machine, browser = scenes.machine, scenes.machine.browser
+    machine = scenes.machine
+    browser = scenes.machine.browser
     wanted = set(referenced(machine._db))
     assert {one.ids for page in content_registry.all_contents(machine._db) for _, one in page} == wanted
     assert {one.ids for _, one in walk(machine, 1)} == wanted and walk(machine, 1) == walk(machine, 1000)
@@ -99,7 +103,8 @@ def test_content_that_changes_its_kind_during_a_walk_is_seen(scenes):
 
 def test_kept_files_without_a_raft_index_are_listed_at_the_entry_that_added_them(scenes):
     scenes.trash("a")
-    db, at = scenes.machine._db, scenes.machine.applied
+    db = scenes.machine._db
+    at = scenes.machine.applied
     clone(db, "kept", 3, version=f"{FIRST_SYNTHETIC_VERSION} + n", ids="randomblob(32)")
     clone(db, "kept", 3, version="-n", ids="randomblob(32)")
     index = scenes.machine.browser.contents
@@ -125,7 +130,9 @@ def test_kept_files_without_a_raft_index_are_listed_at_the_entry_that_added_them
 def test_the_cost_of_a_page_does_not_depend_on_the_size_of_a_table(scenes, table, columns):
     for name, scene in scenes.all.items():
         scene(name)
-    db, index, steps = scenes.machine._db, scenes.machine.browser.contents, []
+    db = scenes.machine._db
+    index = scenes.machine.browser.contents
+    steps = []
     db.set_progress_handler(lambda: steps.append(1), 100)
     assert index.references(*index.manifests_since(0, 4)[0], limit=1)
     with_few_rows = len(steps)

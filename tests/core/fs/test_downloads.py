@@ -74,7 +74,8 @@ def test_ranges_from_other_users_other_versions_or_old_attempts_do_not_complete_
 
 @pytest.mark.parametrize(("ending", "events"), [(LOST, 0), (STALLED, 1)])
 def test_reading_the_second_half_counts_as_a_resume_only_if_the_first_read_had_stopped(r, file, ending, events):
-    first, second = begin(r), begin(r)
+    first = begin(r)
+    second = begin(r)
     end(r, second, CLOSED, (50, 100))
     end(r, first, ending, (0, 50))
     assert len(r.events()) == events
@@ -83,7 +84,8 @@ def test_reading_the_second_half_counts_as_a_resume_only_if_the_first_read_had_s
 def test_the_last_segment_of_a_parallel_download_is_no_resume(r, file):
     lost = begin(r)
     end(r, lost, LOST, (0, 50))
-    repeated, last = begin(r), begin(r)
+    repeated = begin(r)
+    last = begin(r)
     end(r, last, CLOSED, (50, 100))
     assert r.events() == []
     end(r, repeated, CLOSED, (0, 50))
@@ -113,7 +115,8 @@ def test_a_file_that_replaced_the_downloaded_one_is_not_deleted(r, file):
 
 @given(st.lists(st.tuples(st.integers(0, 30), st.integers(0, 30))))
 def test_ranges_match_a_set_of_byte_offsets(added):
-    ranges, wanted = Ranges(added), {byte for first, last in added for byte in range(first, last)}
+    ranges = Ranges(added)
+    wanted = {byte for first, last in added for byte in range(first, last)}
     assert [byte for first, last in ranges.largest(99) for byte in range(first, last)] == sorted(wanted)
     assert [size for size in range(32) if ranges.covers(size)] == [
         size for size in range(32) if wanted >= set(range(size))

@@ -155,7 +155,8 @@ def test_blocks_leave_one_version_and_can_only_extend_a_write_once_file(r):
 
 def test_a_block_that_inspection_delays_or_refuses_leaves_a_fragment(r):
     r.rule()
-    accepted, ftp = r.rule("scan", on=["inspect"], hold=True), login(r)
+    accepted = r.rule("scan", on=["inspect"], hold=True)
+    ftp = login(r)
 
     def send(size, verdict, **flags):
         r.ok(

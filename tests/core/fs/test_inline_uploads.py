@@ -101,7 +101,8 @@ def test_a_retried_put_is_applied_once(r):
 
 def test_the_upload_follows_its_directory_and_its_file(r):
     r.put(r.ann, "old")
-    new, over = prepare(r, "f/d/a"), prepare(r, "old")
+    new = prepare(r, "f/d/a")
+    over = prepare(r, "old")
     r.ok(r.move("f/d", "f/e", r.bob))
     r.ok(r.move("old", "renamed"))
     r.ok(put_file(r, new))
@@ -124,7 +125,9 @@ def test_a_removed_directory_or_file_refuses_the_put_without_a_trace(r):
 
 def test_rights_holds_and_inspection_are_checked_again_at_the_put(r):
     r.put(r.ann, "f/held")
-    new, over, scanned = prepare(r, "f/a"), prepare(r, "f/held"), prepare(r, "a.exe")
+    new = prepare(r, "f/a")
+    over = prepare(r, "f/held")
+    scanned = prepare(r, "a.exe")
     r.ok(HoldAdd("case", "/:f/held"))
     assert r.refused(put_file(r, over)) == Code.PERMISSION
     r.rule(on=["inspect"], names="*.exe")

@@ -80,7 +80,8 @@ def model(tree: Tree, operation: str, path: c.Path, target: c.Path, size: int) -
     trouble = missing(tree, path)
     if trouble:
         return trouble
-    is_there, content = path in tree, tree.get(path)
+    is_there = path in tree
+    content = tree.get(path)
     if operation == "mkdir":
         if is_there:
             return Code.EXISTS
@@ -147,7 +148,8 @@ def test_the_namespace_matches_a_dictionary_model(steps: list[tuple[str, c.Path,
             world.user(user)
             sessions[user] = [world.login(user, "id-n1"), world.login(user, "id-n2")]
         for number, (operation, path, target, who) in enumerate(steps):
-            user, size = ("ann", "bob")[who], 1 + number
+            user = ("ann", "bob")[who]
+            size = 1 + number
             outcome = real(world, sessions[user][number % 2], operation, path, target, size)
             expected = model(trees[user], operation, path, target, size)
             assert (outcome.rejection.code if outcome.rejection else None) == expected, (operation, path, target)

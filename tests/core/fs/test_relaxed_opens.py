@@ -11,7 +11,8 @@ from raftmft.core.fs.opens import REPORT_LIMIT_MS
 from raftmft.core.outcome import Code, Rejection
 from tests.support.core.machine_world import World, path
 
-ME, OTHER = "id-n1", "id-n2"
+ME = "id-n1"
+OTHER = "id-n2"
 
 
 @pytest.fixture
@@ -69,7 +70,8 @@ def test_a_relaxed_open_matches_a_committed_open_and_changes_no_state(relaxed: W
 
 
 def test_a_batch_is_recorded_in_its_order_and_once(relaxed: World) -> None:
-    one, two = relaxed.login(), relaxed.login()
+    one = relaxed.login()
+    two = relaxed.login()
     first = answered(relaxed, one, 1)
     relaxed.put(one, "g")
     second = answered(relaxed, two, 2, "g")
@@ -152,7 +154,8 @@ def test_the_oldest_read_index_in_strict_mode_is_that_of_the_oldest_open_file(wo
 
 
 def test_the_oldest_read_index_of_a_member_covers_its_unrecorded_and_active_opens(relaxed: World) -> None:
-    since, oldest = relaxed.index, relaxed.machine.opens.oldest
+    since = relaxed.index
+    oldest = relaxed.machine.opens.oldest
     assert oldest(ME) == oldest(OTHER) == since and oldest("id-n3") is None, "id-n3 never booted"
     session = relaxed.login()
     one = answered(relaxed, session, 1)

@@ -35,7 +35,8 @@ def w(tmp_path):
 
 
 def test_a_reservation_counts_once_and_ends_with_its_upload_member_or_user(w):
-    first, second = w.reserve("f/a", 50), w.reserve("f/b", 30, w.other)
+    first = w.reserve("f/a", 50)
+    second = w.reserve("f/b", 30, w.other)
     w.checkpoint(w.ann, first, 20)
     assert w.apply(w.reserving("f/c", 21, w.bob)).rejection.text == (
         "the quota of 100 bytes would be exceeded: at least 21 bytes are needed and 20 are free; unfinished uploads "

@@ -23,7 +23,8 @@ def risen(world: World) -> World:
 @pytest.fixture
 def sessions(risen: World) -> tuple[int, int]:
     """The holder, on the first member, and another session of the same user, on the second."""
-    holder, other = risen.login(), risen.login(member="id-n2")
+    holder = risen.login()
+    other = risen.login(member="id-n2")
     risen.begin(holder, "lock", exclusive=True, truncate=True)
     return holder, other
 
@@ -104,7 +105,8 @@ def test_names_are_not_reserved_below_the_required_feature_level(world: World) -
     for member in MEMBERS:
         world.ok(c.MemberBoot(member.id, b"upgraded", "2", ENCRYPTION))
     world.user()
-    one, two = world.login(), world.login(member="id-n2")
+    one = world.login()
+    two = world.login(member="id-n2")
     uploads = [world.ok(grab(session))["upload"] for session in (one, two)]
     assert world.machine.settings.level == BASELINE
     world.ok(c.Symlink(one, LOCK, b"x"))

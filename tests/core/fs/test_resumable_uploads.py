@@ -50,7 +50,8 @@ def test_an_overwrite_continues_on_another_member_as_one_transfer_with_one_event
 
 
 def test_operations_by_name_neither_see_nor_change_an_upload_even_in_its_own_session(w):
-    one, two = w.create("one", 40), w.create("two", 60)
+    one = w.create("one", 40)
+    two = w.create("two", 60)
     assert w.stat("f/a") == Code.NOT_FOUND
     assert w.machine.uploads.seen_at("ann", w.ann, path("f/a")) == 0
     assert w.machine.uploads.seen_in("ann", w.ann, path("f")) == []
@@ -105,7 +106,8 @@ def test_quotas_count_the_bytes_and_allow_for_the_file_that_is_replaced(w):
 
 
 def test_rights_names_and_holds_are_checked_at_the_creation_and_at_the_end(w):
-    replacing, exclusive = w.create("replacing"), w.create("exclusive", overwrite=False)
+    replacing = w.create("replacing")
+    exclusive = w.create("exclusive", overwrite=False)
     w.send("f/a", session=w.bob)
     assert w.refused(w.last_publish(exclusive)) == Code.EXISTS
     assert w.refused(c.ResumableCreate(w.ann, spec("new", overwrite=False), False)) == Code.EXISTS
@@ -191,7 +193,8 @@ def test_an_upload_through_a_link_belongs_to_that_link(w):
     one, two = (
         w.ok(c.ShareLinkCreate(w.ann, "request", path("f"), digit * 64, w.now_ms + HOUR_MS))["id"] for digit in "12"
     )
-    first, later = visitor(one), visitor(one)
+    first = visitor(one)
+    later = visitor(one)
     w.pause("own")
     for name in ("k", "left"):
         w.create(name, 40, first)

@@ -79,25 +79,30 @@ def arrange_randomly(w, rng):
 @pytest.mark.parametrize("seed", range(tiers.scaled(20, 500)))
 def test_a_search_finds_what_listings_show(ruled_template, monkeypatch, seed):
     monkeypatch.setattr(search, "NAMES_PER_QUERY", 2)
-    w, rng = ruled_template.copied(":memory:"), random.Random(seed)
+    w = ruled_template.copied(":memory:")
+    rng = random.Random(seed)
     before = arrange_randomly(w, rng)
     expected = listed(w, ())
     assert paths(step(w)) == expected
 
-    found, after = [], ()
+    found = []
+    after = ()
     while after is not None:
         assert not after or after in expected, "a position reveals a hidden name"
         matches = step(w, after=after, limit=rng.randint(1, 4), has_time=lambda: rng.random() < 0.5)
-        found, after = found + paths(matches), matches.next
+        found = found + paths(matches)
+        after = matches.next
     assert found == expected
 
     monkeypatch.setattr(search, "SMALL_NAMES", 3)
     for query in ("a", "B", "f*"):
         monkeypatch.setattr(search, "NAMES_PER_QUERY", rng.choice((2, 9)))
-        found, after = [], ()
+        found = []
+        after = ()
         while after is not None:
             matches = step(w, after=after, query=query, has_time=lambda: rng.random() < 0.5)
-            found, after = found + paths(matches), matches.next
+            found = found + paths(matches)
+            after = matches.next
         assert found == [one for one in expected if one[-1] == query[0].lower().encode()]
 
     for made_up in before:

@@ -11,7 +11,8 @@ from tests.support.core.expectations_world import Expecting
 from tests.support.core.links_world import Linking
 from tests.support.core.machine_world import content, path
 
-NAME, PATTERN = "f/may_orders.csv", "*_orders.csv"
+NAME = "f/may_orders.csv"
+PATTERN = "*_orders.csv"
 
 
 @pytest.fixture(scope="module")

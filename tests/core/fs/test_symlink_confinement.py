@@ -13,7 +13,10 @@ from tests.support.core.tenant_world import change
 pytestmark = pytest.mark.slow
 
 DENIED = Code.PERMISSION
-OWN, SECRET, INTERNAL = 1, 2, 3  # file sizes
+# File sizes.
+OWN = 1
+SECRET = 2
+INTERNAL = 3
 
 
 class Exchange(World):
@@ -205,7 +208,8 @@ def test_the_links_of_a_removed_user_stay_confined_to_its_former_rights(x):
 
 @pytest.mark.parametrize("is_creator_known", [True, False])
 def test_a_restored_link_is_confined(x, is_creator_known):
-    tree, maker = x.machine.browser.locate("/:t")[1].uid, x.machine.users.get("ann").uid * is_creator_known
+    tree = x.machine.browser.locate("/:t")[1].uid
+    maker = x.machine.users.get("ann").uid * is_creator_known
     for name, target in (("/:t/ann/good", b"x"), ("/:t/ann/bad", b"../bob/x")):
         x.ok(c.RestorePut(tree, name, name, LINK, 0o777, 1, maker, target=target))
     assert (x.read("t/ann/good"), x.read("t/ann/bad")) == (OWN, DENIED) and x.blocked() == ["/:t/ann/bad"]

@@ -23,7 +23,9 @@ from raftmft.core.outcome import Code
 from tests.support.core.machine_world import World
 from tests.support.tiers import scaled
 
-OPENAT2, RESOLVE_IN_ROOT, O_PATH = 437, 0x10, 0o10000000
+OPENAT2 = 437
+RESOLVE_IN_ROOT = 0x10
+O_PATH = 0o10000000
 ERRORS = {errno.ENOENT: Code.NOT_FOUND, errno.ENOTDIR: Code.NOT_A_DIRECTORY, errno.ELOOP: Code.LOOP}
 NAMES = ("a", "b", "c")
 PATHS = st.lists(st.sampled_from(NAMES), min_size=1, max_size=4)

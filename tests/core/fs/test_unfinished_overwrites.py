@@ -78,7 +78,8 @@ def test_a_refused_overwrite_shows_the_size_and_is_guarded_for_a_day(w):
 
 
 def test_an_overwrite_report_that_arrives_after_the_file_has_changed_is_ignored(w):
-    old, parent = w.stat("a"), w.machine.namespace.find("ann", path("a")).parent
+    old = w.stat("a")
+    parent = w.machine.namespace.find("ann", path("a")).parent
     w.put(session := w.login(), "a", seed=2)
     w.ok(c.NoteOverwrite(session, parent, b"a", old["id"], old["version"], True, b"late"))
     assert rows(w) == 0

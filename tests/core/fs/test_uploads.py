@@ -173,7 +173,8 @@ def test_without_truncation_the_base_version_is_continued(world: World, session:
 
 def test_a_concurrent_overwrite_is_a_conflict_unless_the_upload_truncates(world: World, session: int) -> None:
     world.put(session, "f")
-    view, cut = world.begin(session, "f")["upload"], world.begin(session, "f", truncate=True)["upload"]
+    view = world.begin(session, "f")["upload"]
+    cut = world.begin(session, "f", truncate=True)["upload"]
     world.put(session, "f", 20)
     assert world.refused(c.Publish(session, view, content(30), world.placement)) == Code.CONFLICT
     world.ok(c.EndUpload(session, view))
@@ -224,7 +225,8 @@ def test_an_interrupted_overwrite_leaves_the_old_file_and_no_partial(world: Worl
 # --- several writers of one new name -----------------------------------------------------------------------------
 def test_the_last_close_wins_among_concurrent_new_uploads(world: World, session: int) -> None:
     other = world.login(member="id-n2")
-    one, two = world.begin(session, "f", truncate=True)["upload"], world.begin(other, "f", truncate=True)["upload"]
+    one = world.begin(session, "f", truncate=True)["upload"]
+    two = world.begin(other, "f", truncate=True)["upload"]
     world.publish(other, two, 20, seed=2)
     assert world.stat("f")["size"] == 20
     world.publish(session, one, 10, seed=1)
@@ -655,10 +657,12 @@ def test_a_copy_is_refused_for_invalid_arguments_exceeded_limits_or_missing_righ
 
 # --- what a session sees of its own ------------------------------------------------------------------------------
 def test_a_session_finds_its_own_uploads_through_links_and_renames(world: World, session: int) -> None:
-    uploads, other = world.machine.uploads, world.login()
+    uploads = world.machine.uploads
+    other = world.login()
     world.ok(c.Mkdir(session, path("d")))
     world.put(session, "d/old")
-    over, new = world.begin(session, "d/old", truncate=True)["upload"], world.begin(session, "d/new")["upload"]
+    over = world.begin(session, "d/old", truncate=True)["upload"]
+    new = world.begin(session, "d/new")["upload"]
     world.ok(c.Symlink(session, path("l"), b"d/new"))
     world.ok(c.Link(session, path("d/old"), path("second")))
     for name, upload in (

@@ -45,7 +45,8 @@ def deleted(w, name, size=10, session=None):
 
 
 def trash(w, session, limit=100):
-    paths, after = [], None
+    paths = []
+    after = None
     while True:
         items, after = w.machine.user_trash.trash(session, after, limit)
         paths += [b"/".join(item.path).decode() for item in items]
@@ -55,10 +56,12 @@ def trash(w, session, limit=100):
 
 # --- preconditions -----------------------------------------------------------------------------------------------
 def test_a_precondition_is_decided_at_the_publication(w):
-    first, second = conditional(w, "f/a", ABSENT), conditional(w, "f/a", ABSENT)
+    first = conditional(w, "f/a", ABSENT)
+    second = conditional(w, "f/a", ABSENT)
     version = w.ok(second)["version"]
     assert w.refused(first) == Code.CONFLICT
-    first, second = conditional(w, "f/a", matching(version)), conditional(w, "f/a", matching(version))
+    first = conditional(w, "f/a", matching(version))
+    second = conditional(w, "f/a", matching(version))
     newer = w.ok(first)["version"]
     assert w.refused(second) == w.refused(c.ConditionalRemove(w.ann, path("f/a"), matching(version))) == Code.CONFLICT
     w.ok(c.ConditionalRemove(w.ann, path("f/a"), matching(newer)))
@@ -67,7 +70,8 @@ def test_a_precondition_is_decided_at_the_publication(w):
 
 def test_a_conditional_upload_does_not_follow_a_rename_to_another_file(w):
     w.put(w.ann, "f/a")
-    overwrite, new = conditional(w, "f/a", ABSENT), conditional(w, "f/d/b", ABSENT)
+    overwrite = conditional(w, "f/a", ABSENT)
+    new = conditional(w, "f/d/b", ABSENT)
     w.ok(w.move("f/a", "f/moved"))
     w.ok(w.move("f/d", "f/e"))
     w.ok(c.Mkdir(w.ann, path("f/d")))

@@ -86,7 +86,8 @@ def long_names(r):
 
 @pytest.mark.parametrize("holder", ["user ann", "group all", "upload", "inspect"])
 def test_a_move_that_needs_too_many_pattern_matches_is_refused(long_names, holder):
-    w, patterns = long_names, ",".join(f"!*a?{number:x}z" for number in range(450))
+    w = long_names
+    patterns = ",".join(f"!*a?{number:x}z" for number in range(450))
     if " " in holder:
         w.do(f"set {holder}", names=patterns)
     else:

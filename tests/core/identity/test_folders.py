@@ -147,7 +147,8 @@ def test_administrators_see_the_partials_of_all_users_in_and_below_a_directory(w
     def listed(where, after=0, limit=10):
         return [(row.uploader, row.path, row.size) for row in browser.partials(where, after, limit)]
 
-    browser, catalog = w.machine.browser, w.machine.catalog
+    browser = w.machine.browser
+    catalog = w.machine.catalog
     w.grant("user ann", "all", at="/in")
     uploads = []
     for session, name, size in (

@@ -15,9 +15,11 @@ from tests.support.core.machine_world import World
 from tests.support.core.tenant_world import change
 from tests.support.core.transfers_world import Indexed
 
-ONE, OTHER = "SHA256:" + "1" * 64, "SHA256:" + "2" * 64
+ONE = "SHA256:" + "1" * 64
+OTHER = "SHA256:" + "2" * 64
 ONE_ID = f"{ONE}@2099-01-01T00:00:00Z"
-NONE, FOREIGN = "no client certificate", "client certificate of someone else"
+NONE = "no client certificate"
+FOREIGN = "client certificate of someone else"
 
 
 @pytest.fixture

@@ -47,10 +47,12 @@ def site():
 
 
 def test_a_key_logs_in_without_a_second_factor_until_it_is_revoked(site):
-    key, other = site.key(), site.key("other")
+    key = site.key()
+    other = site.key("other")
     site.ok(c.UserTotp("ann", b"sealed"))
     assert site.refused(site.attempt()) == Code.INVALID, "a password still needs the code"
-    session, kept = site.https(f"api-key:{key}"), site.https(f"api-key:{other}")
+    session = site.https(f"api-key:{key}")
+    kept = site.https(f"api-key:{other}")
     assert site.machine.audit.query(kind="login", limit=100)[-2]["target"] == f"api-key {key} (job)"
     assert site.machine.api_keys.get(key).used_ms
     assert site.refused(site.attempt(f"api-key:{key}", user="bob")) == Code.NOT_FOUND
@@ -82,7 +84,8 @@ def test_keys_are_removed_with_their_user(site):
 
 
 def test_users_manage_only_their_own_keys_and_never_by_a_key(site):
-    by_password, of_bob = site.https(), site.key(user="bob")
+    by_password = site.https()
+    of_bob = site.key(user="bob")
     key = site.ok(c.OwnApiKeyAdd(by_password, "mine", HASH))["id"]
     assert (site.last()["user"], site.last()["session"]) == ("ann", by_password)
     for session in (site.https(f"api-key:{key}"), site.login("ann")):
@@ -122,7 +125,8 @@ def test_below_level_11_a_new_password_has_the_same_outcome_as_before():
 @pytest.mark.parametrize("holder", ["user ann", "group all"])
 def test_the_sessions_of_one_credential_and_host_count_once(site, holder):
     site.do(f"set {holder}", max_sessions=1)
-    first, second = site.https(), site.https(address="192.0.2.1:6000", member="id-n2")
+    first = site.https()
+    second = site.https(address="192.0.2.1:6000", member="id-n2")
     assert site.refused(site.attempt(address="192.0.2.11:5000")) == Code.LIMIT
     assert site.refused(site.attempt(f"api-key:{site.key()}")) == Code.LIMIT
     assert site.machine.sessions.reached_limit("ann")[1] == {"id-n1", "id-n2"}

@@ -16,7 +16,8 @@ from tests.support.core.tenant_world import change
 
 pytestmark = pytest.mark.slow
 
-HERE, THERE = "192.0.2.1:5000", "198.51.100.1:5000"
+HERE = "192.0.2.1:5000"
+THERE = "198.51.100.1:5000"
 
 
 def login(w, user="ann", address=HERE):

@@ -17,7 +17,8 @@ from tests.support.tiers import scaled
 pytestmark = pytest.mark.slow
 
 HOLDERS = ("user ann", "user bob", "group all", "group some")
-PLACES, DIRECTORIES = ("/", "/a", "/b", "/a/b"), ("/", "/a", "/b", "/a/a", "/a/b", "/b/a")
+PLACES = ("/", "/a", "/b", "/a/b")
+DIRECTORIES = ("/", "/a", "/b", "/a/a", "/a/b", "/b/a")
 
 
 class Model:
@@ -50,9 +51,12 @@ class Model:
 
 
 def rearrange(rng, w, model):
-    holder, at, folder = rng.choice(HOLDERS), rng.choice(PLACES), rng.choice("fg")
+    holder = rng.choice(HOLDERS)
+    at = rng.choice(PLACES)
+    folder = rng.choice("fg")
     if (dice := rng.random()) < 0.5:
-        inside, rights = rng.choice(("/", *DIRECTORIES[:4])), [word for word in WORDS if rng.random() < 0.7]
+        inside = rng.choice(("/", *DIRECTORIES[:4]))
+        rights = [word for word in WORDS if rng.random() < 0.7]
         if w.apply(change(f"grant {holder}", folder=folder, at=at, path=inside, rights=",".join(rights) or "none")).ok:
             model.grants[holder, path(at), path(inside)] = folder, rights
     elif dice < 0.8:
@@ -68,7 +72,8 @@ def rearrange(rng, w, model):
 def operate(rng, w, model):
     user = rng.choice(("ann", "bob"))
     w.now_ms += FRESH_MS + 1  # what a sender may do to its fresh upload is tested in tests/core/fs/test_arrivals.py
-    session, files = getattr(w, user), model.files
+    session = getattr(w, user)
+    files = model.files
     one, two = (path(f"{rng.choice(DIRECTORIES)}/{rng.choice('xy')}") for _ in range(2))
     (file, rights, rule), (other, there, other_rule) = model.at(user, one), model.at(user, two)
     assert set(words_of(w.machine.namespace.view(user).rule(one).rights)) == rights
@@ -89,7 +94,8 @@ def operate(rng, w, model):
             (c.Mkdir(session, (*one[:-1], b"d")), "mkdir" in rights),
         ]
     )
-    outcome, kind = w.apply(command), type(command)
+    outcome = w.apply(command)
+    kind = type(command)
     is_possible = file in files or kind in (c.BeginUpload, c.Mkdir)
     if kind is c.Mkdir and not outcome.ok and outcome.rejection.code == Code.EXISTS:
         return None
@@ -110,7 +116,10 @@ def operate(rng, w, model):
 
 @pytest.mark.parametrize("seed", range(int(os.environ.get("RAFTMFT_RIGHTS_SEEDS", scaled(1, 4)))))
 def test_random_operations_are_allowed_exactly_as_in_the_rights_model(seed):
-    rng, w, model, seen = random.Random(seed), Tenants(":memory:"), Model(), Counter()
+    rng = random.Random(seed)
+    w = Tenants(":memory:")
+    model = Model()
+    seen = Counter()
     w.do("add group some")
     for folder in "fg":
         w.grant("user ann", "all", folder)

@@ -77,7 +77,8 @@ def test_every_command_of_an_ended_session_is_refused(world: World) -> None:
     session = world.login()
     upload = world.begin(session, "f")["upload"]
     world.ok(c.Logout(session))
-    manifest, placement = EMPTY, world.placement
+    manifest = EMPTY
+    placement = world.placement
     for command in (
         c.OpenRead(session, path("f")),
         c.BeginUpload(session, path("f")),
@@ -125,7 +126,8 @@ def test_a_late_duplicate_of_a_boot_does_not_revive_an_expired_epoch(world: Worl
 
 def test_a_boot_ends_the_sessions_of_earlier_epochs_of_that_member_only(world: World) -> None:
     world.user()
-    old, other = world.login(member="id-n1"), world.login(member="id-n2")
+    old = world.login(member="id-n1")
+    other = world.login(member="id-n2")
     world.boot("id-n1", nonce=b"restarted")
     assert world.machine.sessions.get(old) is None and world.machine.sessions.get(other) is not None
     new = world.login(member="id-n1")
@@ -198,7 +200,8 @@ def test_the_end_of_a_read_is_recorded_once(world: World) -> None:
 @pytest.mark.parametrize("how", ["expire", "boot"])
 def test_the_reads_of_a_dead_member_end_with_an_unknown_outcome(world: World, how: str) -> None:
     world.user()
-    session, other = world.login(member="id-n1"), world.login(member="id-n2")
+    session = world.login(member="id-n1")
+    other = world.login(member="id-n2")
     world.put(session, "f")
     dead, alive = (world.ok(c.OpenRead(s, path("f")))["open"] for s in (session, other))
     if how == "expire":
@@ -320,7 +323,8 @@ def test_a_dead_members_sessions_end_in_steps_from_level_13(busy: World) -> None
 def test_a_boot_ends_old_sessions_in_steps_and_late_commands_end_no_new_ones(busy: World, was_declared_dead) -> None:
     busy.rise()
     busy.ok(c.ConfigSet("audit.opens", "relaxed"))
-    expiry, boot = fill(busy), c.MemberBoot("id-n1", b"again", "1", busy.machine.settings.level)
+    expiry = fill(busy)
+    boot = c.MemberBoot("id-n1", b"again", "1", busy.machine.settings.level)
     if was_declared_dead:
         busy.ok(expiry)
     assert busy.ok(boot)["more"]

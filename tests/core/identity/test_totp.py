@@ -153,7 +153,10 @@ def test_no_time_step_is_accepted_twice_and_attempts_are_bounded(events: list[tu
         for member in NAMES:
             world.boot(member)
         world.ok(c.UserTotp("ann", b"sealed"))
-        used, begun, tries, open_tries = [0], world.now_ms, 0, 0
+        used = [0]
+        begun = world.now_ms
+        tries = 0
+        open_tries = 0
         for event, number, member in events:
             if event == "wait":
                 world.now_ms += number
@@ -161,7 +164,8 @@ def test_no_time_step_is_accepted_twice_and_attempts_are_bounded(events: list[tu
                 world.now_ms += number * TRY_EVERY_MS
             elif event == "try":
                 if world.apply(attempt(world, member)).ok:
-                    tries, open_tries = tries + 1, open_tries + 1
+                    tries = tries + 1
+                    open_tries = open_tries + 1
             elif open_tries:  # a member proposes a login only after a try
                 open_tries -= 1
                 now = world.now_ms // STEP_MS

@@ -59,7 +59,8 @@ def problem(world: World, key: bytes, **where: str) -> str:
 
 def test_a_certificate_admits_its_principal_and_is_recorded_in_the_audit_log(trusting: World) -> None:
     trusting.ok(login(certificate()))
-    print_, authority = fingerprint_of(KEY.public_data), "staff"
+    print_ = fingerprint_of(KEY.public_data)
+    authority = "staff"
     assert trusting.last()["target"] == f"publickey {print_} id ann's laptop serial 7 ca {authority}"
 
 
@@ -89,7 +90,8 @@ def test_a_certificate_is_accepted_or_refused_with_the_expected_reason(
 
 @pytest.mark.parametrize("kind", ["ssh-rsa", "ecdsa-sha2-nistp256", "ecdsa-sha2-nistp521"])
 def test_certificates_of_other_key_types_are_accepted_unless_signed_with_sha1(trusting: World, kind: str) -> None:
-    authority, key = asyncssh.generate_private_key(kind), asyncssh.generate_private_key(kind)
+    authority = asyncssh.generate_private_key(kind)
+    key = asyncssh.generate_private_key(kind)
     trusting.ok(c.UserCaAdd("more", authority.export_public_key().decode()))
     assert problem(trusting, certificate(authority, key)) == ""
     if kind == "ssh-rsa":

@@ -218,7 +218,8 @@ def test_an_admins_change_is_audited_with_its_actor_and_without_secrets(world: W
 def test_removing_a_user_deletes_its_files_uploads_and_sessions(world: World) -> None:
     world.user("ann")
     world.user("bob")
-    session, other = world.login("ann"), world.login("bob")
+    session = world.login("ann")
+    other = world.login("bob")
     world.put(other, "b.txt")
     world.ok(c.Mkdir(session, path("d")))
     world.ok(c.Mkdir(session, path("d/e")))

@@ -210,7 +210,9 @@ def test_records_are_found_by_directory_and_deleted_with_their_tree_or_in_time(r
         r.ok(c.ImportStart(where, "/srv"))
         for name in ("a", "a.b", "a/b", "a0"):
             run(r, entry(r, name, where=where))
-    folder, home, db = tree_of(r, "/:f"), tree_of(r, "/ann"), r.machine._db
+    folder = tree_of(r, "/:f")
+    home = tree_of(r, "/ann")
+    db = r.machine._db
     assert (count_records(db, home, ()), count_records(db, home, (b"a",))) == (4, 2)
     assert r.machine.imports.records.page(home, (b"a",), b"", 10) == [(b"a/b", 1)]
     late = entry(r, "late", where="/ann")

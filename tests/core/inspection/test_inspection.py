@@ -21,7 +21,8 @@ def shared(w):
 
 @pytest.mark.parametrize("goes_on", [False, True])
 def test_publishing_needs_a_verdict_from_the_current_version_of_the_rule(w, goes_on):
-    old, good = rule(w), rule(w)
+    old = rule(w)
+    good = rule(w)
     upload = w.begin(w.ann, "a")["upload"]
     assert w.refused(c.Publish(w.ann, upload, content(0), w.placement, goes_on=goes_on)) == Code.UNINSPECTED
     assert w.refused(close(w, "a", old, goes_on=goes_on)) == Code.UNINSPECTED
@@ -67,7 +68,8 @@ def test_renames_and_links_do_not_bypass_inspection(w):
 
 
 def test_a_pending_file_is_hidden_accepts_rename_and_setstat_and_triggers_rules_on_release(w):
-    good, held = rule(w, hold=True), w.machine.inspection.pending
+    good = rule(w, hold=True)
+    held = w.machine.inspection.pending
     rule(w, "tell", "upload")
     number = hold(w, "a.part")
     w.ok(c.SetStat(w.ann, path("a.part"), c.Attrs(atime=7, mtime=7)))
@@ -118,7 +120,8 @@ def test_a_file_cannot_become_pending_on_fsync_on_append_or_beyond_the_limit(w, 
 
 
 def test_a_file_stays_pending_if_it_cannot_be_published_or_quarantined(w):
-    good, held = rule(w, hold=True, quarantine="gone"), w.machine.inspection.pending
+    good = rule(w, hold=True, quarantine="gone")
+    held = w.machine.inspection.pending
     first, second, third = (hold(w, name) for name in "abc")
     w.ok(c.UserSet("ann", quota_bytes=50))
     for verdict, why in ((BAD, "quarantine"), (good, "quota")):

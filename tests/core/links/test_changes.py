@@ -17,7 +17,9 @@ from tests.support.core.machine_world import path
 
 pytestmark = pytest.mark.slow
 
-EVE, JOE, KIM = "eve@example.org", "joe@example.org", "kim@example.org"
+EVE = "eve@example.org"
+JOE = "joe@example.org"
+KIM = "kim@example.org"
 FILES = ("out/a", "out/sub/b")
 
 
@@ -71,7 +73,8 @@ def rows(w, query):
 def test_queued_mail_and_private_content_follow_an_extension(w):
     folder = f".raftmft-sendings/{w.ok(c.DraftCreate(w.ann, 'share'))['id']}"
     w.put(w.ann, f"{folder}/offer", 5)
-    link, later = w.send(folder, EVE), w.now_ms + 3 * DAY_MS
+    link = w.send(folder, EVE)
+    later = w.now_ms + 3 * DAY_MS
     w.ok(c.ShareLinkExtend(w.ann, link, later))
     mail(w, link, JOE)
     assert [(one.expires_ms, one.values["entries"]) for one in waiting(w)] == [(later, [["offer", 5]])] * 2
@@ -172,7 +175,8 @@ def test_a_limit_needs_a_share_link_with_addresses(w):
 def test_each_recipient_gets_each_file_once_across_devices_links_and_archives(w):
     w.ok(c.Symlink(w.ann, path("out/way"), b"a"))
     link = limited(w)
-    eve, joe = w.visit(link, email=EVE), w.visit(link, visitor="j", email=JOE)
+    eve = w.visit(link, email=EVE)
+    joe = w.visit(link, visitor="j", email=JOE)
     phone = w.visit(link, ELSEWHERE, email=EVE)
     assert w.fetch(eve) and not (w.fetch(eve) or w.fetch(phone) or w.fetch(eve, name="out/way"))
     assert not w.fetch(w.visit(link)) and w.counted(link) == 1
@@ -201,7 +205,8 @@ def test_alternating_between_a_file_and_its_archive_is_bounded(w):
 
 def test_a_resend_renews_the_limit_of_only_that_recipient(w):
     link = limited(w, 2)
-    eve, joe = w.visit(link, email=EVE), w.visit(link, ELSEWHERE, email=JOE)
+    eve = w.visit(link, email=EVE)
+    joe = w.visit(link, ELSEWHERE, email=JOE)
     assert [w.fetch(one) for one in (eve, joe) * 3] == [True] * 4 + [False] * 2
     mail(w, link, EVE, is_resend=True)
     assert [w.fetch(one) for one in (joe, eve, eve, eve)] == [False, True, True, False]

@@ -22,7 +22,8 @@ HOUR_MS = DAY_MS // 24
 class Deleting(Linking):
     def __init__(self, file):
         super().__init__(file)
-        self.expiry, self.rows = self.machine.sendings.expiry, self.machine.catalog.rows
+        self.expiry = self.machine.sendings.expiry
+        self.rows = self.machine.catalog.rows
         self.uid = self.machine.users.get("ann").uid
 
     def draft(self, *files, kind="share"):
@@ -99,7 +100,8 @@ def test_an_open_file_survives_the_deletion_of_the_content_of_its_link(w):
 
 
 def test_a_large_draft_is_deleted_in_steps_with_its_unfinished_uploads(w):
-    before, directory = w.usage(), w.draft(*range(ENTRIES_AT_ONCE + 1))
+    before = w.usage()
+    directory = w.draft(*range(ENTRIES_AT_ONCE + 1))
     for depth in range(1, MAX_DEPTH + 3):
         w.ok(c.Mkdir(w.ann, path(directory + "/d" * depth)))
     for name in ("0", "d/running"):
@@ -129,7 +131,8 @@ def test_a_draft_lasts_a_day_after_its_last_upload(w):
 
 
 def test_interrupted_uploads_do_not_keep_a_draft(w):
-    before, directory = w.usage(), w.draft("a")
+    before = w.usage()
+    directory = w.draft("a")
     for begun in (w.begin(w.ann, f"{directory}/cut"), w.ok(w.resumable(w.ann, f"{directory}/tus", True))):
         w.checkpoint(w.ann, begun["upload"], 5)
     w.put(ftp := ftp_sessions.login(w), f"{directory}/blocks")
@@ -141,7 +144,8 @@ def test_interrupted_uploads_do_not_keep_a_draft(w):
 
 
 def test_a_rolled_back_ftp_upload_to_a_draft_is_audited_as_deleted_and_leaves_no_trash(w):
-    name, ftp = w.draft("a") + "/a", ftp_sessions.login(w)
+    name = w.draft("a") + "/a"
+    ftp = ftp_sessions.login(w)
     w.publish(ftp, w.begin(ftp, name, truncate=True, append=True)["upload"], 20)
     w.ok(c.EndUpload(ftp, w.begin(ftp, name, truncate=False)["upload"], keep=True))
     (record,) = w.machine.audit.query(kind="partial")
@@ -150,7 +154,8 @@ def test_a_rolled_back_ftp_upload_to_a_draft_is_audited_as_deleted_and_leaves_no
 
 def test_an_administrator_restores_received_files_from_the_trash_of_the_home(w):
     w.ok(c.RetentionSet("/ann", trash_s=3600))
-    (directory, link), trash = w.request("a", "b"), w.machine.user_trash
+    directory, link = w.request("a", "b")
+    trash = w.machine.user_trash
     assert trash.terms(w.ann, path(directory)) == (3600, False, False, False)
     assert not trash.terms(w.ann, path(w.draft())).trash_seconds
     w.ok(c.Remove(w.ann, path(f"{directory}/a")))
@@ -190,7 +195,8 @@ def test_received_files_stay_until_they_are_taken_and_only_then_begin_to_age(w):
 
 def test_an_ended_request_waits_for_a_pending_file(w):
     directory, link = w.request()
-    verdict, visitor = inspections.rule(w, hold=True), w.visit(link)
+    verdict = inspections.rule(w, hold=True)
+    visitor = w.visit(link)
     upload = w.begin(visitor, f"{directory}/a")["upload"]
     w.ok(c.ScreenedPublish(visitor, upload, content(20), w.placement, "d", c.Attrs(), 0, False, inspections.NONE))
     pending = w.index

@@ -57,10 +57,12 @@ def test_a_draft_works_at_any_root_and_does_not_change_what_the_root_shows(w, ro
 
 
 def test_a_draft_is_not_reachable_through_another_share_link_or_a_symbolic_link(w):
-    draft, other = new_draft(w, "a"), new_draft(w, "b")
+    draft = new_draft(w, "a")
+    other = new_draft(w, "b")
     w.ok(c.Symlink(w.ann, path("out/file"), f"../{draft}/a".encode()))
     w.ok(c.Symlink(w.ann, path("out/top"), b"/"))
-    of_root, of_other = w.visit(w.link("")), w.visit(w.send(other))
+    of_root = w.visit(w.link(""))
+    of_other = w.visit(w.send(other))
     assert STORAGE.encode() not in w.lists(of_root, "")
     for visitor in (of_root, of_other):
         assert {w.sees(visitor, name) for name in (STORAGE, draft, f"{draft}/a")} == {Code.NOT_FOUND}
@@ -80,7 +82,8 @@ def test_a_draft_is_not_reachable_through_another_share_link_or_a_symbolic_link(
 
 
 def test_only_uploads_enter_a_draft_and_its_directory_stays(w):
-    draft, empty = new_draft(w, "a"), new_draft(w)
+    draft = new_draft(w, "a")
+    empty = new_draft(w)
     for command in (
         w.move("secret", f"{draft}/b"),
         w.move("out", f"{draft}/b"),
@@ -103,7 +106,8 @@ def test_only_uploads_enter_a_draft_and_its_directory_stays(w):
 
 def test_sent_content_cannot_be_changed_or_sent_again(w):
     draft = new_draft(w, "a.tmp", "d/")
-    file, small = f"{draft}/a.tmp", opening(w.ann, f"{draft}/late")
+    file = f"{draft}/a.tmp"
+    small = opening(w.ann, f"{draft}/late")
     target = w.machine.inline_uploads.prepare(w.ann, small.path, truncate=True, mode=None).target
     w.send(draft, "eve@example.org")
     for command in (
@@ -214,7 +218,8 @@ def test_a_draft_with_an_unfinished_upload_is_not_sent(w, how):
 
 
 def test_a_draft_is_not_sent_after_a_block_of_an_ftp_upload_has_failed(w):
-    draft, ftp = new_draft(w), ftp_sessions.login(w)
+    draft = new_draft(w)
+    ftp = ftp_sessions.login(w)
     name = f"{draft}/a"
     w.put(ftp, name)
     upload = w.begin(ftp, name, truncate=False, append=True)["upload"]
@@ -226,7 +231,8 @@ def test_a_draft_is_not_sent_after_a_block_of_an_ftp_upload_has_failed(w):
 @pytest.mark.parametrize("remedy", ["replace", "remove", "remove the directory"])
 def test_a_draft_is_not_sent_without_a_file_that_inspection_has_rejected(w, remedy):
     draft = new_draft(w, "a", "d/")
-    accepted, name = inspections.rule(w, hold=True), f"{draft}/d/b"
+    accepted = inspections.rule(w, hold=True)
+    name = f"{draft}/d/b"
     w.rule(batch_marker="*.done")
     held = inspections.hold(w, name)
     assert w.refused(w.sending(draft)) == Code.BUSY
@@ -242,7 +248,8 @@ def test_a_draft_is_not_sent_without_a_file_that_inspection_has_rejected(w, reme
 def test_drafts_and_their_entries_are_limited(monkeypatch, w):
     monkeypatch.setattr(drafts, "MAX_DRAFTS_PER_USER", 2)
     monkeypatch.setattr(drafts, "MAX_ENTRIES", 2)
-    large, empty = new_draft(w, "a", "d/", "d/b"), new_draft(w)
+    large = new_draft(w, "a", "d/", "d/b")
+    empty = new_draft(w)
     assert w.refused(c.DraftCreate(w.ann, "share")) == Code.LIMIT
     assert [w.refused(w.sending(draft)) for draft in (large, empty)] == [Code.INVALID, Code.CONFLICT]
     w.ok(c.Remove(w.ann, path(f"{large}/a")))

@@ -13,7 +13,8 @@ from tests.support.core.machine_world import path
 
 pytestmark = pytest.mark.slow
 
-EVE, JOE = "eve@example.org", "joe@example.org"
+EVE = "eve@example.org"
+JOE = "joe@example.org"
 
 
 @pytest.fixture(scope="module")
@@ -50,7 +51,8 @@ def test_the_record_has_late_downloads_but_no_incomplete_ones_and_no_hashes(w, r
     w.ok({"expired": c.NoOp(), "revoked": c.ShareLinkRevoke(link, w.ann), "owner_removed": c.UserRemove("ann")}[reason])
     for report in reports:
         w.ok(report)
-    kept, (files, used, _) = record(w, link), activity(w, link)
+    kept = record(w, link)
+    files, used, _ = activity(w, link)
     assert (kept.reason, kept.link.details.message) == (reason, "Hello")
     assert files == ([("a", BIG), ("sub/b", BIG)], 2, False)
     assert [(use.email, use.path) for use in used] == [(EVE, "sub/b")]
@@ -70,7 +72,8 @@ def test_many_downloads_evict_neither_other_recipients_nor_first_downloads_from_
     link = w.send("out", EVE, JOE)
     for who, name in [(JOE, "a"), (EVE, "sub/b"), *[(EVE, "a")] * 9]:
         w.ok(ending(w, w.visit(link, email=who), f"out/{name}"))
-    first, second = activity(w, link), activity(w, link, 2)
+    first = activity(w, link)
+    second = activity(w, link, 2)
     assert ([use.email for use in first.uses], first.has_more) == ([EVE, EVE, JOE], True)
     assert ([use.path for use in second.uses], second.has_more) == (["a", "a", "sub/b"], False)
 
@@ -87,7 +90,8 @@ def test_the_record_lists_the_shared_files_and_flags_a_truncated_list(w, monkeyp
 
 def test_a_record_is_deleted_after_its_period_unless_it_has_content_or_a_hold_exists(w):
     draft = w.ok(c.DraftCreate(w.ann, "request"))["id"]
-    stored, plain = w.send(f".raftmft-sendings/{draft}", kind="request"), w.send("out", EVE)
+    stored = w.send(f".raftmft-sendings/{draft}", kind="request")
+    plain = w.send("out", EVE)
     w.put(w.visit(stored), f".raftmft-sendings/{draft}/received")
     w.wait(DAY_MS)
     w.wait((KEEP_DAYS - 1) * DAY_MS)
@@ -113,7 +117,8 @@ def test_a_link_of_level_13_gets_a_record_only_if_it_ends_after_the_upgrade():
             super().rise(RELEASE_0_4)
 
     w = Older(":memory:")
-    early, late = w.send("out", EVE), w.send("out", EVE, names=["sub"])
+    early = w.send("out", EVE)
+    late = w.send("out", EVE, names=["sub"])
     w.ok(ending(w, w.visit(late, email=EVE), "out/sub/b"))
     w.ok(c.ShareLinkRevoke(early, w.ann))
     before = activity(w, late)
@@ -131,7 +136,8 @@ async def test_the_pages_of_a_search_have_each_match_once(w, monkeypatch, bound)
     links = [w.send("out", EVE), w.send("secret", JOE), w.send("out", JOE)]
     w.ok(c.ShareLinkRevoke(links[0], w.ann))
     for text, expected in (("GRÖSSE", links[::-2]), ("*.pdf", links[::-2]), ("joe@", links[:0:-1]), ("other", [])):
-        found, before = [], 0
+        found = []
+        before = 0
         while before is not None:
             page, before = await history.search(w.machine, bool, "ann", text, before, history.PAGE_LINKS)
             found += [one.link.id for one in page]

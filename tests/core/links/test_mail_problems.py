@@ -11,7 +11,8 @@ from raftmft.core.state import Refuse
 from tests.support.core.links_world import HERE, Linking
 
 pytestmark = pytest.mark.slow
-JORG, ANN = "jörg@example.org", "Annä@example.com"
+JORG = "jörg@example.org"
+ANN = "Annä@example.com"
 
 
 @pytest.fixture
@@ -41,7 +42,8 @@ def fail(w, cause, delay_ms=0):
     ],
 )
 def test_only_a_reply_about_the_mailbox_blames_the_address(w, cause, says):
-    link, problem = w.send("out/a", JORG), w.machine.share_links.mail_problems.of
+    link = w.send("out/a", JORG)
+    problem = w.machine.share_links.mail_problems.of
     assert not problem(link, JORG)
     fail(w, cause, 1000)
     assert "tried again" in problem(link, JORG)

@@ -21,7 +21,9 @@ from tests.support.core.machine_world import content, path
 
 pytestmark = pytest.mark.slow
 
-EVE, JOE, ANN = "eve@example.org", "joe@example.org", "ann@example.com"
+EVE = "eve@example.org"
+JOE = "joe@example.org"
+ANN = "ann@example.com"
 
 
 @pytest.fixture(scope="module")
@@ -117,7 +119,9 @@ def test_a_selection_follows_the_rights_and_names_of_each_entry(w):
 
 
 def test_a_large_selection_resolves_its_folder_once_and_is_shown_in_parts(w, monkeypatch):
-    names, namespace, found = [str(number) for number in range(20)], w.machine.namespace, []
+    names = [str(number) for number in range(20)]
+    namespace = w.machine.namespace
+    found = []
     for name in names:
         w.put(w.ann, f"out/{name}")
     find = namespace.find
@@ -159,7 +163,8 @@ def test_each_recipient_gets_a_message_that_names_the_sender_and_the_files(w):
 
 
 def test_a_token_or_a_proof_belongs_to_one_recipient(w):
-    sending, records = w.sending("out", EVE, JOE, password_hash="$h"), w.machine.share_links.records
+    sending = w.sending("out", EVE, JOE, password_hash="$h")
+    records = w.machine.share_links.records
     w.ok(sending)
     assert w.refused(replace(sending, token_hash="new")) == Code.EXISTS
     eve, joe, general = (records.by_token_hash(one.token_hash) for one in (*sending.recipients, sending))
@@ -169,7 +174,8 @@ def test_a_token_or_a_proof_belongs_to_one_recipient(w):
 
 def test_the_owner_sees_who_has_received_which_file_completely(w):
     link = w.send("out", EVE, JOE)
-    eve, joe = w.visit(link, visitor="e", email=EVE), w.visit(link, visitor="j", email=JOE)
+    eve = w.visit(link, visitor="e", email=EVE)
+    joe = w.visit(link, visitor="j", email=JOE)
     download(w, joe, "out/a", received=5)
     download(w, w.ann, "out/a")
     download(w, eve, "out/sub/b")
@@ -235,7 +241,8 @@ def test_only_the_first_and_the_latest_uses_are_kept(w, monkeypatch):
 
 def test_a_withdrawn_recipient_is_locked_out_and_gets_no_mail(w):
     link = w.send("in", EVE, JOE, kind="request")
-    eve, joe = w.visit(link, visitor="e", email=EVE), w.visit(link, visitor="j", email=JOE)
+    eve = w.visit(link, visitor="e", email=EVE)
+    joe = w.visit(link, visitor="j", email=JOE)
     for session in (eve, joe):
         w.ok(w.resumable(session, "in/x"))
     assert w.refused(c.ShareLinkWithdraw(link, EVE, w.bob)) == w.refused(c.ShareLinkWithdraw(link, ANN, w.ann))
@@ -336,7 +343,8 @@ def test_a_file_has_arrived_only_when_inspection_has_accepted_it(w):
     accepted = inspections.rule(w, hold=True)
     link = w.send("in", EVE, kind="request", max_bytes=25, notifies=True)
     visitor = w.visit(link, name="Eve", email=EVE)
-    good, bad = hold(w, visitor, "in/good", 10), hold(w, visitor, "in/bad", 15)
+    good = hold(w, visitor, "in/good", 10)
+    bad = hold(w, visitor, "in/bad", 15)
     assert (used(w, link), waiting(w, ANN)) == ([], [])
     assert w.refused(c.BeginUpload(visitor, path("in/more"))) == Code.LIMIT
 

@@ -48,7 +48,8 @@ def test_a_link_needs_permission_rights_and_valid_terms(w):
 
 def test_a_user_has_a_limited_number_of_links_and_expired_ones_are_deleted(w, monkeypatch):
     monkeypatch.setattr(registry, "MAX_LINKS_PER_USER", 2)
-    short, long = w.link("out"), w.link("out", days=20)
+    short = w.link("out")
+    long = w.link("out", days=20)
     assert w.refused(w.creation("out")) == Code.LIMIT
     w.now_ms += 2 * DAY_MS
     w.link("out")
@@ -60,7 +61,8 @@ def test_a_user_has_a_limited_number_of_links_and_expired_ones_are_deleted(w, mo
 
 def test_a_manager_revokes_only_in_its_groups_and_allows_no_links(w):
     w.ok(c.AdminTokenAdd("desk", "manager", "0" * 64))
-    link, actor = w.link("out"), "admin token desk"
+    link = w.link("out")
+    actor = "admin token desk"
     w.do("add group sales", managers=["token:desk"])
     assert w.refused(c.ShareLinkRevoke(link, actor=actor)) == Code.NOT_FOUND
     assert w.refused(change("add user eve", actor, groups=["sales"], links="share")) == Code.PERMISSION
@@ -99,7 +101,9 @@ def test_a_share_shows_only_what_is_published_below_its_path(w):
 @pytest.mark.parametrize("kind", ["share", "request"])
 def test_a_visitor_changes_nothing_and_creates_no_credentials(w, kind):
     link = w.link("out", kind)
-    visitor, a, new = w.visit(link), path("out/a"), path("out/new")
+    visitor = w.visit(link)
+    a = path("out/a")
+    new = path("out/new")
     target = c.UploadTarget(w.stat("out")["id"], b"new", 0, 0, 0o644, "/out/new", None)
     for command in (
         c.Mkdir(visitor, new),
@@ -125,7 +129,8 @@ def test_a_visitor_changes_nothing_and_creates_no_credentials(w, kind):
 
 def test_a_worker_under_a_lease_answers_nothing_for_a_visitor(template, tmp_path):
     w = template.copied(tmp_path / "state")
-    visitor, view = w.visit(w.link("out")), StateView(w.file)
+    visitor = w.visit(w.link("out"))
+    view = StateView(w.file)
     assert not isinstance(view.fs.opens.look(w.ann, path("secret")), Rejection)
     assert isinstance(view.fs.opens.look(visitor, path("secret")), Rejection)
     with pytest.raises(Refuse):
@@ -193,7 +198,8 @@ def test_a_request_only_adds_files_and_reveals_no_name(w):
     w.rule(on=("upload", "link-used"))
     w.ok(c.Symlink(w.ann, path("in/way"), b"/secret"))
     w.checkpoint(w.ann, w.begin(w.ann, "in/draft.tar.gz")["upload"], 100)
-    link, long = w.link("in", "request"), "ä" * 125 + "a.pdf"
+    link = w.link("in", "request")
+    long = "ä" * 125 + "a.pdf"
     visitor = w.visit(link)
     assert w.sees(visitor, "in/old.csv") is w.sees(visitor, "in/none") is None
     assert w.lists(visitor, "in") == w.sees(visitor, "secret") == Code.PERMISSION
@@ -261,7 +267,8 @@ REQUESTS = {
 
 @pytest.mark.parametrize("case", REQUESTS)
 def test_each_sequence_of_requests_gives_the_expected_download_count(w, case):
-    link, (requests, count) = w.link("out"), REQUESTS[case]
+    link = w.link("out")
+    requests, count = REQUESTS[case]
     sessions = [w.visit(link, HERE, member) for member in ("id-n1", "id-n2")]
     for number, (span, is_delivered) in enumerate(requests):
         assert w.fetch(sessions[number % 2], span, is_delivered=is_delivered)
@@ -270,7 +277,8 @@ def test_each_sequence_of_requests_gives_the_expected_download_count(w, case):
 
 def test_the_last_download_can_be_continued_only_by_its_visitor_and_only_for_a_day(w):
     link = w.link("out", days=3, max_downloads=1)
-    first, other = w.visit(link), w.visit(link, ELSEWHERE)
+    first = w.visit(link)
+    other = w.visit(link, ELSEWHERE)
     assert w.fetch(first, is_delivered=False)
     assert not w.fetch(other, (HALF, BIG)) and not w.fetch(first) and not w.fetch(first, (1, 2), name="out/sub/b")
     assert w.fetch(first, (HALF, BIG), is_delivered=False)

@@ -49,7 +49,8 @@ def test_only_the_same_visitor_can_retry_an_interrupted_download_until_it_comple
     w.put(w.ann, "out/small", 10)
     link = w.link("out", max_downloads=1)
     assert w.cut(w.visit(link, visitor="eve"), name=name)
-    neighbor, again = w.visit(link, visitor="joe"), w.visit(link, ELSEWHERE, "id-n2", visitor="eve")
+    neighbor = w.visit(link, visitor="joe")
+    again = w.visit(link, ELSEWHERE, "id-n2", visitor="eve")
     assert not w.fetch(neighbor, name=name) and not w.fetch(neighbor, (1, 2), name=name)
     assert not w.fetch(again, name="out/sub") and not w.fetch(again, name="out/sub/b")
     assert w.fetch(again, name=name) and not w.fetch(again, name=name)
@@ -71,7 +72,8 @@ BEFORE = {
 
 @pytest.mark.parametrize("case", BEFORE)
 def test_the_previous_attempt_decides_whether_a_limited_download_can_restart(w, case):
-    link, (before, is_admitted) = w.link("out", max_downloads=1), BEFORE[case]
+    link = w.link("out", max_downloads=1)
+    before, is_admitted = BEFORE[case]
     assert before(w, w.visit(link))
     assert w.fetch(w.visit(link, HERE, "id-n2")) == is_admitted
 
@@ -101,7 +103,9 @@ def test_new_cookies_give_an_address_only_a_limited_number_of_sessions(w, monkey
 def test_unfinished_uploads_are_limited_for_each_visitor_and_displace_only_its_own(w, monkeypatch):
     monkeypatch.setattr(identities, "MAX_UNFINISHED", {"visitor": 2, "host": 3, "source": 4})
     link = w.link("in", "request")
-    eve, joe, far = w.visit(link, visitor="eve"), w.visit(link, visitor="joe"), w.visit(link, ELSEWHERE)
+    eve = w.visit(link, visitor="eve")
+    joe = w.visit(link, visitor="joe")
+    far = w.visit(link, ELSEWHERE)
     first = w.resumable(joe, "in/x")
     w.ok(first)
     assert [w.apply(w.resumable(who, "in/x")).ok for who in (eve, eve, eve, joe, far, far, w.ann)] == [
@@ -133,7 +137,8 @@ def test_a_visitors_upload_neither_blocks_nor_discards_that_of_the_owner(w):
 # --- finished files ------------------------------------------------------------------------------------------------
 def test_a_share_hides_files_until_their_senders_have_finished(w, monkeypatch):
     monkeypatch.setattr(visitors, "LEAST_ROWS_A_QUERY", 1)
-    visitor, sizes = w.visit(w.link("out")), {".maybe": 5, "b.filepart": 5, "empty": 0, "filled": 0}
+    visitor = w.visit(w.link("out"))
+    sizes = {".maybe": 5, "b.filepart": 5, "empty": 0, "filled": 0}
     for name, size in sizes.items():
         w.put(w.ann, f"out/{name}", size)
     w.ok(c.Symlink(w.ann, path("out/sub/way"), b"../b.filepart"))

@@ -17,7 +17,8 @@ from tests.support.core.machine_world import HOUR_MS
 
 pytestmark = pytest.mark.slow
 
-HERE, DAY_MS = "192.0.2.1:5000", 24 * HOUR_MS
+HERE = "192.0.2.1:5000"
+DAY_MS = 24 * HOUR_MS
 GUESSES = Guessed(((HERE, "ann"),) * 20)
 
 
@@ -92,7 +93,8 @@ def test_new_tokens_and_api_keys_work_and_a_join_token_expires(w):
 
 def test_a_one_time_code_of_the_wrong_time_does_not_block_later_ones(w):
     def accepted():
-        step, credential = w.now_ms // STEP_MS, w.machine.admins.get("eve").credential
+        step = w.now_ms // STEP_MS
+        credential = w.machine.admins.get("eve").credential
         w.ok(admins.AdminTry("eve", credential))
         sign_in = admins.AdminSignIn("eve", credential, step, "ticket", HERE, "hash", b"sealed")
         return {w.apply(login(w, step)).ok, w.apply(sign_in).ok}
@@ -108,8 +110,10 @@ def test_a_one_time_code_of_the_wrong_time_does_not_block_later_ones(w):
 
 def test_the_limits_of_share_links_and_mail_recover():
     w = Linking(":memory:")
-    link, limits = w.link("out", days=20, emails=("a@x",)), w.machine.mail.limits
-    code, limit = c.ShareLinkCodeIssue(link, "id-n1", HERE, "a@x", "hash"), limits.of_address("reset", "a@x", 1)
+    link = w.link("out", days=20, emails=("a@x",))
+    limits = w.machine.mail.limits
+    code = c.ShareLinkCodeIssue(link, "id-n1", HERE, "a@x", "hash")
+    limit = limits.of_address("reset", "a@x", 1)
     with ahead(w, 10):
         w.ok(c.ShareLinkTry(link))
         w.ok(code)

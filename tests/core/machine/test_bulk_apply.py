@@ -41,7 +41,8 @@ def play(world, chance, targets):
     for _ in range(25):
         kind = chance.choice(["put"] * 5 + ["open"] * 3 + ["remove", "move"])
         for name in chance.choices(chance.sample(NAMES, 8), k=chance.randint(1, 12)):
-            session, size = chance.choice((world.ann, world.bob)), chance.choice((0, 100, 300))
+            session = chance.choice((world.ann, world.bob))
+            size = chance.choice((0, 100, 300))
             if kind == "put":
                 command = c.PutFile(
                     session,
@@ -64,14 +65,17 @@ def play(world, chance, targets):
 def test_applying_entries_in_bulk_matches_applying_them_one_by_one(monkeypatch, r, setup, seed):
     monkeypatch.setattr(opens, "MAX_OPENS_PER_SESSION", 3)
     r.ok(c.ConfigSet("upload.inline", "on"))
-    prepare, chance = r.machine.inline_uploads.prepare, Random(f"{setup} {seed}")
+    prepare = r.machine.inline_uploads.prepare
+    chance = Random(f"{setup} {seed}")
     targets = {
         (session, name): prepare(session, path(name), truncate=True, mode=0o640).target
         for session in (r.ann, r.bob)
         for name in NAMES
     }
     SETUPS[setup](r)
-    other, first, expected = r.copied(":memory:"), len(r.entries), []
+    other = r.copied(":memory:")
+    first = len(r.entries)
+    expected = []
     r.machine._series.clear()
     r.index = POINT_EVERY // 2 - 40  # where the state's comparison reads the tables
     for command in play(r, chance, targets):
@@ -89,7 +93,8 @@ def test_applying_entries_in_bulk_matches_applying_them_one_by_one(monkeypatch, 
 def test_files_applied_in_bulk_count_toward_the_quota_together(r):
     r.ok(c.ConfigSet("upload.inline", "on"))
     r.ok(c.UserSet("ann", quota_bytes=700))
-    other, first = r.copied(":memory:"), len(r.entries)
+    other = r.copied(":memory:")
+    first = len(r.entries)
     for name in "abc":
         target = other.machine.inline_uploads.prepare(r.ann, path(name), truncate=True, mode=None).target
         r.apply(c.PutFile(r.ann, target, content(300), bytes(300), "digest", c.Attrs()))
@@ -103,7 +108,8 @@ def test_a_bug_during_a_bulk_apply_rejects_only_the_failing_entry(monkeypatch, r
         real(self, kind, **fields)
 
     r.ok(c.ConfigSet("upload.inline", "on"))
-    other, first = r.copied(":memory:"), len(r.entries)
+    other = r.copied(":memory:")
+    first = len(r.entries)
     r.machine._series.clear()
     monkeypatch.setattr(AuditWriter, "record", record)
     for name in "abc":

@@ -74,7 +74,8 @@ def test_state_does_not_depend_on_batches_reopening_replay_or_encoding(
     with tempfile.TemporaryDirectory() as name:
         folder = Path(name)
         first = author(folder, steps)
-        machine, entries = first.world.machine, first.world.entries
+        machine = first.world.machine
+        entries = first.world.entries
         check_invariants(machine)
         digest = machine.digest()
         machine.close()
@@ -85,7 +86,8 @@ def test_state_does_not_depend_on_batches_reopening_replay_or_encoding(
         assert whole.digest() == digest and whole.applied == entries[-1].index
         whole.close()
 
-        other, at = open_machine(folder / "cut"), 0
+        other = open_machine(folder / "cut")
+        at = 0
         for cut in [*sorted(cut % (len(entries) + 1) for cut in cuts), len(entries)]:
             other.apply_batch(carried[max(0, at - replay) : cut])
             other.close()

@@ -21,7 +21,8 @@ from raftmft.core.machine.divergence import (
 from raftmft.core.machine.state_machine import Entry, Machine, open_reader
 from tests.support.core.machine_world import World, open_machine
 
-A, B = b"a" * 32, b"b" * 32
+A = b"a" * 32
+B = b"b" * 32
 
 
 def comparison(me: str, **claims: bytes) -> DigestComparison:
@@ -121,7 +122,9 @@ def test_the_number_of_stored_digests_is_bounded() -> None:
 def test_full_digests_use_a_bounded_share_of_time_and_are_taken_at_common_indexes() -> None:
     made: dict[float, set[int]] = {}
     for took_s in (0.01, 1.0, 3.0):
-        pace, now, busy = DigestSchedule(), 0.0, 0.0
+        pace = DigestSchedule()
+        now = 0.0
+        busy = 0.0
         made[took_s] = set()
         for at in range(1, 2000):
             now += 2.0

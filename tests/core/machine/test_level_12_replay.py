@@ -134,7 +134,8 @@ def leave_subdirectories_by_links(w):
     w.ok(c.OpenRead(clerk, path("t/partners/ann/file")))
     w.rule(on=["upload", "download", "rename"])
     for number, target in enumerate(TARGETS):
-        link, parent = f"link{number}", f"parent{number}"
+        link = f"link{number}"
+        parent = f"parent{number}"
         w.ok(c.Symlink(w.ann, path(f"data/{link}"), target))
         w.download(w.ann, f"data/{link}/secret")
         follow(w, clerk, f"partners/ann/{link}")

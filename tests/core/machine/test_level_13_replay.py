@@ -94,7 +94,8 @@ def set_every_option(w):
 
 
 def mail_links(w):
-    first, second = "one@example.org", "two@example.org"
+    first = "one@example.org"
+    second = "two@example.org"
     link = w.send("out", first, second, names=["a"], message="Hello", notifies=True)
     assert w.attempt_mail("451 later", 60_000) == 2
     assert w.attempt_mail() == 2
@@ -207,7 +208,8 @@ def import_files(w):
     w.ok(c.Remove(w.ann, small.path))
     assert [w.ok(replace(small, restores=flag))["result"] for flag in (False, True)] == ["superseded", "new"]
     assert w.code(replace(small, path=path("secret"))) == Code.CONFLICT
-    inspected, accepted = replace(small, path=path("old/a.csv")), w.rule("scan", on=["inspect"], names="*.csv")
+    inspected = replace(small, path=path("old/a.csv"))
+    accepted = w.rule("scan", on=["inspect"], names="*.csv")
     assert w.ok(replace(inspected, verdict=c.Verdict((), "scan", "bad")))["refused"]
     assert w.ok(replace(inspected, verdict=accepted))["result"] == "new"
 
@@ -261,7 +263,8 @@ def unpack_an_archive(w):
 
 
 def track_remote_files(w):
-    taken, lost = remote("taken"), remote("lost")
+    taken = remote("taken")
+    lost = remote("lost")
     assert w.ok(c.PullSkip("in", w.job.version, (remote("existing").encode(),)))["files"] == 1
     w.connect()
     for state in (WAITING, READY):

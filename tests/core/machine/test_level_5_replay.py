@@ -38,9 +38,11 @@ class AtLevel5(Keeps):
 
 def test_a_random_log_gives_the_released_programs_state_and_outcomes(tmp_path):
     moves = {move.__name__: weight for move, weight in MOVES.items()} | {"finish": 4, "read": 3, "regrant": 1}
-    logs, digests = [], []
+    logs = []
+    digests = []
     for seed in range(scaled(2, 40)):
-        w, dice = AtLevel5(":memory:"), random.Random(seed)
+        w = AtLevel5(":memory:")
+        dice = random.Random(seed)
         w.policy("/:f", versions=2, write_once_s=1200 * (seed & 1))
         w.do("set folder g", quota_bytes=2000)
         set_rule(w, "all", on=["upload", "download", "rename", "delete", "quota"])

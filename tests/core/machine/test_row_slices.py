@@ -27,7 +27,8 @@ def add_names(db, numbers):
 
 def covered(db, tables, numbers):
     """The names in which the current digest notices a change."""
-    found, before = set(), digest_slices(db, tables)
+    found = set()
+    before = digest_slices(db, tables)
     for number in numbers:
         db.execute("UPDATE dentries SET kind = 2 WHERE inode = ?", (number,))
         if digest_slices(db, tables) != before:
@@ -37,7 +38,8 @@ def covered(db, tables, numbers):
 
 
 def test_each_round_covers_all_rows_and_each_digest_covers_the_newest(world):
-    db, tables = world.machine._db, {"dentries": "parent, name"}
+    db = world.machine._db
+    tables = {"dentries": "parent, name"}
     add_names(db, range(40))
     for _ in range(2):
         seen = []
@@ -49,7 +51,8 @@ def test_each_round_covers_all_rows_and_each_digest_covers_the_newest(world):
 
 
 def test_a_round_ends_although_the_table_grows_faster_than_the_cursor_moves(world):
-    db, tables = world.machine._db, {"dentries": "parent, name"}
+    db = world.machine._db
+    tables = {"dentries": "parent, name"}
     for first in range(0, 240, 40):
         add_names(db, range(first, first + 40))
         advance_slices(db, tables)
@@ -57,7 +60,9 @@ def test_a_round_ends_although_the_table_grows_faster_than_the_cursor_moves(worl
 
 
 def test_the_sql_cost_of_a_digest_does_not_depend_on_the_number_of_rows(world):
-    db, tables, steps = world.machine._db, world.machine.tables, []
+    db = world.machine._db
+    tables = world.machine.tables
+    steps = []
     for numbers in (range(700), range(700, 7000)):
         add_names(db, numbers)
         db.execute("DELETE FROM digest_cursors")
@@ -92,7 +97,9 @@ def test_the_cursors_do_not_depend_on_how_entries_are_batched(world, monkeypatch
 
 
 def test_wide_rows_are_read_in_smaller_slices_that_still_cover_them(world):
-    db, tables, read = world.machine._db, {"audit_blooms": "version"}, []
+    db = world.machine._db
+    tables = {"audit_blooms": "version"}
+    read = []
     db.executemany("INSERT INTO audit_blooms VALUES (?, x'00')", [(version,) for version in range(6)])
     db.row_factory = lambda _, row: (len(row) == 2 and read.append(row[0])) or row
     for _ in range(5):

@@ -62,7 +62,8 @@ def test_indexes_may_have_gaps(world: World) -> None:
 
 def test_state_survives_close_and_reopen(world: World, tmp_path: Path) -> None:
     world.user()
-    digest, applied = world.machine.digest(), world.machine.applied
+    digest = world.machine.digest()
+    applied = world.machine.applied
     world.machine.close()
     again = open_machine(world.file)
     assert (again.digest(), again.applied) == (digest, applied)
@@ -247,7 +248,8 @@ def test_a_local_error_stops_the_state_machine_and_commits_nothing(world: World,
     def failing(command: c.UserSet) -> dict:
         raise error
 
-    applied, before = world.machine.applied, world.state()
+    applied = world.machine.applied
+    before = world.state()
     world.machine._handlers[c.UserSet] = failing
     told = RaftmftError if isinstance(error, sqlite3.Error) else type(error)
     with pytest.raises(told, match=str(error) if told is RaftmftError else None):

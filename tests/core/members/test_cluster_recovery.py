@@ -32,7 +32,8 @@ def world(tmp_path: Path) -> World:
 
 @pytest.mark.parametrize("command", [RECOVER, RESTORE], ids=["recover", "restore"])
 def test_members_sessions_uploads_and_tokens_end_and_files_stay(world: World, command: c.Refound) -> None:
-    machine, before = world.machine, world.machine.settings.placement
+    machine = world.machine
+    before = world.machine.settings.placement
     gone = world.ok(command)["gone"]
     assert gone == [m.name for m in MEMBERS if m.id != command.member.id]
     (only,) = machine.members.list()

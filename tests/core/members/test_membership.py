@@ -178,7 +178,8 @@ def test_removing_a_member_ends_its_sessions_and_unlists_its_certificates(world:
 
 
 def test_certificates_are_renewed_retired_and_revoked(world: World) -> None:
-    certificates, old = world.machine.certificates, MEMBERS[0].fingerprint
+    certificates = world.machine.certificates
+    old = MEMBERS[0].fingerprint
     assert world.refused(c.CertRetire("id-n1", old)) == Code.INVALID, "its only one"
     world.ok(c.CertAdd("id-n1", "7" * 64, 99))
     world.ok(c.CertAdd("id-n1", "7" * 64, 99))

@@ -78,7 +78,8 @@ def test_equal_members_share_evenly_at_every_rank():
 
 
 def test_a_new_member_takes_its_share_and_no_more():
-    before, after = equal("abcd"), equal("abcde")
+    before = equal("abcd")
+    after = equal("abcde")
     moved = sum(ranking(i, before)[0] != ranking(i, after)[0] for i in many(10_000))
     assert moved == pytest.approx(2000, abs=200)
 
@@ -128,7 +129,8 @@ def spread(found, members):
 @given(chunk_ids, zoned_lists, st.integers(1, 9))
 def test_no_zone_has_a_second_copy_before_each_has_its_first(chunk_id, members, replicas):
     able = [m for m in members if m.weight]
-    copies, room = spread(owners(chunk_id, able, replicas), able), spread({m.id for m in able}, able)
+    copies = spread(owners(chunk_id, able, replicas), able)
+    room = spread({m.id for m in able}, able)
     for zone, count in room.items():
         assert copies[zone] == count or copies[zone] >= max(copies.values()) - 1, f"{zone} has room for another"
     assert owners(chunk_id, members, replicas)[: len(able)] == owners(chunk_id, able, replicas), "weight 0 comes last"

@@ -41,7 +41,8 @@ def test_a_mailbox_file_is_lost_if_its_transfer_is_cut_or_its_node_dies(w, after
 @pytest.mark.parametrize("cause", ["cuts", "quota"])
 @pytest.mark.slow
 def test_a_job_that_keeps_losing_files_leaves_the_others_in_the_mailbox(w, cause):
-    w.server.is_mailbox, w.server.size_of = True, lambda data: 0
+    w.server.is_mailbox = True
+    w.server.size_of = lambda data: 0
     for name in "vwxyz":
         w.server.put(name)
     w.server.fail(CUT, "opened") if cause == "cuts" else w.do("set folder f", quota_bytes=5)

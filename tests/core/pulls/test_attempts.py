@@ -31,7 +31,8 @@ def test_files_are_taken_oldest_first_and_an_idle_poll_costs_two_entries(w, serv
         server.put(name, mtime=mtime)
     assert w.poll().listed == 2
     assert w.events() == ["upload /:f/b.csv 7", "upload /:f/a.csv 7"]
-    index, records = w.index, w.machine.audit.count
+    index = w.index
+    records = w.machine.audit.count
     w.poll()
     assert (w.index - index, w.machine.audit.count - records, server.count("fetch")) == (2, 0, 2)
 

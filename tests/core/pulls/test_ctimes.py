@@ -34,7 +34,8 @@ def test_a_write_just_before_the_removal_is_not_lost(w):
 
     w.edit(after="delete")
     w.server.put("a")
-    w.server.ctime_ns, w.server.before = 1, write
+    w.server.ctime_ns = 1
+    w.server.before = write
     assert (w.poll().lost, w.stored_names(), w.server.names()) == (0, ["a", "a (2)"], [])
 
 

@@ -38,7 +38,8 @@ def test_only_the_content_decides_whether_a_file_that_looks_different_is_new(w, 
     if change == "move":
         w.server.files = {path.replace(b"/", b"/old/"): file for path, file in w.server.files.items()}
         w.ok(c.Mkdir(w.ann, (b"f", b"old"), None))
-    report, fetched = w.poll(), w.server.count("fetch")
+    report = w.poll()
+    fetched = w.server.count("fetch")
     assert (report.unchanged, report.lost, report.failed, w.job.taken_files) == (1, 0, 0, 3)
     assert (w.poll().unchanged, w.server.count("fetch")) == (0, fetched)
 

@@ -19,7 +19,8 @@ from tests.support.core.tenant_world import change
 
 pytestmark = pytest.mark.slow
 
-A, B = remote("a.csv"), remote("b.csv", 20)
+A = remote("a.csv")
+B = remote("b.csv", 20)
 
 
 @pytest.fixture
@@ -34,7 +35,8 @@ def w(tmp_path, monkeypatch):  # patched limits must last until the replay
 def test_a_file_and_its_record_are_one_entry_that_cannot_be_repeated(w):
     w.rule(on=("upload", "login"))
     w.connect()
-    small, empty = remote("small", 3), remote("empty", 0)
+    small = remote("small", 3)
+    empty = remote("empty", 0)
     w.take(A)
     assert w.record(A).number == w.index
     for file in (small, empty):
@@ -53,7 +55,8 @@ def test_a_file_and_its_record_are_one_entry_that_cannot_be_repeated(w):
 
 def test_a_reassigned_run_refuses_its_former_member_and_resumes_on_the_new_one(w):
     w.connect()
-    stale, upload = w.attempt_now, w.ok(w.creating(A))["upload"]
+    stale = w.attempt_now
+    upload = w.ok(w.creating(A))["upload"]
     w.checkpoint(w.session, upload, 4)
     late = [
         w.publishing(A, upload),
@@ -385,7 +388,8 @@ def test_the_timeline_and_the_receipt_name_the_job_the_connection_and_the_remote
 def test_content_may_differ_from_the_listed_size_from_level_13(request, monkeypatch, level):
     rise = Pulling.rise
     monkeypatch.setattr(Pulling, "rise", lambda world, *_: rise(world, level))
-    w, real = request.getfixturevalue("w"), remote("real", 15)
+    w = request.getfixturevalue("w")
+    real = remote("real", 15)
     w.connect()
     manifest = w.putting(real).manifest
     outcomes = [w.apply(replace(w.putting(real), spec=w.spec(A))), w.apply(replace(w.publishing(B), manifest=manifest))]

@@ -113,7 +113,8 @@ def test_the_next_holder_of_the_name_inherits_nothing(w):
     w.ok(c.Remove(w.ann, path("data/gone")))
     w.rule(users=["ann"])
     w.ok(renaming(w))
-    ann, zoe = successor(w), w.login("zoe")
+    ann = successor(w)
+    zoe = w.login("zoe")
     assert (w.names(), w.names("data"), trash(w, ann)) == ([b"data", b"f", b"g"], [], [])
     assert (w.names("data", "zoe"), trash(w, zoe)) == ([b"x"], [path("data/gone")])
     w.put(ann, "a")
@@ -157,7 +158,8 @@ def test_a_large_trash_follows_in_steps_while_the_old_name_is_reserved(w):
 
 
 def test_links_and_restrictions_of_other_users_follow_the_directory(w):
-    own, foreign = w.link("data/x"), w.link("t/partners/ann/x", session=w.bob)
+    own = w.link("data/x")
+    foreign = w.link("t/partners/ann/x", session=w.bob)
     w.grant("user bob", "read-only", "t", path="/partners/ann")
     w.ok(renaming(w))
     w.ok(w.arrival(own, user="zoe"))

@@ -34,9 +34,15 @@ class Kept:
 
 class Model:
     def __init__(self, versions, trash_s, expire_s, write_once_s):
-        self.most, self.stay = versions, max(trash_s, HOUR * bool(versions))
-        self.life, self.lock = expire_s, write_once_s
-        self.files, self.trash, self.now, self.order, self.is_held = {}, [], 0, 0, False
+        self.most = versions
+        self.stay = max(trash_s, HOUR * bool(versions))
+        self.life = expire_s
+        self.lock = write_once_s
+        self.files = {}
+        self.trash = []
+        self.now = 0
+        self.order = 0
+        self.is_held = False
 
     def is_free(self, name):
         file = self.files.get(name)
@@ -71,7 +77,8 @@ class Model:
 def play(w, model, dice, size):
     name, other = dice.sample(NAMES, 2)
     verb = dice.choices(("put", "remove", "rename", "restore", "hold", "wait"), (8, 2, 3, 2, 1, 8))[0]
-    is_there, is_free = name in model.files, model.is_free(name)
+    is_there = name in model.files
+    is_free = model.is_free(name)
 
     def does(command, expected):
         outcome = w.apply(command)
@@ -105,7 +112,9 @@ def play(w, model, dice, size):
 def test_retention_matches_the_model_and_replays_identically(seed):
     terms = {"versions": 2, "trash_s": 2 * HOUR, "expire_s": 1800, "write_once_s": 1200}
     terms = {term: value * (seed >> bit & 1) for bit, (term, value) in enumerate(terms.items())}
-    w, model, dice = Keeps(":memory:"), Model(**terms), random.Random(seed)
+    w = Keeps(":memory:")
+    model = Model(**terms)
+    dice = random.Random(seed)
     with closing(w.machine):
         w.policy(**terms)
         for size in range(1, 200):

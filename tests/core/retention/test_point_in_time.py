@@ -39,7 +39,8 @@ def tree_of(w, where="/:f"):
 
 
 def snapshot(w, where="/:f"):
-    found, todo = {}, [((), tree_of(w, where).home)]
+    found = {}
+    todo = [((), tree_of(w, where).home)]
     while todo:
         above, parent = todo.pop()
         for name, inode, kind, mode, *rest in w.machine._db.execute(
@@ -56,14 +57,17 @@ class Restore:
     """Plans like the node does. With `is_from_backup`, the entries come from the tree /:g as it is."""
 
     def __init__(self, w, time_ms, where="/:f", *, is_from_backup=False, is_recursive=True, **options):
-        self.w, self.plan, db = w, Plan(sqlite3.connect(":memory:")), w.machine._db
+        self.w = w
+        self.plan = Plan(sqlite3.connect(":memory:"))
+        db = w.machine._db
         _, view, names = w.machine.browser.locate("/:g" if is_from_backup else where)
         entries = PastTree(db, sqlite3.connect(":memory:"), view.uid, view.home, time_ms).entries(names)
         self.plan.add_wanted(one._replace(reference=0, version=0) if is_from_backup else one for one in entries)
         made = planner.Planner(db, self.plan, RestoreRequest(where, time_ms, is_recursive=is_recursive, **options), "T")
         made.compare()
         made.check_limits()
-        self.places, self.steps = made.places, self.plan.listed(0, 10_000)
+        self.places = made.places
+        self.steps = self.plan.listed(0, 10_000)
         self.problems = {step.path: step.problem for step in self.steps if step.problem}
         self.actions = {b"/".join(step.path).decode(): step.problem or step.action for step in self.steps}
 
@@ -84,7 +88,9 @@ def act(w, rng):
     def name():
         return "/".join([rng.choice("ffffg"), *rng.choices(["d", "e", "\x01", "d.x"], k=rng.choice([1, 1, 2, 2, 3]))])
 
-    verb, one, other = rng.choice("ppppmmmrrrrxxdlhst"), path(name()), path(name())
+    verb = rng.choice("ppppmmmrrrrxxdlhst")
+    one = path(name())
+    other = path(name())
     if verb == "p" and (begun := w.apply(c.BeginUpload(w.ann, one, truncate=True))).ok:
         upload = begun.value["upload"]
         w.apply(c.Publish(w.ann, upload, content(rng.choice([0, 5, 5, 9, 30]), rng.randrange(256)), w.placement))
@@ -108,7 +114,9 @@ def act(w, rng):
 
 @pytest.mark.parametrize("seed", range(scaled(4, 8)))
 def test_random_changes_are_undone_and_the_plan_predicts_every_outcome(seed):
-    w, rng, is_all_kept = Ruled(":memory:"), random.Random(seed), seed % 2 == 0
+    w = Ruled(":memory:")
+    rng = random.Random(seed)
+    is_all_kept = seed % 2 == 0
     w.policy(**({"versions": 2, "trash_s": 9 * DAY} if is_all_kept else {"versions": 1, "trash_s": 600}))
     w.policy("/:g", trash_s=600 * (seed % 3))
     if not is_all_kept:
@@ -119,7 +127,9 @@ def test_random_changes_are_undone_and_the_plan_predicts_every_outcome(seed):
             act(w, rng)
         moments.append((moment(w), snapshot(w)))
         time_ms, wanted = rng.choice(moments)
-        before, other, restore = snapshot(w), snapshot(w, "/:g"), Restore(w, time_ms)
+        before = snapshot(w)
+        other = snapshot(w, "/:g")
+        restore = Restore(w, time_ms)
         restore.run()
         after = snapshot(w)
         assert not (is_all_kept and restore.problems) and snapshot(w, "/:g") == other
@@ -153,7 +163,8 @@ def test_files_that_a_rule_has_moved_or_a_policy_has_archived_come_back(r):
     r.put(r.ann, "f/d/old", 1)
     r.rule()
     r.put(r.ann, "f/taken", 2)
-    then, wanted = moment(r), snapshot(r)
+    then = moment(r)
+    wanted = snapshot(r)
     r.act(r.due()[0], "move", "/ann/taken")
     r.wait(2 * HOUR)
     assert Restore(r, then).run() == {"d/old": "create", "taken": "create"} and snapshot(r) == wanted
@@ -219,7 +230,8 @@ def test_protected_and_busy_files_are_reported_and_can_be_restored_elsewhere(r):
 def test_a_restore_pins_the_trash_that_its_own_removals_would_evict(r):
     r.policy(trash_s=DAY, max_kept_bytes=15)
     r.put(r.ann, "f/a", 10)
-    then, tree = moment(r), tree_of(r).uid
+    then = moment(r)
+    tree = tree_of(r).uid
     r.ok(c.Remove(r.ann, path("f/a")))
     r.put(r.ann, "f/a.locked", 10, seed=2)
     assert Restore(r, then).actions == {"a": "create", "a.locked": planner.OVER_LIMIT}
@@ -280,7 +292,8 @@ def test_the_history_covers_its_period_survives_a_clock_jump_and_ends_with_the_p
         return r.machine._db.execute("SELECT count(*) FROM past_names").fetchone()[0]
 
     r.policy(trash_s=DAY)
-    began, tree = r.now_ms, tree_of(r).uid
+    began = r.now_ms
+    tree = tree_of(r).uid
     moment(r)
     r.put(r.ann, "f/a", 1)
     r.now_ms += 1000 * 400 * DAY

@@ -16,7 +16,8 @@ def add_policies(world, numbers):
 def test_the_sql_cost_of_retention_does_not_grow_with_the_number_of_policies():
     counts = []
     for size in (8, 80):
-        world, steps = Keeps(":memory:"), []
+        world = Keeps(":memory:")
+        steps = []
         add_policies(world, range(size))
         trees = world.machine.retention.policies.trees()[:3]
         world.now_ms += SWEEP_EVERY_MS
@@ -33,7 +34,8 @@ def test_the_leader_checks_all_trees_in_turn_and_a_changed_one_first(monkeypatch
     add_policies(world, range(7))
     monkeypatch.setattr(retention, "TREES_AT_ONCE", 3)
     policies = world.machine.retention.policies
-    schedule, checked = retention.TreeSchedule(policies), []
+    schedule = retention.TreeSchedule(policies)
+    checked = []
 
     def check(now_s):
         command = schedule.next_check(now_s)

@@ -242,7 +242,8 @@ def test_the_forecast_matches_the_effect_of_the_policy(r, terms, is_held):
     r.put(r.ann, "f/new", 20)
     if is_held:
         r.ok(rc.HoldAdd("case", "/:f/d"))
-    expected, (files, size) = forecast(r.machine._db, rc.RetentionSet("/:f", **terms), r.now_ms), r.stored("folder f")
+    expected = forecast(r.machine._db, rc.RetentionSet("/:f", **terms), r.now_ms)
+    files, size = r.stored("folder f")
     r.policy(**terms)
     purged = [one["size"] for one in r.machine.audit.query(kind="retention") if one["outcome"].startswith("purged")]
     assert (expected.expiring_files, expected.expiring_bytes) == (

@@ -83,7 +83,8 @@ def test_the_inventory_works_at_the_first_feature_level():
 
 
 def test_a_revocation_ends_all_access_except_the_password_and_keeps_files_and_other_users(w):
-    in_flight, files = w.logging_in(), w.stored("user ann")
+    in_flight = w.logging_in()
+    files = w.stored("user ann")
     value = w.ok(c.UserRevoke("ann", actor="root"))
     assert value == {"sessions": w.sessions, "keys": [RESTRICTED], "api_keys": ["script"], "links": [w.shared]}
     assert w.access() == Access(has_password=True) and [row.user for row in w.machine.sessions.list()] == ["bob"]
@@ -114,7 +115,8 @@ def test_the_inventory_lists_a_mailbox_that_can_reset_the_password(w, monkeypatc
 def test_the_review_after_a_restore_repeats_a_revocation(w):
     newer = w.copied(":memory:")
     newer.ok(c.UserRevoke("ann", ""))
-    old, new = SavedState(w.machine._db), SavedState(newer.machine._db)
+    old = SavedState(w.machine._db)
+    new = SavedState(newer.machine._db)
     for found in [*AccountComparison(old, new, w.now_ms).revocations(), *authorities.revocations(old, new, w.now_ms)]:
         for command in found.commands:
             w.ok(command)

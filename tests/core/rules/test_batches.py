@@ -25,7 +25,8 @@ def send(r, names, size=10, session=None):
 
 def look(r):
     """Starts what can start. Returns each unfinished batch's names, and its error or what it waits for."""
-    machine, found = r.machine, []
+    machine = r.machine
+    found = []
     while r.ok(c.BatchesStart(tuple(one.event for one in machine.batches.store.select("1", limit=100))))["more"]:
         pass
     for event in map(machine.batches.store.event_of, machine.batches.store.select("1", limit=100)):

@@ -72,7 +72,8 @@ def test_a_marker_waits_for_a_pending_file_and_then_for_the_rule_that_converts_i
     good = r.rule("scan", on=["inspect"], names="*.pgp", hold=True)
     rule(r, names="!*.pgp")
     rule(r, "open", "decrypt", names="*.pgp", order="session")
-    session, events = r.login("ann"), r.machine.events
+    session = r.login("ann")
+    events = r.machine.events
     r.ok(
         ScreenedPublish(
             session, r.begin(session, "a.pgp")["upload"], content(5), r.placement, "d", c.Attrs(), 0, False, Verdict()
@@ -133,10 +134,13 @@ def test_failed_data_fails_markers_until_a_correction_has_succeeded(r):
 
 @pytest.mark.parametrize("seed", range(5))
 def test_no_event_stays_blocked_when_orders_change_and_events_are_retried(r, seed):
-    dice, events, names = random.Random(seed), r.machine.events, {"r": "!*.pgp", "open": "*.pgp"}
+    dice = random.Random(seed)
+    events = r.machine.events
+    names = {"r": "!*.pgp", "open": "*.pgp"}
     sessions = [r.login("ann") for _ in range(3)]
     for _ in range(150):
-        name, move = dice.choice(list(names)), dice.randrange(7)
+        name = dice.choice(list(names))
+        move = dice.randrange(7)
         if move == 0:
             rule(r, name, names=names[name], order=dice.choice(("session", "sender")))
         elif move < 4:

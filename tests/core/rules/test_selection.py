@@ -138,7 +138,8 @@ async def test_a_relative_path_starts_at_each_granted_subdirectory_for_every_sen
 
 
 def test_a_change_of_one_user_updates_the_granted_subdirectories_without_reading_all_again(w):
-    grant, profiles = {"folder": "f", "at": "/own", "path": "/", "rights": "all"}, w.machine.profiles
+    grant = {"folder": "f", "at": "/own", "path": "/", "rights": "all"}
+    profiles = w.machine.profiles
     w.do("grant group all", **grant, subdirectory="/p/{user}")
     w.do("add group few", grants=[grant | {"at": "/few", "subdirectory": "/few/{user}/in"}])
     for number in range(4):
@@ -173,7 +174,8 @@ def test_nothing_enters_an_inspected_selection_without_a_verdict(w, selection):
     verdict = w.rule("scan", ["inspect"], names="*.exe", **selection)
     w.rule()
     w.upload("f/tmp/batch/a.exe")
-    version, move = w.index, w.move("f/tmp/batch/a.exe", "f/ready/a.exe")
+    version = w.index
+    move = w.move("f/tmp/batch/a.exe", "f/ready/a.exe")
     w.ok(c.Symlink(w.ann, path("f/tmp/link"), b"/f/tmp"))
     for command in (
         link(w, "f/tmp/batch/a.exe", "f/ready/a.exe"),

@@ -76,7 +76,8 @@ def check_counts(w):
 
 @pytest.mark.parametrize("seed", scaled([0, 3, 5], range(8)))
 def test_random_operations_preserve_pending_names_holds_and_counts_and_replay_identically(seed):
-    w, dice = Keeps(":memory:"), random.Random(seed)
+    w = Keeps(":memory:")
+    dice = random.Random(seed)
     with closing(w.machine), closing(open_machine(":memory:")) as other:
         w.policy("/:f", expire_s=1800, archive="/:g", versions=2, write_once_s=1200 * (seed & 1))
         w.policy("/:g", expire_s=HOUR * (seed >> 1 & 1), trash_s=HOUR)

@@ -10,7 +10,9 @@ from raftmft.core.web_accounts.sign_ins import LONGEST_MS, MAX_SIGN_INS
 from tests.support.core.machine_world import key_line
 from tests.support.core.tenant_world import Tenants, change
 
-ADDRESS, ISSUER, IDLE_MS = "192.0.2.1:5000", "https://id.example", 1800_000
+ADDRESS = "192.0.2.1:5000"
+ISSUER = "https://id.example"
+IDLE_MS = 1800_000
 
 
 class Accounts(Tenants):
@@ -74,7 +76,8 @@ def w(template):
     ],
 )
 def test_a_sign_in_ends_with_its_sessions_and_does_not_return(w, command):
-    session, other = w.browser(), w.browser("of bob", "bob")
+    session = w.browser()
+    other = w.browser("of bob", "bob")
     source = w.machine.user_sign_ins.of_session(session).source
     assert session in w.ok(command)["sessions"]
     assert w.machine.sessions.get(session) is None and w.machine.sessions.get(other) and w.is_in("of bob")
@@ -94,13 +97,15 @@ def test_a_sign_in_outlives_other_changes_and_serves_only_its_user(w):
 
 
 def test_killing_a_session_signs_its_browser_out(w):
-    session, _ = w.browser(), w.browser("elsewhere")
+    session = w.browser()
+    _ = w.browser("elsewhere")
     second = w.ok(w.logging_in(w.machine.user_sign_ins.of_session(session).source))["session"]
     assert w.ok(c.SessionKill(session))["sessions"] == [second] and not w.is_in() and w.is_in("elsewhere")
 
 
 def test_idle_time_counts_from_the_last_session_and_the_lifetime_is_absolute(w):
-    session, endless = w.browser(), w.browser("endless")
+    session = w.browser()
+    endless = w.browser("endless")
     source = w.machine.user_sign_ins.of_session(session).source
     w.now_ms += 2 * IDLE_MS
     assert w.is_in()
@@ -145,12 +150,14 @@ def test_a_one_time_code_signs_in_once(w):
 
 def test_an_identity_and_a_user_are_bound_to_each_other_until_unbound(w):
     w.ok(c.UserProviderSet(ISSUER, "client", b"", "openid", "name"))
-    session, _ = w.browser(subject="1"), w.browser("by password")
+    session = w.browser(subject="1")
+    _ = w.browser("by password")
     assert w.refused(w.signing_in("x", subject="2")) == Code.PERMISSION  # someone else has got ann's name
     assert w.refused(w.signing_in("x", "bob", subject="1")) == Code.PERMISSION  # ann has got bob's name
     assert w.ok(c.UserUnbind("ann"))["sessions"] == [session] and w.is_in("by password")
     assert w.refused(c.UserUnbind("ann")) == Code.NOT_FOUND
-    session, begun = w.browser(subject="2"), w.signing_in("late", subject="2")
+    session = w.browser(subject="2")
+    begun = w.signing_in("late", subject="2")
 
     assert w.ok(c.UserProviderSet("https://other.example", "client", b"", "openid", "name"))["sessions"] == [session]
     assert w.refused(begun) == Code.CONFLICT and w.is_in("by password")
@@ -234,7 +241,8 @@ def test_users_lift_only_their_own_restrictions(w):
 
 
 def test_a_required_second_factor_can_be_replaced_but_not_removed(w):
-    session, other = w.browser(), w.browser("other")
+    session = w.browser()
+    other = w.browser("other")
     assert w.ok(c.OwnTotpSet(session, b"own", w.step()))["sessions"] == [other] and w.is_in()
     assert w.refused(w.signing_in("replayed", step=w.step())) == Code.CONFLICT
     w.ok(c.OwnTotpSet(session, b""))
@@ -267,7 +275,8 @@ def recovery_step(w, position=0):
 def test_a_required_second_factor_ends_sign_ins_and_admits_only_api_keys_until_the_member_enrolls(w, command):
     w.do("add group strict", totp_required=True)
     w.ok(c.UserTotp("bob", b"seed"))
-    browser, basic = w.browser(), w.ok(w.logging_in(""))["session"]
+    browser = w.browser()
+    basic = w.ok(w.logging_in(""))["session"]
     enrolled = w.browser("of bob", "bob", step=w.step())
     key = w.ok(c.ApiKeyAdd("ann", "job", HASHES[0]))["id"]
     assert sorted(w.ok(command)["sessions"]) == [browser, basic] and not w.is_in()
@@ -282,7 +291,8 @@ def test_a_required_second_factor_ends_sign_ins_and_admits_only_api_keys_until_t
 def test_an_enrollment_replaces_no_second_factor(w):
     assert w.refused(enrolling(w)) == Code.STALE_CREDENTIAL, "no group requires one"
     w.do("set group all", totp_required=True)
-    first, second = enrolling(w), enrolling(w, "other", b"other")
+    first = enrolling(w)
+    second = enrolling(w, "other", b"other")
     w.ok(first)
     assert w.refused(second) == Code.STALE_CREDENTIAL and w.refused(enrolling(w, "other", b"other")) == Code.INVALID
     assert w.machine.totp.get("ann").sealed == b"seed" and not w.is_in("other")
@@ -303,7 +313,8 @@ def test_a_recovery_code_works_once_for_its_user_and_not_after_it_was_replaced(w
     w.do("set group all", totp_required=True)
     w.ok(enrolling(w))
     w.ok(c.UserTotp("bob", b"seed"))
-    first, second = recovery_step(w), recovery_step(w, 1)
+    first = recovery_step(w)
+    second = recovery_step(w, 1)
     assert w.refused(w.signing_in("of bob", "bob", step=first)) == Code.CONFLICT
     session = w.browser("first", step=first)
     assert "user totp recovery code used ann: 9 left" in [one["target"] for one in w.machine.audit.query(kind="admin")]
@@ -334,7 +345,8 @@ def test_recovery_codes_last_as_long_as_their_seed(w, command, left):
 
 def test_the_cluster_requires_a_factor_from_present_and_future_users_unless_they_are_exempt(w):
     w.do("set user bob", totp_exempt=True)
-    session, _ = w.browser(), w.browser("of bob", "bob")
+    session = w.browser()
+    _ = w.browser("of bob", "bob")
     assert w.ok(c.ConfigSet("login.totp_required", "on"))["sessions"] == [session]
     assert w.refused(w.signing_in("again")) == Code.PERMISSION and w.is_in("of bob")
     assert w.apply(w.signing_in("again")).rejection.text.startswith("the cluster requires")

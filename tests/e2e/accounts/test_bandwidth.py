@@ -10,11 +10,13 @@ from pathlib import Path
 from raftmft.coordination.bandwidth import BURST_S
 from tests.support.cluster.harness import Cluster, wait_for
 
-RATE, SIZE = 300_000, 250_000
+RATE = 300_000
+SIZE = 250_000
 
 
 def test_all_nodes_share_one_limit_and_a_change_reaches_live_sessions(cluster: Cluster, tmp_path: Path) -> None:
-    source, back = tmp_path / "source", tmp_path / "back"
+    source = tmp_path / "source"
+    back = tmp_path / "back"
     source.write_bytes(os.urandom(SIZE))
     cluster.run(
         "user",

@@ -105,7 +105,8 @@ def test_partners_get_only_their_own_subdirectory(lone: Cluster, tmp_path: Path)
 
 def test_a_sync_ends_the_access_that_the_old_server_has_ended(lone: Cluster, tmp_path: Path) -> None:
     private, public = make_ssh_key()
-    key, table = write(tmp_path / "key", private), tmp_path / "t.csv"
+    key = write(tmp_path / "key", private)
+    table = tmp_path / "t.csv"
     key.chmod(0o600)
     head = f"user,enabled,start directory,key\nsame,yes,/in,{public}\n"
     imported(lone, write(table, head + "".join(f"{name},yes,,{public}\n" for name in ("off", "rekeyed", "gone"))))

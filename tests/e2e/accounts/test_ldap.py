@@ -65,7 +65,8 @@ def test_expiry_ends_a_session_and_a_lockout_does_not(lone: Cluster, tmp_path: P
     with Slapd(tmp_path) as slapd, ExitStack() as stack:
         slapd.add_to(lone, "corp")
         lone.run("directory", "set", "corp", "--cache", "0s")
-        dns, clients = {}, {}
+        dns = {}
+        clients = {}
         for name in ("locked", "expired"):
             dns[name] = slapd.person(name, sshPublicKey=key)
             clients[name] = stack.enter_context(

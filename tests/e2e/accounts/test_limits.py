@@ -62,7 +62,8 @@ def test_a_file_that_was_just_synced_moves_to_a_folder(p):
 def test_limits_hold_while_the_leader_changes_or_is_cut_off(p, fault):
     p.set("group", max_sessions=8)
     p.set("folder", quota_bytes=2500, max_files=2)
-    six, leader = p.rush(), p.cluster.leader()
+    six = p.rush()
+    leader = p.cluster.leader()
     other = next(name for name in p.cluster.names if name != leader)
     if fault == "partition":
         p.cluster.settle()  # a drill is refused while a member is suspect
@@ -150,7 +151,8 @@ def test_a_repeated_wrong_password_or_key_counts_once_across_all_nodes(p):
 
     p.ask("POST", "apply", document={"options": {"guess.always": "127.0.0.1", "guess.ban_after": "3"}})
     p.cluster.settle()
-    office, key = {"users": [p.name], "source": "127.0.20.1"}, asyncssh.generate_private_key("ssh-ed25519")
+    office = {"users": [p.name], "source": "127.0.20.1"}
+    key = asyncssh.generate_private_key("ssh-ed25519")
     assert not p.rush(password="old", **office) and not p.at_once([offer(name) for name in p.cluster.names])
     wait_for("the repetitions", lambda: sum(one["count"] for one in p.ask("GET", "attempts")["repeated"]) >= 4)
     wait_for("two failures", lambda: [one["count"] for one in p.ask("GET", "attempts")["attempts"]] == [2])

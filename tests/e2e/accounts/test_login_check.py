@@ -20,7 +20,9 @@ from tests.support.one_time_codes import code
 
 pytestmark = pytest.mark.usefixtures("faulty_hosts")
 
-PASSWORD, HERE, ELSEWHERE = "correct horse 7 battery", "127.0.0.1", "127.9.9.0/24"
+PASSWORD = "correct horse 7 battery"
+HERE = "127.0.0.1"
+ELSEWHERE = "127.9.9.0/24"
 ANOTHER_DAY = f"{datetime.now(UTC) + timedelta(days=3):%a}"
 
 
@@ -28,7 +30,9 @@ class Partner:
     """An account with a password, an SSH key and an API key, and unattended clients that use them."""
 
     def __init__(self, cluster, name, key="", api_key="", exists=False):
-        self.cluster, self.name, self.key = cluster, name, cluster.about["users"][0]["key"]
+        self.cluster = cluster
+        self.name = name
+        self.key = cluster.about["users"][0]["key"]
         if not exists:
             self.run("group add NAME")
             self.run("user add NAME --group NAME --password-stdin")
@@ -74,7 +78,8 @@ class Partner:
         return reply.ok or "must_" in reply.text  # the web client then guides the user
 
     def assert_agrees(self, one_time_code="", meets_conditions=False):
-        verdicts, body = self.verdicts(), {"user": self.name, "password": PASSWORD, "code": one_time_code}
+        verdicts = self.verdicts()
+        body = {"user": self.name, "password": PASSWORD, "code": one_time_code}
         bearer = {"Authorization": f"Bearer {self.api_key}"}
         assert {
             ("sftp", "key"): self.by_key(),
@@ -238,7 +243,8 @@ def test_the_login_check_covers_ldap_user_certificates_and_single_sign_on(lone, 
             "preferred_username",
             input=SECRET.encode(),
         )
-        provider.claims, browser.headers["X-Raftmft-Client"] = {"sub": "1", "preferred_username": "carl"}, "1"
+        provider.claims = {"sub": "1", "preferred_username": "carl"}
+        browser.headers["X-Raftmft-Client"] = "1"
         browser.get(provider.authorize(browser.post("/api/oidc").json()["url"]), allow_redirects=False)
         assert carl.verdicts()["https", "single sign-on"] == "depends" and browser.get("/api/me").ok
 

@@ -55,7 +55,8 @@ def test_a_partner_continues_under_the_new_name_after_the_renaming_node_is_kille
 
 
 def test_one_time_codes_survive_and_the_former_address_does_not(lone):
-    old, new = "kim@old.example", "kim@new.example"
+    old = "kim@old.example"
+    new = "kim@new.example"
     lone.run("user", "add", old, "--email", old, "--password-stdin", input=PASSWORD.encode())
     secret = told(lone, "user", "totp", "enable", old)["secret"]
     lone.run("user", "rename", old, new)

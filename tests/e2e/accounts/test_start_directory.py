@@ -14,7 +14,8 @@ def test_every_client_uploads_into_the_start_directory(lone, tmp_path):
     assert b"start directory: /home/demo" in lone.run("user", "show", "demo", "--effective").stdout
     (source := tmp_path / "sftp").write_bytes(b"content")
     host, port = lone.node("n1")["sftp"].rsplit(":", 1)
-    key, known_hosts = lone.about["users"][0]["key"], lone.about["known_hosts"]
+    key = lone.about["users"][0]["key"]
+    known_hosts = lone.about["known_hosts"]
     lone.sftp("n1", f"put {source}\n")
     for option, target in (("-O", "scp1"), ("-O", "~/scp2"), ("-s", "scp3"), ("-s", "~/scp4")):
         subprocess.run(

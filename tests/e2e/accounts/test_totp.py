@@ -118,7 +118,8 @@ def works(terminal: Terminal) -> None:
 
 
 def test_logins_prompt_for_a_one_time_code_that_cannot_be_reused(shared_cluster: Cluster) -> None:
-    cluster, (n1, n2, n3) = shared_cluster, shared_cluster.names
+    cluster = shared_cluster
+    n1, n2, n3 = shared_cluster.names
     key = Path(cluster.about["users"][0]["key"])
     public = key.with_name("totp.pub")
     public.write_bytes(subprocess.run(["ssh-keygen", "-y", "-f", str(key)], capture_output=True, check=True).stdout)
@@ -163,7 +164,8 @@ def test_logins_prompt_for_a_one_time_code_that_cannot_be_reused(shared_cluster:
 
 
 def test_one_code_at_two_nodes_at_the_same_moment_admits_one_client(shared_cluster: Cluster) -> None:
-    cluster, names = shared_cluster, shared_cluster.names
+    cluster = shared_cluster
+    names = shared_cluster.names
     for turn in range(3):
         user = f"totp-two{turn}"
         secret = user_with_codes(cluster, user)
@@ -244,7 +246,9 @@ def test_totp_seeds_survive_key_rotation_recovery_and_restore(hosts: Hosts, tmp_
 
     for words in (["hostkey", "add", "ecdsa"], ["config", "set", "ssh.algorithms", "fips"]):
         assert hosts.run(*words, *here).returncode == 0
-    export, backup, passphrase = tmp_path / "k.export", tmp_path / "files.backup", tmp_path / "pass"
+    export = tmp_path / "k.export"
+    backup = tmp_path / "files.backup"
+    passphrase = tmp_path / "pass"
     passphrase.write_text("correct horse battery\n")
     passphrase.chmod(0o600)
     with_pass = ["--passphrase-file", str(passphrase)]

@@ -38,8 +38,10 @@ class Sshd:
 
     def __init__(self, folder: Path, authorities: bytes) -> None:
         folder.mkdir()
-        host, (self.port,) = make_key(folder / "host"), free_ports(1)
-        self.authorized, self.known_hosts = folder / "authorized", folder / "known_hosts"
+        host = make_key(folder / "host")
+        (self.port,) = free_ports(1)
+        self.authorized = folder / "authorized"
+        self.known_hosts = folder / "known_hosts"
         self.authorized.touch()
         (folder / "authorities").write_bytes(authorities)
         self.known_hosts.write_text(f"[127.0.0.1]:{self.port} {public(host).read_text()}")
@@ -70,9 +72,12 @@ class Bank:
     """A cluster and an sshd with the same authorities, and keys that neither knows."""
 
     def __init__(self, cluster: Cluster, folder: Path) -> None:
-        self.cluster, self.folder = cluster, folder
-        self.authority, self.rsa = make_key(folder / "staff"), make_key(folder / "rsa", "-t", "rsa", "-b", "2048")
-        self.stranger, self.key = make_key(folder / "stranger"), make_key(folder / "laptop")
+        self.cluster = cluster
+        self.folder = folder
+        self.authority = make_key(folder / "staff")
+        self.rsa = make_key(folder / "rsa", "-t", "rsa", "-b", "2048")
+        self.stranger = make_key(folder / "stranger")
+        self.key = make_key(folder / "laptop")
         cluster.run("user", "add", ME)
         for authority in (self.authority, self.rsa):
             cluster.run("user-ca", "add", str(public(authority)))
@@ -220,7 +225,9 @@ def test_key_restrictions_use_the_client_address_of_a_relayed_connection(
 
 
 def test_a_key_expires_on_every_node(bank: Bank) -> None:
-    cluster, key, lasting = bank.cluster, make_key(bank.folder / "brief"), make_key(bank.folder / "lasting")
+    cluster = bank.cluster
+    key = make_key(bank.folder / "brief")
+    lasting = make_key(bank.folder / "lasting")
 
     def add(which: Path, lifetime_s: int) -> datetime:
         expiry = datetime.now(UTC).replace(microsecond=0) + timedelta(seconds=lifetime_s)

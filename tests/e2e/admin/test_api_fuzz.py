@@ -75,7 +75,8 @@ def test_generated_requests_get_valid_responses(silent_address: str, api: Any, s
     schema, headers, _ = api
     asked: Counter[int] = Counter()
     for found in schema.get_all_operations():
-        operation, before = found.ok(), asked.total()
+        operation = found.ok()
+        before = asked.total()
         for mode in GenerationMode:
             try:
                 cases = operation.as_strategy(generation_mode=mode)

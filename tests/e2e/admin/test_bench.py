@@ -44,7 +44,8 @@ def accounts(cluster: Cluster) -> list[dict]:
 
 def test_a_running_cluster_is_measured_and_left_as_it_was(cluster: ForkedCluster, tmp_path: Path) -> None:
     cluster.unpin()
-    demo, before = cluster.about["users"][0], names(cluster)
+    demo = cluster.about["users"][0]
+    before = names(cluster)
     cluster.run("user", "set", "demo", "--totp-exempt")
     cluster.run("defaults", "set", "--totp-required", "--yes")
     users = accounts(cluster)
@@ -75,7 +76,8 @@ def test_a_running_cluster_is_measured_and_left_as_it_was(cluster: ForkedCluster
 
 def test_unfinished_uploads_are_aborted_and_leave_nothing(lone: Cluster) -> None:
     """A run that waited for these files would not end within the test's time."""
-    before, key = names(lone), lone.about["users"][0]["key"]
+    before = names(lone)
+    key = lone.about["users"][0]["key"]
     report = lone.run("bench", "--sessions", "2", "--sizes", "1t", "--duration", "2s", "--user", "demo", "--key", key)
     lines = report.stdout.decode().splitlines()
     assert float(lines[0].split()[0]) > 0 and " 0.0 uploads/s" in lines[0]

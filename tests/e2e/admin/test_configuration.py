@@ -22,7 +22,8 @@ def test_apply_reads_secrets_from_relative_paths_and_export_lists_them_as_omitte
     (warning,) = done.stderr.decode().splitlines()
     assert warning.startswith("warning: user bob is disabled") and done.stdout.endswith(b"2 changes made\n")
 
-    as_json, as_yaml = node.run("export", "-o", "json"), node.run("export")
+    as_json = node.run("export", "-o", "json")
+    as_yaml = node.run("export")
     assert json.loads(as_json.stdout)["users"]["ann"] == {"totp": {"file": "secrets/totp/ann"}}
     assert b"not exported: seeds of one-time codes" in as_json.stderr and as_json.stderr == as_yaml.stderr
     assert b"# - seeds of one-time codes" in as_yaml.stdout and b"JBSWY3DP" not in as_yaml.stdout

@@ -33,7 +33,8 @@ def local(top):
 
 def remote(cluster, node):
     async def walk(sftp, path):
-        attrs, found = await sftp.lstat(b"/old" + path), {}
+        attrs = await sftp.lstat(b"/old" + path)
+        found = {}
         if stat.S_ISDIR(attrs.permissions):
             data = None
             for name in set(await sftp.listdir(b"/old" + path)) - {b".", b".."}:
@@ -101,7 +102,8 @@ def test_a_tree_is_imported_unchanged_and_a_second_import_copies_only_the_change
 @pytest.mark.soak
 @pytest.mark.parametrize("victim", ["serving", "leader"])
 def test_an_import_outlasts_a_killed_node(cluster, tmp_path, victim):
-    tree, leader = tmp_path / "tree", cluster.leader()
+    tree = tmp_path / "tree"
+    leader = cluster.leader()
     serving, other = (name for name in cluster.names if name != leader)
     tree.mkdir()
     for number in range(1200):

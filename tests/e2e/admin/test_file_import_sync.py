@@ -20,7 +20,9 @@ class Site:
     """A source, and a destination of its own."""
 
     def __init__(self, node, folder):
-        self.node, self.tree, self.name = node, folder / "tree", os.urandom(4).hex()
+        self.node = node
+        self.tree = folder / "tree"
+        self.name = os.urandom(4).hex()
 
     def write(self, *names):
         for name in names:
@@ -51,7 +53,8 @@ def removals(report):
 
 
 def test_every_difference_is_reported_previewed_and_applied(site):
-    tree, many = site.tree, [f"gone/{number}" for number in range(210)]
+    tree = site.tree
+    many = [f"gone/{number}" for number in range(210)]
     site.write("old", "was-file", "was-directory/x", "now-link/x", "mode", "used/x", "used/y", "keep/x", *many)
     (tree / "mode").chmod(0o644)
     for name in ("link", "gone/link"):
@@ -96,7 +99,8 @@ def test_every_difference_is_reported_previewed_and_applied(site):
 def test_unselected_entries_and_those_of_another_source_stay(site):
     site.write("in/a.csv", "in/a.txt", "in/tmp/b.csv", "out/c.csv", "in/both.csv")
     site.run()
-    first, site.tree = site.tree, site.tree.with_name("second")
+    first = site.tree
+    site.tree = site.tree.with_name("second")
     site.write("in/other.csv", "in/both.csv")
     second = site.run("--sync", code=1)
     assert [one["path"] for one in second["left_out"]] == ["in/both.csv"] and not removals(second)

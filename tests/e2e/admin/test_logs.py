@@ -29,7 +29,8 @@ def replace_setting(data_dir: Path, old: str, new: str) -> None:
 
 
 def test_json_lines_parse_and_hold_no_secret(clusters: Clusters) -> None:
-    cluster, name = clusters(3, start=False), "n1"
+    cluster = clusters(3, start=False)
+    name = "n1"
     replace_setting(cluster.folder / name, 'log_format = "text"', 'log_format = "json"')
     log = cluster.folder / f"{name}.log"
     cluster.start()
@@ -81,8 +82,10 @@ def test_each_operation_has_one_line_with_its_id_and_raft_index(cluster: Cluster
 
 
 def test_sighup_opens_the_log_file_again_in_node_and_worker(lone: Cluster) -> None:
-    cluster, name = lone, "n1"
-    data_dir, started_with = Path(cluster.node(name)["data_dir"]), cluster.pid(name)
+    cluster = lone
+    name = "n1"
+    data_dir = Path(cluster.node(name)["data_dir"])
+    started_with = cluster.pid(name)
     os.kill(started_with, signal.SIGHUP)  # no log_file: it changes nothing
     cluster.sftp(name, "mkdir before\n")
     assert cluster.pid(name) == started_with
@@ -90,7 +93,9 @@ def test_sighup_opens_the_log_file_again_in_node_and_worker(lone: Cluster) -> No
     replace_setting(data_dir, 'log_file = ""', 'log_file = "node.log"')
     cluster.restart(name)
     cluster.settle()
-    pid, log, old = cluster.pid(name), data_dir / "node.log", data_dir / "node.log.1"
+    pid = cluster.pid(name)
+    log = data_dir / "node.log"
+    old = data_dir / "node.log.1"
     (worker,) = workers_of(pid)
     assert log.stat().st_mode & 0o777 == 0o600 and log.stat().st_size
     log.rename(old)
@@ -126,8 +131,10 @@ def talkative(clusters: Clusters) -> ForkedCluster:
 
 @pytest.mark.promise(9)
 def test_no_log_contains_a_secret_after_logins_of_every_kind(talkative: Cluster, tmp_path: Path) -> None:
-    cluster, (first, second, _) = talkative, talkative.names
-    demo, token = cluster.about["users"][0], Path(cluster.about["admin_token_file"]).read_text().strip()
+    cluster = talkative
+    first, second, _ = talkative.names
+    demo = cluster.about["users"][0]
+    token = Path(cluster.about["admin_token_file"]).read_text().strip()
     subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", str(tmp_path / "other")], check=True)
     cluster.run("user", "add", "eve", "--password-stdin", input=b"eves own passphrase\n")
     for name in (first, second):

@@ -179,7 +179,8 @@ def split_alert_tests(folder):
         (test,) = yaml.safe_load(text)
         metrics = {series["series"].partition("{")[0] for series in test["input_series"]}
         rules = [rule for rule in group["rules"] if metrics.intersection(re.findall(r"\w+", rule["expr"]))]
-        rule_file, test_file = folder / f"{test['name']}.yml", folder / f"{test['name']}_test.yml"
+        rule_file = folder / f"{test['name']}.yml"
+        test_file = folder / f"{test['name']}_test.yml"
         rule_file.write_text(json.dumps({"groups": [group | {"rules": rules}]}))
         test_file.write_text(header.replace("[alerts.yml]", f"[{rule_file.name}]") + text)
         yield test_file
@@ -202,7 +203,8 @@ def test_prometheus_scrapes_over_verified_tls_and_has_data_for_every_chart(node,
     node.run("backup", "run", "far")
     node.run("connection", "add", "bank", "ftps://anna@127.0.0.1:1", "--password-file", str(tmp_path / "pass"))
     node.run("job", "add", "statements", "--connection", "bank", "--user", "demo")
-    text, (port,) = scrape(node), free_ports(1)
+    text = scrape(node)
+    (port,) = free_ports(1)
     subprocess.run([program("promtool"), "check", "metrics"], input=text, text=True, check=True)
     assert set(re.findall(r"raftmft_\w+", str(ALERTS))) <= set(re.findall(r"(?m)^\w+", text))
     config = yaml.safe_load((RULES / "prometheus.yml").read_text())

@@ -67,7 +67,9 @@ class Inbox(BaseHTTPRequestHandler):
 def inbox(cluster):
     """The partner's configured MDN URL, which is not the one that its messages request."""
     with ThreadingHTTPServer(("127.0.0.1", 0), Inbox) as server:
-        server.mdns, server.status, server.may_answer = [], 200, threading.Event()
+        server.mdns = []
+        server.status = 200
+        server.may_answer = threading.Event()
         threading.Thread(target=server.serve_forever, args=(0.05,), daemon=True).start()
         cluster.run("as2", "partner", "set", "acme", "--mdn-url", f"http://127.0.0.1:{server.server_port}/mdn")
         yield server
@@ -104,7 +106,8 @@ def taken(queue):
 
 def test_files_await_their_mdns_concurrently_and_a_forged_mdn_is_refused(cluster, peer):
     upload(cluster, "a.patient", "b.patient")
-    first, second = taken(peer.received).mdn, taken(peer.received).mdn
+    first = taken(peer.received).mdn
+    second = taken(peer.received).mdn
     latest(cluster, "patient", "waits_for", "receipt (MDN) of acme")
     assert b"0 events" in cluster.run("event", "retry", "--rule", "patient", "--waiting").stdout
     assert send(cluster, second._replace(body=second.body.replace(b"; processed", b"; processed/error: x"))) == 400
@@ -120,7 +123,8 @@ def test_files_await_their_mdns_concurrently_and_a_forged_mdn_is_refused(cluster
 
 def test_a_missing_mdn_needs_attention_a_retry_keeps_the_id_and_a_late_mdn_counts(cluster, peer):
     upload(cluster, "c.hasty")
-    first, failed = taken(peer.received), latest(cluster, "hasty", "error", "did not arrive")
+    first = taken(peer.received)
+    failed = latest(cluster, "hasty", "error", "did not arrive")
     wait_for("attention", lambda: "failed-events" in cluster.attention()[0])
     cluster.run("event", "retry", str(failed["id"]))
     assert taken(peer.received).message.header("message-id") == first.message.header("message-id")

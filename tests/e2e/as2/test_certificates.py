@@ -45,7 +45,8 @@ def test_a_user_of_only_as2_is_not_told_to_add_a_key(site):
 
 
 def test_an_expired_certificate_stops_both_directions_until_it_is_allowed(site, peer):
-    key, name = load_pem_private_key(peer.key_file.read_bytes(), None), x509.Name.from_rfc4514_string("CN=late")
+    key = load_pem_private_key(peer.key_file.read_bytes(), None)
+    name = x509.Name.from_rfc4514_string("CN=late")
     builder = x509.CertificateBuilder(name, name, key.public_key(), 1, datetime(2001, 1, 1), datetime(2002, 1, 1))
     peer.certificate_file.write_bytes(builder.sign(key, hashes.SHA256()).public_bytes(Encoding.PEM))
     introduce(site, "late", peer)

@@ -77,7 +77,8 @@ def test_both_directions_are_in_the_timeline_and_proven_after_the_file_is_delete
     forward(site, "order", "push connection=acme", "delete")
     received = receive(site, peer, "order", content, times=2)
     wait_for("the deletion", lambda: not ask(site, "transfer", "show", received["transfer"])["locations"])
-    sent, steps = confirmed(site, "order"), ask(site, "transfer", "show", received["transfer"])["timeline"]
+    sent = confirmed(site, "order")
+    steps = ask(site, "transfer", "show", received["transfer"])["timeline"]
     for message, wanted in ((received, ["as2", "mdn", "as2"]), (sent, ["as2", "mdn"])):
         assert [step["step"] for step in steps[1:] if step["index"] == message["id"]] == wanted
         assert_proven(folder := exported(site, message, tmp_path))
@@ -155,7 +156,9 @@ def test_a_retry_in_base64_keeps_the_message_id_and_has_valid_evidence(site, tmp
         (event,) = wait_for("the refusal", lambda: ask(site, "event", "list", "--rule", "text", "--failed"))
         site.run("connection", "set", "text", "--as2-base64")
         site.run("event", "retry", str(event["id"]))
-        sent, first, second = confirmed(site, "text"), partner.received.get(), partner.received.get()
+        sent = confirmed(site, "text")
+        first = partner.received.get()
+        second = partner.received.get()
     assert (second.content, second.message.header("Message-ID")) == (content, first.message.header("Message-ID"))
     assert_proven(exported(site, sent, tmp_path))
     folder = exported(site, sent, tmp_path, "--no-content")
@@ -165,7 +168,8 @@ def test_a_retry_in_base64_keeps_the_message_id_and_has_valid_evidence(site, tmp
 
 def test_private_and_recalled_content_is_not_exported(site, peer, tmp_path):
     forward(site, "private", "zip", "push connection=acme")
-    received, sent = receive(site, peer, "private", b"for someone else"), confirmed(site, "private*")
+    received = receive(site, peer, "private", b"for someone else")
+    sent = confirmed(site, "private*")
     assert b"evidence of AS2 messages" in site.run("file", "remove", "/acme/private").stderr
     assert [one["content"] for one in listed(site, "--name", "private*")] == ["none", "recalled"]
     assert not any((exported(site, message, tmp_path) / "message.mime").exists() for message in (received, sent))
@@ -188,7 +192,8 @@ def test_content_is_withheld_until_it_has_passed_inspection(site, peer, tmp_path
                 "--do",
                 f"icap url=icap://127.0.0.1:{scanner.server_address[1]}/scan timeout=5m",
             )
-            good, bad = receive(site, peer, "good.doc", b"clean"), receive(site, peer, "bad.doc", b"a sneeze")
+            good = receive(site, peer, "good.doc", b"clean")
+            bad = receive(site, peer, "bad.doc", b"a sneeze")
             assert good["content"] == "uninspected"
             scanner.may_answer.set()
             wait_for("the verdicts", lambda: not ask(site, "inspection", "list"))

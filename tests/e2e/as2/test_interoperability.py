@@ -85,7 +85,8 @@ def peer(peers: dict[str, Peer], implementation: str, terms: Terms) -> Peer:
 
 def test_we_receive_a_file(site: Cluster, peer: Peer, implementation: str, terms: Terms, tmp_path: Path) -> None:
     number = next(NUMBERS)
-    name, content = f"order {number}.edi", os.urandom((900, 90_000, 1_200_000, 3)[number % 4]) + b"\r\n\n\r~"
+    name = f"order {number}.edi"
+    content = os.urandom((900, 90_000, 1_200_000, 3)[number % 4]) + b"\r\n\n\r~"
     reply = post(as2_url(site, site.names[number % 3]), peer.build(name, content), site.ca)
     assert reply.status == 200, reply.body
     assert bool(reply.body) == (terms.mdn == "sync")

@@ -17,9 +17,11 @@ from tests.support.as2.setup import OUR_ID, add_partner, as2_url, enable_as2
 
 @pytest.mark.promise(14)
 def test_a_confirmed_file_survives_a_member_failure_and_its_duplicate_is_recognized(cluster, tmp_path):
-    ours, signer = x509.load_pem_x509_certificate(enable_as2(cluster).encode()), key_pair("sender")
+    ours = x509.load_pem_x509_certificate(enable_as2(cluster).encode())
+    signer = key_pair("sender")
     add_partner(cluster, "acme", "ACME", signer.certificate.public_bytes(Encoding.PEM))
-    content, address = os.urandom(200_000), MessageHeaders("ACME", OUR_ID, "<1@example.com>", MdnRequest(signed=True))
+    content = os.urandom(200_000)
+    address = MessageHeaders("ACME", OUR_ID, "<1@example.com>", MdnRequest(signed=True))
     message, body = write(content, Protection(signer, "sha256", ours, "aes256-cbc"), address=address)
 
     def warning_from(node):

@@ -38,7 +38,9 @@ class Flow:
     """A connection, and a rule that sends and then deletes the files whose names begin with `name`."""
 
     def __init__(self, cluster: Cluster, url: str, folder: Path) -> None:
-        self.cluster, self._folder, self.name = cluster, folder, f"flow{next(NUMBERS)}"
+        self.cluster = cluster
+        self._folder = folder
+        self.name = f"flow{next(NUMBERS)}"
         cluster.run("connection", "add", self.name, url, "--as2-partner", "acme")
 
     def start(self, *before: str, **files: bytes) -> None:
@@ -239,7 +241,9 @@ def test_a_job_refuses_the_connection(flow: Flow) -> None:
 def test_another_member_repeats_the_message_of_one_that_died_before_the_mdn(
     flow: Flow, peer: Peer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    receive, has_arrived, is_killed = peer.receive, threading.Event(), threading.Event()
+    receive = peer.receive
+    has_arrived = threading.Event()
+    is_killed = threading.Event()
 
     def held(message: Any) -> Any:
         has_arrived.set()

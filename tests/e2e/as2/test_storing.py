@@ -82,7 +82,8 @@ def test_a_message_that_reaches_all_members_at_once_is_stored_once(
     cluster, peer, tmp_path, monkeypatch, size, compress
 ):
     monkeypatch.setattr(peer, "terms", Terms(compress=compress))
-    name, data = f"once-{size}-{compress}", os.urandom(size) + b"."
+    name = f"once-{size}-{compress}"
+    data = os.urandom(size) + b"."
     replies = send_at_once(cluster, [peer.build(name, data)] * 6)
 
     assert [peer.judge(reply) for reply in replies if DUPLICATE not in reply.body] == ["processed"]
@@ -99,7 +100,8 @@ def test_concurrent_messages_with_one_name_are_all_kept(cluster, peer, tmp_path)
 
 
 def test_a_message_id_cannot_be_reused_for_other_content(cluster, peer):
-    first, second = peer.build("first", b"one"), peer.build("second", b"two")
+    first = peer.build("first", b"one")
+    second = peer.build("second", b"two")
     second.headers["Message-ID"] = first.header("Message-ID")
     send(cluster, first)
 
@@ -132,7 +134,8 @@ def test_no_mdn_denies_a_stored_message_whose_user_may_no_longer_log_in(cluster,
 
 
 def test_a_message_whose_session_is_killed_is_recorded_as_failed_and_can_be_sent_again(cluster, peer):
-    message, before = peer.build("killed", bytes(8 << 20)), metric(cluster, "n1", "received_bytes_total")
+    message = peer.build("killed", bytes(8 << 20))
+    before = metric(cluster, "n1", "received_bytes_total")
     cluster.run("user", "set", "acme", "--upload-rate", "200K")
     with ThreadPoolExecutor(1) as pool:
         pool.submit(send, cluster, message)
@@ -147,7 +150,8 @@ def test_a_message_whose_session_is_killed_is_recorded_as_failed_and_can_be_sent
 
 
 def test_an_infected_file_is_refused_and_an_inconclusive_scan_is_temporary(cluster, peer, scanner, monkeypatch):
-    infected, clean = peer.build("infected.doc", b"a sneeze"), peer.build("clean.doc", b"order")
+    infected = peer.build("infected.doc", b"a sneeze")
+    clean = peer.build("clean.doc", b"order")
     assert b"processed/error" in send(cluster, infected).body
     with monkeypatch.context() as patch:
         patch.setattr(scanner, "finish_request", lambda *_: None)
@@ -159,7 +163,8 @@ def test_an_infected_file_is_refused_and_an_inconclusive_scan_is_temporary(clust
 
 def test_a_member_dies_between_the_commit_and_the_mdn(cluster, peer, scanner, tmp_path):
     """The worker is stopped during the scan, so its node commits the message, but no MDN can leave."""
-    data, (worker,) = os.urandom(1_500_000) + b".", workers_of(cluster.pid("n1"))
+    data = os.urandom(1_500_000) + b"."
+    (worker,) = workers_of(cluster.pid("n1"))
     message = peer.build("crash.doc", data)
     scanner.may_answer.wait = lambda _: os.kill(worker, signal.SIGSTOP)
     with ThreadPoolExecutor(1) as pool:

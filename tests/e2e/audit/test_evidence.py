@@ -48,7 +48,8 @@ def test_audit_packs_are_copied_to_new_members_and_included_in_backups(hosts: Ho
     def snapshot() -> Path:
         return max((a.data_dir / "raft").glob("snapshot.*[0-9]"))
 
-    a, backup = ready(hosts.init("a", "--name", "a")), tmp_path / "backup"
+    a = ready(hosts.init("a", "--name", "a"))
+    backup = tmp_path / "backup"
     for name in ("key", "checkpoint"):
         (tmp_path / name).write_bytes(run(a, "audit", name).stdout)
     verify = "audit", "verify", "--checkpoint", str(tmp_path / "checkpoint"), "--key", str(tmp_path / "key")

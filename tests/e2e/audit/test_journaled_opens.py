@@ -24,7 +24,8 @@ pytestmark = [
 
 
 def test_downloads_survive_a_killed_worker_a_power_cut_and_a_rejoin(clusters: Clusters) -> None:
-    copy, fetched = clusters(start=False), Counter[str]()
+    copy = clusters(start=False)
+    fetched = Counter[str]()
     messages = copy.folder / "messages"
     for name in ("n1", "n2", "n3"):
         (copy.folder / f"{name}.messages").symlink_to(messages)

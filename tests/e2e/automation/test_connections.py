@@ -72,7 +72,8 @@ def test_a_rule_pushes_through_a_connection(node: Cluster, each_partner: Partner
 
 
 def test_an_edited_connection_applies_to_the_next_attempt(node: Cluster, vsftpd: Vsftpd, tmp_path: Path) -> None:
-    first, second = on_vsftpd(vsftpd), on_vsftpd(vsftpd)
+    first = on_vsftpd(vsftpd)
+    second = on_vsftpd(vsftpd)
     node.run(
         "connection",
         "add",

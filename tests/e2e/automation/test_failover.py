@@ -54,13 +54,15 @@ def test_other_members_take_over_the_work_of_a_misconfigured_member_until_it_is_
         cluster.settle()
 
     bad = min(shown("member", "list"), key=lambda one: one["id"])["name"]  # it is the first choice for jobs
-    jobs, keys = Jobs(cluster), KeyProgram(tmp_path)
+    jobs = Jobs(cluster)
+    keys = KeyProgram(tmp_path)
     keys.prints(assume_role(s3_partner.minio))
     (scanner := tmp_path / "scan").write_text("#!/bin/sh\n! grep virus\n")
     scanner.chmod(0o755)
     programs = {"commands": [*keys.settings["commands"], str(scanner)], "command_user": pwd.getpwuid(os.getuid())[0]}
     (share := (nas := marked(tmp_path / "nas")) / "share").mkdir()
-    hook, names = f"http://127.0.0.1:{receiver.server_port}", [f"{number}.csv" for number in range(3)]
+    hook = f"http://127.0.0.1:{receiver.server_port}"
+    names = [f"{number}.csv" for number in range(3)]
     with Tinyproxy(tmp_path / "proxy") as proxy:
         proxy.password_file.write_text("stale")
         for name in cluster.names:
@@ -143,7 +145,9 @@ def test_other_members_take_over_the_work_of_a_misconfigured_member_until_it_is_
 
 
 def test_audit_records_reach_a_receiver_that_refuses_the_leader(cluster, tmp_path):
-    leader, context, received = cluster.leader(), server_tls(), bytearray()
+    leader = cluster.leader()
+    context = server_tls()
+    received = bytearray()
 
     class Handler(socketserver.BaseRequestHandler):
         def handle(self):

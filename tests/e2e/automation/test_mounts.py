@@ -14,7 +14,8 @@ from tests.support.partners.mounts import marked
 
 
 def test_work_moves_to_the_member_that_has_the_mount(cluster: Cluster, tmp_path: Path) -> None:
-    nas, files = marked(tmp_path / "nas"), {f"{number}.csv": bytes([number]) for number in range(3)}
+    nas = marked(tmp_path / "nas")
+    files = {f"{number}.csv": bytes([number]) for number in range(3)}
     (nas / "out").mkdir()
     for name, content in files.items():
         (nas / "out" / name).write_bytes(content)

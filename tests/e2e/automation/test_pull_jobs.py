@@ -45,7 +45,8 @@ def is_running(pid):
 
 
 def test_large_files_resume_after_their_owners_die_or_drain(cluster, sftp_partner, ftps_partner, s3_partner):
-    jobs, partners = Jobs(cluster), {"sftp": sftp_partner, "ftps": ftps_partner, "s3": s3_partner}
+    jobs = Jobs(cluster)
+    partners = {"sftp": sftp_partner, "ftps": ftps_partner, "s3": s3_partner}
     files = {"a empty": b"", "a small é": b"small", "d/e/large": os.urandom(16 * MIB), "z": os.urandom(100_000)}
     jobs.run("user", "set", "demo", "--upload-rate", "1M")
     for name, partner in partners.items():
@@ -93,7 +94,8 @@ def test_large_files_resume_after_their_owners_die_or_drain(cluster, sftp_partne
     "kind", ["asyncssh", *(pytest.param(kind, marks=pytest.mark.soak) for kind in ("sftp", "ftps", "s3"))]
 )
 def test_each_file_arrives_once_although_the_owner_is_killed(cluster, request, kind):
-    jobs, partner = Jobs(cluster), request.getfixturevalue(f"{kind}_partner")
+    jobs = Jobs(cluster)
+    partner = request.getfixturevalue(f"{kind}_partner")
     count, kills = scaled((60, 1), (1000, 5))
     files = {f"{number:04}.dat": os.urandom(100_000 if number % 20 == 7 else number) for number in range(count)}
     jobs.run("rule", "add", "copy", "--on", "upload", "--user", "demo", "--do", "copy to=/demo/copies/")

@@ -27,7 +27,8 @@ class Site:
     """Rules take the files in /demo/in, and `push` sends them to /demo/bank."""
 
     def __init__(self, cluster, directory):
-        self.cluster, self.api = cluster, Client(cluster.node("n1")["data_dir"], None)
+        self.cluster = cluster
+        self.api = Client(cluster.node("n1")["data_dir"], None)
         self.scratch = (directory / f"local-{number}" for number in itertools.count())
         self.push, server = push_to_itself(cluster, "bank/")
         self.run("config", "set", "rules.allowed_hosts", server)
@@ -122,7 +123,8 @@ def test_an_archived_file_is_sent_again_and_no_existing_file_is_touched(site):
 def test_only_force_replaces_a_correction(site):
     site.run("retention", "set", "/demo", "--trash", "1d")
     site.rule("r", f"{site.push} overwrite=yes", "delete")
-    first, corrected = site.put({"a": b"first"}), site.put({"a": b"right"})
+    first = site.put({"a": b"first"})
+    corrected = site.put({"a": b"right"})
     assert "skipped, unless you add --force" in site.resend(first)
     assert site.files() == {"bank/a": b"right"}
     site.sftp("rm bank/a")

@@ -54,7 +54,8 @@ def test_a_sender_finishes_its_uploads_although_a_rule_moves_them(shared_cluster
     cluster.settle()
 
     async def send():
-        sftp, other = await connect(cluster, "n1"), await connect(cluster, "n2")
+        sftp = await connect(cluster, "n1")
+        other = await connect(cluster, "n2")
         for number in range(5):
             await sftp.put("box/a.csv", b"%d" % number)
         await sftp.put("box/b.csv.TMP", b"renamed")
@@ -155,7 +156,8 @@ def test_an_encrypted_archive_is_delivered_as_ebcdic_once_its_password_is_correc
 
 
 def test_a_file_is_deleted_only_after_a_complete_download(shared_cluster, tmp_path):
-    cluster, data = shared_cluster, os.urandom(60_000)
+    cluster = shared_cluster
+    data = os.urandom(60_000)
     folder(cluster, "out")
     cluster.run("rule", "add", "fetched", "--on", "download", "--folder", "out", "--do", "delete")
     cluster.settle()
@@ -245,7 +247,8 @@ def test_the_encrypted_file_is_pushed_into_a_drop_box_and_inspected_once_it_is_d
             )
             cluster.settle()
             cluster.sftp("n1", f"lcd {tmp_path}\nput bad outgoing/\nput good outgoing/\n")
-            sent, refused = events(cluster, "send", "done", "done")[0], events(cluster, "open", "failed", "done")[0]
+            sent = events(cluster, "send", "done", "done")[0]
+            refused = events(cluster, "open", "failed", "done")[0]
         finally:
             inspector.shutdown()
     assert refused["facts"]["name"] == "bad.pgp" and "the file is refused" in refused["error"]

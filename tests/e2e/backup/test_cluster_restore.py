@@ -84,7 +84,9 @@ async def fill(host: Host) -> None:
 @pytest.fixture(scope="module")
 def backup(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Backup]:
     base = tmp_path_factory.mktemp("old")
-    hosts, folder, passphrase = Hosts(base, timings=FAST_REPAIR), base / "target", base / "pass"
+    hosts = Hosts(base, timings=FAST_REPAIR)
+    folder = base / "target"
+    passphrase = base / "pass"
     passphrase.write_text("correct horse battery staple\n")
     passphrase.chmod(0o600)
     folder.mkdir()

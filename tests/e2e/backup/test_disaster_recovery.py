@@ -150,7 +150,8 @@ def back_up_while_the_coordinator_dies(
             proxy.faults and ((now := api(old["n1"]).get(route))["progress"] or {}).get("done", 0) > PACK_BYTES and now
         ),
     )
-    victim, survivor = old[job["member"]], next(host for host in old.values() if host.name != job["member"])
+    victim = old[job["member"]]
+    survivor = next(host for host in old.values() if host.name != job["member"])
     cluster.kill(victim.name)
     proxy.heal()
     cluster.settle(copies=False)
@@ -206,7 +207,8 @@ def test_a_destroyed_cluster_is_restored_from_its_bucket(
     cluster: Cluster, hosts: Hosts, s3_proxy: FaultyProxy, tmp_path: Path
 ) -> None:
     old = {name: Host(name, cluster.folder / name) for name in cluster.names}
-    accounts, bucket = Accounts(cluster), s3_proxy.target()
+    accounts = Accounts(cluster)
+    bucket = s3_proxy.target()
     large = random.Random(2).randbytes(WRITTEN_BYTES).ljust(LARGE_BYTES, b"\0")
     location = (*bucket.arguments, "--passphrase-file", str(private_file(tmp_path / "pass", "correct horse battery")))
     fill(cluster, accounts, old["n1"], large)
@@ -228,7 +230,8 @@ def test_a_destroyed_cluster_is_restored_from_its_bucket(
         records = hosts.json_lines(survivor, "audit", "export")
         cluster.kill(*cluster.names)
     shutil.rmtree(cluster.folder)
-    snapshot, counts = last.job["result"], last.changes(records)
+    snapshot = last.job["result"]
+    counts = last.changes(records)
     assert sum(counts.values()) < sum(clients.acknowledged().values()), "later changes are lost"
     assert (
         sum(

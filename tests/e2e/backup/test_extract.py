@@ -66,7 +66,9 @@ def files_in(folder: Path) -> dict[bytes, bytes]:
 
 
 def test_extract_and_an_independent_reader_return_every_file(hosts: Hosts, tmp_path: Path) -> None:
-    target, passphrase, out = tmp_path / "target", tmp_path / "pass", tmp_path / "out"
+    target = tmp_path / "target"
+    passphrase = tmp_path / "pass"
+    out = tmp_path / "out"
     target.mkdir()
     passphrase.touch(0o600)
     passphrase.write_text(PASSPHRASE + "\n")

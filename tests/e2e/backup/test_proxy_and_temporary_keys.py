@@ -24,8 +24,10 @@ def test_all_s3_traffic_uses_the_proxy_and_no_secret_is_stored(
     hosts: Hosts, s3_partner: BucketPartner, tmp_path_factory: pytest.TempPathFactory
 ) -> None:
     aside: Path = tmp_path_factory.mktemp("aside")
-    minio, program = s3_partner.minio, KeyProgram(aside)
-    keys, login = program.prints(assume_role(minio)), ["--s3-credential-process", program.command]
+    minio = s3_partner.minio
+    program = KeyProgram(aside)
+    keys = program.prints(assume_role(minio))
+    login = ["--s3-credential-process", program.command]
     location = minio.target().location.url
     passphrase = ["--passphrase-file", str(private_file(aside / "pass", "correct horse battery staple\n"))]
     old = hosts.init("old", "--name", "old")

@@ -48,7 +48,8 @@ def test_the_drill_passes_only_while_the_target_is_intact(
     monkeypatch: pytest.MonkeyPatch,
     capfd: pytest.CaptureFixture[str],
 ) -> None:
-    target, phrase = tmp_path / "target", tmp_path / "phrase"
+    target = tmp_path / "target"
+    phrase = tmp_path / "phrase"
 
     def back_up(batch: str) -> Path:
         """Returns the pack with the new content, which is larger than those with the state."""

@@ -26,7 +26,8 @@ def test_a_backup_is_restored_into_a_cluster_of_another_size(hosts: Hosts, tmp_p
     pass_file = tmp_path / "pass"
     pass_file.write_text("correct horse battery\n")
     pass_file.chmod(0o600)
-    export, file = tmp_path / "k.export", tmp_path / "files.backup"
+    export = tmp_path / "k.export"
+    file = tmp_path / "files.backup"
     with_pass = ["--passphrase-file", str(pass_file)]
     assert hosts.run("key", "export", "--data-dir", str(a.data_dir), *with_pass, "--out", str(export)).returncode == 0
     hosts.settle(a, b, c)

@@ -92,7 +92,8 @@ def test_a_run_to_an_append_only_bucket_is_taken_over_without_deleting_anything(
 
 
 def test_a_failing_bucket_fails_the_run_and_the_next_one_resumes(lone, s3_proxy, tmp_path):
-    backups, target = Backups(lone, tmp_path), s3_proxy.target()
+    backups = Backups(lone, tmp_path)
+    target = s3_proxy.target()
     assert "loopback address" in backups.error(
         "target", "add", "t", *target.arguments, "--passphrase-file", str(backups.passphrase)
     )

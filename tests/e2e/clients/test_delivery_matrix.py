@@ -110,7 +110,10 @@ class Trial:
     """The uploads and checks of one cell."""
 
     def __init__(self, site: Site, cell: Cell) -> None:
-        self._site, self._cluster, self._cell, self._user = site, site.cluster, cell, user_of(cell)
+        self._site = site
+        self._cluster = site.cluster
+        self._cell = cell
+        self._user = user_of(cell)
         # All cells have one address, and a Basic challenge names no user, so only the path tells them apart.
         self._name = f"orders-{self._user}.bin"
         self._remote = f"/inbox/{self._name}" if cell.destination.is_drop_box else f"/{self._name}"
@@ -166,7 +169,8 @@ class Trial:
 
     def _attempt(self, host: str, resume: bool) -> bool:
         """Runs the client through the next node, notes any violation, and returns whether it reported success."""
-        site, client = self._site, self._cell.client
+        site = self._site
+        client = self._cell.client
         _, ports = site.entrances(client.protocol, self._cell.has_proxy)
         self._turn += 1
         door = replace(
@@ -183,7 +187,8 @@ class Trial:
 
         errors = self._wait_for_rules()
         expected = [f"{self._name}: old"] * ("old" in self._versions) + [f"{self._name}: new"] * has_succeeded
-        delivered, stored = self._delivered(), self._stored()
+        delivered = self._delivered()
+        stored = self._stored()
         expected_stored = [] if self._cell.destination.is_drop_box else expected[-1:]
         if sorted(delivered) != sorted(expected) or stored != expected_stored or errors:
             self._violations.append(f"{report}; stored: {stored}; delivered: {delivered}; failed events: {len(errors)}")

@@ -127,7 +127,8 @@ def test_lftp_mirror_c(shared_cluster: Cluster, tmp_path: Path) -> None:
     """lftp looks at the listing, which has no partials: what was published is not sent again, the rest is whole."""
     one, two, three = shared_cluster.names
     tree = tree_in(tmp_path)
-    before, mirror = charged(shared_cluster), f"mirror -R -c {tree} mirrored; bye"
+    before = charged(shared_cluster)
+    mirror = f"mirror -R -c {tree} mirrored; bye"
     _, environment = metered(tmp_path)
     cut_off(
         lftp(shared_cluster, one, tmp_path, f"set net:limit-rate {BYTES_PER_S // 2}; {mirror}"),
@@ -185,8 +186,12 @@ def test_rclone_restarts_an_interrupted_upload_and_leaves_no_partial(shared_clus
 def test_winscp(shared_cluster: Cluster, tmp_path: Path, target_exists: bool) -> None:
     """The requests of WinSCP 5/6 (SFTP 3, TSFTPFileSystem::Source), in their order, for a file over 100 KiB."""
     one, two, three = shared_cluster.names
-    data, old, name = os.urandom(SCALE * 4 * MIB + 12_345), b"old version", f"winscp{int(target_exists)}"
-    part, size, block = f"{name}.filepart", len(data), 32768 - 4
+    data = os.urandom(SCALE * 4 * MIB + 12_345)
+    old = b"old version"
+    name = f"winscp{int(target_exists)}"
+    part = f"{name}.filepart"
+    size = len(data)
+    block = 32768 - 4
 
     async def exists(sftp: RawSftp, path: str) -> int | None:
         try:

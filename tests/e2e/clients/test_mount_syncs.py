@@ -122,7 +122,8 @@ class Broken:
 
 def break_mount(cluster: Cluster, folder: Path, what: str, program: str, *words: str) -> Broken:
     """Runs the program on a mount, and kills sshfs (`what`: client) or the member that serves it (node)."""
-    all_doors, remote = doors(cluster, folder), f"/synced {folder.name[:60]}"
+    all_doors = doors(cluster, folder)
+    remote = f"/synced {folder.name[:60]}"
     judge.make(all_doors[0], remote)
     with mount(all_doors[0], remote, folder / "here") as sshfs:
         with subprocess.Popen(

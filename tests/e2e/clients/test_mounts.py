@@ -35,7 +35,10 @@ class Home:
     """A directory of the server's of one test's own."""
 
     def __init__(self, cluster: Cluster, remote: str, folder: Path, stack: ExitStack) -> None:
-        self.doors, self.remote, self.folder, self._stack = doors(cluster, folder), remote, folder, stack
+        self.doors = doors(cluster, folder)
+        self.remote = remote
+        self.folder = folder
+        self._stack = stack
         judge.make(self.doors[0], remote)
 
     def at(self, node: int, *options: str) -> Path:
@@ -109,7 +112,8 @@ def test_renamed_files_symbolic_links_and_a_database_are_intact_on_another_node(
 @needs_fuse
 def test_a_mount_that_follows_links_reads_the_old_file_after_an_interrupted_overwrite(home: Home) -> None:
     """With `follow_symlinks`, sshfs sends STAT in place of LSTAT, and the kernel reads no more than that size."""
-    door, old = home.doors[0], os.urandom(100_000)
+    door = home.doors[0]
+    old = os.urandom(100_000)
 
     async def interrupt_an_overwrite() -> None:
         async with (
@@ -164,7 +168,8 @@ def test_a_git_repository_is_intact_on_another_node(home: Home) -> None:
 @needs_rclone
 @needs_fuse
 def test_an_rclone_mount_uploads_new_and_changed_files(home: Home) -> None:
-    point, log = home.folder / "point", home.folder / "rclone.log"
+    point = home.folder / "point"
+    log = home.folder / "rclone.log"
     point.mkdir()
     words = [
         "rclone",

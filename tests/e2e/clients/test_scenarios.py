@@ -101,7 +101,9 @@ def test_library(shared_cluster: Cluster, tmp_path: Path, client: Library) -> No
         pytest.skip(client.missing())
     place = Place(doors(shared_cluster, tmp_path), f"/library {client.name}", tmp_path)
     one, two, three = place.doors
-    remote, large, small = f"{place.remote}/{ODD_NAME}", place.file("large", 2 * MIB + 7), place.file("small", 99)
+    remote = f"{place.remote}/{ODD_NAME}"
+    large = place.file("large", 2 * MIB + 7)
+    small = place.file("small", 99)
     told = client.do(
         one,
         ("put", large, remote),

@@ -39,7 +39,8 @@ def need(client: Client) -> None:
 
 def test_openssh_changes_keys_every_8_mib_both_ways(shared_cluster: Cluster, place: Place) -> None:
     one, two, _ = shared_cluster.names
-    local, back = place.file("large", 24 * MIB + 1), place.folder / "back"
+    local = place.file("large", 24 * MIB + 1)
+    back = place.folder / "back"
     for node, command in ((one, f"put {local} {place.remote}/large"), (two, f"get {place.remote}/large {back}")):
         done = shared_cluster.sftp(node, f"{command}\n", "-v", "-o", "RekeyLimit=8M")
         assert len(re.findall(rb"SSH2_MSG_NEWKEYS received", done.stderr)) >= 3, "the first keys, and two more"
@@ -50,7 +51,8 @@ def test_lftp_gets_segments_and_mirrors_what_changed(shared_cluster: Cluster, pl
     lftp = Lftp()
     need(lftp)
     one, two, three = place.doors
-    local, tree = place.file("large", 8 * MIB), place.folder / "tree"
+    local = place.file("large", 8 * MIB)
+    tree = place.folder / "tree"
     # Held back until other connections are there: else the first one takes their segments over.
     user = "segments"
     shared_cluster.run("user", "add", user, "--key", f"{one.key}.pub", "--download-rate", "100000")
@@ -79,7 +81,8 @@ def test_rclone_syncs_and_finds_what_differs(place: Place) -> None:
     rclone = Rclone()
     need(rclone)
     one, two, three = place.doors
-    tree, remote = place.folder / "tree", f"{place.remote}/tree"
+    tree = place.folder / "tree"
+    remote = f"{place.remote}/tree"
     (tree / "sub").mkdir(parents=True)
     for name in ("stays", "changes", "sub/goes"):
         (tree / name).write_text(name)

@@ -145,13 +145,16 @@ class Matrix:
     """The cluster with its folders, users and rules, and the uploads of the selected cells."""
 
     def __init__(self, cluster: Cluster, folder: Path, inspector: ThreadingHTTPServer) -> None:
-        self.cluster, self._folder, self._inspector = cluster, folder, inspector
+        self.cluster = cluster
+        self._folder = folder
+        self._inspector = inspector
         self._partner: Cluster | None = None
         self.uploads: dict[Cell, Future[None]] = {}
 
     def configure(self, cells: list[Cell]) -> None:
         """Creates the folders, users, directories and rules."""
-        run, destinations = self.cluster.run, (*DESTINATIONS, ADD_ONLY)
+        run = self.cluster.run
+        destinations = (*DESTINATIONS, ADD_ONLY)
         demo = json.loads(run("export", "--with-hashes", "-o", "json").stdout)["users"]["demo"]
         readable = ["delivered", *(destination.name for destination in destinations)]
         users = {cell.user: {**demo, "grants": cell.grants()} for cell in cells}
@@ -274,7 +277,9 @@ class Matrix:
         )
         events = finished_events(self.cluster, cell.destination.name, cell.user)
 
-        by_event, left, by_path = scratch / "by-event", scratch / "left", scratch / "by-path"
+        by_event = scratch / "by-event"
+        left = scratch / "left"
+        by_path = scratch / "by-path"
         self.cluster.sftp("n3", f"get -r /delivered/{cell.user} {by_event}\nget -r {cell.remote} {left}\n", user=READER)
         deliveries = [delivery.split(f"{cell.remote}/") for delivery in digests(by_event)]
         assert sorted(key for key, _ in deliveries) == sorted(facts["key"] for facts in events), "one file per event"
@@ -335,7 +340,8 @@ def test_every_file_arrives_once_under_its_real_name(matrix: Matrix, cell: Cell,
 @pytest.mark.parametrize("cell", BACKUP_CELLS, ids=str)
 def test_a_backup_can_be_restored_from_the_delivered_files(matrix: Matrix, cell: Cell, tmp_path: Path) -> None:
     """For restic, the column of the drop box is an add-only folder with a copy rule (see `Restic`)."""
-    repository, sources = matrix.delivered(cell, tmp_path), matrix.sources(cell)
+    repository = matrix.delivered(cell, tmp_path)
+    sources = matrix.sources(cell)
     assert [path for path in digests(repository) if not re.fullmatch(cell.client.real_names, path)] == []
     restored = cell.client.restore(repository, sources, tmp_path / "restored")
     assert [digests(directory) for directory in restored] == [digests(source) for source in sources]

@@ -41,15 +41,19 @@ pytestmark = [
 KNOWN_HOST_KEYS = {"acme": "ssh-ed25519", "globex": "rsa-sha2-512"}
 """Each partner's client knows only one key of the old server."""
 NAME = "files.example"
-SLOW_KBITS, CUT_AFTER_BYTES = 4000, 3 * MIB
+SLOW_KBITS = 4000
+CUT_AFTER_BYTES = 3 * MIB
 
 
 class Company:
     """All hosts. The three members share one, `inside`."""
 
     def __init__(self, stack: ExitStack, cluster: ForkedCluster) -> None:
-        self.cluster, self.folder, self.network = cluster, cluster.folder.parent, Network(stack)
-        self.inside, self.partner = self.network.add(f"{INSIDE}.10"), self.network.add(f"{INTERNET}.20")
+        self.cluster = cluster
+        self.folder = cluster.folder.parent
+        self.network = Network(stack)
+        self.inside = self.network.add(f"{INSIDE}.10")
+        self.partner = self.network.add(f"{INTERNET}.20")
         self.nas = self.folder / "nas"
         (self.nas / "orders").mkdir(parents=True)
         (self.nas / ".raftmft-mount").touch()
@@ -95,7 +99,8 @@ class Company:
 
     def move(self) -> None:
         """Follows docs/getting-started/migrate.md. One partner uploads between the first import and the switch."""
-        run, root = self.cluster.run, self.old.root
+        run = self.cluster.run
+        root = self.old.root
         for key in root.glob("etc/ssh/ssh_host_*_key"):
             run("hostkey", "import", key, "--yes")
         run("user", "import", root / "etc/passwd", "--authorized-keys", "/etc/ssh/keys/%u")
@@ -235,7 +240,8 @@ def test_ftps_and_https_use_the_same_address(company: Company) -> None:
 
 
 def test_a_zip_is_unpacked_and_delivered_to_the_nas_while_a_member_is_killed(company: Company) -> None:
-    cluster, entries = company.cluster, {"orders.csv": b"1;2\n", "scans/ü.tif": os.urandom(2 * CUT_AFTER_BYTES)}
+    cluster = company.cluster
+    entries = {"orders.csv": b"1;2\n", "scans/ü.tif": os.urandom(2 * CUT_AFTER_BYTES)}
     cluster.run("connection", "add", "nas", company.nas / "orders")
     cluster.run("folder", "add", "unpacked")
     cluster.run("rule", "add", "unpack", "--on", "upload", "--names", "*.zip", "--do", "unzip to=/:unpacked/{{stem}}/")
@@ -264,7 +270,8 @@ def test_a_zip_is_unpacked_and_delivered_to_the_nas_while_a_member_is_killed(com
 @pytest.mark.parametrize("failure", ["killed", "unplugged", "keepalived-stopped"])
 def test_a_client_resumes_through_the_other_gateway(company: Company, failure: str) -> None:
     company.cluster.run("user", "set", "globex", "--max-sessions", "1")
-    file, lost = company.file(failure, 3 * CUT_AFTER_BYTES), company.holder(*company.gateways)
+    file = company.file(failure, 3 * CUT_AFTER_BYTES)
+    lost = company.holder(*company.gateways)
     fail, repair = {
         "killed": (partial(kill, lost.process), lost.start),
         "unplugged": [partial(company.network.plug, lost.host, is_in) for is_in in (False, True)],
@@ -290,7 +297,8 @@ def test_a_client_is_released_when_the_firewall_loses_its_state(company: Company
 
 
 def test_a_pull_job_reaches_the_internet_only_through_the_proxy(company: Company) -> None:
-    run, key = company.cluster.run, company.folder / "acme.key"
+    run = company.cluster.run
+    key = company.folder / "acme.key"
     bank = OldServer(company.network.add(f"{INTERNET}.40"), company.folder / "bank", {"us": Path(f"{key}.pub")})
     (bank.home("us") / "in/statement.xml").write_text("<balance/>")
     with company.inside.entered(), pytest.raises(TimeoutError):

@@ -80,7 +80,8 @@ def done(hosts: Hosts, *words: str) -> str:
 
 
 def test_root_recovers_exports_restores_and_joins_for_the_service(owned: Hosts) -> None:
-    hosts, folder = owned, owned.folder
+    hosts = owned
+    folder = owned.folder
     secret = folder / "secret"
     secret.mkdir(mode=0o700)
     (secret / "pass").write_text("a long passphrase\n")
@@ -138,7 +139,8 @@ def test_root_recovers_exports_restores_and_joins_for_the_service(owned: Hosts) 
 
 
 def test_a_symlink_in_the_data_directory_cannot_make_root_modify_other_files(owned: Hosts) -> None:
-    a, folder = owned.init("a"), owned.folder
+    a = owned.init("a")
+    folder = owned.folder
     give(a.data_dir)
     mine = folder / "mine"
     mine.mkdir(mode=0o700)

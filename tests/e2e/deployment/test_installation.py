@@ -64,7 +64,8 @@ def page_blocks() -> dict[str, str]:
 @pytest.fixture(scope="module")
 def machines(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Machines]:
     """Has the host A, with the single file installed by the page's lines. Building it also runs ./scripts/install."""
-    folder, blocks = tmp_path_factory.mktemp("machines"), page_blocks()
+    folder = tmp_path_factory.mktemp("machines")
+    blocks = page_blocks()
     machines = Machines(folder, blocks["every host"])
     try:
         machines.open()
@@ -92,7 +93,8 @@ def test_the_installation_on_a_hardened_host_can_be_run_by_any_user_and_lists_it
 
 
 def test_the_build_trusts_the_cas_of_its_host_and_is_marked_as_in_use(machines) -> None:
-    a, authority = machines.all[0], trustme.CA()
+    a = machines.all[0]
+    authority = trustme.CA()
     authority.cert_pem.write_to_path(a.root / "etc/ssl/certs/ca-certificates.crt")
     program = (
         "import subprocess, sys; from raftmft.outbound.tls import system_context as made; "
@@ -134,7 +136,9 @@ def follow_the_page(machines: Machines) -> tuple[Machine, Machine, Machine, Mach
         "every host, pip",
     ], "all but the last are run below"
     a = machines.all[0]
-    b, c, client = machines.add("b", 2, like=a), machines.add("c", 3, like=a), machines.add("client", 100, like=a)
+    b = machines.add("b", 2, like=a)
+    c = machines.add("c", 3, like=a)
+    client = machines.add("client", 100, like=a)
     a.run(blocks["host A"])
     a.run(blocks["host A, tokens"])
     for host in (b, c):

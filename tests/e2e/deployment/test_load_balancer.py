@@ -44,7 +44,9 @@ WAYS = {
 
 class Site:
     def __init__(self, stack, cluster):
-        self.cluster, self.folder, self.network = cluster, cluster.folder.parent, Network(stack)
+        self.cluster = cluster
+        self.folder = cluster.folder.parent
+        self.network = Network(stack)
         self.partners = [self.network.add(f"{INTERNET}.{number}") for number in (20, 21)]
         inside = self.network.add(f"{INSIDE}.10")
         cluster.prelude = inside.prelude
@@ -187,7 +189,10 @@ def test_transfers_continue_without_a_member(site):
 @pytest.mark.parametrize("failure", ["killed", "unplugged"])
 def test_cut_uploads_are_resumed_through_the_other_gateway(site, failure):
     """There is one upload for each combination of the gateways of its control and data connections."""
-    file, partner, lost, clients = site.file(failure, 24 * MIB), site.partners[0], site.gateways[1], {}
+    file = site.file(failure, 24 * MIB)
+    partner = site.partners[0]
+    lost = site.gateways[1]
+    clients = {}
     for number in range(4):
         if number == 2:
             site.curl("epsv", "", "--head")  # takes a turn on the control port only

@@ -240,7 +240,8 @@ def test_bad_names_get_the_right_sftp_status(lone: Cluster, tmp_path: Path) -> N
 
 
 def test_cli_errors_are_one_line_with_the_right_exit_code(lone: Cluster, tmp_path: Path) -> None:
-    cluster, no_key = lone, tmp_path / "text"
+    cluster = lone
+    no_key = tmp_path / "text"
     no_key.write_text("ann:x:1001:100::/home/ann:/bin/sh\n")
     for words, code, says in (
         (("user", "show", "nobody"), 1, "user list"),

@@ -10,7 +10,8 @@ from tests.support.cluster.hosts import Hosts, refused
 
 
 def test_a_node_stops_without_its_content_disk_and_refills_a_replacement(hosts: Hosts) -> None:
-    a, data = hosts.init("a"), os.urandom(1 << 20)
+    a = hosts.init("a")
+    data = os.urandom(1 << 20)
     hosts.start(a)
     hosts.wait_ready(a)
     add_user(hosts, a, "ann")

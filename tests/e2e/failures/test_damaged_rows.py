@@ -10,7 +10,8 @@ from tests.support.cluster.harness import Cluster, process_is_alive, wait_for
 
 def test_a_clean_stop_does_not_save_a_damaged_row(lone: Cluster) -> None:
     lone.sftp("n1", "mkdir invoice-4710\n")
-    pid, state = lone.pid("n1"), Path(lone.node("n1")["data_dir"]) / "state"
+    pid = lone.pid("n1")
+    state = Path(lone.node("n1")["data_dir"]) / "state"
     for name in ("state.db", "state.db-wal"):
         with (state / name).open("r+b") as file:
             for found in re.finditer(b"invoice-4710", file.read()):

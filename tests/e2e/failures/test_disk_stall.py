@@ -27,7 +27,9 @@ pytestmark = [
     pytest.mark.timed,
     pytest.mark.timings(FAST_REPAIR, STEADY_LEADER, STEADY_GOSSIP),
 ]
-SHORT_S, LONG_S, MOST_S = 2.5, 10.0, 5.0
+SHORT_S = 2.5
+LONG_S = 10.0
+MOST_S = 5.0
 
 
 @pytest.fixture
@@ -98,7 +100,8 @@ def test_a_disk_stall_delays_clients_of_other_nodes_only_briefly(
 
     usual_s = max(upload(number) for number in range(6))
     with stall(cluster, victim).stalled():
-        begun, took_s = time.monotonic(), []
+        begun = time.monotonic()
+        took_s = []
         while time.monotonic() < begun + tiers.scaled(MOST_S, LONG_S) or len(took_s) < 4:
             took_s.append(upload(100 + len(took_s)))
     print(f"usually {usual_s:.1f} s, with a stalled {role} {max(took_s):.1f} s", failed)

@@ -70,7 +70,9 @@ class Uploads(threading.Thread):
 
     def __init__(self, cluster: PoweredCluster, node: str, folder: Path) -> None:
         super().__init__(daemon=True)
-        self.cluster, self.node, self.folder = cluster, node, folder
+        self.cluster = cluster
+        self.node = node
+        self.folder = folder
         self.done: dict[str, str] = {}
         self.failed: list[str] = []
         self.longest_s = 0.0

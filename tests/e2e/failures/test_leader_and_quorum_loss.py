@@ -262,7 +262,8 @@ def test_copies_found_damaged_at_startup_are_fetched_again(cluster: Cluster, tmp
             client.stdin.flush()
             wait_copies(cluster, name)
     hurt = cluster.names[1]
-    chunks, log = Path(cluster.node(hurt)["data_dir"]) / "chunks", cluster.folder / f"{hurt}.log"
+    chunks = Path(cluster.node(hurt)["data_dir"]) / "chunks"
+    log = cluster.folder / f"{hurt}.log"
     cluster.kill(hurt)
     damaged = 0
     for segment in chunks.glob("*.seg"):

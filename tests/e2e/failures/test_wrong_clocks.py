@@ -140,7 +140,8 @@ def test_clients_and_new_hosts_accept_a_cluster_that_was_created_with_a_wrong_cl
     hosts.settle(a)
     faults.shift_clock(0)
     wait_renewed(0, a.data_dir)
-    settings, token = load(a.data_dir), hosts.folder / "admin.token"
+    settings = load(a.data_dir)
+    token = hosts.folder / "admin.token"
     token.touch(0o600)
     token.write_text(output("admin-token", "create", "ops", "--role", "viewer"))
     wait_for(

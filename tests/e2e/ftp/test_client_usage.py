@@ -55,7 +55,8 @@ def reply(cluster: Cluster, user: str, certificate: Certificate, password: str =
 
 
 def test_the_refusal_leads_to_a_command_that_accepts_only_that_certificate(one: Cluster) -> None:
-    own, sibling = Certificate("a b", ISSUER), Certificate("a b", ISSUER)
+    own = Certificate("a b", ISSUER)
+    sibling = Certificate("a b", ISSUER)
     add_user(one, "a b")
     add_user(one, "other")
     assert reply(one, "a b", sibling, "wrong").startswith("530")
@@ -135,7 +136,8 @@ def test_without_any_ca_an_accepted_certificate_is_inactive_and_the_advice_works
 
 
 def test_transfers_work_through_a_gateway_and_need_the_same_certificate(one: Cluster, tmp_path: Path) -> None:
-    own, file = Certificate("demo", ISSUER), tmp_path / "own.pem"
+    own = Certificate("demo", ISSUER)
+    file = tmp_path / "own.pem"
     file.write_bytes(own.with_key)
     assert b"without a certificate" in one.run("ftp", "client-cert", "accept", "demo", "-", input=own.chain).stderr
     one.run("user", "set", "demo", "--ftp-certificate-required")

@@ -189,7 +189,8 @@ def test_a_ban_ends_sessions_and_waiting_connections(one: Cluster) -> None:
 
 def test_a_replaced_certificate_is_served_without_a_restart_also_with_implicit_tls(one: Cluster) -> None:
     """It is the last test with this node, because the others trust the cluster's CA."""
-    authority, context = trustme.CA(), ssl.create_default_context()
+    authority = trustme.CA()
+    context = ssl.create_default_context()
     authority.configure_trust(context)
     authority.issue_cert("127.0.0.1").private_key_and_cert_chain_pem.write_to_path(one.folder / "n1/site.pem")
     wait_for("the certificate", lambda: api(one, "GET", "/ftp")["certificate"]["source"] == "site")
@@ -207,7 +208,9 @@ def greeting(host: str, port: int) -> bytes:
 
 @pytest.mark.skipif(HAPROXY is None, reason="HAProxy is missing: ./scripts/setup test-all")
 def test_behind_haproxy_every_node_gets_its_own_data_connections(clusters: Clusters, tmp_path: Path) -> None:
-    cluster, public, authority = clusters(3, start=False), own_address(9), trustme.CA()
+    cluster = clusters(3, start=False)
+    public = own_address(9)
+    authority = trustme.CA()
     authority.issue_cert("127.0.0.1").private_key_and_cert_chain_pem.write_to_path(tmp_path / "admin.pem")
     for number in range(3):
         add_settings(

@@ -8,7 +8,9 @@ from tests.support.browser.provider import CLIENT, SECRET, Provider
 from tests.support.clients.https import Session, demo_login
 from tests.support.one_time_codes import code
 
-COOKIE, KEYS, PASSWORD = "__Host-raftmft-user", "/api/account/ssh-keys", "/api/account/password"
+COOKIE = "__Host-raftmft-user"
+KEYS = "/api/account/ssh-keys"
+PASSWORD = "/api/account/password"
 
 
 def browser(cluster, node, cookies=()):
@@ -21,7 +23,8 @@ def browser(cluster, node, cookies=()):
 
 def test_a_sign_in_is_valid_on_every_node_until_it_is_ended_on_any(cluster, tmp_path):
     user, password = demo_login(cluster)
-    first, body = browser(cluster, "n1"), {"user": user, "password": password}
+    first = browser(cluster, "n1")
+    body = {"user": user, "password": password}
     for foreign in ({"X-Raftmft-Client": None}, {"Sec-Fetch-Site": "cross-site"}):
         assert first.post("/api/sign-in", json=body, headers=foreign).status_code == 403
     wrong = first.post("/api/sign-in", json=body | {"password": "wrong"})

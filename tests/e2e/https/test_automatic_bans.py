@@ -17,7 +17,9 @@ from tests.support.cluster.gateways import gateway
 from tests.support.cluster.harness import wait_for
 from tests.support.cluster.share_links import create
 
-OFFICE, REVERSE_PROXY, BALANCER = "127.0.0.1", "127.0.0.2", "127.0.0.3"
+OFFICE = "127.0.0.1"
+REVERSE_PROXY = "127.0.0.2"
+BALANCER = "127.0.0.3"
 LINK_PASSWORD = {"password": "a long password 1"}
 TUS = {"tus-resumable": "1.0.0", "content-type": "application/offset+octet-stream"}
 
@@ -45,13 +47,16 @@ def test_an_automatic_ban_blocks_only_passwords_until_a_manual_ban_overlaps(clus
     ):
         cluster.run("config", "set", *option)
     relay(cluster, "n2", "n3")
-    script, browser, visitor = Session(cluster), Session(cluster, auth=None), Session(cluster, auth=None)
+    script = Session(cluster)
+    browser = Session(cluster, auth=None)
+    visitor = Session(cluster, auth=None)
     browser.headers.update({"x-raftmft-client": "1", "connection": "close"})
     credentials = dict(zip(("user", "password"), demo_login(cluster), strict=True))
     cookie = {"cookie": browser.post("/api/sign-in", json=credentials).headers["set-cookie"].partition(";")[0]}
     basic = {"authorization": script.put("/files/a", data=b"a").request.headers["authorization"]}
     key = script.post("/api/api-keys", json={"name": "job"}).json()["key"]
-    public, locked = create(script, "/a")[0], create(script, "/a", **LINK_PASSWORD)[0]
+    public = create(script, "/a")[0]
+    locked = create(script, "/a", **LINK_PASSWORD)[0]
     assert visitor.post(f"{locked}/unlock", json=LINK_PASSWORD).ok
     upload = browser.post("/uploads", data=b"1", headers=TUS | {"upload-length": "2", "upload-metadata": "path L2I="})
     assert upload.status_code == 201, upload.text

@@ -55,7 +55,8 @@ def test_a_draft_is_hidden_from_listings_and_is_immutable_once_sent(site, owner,
     (local := tmp_path / "salaries.csv").write_text("private")
     site.sftp("n1", "ls -a /")  # the worker now has the view without the storage
     assert owner.put("/files/public", data=b"public").ok
-    draft, (of_root, _) = owner.post("/api/drafts", json={}).json(), create(owner, "/")
+    draft = owner.post("/api/drafts", json={}).json()
+    of_root, _ = create(owner, "/")
     assert draft in owner.get("/api/drafts").json()["drafts"]
     site.sftp("n1", f"put -p {local} {draft['path']}/")
     assert owner.post(f"/files/public?action=copy&to={draft['path']}/copied").status_code == 201

@@ -100,9 +100,12 @@ def test_curl_and_sftp_read_what_the_other_has_sent_to_another_node(cluster, tmp
 
 @pytest.mark.parametrize("body", [b"", b"0123456789", BIG], ids=len)
 def test_validators_and_ranges_agree_on_all_nodes(cluster, one, two, body):
-    url, size = f"/files/v{len(body)}%22%0D%FF.html", len(body)
-    first, second = one.put(url, data=b"old"), one.put(url, data=body)
-    old, etag = first.headers["etag"], second.headers["etag"]
+    url = f"/files/v{len(body)}%22%0D%FF.html"
+    size = len(body)
+    first = one.put(url, data=b"old")
+    second = one.put(url, data=body)
+    old = first.headers["etag"]
+    etag = second.headers["etag"]
     assert (first.status_code, second.status_code, old == etag) == (201, 204, False)
     head = two.head(url)
     assert head.headers["content-disposition"].startswith(f'attachment; filename="v{size}___.html"')
@@ -235,7 +238,8 @@ def test_directories_are_listed_moved_and_removed(cluster, one, two):
 def test_a_search_continues_on_another_node_and_shows_only_what_can_be_listed(one, two):
     for name in ("needles/a/Needle%FF", "needles/b/c/needle 2", "needles/hay", "box/needle"):
         one.put(f"/files/{name}?parents", data=b"found").raise_for_status()
-    hrefs, after = [], ""
+    hrefs = []
+    after = ""
     for session in cycle((two, one)):
         page = session.get("/api/search", params={"q": "NEEDLE", "limit": 1, "after": after}).json()
         hrefs += [entry["href"] for entry in page["entries"]]
@@ -392,7 +396,8 @@ def test_head_fails_only_for_the_lftp_whose_overwrite_was_cut(cluster, one, two,
         rows = json.loads(cluster.run("file", "unfinished", "/demo", "-o", "json").stdout)
         return [row["id"] for row in rows if row["path"].endswith(name) and row["state"] == "interrupted"]
 
-    name, lftp = f"lftp-{ending}", "lftp/4.9.2"
+    name = f"lftp-{ending}"
+    lftp = "lftp/4.9.2"
     one.put(path := f"/files/{name}", data=b"old")
     assert answers(lftp) == {"3"}
     with start_request(cluster, f"PUT {path}", f"User-Agent: {lftp}", "Content-Length: 3") as connection:

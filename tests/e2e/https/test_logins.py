@@ -14,7 +14,8 @@ from tests.support.clients.https import Session, connect, curl
 from tests.support.cluster.harness import wait_for
 from tests.support.https.raw_requests import answer, request
 
-KEYS, PASSWORD = "/api/api-keys", "pässwort-eins"
+KEYS = "/api/api-keys"
+PASSWORD = "pässwort-eins"
 
 
 @pytest.fixture(scope="module")
@@ -70,10 +71,12 @@ def test_a_password_reset_lists_remaining_access_and_a_revocation_ends_it_on_eve
     public_key = site.about["users"][0]["key"] + ".pub"
     add_user(site, "stolen", "--links", "share", "--key", public_key)
     key = told(site, "user", "api-key", "create", "stolen", "job")["key"]
-    by_key, size = Session(site, "n2", ("stolen", key)), 24 << 20  # more than the sockets buffer
+    by_key = Session(site, "n2", ("stolen", key))
+    size = 24 << 20  # more than the sockets buffer
     assert by_key.put("/files/big", data=bytes(size)).status_code == 201
     link = Session(site, "n2", ("stolen", PASSWORD)).post("/api/links", json={"path": "/"}).json()["url"]
-    visitor, shared = Session(site, "n3", None), f"{urlsplit(link).path}/files/big"
+    visitor = Session(site, "n3", None)
+    shared = f"{urlsplit(link).path}/files/big"
     downloads = [by_key.get("/files/big", stream=True), visitor.get(shared, stream=True)]
     assert [download.status_code for download in downloads] == [200, 200]
 
@@ -168,7 +171,8 @@ def test_a_renamed_user_keeps_credentials_and_links_and_no_node_admits_the_old_n
     stale = [Session(site, node, ("before", secret)) for node in site.names for secret in (PASSWORD, key)]
     assert stale[0].put("/files/a", data=b"x").ok and all(client.get("/files/a").ok for client in stale)
     shared = urlsplit(stale[0].post("/api/links", json={"path": "/"}).json()["url"]).path + "/files/a"
-    anonymous, bearer = Session(site, "n3", None), {"authorization": f"Bearer {key}"}
+    anonymous = Session(site, "n3", None)
+    bearer = {"authorization": f"Bearer {key}"}
     assert anonymous.get(shared).ok and anonymous.get("/files/a", headers=bearer).ok
 
     site.run("user", "rename", "before", "after")

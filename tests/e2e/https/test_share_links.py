@@ -231,7 +231,8 @@ def test_a_sending_is_corrected_extended_and_limited_for_each_recipient(nodes, o
     for name in "abcde":
         assert owner.put(f"{draft['href'].rstrip('/')}/{name}", data=b"x").ok
     sent = owner.post("/api/links", json={**terms, "draft": draft["id"]}).json()
-    kim, typo = url_of("kim"), url_of("typo")
+    kim = url_of("kim")
+    typo = url_of("typo")
     assert visitor.get(f"/s/{sent['token']}/files/a").json()["code"] == "recipients_only"
     assert [visitor.get(f"{link}/files/a").status_code for link in (kim, kim, typo)] == [200, 410, 200]
 
@@ -254,7 +255,8 @@ def test_a_sending_is_corrected_extended_and_limited_for_each_recipient(nodes, o
 
     assert owner.put("/files/one", data=b"x").ok
     create(owner, "/one", **terms)
-    kim, typo = url_of("kim"), url_of("typo")
+    kim = url_of("kim")
+    typo = url_of("typo")
     assert visitor.get(f"{kim}/files").ok and visitor.get(f"{kim}/info").json()["code"] == "used_up"
     assert visitor.get(f"{typo}/info").json()["downloads_left"] == 1
 

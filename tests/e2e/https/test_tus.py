@@ -29,7 +29,8 @@ KEY = b"0123456789abcdef"
 class Tus(https.Session):
     def __init__(self, cluster, node=None, auth=True):
         super().__init__(cluster, node, auth)
-        self.cluster, self.node = cluster, node
+        self.cluster = cluster
+        self.node = node
         self.headers["Tus-Resumable"] = "1.0.0"
 
     def create(self, path, length, data=b"", headers=(), **metadata):
@@ -106,7 +107,8 @@ def tus(one):
 
 
 def test_a_file_arrives_in_pieces_and_is_published_once_with_its_digest(one, tus, tmp_path):
-    data, cut = os.urandom(2 * MIB + 5), MIB + 7
+    data = os.urandom(2 * MIB + 5)
+    cut = MIB + 7
     tus.new(b"/pieces", 3, b"old")
     url = tus.new(b"/pieces", None, data[:10], mtime=b"1600000000.25")
     described = tus.head(url)
@@ -179,7 +181,8 @@ def test_head_publishes_a_file_whose_bytes_have_all_arrived(one, tus):
 
 @pytest.mark.parametrize("size", [0, 100, 100_000])
 def test_a_repeated_creation_with_the_same_key_is_the_same_upload(one, tus, size):
-    data, name = os.urandom(size), f"repeated{size}"
+    data = os.urandom(size)
+    name = f"repeated{size}"
     for sent in (size // 2, size, size) if size > 100 else (size, size):
         reply = tus.create(name.encode(), size, data[:sent], overwrite=b"false", idempotency_key=KEY)
         assert offset(reply) == (201, sent)
@@ -286,7 +289,8 @@ def test_the_checksum_of_a_whole_file_is_verified_before_it_is_published(tus):
 
 
 def test_the_file_api_stores_exactly_the_file_or_keeps_the_old_one(one, tus):
-    url, data = "/files/forms/a", os.urandom(300_000)
+    url = "/files/forms/a"
+    data = os.urandom(300_000)
     form = {"files": {"file": ("a", data)}}
     assert tus.post("/files/forms/?parents", **form, headers=sha256(data)).json()["path"] == "/forms/a"
     for status, query, options in [
@@ -325,7 +329,8 @@ def test_a_file_beyond_the_size_limit_is_refused_when_its_size_is_known(one, tus
 
 
 def test_tus_js_client_finishes_an_overwrite_through_another_node(cluster, tmp_path):
-    data, source = os.urandom(9 * MIB), tmp_path / "source"
+    data = os.urandom(9 * MIB)
+    source = tmp_path / "source"
     source.write_bytes(data)
     serving = cluster.leader()
     second, third = (name for name in cluster.names if name != serving)

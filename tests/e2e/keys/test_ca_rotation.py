@@ -32,7 +32,8 @@ def install_bundle(cluster: Cluster, node: str) -> int:
 @contextmanager
 def uploading(cluster: Cluster, node: str) -> Iterator[None]:
     """Uploads in one FTPS session until after the block. No upload may fail."""
-    client, is_over = ftps.ftplib_client(cluster, node), threading.Event()
+    client = ftps.ftplib_client(cluster, node)
+    is_over = threading.Event()
 
     def upload() -> None:
         is_last = False
@@ -173,7 +174,8 @@ def test_no_transfer_fails_on_any_node_during_many_rotations(cluster: Cluster, t
     is_over = threading.Event()
 
     def transfer(node: str) -> None:
-        sent, back = tmp_path / node, tmp_path / f"{node}.back"
+        sent = tmp_path / node
+        back = tmp_path / f"{node}.back"
         while not is_over.is_set():
             sent.write_bytes(os.urandom(5 << 20))
             cluster.sftp(node, f"put {sent} {node}\nget {node} {back}")

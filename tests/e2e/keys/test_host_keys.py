@@ -26,7 +26,8 @@ class Client:
     """An OpenSSH client that knows these keys under one name for all nodes: it learns none that has several."""
 
     def __init__(self, cluster: Cluster, file: Path, lines: Sequence[str]) -> None:
-        self.cluster, self.file = cluster, file
+        self.cluster = cluster
+        self.file = file
         self.options = "-o", "HostKeyAlias=files", "-o", f"UserKnownHostsFile={file}"
         file.write_text("".join(f"files {line}\n" for line in lines))
 

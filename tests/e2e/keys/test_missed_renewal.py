@@ -116,7 +116,8 @@ def test_a_member_removed_while_down_is_refused_by_members_with_renewed_certific
 @pytest.mark.timed
 def test_a_returning_member_learns_that_a_renewed_certificate_was_revoked(cluster: Cluster) -> None:
     """Who comes back cannot know that the host was stolen; it believes it at most until it hears of it from the log."""
-    away, stolen = min(cluster.names), max(cluster.names)
+    away = min(cluster.names)
+    stolen = max(cluster.names)
     (stays,) = set(cluster.names) - {away, stolen}
     cluster.kill(away)
     cluster.settle()

@@ -47,7 +47,8 @@ from tests.support.file_formats import unknown_files
 from tests.support.live_files import read_existing
 from tests.support.secret_search import where
 
-SILENCE_S, ANSWER_S = 2.0, 60.0
+SILENCE_S = 2.0
+ANSWER_S = 60.0
 """How long it must stay silent to be taken for silent, and how long a busy machine may take to answer."""
 
 
@@ -56,7 +57,8 @@ class Thief:
 
     def __init__(self, cluster: Cluster, name: str, folder: Path) -> None:
         self.data_dir = DataDir(shutil.copytree(cluster.folder / name, folder, ignore=shutil.ignore_patterns("*.sock")))
-        self.cluster, self.seed = cluster, self.data_dir.read_seed()
+        self.cluster = cluster
+        self.seed = self.data_dir.read_seed()
         self.key = KeyRing.load(self.data_dir.cluster_key).present(FIRST)
         self.gossip = self._address(name, "gossip")
 
@@ -74,7 +76,8 @@ class Thief:
 
     def is_gossiped_with(self, name: str, within_s: float) -> bool:
         """Whether the member answers a datagram of the stolen one within this time, by one that this can believe."""
-        codec, to = GossipCodec(self.seed.me, self.key), self._id(name)
+        codec = GossipCodec(self.seed.me, self.key)
+        to = self._id(name)
         with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sock:
             wait_for("the port", functools.partial(bound, sock, self.gossip))
             give_up = time.monotonic() + within_s
@@ -93,7 +96,8 @@ class Thief:
 
     def successor(self) -> CertificateFiles:
         """Another certificate: signed with the authority's key, and vouched for by the stolen one."""
-        files, folder = self.data_dir.certificates, self.data_dir.path / "successor"
+        files = self.data_dir.certificates
+        folder = self.data_dir.path / "successor"
         authority = Issued(
             files.authority.read_bytes(), unseal(self.key, AUTHORITY_KEY, bytes.fromhex(self.seed.sealed_ca_key))
         )
@@ -154,7 +158,8 @@ def test_the_search_finds_a_secret_however_it_was_written(tmp_path: Path) -> Non
 
 def test_a_stolen_host_is_locked_out_and_no_plaintext_secret_is_on_disk(clusters: Clusters, tmp_path: Path) -> None:
     four = clusters(4)
-    demo, password = four.about["users"][0], secrets.token_urlsafe(16)
+    demo = four.about["users"][0]
+    password = secrets.token_urlsafe(16)
     leader = four.leader()
     stolen = next(name for name in four.names if name != leader)
     stay = [name for name in four.names if name != stolen]

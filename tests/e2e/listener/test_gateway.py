@@ -163,7 +163,8 @@ def test_a_token_enrolls_one_host_and_a_revoked_gateway_loses_its_sessions(clust
         stack.callback(one.kill)
         one.start()
         one.kill()
-        enrolled, one.data_dir = one.data_dir, one.data_dir.with_name("gateway-copy")
+        enrolled = one.data_dir
+        one.data_dir = one.data_dir.with_name("gateway-copy")
         one.spawn("--token", one.token)
         wait_for("the refusal", lambda: "already used by another host" in one.state()["detail"])
         wait_for("its log", lambda: "already used by another host" in one.log)

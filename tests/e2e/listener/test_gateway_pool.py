@@ -27,7 +27,8 @@ pytestmark = [
     ),
 ]
 LISTEN = ("127.0.78.1", "127.0.78.2")
-TRUSTED, UNTRUSTED = "127.0.78.8", "127.0.78.9"
+TRUSTED = "127.0.78.8"
+UNTRUSTED = "127.0.78.9"
 PORTS = 80
 CONTENT = os.urandom(300_000)
 
@@ -159,7 +160,8 @@ def test_a_forwarded_download_is_complete_only_if_the_client_has_received_it(clu
     name = order.replace(" ", "-")
     with session(cluster, pool) as ftp:
         assert ftp.put(f"STOR {name}", CONTENT[:50_000]).startswith("226")
-        address, data = ftp.makepasv(), socket.socket()
+        address = ftp.makepasv()
+        data = socket.socket()
         data.settimeout(TIMEOUT_S)
         data.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)  # so that the gateway holds most of the file
         for step in order.split():

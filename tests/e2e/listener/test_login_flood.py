@@ -139,7 +139,9 @@ def test_a_node_out_of_file_descriptors_refuses_clients_with_a_reason_and_recove
     for pid in pids:
         resource.prlimit(pid, resource.RLIMIT_NOFILE, (256, hard_limit))
     log = lone.folder / "n1.log"
-    said, open_now, words = len(log.read_bytes()), [], set()
+    said = len(log.read_bytes())
+    open_now = []
+    words = set()
     try:
         for _ in range(900):
             connection = socket.create_connection((host, int(port)), 60)
@@ -156,7 +158,8 @@ def test_a_node_out_of_file_descriptors_refuses_clients_with_a_reason_and_recove
             ),
         )
         lone.run("user", "add", "made-meanwhile")
-        spent, begun = {pid: cpu_s(pid) for pid in pids}, time.monotonic()
+        spent = {pid: cpu_s(pid) for pid in pids}
+        begun = time.monotonic()
         wait_for("two seconds", lambda: time.monotonic() > begun + 2)
         assert all(cpu_s(pid) - spent[pid] < 1 for pid in pids), "it is busy with nothing"
         for connection in open_now:

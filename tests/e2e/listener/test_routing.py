@@ -14,7 +14,8 @@ from tests.support.cluster.harness import wait_for
 def test_new_sessions_avoid_a_saturated_member(tmp_path):
     def new_session(number):
         """Returns a logged-in client, and the member that serves it."""
-        client, marker = stack.enter_context(cluster.sftp_process(cluster.names[number % 3])), tmp_path / str(number)
+        client = stack.enter_context(cluster.sftp_process(cluster.names[number % 3]))
+        marker = tmp_path / str(number)
         stack.callback(client.kill)
         send(client, f"@lmkdir {marker}\n")
         wait_for("the login", marker.exists)

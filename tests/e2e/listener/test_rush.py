@@ -33,7 +33,8 @@ class Partners:
     """Clients of the first node. Each has a number, which selects its own address."""
 
     def __init__(self, cluster: Cluster, user: str = "demo") -> None:
-        self._node, self._login = cluster.node("n1"), (user, demo_login(cluster)[1])
+        self._node = cluster.node("n1")
+        self._login = (user, demo_login(cluster)[1])
         self.answer = b""
         self._tls = ssl.create_default_context(cafile=cluster.ca)
         self._key = asyncssh.read_private_key(cluster.about["users"][0]["key"])

@@ -36,7 +36,8 @@ Machine._run = odd
 
 @pytest.fixture
 def cluster(clusters: Clusters, monkeypatch: pytest.MonkeyPatch) -> Cluster:
-    cluster, prelude = clusters(start=False), injection.prelude
+    cluster = clusters(start=False)
+    prelude = injection.prelude
     monkeypatch.setattr(injection, "prelude", lambda *arguments: prelude(*arguments) + ODD)
     return cluster
 
@@ -101,7 +102,9 @@ def test_two_members_that_differ_keep_their_states_and_report_it(clusters: Clust
 
 
 def test_without_heal_the_divergent_member_stops_and_the_others_keep_serving(cluster: Cluster) -> None:
-    first, other, odd = "n1", "n2", "n3"
+    first = "n1"
+    other = "n2"
+    odd = "n3"
     settings = cluster.folder / odd / "raftmft.toml"
     lines = [line for line in settings.read_text().splitlines() if not line.startswith("heal ")]
     settings.write_text("\n".join(["heal = false", *lines, ""]))
@@ -109,7 +112,8 @@ def test_without_heal_the_divergent_member_stops_and_the_others_keep_serving(clu
     mkdirs(cluster, first, 0, 250)
     mark = Path(cluster.node(odd)["data_dir"]) / "state" / "odd"
     mark.touch()
-    made, pid = 250, cluster.pid(odd)
+    made = 250
+    pid = cluster.pid(odd)
     while cluster.pid_or(odd):  # no outcome shows it: it takes a digest of rows
         mkdirs(cluster, first, made, 100)
         made += 100

@@ -23,7 +23,8 @@ class Load:
     """Uploads through one node, one after another, until told to stop; the longest time between two successes."""
 
     def __init__(self, cluster: Cluster, node: str, folder: Path) -> None:
-        self._cluster, self._node = cluster, node
+        self._cluster = cluster
+        self._node = node
         self._file = folder / f"load-{node}"
         self._file.write_bytes(b"x" * 100_000)
         self._stop = threading.Event()

@@ -12,8 +12,10 @@ from raftmft.cli.common.client import Client
 from tests.support.cluster.harness import Cluster, wait_for
 
 pytestmark = pytest.mark.soak
-NODES, KILLED = 15, 7
-SMALL, LARGE = 4096, 5 << 20
+NODES = 15
+KILLED = 7
+SMALL = 4096
+LARGE = 5 << 20
 
 
 @pytest.fixture
@@ -54,7 +56,8 @@ def test_acknowledged_files_survive_the_failure_of_seven_nodes(fifteen: Cluster,
     voting = fifteen.status(leader)["voting"]
     voters = sorted(voting["voters"], key=lambda name: name != leader)
     order = [*voters[:2], *voting["non_voters"], *voters[2:]]
-    killed, survivors = order[:KILLED], order[KILLED:]
+    killed = order[:KILLED]
+    survivors = order[KILLED:]
     fifteen.kill(*killed)
     fifteen.settle(*survivors, copies=False)
 

@@ -15,7 +15,9 @@ from tests.support.cluster.harness import wait_for
 from tests.support.cluster.host_steps import joined
 from tests.support.cluster.hosts import Host, Hosts, port_options
 
-GAP_S, GAP_WRITES, FAILOVER_S = 1.0, 50, 3.0
+GAP_S = 1.0
+GAP_WRITES = 50
+FAILOVER_S = 3.0
 """The longest time without a success that growth may cost. On a crowded machine it is that of so many ordinary writes,
 but never more than a leader's death may cost.
 """

@@ -21,7 +21,9 @@ def test_a_cluster_of_one_serves(hosts: Hosts, advertise: str, name: str) -> Non
         try:
             socket.create_server(("::1", 0), family=socket.AF_INET6).close()
         except OSError:
-            advertise, name = "127.0.0.1", "127.0.0.1"  # this machine has no IPv6 at all
+            # This machine has no IPv6 at all.
+            advertise = "127.0.0.1"
+            name = "127.0.0.1"
     host = hosts.init("d1", "--advertise", advertise)
     hosts.start(host)
     hosts.wait_ready(host)

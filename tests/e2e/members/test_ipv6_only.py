@@ -34,7 +34,9 @@ class Ipv6Host(Host):
 
     def __init__(self, switch: Host, folder: Path, name: str, number: int) -> None:
         super().__init__(switch.stack, f"2001:db8::{number}")
-        self.folder, self.data_dir, self.log = folder, folder / name, folder / f"{name}.log"
+        self.folder = folder
+        self.data_dir = folder / name
+        self.log = folder / f"{name}.log"
         self.env = {**os.environ, "RAFTMFT_DATA_DIR": str(self.data_dir)}
         self.prelude += _OWN_RESOLVER.format(folder=bytes(folder))
         switch.ip(f"link add to-{name} type veth peer name eth0 netns {self.path}", f"link set to-{name} master br0 up")
@@ -112,7 +114,8 @@ def test_members_and_a_gateway_serve_all_protocols(network: dict[str, Ipv6Host],
 
 def test_a_backup_process_runs_in_the_namespaces_of_its_node(network: dict[str, Ipv6Host], tmp_path: Path) -> None:
     """The target is a mount that only the node has, so that nothing is dialed if this fails."""
-    a, target = network["a"], tmp_path / "target"
+    a = network["a"]
+    target = tmp_path / "target"
     target.mkdir()
     a.prelude += f'assert libc.mount(b"tmpfs", {bytes(target)!r}, b"tmpfs", 0, None) == 0\n'
     a.raftmft("init --cluster-name files --advertise a.test")

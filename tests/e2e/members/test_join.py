@@ -86,7 +86,8 @@ def test_two_hosts_join_at_once_and_a_used_token_admits_nobody(hosts: Hosts, fir
 
 
 def test_a_join_with_a_duplicate_name_does_not_use_up_the_token(hosts: Hosts, first: Host) -> None:
-    token, before = hosts.token(first), names(hosts, first)
+    token = hosts.token(first)
+    before = names(hosts, first)
     assert "already exists" in refused(hosts.run_join("c", token, "--name", FIRST))
     assert not (hosts.folder / "c").exists() and names(hosts, first) == before
     hosts.join("d", token)

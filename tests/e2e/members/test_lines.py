@@ -11,7 +11,8 @@ from tests.support.cluster.lines import Lines
 
 
 def test_traffic_between_members_is_counted_delayed_and_limited(clusters, tmp_path):
-    cluster, size = clusters(3, start=False), 500_000
+    cluster = clusters(3, start=False)
+    size = 500_000
     (tmp_path / "file").write_bytes(os.urandom(size))
     with Lines(cluster) as lines:
         lines.set_rate(size, "n3")

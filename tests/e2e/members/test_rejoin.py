@@ -37,7 +37,8 @@ def member_id(host: Host) -> str:
 
 def flip(file: Path, dice: random.Random) -> None:
     """Changes FLIPS random bytes, as a bad disk would: the file's times stay."""
-    data, info = bytearray(file.read_bytes()), file.stat()
+    data = bytearray(file.read_bytes())
+    info = file.stat()
     for _ in range(FLIPS):
         data[dice.randrange(len(data))] ^= dice.randrange(1, 256)
     file.write_bytes(data)
@@ -47,7 +48,8 @@ def flip(file: Path, dice: random.Random) -> None:
 def drop_log(host: Host) -> None:
     """The log of a stopped member begins behind its only snapshot, and it has lost its checkpoint."""
     data_dir = DataDir(host.data_dir)
-    snapshot, journal = SnapshotFolder(str(data_dir.snapshots)).latest, Journal(str(data_dir.journal))
+    snapshot = SnapshotFolder(str(data_dir.snapshots)).latest
+    journal = Journal(str(data_dir.journal))
     assert snapshot is not None
     journal.reset_to(snapshot.index, snapshot.term, snapshot.configuration)
     journal.close()
@@ -83,7 +85,8 @@ def risen(hosts: Hosts) -> list[Host]:
 
 def test_each_kind_of_damaged_file_is_repaired_without_copying_content_again(hosts: Hosts) -> None:
     a, b, c = risen(hosts)
-    dice, was = random.Random(seed()), {member_id(b)}
+    dice = random.Random(seed())
+    was = {member_id(b)}
     for number in "12":  # backups are snapshots: b has made two then
         backup = hosts.run(
             "backup", "create", "--out", str(hosts.folder / f"{number}.backup"), "--data-dir", str(b.data_dir)
@@ -150,7 +153,8 @@ def test_a_rejoin_survives_kills_and_quorum_loss_but_is_refused_after_removal(ho
     # It led a moment ago, it is killed in the middle, and damaged again.
     leader = next(host for host in (a, b, c) if host.name == hosts.json(a, "status")["leader"])
     others = [host for host in (a, b, c) if host is not leader]
-    ticket, old = leader.data_dir / "keys" / "return", member_id(leader)
+    ticket = leader.data_dir / "keys" / "return"
+    old = member_id(leader)
     wait_for("the spare copy", (leader.data_dir / "keys" / "spare").exists)
     hosts.end(leader, signal.SIGKILL)
     damage_journal(leader, dice)

@@ -122,7 +122,8 @@ def test_errors_about_lost_or_damaged_files_name_the_recovery_command(hosts: Hos
         line = line_of_the_end(c)
         assert "raftmft join --replace" in line, (what, line)
     hosts.settle(a, b)
-    old_id, before_chunks = member_id(c), segments(c)
+    old_id = member_id(c)
+    before_chunks = segments(c)
     before = (c.data_dir / "raftmft.toml").read_bytes()
     token = hosts.folder / "c.token"
     # Whatever is refused changes nothing.

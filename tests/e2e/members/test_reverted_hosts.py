@@ -68,7 +68,8 @@ def wait_reported(cluster: Cluster, words: str) -> None:
 
 def test_a_leader_that_is_reverted_to_a_live_snapshot_rejoins(cluster: Cluster) -> None:
     leader = cluster.leader()
-    old_id, other = identity(cluster, leader), next(name for name in cluster.names if name != leader)
+    old_id = identity(cluster, leader)
+    other = next(name for name in cluster.names if name != leader)
     os.kill(cluster.pid(leader), signal.SIGSTOP)
     threads = Path(f"/proc/{cluster.pid(leader)}/task")
     wait_for("the pause", lambda: all(") T " in path.read_text() for path in threads.glob("*/stat")))

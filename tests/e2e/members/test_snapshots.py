@@ -60,7 +60,8 @@ def test_log_compaction_loses_nothing_on_lagging_or_restarted_members(cluster: C
     serving, away = [name for name in cluster.names if name != leader]
     put_many(cluster, serving, source, 0, 20)
     cluster.kill(away)
-    last, count = max(segments(cluster, away)), 20
+    last = max(segments(cluster, away))
+    count = 20
     while min(segments(cluster, leader)) <= last or min(segments(cluster, serving)) <= last:
         put_many(cluster, serving, source, count, FILES_PER_SESSION)
         count += FILES_PER_SESSION
@@ -107,7 +108,8 @@ def damage(file: Path) -> None:
 def test_a_damaged_state_is_rebuilt_and_a_member_without_a_valid_checkpoint_is_replaced(hosts: Hosts) -> None:
     a, b, c = three(hosts)
     put(a, "kept", b"z" * 1_000_000)
-    state, checkpoint = c.data_dir / "state/state.db", c.data_dir / "raft/checkpoint/state.db"
+    state = c.data_dir / "state/state.db"
+    checkpoint = c.data_dir / "raft/checkpoint/state.db"
 
     def is_compacted(count: int) -> bool:
         put(a, f"more{count}", os.urandom(4000))
@@ -145,7 +147,8 @@ def test_a_damaged_state_is_rebuilt_and_a_member_without_a_valid_checkpoint_is_r
 
 @pytest.mark.timings({"raft.compaction.SNAPSHOT_ENTRIES": 5})
 def test_a_cluster_of_one_survives_the_loss_of_either_copy(hosts: Hosts) -> None:
-    a, files = hosts.init("a", "--name", "a"), {}
+    a = hosts.init("a", "--name", "a")
+    files = {}
     hosts.start(a)
     hosts.wait_ready(a)
     add_user(hosts, a, "ann")

@@ -9,7 +9,8 @@ pytestmark = pytest.mark.slow
 
 
 def test_a_default_reaches_all_trees_and_is_enforced_after_the_leader_is_killed(clusters, tmp_path):
-    cluster, file = clusters(3), tmp_path / "folders.yaml"
+    cluster = clusters(3)
+    file = tmp_path / "folders.yaml"
     # Folders precede homes in the pass, so its first step does not reach the user.
     file.write_text("folders:\n" + "".join(f"  f{number}: {{}}\n" for number in range(2 * TREES_AT_ONCE)))
     cluster.run("apply", "-f", str(file))
@@ -31,7 +32,8 @@ def test_a_default_reaches_all_trees_and_is_enforced_after_the_leader_is_killed(
 
 
 def test_a_default_limit_is_previewed_and_spares_what_an_administrator_has_removed(clusters, tmp_path):
-    cluster, file = clusters(1), tmp_path / "options.yaml"
+    cluster = clusters(1)
+    file = tmp_path / "options.yaml"
     file.write_text("options: {trash.default_max_bytes: 50}\n")
     cluster.sftp("n1", f"put {file} removed")
     cluster.run("file", "remove", "/demo/removed")

@@ -82,7 +82,9 @@ def test_mkdir_rename_chmod_and_remove_work_across_nodes(shared_cluster: Cluster
 @pytest.mark.promise(2)
 def test_other_sessions_see_the_old_file_until_the_new_one_is_closed(shared_cluster: Cluster, tmp_path: Path) -> None:
     one, two, three = shared_cluster.names
-    old, new, step = b"old" * 100, os.urandom(4 * MIB + 5), 3 * MIB // 2
+    old = b"old" * 100
+    new = os.urandom(4 * MIB + 5)
+    step = 3 * MIB // 2
 
     def check(expected: bytes) -> None:
         for node in shared_cluster.names:
@@ -91,11 +93,13 @@ def test_other_sessions_see_the_old_file_until_the_new_one_is_closed(shared_clus
             assert [int(line.split()[4]) for line in listing.splitlines() if line.startswith(b"-")] == [len(expected)]
 
     async def play() -> None:
-        writer, reader = await connect(shared_cluster, one), await connect(shared_cluster, two)
+        writer = await connect(shared_cluster, one)
+        reader = await connect(shared_cluster, two)
         await writer.call(p.MKDIR, s("whole"))
         await writer.put("whole/f", old)
         reading = await reader.open_file("whole/f", p.FXF_READ)
-        over, unclosed = await writer.open_file("whole/f", PUT), await writer.open_file("whole/unclosed", PUT)
+        over = await writer.open_file("whole/f", PUT)
+        unclosed = await writer.open_file("whole/unclosed", PUT)
         await writer.write(unclosed, 0, b"a partial")
         await writer.checkpoint("whole/unclosed")
         for offset in range(0, len(new), step):
@@ -115,7 +119,8 @@ def test_other_sessions_see_the_old_file_until_the_new_one_is_closed(shared_clus
 def test_readers_see_only_the_old_or_the_new_file_during_an_overwrite(shared_cluster: Cluster, tmp_path: Path) -> None:
     """The same with OpenSSH as the writer, and a reader that looks at arbitrary moments."""
     one, two, _ = shared_cluster.names
-    old, new = tmp_path / "old", tmp_path / "new"
+    old = tmp_path / "old"
+    new = tmp_path / "new"
     old.write_bytes(b"old" * 100)
     new.write_bytes(os.urandom(30 << 20))
     shared_cluster.sftp(one, f"put {old} atomic\n")

@@ -97,10 +97,8 @@ def test_cp_moves_no_bytes(cluster: Cluster, large: Path, tmp_path: Path) -> Non
     assert_added(cluster, before, 0)
     assert content(cluster, three, "cp-to", tmp_path) == large.read_bytes()
     (copy,) = cluster.audit("--kind", "copy", "--path", "cp-from", node=three)
-    put, copied = (
-        cluster.audit("--kind", "publish", "--path", "cp-from"),
-        cluster.audit("--kind", "publish", "--path", "cp-to"),
-    )
+    put = cluster.audit("--kind", "publish", "--path", "cp-from")
+    copied = cluster.audit("--kind", "publish", "--path", "cp-to")
     assert (copy["path"], copy["target"], copy["size"]) == ("/cp-from", "/cp-to", large.stat().st_size)
     assert put[0]["digest"] == copied[0]["digest"] == copy["digest"] != ""
     cluster.sftp(three, "rm cp-from\n")
@@ -212,7 +210,8 @@ def test_put_a_continues_and_reget_resumes(shared_cluster: Cluster, large: Path,
 
 
 def test_a_partners_link_to_another_directory_is_blocked_and_reported(shared_cluster: Cluster) -> None:
-    cluster, (one, two, _) = shared_cluster, shared_cluster.names
+    cluster = shared_cluster
+    one, two, _ = shared_cluster.names
     cluster.run("user", "add", "acme", "--key", cluster.about["users"][0]["key"] + ".pub")
     cluster.run("folder", "add", "exchange")
     grant = ("folder", "grant", "exchange", "--rights", "all", "--user")

@@ -41,7 +41,8 @@ pytestmark = pytest.mark.timings(
 
 @pytest.fixture(scope="module")
 def leased(module_clusters: Clusters) -> Cluster:
-    cluster, prelude = module_clusters(3, start=False), injection.prelude
+    cluster = module_clusters(3, start=False)
+    prelude = injection.prelude
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(
             injection,
@@ -59,7 +60,8 @@ def swept(cluster: Cluster) -> list[int]:
 
 
 def test_downloads_send_no_message_and_are_audited_and_logged(leased: Cluster) -> None:
-    names, fetched = [f"small-{number}" for number in range(10)], []
+    names = [f"small-{number}" for number in range(10)]
+    fetched = []
 
     async def get_all() -> None:
         assert {name.encode() for name in names} <= (await reader.sftp.names("")).keys()
@@ -102,7 +104,8 @@ def test_a_replaced_file_outlives_the_sweep_while_it_is_open(leased: Cluster) ->
         one.do(sftp.put("replaced", old))
         one.do(sftp.put("garbage", os.urandom(100)))
         leased.settle()
-        handle, before = one.open_locally("replaced"), swept(leased)
+        handle = one.open_locally("replaced")
+        before = swept(leased)
         one.do(sftp.put("replaced", b"new"))
         one.do(sftp.remove("garbage"))
         wait_for("every sweep", lambda: all(now > then for now, then in zip(swept(leased), before, strict=True)))

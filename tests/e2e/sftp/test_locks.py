@@ -74,7 +74,8 @@ def test_exactly_one_of_eight_concurrent_exclusive_creates_succeeds(shared_clust
 def test_an_exclusively_opened_name_is_released_when_its_session_is_lost(cluster: Cluster, end: str) -> None:
 
     async def run() -> None:
-        holder, other = await connect(cluster, "n1"), await connect(cluster, "n2")
+        holder = await connect(cluster, "n1")
+        other = await connect(cluster, "n2")
         assert await grab(holder, f"held-{end}")
         if end == "node":
             cluster.kill("n1")

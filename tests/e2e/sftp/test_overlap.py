@@ -84,7 +84,8 @@ class Registers:
 
 @pytest.mark.timings({"node.members.quorum.WITHOUT_QUORUM_S": 60.0})
 def test_overlapping_uploads_are_linearizable_and_ordered_when_the_leader_dies(cluster: ForkedCluster) -> None:
-    leader, registers = cluster.leader(), Registers()
+    leader = cluster.leader()
+    registers = Registers()
     one, other = (name for name in cluster.names if name != leader)
 
     async def main() -> None:

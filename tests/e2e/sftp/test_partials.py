@@ -74,14 +74,17 @@ def test_a_paused_session_cannot_publish_an_upload_that_another_has_resumed(
     """The node that serves the old session stands still while another goes on with the upload, for a moment, or for so
     long that it is held for dead. Its worker lives and goes on to take WRITEs.
     """
-    data, late, name = os.urandom(4 * MIB), os.urandom(4 * MIB), "paused"
+    data = os.urandom(4 * MIB)
+    late = os.urandom(4 * MIB)
+    name = "paused"
     member, survivor, _ = cluster.names
 
     def has_expired(address: str) -> bool:
         return any(r["address"] == address for r in cluster.audit("--kind", "session_expired", node=survivor))
 
     async def run() -> None:
-        old, other = await connect(cluster, member), await connect(cluster, survivor)
+        old = await connect(cluster, member)
+        other = await connect(cluster, survivor)
         address = address_of(old)
         handle = await old.open_file(name, PUT)
         await old.write(handle, 0, data[: 2 * MIB])

@@ -24,7 +24,8 @@ from tests.support.cluster.harness import Cluster
 from tests.support.worker.raw_client import PUT, RESUME, RW_CREAT, RawSftp, Status, s
 
 MIB = 1 << 20
-NO_SUCH_FILE, FAILURE = 2, 4
+NO_SUCH_FILE = 2
+FAILURE = 4
 APPEND = p.FXF_WRITE | p.FXF_APPEND | p.FXF_CREAT
 R_PLUS = p.FXF_READ | p.FXF_WRITE
 _count = itertools.count()
@@ -34,7 +35,10 @@ class Views:
     """The three sessions of a test, each through a channel of its own, and a name that no other test uses."""
 
     def __init__(self, home: Sessions, w: RawSftp, o: RawSftp, u: RawSftp) -> None:
-        self.sessions, self.w, self.o, self.u = home, w, o, u
+        self.sessions = home
+        self.w = w
+        self.o = o
+        self.u = u
         self.name = f"view{next(_count)}"
 
     async def writing(self, data: bytes, flags: int = PUT, *, by: RawSftp | None = None) -> bytes:
@@ -54,7 +58,8 @@ class Sessions:
     """Connections that live as long as the module, on a loop of the main thread."""
 
     def __init__(self, cluster: Cluster) -> None:
-        self.cluster, self.loop = cluster, asyncio.new_event_loop()
+        self.cluster = cluster
+        self.loop = asyncio.new_event_loop()
         self.all: list[Any] = []
         cluster.run("user", "add", "stranger", "--key", cluster.about["users"][0]["key"] + ".pub")
         self.w, self.o = (self.loop.run_until_complete(self.connect(node)) for node in cluster.names[:2])
@@ -122,7 +127,8 @@ async def readdir_writer(v: Views) -> None:
     await v.o.call(p.MKDIR, s(v.name))
     await v.o.put(f"{v.name}/old", b"123")
     await v.o.put(f"{v.name}/over", b"1234")
-    new, over = await v.w.open_file(f"{v.name}/new", PUT), await v.w.open_file(f"{v.name}/over", PUT)
+    new = await v.w.open_file(f"{v.name}/new", PUT)
+    over = await v.w.open_file(f"{v.name}/over", PUT)
     await v.w.write(new, 0, b"x" * 70)
     await v.w.write(over, 0, b"x" * 9)
     assert {n: a.size for n, a in (await v.w.names(v.name)).items()} == {b"old": 3, b"new": 70, b"over": 9}
@@ -134,7 +140,8 @@ async def readdir_other(v: Views) -> None:
     """Published names only, as they are published."""
     await v.o.call(p.MKDIR, s(v.name))
     await v.o.put(f"{v.name}/over", b"1234")
-    new, over = await v.w.open_file(f"{v.name}/new", PUT), await v.w.open_file(f"{v.name}/over", PUT)
+    new = await v.w.open_file(f"{v.name}/new", PUT)
+    over = await v.w.open_file(f"{v.name}/over", PUT)
     for handle, name in ((new, "new"), (over, "over")):
         await v.w.write(handle, 0, b"x" * 70)
         await v.w.checkpoint(f"{v.name}/{name}")
@@ -206,7 +213,8 @@ async def stat_other(v: Views) -> None:
 # --- OPEN to write -----------------------------------------------------------------------------------------------
 async def open_new_other(v: Views) -> None:
     """TRUNC, or CREAT on nothing: a new upload; of several the last CLOSE wins whole."""
-    one, two = os.urandom(2 * MIB + 1), os.urandom(MIB)
+    one = os.urandom(2 * MIB + 1)
+    two = os.urandom(MIB)
     for flags in (PUT, RESUME, PUT):  # on nothing, on nothing, on a published file
         first = await v.w.open_file(v.name, flags)
         second = await v.o.open_file(v.name, flags)
@@ -445,7 +453,8 @@ async def fsync_publishes(v: Views) -> None:
 async def fsync_of_a_changed_base(v: Views) -> None:
     """It fails as CLOSE does; appended lines come behind the newer version."""
     await v.published(b"base\n")
-    in_place, appending = await v.w.open_file(v.name, R_PLUS), await v.o.open_file(v.name, APPEND)
+    in_place = await v.w.open_file(v.name, R_PLUS)
+    appending = await v.o.open_file(v.name, APPEND)
     await v.w.write(in_place, 0, b"B")
     for number in range(2):
         await v.o.write(appending, 0, b"%d\n" % number)
@@ -462,7 +471,8 @@ async def parent_gone(v: Views) -> None:
     """An upload whose directory is gone: NO_SUCH_FILE at CLOSE. One whose directory was renamed follows it."""
     await v.o.call(p.MKDIR, s(v.name))
     await v.o.call(p.MKDIR, s(v.name + ".moving"))
-    gone, moved = await v.w.open_file(f"{v.name}/x", PUT), await v.w.open_file(f"{v.name}.moving/x", PUT)
+    gone = await v.w.open_file(f"{v.name}/x", PUT)
+    moved = await v.w.open_file(f"{v.name}.moving/x", PUT)
     for handle, name in ((gone, v.name), (moved, v.name + ".moving")):
         await v.w.write(handle, 0, b"data")
         await v.w.checkpoint(f"{name}/x")

@@ -13,7 +13,8 @@ from tests.support.cluster.injection import FAST_REPAIR, FAST_SWEEP
 from tests.support.worker.raw_client import PUT, RESUME
 
 pytestmark = pytest.mark.timings(FAST_REPAIR, FAST_SWEEP)
-STEP, START = 50_000, SLOW_TAIL_IDS * CHUNK_SIZE
+STEP = 50_000
+START = SLOW_TAIL_IDS * CHUNK_SIZE
 
 
 def test_a_slow_upload_survives_a_kill_a_member_removal_a_key_change_a_sweep_and_a_rename(five, tmp_path):

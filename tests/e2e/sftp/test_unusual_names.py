@@ -19,13 +19,17 @@ from tests.support.cluster.memory import processes, resident_mib
 from tests.support.worker.raw_client import RawSftp, s
 
 SERVER = Path("/usr/lib/openssh/sftp-server")
-NAMES, SESSIONS, ROUNDS = tiers.scaled(2_500, 10_000), 40, tiers.scaled(1, 3)
-MAX_TIMES_SLOWER, MAX_GROWTH_MIB = 8, 24
+NAMES = tiers.scaled(2_500, 10_000)
+SESSIONS = 40
+ROUNDS = tiers.scaled(1, 3)
+MAX_TIMES_SLOWER = 8
+MAX_GROWTH_MIB = 24
 
 
 def test_names_with_any_bytes_and_long_paths_survive_a_round_trip(shared_cluster: Cluster, tmp_path: Path) -> None:
     """Each byte but NUL and slash in some name, names of 255 bytes, a path of nearly 4096: there and back again."""
-    there, back = tmp_path / "there", tmp_path / "back"
+    there = tmp_path / "there"
+    back = tmp_path / "back"
     there.mkdir()
     every = bytes(byte for byte in range(1, 256) if byte != ord("/"))
     names = [
@@ -69,7 +73,8 @@ def test_a_directory_with_thousands_of_entries_is_listed_efficiently(clusters: C
     for number in range(NAMES):
         (tmp_path / "many" / f"name{number:05}").mkdir()
     before = {pid: resident_mib(pid) for pid in processes(cluster)}
-    ours, theirs = [], []
+    ours = []
+    theirs = []
     for _ in range(ROUNDS):
         begun = time.monotonic()
         lines = cluster.sftp(node, "ls -l many\n").stdout.splitlines()

@@ -46,7 +46,8 @@ def wait_noted_as_held(cluster: Cluster, name: str) -> None:
 @contextmanager
 def reading(cluster: Cluster, name: str, file: str, content: bytes, folder: Path) -> Iterator[list[bool]]:
     """A client reads the file through this node again and again meanwhile; gives whether it got the right bytes."""
-    over, was_right = threading.Event(), list[bool]()
+    over = threading.Event()
+    was_right = list[bool]()
 
     def read() -> None:
         while not over.is_set():
@@ -75,7 +76,8 @@ def test_flipped_bits_and_a_deleted_segment_are_healed_while_clients_read(cluste
     cluster.restart(hurt)
     cluster.settle()
     chance = random.Random(5)
-    hit, damaged_copies = set(), set()
+    hit = set()
+    damaged_copies = set()
     for _ in range(20):
         at = chance.randrange(len(content) - 64)
         for path, offset in places(cluster, hurt, content[at : at + 64]):

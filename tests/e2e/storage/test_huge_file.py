@@ -37,7 +37,8 @@ def test_an_upload_with_index_chunks_resumes_through_another_node(shared_cluster
     first, other = shared_cluster.names[:2]
     key = shared_cluster.about["users"][0]["key"]
     shared_cluster.run("user", "add", "grows", "--key", key + ".pub")
-    dice, zeros = random.Random(5), tiers.scaled(60 * MIB, 0)  # zeros cost no copies
+    dice = random.Random(5)
+    zeros = tiers.scaled(60 * MIB, 0)  # zeros cost no copies
     data = dice.randbytes(2 * MIB) + bytes(zeros) + dice.randbytes(68 * MIB + 500 - zeros)
 
     async def run() -> None:

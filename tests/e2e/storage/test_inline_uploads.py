@@ -204,9 +204,11 @@ def test_an_upload_that_stays_open_is_audited_and_blocks_an_exclusive_create(lon
 
 def test_limits_rules_and_retention_apply_to_inline_uploads_as_to_others(lone, source):
     async def refused_at(name, data):
-        sftp, step = await connect(lone, lone.names[0]), "OPEN"
+        sftp = await connect(lone, lone.names[0])
+        step = "OPEN"
         try:
-            handle, step = await sftp.open_file(name, PUT), "WRITE"
+            handle = await sftp.open_file(name, PUT)
+            step = "WRITE"
             await sftp.write(handle, 0, data)
             step = "CLOSE"
             await sftp.close_handle(handle)

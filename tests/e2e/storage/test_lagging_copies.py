@@ -16,7 +16,8 @@ MIB = 1 << 20
 
 @pytest.mark.timings({**STEADY_GOSSIP, **STEADY_LEADER})
 def test_copies_over_a_slow_link_lag_until_the_quorum_needs_them(clusters, tmp_path):
-    cluster, source = clusters(3, start=False), tmp_path / "file"
+    cluster = clusters(3, start=False)
+    source = tmp_path / "file"
 
     def upload(size_mib: int) -> None:
         source.write_bytes(os.urandom(size_mib * MIB))

@@ -89,7 +89,8 @@ def test_lost_content_is_reported_and_never_replaces_a_good_file(lone: Cluster, 
         ("file", "/event.csv", "lost"),
         ("event", "/event.csv", "lost"),
     ]
-    held, event = str(rows[3]["id"]), str(rows[5]["id"])
+    held = str(rows[3]["id"])
+    event = str(rows[5]["id"])
     report = lone.run("check", "sync", check=False)
     assert report.returncode == 1 and "5 of them lack copies" in report.stdout.decode()
     assert f"/demo/a.doc (held file {held})" in report.stdout.decode()

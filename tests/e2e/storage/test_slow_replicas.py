@@ -115,7 +115,8 @@ def crawling(pid: int, stopped_s: float, runs_s: float) -> Iterator[None]:
 
 @pytest.mark.timed
 def test_a_slow_owner_slows_the_client_and_fills_no_memory(cluster: Cluster, tmp_path: Path) -> None:
-    leader, source = cluster.leader(), tmp_path / "s"
+    leader = cluster.leader()
+    source = tmp_path / "s"
     slow, *others = sorted(cluster.names, key=lambda name: name == leader)
 
     def upload_s(name: str, size_mib: int) -> float:

@@ -55,7 +55,8 @@ async def costs(cluster: Cluster, prefix: str) -> tuple[float, float, float]:
         begun = settled(cluster)
         for number in range(FILES):
             await sftp.put(f"{prefix}-{number}", b"%d" % number * 100)
-        put, began = settled(cluster), time.monotonic()
+        put = settled(cluster)
+        began = time.monotonic()
         for number in range(FILES):
             handle = await sftp.open_file(f"{prefix}-{number}", p.FXF_READ)
             assert await sftp.read(handle, 0, 4096) == b"%d" % number * 100

@@ -16,7 +16,9 @@ from tests.support.cluster.injection import FAST_SWEEP
 from tests.support.cluster.stored_files import MIB, PROMISED_S, on_disk
 
 pytestmark = [pytest.mark.timed, pytest.mark.timings(FAST_SWEEP)]
-BIG_MIB, FILES, FILE_BYTES = tiers.scaled(12, 24), tiers.scaled(100, 200), 300_000
+BIG_MIB = tiers.scaled(12, 24)
+FILES = tiers.scaled(100, 200)
+FILE_BYTES = 300_000
 
 
 def wait_as_promised(what: str, condition: Callable[[], bool]) -> None:

@@ -35,7 +35,8 @@ def test_the_only_copies_survive_the_worker_that_is_receiving_them(clusters: Clu
     for name, content in contents.items():
         (tmp_path / name).write_bytes(content)
     cluster.sftp(one, f"put {tmp_path / 'before'} before\n")
-    received, kept = stored(cluster, two, "*.copies-*.seg"), stored(cluster, one)
+    received = stored(cluster, two, "*.copies-*.seg")
+    kept = stored(cluster, one)
     assert received and len(received) + len(kept) == CHUNKS == len(received | kept)
 
     (worker,) = workers_of(cluster.pid(two))

@@ -79,7 +79,8 @@ def test_unfinished_events_of_0_4_0_are_delivered_in_order_and_spare_a_correctio
         rule = listed(old, "rule", "show", "send")
         assert (rule["order"], rule["results"], rule["on_failure"]) == ("sender", "private", ["move to=errors/"])
         upload("n3", later := {"pay3": b"3"})
-        bank.hooks, bank.is_down = {}, False
+        bank.hooks = {}
+        bank.is_down = False
         run("event retry --rule send --waiting")
         run("connection resume bank")
         events(old, "send", *["done"] * 4)

@@ -96,7 +96,8 @@ def test_a_cluster_of_0_2_0_is_upgraded_with_its_rules_and_shows_each_members_ve
     )
     old.sftp("n1", f"lcd {tmp_path}\nmkdir d\ncd d\nput empty\nput small\nput large\n")
     assert events(old, "send", "failed")[0]["actions_done"] == 1, "the server is not allowed yet"
-    records, wanted = old.run("audit", "export").stdout, dict(FILES)
+    records = old.run("audit", "export").stdout
+    wanted = dict(FILES)
     assert old.status()["feature_level"] == 5
     assert_versions(old, upgraded=[])
     for name, end in zip(old.names, ENDS[:NODES], strict=True):

@@ -25,7 +25,10 @@ class Installation:
     """Sets up each feature in a cluster. `use` exercises them through one node, and tracks what must have happened."""
 
     def __init__(self, cluster, partner, folder):
-        self.cluster, self.partner, self.pulled, self.uses = cluster, partner, {}, 0
+        self.cluster = cluster
+        self.partner = partner
+        self.pulled = {}
+        self.uses = 0
         self.key, self.revoked_key = (listed(cluster, "user", "api-key", "create", "demo", name) for name in "ab")
         cluster.run("user", "api-key", "revoke", "demo", str(self.revoked_key["id"]), "--yes")
         with Session(cluster) as owner:
@@ -69,7 +72,8 @@ class Installation:
         self._pull()
 
     def _use_links(self, node):
-        download, upload = f"{self.share}/files", f"{self.request}/files/{self.uses}"
+        download = f"{self.share}/files"
+        upload = f"{self.request}/files/{self.uses}"
         assert self.http("GET", download, node, None).status_code == 401
         assert self.http("GET", download, node, PASSWORD).content == CONTENT
         assert self.http("PUT", upload, node, None, data=b"order").status_code == 401

@@ -32,12 +32,14 @@ from tests.support.mailbox import Mailbox
 __all__ = ["old"]
 
 pytestmark = needs_release(RELEASED_0_4)
-OLD, NEW = "0.4.0", __version__
+OLD = "0.4.0"
+NEW = __version__
 STAGES = ("mixed", "rolled-back", "upgraded")
 """For each stage, 0.4.0 has mailed an invitation to the user invited-STAGE, and has queued one for queued-STAGE."""
 PASSWORD = "short one"
 """An upgrade must not begin to refuse it."""
-SENT, RECEIVED = "/Sent/2027-01-31 09.30.00", "/Received/2027-01-31 09.31.00"
+SENT = "/Sent/2027-01-31 09.30.00"
+RECEIVED = "/Received/2027-01-31 09.31.00"
 
 
 def address_of(user):
@@ -48,7 +50,9 @@ class Installation:
     """Sets up each feature in a cluster. `use` exercises them through one node, and tracks what must have happened."""
 
     def __init__(self, cluster, folder, running):
-        self.cluster, self.folder, self.tree = cluster, folder, folder / "tree"
+        self.cluster = cluster
+        self.folder = folder
+        self.tree = folder / "tree"
         self.mailbox = running.enter_context(Mailbox())
         self.mailbox.set_up(cluster)
         cluster.run("config", "set", "https.public_url", f"https://{NAME}")
@@ -269,7 +273,8 @@ def test_a_cluster_of_0_4_0_is_rolled_back_upgraded_and_restored_with_its_featur
     with released_commands(old, RELEASED_0_4):
         site.backups.json("run", "t")
         (exported := tmp_path / "cluster.yaml").write_bytes(old.run("export").stdout)
-        records, backed_up = old.run("audit", "export").stdout, dict(site.files)
+        records = old.run("audit", "export").stdout
+        backed_up = dict(site.files)
 
     site.restart_under_load("n1", signal.SIGTERM)
     site.assert_versions(NEW, OLD, OLD, gateway=OLD)

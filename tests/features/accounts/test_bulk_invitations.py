@@ -16,7 +16,8 @@ from raftmft.features.accounts.importing.invitees import read_invitees
 from raftmft.node.api.operations import Call, Caller
 from tests.support.accounts.password_links import Site
 
-PATH, DAY_MS = "/api/v1/invitations", 86_400_000
+PATH = "/api/v1/invitations"
+DAY_MS = 86_400_000
 
 
 @pytest.fixture
@@ -33,7 +34,8 @@ async def invite(site: Site, actor: str = "root", **body: Any) -> dict[str, Any]
     async def ask(**more: Any) -> Any:
         return await site.operations[-1].handler(Call({}, {}, body | more, Caller(actor, ""), None))
 
-    applied, preview = site.machine.applied, await ask(dry_run=True)
+    applied = site.machine.applied
+    preview = await ask(dry_run=True)
     assert site.machine.applied == applied
     report = await ask()
     assert results(preview) == results(report) and preview["warnings"] == report["warnings"]

@@ -81,7 +81,8 @@ async def test_an_upgraded_cluster_warns_from_level_14_until_an_administrator_de
 
 
 async def test_an_export_of_an_older_cluster_keeps_the_minimum_of_a_new_one(tmp_path: Path) -> None:
-    old, new = Cluster(tmp_path / "old", RELEASE_0_4), Cluster(tmp_path / "new")
+    old = Cluster(tmp_path / "old", RELEASE_0_4)
+    new = Cluster(tmp_path / "new")
     old.ok(c.ConfigSet(LENGTH_KEY, "1"))
     for exported in (await old.export(), await upgraded(old).export()):
         new.ok(c.ConfigSet(CHOSEN_LENGTH_KEY, "20"))

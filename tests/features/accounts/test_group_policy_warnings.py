@@ -61,7 +61,8 @@ async def test_export_and_apply_keep_an_enrolled_factor_and_its_recovery_codes(t
     cluster = await prepared(tmp_path)
     machine = cluster.machine
     await cluster.apply_file(FILE % "true")
-    ann, sealed = machine.users.get("ann"), await cluster.codes.seal("ann", bytes(20))
+    ann = machine.users.get("ann")
+    sealed = await cluster.codes.seal("ann", bytes(20))
     cluster.ok(
         c.UserEnroll(
             "id-n1",
@@ -85,8 +86,10 @@ async def test_export_and_apply_keep_an_enrolled_factor_and_its_recovery_codes(t
 
 
 async def test_the_links_that_lack_a_required_protection_are_counted(tmp_path: Path) -> None:
-    cluster, file = Cluster(tmp_path), "groups: {staff: {links: share, protocols: https%s}}"
-    machine, cluster.now_ms = cluster.machine, now_ms()
+    cluster = Cluster(tmp_path)
+    file = "groups: {staff: {links: share, protocols: https%s}}"
+    machine = cluster.machine
+    cluster.now_ms = now_ms()
     await cluster.apply_file(file % "" + "\nusers: {ann: {groups: [staff]}}")
     session = cluster.ok(
         c.ProtocolLogin(

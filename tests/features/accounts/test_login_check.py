@@ -13,7 +13,8 @@ from raftmft.node.api.operations import Caller
 from tests.support.https.login_node import Node
 from tests.support.node.api_world import Client
 
-CHECK, REFUSED = "/api/v1/users/ann/login-check", "/api/v1/refused-logins"
+CHECK = "/api/v1/users/ann/login-check"
+REFUSED = "/api/v1/refused-logins"
 
 
 @pytest.fixture
@@ -107,7 +108,8 @@ async def test_a_manager_learns_nothing_about_other_users(node):
     refuse(node, "ann", "single sign-on: the identity is bound to the user boss")
     refuse(node, "boss")
     node.ok(c.BanAdd("127.0.0.7", 0, "the laptop of boss", "root"))
-    listed, check = await node.desk.get(REFUSED, limit=1), await node.desk.get(CHECK)
+    listed = await node.desk.get(REFUSED, limit=1)
+    check = await node.desk.get(CHECK)
     assert listed == {"refusals": check["refusals"], "more": False} and "boss" not in str(check)
     assert check["refusals"] and [ban["has_logged_in"] for ban in check["bans"]] == [False]
     for path in ("/api/v1/users/boss/login-check", f"{REFUSED}?user=boss"):

@@ -75,7 +75,8 @@ def test_openssh_public_keys_are_read_in_each_form(keys: Path, kind: str, form: 
 
 @pytest.mark.parametrize("kind", TYPES)
 def test_rfc4716_pem_and_putty_keys_are_read(keys: Path, kind: str, tmp_path: Path) -> None:
-    file, ppk = keys / f"{kind}.pub", tmp_path / "key.ppk"
+    file = keys / f"{kind}.pub"
+    ppk = tmp_path / "key.ppk"
     made = [subprocess.run(["ssh-keygen", "-e", "-m", "RFC4716", "-f", file], check=True, capture_output=True).stdout]
     if kind != "ed25519":  # ssh-keygen writes no PEM of these
         made.append(

@@ -13,7 +13,9 @@ from tests.support.node.api_world import MEMBERS, Client, World
 
 pytestmark = pytest.mark.slow
 
-ANN, PREVIEW, KEY = f"{V1}/users/ann", f"{V1}/impact/user-revoke", f'from="192.0.2.0/24" {key_line()}'
+ANN = f"{V1}/users/ann"
+PREVIEW = f"{V1}/impact/user-revoke"
+KEY = f'from="192.0.2.0/24" {key_line()}'
 
 
 @pytest.fixture(autouse=True)

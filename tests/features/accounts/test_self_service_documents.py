@@ -10,7 +10,8 @@ from tests.support.node.document_world import Cluster
 async def test_apply_keeps_passwords_replaces_keys_and_can_require_a_self_enrolled_second_factor(
     tmp_path: Path,
 ) -> None:
-    cluster, file = Cluster(tmp_path), "users: {ann: {protocols: https%s}}"
+    cluster = Cluster(tmp_path)
+    file = "users: {ann: {protocols: https%s}}"
     machine = cluster.machine
     await cluster.apply_file(file % "")
     cluster.ok(c.UserSet("ann", "its own"))
@@ -22,7 +23,8 @@ async def test_apply_keeps_passwords_replaces_keys_and_can_require_a_self_enroll
     assert (await cluster.apply_file(await cluster.export()))["changes"] == []
 
     await cluster.apply_file(file % "")
-    ann, seed = machine.users.get("ann"), machine.totp.get("ann")
+    ann = machine.users.get("ann")
+    seed = machine.totp.get("ann")
     assert ann.password_hash == "its own" and machine.users.keys("ann") == [] and machine.sessions.get(session)
     assert seed and not machine.self_service.is_totp_required(ann)
 

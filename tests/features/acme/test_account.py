@@ -81,7 +81,8 @@ async def test_a_contact_change_neither_causes_nor_blocks_a_certificate_order(me
 
 async def test_an_unknown_account_is_registered_again_but_a_deactivated_one_only_on_request(member):
     acme = await ordered(member)
-    url, acme.account_url = acme.account_url, acme.account_url + "000"
+    url = acme.account_url
+    acme.account_url = acme.account_url + "000"
     acme.write(member.machine.settings)
     member.ok(c.AcmeRenew())
     assert await member.order() == "" and member.acme.account_url == url

@@ -36,7 +36,8 @@ async def test_attempts_that_die_after_each_step_get_one_certificate_from_one_or
 async def test_a_failed_order_names_the_cause_and_keeps_the_working_certificate(member):
     await member.enable("b.example")
     await member.order()
-    working, member.answers = member.served(), False
+    working = member.served()
+    member.answers = False
     await member.enable("c.example", contact="new@example.org")
     problem = await member.order()
     assert "could not validate c.example" in problem and "check that port 443" in problem
@@ -156,7 +157,8 @@ async def test_polling_continues_despite_a_long_retry_after_and_then_reports_the
             b'{"status": "pending", "error": {"detail": "no route"}}',
         )
 
-    times, client = [], Client(send, Directory(newNonce="", newAccount="", newOrder=""), certificates.new_key("ecdsa"))
+    times = []
+    client = Client(send, Directory(newNonce="", newAccount="", newOrder=""), certificates.new_key("ecdsa"))
     with pytest.raises(AcmeError, match="still pending: no route") as caught:
         await client.get(Resource, "", wait_while={"pending"})
     assert 10 < len(times) < 30 and caught.value.retry_after_s == 0
@@ -171,7 +173,8 @@ async def test_the_next_request_waits_for_retry_after(autojump_clock, status, de
             return Answer(status, {"retry-after": str(delay_s)}, b'{"status": "pending"}')
         return Answer(200, {}, b'{"status": "valid"}')
 
-    times, client = [], Client(send, Directory(newNonce="", newAccount="", newOrder=""), certificates.new_key("ecdsa"))
+    times = []
+    client = Client(send, Directory(newNonce="", newAccount="", newOrder=""), certificates.new_key("ecdsa"))
     await client.get(Resource, "", wait_while={"pending"})
     assert times == [0, delay_s, 2 * delay_s]
 

@@ -25,7 +25,8 @@ DIRECTORY = "https://ca.example/dir"
 
 
 def chain_of(*period_ms):
-    key, name = ec.generate_private_key(ec.SECP256R1()), x509.Name([])
+    key = ec.generate_private_key(ec.SECP256R1())
+    name = x509.Name([])
     period = [datetime.fromtimestamp(one / 1000, UTC) for one in period_ms]
     builder = x509.CertificateBuilder(name, name, key.public_key(), 0x80, *period).add_extension(
         x509.AuthorityKeyIdentifier(b"\xff\xff", None, None), critical=False
@@ -107,7 +108,8 @@ async def test_a_revoked_certificate_is_due_at_once_and_its_explanation_is_shown
     ],
 )
 async def test_a_broken_answer_keeps_the_schedule_and_is_reported_until_a_good_one(w, status, body, minutes):
-    renew_ms, w.answer = w.acme.renew_ms, Answer(status, {}, body)
+    renew_ms = w.acme.renew_ms
+    w.answer = Answer(status, {}, body)
     await w.poll()
     for wait in minutes:
         await w.asks_after(wait)

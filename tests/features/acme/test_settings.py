@@ -75,7 +75,9 @@ def test_omitted_settings_are_kept_except_those_for_another_ca():
 
 
 async def test_a_host_prefers_its_own_certificate_then_that_of_acme_then_the_clusters(cluster):
-    authority, issued, own = make_authority("files"), issue(None, "acme", "b.example"), issue(None, "own", "b.example")
+    authority = make_authority("files")
+    issued = issue(None, "acme", "b.example")
+    own = issue(None, "own", "b.example")
     (cluster.files / "own.pem").write_bytes(own.certificate + own.key)
     hosts = [
         CertificateSource(Settings("a", "a", https_port=443, https_certificate=file), DataDir(cluster.files))

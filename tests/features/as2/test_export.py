@@ -31,12 +31,14 @@ def signed_with_crlf():
 
 def export(folder, sent, *, has_content=True, mic=None):
     """Receives a message, and exports it with an MDN whose certificate has expired."""
-    key, name = key_pair("receiver").key, x509.Name.from_rfc4514_string("CN=expired")
+    key = key_pair("receiver").key
+    name = x509.Name.from_rfc4514_string("CN=expired")
     expired = x509.CertificateBuilder(name, name, key.public_key(), 1, datetime(2001, 1, 1), datetime(2002, 1, 1)).sign(
         key, SHA256()
     )
     payload, signed_body, result = m.read(sent)
-    part, mdn = result.signed, build_mdn(m.ADDRESS, KeyPair(expired, key), mic=mic or result.mic)
+    part = result.signed
+    mdn = build_mdn(m.ADDRESS, KeyPair(expired, key), mic=mic or result.mic)
     message = Message(IN, "acme", "US", "THEM", "1@example.com", result.mic, "a\n    false", 0, "", RECEIVED)
     proofs = (
         Proof(part.head, part.certificate.public_bytes(Encoding.DER), part.signature, part.canonical),

@@ -32,7 +32,8 @@ def sent(data):
 
 
 def test_the_partners_own_certificate_is_found_in_every_form(openssl):
-    own, der = openssl("x509 -in own.crt"), openssl("x509 -in own.crt -outform DER")
+    own = openssl("x509 -in own.crt")
+    der = openssl("x509 -in own.crt -outform DER")
     chains = itertools.permutations([own, openssl("x509 -in sub.crt"), openssl("x509 -in root.crt")])
     bundle = "crl2pkcs7 -nocrl -certfile root.crt -certfile own.crt"
     for data in (
@@ -52,7 +53,8 @@ def test_the_partners_own_certificate_is_found_in_every_form(openssl):
 
 
 def test_a_ca_is_not_taken_for_the_partner(openssl):
-    root, sub = openssl("x509 -in root.crt"), openssl("x509 -in sub.crt")
+    root = openssl("x509 -in root.crt")
+    sub = openssl("x509 -in sub.crt")
     for data in (root, sub, root + sub):
         with pytest.raises(ValueError, match="only certificates of CAs"):
             leaf_certificates(sent(data))
@@ -92,7 +94,8 @@ def test_a_certificate_that_powershell_has_appended_to_its_key_is_imported(opens
 
 
 def test_an_unusable_key_is_explained(openssl):
-    own, locked = openssl("x509 -in own.crt"), openssl("pkcs12 -export -in own.crt -inkey own.key -passout pass:a")
+    own = openssl("x509 -in own.crt")
+    locked = openssl("pkcs12 -export -in own.crt -inkey own.key -passout pass:a")
     for certificate, key, passphrase, cause in (
         (own, b"", "", "no private key"),
         (locked, b"", "", "give its passphrase"),

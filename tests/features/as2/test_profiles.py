@@ -24,7 +24,8 @@ from tests.support.node.document_world import Cluster
 from tests.support.node.features import attention_of, features_of
 
 pytestmark = pytest.mark.slow
-US, ACME = "/as2/identities/main", "/as2/partners/acme"
+US = "/as2/identities/main"
+ACME = "/as2/partners/acme"
 
 
 @functools.cache
@@ -41,7 +42,8 @@ def key_pem(name):
 
 
 def of_year(year):
-    key, name = pair("new")[1], x509.Name.from_rfc4514_string("CN=dated")
+    key = pair("new")[1]
+    name = x509.Name.from_rfc4514_string("CN=dated")
     dates = datetime(year, 1, 1, tzinfo=UTC), datetime(year, 12, 31, tzinfo=UTC)
     builder = x509.CertificateBuilder(name, name, key.public_key(), 1, *dates)
     return builder.sign(key, hashes.SHA256()).public_bytes(Encoding.DER)
@@ -149,7 +151,8 @@ async def test_an_expired_certificate_needs_attention_until_it_is_allowed_or_rep
 
 
 async def test_another_cluster_applies_an_export_and_never_invents_the_key(site, tmp_path):
-    text, other = await site.export(), Cluster(tmp_path / "other")
+    text = await site.export()
+    other = Cluster(tmp_path / "other")
     visible = f"{text} {await site.do('GET', US)} {site.machine._db.execute('SELECT * FROM audit').fetchall()}"
     assert site.machine.as2.profiles.identity("main").certificates[0].sealed_key[20:40] not in visible
     assert base64.b64encode(agreement(site).our_keys[0]).decode()[1024:1088] not in f"{visible} {site.commands}"

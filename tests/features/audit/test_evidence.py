@@ -178,7 +178,9 @@ def test_the_access_report_lists_permitted_and_actual_readers_of_a_folder(world)
 async def receiving(world, ways, name="127.0.0.1", has_usage=True):
     """The messages that a receiver keeps, which treats its connections in these ways and later ones in the last."""
     pauses = dict.fromkeys(("round_s", "look_s", "leads_s", "first_retry_s"), 0.01)
-    authority, kept, ways = make_authority("logs"), [], list(ways)
+    authority = make_authority("logs")
+    kept = []
+    ways = list(ways)
     own = issue_member(authority, "client")
     certificate = own.certificate if has_usage else server_only(own.certificate, authority.key)
     Path("server.pem").write_bytes(sign_server(authority, own.key, [IPAddress(ip_address(name))]) + own.key)
@@ -188,7 +190,8 @@ async def receiving(world, ways, name="127.0.0.1", has_usage=True):
     context.verify_mode = ssl.CERT_REQUIRED
 
     async def serve(tcp):
-        way, stream = ways.pop(0) if ways[1:] else ways[0], trio.SSLStream(tcp, context, server_side=True)
+        way = ways.pop(0) if ways[1:] else ways[0]
+        stream = trio.SSLStream(tcp, context, server_side=True)
         if way == "away":
             return
         with suppress(trio.BrokenResourceError):

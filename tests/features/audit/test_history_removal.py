@@ -38,7 +38,8 @@ from tests.support.node.indexed_node import LIST, Node
 pytestmark = pytest.mark.slow
 
 KEEPERS = ("admin token one", "admin token two")
-DAY_S, YEAR_MS = 86_400, 365 * 86_400_000
+DAY_S = 86_400
+YEAR_MS = 365 * 86_400_000
 
 
 class Site(Node):
@@ -238,7 +239,8 @@ def test_the_log_verifies_after_a_removal_but_not_after_a_further_truncation(sit
 
 @pytest.mark.parametrize("has_summary", [False, True])
 async def test_a_truncated_state_is_detected_and_no_removal_hides_it(site, has_summary):
-    pack, db = site.machine.audit.packs()[0], site.machine._db
+    pack = site.machine.audit.packs()[0]
+    db = site.machine._db
     db.execute("DELETE FROM audit_packs WHERE version = ?", (pack.version,))
     if has_summary:
         site.machine.settings.put(
@@ -303,7 +305,8 @@ def test_a_rebuild_begins_with_the_newest_records_resumes_and_ends_like_a_forwar
     site.grow(300)
     site.download("secret0")
     trio.run(site.paths)
-    forward, positions = site.dump(), []
+    forward = site.dump()
+    positions = []
     database.discard(site.path)
     monkeypatch.setattr(service, "FIRST_PASS_RECORDS", 8)
     monkeypatch.setattr(service, "PASS_FACTOR", 2)

@@ -105,7 +105,8 @@ def spoil(member: Member, kind: str, fault: str, chance: random.Random) -> str:
     objects = member.storage.objects
     if kind in KINDS[:4]:
         place = chance.choice(places(member, kind, chance.choice((0, -1, -1))))
-        name, at = path_of(place.pack), place.offset + int(chance.random() * place.length)
+        name = path_of(place.pack)
+        at = place.offset + int(chance.random() * place.length)
     else:
         name = chance.choice([each for each in objects if each.startswith(kind)])
         at = int(chance.random() * len(objects[name]))
@@ -127,9 +128,12 @@ def spoil(member: Member, kind: str, fault: str, chance: random.Random) -> str:
 @pytest.mark.promise(11)
 @pytest.mark.parametrize("seed", range(tiers.scaled(len(KINDS), 10 * len(KINDS) * len(FAULTS))))
 async def test_good_snapshots_restore_after_any_one_object_is_damaged(member: Member, seed: int) -> None:
-    chance, before = random.Random(seed), snapshots(member)
-    kind, fault = KINDS[seed % len(KINDS)], FAULTS[seed % len(FAULTS)]
-    append_only, reads_content = chance.random() < 0.3, chance.random() < 0.7
+    chance = random.Random(seed)
+    before = snapshots(member)
+    kind = KINDS[seed % len(KINDS)]
+    fault = FAULTS[seed % len(FAULTS)]
+    append_only = chance.random() < 0.3
+    reads_content = chance.random() < 0.7
     member.configure(
         keep={} if append_only else {"last": 2}, append_only=append_only, verify_every_s=int(reads_content)
     )
@@ -180,7 +184,9 @@ async def test_a_large_state_is_verified_in_parts_over_several_runs(
         everything.update(reused)
         return read_essential(repository, new, reused, start)
 
-    everything, read, read_essential = set(), [], rotation.read_essential
+    everything = set()
+    read = []
+    read_essential = rotation.read_essential
     monkeypatch.setattr("raftmft.repository.drafts.read_essential", note)
     monkeypatch.setattr(reading, "open_blob", lambda _, place, *__, **___: read.append(place.id) or b"")
     monkeypatch.setattr(rotation, "BUDGET_BLOBS", 6)
@@ -218,7 +224,9 @@ async def test_content_is_read_once_per_period_by_any_member_and_only_if_that_is
 
 def test_a_verification_that_runs_out_of_time_continues_where_it_stopped(member: Member) -> None:
     with closing(repository_in(member.storage, member.cache)) as repository:
-        period_ms, since_ms, sizes = 1 << 40, 0, []
+        period_ms = 1 << 40
+        since_ms = 0
+        sizes = []
         while since_ms < period_ms:
             share = rotation.read_share(repository, since_ms, period_ms, period_ms, may_continue=lambda: False)
             since_ms = share.until_ms

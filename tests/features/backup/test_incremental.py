@@ -61,9 +61,13 @@ class Site:
     """A state in which each entry has a span of its own, its chunks, and a target."""
 
     def __init__(self, folder, level=RELEASE_0_4):
-        self.folder, self.storage, self.world = folder, new_storage(), World(":memory:")
+        self.folder = folder
+        self.storage = new_storage()
+        self.world = World(":memory:")
         self.world.rise(level)
-        self.db, self.chunks, self.runs = self.world.machine._db, {}, 0
+        self.db = self.world.machine._db
+        self.chunks = {}
+        self.runs = 0
         self.scenes = Scenes(self.world.machine, "id-n1", self.ok, lambda: Manifest(10, 0, self.store()))
         self.repository = repository_in(self.storage, folder / "cache")
         (folder / "state").write_bytes(b"state")
@@ -104,7 +108,8 @@ class Site:
             return draft.commit(info, CLUSTER_KEY, missing=[*lacking.keys() & unavailable, *listing.unreadable])
 
     def check_run(self, **options):
-        snapshot, expected = self.run(**options), set()
+        snapshot = self.run(**options)
+        expected = set()
         for page in all_contents(self.db):
             for _, content in page:
                 expected.update(content.id_list(), *(split_ids(self.chunks[each]) for each in content.index_ids()))
@@ -138,7 +143,8 @@ def test_the_list_is_exact_while_content_moves_between_all_kinds(site):
 @pytest.mark.parametrize("site", [RELEASE_0_5], indirect=True)
 @pytest.mark.parametrize("table", sorted(STAMPED))
 def test_each_change_to_an_old_row_is_noticed_by_its_trigger(site, table, is_mutant):
-    db, position = site.db, "file_version" if table == "events" else "version"
+    db = site.db
+    position = "file_version" if table == "events" else "version"
     site.add_files(3)
     site.scenes.all[
         {
@@ -195,7 +201,8 @@ def test_sections_of_another_history_or_cluster_are_not_reused(site):
 
 def test_runs_are_complete_after_prunes_damage_and_changes_of_the_coordinator(site, monkeypatch):
     monkeypatch.setattr(content_list, "BOUNDARY", b"\x40")
-    chance, objects = random.Random(1), site.storage.objects
+    chance = random.Random(1)
+    objects = site.storage.objects
     site.add_files(40)
     for trouble in ["none", "prune", "missing", "truncated", "flipped", "facts"] * 3:
         site.repository.close()
@@ -243,7 +250,9 @@ def test_unavailable_content_is_checked_again_by_the_next_run(site):
 
 def test_the_work_for_one_new_file_does_not_grow_with_the_files(site, monkeypatch):
     monkeypatch.setattr(content_list, "MIN_PIECE_IDS", 50)
-    work, costs, locate = Counter(), [], Cache.locate
+    work = Counter()
+    costs = []
+    locate = Cache.locate
     monkeypatch.setattr(Cache, "locate", lambda cache, ids: work.update(lookups=len(ids)) or locate(cache, ids))
     for files in (500, 4499):
         site.add_files(files, step=64)
@@ -284,7 +293,8 @@ def test_a_run_reports_a_damaged_checkpoint_and_reads_it_only_while_it_is_pinned
     site.add_files(3)
     path = site.folder / "check?point"
     site.db.execute("VACUUM INTO ?", (str(path),))
-    image, ids = path.read_bytes(), block_ids(path)
+    image = path.read_bytes()
+    ids = block_ids(path)
     for content, damaged in ((flipped(image, 0), [0]), (flipped(image, 2 * STATE_BLOCK_BYTES - 1), [1]), (image, [])):
         path.write_bytes(content)
         planning.begin(task)

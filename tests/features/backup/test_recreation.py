@@ -49,7 +49,8 @@ class Backed(Cluster):
     def __init__(self, folder: Path, **options: Any) -> None:
         super().__init__(folder, **options)
         self.storage = repositories.new_storage()
-        self.repository, self.hour = repositories.repository_in(self.storage), 0
+        self.repository = repositories.repository_in(self.storage)
+        self.hour = 0
         self.restart()
 
     def restart(self) -> None:
@@ -128,7 +129,9 @@ def w(tmp_path: Path) -> Backed:
 async def test_a_user_is_recreated_with_all_settings_but_disabled(w: Backed) -> None:
     await w.do("POST", "/users/acme/totp")
     w.ok(c.RetentionSet("/acme", versions=3))
-    before, seed, snapshot = w.show("user acme"), w.machine.totp.get("acme").sealed, w.back_up()
+    before = w.show("user acme")
+    seed = w.machine.totp.get("acme").sealed
+    snapshot = w.back_up()
     w.ok(c.RetentionSet("/acme", **OFF))
     w.change("remove user acme")
     applied = w.machine.applied
@@ -263,7 +266,8 @@ async def test_a_different_user_of_the_same_name_is_never_changed(w: Backed) -> 
 
 
 async def test_the_newest_snapshot_with_the_user_is_used_and_none_is_skipped_silently(w: Backed) -> None:
-    first, second = w.back_up(), w.back_up()
+    first = w.back_up()
+    second = w.back_up()
     w.change("remove user acme")
     packs = set(repositories.names(w.storage, "packs/"))
     third = w.back_up()

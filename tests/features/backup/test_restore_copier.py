@@ -22,11 +22,18 @@ class World:
 
     def __init__(self) -> None:
         self.files = {position: Manifest(CHUNK_SIZE, 0, chunk_id) for position, chunk_id in enumerate(IDS, 1)}
-        self.here, self.elsewhere, self.lost, self.foreign = set(), set(), set(), set()
-        self.windows, self.members = [], ["a"]
-        self.has_space, self.is_busy, self.outage = True, False, ""
+        self.here = set()
+        self.elsewhere = set()
+        self.lost = set()
+        self.foreign = set()
+        self.windows = []
+        self.members = ["a"]
+        self.has_space = True
+        self.is_busy = False
+        self.outage = ""
         self.after_window = lambda: None
-        self.repair_pass_s, self.rechecked_with = 0, []
+        self.repair_pass_s = 0
+        self.rechecked_with = []
         self.settings = SimpleNamespace(placement=9)
         state = SimpleNamespace(
             machine=SimpleNamespace(settings=self.settings),
@@ -152,14 +159,16 @@ async def test_a_placement_change_restarts_a_completed_copy(world, autojump_cloc
 
 
 async def test_a_share_is_complete_only_after_the_repairer_has_seen_the_copied_chunks(world, autojump_clock):
-    world.repair_pass_s, began = 60, trio.current_time()
+    world.repair_pass_s = 60
+    began = trio.current_time()
     world.start()
     await world.done()
     assert world.rechecked_with == [set(IDS)] and trio.current_time() - began > world.repair_pass_s
 
 
 async def test_the_copy_is_throttled_while_clients_are_busy(world, autojump_clock):
-    world.is_busy, times = True, []
+    world.is_busy = True
+    times = []
     world.after_window = lambda: times.append(trio.current_time())
     world.start()
     await world.done()

@@ -273,7 +273,8 @@ async def test_options_that_older_members_would_ignore_need_level_13(tmp_path: P
 
 
 async def test_a_credential_process_and_keys_replace_each_other(cluster: Cluster) -> None:
-    command, keys = "/opt/keys --role 'a b'", {name: S3[name] for name in ("access_key", "secret_key")}
+    command = "/opt/keys --role 'a b'"
+    keys = {name: S3[name] for name in ("access_key", "secret_key")}
     await add(cluster, S3)
     assert "not both" in await refusal(cluster, "PATCH", "/connections/bank", s3_credential_process=command, **keys)
     assert "absolute path" in await refusal(cluster, "PATCH", "/connections/bank", s3_credential_process="aws x")

@@ -62,7 +62,8 @@ async def test_a_directory_needs_no_secrets_and_survives_export_and_apply(cluste
     assert (added["kind"], added["file_mode"], added["problems"], added["trusts"]) == ("directory", "660", [], [])
     assert (await cluster.do("POST", "/connections/nas/test"))["error"].startswith("n1 does not allow /mnt/my nas;")
 
-    other, old = Cluster(tmp_path / "other"), Cluster(tmp_path / "old", PULL_JOBS)
+    other = Cluster(tmp_path / "other")
+    old = Cluster(tmp_path / "old", PULL_JOBS)
     await other.apply_file(text := await cluster.export())
     assert await other.export() == text
     assert "needs feature level 13" in await old.refusal("connections: {nas: {url: /mnt/nas}}")
@@ -86,7 +87,8 @@ async def test_an_event_is_handed_over_only_by_its_owner_and_without_an_attempt(
     await cluster.do("POST", "/rules", name="r", on=["upload"], actions=["push connection=nas"])
     cluster.ok(c.Happened("r", "upload", "", 1, ""))
     ((number, owner),) = cluster.machine.connections.rows("SELECT id, member FROM events")
-    before, heir = cluster.machine.events.get(number), min({"id-n1", "id-n2"} - {owner})
+    before = cluster.machine.events.get(number)
+    heir = min({"id-n1", "id-n2"} - {owner})
     for wrong in (
         c.PushHandOver(number, 1, owner, heir),
         c.PushHandOver(number, 0, heir, owner),
@@ -101,8 +103,10 @@ async def test_an_event_is_handed_over_only_by_its_owner_and_without_an_attempt(
 @needs_sshfs
 @needs_fuse
 async def test_a_hung_mount_gets_one_process_and_holds_up_no_other(tmp_path: Path) -> None:
-    point, healthy = tmp_path / "nas", marked(tmp_path / "healthy")
-    settings, endpoint = allowing(point, healthy), urls.directory_of(str(point))
+    point = tmp_path / "nas"
+    healthy = marked(tmp_path / "healthy")
+    settings = allowing(point, healthy)
+    endpoint = urls.directory_of(str(point))
     with mounted(marked(tmp_path / "share"), point) as server:
         assert not (await probe_directory(endpoint, settings)).failed
         server.send_signal(signal.SIGSTOP)

@@ -121,7 +121,8 @@ async def test_invalid_settings_get_a_one_line_error(tmp_path):
 
 
 async def test_export_and_apply(tmp_path):
-    first, second = Cluster(tmp_path / "1"), Cluster(tmp_path / "2")
+    first = Cluster(tmp_path / "1")
+    second = Cluster(tmp_path / "2")
     result = await first.apply_file("""
         folders: {inbox: {}}
         expectations:

@@ -25,7 +25,8 @@ async def test_a_token_enrolls_one_host_and_racing_members_all_succeed(w):
 
 
 async def test_a_token_expires_but_an_enrollment_does_not(w):
-    used, unused = await w.add(), await w.add("dmz2", "192.0.2.11")
+    used = await w.add()
+    unused = await w.add("dmz2", "192.0.2.11")
     w.now_ms += TOKEN_LIFETIME_MS - 1
     assert w.enroll(used).ok
     w.now_ms += 1
@@ -51,14 +52,17 @@ async def test_openssl_accepts_the_sealed_key_with_the_certificate_of_the_token_
         w.vault.open(SEALED_AS, w.machine.gateways.get("dmz1").sealed_member_key)
         + ssl.DER_cert_to_PEM_cert(token.member_certificate).encode()
     )
-    listening, dialing = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    listening = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    dialing = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     dialing.check_hostname = False
     for context in (listening, dialing):
         context.verify_mode = ssl.CERT_REQUIRED
         context.load_cert_chain(pem)
         context.load_verify_locations(cadata=token.member_certificate)
-    up, down = ssl.MemoryBIO(), ssl.MemoryBIO()
-    server, client = listening.wrap_bio(up, down, server_side=True), dialing.wrap_bio(down, up)
+    up = ssl.MemoryBIO()
+    down = ssl.MemoryBIO()
+    server = listening.wrap_bio(up, down, server_side=True)
+    client = dialing.wrap_bio(down, up)
     for side in (client, server) * 2:
         with suppress(ssl.SSLWantReadError):
             side.do_handshake()

@@ -15,7 +15,8 @@ from tests.support.node.gateways_world import GATEWAYS
 
 def reported(w, later_ms=SETTLING_MS):
     """The state of the only gateway, the kinds of attention, and the doctor's verdict."""
-    status, now_ms = {}, w.now_ms + later_ms
+    status = {}
+    now_ms = w.now_ms + later_ms
     w.feature.extend_status(status, now_ms)
     ((gateway,), (finding,)) = status["gateways"], w.feature.findings(now_ms)
     assert gateway.keys() == SHAPE.keys()

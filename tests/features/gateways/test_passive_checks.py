@@ -87,7 +87,8 @@ def test_public_addresses_must_match_the_ports_of_the_gateways():
 
 
 async def test_the_public_address_belongs_to_the_gateways_even_if_they_report_nothing():
-    settings, silent = Settings("n1", "10.1.0.1", ftp_advertise="10.9.9.9"), [KnownGateway("a", "", Report(), False)]
+    settings = Settings("n1", "10.1.0.1", ftp_advertise="10.9.9.9")
+    silent = [KnownGateway("a", "", Report(), False)]
     assert await hosts_of_gateways(settings, [PUBLIC, "10.1.0.1"], silent) == {PUBLIC}
     assert not await hosts_of_gateways(settings, [PUBLIC], [])
 

@@ -64,7 +64,8 @@ async def test_a_stale_password_is_tried_once_per_mechanism_for_all_members_and_
 
 
 def test_a_refused_login_is_tried_again_while_a_code_is_valid():
-    one, minutes = Destination(CLUSTER_MAIL).failed(REFUSED, 0, 0, 0), []
+    one = Destination(CLUSTER_MAIL).failed(REFUSED, 0, 0, 0)
+    minutes = []
     assert one.failed(REFUSED, 0, 0, 0).retry_ms == one.retry_ms, "an administrator's probe"
     for _ in range(5):
         minutes.append(one.retry_ms // 60_000)
@@ -110,7 +111,8 @@ async def test_a_link_code_is_not_delayed_by_greylisted_or_hanging_mail(w):
             await asyncio.sleep(0.01)
         return await Mailbox.handle_DATA(w.mailbox, *given)
 
-    released, w.mailbox.handle_DATA = threading.Event(), slowly
+    released = threading.Event()
+    w.mailbox.handle_DATA = slowly
     w.mailbox.replies["grey@example.org"] = "450 4.7.1 greylisted"
     await w.set_server()
     await add_rule(w)

@@ -14,7 +14,8 @@ def secrets(cluster):
 
 
 async def test_an_export_applies_to_its_own_cluster_and_with_its_secrets_to_another(tmp_path):
-    first, second = Cluster(tmp_path / "1"), Cluster(tmp_path / "2")
+    first = Cluster(tmp_path / "1")
+    second = Cluster(tmp_path / "2")
     await first.do("PATCH", "/mail", **SERVER)
     file = await first.export()
     assert "sesame" not in file and (await first.apply_file(file, prune=True))["changes"] == []

@@ -20,7 +20,8 @@ def write_in_place(path, content):
 
 @pytest.fixture(scope="module")
 def site(module_clusters, tmp_path_factory):
-    cluster, nas = module_clusters(1), marked(tmp_path_factory.mktemp("mounts") / "nas")
+    cluster = module_clusters(1)
+    nas = marked(tmp_path_factory.mktemp("mounts") / "nas")
     add_settings(cluster, "n1", directories=[str(nas)])
     cluster.kill("n1")
     cluster.restart("n1")
@@ -30,7 +31,8 @@ def site(module_clusters, tmp_path_factory):
 
 def test_the_marker_of_a_batch_is_stored_after_its_files(site):
     cluster, nas = site
-    jobs, source = Jobs(cluster), nas / "batch"
+    jobs = Jobs(cluster)
+    source = nas / "batch"
     source.mkdir()
     for name, size in (("0.done", 1), ("a", 1), ("b", 2000)):
         (source / name).touch()
@@ -58,7 +60,8 @@ def test_a_taken_file_arrives_again_only_if_its_content_has_changed(site, tmp_pa
         return jobs.published("nas")
 
     cluster, nas = site
-    jobs, path = Jobs(cluster), nas / "a.bin"
+    jobs = Jobs(cluster)
+    path = nas / "a.bin"
     path.write_bytes(bytes(4))
     write_in_place(path, b"1")
     jobs.call("POST", "connections", {"name": "nas", "url": f"file://{nas}"})

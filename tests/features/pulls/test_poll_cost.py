@@ -53,7 +53,8 @@ async def polls(monkeypatch, nursery):
         return [entry.name for entry in entries]
 
     polls.forked, real_fork, slots, processes = [], children.fork, trio.Semaphore(1), idle.IdleProcesses()
-    polls.interpreters, real_open_process = [], trio.lowlevel.open_process
+    polls.interpreters = []
+    real_open_process = trio.lowlevel.open_process
     monkeypatch.setattr(children, "fork", fork)
     monkeypatch.setattr(trio.lowlevel, "open_process", open_process)
     nursery.start_soon(processes.run)
@@ -99,7 +100,8 @@ async def test_a_session_has_the_address_that_answered(sftp_partner, polls):
         with pytest.raises(ConnectionError):
             await poll.fetch(RemoteFile(b"a", 1, 1), None, open_session)
 
-    open_session, port = AsyncMock(side_effect=ConnectionError), sftp_partner.endpoint.port
+    open_session = AsyncMock(side_effect=ConnectionError)
+    port = sftp_partner.endpoint.port
     with socket.socket() as refusing:
         refusing.bind(("127.0.0.2", port))
         await polls(replace(sftp_partner.endpoint, addresses=["127.0.0.2", "127.0.0.1"]), fetch)

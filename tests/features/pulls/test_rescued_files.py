@@ -64,7 +64,8 @@ def test_files_beyond_the_quota_are_kept_up_to_a_limit_and_survive_a_crash(jobs,
     [("max_upload_bytes", 9), ("names", "*.csv"), ("read_only", True), ("enabled", False), ("removed", None)],
 )
 def test_a_file_is_kept_whatever_happens_to_its_user_during_the_download(jobs, field, value):
-    outbox, name = mailbox(), field.replace("_", "-")
+    outbox = mailbox()
+    name = field.replace("_", "-")
     offer = outbox.put("day.xml", os.urandom(3000 if field == "names" else 500_000))
     change = ("DELETE", f"users/{name}") if field == "removed" else ("PATCH", f"users/{name}", {field: value})
     outbox.on_open = lambda: jobs.call(*change)

@@ -42,7 +42,8 @@ async def with_connection(folder: Path) -> Cluster:
 
 def run(cluster: Cluster, *, takes: bytes = b"", error: str = "", failed: str = "", retry: bool = False) -> None:
     """Performs a scheduled run of the job `in`."""
-    job, report = cluster.machine.pulls.job("in"), Report()
+    job = cluster.machine.pulls.job("in")
+    report = Report()
     number = cluster.ok(c.PullBegin("in", "id-n1", job.retry_ms or job.due_ms + 1))["run"]
     if takes:
         session = cluster.ok(c.PullLogin(number, 1, "192.0.2.9:21"))["session"]
@@ -159,7 +160,8 @@ async def test_jobs_need_feature_level_12(tmp_path):
 async def test_an_export_rebuilds_the_jobs_and_applying_it_again_keeps_their_records(cluster, tmp_path):
     await cluster.apply_file(ACCOUNTS + JOB)
     run(cluster, takes=b"out/a.xml")
-    exported, job = await cluster.export(), cluster.machine.pulls.job("in")
+    exported = await cluster.export()
+    job = cluster.machine.pulls.job("in")
     assert (await cluster.apply_file(exported, prune=True))["changes"] == []
     assert cluster.machine.pulls.job("in") == job and job.records == 1
     assert "pull jobs have taken (in)" in json.dumps(await cluster.do("GET", "/export/left-out"))

@@ -206,7 +206,8 @@ async def test_an_interrupted_move_of_a_directory_can_be_repeated(w):
 
 async def test_the_destination_inspects_a_moved_file(w):
     w.send("a")
-    accepted, w.verdict = inspections.rule(w, folders=["g"]), inspections.BAD
+    accepted = inspections.rule(w, folders=["g"])
+    w.verdict = inspections.BAD
     assert "refused by" in await w.refusal("/ann/a", to="/:g")
     w.verdict = accepted
     await w.recall("/ann/a", to="/:g")
@@ -331,6 +332,7 @@ async def test_the_comparison_of_a_restore_names_the_removed_files_that_are_back
     w.send("b")
     restored = w.copied(":memory:")
     await w.recall("/ann/a", to="/bob")
-    old, new = SavedState(restored.machine._db), SavedState(w.machine._db)
+    old = SavedState(restored.machine._db)
+    new = SavedState(w.machine._db)
     assert [(one.name, one.commands) for one in authorities.revocations(old, new, w.now_ms)] == [("/ann/a", ())]
     assert not list(authorities.revocations(new, new, w.now_ms))

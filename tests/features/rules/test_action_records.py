@@ -50,7 +50,8 @@ def w(tmp_path, monkeypatch, request):
             kinds, "try", Kind({"secret": ""}, len, None, answer, ("secret",), destination=lambda *_: "to host")
         )
         monkeypatch.setitem(kinds, "rewrite", Kind({"overwrite": "no", "exists": ""}, len, None, rewrite))
-    world, level = World(tmp_path), getattr(request, "param", EXPECTED_FILES)
+    world = World(tmp_path)
+    level = getattr(request, "param", EXPECTED_FILES)
     for member in MEMBERS:
         world.ok(c.MemberBoot(member.id, b"nonce", "1", level))
     world.ok(c.FeatureRaise(level))
@@ -133,7 +134,8 @@ async def test_attempts_are_not_recorded_below_the_feature_level(w, nursery, aut
     ],
 )
 def test_a_destination_has_no_secret(line, destination):
-    action, facts = Action.parse(line), dict.fromkeys(PLACEHOLDERS, "") | {"file": "/ann/a.pgp", "stem": "a"}
+    action = Action.parse(line)
+    facts = dict.fromkeys(PLACEHOLDERS, "") | {"file": "/ann/a.pgp", "stem": "a"}
     assert action.kind.destination(action.options(), facts) == destination
 
 

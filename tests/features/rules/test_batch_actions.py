@@ -45,7 +45,8 @@ async def test_a_missed_schedule_packs_each_file_that_another_rule_has_taken(nod
 
 async def test_a_marker_in_an_archive_waits_for_the_other_entries(node):
     await node.rule("zip name={{count}}.zip", name="pack", path="in", batch_marker="*.done")
-    waits, batches = [], node.machine.batches
+    waits = []
+    batches = node.machine.batches
     node.before_entry = lambda _: waits.extend(batches.readiness(one, 0).waits_for for one in batches.store.select("1"))
     await node.unzip(archive(b"0.done", b"a", b"b"))
     assert waits == ["event 1, which unpacks its files"] * 2 and await look(node)

@@ -25,7 +25,8 @@ SCAN = {"on": ["inspect"], "actions": ["icap url=icap://scanner.example/av"]}
 
 @pytest.fixture
 def w(tmp_path, request):
-    world, level = World(tmp_path), getattr(request, "param", SAFE_TRASH)
+    world = World(tmp_path)
+    level = getattr(request, "param", SAFE_TRASH)
     for member in MEMBERS:
         world.ok(c.MemberBoot(member.id, b"nonce", "1", level))
     world.ok(c.FeatureRaise(level))

@@ -30,7 +30,8 @@ from tests.support.node.api_world import MEMBERS, NOW_MS, Client, World
 
 pytestmark = pytest.mark.slow
 
-RULES, DAY_MS = "/api/v1/rules", 86_400_000
+RULES = "/api/v1/rules"
+DAY_MS = 86_400_000
 
 
 @pytest.fixture
@@ -42,12 +43,14 @@ def w(tmp_path, monkeypatch, request):
 
     for kinds in (ACTIONS, KINDS):
         monkeypatch.setitem(kinds, "try", Kind({"secret": ""}, len, None, perform, ("secret",)))
-    world, level = World(tmp_path), getattr(request, "param", EVENT_ORDER)
+    world = World(tmp_path)
+    level = getattr(request, "param", EVENT_ORDER)
     for member in MEMBERS:
         world.ok(c.MemberBoot(member.id, b"nonce", "1", level))
     world.ok(c.FeatureRaise(level))
     world.ok(c.UserAdd("ann"))
-    vault, world.tried = Vault(world.state, world, lambda: bytes(32)), []
+    vault = Vault(world.state, world, lambda: bytes(32))
+    world.tried = []
     world.api = Client(RulesApi(world.state, world, vault, AuditReader(world.machine.path, None)).operations())
     world.deliver = delivery.Delivery("id-n1", world.state, Services(world.machine, world, vault, None, None, None)).run
     return world

@@ -31,7 +31,9 @@ from tests.support.tiers import scaled
 pytestmark = pytest.mark.slow
 
 IDS = [member.id for member in MEMBERS]
-BANK, PUSH, HOOK = "/api/v1/connections/bank", "push connection=bank", "webhook url=https://erp.example/"
+BANK = "/api/v1/connections/bank"
+PUSH = "push connection=bank"
+HOOK = "webhook url=https://erp.example/"
 
 
 class Site(World):
@@ -100,7 +102,13 @@ async def refuses_logins(*_):
 @pytest.fixture
 async def w(tmp_path, monkeypatch, autojump_clock, nursery, request):
     w = Site(tmp_path)
-    w.tried, w.local, w.running, w.most, w.behave, w.alive, listeners = [], [], 0, 0, works, {}, []
+    w.tried = []
+    w.local = []
+    w.running = 0
+    w.most = 0
+    w.behave = works
+    w.alive = {}
+    listeners = []
 
     async def local(_, job):
         w.local.append(job)
@@ -233,7 +241,8 @@ async def test_probes_rotate_among_members_survive_a_failure_and_stop_at_the_att
     w.arrive(299)
     await trio.sleep(40)
     assert {job.settings for job in w.tried} == set(IDS) and w.problems() == ["retrying-events"]
-    prober, before = w.machine.events.destinations.troubled()[0].member, len(w.tried)
+    prober = w.machine.events.destinations.troubled()[0].member
+    before = len(w.tried)
     w.alive.pop(prober).cancel()
     w.ok(c.EventsTake(prober, tuple(w.alive)))
     await trio.sleep(330)
@@ -352,14 +361,17 @@ async def test_an_event_that_fails_before_connecting_does_not_use_up_the_probe(w
 
 async def test_the_cost_of_waiting_does_not_grow_with_the_queue(w, autojump_clock):
     await w.rule(PUSH)
-    w.behave, db, costs = refuses_logins, w.machine._db, []
+    w.behave = refuses_logins
+    db = w.machine._db
+    costs = []
     w.arrive(2)
     others = ", ".join(row[1] for row in db.execute("PRAGMA table_info(events)") if row[1] != "id")
     for doublings in (0, scaled(12, 17)):
         for _ in range(doublings):
             db.execute(f"INSERT INTO events ({others}) SELECT {others} FROM events WHERE attempts = 0")
         await trio.sleep(5)
-        steps, w.commands = [], []
+        steps = []
+        w.commands = []
         db.set_progress_handler(partial(steps.append, 1), 1)
         await trio.sleep(10)
         db.set_progress_handler(None, 0)

@@ -17,7 +17,9 @@ async def test_a_bug_gives_an_inconclusive_verdict_for_its_file_only(nursery, au
         verdicts[command.held] = command.verdict
         del owners[command.held]
 
-    state, owners, verdicts = MagicMock(), {1: "a", 2: "a"}, {}
+    state = MagicMock()
+    owners = {1: "a", 2: "a"}
+    verdicts = {}
     state.machine.inspection = SimpleNamespace(
         case_of_pending=case_of_pending,
         pending=SimpleNamespace(owners=owners.copy, get=lambda number: SimpleNamespace(number=number, error="")),

@@ -41,7 +41,10 @@ class PushingNode(Node):
 
     def __init__(self, folder):
         super().__init__(folder, RELEASE_0_5)
-        self.sent, self.keys, self.refused, self.is_final = [], [], set(), True
+        self.sent = []
+        self.keys = []
+        self.refused = set()
+        self.is_final = True
 
     async def push(self, options, job):
         self.keys.append(job.key)
@@ -153,7 +156,8 @@ async def test_an_interrupted_unzip_stores_each_file_once(node, monkeypatch):
 
 
 async def test_a_backup_omits_private_results_and_the_restored_cluster_rebuilds_them(node):
-    node.refused, node.is_final = {"d/b"}, False
+    node.refused = {"d/b"}
+    node.is_final = False
     await node.run(data := zipped(FILES), "unzip", PUSH)
     assert node.referenced() == {data, *FILES.values()}
     assert {node.stored[row[-1]] for row in ordered_contents(node.machine._db, -1, frozenset(), invert=True)} == {data}

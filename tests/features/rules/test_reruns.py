@@ -139,7 +139,8 @@ async def test_a_run_skips_unfinished_files_their_markers_and_the_rules_own_resu
     w.send("/f/handled")
     w.act(2, "copy", "/:f/result")
     w.begin(w.ann, "/f/open")
-    dry, real = await w.run(dry_run=True), await w.run()
+    dry = await w.run(dry_run=True)
+    real = await w.run()
     assert dry == real and [(one["path"], one["skipped"][:20]) for one in real["files"]] == [
         ("/:f/open", "its upload is not fi"),
         ("/:f/queued", "event 1 of rule r is"),

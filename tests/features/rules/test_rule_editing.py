@@ -19,7 +19,8 @@ from tests.support.rules.action_samples import LINES
 
 pytestmark = pytest.mark.slow
 
-RULES, CHECK = "/api/v1/rules", "/api/v1/rule-check"
+RULES = "/api/v1/rules"
+CHECK = "/api/v1/rule-check"
 HOOK = "webhook url=https://example.com/in"
 
 

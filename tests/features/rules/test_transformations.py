@@ -112,7 +112,8 @@ async def test_only_the_rule_and_not_the_sender_can_choose_a_directory_that_is_c
     ("entry", "cause"), [(b"closed/a", "may not write"), (b"x.exe", "the removed user ann"), (b"a.csv", "")]
 )
 async def test_a_removed_senders_rights_and_names_still_apply_to_an_archive(tmp_path, entry, cause):
-    node, grant = Node(tmp_path, RELEASE_0_5), {"folder": "f", "at": "/shared"}
+    node = Node(tmp_path, RELEASE_0_5)
+    grant = {"folder": "f", "at": "/shared"}
     node.ok(
         c.Arrange(
             encode(
@@ -177,7 +178,8 @@ async def test_replaced_files_free_their_quota(node):
 async def test_an_interrupted_attempt_is_continued_although_the_archive_is_gone(node, is_committed):
     def interrupt(command):
         if command.target.endswith("/b"):
-            node.before_entry, node.late = lambda command: None, command
+            node.before_entry = lambda command: None
+            node.late = command
             if is_committed:
                 node.ok(command)
                 assert node.apply(command).rejection.code == Code.STALE_COMMAND, "as from a second member"
@@ -319,7 +321,8 @@ async def test_converted_text_is_a_result_and_a_fault_publishes_nothing(tmp_path
 
 
 async def test_nothing_is_published_unless_the_last_encrypted_file_is_authentic(tmp_path):
-    node, data = Node(tmp_path, RELEASE_0_5), bytearray(seven_zip({"a": b"1", "b": b"2"}, "-mem=AES256 -psesame"))
+    node = Node(tmp_path, RELEASE_0_5)
+    data = bytearray(seven_zip({"a": b"1", "b": b"2"}, "-mem=AES256 -psesame"))
     data[data.index(b"PK\1\2") - 1] ^= 1
     event = await node.unzip(bytes(data), "password=sesame")
     assert event.state == "failed" and "b has a wrong authentication code" in event.error

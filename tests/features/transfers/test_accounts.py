@@ -183,7 +183,10 @@ async def test_a_search_checks_only_those_members_of_a_large_group_that_it_meets
         w.put(f"u{number}", f"f{number}")
     for number in range(30):
         w.put("bolt", f"f{number}")
-    checked, has, read, transfer_at = [], Managers.has, [], search.transfer_at
+    checked = []
+    has = Managers.has
+    read = []
+    transfer_at = search.transfer_at
     monkeypatch.setattr(Managers, "has", lambda self, part, user: checked.append(user) or has(self, part, user))
     monkeypatch.setattr(search, "transfer_at", lambda db, no: read.append(no) or transfer_at(db, no))
     w.caller = MANAGER

@@ -95,7 +95,8 @@ def test_one_of_10000_entries_is_found_and_followed_to_its_download(tmp_path, mo
     node = Node(tmp_path / "node").serve_commands(monkeypatch)
     node.upload("/all.zip")
     state = node.machine._state
-    upload, audit = state.index, AuditWriter(state)
+    upload = state.index
+    audit = AuditWriter(state)
     state.db.execute("BEGIN")
     for number in range(10_000):
         state.index = state.applied = state.applied + 1

@@ -180,7 +180,8 @@ async def test_a_query_sees_every_record_wherever_the_packs_end_and_nothing_is_i
 async def test_a_large_backlog_is_left_to_a_child_process_and_answers_say_so_meanwhile(node, monkeypatch):
     for name, value in (("MAX_QUERY_BACKLOG", 20), ("BACKGROUND_RECORDS", 20)):
         monkeypatch.setattr(service, name, value)
-    node.transfers.wait_s, node.transfers.read_wait_s = 0.01, 0
+    node.transfers.wait_s = 0.01
+    node.transfers.read_wait_s = 0
     node.grow(60)
     answer = await node.api.get(LIST)
     assert answer["indexing"] == {"done": 0, "total": node.machine.audit.count, "error": ""}

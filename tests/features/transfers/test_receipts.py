@@ -99,7 +99,8 @@ async def test_the_data_cannot_be_changed_to_match_a_changed_page(w):
     answer, page, key = await issued(w, w.upload(w.acme, b"a.part"))
     w.upload(w.acme, b"a.part", b"other")
     w.ok(c.Rename(w.acme, (b"a.part",), (b"contract.pdf",), False))
-    other, receipt = (await issued(w, await w.newest()))[0]["receipt"], answer["receipt"]
+    other = (await issued(w, await w.newest()))[0]["receipt"]
+    receipt = answer["receipt"]
     for change in (
         {"transfer": receipt["transfer"] | {"size": 8}},
         {"page_sha256": "0" * 64},

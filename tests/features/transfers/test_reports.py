@@ -91,7 +91,8 @@ async def test_a_group_includes_its_idle_members_and_a_removed_user_keeps_its_pa
 
 async def test_the_files_of_a_report_name_no_other_partner(w):
     query = f"{REPORT}?user=acme&date=2023-10-29&zone=Europe/Berlin&format="
-    table, page = await w.api.ask("GET", query + "csv"), await w.api.ask("GET", query + "html")
+    table = await w.api.ask("GET", query + "csv")
+    page = await w.api.ask("GET", query + "html")
     [row] = csv.DictReader(table.body.decode("utf-8-sig").splitlines())
     assert (row["user"], row["uploads"], row["misses"], row["failures"]) == ("acme", "2", "1", "3 uploads: quota")
     assert page.headers["content-disposition"] == 'attachment; filename="transfers-day-2023-10-29-acme.html"'
@@ -123,11 +124,9 @@ async def test_a_mailed_report_waits_for_the_index_and_keeps_its_period(w, nurse
         )
         return "SMTP 250 OK"
 
-    sent, api = (
-        [],
-        Client(
-            [*RulesApi(w.state, w, w.vault, w.reader).operations(), *EventsApi(w.state, w, None, w.reader).operations()]
-        ),
+    sent = []
+    api = Client(
+        [*RulesApi(w.state, w, w.vault, w.reader).operations(), *EventsApi(w.state, w, None, w.reader).operations()]
     )
     monkeypatch.setattr(mail, "deliver", deliver)
     monkeypatch.setattr(delivery, "delay_ms", lambda _: 1)

@@ -60,7 +60,9 @@ def test_a_checkpoint_during_a_truncation_is_consistent(tmp_path: Path) -> None:
             data = bytes(range(256)) * (10 * C // 1024)
             await w.write(handle, 0, data)
             await w.checkpoint_of(handle)
-            upload, is_loading, may_go_on = upload_of(w), asyncio.Event(), asyncio.Event()
+            upload = upload_of(w)
+            is_loading = asyncio.Event()
+            may_go_on = asyncio.Event()
             await upload.truncate(len(data) - 1)  # the slots leave memory as others need it
             for number in list(upload.slots):
                 while not upload.let_go(number):
@@ -95,7 +97,8 @@ def test_a_failed_truncation_fails_later_writes_and_the_close(tmp_path: Path) ->
     async def main() -> None:
         async with two_nodes(tmp_path) as (_, w, o):
             await o.put("f", b"x" * (2 * C))
-            handle, load = await w.open_file("f", R_PLUS), w.node.reader.content
+            handle = await w.open_file("f", R_PLUS)
+            load = w.node.reader.content
 
             async def fail(*args: Any) -> Any:
                 raise RaftmftError("no good copy came")
@@ -157,7 +160,8 @@ def test_a_checkpoint_that_is_canceled_before_it_begins_does_not_block_the_next(
 def test_an_unexpected_storage_error_fails_the_upload_instead_of_leaving_a_hole(tmp_path: Path) -> None:
     async def main() -> None:
         async with two_nodes(tmp_path) as (_, w, o):
-            handle, append = await w.open_file("f", PUT), w.node.writer.append
+            handle = await w.open_file("f", PUT)
+            append = w.node.writer.append
 
             async def fail_once(*args: Any) -> Any:
                 w.node.writer.append = append  # type: ignore[method-assign]

@@ -14,8 +14,11 @@ class Held:
     """A login with two channels. The first has written a file, and its PutFile request waits for `release`."""
 
     async def begin(self, cluster, ending):
-        self.node, self.release, arrived = cluster.nodes[0], asyncio.Event(), asyncio.Event()
-        self.user, serve = (await cluster.login("ann", 0)).server.session, self.node.serve
+        self.node = cluster.nodes[0]
+        self.release = asyncio.Event()
+        arrived = asyncio.Event()
+        self.user = (await cluster.login("ann", 0)).server.session
+        serve = self.node.serve
 
         async def serve_later(request):
             if isinstance(request, PutFile):
@@ -38,7 +41,8 @@ class Held:
 
 def run(folder, ending, scenario):
     async def main():
-        cluster, held = TwoNodes(folder, ["ann"], is_inline=True), Held()
+        cluster = TwoNodes(folder, ["ann"], is_inline=True)
+        held = Held()
         try:
             await held.begin(cluster, ending)
             await scenario(held)

@@ -18,7 +18,8 @@ from tests.support.session_model.world import Client, TwoNodes
 pytestmark = pytest.mark.slow
 
 R_PLUS = p.FXF_READ | p.FXF_WRITE
-FILES, OPERATIONS = 60, 500
+FILES = 60
+OPERATIONS = 500
 
 
 class Watch:
@@ -26,7 +27,8 @@ class Watch:
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
         self.slots = self.bytes = 0
-        took, leaves = Budget.took, Budget.leaves
+        took = Budget.took
+        leaves = Budget.leaves
 
         def watched_took(budget: Budget, upload: Upload, number: int) -> None:
             took(budget, upload, number)
@@ -51,7 +53,8 @@ class Watch:
 def test_random_writes_and_truncations_use_bounded_memory(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, what: str
 ) -> None:
-    watch, rng = Watch(monkeypatch), random.Random(what)
+    watch = Watch(monkeypatch)
+    rng = random.Random(what)
 
     async def main() -> None:
         cluster = TwoNodes(tmp_path, ["ann"])
@@ -60,14 +63,16 @@ def test_random_writes_and_truncations_use_bounded_memory(
         content = {f"f{number}": bytearray(data) for number in range(FILES)}
         await sftp.put("f0", data)
         for name in list(content)[1:]:
-            source, target = await sftp.open_file("f0", p.FXF_READ), await sftp.open_file(name, p.FXF_WRITE | 8)
+            source = await sftp.open_file("f0", p.FXF_READ)
+            target = await sftp.open_file(name, p.FXF_WRITE | 8)
             await sftp.copy(source, target)
             for handle in (source, target):
                 await sftp.close_handle(handle)
         handles = {name: await sftp.open_file(name, R_PLUS) for name in content}
         for _ in range(OPERATIONS):
             name = rng.choice(list(content))
-            own, offset = content[name], rng.randrange(3 * CHUNK_SIZE)
+            own = content[name]
+            offset = rng.randrange(3 * CHUNK_SIZE)
             if what == "cuts" or (what == "both" and rng.random() < 0.5):
                 await sftp.fsetstat(handles[name], FileAttrs(size=offset))
                 del own[offset:]
@@ -88,8 +93,12 @@ def test_random_writes_and_truncations_use_bounded_memory(
 
 @pytest.mark.parametrize("how", ["in order", "at random"])
 def test_all_sessions_of_a_worker_are_bounded_and_none_waits_for_ever(tmp_path: Path, how: str) -> None:
-    sessions, most, size, rng = 6, 8, 12 * CHUNK_SIZE, random.Random(how)
-    budget, peak = WorkerBudget(most), 0
+    sessions = 6
+    most = 8
+    size = 12 * CHUNK_SIZE
+    rng = random.Random(how)
+    budget = WorkerBudget(most)
+    peak = 0
 
     async def upload(sftp: Client, name: str) -> None:
         nonlocal peak

@@ -37,7 +37,9 @@ class Rounds:
     """Holds barriers and commits until `size` of them wait together, and counts these rounds."""
 
     def __init__(self, cluster: TwoNodes, size: int) -> None:
-        self.size, self.count, self.waiting = size, 0, list[asyncio.Future[None]]()
+        self.size = size
+        self.count = 0
+        self.waiting = list[asyncio.Future[None]]()
         cluster.round_trip = self._wait
 
     async def _wait(self) -> None:
@@ -176,7 +178,8 @@ def test_a_lost_connection_publishes_nothing_behind_an_unfinished_write(tmp_path
 
 def test_requests_behind_a_timeout_fail_without_waiting_again(tmp_path):
     async def test(cluster, sftp):
-        rounds, sftp.channel.engine.max_wait_s = Rounds(cluster, 0), 0
+        rounds = Rounds(cluster, 0)
+        sftp.channel.engine.max_wait_s = 0
         replies = asyncio.create_task(pipelined(sftp, [(p.MKDIR, s("a")), (p.RMDIR, s("a")), (p.STAT, s("a"))] * 70))
         await rounds.until_waiting(1)
         rounds.release(NoQuorum("no quorum"))
@@ -189,7 +192,8 @@ def test_requests_behind_a_timeout_fail_without_waiting_again(tmp_path):
 
 def test_a_login_and_a_worker_limit_their_requests_at_the_node(tmp_path):
     async def test(cluster, _):
-        rounds, replies = Rounds(cluster, 0), []
+        rounds = Rounds(cluster, 0)
+        replies = []
         for total in (64, 128, 129):
             sftp = await cluster.login("ann", 0)
             replies.append(asyncio.create_task(succeed(sftp, [(p.MKDIR, s(f"{total}-{n}")) for n in range(100)])))

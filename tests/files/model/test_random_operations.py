@@ -30,9 +30,12 @@ from tests.support.session_model.seeds import run_seed
 pytestmark = pytest.mark.slow
 
 ROOT = Path(__file__).parents[3]
-SEEDS, STEPS, MAX_SEEDS = tiers.scaled(4, 12), 400, 40
+SEEDS = tiers.scaled(4, 12)
+STEPS = 400
+MAX_SEEDS = 40
 SMALL_CHUNK_SEEDS = tiers.scaled(4, 40)
-STORMS, STORM_STEPS = tiers.scaled(1, 4), 40
+STORMS = tiers.scaled(1, 4)
+STORM_STEPS = 40
 
 
 @pytest.mark.parametrize("seed", range(SEEDS))

@@ -41,7 +41,8 @@ class Follower:
         self.files = self.node.connections.file_session(self.user)
         self.copy_error = None
         epoch = self.node.files._epoch
-        serve, value = self.node.serve, epoch.value
+        serve = self.node.serve
+        value = epoch.value
 
         async def count_request(request):
             if isinstance(request, PutChunk) or (isinstance(request, CheckUpload) and not request.follows_barrier):
@@ -57,7 +58,9 @@ class Follower:
         async def count_barrier():
             self.waits.append("barrier")
 
-        self.node.serve, epoch.value, epoch.barrier = count_request, count_command, count_barrier
+        self.node.serve = count_request
+        epoch.value = count_command
+        epoch.barrier = count_barrier
 
     async def written(self, data, name=b"a", announced=0):
         handle = await self.files.open_write(name)
@@ -94,7 +97,8 @@ class Follower:
 @pytest.fixture
 def run(tmp_path):
     async def main(scenario):
-        cluster, follower = TwoNodes(tmp_path, ["ann"], is_inline=True), Follower()
+        cluster = TwoNodes(tmp_path, ["ann"], is_inline=True)
+        follower = Follower()
         try:
             await follower.begin(cluster)
             await scenario(follower)
@@ -189,7 +193,8 @@ def test_the_wait_for_a_slow_chunk_counts_toward_the_deadline_of_the_close(run):
     async def scenario(follower):
         gate = follower.node.gates[PutChunk.NAME] = asyncio.Event()
         follower.node.connections.inline.max_staging_s = 0.05
-        handle, epoch = await follower.written(DATA), follower.node.files._epoch
+        handle = await follower.written(DATA)
+        epoch = follower.node.files._epoch
         epoch.submit = Mock(wraps=epoch.submit)
         closing = asyncio.create_task(follower.files.commit(handle))
         await until(lambda: handle.ordinary is not None)
@@ -257,7 +262,8 @@ def test_a_close_waits_only_once_for_a_missing_quorum(run, step, error):
 
         handle = await follower.written(DATA)
         await follower.files.write(handle, len(DATA) + 1, memoryview(b"a gap makes the upload an ordinary one"))
-        serve, has_quorum = follower.node.serve, asyncio.Event()
+        serve = follower.node.serve
+        has_quorum = asyncio.Event()
         follower.node.serve = without_quorum
         closing = asyncio.create_task(follower.files.commit(handle))
         has_replied, _ = await asyncio.wait([closing], timeout=30)

@@ -17,7 +17,8 @@ from tests.support.worker.raw_client import PUT, s
 
 pytestmark = pytest.mark.slow
 
-OLD, NEW = b"o" * 2000, b"n" * 3000
+OLD = b"o" * 2000
+NEW = b"n" * 3000
 APPEND = p.FXF_WRITE | p.FXF_APPEND
 
 
@@ -94,7 +95,8 @@ async def a_file_that_takes_the_name_keeps_its_size(client: Client) -> bytes:
 
 
 async def the_late_end_of_an_unchanged_upload_leaves_the_next_overwrite(client: Client) -> bytes:
-    cluster, session = client.node.cluster, client.server.session.id
+    cluster = client.node.cluster
+    session = client.server.session.id
     unchanged = cluster.apply(c.BeginUpload(session, (b"a",)))["upload"]
     await client.open_file("a", PUT)
     cluster.apply(c.EndUpload(session, unchanged, False))

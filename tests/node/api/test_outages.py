@@ -17,7 +17,9 @@ class Links:
     """Delivers each message immediately to the other members in `everyone`."""
 
     def __init__(self, me: str, everyone: dict[str, Links]) -> None:
-        self.me, self.everyone, self.sent = me, everyone, 0
+        self.me = me
+        self.everyone = everyone
+        self.sent = 0
         self.is_congested = False
         everyone[me] = self
 
@@ -39,7 +41,9 @@ class OneDirectory:
     """Stands in for `Directories`. Each check has the result `health`."""
 
     def __init__(self) -> None:
-        self.health, self.checks, self.is_changed = Health(), 0, False
+        self.health = Health()
+        self.checks = 0
+        self.is_changed = False
 
     def fail(self, **more: bool) -> None:
         self.health = Health(True, True, **more)
@@ -101,7 +105,8 @@ async def test_a_refused_bind_is_not_repeated_without_a_sign_of_change(pair, cor
     corp.monitor.configuration_changed()  # of something else
     await trio.sleep(REFUSED_CHECK_EVERY_S / 2)
     assert corp.checks == 0
-    corp.health, corp.is_changed = Health(), True
+    corp.health = Health()
+    corp.is_changed = True
     corp.monitor.configuration_changed() if sign == "new password" else pair[1].works((DIRECTORY, "corp"))
     await trio.sleep(5)
     assert corp.checks == 1 and not pair[1].of(DIRECTORY)

@@ -146,7 +146,8 @@ async def test_a_renewed_certificate_is_served_without_a_restart(host: Host) -> 
 
 
 async def test_a_bundle_verifies_the_port_before_and_after_a_rotation_of_the_ca(host: Host) -> None:
-    old, (new, cross) = host.signer, succeed_authority(host.signer, datetime.now(UTC))
+    old = host.signer
+    new, cross = succeed_authority(host.signer, datetime.now(UTC))
     bundle = authority_file.encode([new.certificate, old.certificate], [old.certificate], [cross])
     async with serving(host.tls()) as port:
         assert await is_believed(port, bundle)
@@ -160,8 +161,10 @@ async def test_custom_certificate_files_are_reloaded_only_when_key_and_certifica
 ) -> None:
     async with serving(host.tls(admin_certificate="site.crt", admin_key="site.key")) as port:
         assert "site.crt cannot be read" in caplog.text and await is_believed(port, host.signer.certificate)
-        first, second = trustme.CA(), trustme.CA()
-        old, new = first.issue_cert("m.example"), second.issue_cert("m.example", key_type=trustme.KeyType.RSA)
+        first = trustme.CA()
+        second = trustme.CA()
+        old = first.issue_cert("m.example")
+        new = second.issue_cert("m.example", key_type=trustme.KeyType.RSA)
         old.cert_chain_pems[0].write_to_path(tmp_path / "site.crt")
         old.private_key_pem.write_to_path(tmp_path / "site.key")
         await until_believed(port, first.cert_pem.bytes())

@@ -50,7 +50,8 @@ async def test_users_and_sessions_are_sorted_across_pages(world):
 
 async def test_files_and_trash_are_searched_and_sorted_across_pages(world, monkeypatch):
     world.rise()
-    client, session = world.client(), world.login("Bob")
+    client = world.client()
+    session = world.login("Bob")
     await client.do("PATCH", f"{V1}/retention", {"path": "/Bob", "trash_s": 86400})
     sizes = {"a.csv": 9, "B.CSV": 100, "c.txt": 20, "d.csv": 30}
     for name, size in sizes.items():

@@ -137,10 +137,13 @@ async def test_a_flood_of_wrong_passwords_delays_another_address_by_one_hash(mon
             results[address] = type(error)
         end()
 
-    release, hashed, results = trio.Event(), [], {}
+    release = trio.Event()
+    hashed = []
+    results = {}
     monkeypatch.setattr(trio.to_thread, "run_sync", slow)
     service, _ = make({"anna": user(), "bert": user()})
-    service.queue.password.queue.places, service.queue.password.queue.max_waiting = 1, 10
+    service.queue.password.queue.places = 1
+    service.queue.password.queue.max_waiting = 10
     flood = [("anna", f"guess {number}", f"[2001:db8::{number}]:1") for number in range(20)]
     async with trio.open_nursery() as nursery:
         for login in (*flood, ("anna", "has left", "192.0.2.2:1"), ("bert", "right", "192.0.2.1:1")):
@@ -224,7 +227,8 @@ async def test_refusals_whose_commit_is_unknown_are_not_recorded_twice() -> None
         raise OutcomeUnknown("outcome unknown")
 
     service.refused("root", "1.2.3.4:5", "unknown user")
-    answer, epoch.execute = epoch.execute, applied_but_unheard  # type: ignore[method-assign]
+    answer = epoch.execute
+    epoch.execute = applied_but_unheard  # type: ignore[method-assign]
     await service.finish()
     epoch.execute = answer  # type: ignore[method-assign]
     await service.finish()
@@ -235,7 +239,8 @@ class Judge:
     """Proofs whose verdict depends on how often the present time was asked for."""
 
     def __init__(self, epoch: FakeEpoch, *verdicts: KeyDecision) -> None:
-        self.epoch, self.verdicts = epoch, verdicts
+        self.epoch = epoch
+        self.verdicts = verdicts
 
     def judge(self, uid: int, name: str, key: bytes, address: str) -> KeyDecision:
         assert (uid, name, key, address) == (1000, "anna", b"key", "1.2.3.4:5")

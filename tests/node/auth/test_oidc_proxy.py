@@ -26,7 +26,8 @@ pytestmark = pytest.mark.slow
 @pytest.mark.parametrize("kind", [Tinyproxy, Microsocks])
 def test_the_route_depends_on_the_providers_address(kind, tmp_path, monkeypatch):
     def is_tunneled(*exceptions):
-        before, route = proxy.tunnels(), OptionalProxy(proxy.url, str(proxy.password_file), exceptions)
+        before = proxy.tunnels()
+        route = OptionalProxy(proxy.url, str(proxy.password_file), exceptions)
         stored = SimpleNamespace(issuer=provider.url, client_id=CLIENT, scope="openid", claim="sub")
         begun = oidc_provider.begin(stored, SECRET, "https://files.example/back", route)
         code = dict(parse_qsl(urlsplit(provider.authorize(begun["url"])).query))["code"]
@@ -54,7 +55,8 @@ def test_a_silent_resolver_is_awaited_only_after_the_proxy_has_failed(tmp_path, 
 
     for name in [name for name in os.environ if name.lower().endswith("_proxy")]:
         monkeypatch.delenv(name)
-    may_answer, answer = threading.Event(), None
+    may_answer = threading.Event()
+    answer = None
     monkeypatch.setattr(resolver, "shared", resolver.Resolver(query, count(step=resolver.MAX_WAIT_S).__next__))
     with socket.create_server(("127.0.0.1", 0)) as server:
         port = server.getsockname()[1]

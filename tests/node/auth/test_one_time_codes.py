@@ -23,7 +23,8 @@ from raftmft.node.runtime.errors import BadRequest, Rejected
 from raftmft.wire.worker.logins import Verdict
 from tests.support.node.api_world import NOW_MS, Client, World, bearer
 
-OLD, NEW = bytes(32), b"n" * 32
+OLD = bytes(32)
+NEW = b"n" * 32
 RFC_SEED = b"12345678901234567890"
 RFC_SECRET = "gezd gnbv gy3t qojq GEZD GNBV GY3T QOJQ\n"
 RFC_CODES = (

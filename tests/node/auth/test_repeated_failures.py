@@ -42,7 +42,8 @@ class Site(Node):
 @pytest.fixture
 def hashed(monkeypatch):
     """The arguments of each slow hash."""
-    calls, fingerprint = [], failed_logins.slow_fingerprint
+    calls = []
+    fingerprint = failed_logins.slow_fingerprint
     monkeypatch.setattr(logins, "verify", lambda stored, typed: calls.append(typed) or stored == f"hash of {typed}")
     monkeypatch.setattr(failed_logins, "slow_fingerprint", lambda *args: calls.append(args) or fingerprint(*args))
     return calls
@@ -127,7 +128,8 @@ async def test_every_failure_counts_until_all_members_are_upgraded(tmp_path, has
 
 
 async def test_the_panel_checks_and_counts_a_repeated_attempt_once(autojump_clock):
-    attempts, checked = Attempts(lambda *args, **more: None), []
+    attempts = Attempts(lambda *args, **more: None)
+    checked = []
 
     def code_of(password):
         with pytest.raises(Rejected) as refusal, attempts.from_address(ADDRESS, "root", secret=(password,)):

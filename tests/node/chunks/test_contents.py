@@ -22,7 +22,8 @@ __all__ = ["without_threads"]
 @pytest.mark.parametrize("inline", [1, 64])
 def test_content_without_a_session_is_encrypted_and_kept_until_its_commit(tmp_path, monkeypatch, size, inline):
     monkeypatch.setattr("raftmft.core.manifest.INLINE_IDS", inline)
-    cluster, data = Cluster(tmp_path, 1, 2), (b"secrets" * size)[:size]
+    cluster = Cluster(tmp_path, 1, 2)
+    data = (b"secrets" * size)[:size]
     cluster.random.random = lambda: 0.5  # nothing fails
 
     async def pieces():

@@ -12,7 +12,8 @@ from raftmft.server.admin.members import MembersApi
 from tests.support.node.api_world import MEMBERS, Client, World, bearer
 
 MODES = {"a": "active", "s": "standby", "d": "draining", "w": "witness", "l": "leaving", "j": "active"}
-N2, N3 = "/api/v1/members/n2", "/api/v1/members/n3"
+N2 = "/api/v1/members/n2"
+N3 = "/api/v1/members/n3"
 
 
 def status(members, replicas, is_set):

@@ -101,7 +101,8 @@ async def test_chunks_on_too_few_owners_are_copied_to_a_quorum() -> None:
 
 async def test_a_chunk_that_occurs_many_times_in_a_file_is_asked_for_once() -> None:
     cluster = Cluster()
-    index_ids, holes = [IDS[0]] * 31 + [IDS[1]], {IDS[0]: IDS[2] * IDS_PER_INDEX, IDS[1]: IDS[2] * 8 + IDS[3]}
+    index_ids = [IDS[0]] * 31 + [IDS[1]]
+    holes = {IDS[0]: IDS[2] * IDS_PER_INDEX, IDS[1]: IDS[2] * 8 + IDS[3]}
     cluster.spread(IDS[:4], 3)
     for member in cluster.held:
         cluster.held[member] |= set(IDS[:2])
@@ -199,12 +200,16 @@ async def test_the_copies_of_an_upload_are_rechecked_only_after_a_placement_chan
 
 async def test_a_put_whose_copies_were_in_progress_when_members_changed_is_acknowledged_again(tmp_path: Path) -> None:
     """However it went to its owners, along a chain or not: what counts is the epoch in which it began."""
-    cluster, worker = Cluster(), SimpleNamespace(name="w")
-    writer, store = SegmentWriter(tmp_path, "w"), SegmentStore(tmp_path)
+    cluster = Cluster()
+    worker = SimpleNamespace(name="w")
+    writer = SegmentWriter(tmp_path, "w")
+    store = SegmentStore(tmp_path)
     data = b"content"
     chunk_id = blake3(data).digest()
     place = writer.append(chunk_id, data)
-    going, arrived, asked = trio.Event(), trio.Event(), []
+    going = trio.Event()
+    arrived = trio.Event()
+    asked = []
 
     async def put(chunk: Any, owners: tuple[str, ...], need: Any) -> None:
         going.set()

@@ -55,7 +55,8 @@ class Cluster:
     """`a` asks. `held`: which member holds which chunk. `log`: who was asked or synced, in order."""
 
     def __init__(self, world: World) -> None:
-        self.world, self.log = world, list[str]()
+        self.world = world
+        self.log = list[str]()
         self.held: dict[str, set[bytes]] = {member: set() for member in OWNERS}
         self.down: set[str] = set()
         self.gates: dict[str, trio.Event] = {}
@@ -112,7 +113,8 @@ async def test_deduplication_is_limited_to_the_users_home_unless_the_scope_is_cl
     cluster.world.put(cluster.world.login("ann"), "file", 3 * MIB)
     ids = ids_of(3 * MIB, 1)
     cluster.everywhere(ids)
-    ann, bob = await begun(cluster, "ann"), await begun(cluster, "bob")
+    ann = await begun(cluster, "ann")
+    bob = await begun(cluster, "bob")
     assert all([await cluster.hits.hit(ann, chunk_id, OWNERS, 2) for chunk_id in ids])
     cluster.log.clear()
     for chunk_id in ids:
@@ -182,7 +184,8 @@ async def test_a_hit_waits_for_a_local_sync_and_a_write_quorum(cluster: Cluster,
     (chunk_id,) = ids_of(MIB, 1)
     cluster.everywhere([chunk_id])
     cluster.gates = {"b": trio.Event(), "c": trio.Event()}
-    ann, answers = await begun(cluster, "ann"), list[bool]()
+    ann = await begun(cluster, "ann")
+    answers = list[bool]()
 
     async def ask() -> None:
         answers.append(await cluster.hits.hit(ann, chunk_id, OWNERS, 2))
@@ -210,7 +213,8 @@ async def test_a_queried_member_syncs_and_reports_the_chunks_that_it_stores(clus
 
 
 async def test_an_offer_records_its_placement_and_is_rechecked_after_a_reduced_quorum(cluster: Cluster) -> None:
-    quorum, epoch = 2, 7
+    quorum = 2
+    epoch = 7
     coverage = SimpleNamespace(epoch=lambda: epoch)
     chunks = Chunks(
         "a",
@@ -238,7 +242,8 @@ async def test_an_offer_records_its_placement_and_is_rechecked_after_a_reduced_q
     assert await chunks.offer(worker, args) is True
     assert chunks._uploads[number].oldest == 7
     chunks.check_all_held(number)
-    cluster.down, quorum = {"b", "c"}, 1
+    cluster.down = {"b", "c"}
+    quorum = 1
     assert await chunks.offer(worker, args) is True
     assert chunks._uploads[number].oldest == 0, "those who are away may be back when it is published"
     with pytest.raises(RaftmftError, match="has ended"):
@@ -279,7 +284,8 @@ async def test_large_files_are_indexed_except_below_an_unreadable_index_chunk(
 async def test_a_sparse_file_uses_few_entries_of_the_home_index(
     state: World, cluster: Cluster, nursery: trio.Nursery
 ) -> None:
-    hole, last = b"h" * 32, b"l" * 32
+    hole = b"h" * 32
+    last = b"l" * 32
     contents = {b"i" * 32: hole * IDS_PER_INDEX, b"j" * 32: hole * (IDS_PER_INDEX - 1) + last}
     cluster.indexes |= contents
     session = state.login("ann")
@@ -348,7 +354,8 @@ async def test_concurrent_uploads_share_one_index_load_and_wait_a_limited_time(
     session = state.login("ann")
     upload = state.begin(session, "large")["upload"]
     state.ok(c.Publish(session, upload, Manifest(65 * MIB, 1, b"i" * 32), state.placement, "", c.Attrs()))
-    reads, gate = [], trio.Event()
+    reads = []
+    gate = trio.Event()
 
     async def read(index_id: bytes) -> bytes:
         reads.append(index_id)

@@ -39,7 +39,8 @@ class Backup:
         self.requests: list[list[bytes]] = []
 
     def add(self, data: bytes, secret: bytes = SECRET) -> Manifest:
-        keys, room = ContentKeys(), memoryview(bytearray(MAX_STORED))
+        keys = ContentKeys()
+        room = memoryview(bytearray(MAX_STORED))
         keys.go_by([secret], encrypts=True)
         manifest, indexes = pack_ids(
             len(data),
@@ -103,7 +104,8 @@ async def sweep(cluster: Cluster) -> None:
 @pytest.mark.parametrize("inline", [1, 64])
 def test_chunks_are_kept_until_the_block_ends_and_downloaded_once(tmp_path, monkeypatch, inline):
     monkeypatch.setattr("raftmft.core.manifest.INLINE_IDS", inline)
-    backup, contents = Backup(), {(b"large",): b"abc" * 800_000, (b"empty",): b""}
+    backup = Backup()
+    contents = {(b"large",): b"abc" * 800_000, (b"empty",): b""}
     contents |= {(b"small", b"%d" % number): b"%d" % number for number in range(20)}
     files = {path: backup.add(data) for path, data in contents.items()}
 
@@ -166,11 +168,13 @@ def test_a_chunk_whose_only_copy_is_damaged_is_downloaded(tmp_path):
 
 
 def test_a_member_that_was_declared_dead_imports_the_chunks_again_before_it_publishes(tmp_path):
-    backup, published = Backup(), []
+    backup = Backup()
+    published = []
     wanted = Wanted((b"a",), FILE, 0o644, 0, 0, 4, content=backup.add(b"file"))
 
     async def test(cluster: Cluster, chunks: ChunkImport) -> None:
-        me, download = cluster.members[0], backup.download
+        me = cluster.members[0]
+        download = backup.download
 
         async def download_and_lose(*arguments):
             backup.download = download
@@ -185,7 +189,8 @@ def test_a_member_that_was_declared_dead_imports_the_chunks_again_before_it_publ
             published.append(sum(member.disk.find(command.content.ids) is not None for member in cluster.members))
             return SimpleNamespace(rejection=None, value={})
 
-        backup.download, me.execute = download_and_lose, execute
+        backup.download = download_and_lose
+        me.execute = execute
         source = SimpleNamespace(supplied=lambda _: chunks.imported(backup, {wanted.path: wanted.content}))
         executor = Executor(me.machine, me, None, source, Places("/ann", "/ann", 1, "a backup", "root"))
         await executor.run([(Step(wanted.path, CREATE, FILE, 4), wanted)], [])

@@ -25,7 +25,9 @@ class World:
     """`live`: uploads that the state lists. `current`: versions that it names. `indexes`: index chunks."""
 
     def __init__(self) -> None:
-        self.live, self.current, self.indexes = {1, 2}, set[tuple[int, int]](), dict[bytes, bytes]()
+        self.live = {1, 2}
+        self.current = set[tuple[int, int]]()
+        self.indexes = dict[bytes, bytes]()
         self.in_use = InUse(self.live.__contains__, lambda file, version: (file, version) in self.current, self.read)
 
     async def read(self, index_id: bytes) -> bytes:
@@ -111,7 +113,8 @@ def test_chunk_keys_survive_encoding_and_malformed_ones_are_refused():
 
 
 async def test_a_query_yields_within_a_huge_upload_and_sees_content_that_moves_meanwhile(world):
-    meter, (stored, moved) = StepMeter(), map(key_of, ids_of(1, 2))
+    meter = StepMeter()
+    stored, moved = map(key_of, ids_of(1, 2))
 
     class Keys(set):
         def intersection(self, others):

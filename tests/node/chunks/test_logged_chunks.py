@@ -52,7 +52,9 @@ class Store:
     """Loses what was not synced when the power fails."""
 
     def __init__(self):
-        self.chunks, self.synced, self.is_full = [], 0, False
+        self.chunks = []
+        self.synced = 0
+        self.is_full = False
         self.is_broken = False
 
     def find(self, chunk_id):
@@ -77,8 +79,13 @@ class Store:
 
 class Member:
     def __init__(self, folder, storing):
-        self.folder, self.storing, self.store = folder, storing, Store()
-        self.markers, self.away, self.elsewhere, self.can_copy = {}, set(), {}, True
+        self.folder = folder
+        self.storing = storing
+        self.store = Store()
+        self.markers = {}
+        self.away = set()
+        self.elsewhere = {}
+        self.can_copy = True
         self.session = self.seq = 0
 
     @asynccontextmanager
@@ -146,7 +153,8 @@ class Member:
 
     async def put(self, name, data, times=1):
         target = self.state.machine.inline_uploads.prepare(self.session, (name,), truncate=True, mode=None).target
-        chunk_id, self.seq = blake3(data).digest(), self.seq + 1
+        chunk_id = blake3(data).digest()
+        self.seq = self.seq + 1
         for _ in range(times):
             await self.ok(
                 c.PutFile(self.session, target, Manifest(len(data), 0, chunk_id), data, "", c.Attrs()),
@@ -209,7 +217,8 @@ async def test_the_log_is_kept_until_others_store_its_chunks(witness, limit, mon
     async with witness.running():
         await witness.confirm()
         files = await witness.put_many()
-        last, witness.can_copy = witness.state.applied, False
+        last = witness.state.applied
+        witness.can_copy = False
         with pytest.raises(RaftmftError):
             await witness.confirm()
         await witness.compact()

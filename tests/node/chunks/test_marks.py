@@ -15,7 +15,8 @@ def ids_of(first: int, count: int) -> list[bytes]:
 
 @pytest.mark.parametrize("count", [1, 20_000])
 def test_marked_chunks_are_always_kept_and_unmarked_ones_are_found_within_a_few_passes(count):
-    marked, others = ids_of(0, count), ids_of(count, 2000)
+    marked = ids_of(0, count)
+    others = ids_of(count, 2000)
     left = set(others)
     for turn in range(12):
         marks = Marks(count, turn)

@@ -20,8 +20,12 @@ class Sender:
     """The member "a" and its worker, which holds chunk 7 for the owners "b" and "c"."""
 
     def __init__(self) -> None:
-        self.name, self.link, self.is_gone = "w", self, False
-        self.told, self.sent_by_node, self.heard = [], [], {"b", "c"}
+        self.name = "w"
+        self.link = self
+        self.is_gone = False
+        self.told = []
+        self.sent_by_node = []
+        self.heard = {"b", "c"}
         self.copies = OutgoingCopies(self.chain, self.heard.__contains__, None)
         self.replicator = Replicator("a", self.chain, lambda _: True, self.heard.__contains__, lambda _: "bc")
         self.notify = self.told.append

@@ -58,10 +58,12 @@ async def test_lost_content_is_distinguished_from_unreachable_content(members, m
     members.held["a"].remove(IDS[chunk])
     with pytest.raises(ContentLost, match=r"the content of x is lost.*file list --damaged"):
         await members.require(manifest, "x")
-    members.held["c"], members.dead = {IDS[chunk]}, {"c"}
+    members.held["c"] = {IDS[chunk]}
+    members.dead = {"c"}
     with pytest.raises(ContentUnreachable, match="may be on C, which cannot be reached"):
         await members.require(manifest, "x")
-    members.dead, members.hanging = set(), {"b"}
+    members.dead = set()
+    members.hanging = {"b"}
     await members.require(manifest, "x")
 
 

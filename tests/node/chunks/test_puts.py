@@ -31,10 +31,12 @@ class Member:
     """The member "a", whose worker has appended one chunk for upload 1. Its replicator only verifies the chunk."""
 
     def __init__(self, folder: Path, members: str, size: int = MAX_STORED) -> None:
-        self.data, self.sent = os.urandom(size), list[bytes]()
+        self.data = os.urandom(size)
+        self.sent = list[bytes]()
         self.id = blake3(self.data).digest()
         self.place = SegmentWriter(folder, "w").append(self.id, self.data)
-        self.store, self.request = SegmentStore(folder), PutChunk(1, self.id, *self.place)
+        self.store = SegmentStore(folder)
+        self.request = PutChunk(1, self.id, *self.place)
         other: Any = self
         self.chunks = Chunks(
             "a",
@@ -95,7 +97,8 @@ async def test_a_chunk_whose_upload_has_ended_is_not_indexed(tmp_path: Path) -> 
 
 
 def test_the_only_member_checks_the_location_and_answers_without_a_task(tmp_path: Path) -> None:
-    member, replies = Member(tmp_path, "a"), list[None]()
+    member = Member(tmp_path, "a")
+    replies = list[None]()
     reply: Any = SimpleNamespace(send=replies.append)
     member.chunks.put_request(WORKER, member.request, reply)
     assert replies == [None] and member.store.find(member.id) == member.place

@@ -31,7 +31,9 @@ class Worker:
     """Answers as a session worker does, by a writer of its own."""
 
     def __init__(self, folder, name="w"):
-        self.name, self.number, self.link = name, 1, self
+        self.name = name
+        self.number = 1
+        self.link = self
         self.writer = SegmentWriter(folder, name, 64 * MIB, reserve_bytes=0)
         self.asked: list[bool] = []
 
@@ -60,7 +62,8 @@ def world(tmp_path):
 
 
 async def test_space_in_open_segments_is_reclaimed_once_writes_stop(world):
-    store, worker = world.store, world.worker
+    store = world.store
+    worker = world.worker
     chunks = []
     for n in range(12):
         chunk_id, data = content(n)
@@ -81,7 +84,8 @@ async def test_space_in_open_segments_is_reclaimed_once_writes_stop(world):
 
 
 async def test_preallocated_space_is_released_without_closing_the_segment(world, monkeypatch):
-    store, worker = world.store, world.worker
+    store = world.store
+    worker = world.worker
     chunk_id, data = content(1, 1000)
     store.index.add(chunk_id, worker.writer.append(chunk_id, data))
     store.append(*content(2, 1000))
@@ -114,7 +118,9 @@ async def test_no_timer_remains_after_preallocated_space_is_released(world, monk
 
 async def test_unreported_chunks_are_deleted_after_their_upload_ends(world):
     """A session that is cut off leaves chunks that were appended, and of which the node hears nothing."""
-    store, worker, uploads = world.store, world.worker, world.uploads
+    store = world.store
+    worker = world.worker
+    uploads = world.uploads
     uploads.add(7)
     untold = [worker.writer.append(*content(n)) for n in range(4)]
     kept_id, kept = content(9, 1000)

@@ -56,13 +56,19 @@ class Site:
     """One member whose passes are run by the test."""
 
     def __init__(self, folder, level=RELEASE_0_4):
-        self.folder, self.path = folder, folder / "references.db"
-        self.world, self.disk, self.numbers = World(folder / "state.db"), Disk(), count()
+        self.folder = folder
+        self.path = folder / "references.db"
+        self.world = World(folder / "state.db")
+        self.disk = Disk()
+        self.numbers = count()
         for member in self.world.machine.members.list():
             self.world.ok(c.MemberBoot(member.id, b"upgraded", "1.0", RELEASE_0_5))
         with first_raise.remembered(self.world.machine):
             self.world.ok(c.FeatureRaise(level))
-        self.machine, self.has_space, self.used, self.published = self.world.machine, True, set(), []
+        self.machine = self.world.machine
+        self.has_space = True
+        self.used = set()
+        self.published = []
         self.scenes = Scenes(self.machine, "id-n1", self.world.ok, self.small)
 
     def store(self, data=None):
@@ -171,8 +177,12 @@ async def test_the_counts_equal_a_full_scan_after_random_commands(tmp_path, monk
         (tally, "STEP_INDEXES", 3),
     ):
         monkeypatch.setattr(module, name, value)
-    site, chance, steps, names = Site(tmp_path, PULL_JOBS), random.Random(seed), [], count()
-    scenes, shared = site.scenes, [site.small(), site.large()]
+    site = Site(tmp_path, PULL_JOBS)
+    chance = random.Random(seed)
+    steps = []
+    names = count()
+    scenes = site.scenes
+    shared = [site.small(), site.large()]
     kinds = [*scenes.all.values(), scenes.resumable, scenes.continued]
 
     def play(scene):
@@ -313,7 +323,8 @@ async def test_the_log_is_bounded_and_counts_that_fall_out_of_it_are_rebuilt(sit
 )
 def test_the_log_is_bounded_by_bytes_from_level_14(tmp_path, level, chunks, is_trimmed):
     with closing(Site(tmp_path, level).machine) as machine:
-        db, start = machine._db, reference_log.head(machine._db)
+        db = machine._db
+        start = reference_log.head(machine._db)
         db.execute(
             "WITH RECURSIVE n(i) AS (SELECT 1 UNION SELECT i + 1 FROM n WHERE i < 8000) "
             "INSERT INTO reference_log (ids) SELECT zeroblob(?) FROM n",
@@ -383,7 +394,8 @@ async def test_chunks_of_an_abandoned_upload_are_deleted_after_a_restart(site, i
 
 async def test_a_crash_does_not_repeat_the_walk_that_follows_a_rebuild_of_the_chunk_index(site):
     site.put("a")
-    index, durable = site.disk.index, [0]
+    index = site.disk.index
+    durable = [0]
     index.stored_since = lambda position, _: ([], position) if position else None
     index.sync = lambda: durable.append(index.checked)
     index.ids_after = Mock(wraps=index.ids_after)
@@ -423,7 +435,8 @@ async def test_space_is_freed_although_the_counts_cannot_be_written(site, is_not
 
 def test_a_paged_scan_sees_content_that_moves_behind_it(site, monkeypatch):
     monkeypatch.setattr(reference_log, "PAGE", 4)
-    steps, found = [site.scenes.event(f"file-{number}") for number in range(16)], Counter()
+    steps = [site.scenes.event(f"file-{number}") for number in range(16)]
+    found = Counter()
     with closing(open_reader(site.machine.path)) as reader:
         for page in reference_log.all_changes(reader):
             assert not reader.in_transaction
@@ -447,7 +460,9 @@ async def test_nothing_is_deleted_while_a_referenced_index_chunk_cannot_be_read(
 
 async def test_costs_do_not_grow_with_the_number_of_files(site, monkeypatch):
     """Counts SQL steps for a restart, an upload, a delete, the name of a chunk and a home's chunk set."""
-    steps, connect, costs = count(), sqlite3.connect, []
+    steps = count()
+    connect = sqlite3.connect
+    costs = []
 
     def counting(*args, **options):
         db = connect(*args, **options)

@@ -61,8 +61,11 @@ class World:
             chunk_id = blake3(data).digest()
             self.content[chunk_id], self.places[chunk_id] = data, self.store.append(chunk_id, data)
         self.store.sync()
-        self.now_ms, self.days, self.looks = BEGIN_MS, 10, 0
-        self.repairer, self.max_sleep_s = FakeRepairer(self), module.MAX_SLEEP_S
+        self.now_ms = BEGIN_MS
+        self.days = 10
+        self.looks = 0
+        self.repairer = FakeRepairer(self)
+        self.max_sleep_s = module.MAX_SLEEP_S
         self.scrubber = self.make()
 
     def make(self) -> Scrubber:
@@ -173,7 +176,8 @@ async def test_a_lost_chunk_is_dropped_from_the_index_again_after_a_restart(worl
 async def test_a_copy_that_is_dropped_during_the_scrub_does_not_count_as_damaged(
     world: World, nursery: trio.Nursery, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    chunk_id, real = world.damage(0), module.SegmentWalk.step
+    chunk_id = world.damage(0)
+    real = module.SegmentWalk.step
 
     def step(walker: module.SegmentWalk) -> Step:
         done = real(walker)
@@ -290,7 +294,8 @@ async def test_a_bad_copy_that_no_file_needs_is_not_left_as_unrepaired(
 
 
 async def test_segments_are_not_listed_on_the_event_loop(world: World, nursery: trio.Nursery, monkeypatch) -> None:
-    meter, index = StepMeter(), world.store.index
+    meter = StepMeter()
+    index = world.store.index
     monkeypatch.setattr(index, "segment_after", meter.counting(index.segment_after, lambda _: 1))
     await nursery.start(world.scrubber.run)
     world.scrubber.begin()

@@ -25,7 +25,8 @@ class Member(World):
 
     def __init__(self, folder) -> None:
         super().__init__(folder)
-        self.failed, self.others = "", Share.COMPLETE
+        self.failed = ""
+        self.others = Share.COMPLETE
         self.tracker = ShareTracker("a", self.repairer, lambda member: member not in self.failed, lambda _: self.others)
         [self.chunk] = self.publish_small()
 
@@ -98,7 +99,9 @@ def assurance(member: Member, voters: str, **of_view) -> Assurance:
 
 @pytest.mark.parametrize(("voters", "copies"), [("abc", 2), ("abcd", 2), ("abcde", 3)])
 async def test_an_upload_awaits_one_copy_more_than_the_voters_can_lose(member, voters, copies):
-    assured, replicator, worker = assurance(member, voters), AsyncMock(), Mock()
+    assured = assurance(member, voters)
+    replicator = AsyncMock()
+    worker = Mock()
     assured.sample()
     chunks = Chunks(
         "a",
@@ -134,7 +137,8 @@ async def test_only_a_link_that_stays_down_is_reported(member):
 
 
 async def test_a_put_warns_before_it_stops_waiting_for_its_extra_copy(autojump_clock):
-    extra, began = ExtraCopies("a", lambda: 3, lambda: storing("abcde")), trio.current_time()
+    extra = ExtraCopies("a", lambda: 3, lambda: storing("abcde"))
+    began = trio.current_time()
     for waited_s, expected in ((0, (3, False)), (WARN_S, (3, True)), (PATIENCE_S, (2, True))):
         await trio.sleep_until(began + waited_s)
         assert (extra.needed(2, 1, began), extra.is_short) == expected

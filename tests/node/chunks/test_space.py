@@ -23,7 +23,9 @@ class Told(DiskSpace):
     """A disk of 1000 GiB that has the room that it is told."""
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
-        self.room_bytes, self.is_stuck, self.syncing = 500 * GIB, False, 0.0
+        self.room_bytes = 500 * GIB
+        self.is_stuck = False
+        self.syncing = 0.0
         monkeypatch.setattr(
             space, "look_at", lambda *_: DiskUsage(1000 * GIB, self.room_bytes + GIB, self.room_bytes, self.is_stuck)
         )
@@ -34,7 +36,8 @@ def test_a_disk_fills_up_and_is_freed_and_each_change_is_logged_once(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     caplog.set_level(logging.INFO)
-    disk, seen = Told(monkeypatch), []
+    disk = Told(monkeypatch)
+    seen = []
     for room, stuck in (
         (500, False),
         (45, False),
@@ -46,7 +49,8 @@ def test_a_disk_fills_up_and_is_freed_and_each_change_is_logged_once(
         (30, False),
         (200, False),
     ):
-        disk.room_bytes, disk.is_stuck = int(room * GIB), stuck
+        disk.room_bytes = int(room * GIB)
+        disk.is_stuck = stuck
         for _ in range(3):
             seen.append(disk.look())
     wanted = [
@@ -89,7 +93,8 @@ def test_the_reserve_is_small_on_small_disks() -> None:
 def test_cluster_capacity_accounts_for_all_replicas(rooms: list[int], replicas: int) -> None:
     """Against filling the members by hand, one unit after the other, always where most is free."""
     copies = min(replicas, len(rooms))
-    left, units = sorted(rooms), 0
+    left = sorted(rooms)
+    units = 0
     while left[-copies] > 0:
         for at in range(1, copies + 1):
             left[-at] -= 1

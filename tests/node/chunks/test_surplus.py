@@ -22,11 +22,18 @@ class Member:
     is_active = True
 
     def __init__(self, store: SegmentStore, path) -> None:
-        self.store, self.path, self.local_chunks = store, path, LocalChunks(store)
-        self.epoch, self.storing, self.is_coming, self.confirms, self.shares = 1, STORING, False, True, False
+        self.store = store
+        self.path = path
+        self.local_chunks = LocalChunks(store)
+        self.epoch = 1
+        self.storing = STORING
+        self.is_coming = False
+        self.confirms = True
+        self.shares = False
         self.index_ids: set[bytes] = set()
         self.walked = 0
-        self._ids_after, store.index.ids_after = store.index.ids_after, self.ids_after
+        self._ids_after = store.index.ids_after
+        store.index.ids_after = self.ids_after
 
     def restarted(self) -> surplus.Surplus:
         return surplus.Surplus(
@@ -94,7 +101,8 @@ async def test_a_walk_visits_each_chunk_once_despite_restarts_and_keeps_index_ch
 
 @pytest.mark.parametrize("count", [10, 100])
 async def test_surplus_copies_stay_until_owners_confirm_and_only_an_overflow_causes_a_walk(member, count):
-    ids, member.confirms = member.add(count), False
+    ids = member.add(count)
+    member.confirms = False
     await member.restarted().consider(ids)
     await member.settle()
     assert (len(member.store), member.walked) == (count, 0) and member.restarted().is_waiting

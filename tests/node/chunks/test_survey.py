@@ -218,7 +218,8 @@ async def test_files_published_during_a_survey_are_skipped_and_invalid_positions
 
 async def test_a_page_may_end_between_manifests_at_one_position(cluster: Cluster) -> None:
     cluster.survey.page_s = 0.0
-    version, db = cluster.put("a", 1), cluster.world.machine._db
+    version = cluster.put("a", 1)
+    db = cluster.world.machine._db
     upload = cluster.world.ok(c.BeginUpload(cluster.session, (b"b",)))["upload"]
     for inode, number in enumerate((1, 2, 3)):
         db.execute("INSERT INTO sources VALUES (?,?,?,?,0,?)", (upload, inode, version, CHUNK_SIZE, ident(number)))
@@ -228,7 +229,8 @@ async def test_a_page_may_end_between_manifests_at_one_position(cluster: Cluster
 
 
 async def test_the_survey_yields_while_it_skips_deleted_files_with_known_gaps(cluster: Cluster, monkeypatch) -> None:
-    meter, state = StepMeter(), cluster.world.state
+    meter = StepMeter()
+    state = cluster.world.state
     monkeypatch.setattr(state, "manifests_since", meter.counting(state.manifests_since))
     cluster.repairer.owes = list(range(1, 201))
     await cluster.survey.look(module.Position(0, 0, 200), owed=True)
@@ -236,7 +238,8 @@ async def test_the_survey_yields_while_it_skips_deleted_files_with_known_gaps(cl
 
 
 async def test_the_survey_yields_while_it_names_damaged_files(cluster: Cluster, monkeypatch) -> None:
-    meter, browser = StepMeter(), cluster.world.machine.browser
+    meter = StepMeter()
+    browser = cluster.world.machine.browser
     monkeypatch.setattr(browser, "label", meter.counting(browser.label))
     for number in range(40):
         cluster.put(f"f{number}", number)

@@ -216,7 +216,8 @@ async def an_owner_is_late_to_fetch_its_new_share(cluster: Cluster, client: Clie
 
 
 async def refuse_is_counted_on_right_after_all_were_asked(cluster: Cluster, client: Client, begun: Any) -> None:
-    member, answers = client.member, []
+    member = client.member
+    answers = []
     (owner,) = [one for one in cluster.members if one.name in member.owners(IDS[0])]
     ask_all = owner.sweeper._spare_what_is_used
 
@@ -258,7 +259,8 @@ async def a_reference_appears_while_its_chunk_is_queued(cluster: Cluster, client
 
 async def a_reference_appears_after_its_count_was_read(cluster: Cluster, client: Client, begun: Any) -> None:
     (owner,) = [one for one in cluster.members if one.name in client.member.owners(IDS[0])]
-    condemn, published = owner.sweeper._condemn, trio.Event()
+    condemn = owner.sweeper._condemn
+    published = trio.Event()
 
     async def publish_first(ids: list[bytes]) -> Any:
         if ids and not published.is_set():

@@ -9,7 +9,9 @@ FIRST_INDEX, SECOND_INDEX, FIRST_DATA, SECOND_DATA, GARBAGE = (bytes([number]) *
 
 
 async def test_a_large_file_that_is_published_during_the_read_keeps_its_chunks():
-    names, place, unpublished = Names(), Location("node-1.seg", 80, 1), [SECOND_INDEX]
+    names = Names()
+    place = Location("node-1.seg", 80, 1)
+    unpublished = [SECOND_INDEX]
     names.index_ids.append(FIRST_INDEX)
 
     async def read_index(index_id):

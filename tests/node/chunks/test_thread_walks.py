@@ -18,8 +18,10 @@ class Pages:
     """Replaces the pages of all references. Calls `interrupt` on the event loop before the first of them."""
 
     def __init__(self, interrupt) -> None:
-        self._interrupt, self._token = interrupt, trio.lowlevel.current_trio_token()
-        self.read, self.closed = 0, trio.Event()
+        self._interrupt = interrupt
+        self._token = trio.lowlevel.current_trio_token()
+        self.read = 0
+        self.closed = trio.Event()
 
     def __call__(self, _):
         trio.from_thread.run_sync(self._interrupt)
@@ -40,7 +42,8 @@ async def test_the_search_for_file_names_ends_with_its_caller(tmp_path, monkeypa
 
 
 async def test_installing_a_snapshot_aborts_the_mark_phase_of_a_sweep(tmp_path, monkeypatch):
-    links, storage = SimpleNamespace(handle=lambda *_: None), []
+    links = SimpleNamespace(handle=lambda *_: None)
+    storage = []
     state = World(tmp_path).state
     counts = ReferenceCounts(tmp_path / "references.db", state, None, has_space=lambda: False)
     sweeper = sweep.Sweeper("n1", state, None, links, LocalChunks(storage), storage, None, None, None, counts)

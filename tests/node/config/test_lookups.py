@@ -78,7 +78,8 @@ def expectation(site, name, **fields):
 
 @pytest.mark.slow
 async def test_the_same_rules_match_as_in_a_scan(site):
-    pick, rules = random.Random(1).choice, site.machine.rules
+    pick = random.Random(1).choice
+    rules = site.machine.rules
     lists = [[], [], [], [A], [B, C], [A, *map(str, range(70))]]
 
     def change(_):
@@ -108,7 +109,8 @@ async def test_the_same_rules_match_as_in_a_scan(site):
 
 @pytest.mark.slow
 async def test_the_same_expectations_select_a_file_as_in_a_scan(site):
-    pick, store = random.Random(1).choice, site.machine.expectations.store
+    pick = random.Random(1).choice
+    store = site.machine.expectations.store
     folders = ["/:f", "/:f/d", "/:f/d/e", "/:f/de"]
 
     def change(_):
@@ -127,7 +129,8 @@ async def test_the_same_expectations_select_a_file_as_in_a_scan(site):
 
     for step in (change, upgrade, change):
         step(site)
-        watches, groups = [Watch.of(one.name, one.terms) for one in store.all() if one.terms.enabled], {}
+        watches = [Watch.of(one.name, one.terms) for one in store.all() if one.terms.enabled]
+        groups = {}
         for user, folder, name in product((A, B), folders, NAMES):
             selected = sorted(
                 (one for one in watches if store.selects(one, f"{folder}/{name}", user)),
@@ -187,7 +190,8 @@ async def test_the_number_of_items_with_the_same_lookup_key_is_limited(site, mon
 
 async def test_due_jobs_wait_for_their_turn_and_each_runs_once(site, monkeypatch):
     monkeypatch.setattr(scheduler, "MAX_UNFINISHED_RUNS", 2)
-    pulls, leader = site.machine.pulls, scheduler.PullScheduler(site.machine, site, None, None)
+    pulls = site.machine.pulls
+    leader = scheduler.PullScheduler(site.machine, site, None, None)
     leader.choose_member = lambda _: "id-n1"
     await leader.begin_due(NOW_MS)
     with pytest.raises(RaftmftError):
@@ -200,7 +204,8 @@ async def test_due_jobs_wait_for_their_turn_and_each_runs_once(site, monkeypatch
 
 
 async def test_a_timetable_visits_due_and_changed_items_and_all_after_the_clock_goes_back():
-    changes, visited = [(1, "a"), (1, "b")], []
+    changes = [(1, "a"), (1, "b")]
+    visited = []
     timetable = Timetable(lambda version: [change for change in changes if change[0] > version])
 
     async def visit(name):
@@ -227,7 +232,9 @@ async def test_many_items_are_checked_in_the_background(site, monkeypatch, nurse
     features = features_of(site.state)
     kinds = [one.checks for one in features.all() if one.checks is not None]
     by_noun = {kind.noun: kind for kind in kinds}
-    rules, expectations, jobs = by_noun["rules"], by_noun["expectations"], by_noun["pull jobs"]
+    rules = by_noun["rules"]
+    expectations = by_noun["expectations"]
+    jobs = by_noun["pull jobs"]
     (entry,) = attention_of(features, NOW_MS)
     assert (entry.kind, entry.count) == ("unchecked", 3) and "the rules, expectations and pull jobs" in entry.text
 

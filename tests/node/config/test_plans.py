@@ -35,7 +35,8 @@ class Planning(World):
 
     def __init__(self, folder, level):
         super().__init__(folder)
-        self.steps, self.between = 0, lambda: None
+        self.steps = 0
+        self.between = lambda: None
         for member in MEMBERS:
             self.ok(c.MemberBoot(member.id, b"nonce", "1", level))
         self.ok(c.FeatureRaise(level))
@@ -199,7 +200,8 @@ def large(w, monkeypatch, request):
             )
         )
     )
-    w.session, w.tree = w.login("ann"), "/:f" if grants else "/ann"
+    w.session = w.login("ann")
+    w.tree = "/:f" if grants else "/ann"
     w.removal = Change("remove", request.param, w.tree.lstrip("/:"), {"force": True})
     w.ok(RetentionSet(w.tree, trash_s=60))
 
@@ -220,7 +222,8 @@ def large(w, monkeypatch, request):
 
 @pytest.mark.parametrize("large", ["user", "folder"], indirect=True)
 async def test_a_large_tree_is_removed_in_steps_and_nobody_uses_it_meanwhile(large):
-    w, sizes = large, []
+    w = large
+    sizes = []
 
     def look():
         sizes.append(w.rows("SELECT (SELECT count(*) FROM dentries) + (SELECT count(*) FROM kept)")[0][0])

@@ -28,7 +28,8 @@ def options(kind: str, port: int) -> dict[str, str]:
 
 
 def answer_once(monkeypatch: pytest.MonkeyPatch, *addresses: str) -> None:
-    answers, real = [[(0, 0, 0, "", (address, 0)) for address in addresses]], socket.getaddrinfo
+    answers = [[(0, 0, 0, "", (address, 0)) for address in addresses]]
+    real = socket.getaddrinfo
     monkeypatch.setattr(
         socket,
         "getaddrinfo",
@@ -90,7 +91,8 @@ def test_allowed_hosts_are_normalized_and_validated() -> None:
 async def test_each_action_checks_allowed_hosts_and_disconnects_when_cancelled(
     nursery: trio.Nursery, kind: str
 ) -> None:
-    limit, left = trio.CancelScope(), trio.Event()
+    limit = trio.CancelScope()
+    left = trio.Event()
 
     async def hang(stream: trio.SocketStream) -> None:
         limit.cancel()

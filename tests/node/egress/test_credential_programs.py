@@ -187,8 +187,10 @@ def tokens_of(proxy: FaultyProxy, method: str) -> list[str]:
 def test_credentials_are_renewed_in_the_middle_of_a_multipart_upload(
     s3_proxy: FaultyProxy, tmp_path: Path, clock: Clock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    bucket, program = on_minio(s3_proxy.minio, s3_proxy.port), KeyProgram(tmp_path)
-    first, second = program.prints(assume_role(s3_proxy.minio)), assume_role(s3_proxy.minio)
+    bucket = on_minio(s3_proxy.minio, s3_proxy.port)
+    program = KeyProgram(tmp_path)
+    first = program.prints(assume_role(s3_proxy.minio))
+    second = assume_role(s3_proxy.minio)
     answers = credential_programs.answers(Settings("a", "a", **program.settings))
     monkeypatch.setattr(link, "ask", lambda question, *values: trio.run(answers[question], *values))
     monkeypatch.setattr(s3, "MIN_PART_BYTES", 5 << 20)

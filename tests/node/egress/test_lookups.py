@@ -17,7 +17,8 @@ from raftmft.outbound import resolver
 from raftmft.outbound.resolver import MAX_WAIT_S, MIN_WAIT_S, SILENT_WAIT_S
 from tests.support.rules.action_world import machine
 
-LOOPBACK, INTERNAL = ["127.0.0.1"], ["192.0.2.1"]
+LOOPBACK = ["127.0.0.1"]
+INTERNAL = ["192.0.2.1"]
 SETTINGS = Settings("a", "a", proxy="http://proxy.test:3128", proxy_bypass=("192.0.2.0/24",))
 
 
@@ -41,7 +42,8 @@ class Dns:
 
     def once(self, host: str, answer: list[str] | None, after_s: float = 0) -> None:
         """Completes one lookup of a name, whose later queries hang."""
-        self.records[host], self.delay_s = answer, after_s
+        self.records[host] = answer
+        self.delay_s = after_s
         self.resolver.start(host).answer.result()
         del self.records[host]
         self.delay_s = 0

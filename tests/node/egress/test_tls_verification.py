@@ -230,7 +230,8 @@ def test_a_session_follows_a_replaced_ca_file(cases: dict[str, Case], tmp_path: 
 
 def test_a_client_certificate_is_loaded_by_a_python_without_memfd_create(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delattr(os, "memfd_create", raising=False)
-    clients, root = trustme.CA(), trustme.CA()
+    clients = trustme.CA()
+    root = trustme.CA()
     ca, server = issued(root, root)
     server.verify_mode = ssl.CERT_REQUIRED
     clients.configure_trust(server)

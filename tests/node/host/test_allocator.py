@@ -4,7 +4,8 @@ import os
 import subprocess
 import sys
 
-THREADS, MIB_PER_THREAD = 4, 16
+THREADS = 4
+MIB_PER_THREAD = 16
 PROGRAM = f"""
 import os, threading
 from raftmft.node.host.allocator import share_heap, trim_heap

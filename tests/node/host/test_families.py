@@ -90,7 +90,8 @@ def test_an_enrolled_gateway_stays_on_ipv4_while_that_address_is_missing(host: H
 def test_a_host_with_ipv6_disabled_uses_ipv4(host: Host) -> None:
     Path("/proc/sys/net/ipv6/conf/all/disable_ipv6").write_text("1")
     add(host, "192.0.2.1/24")
-    settings, unused = host_settings(None, "a.test", None, **PORTS), DataDir(Path("/nonexistent"))
+    settings = host_settings(None, "a.test", None, **PORTS)
+    unused = DataDir(Path("/nonexistent"))
     assert (settings.listen, settings.admin_listen) == ("0.0.0.0", "127.0.0.1")
     check_host(settings, unused)
     with pytest.raises(ConfigError, match=r"\[::1\]:2222 .* set --listen to an address of this host"):

@@ -14,7 +14,8 @@ from raftmft.node.host.logs import LogFile, set_up
 @pytest.fixture(autouse=True)
 def _root_logger():
     root = logging.getLogger()
-    handlers, level = root.handlers[:], root.level
+    handlers = root.handlers[:]
+    level = root.level
     yield
     root.handlers[:] = handlers
     root.setLevel(level)

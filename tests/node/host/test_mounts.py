@@ -8,7 +8,8 @@ import pytest
 
 from raftmft.node.host import mounts
 
-DISK, CONTAINER = "8:1 / / ext4", "0:50 / / overlay"
+DISK = "8:1 / / ext4"
+CONTAINER = "0:50 / / overlay"
 
 
 @pytest.fixture

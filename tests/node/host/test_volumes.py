@@ -96,7 +96,8 @@ def test_a_copy_that_was_left_under_the_mount_point_is_refused(member, tmp_path)
 
 @pytest.mark.parametrize("starts", [0, 1])
 def test_a_power_failure_between_the_two_writes_is_harmless(tmp_path, monkeypatch, starts):
-    member, writes = new_member(tmp_path / "a"), [volumes.write_file]
+    member = new_member(tmp_path / "a")
+    writes = [volumes.write_file]
     for _ in range(starts):
         start(member)
     with monkeypatch.context() as patched, pytest.raises(IndexError):

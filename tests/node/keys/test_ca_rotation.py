@@ -36,7 +36,9 @@ class Member:
     """One run of a member's process. It acts only when the test calls `step`."""
 
     def __init__(self, world: Any, name: str) -> None:
-        self.machine, self.files, self.ahead_days = world.state.machine, world.files[name], 0
+        self.machine = world.state.machine
+        self.files = world.files[name]
+        self.ahead_days = 0
         self.me = LocalIdentity.load(name, CLUSTER, self.files, nobody_else)
         self.authority = world.view(name, self.clock_ms)
         self.renewal = Renewal(
@@ -56,7 +58,8 @@ class Member:
             stagger_s=0,
             key_wait_s=0,
         )
-        self.step, self.rotate = duty.step, duty.rotate
+        self.step = duty.step
+        self.rotate = duty.rotate
 
     def clock_ms(self) -> int:
         return now_ms() + self.ahead_days * DAY_MS
@@ -77,7 +80,8 @@ async def cluster(
 
 
 def connects(client: Member, server: Member) -> bool:
-    there, back = ssl.MemoryBIO(), ssl.MemoryBIO()
+    there = ssl.MemoryBIO()
+    back = ssl.MemoryBIO()
     ends = client.me.client.wrap_bio(back, there), server.me.server.wrap_bio(there, back, server_side=True)
     try:
         for end in 2 * ends:
@@ -216,7 +220,9 @@ async def test_a_certificate_that_expired_during_a_rotation_is_renewed_without_s
     await a.rotate(0, "")
     await a.step()
     assert connects(b, a)
-    old, key, at = world.issued["b"], certs.public_key_of(certs.make_key()), now_ms()
+    old = world.issued["b"]
+    key = certs.public_key_of(certs.make_key())
+    at = now_ms()
     answer = await world.admitting().renew(
         asdict(
             joining.RenewRequest(

@@ -66,7 +66,8 @@ async def test_a_commit_that_fails_leaves_the_old_pair_in_use(tmp_path: Path, mo
 async def test_a_renewal_needs_the_listed_certificate_and_key_of_the_member(tmp_path: Path, how: str) -> None:
     world = World(tmp_path, timedelta(days=100))
     await world.make()
-    old, name = world.issued["b"], "b"
+    old = world.issued["b"]
+    name = "b"
     if how == "revoked":
         await world.epoch.value(c.CertRevoke(old.fingerprint))
     elif how == "removed":
@@ -78,7 +79,8 @@ async def test_a_renewal_needs_the_listed_certificate_and_key_of_the_member(tmp_
     else:
         name = "a"
     admitting = world.admitting()
-    public_key, at = certs.public_key_of(certs.make_key()), now_ms()
+    public_key = certs.public_key_of(certs.make_key())
+    at = now_ms()
     said = joining.statement(CLUSTER, name, public_key, at)
     before = world.state.machine.certificates.listed()
     with pytest.raises(RaftmftError, match="not signed|revoked or retired"):
@@ -98,7 +100,8 @@ async def test_a_periodic_check_during_a_renewal_does_not_retire_the_new_certifi
     """Listed and not yet in use, it looks like one to retire."""
     world = World(tmp_path, timedelta(days=10))
     await world.make()
-    renewal, commit = world.renewal(), world.epoch.value
+    renewal = world.renewal()
+    commit = world.epoch.value
     async with trio.open_nursery() as nursery:
 
         async def look_after_the_commit(command: c.Command) -> dict[str, Any]:

@@ -94,7 +94,10 @@ class Cluster(World):
         self.machine._db.execute(
             "UPDATE settings SET value = ? WHERE key = 'sealed_host_key'", (seal(CLUSTER_KEY, HOST_KEY, private),)
         )
-        self.first, self.role, self.now_ms, self.meanwhile = line, "leader", 0, list[str]()
+        self.first = line
+        self.role = "leader"
+        self.now_ms = 0
+        self.meanwhile = list[str]()
         driver = SimpleNamespace(status=lambda: SimpleNamespace(role=self.role))
         self.keys = HostKeys(self.state, self, self, driver, lambda: self.now_ms)  # type: ignore[arg-type]
 
@@ -164,7 +167,8 @@ async def test_the_leader_records_all_initial_host_keys_in_the_state(cluster: Cl
         "UPDATE settings SET value = ? WHERE key = 'sealed_host_key'",
         (seal(CLUSTER_KEY, HOST_KEY, join_keys(private for private, _ in keys)),),
     )
-    lines, listed = [line for _, line in keys], cluster.machine.host_keys.list
+    lines = [line for _, line in keys]
+    listed = cluster.machine.host_keys.list
     assert [key.line for key in cluster.keys.list()] == lines and len(listed()) == 1
     ssh = WorkerSettings(cluster.state, cluster.host_keys, list, SimpleNamespace(live={}))  # type: ignore[arg-type]
     greeting = ssh.greet(Worker())  # type: ignore[arg-type]
@@ -216,7 +220,8 @@ class Worker:
 async def test_every_worker_receives_each_change_of_host_keys_and_algorithms(
     cluster: Cluster, autojump_clock: Any
 ) -> None:
-    steady, late = Worker(), Worker(trouble=3)
+    steady = Worker()
+    late = Worker(trouble=3)
     workers = SimpleNamespace(live={1: steady, 2: late})
     missing = False
 

@@ -16,8 +16,10 @@ K1, K2, K3 = (bytes([number]) * 32 for number in range(3))
 
 class Member:
     def __init__(self, folder):
-        self.path, self.ring = folder / "retired.key", KeyRing.make(folder / "cluster.key", K1)
-        self.settings, self.save = SimpleNamespace(key=FIRST, cluster_id=""), AsyncMock()
+        self.path = folder / "retired.key"
+        self.ring = KeyRing.make(folder / "cluster.key", K1)
+        self.settings = SimpleNamespace(key=FIRST, cluster_id="")
+        self.save = AsyncMock()
         self.start()
 
     def start(self):
@@ -35,7 +37,8 @@ class Member:
         )
 
     def rotate(self, key):
-        base, self.settings.key = self.settings.key, name_of(key)
+        base = self.settings.key
+        self.settings.key = name_of(key)
         self.ring.fetched(name_of(key), key)
         command = Mock(KeyRotate, base=base, key=name_of(key))
         self.keys._applied([Mock(envelope=Mock(command=command))], [Mock(rejection=None)])
@@ -57,7 +60,8 @@ async def test_a_retired_key_is_kept_through_a_full_disk_and_a_crash(member, cap
     member.save.side_effect = OSError("full")
     member.rotate(K2)
     assert await member.kept_after(40) == [K1] and FIRST not in member.ring
-    member.settings.key, member.save.side_effect = FIRST, None
+    member.settings.key = FIRST
+    member.save.side_effect = None
     member.start()
     assert await member.kept_after(20) == [K1] and "lacks" not in caplog.text
     member.rotate(K2)

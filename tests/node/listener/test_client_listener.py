@@ -142,7 +142,8 @@ async def test_a_relay_that_fails_before_the_first_byte_is_served_here() -> None
 
 
 async def test_a_relay_passes_on_the_remaining_login_time_instead_of_enforcing_it() -> None:
-    answers, left = [None, None, None, None, "other"], []
+    answers = [None, None, None, None, "other"]
+    left = []
 
     async def relay(connection: socket.socket, address: str, target: str, left_s: Callable[[], float]) -> None:
         left.append(left_s())
@@ -244,7 +245,8 @@ def has_socket_filters() -> bool:
 
 @pytest.mark.skipif(not has_socket_filters(), reason="socket filters need root on this kernel")
 async def test_a_connection_attempt_is_refused_while_the_port_closes(nursery: trio.Nursery) -> None:
-    door, listening = make(FakeWorkers()), socket.create_server(("127.0.0.1", 0))
+    door = make(FakeWorkers())
+    listening = socket.create_server(("127.0.0.1", 0))
     address = listening.getsockname()
     nursery.start_soon(door.run, trio.socket.from_stdlib_socket(listening))
     await trio.testing.wait_all_tasks_blocked()
@@ -419,7 +421,8 @@ async def test_an_address_over_its_rate_waits_and_then_is_refused(mock_clock: An
         while door.accepted < 21:  # the clock stands, so that all come at one moment
             await trio.testing.wait_all_tasks_blocked()
         await trio.testing.wait_all_tasks_blocked()
-        begun, mock_clock.rate = trio.current_time(), 1
+        begun = trio.current_time()
+        mock_clock.rate = 1
         async with trio.open_nursery() as nursery:
             for each in [stream, *streams]:
                 nursery.start_soon(everything, each)

@@ -13,7 +13,8 @@ from raftmft.server.doctor import ftp
 from tests.support.suite.ports import own_address
 
 PORTS = range(62100, 62120)
-NODE, GATEWAY = own_address(78), own_address(79)
+NODE = own_address(78)
+GATEWAY = own_address(79)
 
 
 def settings_of(lines):
@@ -77,7 +78,8 @@ async def forward(header, *, task_status):
 
 
 def test_the_probe_reports_where_the_address_leads_and_whether_the_header_is_right():
-    header, trusted = b"PROXY TCP4 192.0.2.1 192.0.2.2 1 2\r\n", [ipaddress.ip_network("127.0.0.0/8")]
+    header = b"PROXY TCP4 192.0.2.1 192.0.2.2 1 2\r\n"
+    trusted = [ipaddress.ip_network("127.0.0.0/8")]
 
     async def last_finding(host, sent, networks):
         async with trio.open_nursery() as nursery:

@@ -18,7 +18,9 @@ def test_only_new_and_authenticating_connections_count_toward_the_start_limit():
 
 
 def test_the_number_of_dropped_connections_doubles_up_to_a_limit_while_none_progresses():
-    handshakes, admitted, counts = Handshakes(), clients(30), []
+    handshakes = Handshakes()
+    admitted = clients(30)
+    counts = []
     for step in range(17, 25):
         admit, drop = handshakes.decide(admitted, (), 99, LIMITS, step / 4 + 0.125)
         counts.append(admit)
@@ -38,7 +40,9 @@ def test_a_client_that_waits_for_the_node_is_never_dropped():
 
 
 def test_a_slow_host_drops_only_a_client_that_later_clients_have_overtaken():
-    handshakes, admitted, dropped = Handshakes(), clients(30), []
+    handshakes = Handshakes()
+    admitted = clients(30)
+    dropped = []
     silent = next(iter(admitted))
     for step in range(100):  # each handshake takes about 15 s
         for client in handshakes.decide(admitted, (), 99, LIMITS, step / 2).drop:
@@ -50,7 +54,9 @@ def test_a_slow_host_drops_only_a_client_that_later_clients_have_overtaken():
 
 
 def test_no_client_is_dropped_in_a_rush_of_distant_clients():
-    handshakes, admitted, waiting = Handshakes(), {}, list(clients(200))
+    handshakes = Handshakes()
+    admitted = {}
+    waiting = list(clients(200))
     for step in range(800):
         now_s = step / 20
         admitted = {client: at_s for client, at_s in admitted.items() if now_s - at_s < 7 * 0.6}

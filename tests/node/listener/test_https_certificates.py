@@ -44,7 +44,8 @@ def handshake(certificate: Certificate, trusted: bytes, name: str) -> None:
     """Raises SSLCertVerificationError unless a strict client accepts the certificate."""
     context = ssl.create_default_context(cadata=trusted.decode())
     context.verify_flags |= ssl.VERIFY_X509_STRICT
-    up, down = ssl.MemoryBIO(), ssl.MemoryBIO()
+    up = ssl.MemoryBIO()
+    down = ssl.MemoryBIO()
     client = context.wrap_bio(down, up, server_hostname=name)
     for side in (client, server_context(certificate.chain_and_key).wrap_bio(up, down, server_side=True)):
         with pytest.raises(ssl.SSLWantReadError):
@@ -53,7 +54,8 @@ def handshake(certificate: Certificate, trusted: bytes, name: str) -> None:
 
 
 def test_all_members_compute_one_certificate_that_is_valid_for_each_of_them(tmp_path: Path) -> None:
-    one, other = source_in(tmp_path / "a"), source_in(tmp_path / "b")
+    one = source_in(tmp_path / "a")
+    other = source_in(tmp_path / "b")
     one.refresh(HOSTS, None)
     assert one.current is None and not one.problem, "a host that has just joined has no cluster key yet"
     one.refresh(HOSTS, CLUSTER)
@@ -81,7 +83,9 @@ def test_the_https_certificate_is_not_trusted_by_the_member_ca_or_other_clusters
 
 
 def test_the_clusters_certificate_gets_a_new_key_long_before_it_expires() -> None:
-    authority, names, now = https_authority(CLUSTER), alternative_names(HOSTS), datetime.now(UTC)
+    authority = https_authority(CLUSTER)
+    names = alternative_names(HOSTS)
+    now = datetime.now(UTC)
     issued = {
         day: issue_https(Template(authority, names, period_start(now + timedelta(days=day))))
         for day in range(0, PERIOD.days + 1, 3)
@@ -100,8 +104,10 @@ def test_members_share_clients_only_if_names_and_root_are_the_same(tmp_path: Pat
         assert source.current.is_from_site and not source.problem
         return source.current.audience
 
-    root, namesake = issue(None, "root"), issue(None, "root")
-    first, second = issue(root, "R1"), issue(root, "R2")
+    root = issue(None, "root")
+    namesake = issue(None, "root")
+    first = issue(root, "R1")
+    second = issue(root, "R2")
     usual = audience(issue(first, "a", "files.example"), first)
     assert usual == audience(issue(second, "b", "FILES.example"), root, second)
     others = [
@@ -133,7 +139,8 @@ def test_unusable_files_leave_the_current_certificate_and_are_reported(tmp_path:
         "HTTPS name": "ok",
     }
     assert findings(good.certificate, good.key, "https://a.b.example.com")["HTTPS name"] == "warning"
-    kept, nameless = source.current, issue(None, "a")
+    kept = source.current
+    nameless = issue(None, "a")
     for certificate, key, problem in (
         (good.certificate, make_key(), "does not match"),
         (nameless.certificate, nameless.key, "no subject alternative name"),

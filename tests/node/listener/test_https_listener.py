@@ -37,7 +37,8 @@ async def running(
     first: Member, *others: Member, dead: Collection[str] = (), **timings: float
 ) -> AsyncIterator[Callable]:
     """Yields a function that connects to a port of the first member."""
-    ports, clients = {"https": await listen(), "sftp": await listen()}, []
+    ports = {"https": await listen(), "sftp": await listen()}
+    clients = []
 
     async def connect(port: str = "https") -> trio.socket.SocketType:
         clients.append(trio.socket.socket())
@@ -104,7 +105,8 @@ async def test_a_flood_is_dropped_with_a_tls_alert_and_leaves_sftp_alone() -> No
 async def test_the_proxy_header_names_the_client_and_bans_apply_to_it() -> None:
     member = Member("a", networks=(parse_network("127.0.0.0/8"),), banned=(parse_network("192.0.2.66"),))
     async with running(member) as connect:
-        banned, other = await connect(), await connect()
+        banned = await connect()
+        other = await connect()
         await banned.send(b"PROXY TCP4 192.0.2.66 192.0.2.1 5000 443\r\n")
         await other.send(b"PROXY TCP4 192.0.2.7 192.0.2.1 5000 443\r\nhello")
         assert await read_to_end(banned) == b""
@@ -115,7 +117,8 @@ async def test_the_proxy_header_names_the_client_and_bans_apply_to_it() -> None:
 
 async def test_a_member_without_a_quorum_serves_https_only_as_a_last_resort() -> None:
     member = Member("a")
-    member.has_quorum, member.https.patience_s = False, 0.01
+    member.has_quorum = False
+    member.https.patience_s = 0.01
     async with running(member) as connect:
         assert await read_to_end(await connect()) == TLS_ALERT
         member.is_last_resort = True
@@ -124,7 +127,9 @@ async def test_a_member_without_a_quorum_serves_https_only_as_a_last_resort() ->
 
 
 async def test_members_that_are_down_or_decline_are_skipped_and_the_acknowledgment_is_not_passed_on() -> None:
-    first, declining, serving = Member("a", ["down", "b", "c"]), Member("b"), Member("c")
+    first = Member("a", ["down", "b", "c"])
+    declining = Member("b")
+    serving = Member("c")
     declining.has_quorum = False
     with await listen() as closed:
         first.peers["down"] = closed.getsockname()
@@ -143,7 +148,8 @@ async def test_members_that_are_down_or_decline_are_skipped_and_the_acknowledgme
 
 async def test_too_many_relays_make_a_member_serve_locally(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("raftmft.node.listener.client_listener.MAX_CONNECTIONS", 2)
-    first, serving = Member("a", ["b", "a"]), Member("b")
+    first = Member("a", ["b", "a"])
+    serving = Member("b")
     async with running(first, serving) as connect:
         await connect()
         with (await serving.taken.receive())[1]:
@@ -153,7 +159,9 @@ async def test_too_many_relays_make_a_member_serve_locally(monkeypatch: pytest.M
 
 @pytest.mark.parametrize("who", ["client", "server", "dead member"])
 async def test_a_reset_is_passed_on(who: str) -> None:
-    first, serving, dead = Member("a", ["b"]), Member("b"), []
+    first = Member("a", ["b"])
+    serving = Member("b")
+    dead = []
     async with running(first, serving, dead=dead, check_targets_s=0.01, established_s=0) as connect:
         client = await connect()
         with (await serving.taken.receive())[1] as server:
@@ -170,7 +178,8 @@ async def test_a_reset_is_passed_on(who: str) -> None:
 @pytest.mark.parametrize("reads_on", [True, False])
 async def test_a_close_reaches_the_server_only_once_the_client_has_all_data(reads_on: bool) -> None:
     """Otherwise the server would take a download that is still in the relay's buffers for delivered."""
-    first, serving = Member("a", ["b"]), Member("b")
+    first = Member("a", ["b"])
+    serving = Member("b")
     async with running(first, serving) as connect:
         client = await connect()
         with (await serving.taken.receive())[1] as server:

@@ -105,8 +105,10 @@ async def test_the_previous_certificate_is_served_until_a_key_can_be_stored(site
     first = await site.served()
     site.trouble = OutcomeUnknown("no answer")
     assert await site.served(periods=1) == first
-    site.has_quorum, site.trouble = False, None
-    member, discards = site.member(), []
+    site.has_quorum = False
+    site.trouble = None
+    member = site.member()
+    discards = []
     assert await member.chain_and_key() == first
     for has_quorum in (False, True):
         site.has_quorum = has_quorum

@@ -12,7 +12,8 @@ from raftmft.core.options import OPTIONS
 from raftmft.node.listener import throttle
 from raftmft.node.listener.throttle import AddressRates
 
-ONE, TWO = ipaddress.ip_address("192.0.2.1"), ipaddress.ip_address("192.0.2.2")
+ONE = ipaddress.ip_address("192.0.2.1")
+TWO = ipaddress.ip_address("192.0.2.2")
 
 
 def test_connections_beyond_the_burst_are_delayed_and_then_refused():
@@ -27,7 +28,9 @@ def test_connections_beyond_the_burst_are_delayed_and_then_refused():
 
 @given(st.lists(st.floats(0, 3), min_size=1, max_size=300), st.integers(1, 50))
 def test_admitted_connections_never_exceed_the_burst_and_rate(gaps, rate):
-    rates, now, gone = AddressRates(), 1000.0, []
+    rates = AddressRates()
+    now = 1000.0
+    gone = []
     for gap in gaps:
         now += gap
         wait = rates.take(ONE, rate, now)
@@ -41,7 +44,8 @@ def test_admitted_connections_never_exceed_the_burst_and_rate(gaps, rate):
 
 def test_the_default_rate_admits_ordinary_bursts_and_sequential_connections():
     rate = OPTIONS["login.rate_per_address"].parse(OPTIONS["login.rate_per_address"].default)
-    rates, now = AddressRates(), 0.0
+    rates = AddressRates()
+    now = 0.0
     assert all(rates.take(ONE, rate, now) == 0.0 for _ in range(50)), "fifty at once"
     rates = AddressRates()
     for _ in range(200):  # one after the other, as fast as the door lets them

@@ -63,10 +63,12 @@ class Group:
     """Members that apply the same entries, and links between them."""
 
     def __init__(self, directory: Path, size: int) -> None:
-        self.directory, self.names = directory, [f"m{number}" for number in range(size)]
+        self.directory = directory
+        self.names = [f"m{number}" for number in range(size)]
         self.configuration = Configuration(tuple(self.names))
         self.hosts = {name: Host(self, name) for name in self.names}
-        self.index, self.cut = 1, set[str]()
+        self.index = 1
+        self.cut = set[str]()
 
     def send(self, source: str, to: str, kind: str, body: bytes) -> bool:
         if not {source, to} & self.cut and not self.hosts[to].ended.is_set():

@@ -188,7 +188,8 @@ def test_history_messages_are_decoded_strictly_but_may_have_extra_fields() -> No
 
 def test_a_damaged_or_foreign_history_file_is_ignored(tmp_path: Path) -> None:
     (data_dir := DataDir(tmp_path)).history.parent.mkdir()
-    file, record = HistoryFile(data_dir, Mock(cluster_id="c", me="a")), new_history(new_replica()).record
+    file = HistoryFile(data_dir, Mock(cluster_id="c", me="a"))
+    record = new_history(new_replica()).record
     record.sightings["b"] = Sighting(record.runs[0], Position(3, 4))
     file.write(record)
     assert file.open() == record

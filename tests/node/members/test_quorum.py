@@ -12,7 +12,8 @@ class FakeEpoch:
     """As much of Epoch as the watch uses."""
 
     def __init__(self) -> None:
-        self.over, self.begun = trio.Event(), trio.Event()
+        self.over = trio.Event()
+        self.begun = trio.Event()
         self.begun.set()
         self.begins = 0
 

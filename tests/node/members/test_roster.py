@@ -155,7 +155,9 @@ class Line:
     """The certificates of one member, each vouched for by the one before; the first one is listed."""
 
     def __init__(self, world: World, count: int, member: str = MEMBERS[1].id) -> None:
-        self.world, self.member, self.held = world, member, [certs.issue_member(AUTHORITY, member, now=NOW)]
+        self.world = world
+        self.member = member
+        self.held = [certs.issue_member(AUTHORITY, member, now=NOW)]
         world.ok(c.CertAdd(member, self.held[0].fingerprint, 5))
         while len(self.held) < count:
             new = certs.issue_member(AUTHORITY, member, now=NOW)

@@ -107,7 +107,8 @@ async def test_finish_does_not_wait_for_items_that_are_added_later() -> None:
 
 
 async def test_finish_waits_for_a_batch_that_is_already_in_progress(nursery: trio.Nursery) -> None:
-    done, may_commit = list[str](), trio.Event()
+    done = list[str]()
+    may_commit = trio.Event()
 
     async def flush(items: list[str]) -> None:
         await may_commit.wait()

@@ -46,7 +46,8 @@ async def test_a_boot_is_repeated_until_the_old_sessions_have_ended() -> None:
         boots.append(envelope.command)
         return Outcome(3, {"epoch": 7, "more": len(boots) < 3})
 
-    boots, driver = [], FakeDriver()
+    boots = []
+    driver = FakeDriver()
     driver.propose = propose
     epoch = Epoch(driver, "m")
     assert await epoch.begin() == 7 and boots == boots[:1] * 3

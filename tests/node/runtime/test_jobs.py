@@ -15,7 +15,8 @@ from raftmft.node.runtime.tasks import RUNNING, TaskRunner
 
 pytestmark = pytest.mark.slow
 
-WORK_S, MAX_INTERRUPTIONS = 100, 3
+WORK_S = 100
+MAX_INTERRUPTIONS = 3
 
 
 @dataclass
@@ -28,12 +29,15 @@ class Work:
     """An attempt that takes WORK_S, or raises the next error that the cluster has for its job after a second."""
 
     def __init__(self, cluster, assignment, progress):
-        self.cluster, self.assignment, self.progress = cluster, assignment, progress
+        self.cluster = cluster
+        self.assignment = assignment
+        self.progress = progress
 
     async def perform(self):
         self.cluster.started.append(self.assignment[:3])
         self.cluster.working.add(self.assignment[:3])
-        self.progress.phase, self.progress.done = "working", 7
+        self.progress.phase = "working"
+        self.progress.done = 7
         try:
             await trio.sleep(1)
             if errors := self.cluster.errors.get(self.assignment.job):
@@ -51,9 +55,17 @@ class Cluster:
 
     def __init__(self, nursery, leaves_draining_members=False):
         self.rows = {name: SimpleNamespace(id=name, epoch=1, stores=True, mode="active") for name in "abc"}
-        self.assigned, self.ended, self.errors, self.started, self.working = {}, {}, {}, [], set()
-        self.silent_since, self.reported_dead, self.stopping = {}, set(), set()
-        self.quorum, self.subscribers, self.handlers = True, [], {}
+        self.assigned = {}
+        self.ended = {}
+        self.errors = {}
+        self.started = []
+        self.working = set()
+        self.silent_since = {}
+        self.reported_dead = set()
+        self.stopping = set()
+        self.quorum = True
+        self.subscribers = []
+        self.handlers = {}
         kind = JobKind(
             "test",
             "job",
@@ -243,7 +255,8 @@ async def test_a_cancelled_job_stops_at_once_and_commits_nothing(autojump_clock,
 
 async def test_an_attempt_continues_after_an_outage_and_its_end_waits_for_the_quorum(autojump_clock, nursery):
     cluster = Cluster(nursery)
-    cluster.errors[1], cluster.quorum = [OSError("a peer is unreachable")], False
+    cluster.errors[1] = [OSError("a peer is unreachable")]
+    cluster.quorum = False
     cluster.begin(1, "b")
     await trio.sleep(1000)
     assert (len(cluster.started), cluster.working) == (1, set())
@@ -297,7 +310,8 @@ async def test_the_jobs_continue_after_a_restart_of_their_task(autojump_clock, n
     cluster.begin(1, "b")
     await trio.sleep(10)
     node = cluster.nodes["b"]
-    epoch, node.epoch = node.epoch, None
+    epoch = node.epoch
+    node.epoch = None
     await trio.sleep(jobs.LOOK_EVERY_S + 0.5)
     assert cluster.working == set()
     node.epoch = epoch

@@ -12,7 +12,8 @@ def total(part):
 
 
 async def test_only_a_stall_counts_as_lag(autojump_clock, nursery):
-    lag_s, samples = total("sum"), total("count")
+    lag_s = total("sum")
+    samples = total("count")
     meter = PressureMeter(list)
     nursery.start_soon(meter.run)
     await trio.sleep(10.1)

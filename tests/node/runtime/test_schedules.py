@@ -33,7 +33,9 @@ from tests.support.node.document_world import Cluster
 
 pytestmark = pytest.mark.slow
 
-MINUTE_MS, HOUR_MS, DAY_MS = 60_000, 3_600_000, 86_400_000
+MINUTE_MS = 60_000
+HOUR_MS = 3_600_000
+DAY_MS = 86_400_000
 MIDNIGHT_MS = (NOW_MS // DAY_MS + 1) * DAY_MS
 MEMBER = MEMBERS[0].id
 ITEMS = {
@@ -51,7 +53,8 @@ class Site(Cluster):
     def __init__(self, folder: Path, level: int = CURRENT.newest) -> None:
         super().__init__(folder, level)
         self.ok(c.ConnectionSet("bank", json.dumps({"url": "sftp://u@bank.example"})))
-        self.now_ms, self.error = MIDNIGHT_MS, ""
+        self.now_ms = MIDNIGHT_MS
+        self.error = ""
         self.elect()
 
     def elect(self) -> None:
@@ -90,7 +93,8 @@ class Site(Cluster):
         started: dict[str, list[int]] = {}
         for time_ms in times_ms:
             for second in range(4):
-                self.now_ms, self.commands = MIDNIGHT_MS + time_ms + 1000 * second, []
+                self.now_ms = MIDNIGHT_MS + time_ms + 1000 * second
+                self.commands = []
                 await self._rules.look(self.now_ms)
                 await self._jobs.begin_due(self.now_ms)
                 await self._backups.begin_due(self.now_ms)
@@ -260,7 +264,8 @@ async def test_a_clock_that_was_behind_repeats_no_run_of_a_rule_and_counts_as_on
 async def test_retries_and_prunes_follow_the_corrected_clock(site: Site) -> None:
     await site.schedule_all("0 6 * * *")
     await site.at(20 * DAY_MS, 0)
-    site.error, failed_ms = "no route", 6 * HOUR_MS
+    site.error = "no route"
+    failed_ms = 6 * HOUR_MS
     await site.at(failed_ms)
     site.error = ""
     assert await site.at(failed_ms + 2 * MINUTE_MS, failed_ms + 11 * MINUTE_MS) == {
@@ -273,7 +278,8 @@ async def test_retries_and_prunes_follow_the_corrected_clock(site: Site) -> None
 async def test_the_pauses_of_a_failing_file_grow_after_a_clock_was_ahead(site: Site) -> None:
     await site.schedule_all("0 6 * * *")
     await site.at(20 * DAY_MS, 0)
-    run, file = site.ok(c.PullBegin("x", MEMBER))["run"], RemoteFile(b"a", 1, 1000)
+    run = site.ok(c.PullBegin("x", MEMBER))["run"]
+    file = RemoteFile(b"a", 1, 1000)
     for _ in range(2):
         site.now_ms += MINUTE_MS
         site.ok(c.PullNote(run, 1, file.encode(), "failed", "quota", HOUR_MS))

@@ -32,7 +32,8 @@ def world(tmp_path):
 async def test_a_search_runs_no_query_on_the_event_loop(world, route, query):
     world.ok(c.UserAdd("ann"))
     world.rise()
-    client, statements = world.client(), []
+    client = world.client()
+    statements = []
     world.machine._db.set_trace_callback(statements.append)
     assert list((await client.get(f"{V1}/{route}", **query)).values()) == [[]]
     assert statements == []

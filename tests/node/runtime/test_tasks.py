@@ -18,7 +18,10 @@ class Member:
     """A runner with one task, whose `work` records the time of each call and raises `error`, if there is one."""
 
     def __init__(self, error=None):
-        self.error, self.is_leader, self.calls, self.health = error, True, [], {}
+        self.error = error
+        self.is_leader = True
+        self.calls = []
+        self.health = {}
         self.runner = TaskRunner(lambda: self.is_leader, self.health.__setitem__)
 
     def start(self, nursery, run=None, **options):

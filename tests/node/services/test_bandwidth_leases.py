@@ -20,7 +20,9 @@ class Raft:
     """A driver, whose barriers go as `fate` says."""
 
     def __init__(self, fate: str = "leads") -> None:
-        self.fate, self.term, self.barriers = fate, 1, 0
+        self.fate = fate
+        self.term = 1
+        self.barriers = 0
 
     def status(self) -> Any:
         return SimpleNamespace(role="follower" if self.fate == "follows" else "leader", term=self.term)

@@ -46,7 +46,8 @@ async def test_a_workers_digest_is_accepted_only_for_its_users_present_files(tmp
     world.boot()
     for user in ("ann", "bob"):
         world.user(user)
-    ann, bob = world.login("ann"), world.login("bob")
+    ann = world.login("ann")
+    bob = world.login("bob")
     first = world.put(ann, "file")
     state: Any = SimpleNamespace(machine=world.machine, subscribe=lambda *_: None)
     files = Files(state, None, SimpleNamespace(worker_of=None), None)  # type: ignore[arg-type]

@@ -92,7 +92,9 @@ async def test_the_eviction_of_an_unknown_session_is_retried_for_a_limited_time(
 
 
 async def test_a_ban_ends_matching_sessions_and_unauthenticated_connections(autojump_clock: Any) -> None:
-    workers, cut, killed = FakeWorkers(), [], []
+    workers = FakeWorkers()
+    cut = []
+    killed = []
     workers.worker.half_open = {5: ("192.0.2.7:1", 0.0), 6: ("192.0.3.7:1", 0.0), 7: ("[::ffff:192.0.2.8]:1", 0.0)}
 
     async def kill_half_open(numbers: list[int], reason: str) -> None:

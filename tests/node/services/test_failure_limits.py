@@ -53,7 +53,8 @@ def test_excess_failures_are_recorded_as_one_count_when_the_session_ends() -> No
 
 @pytest.mark.parametrize(("users", "rate"), [(1, USER_RATE), (5000, NODE_RATE)])
 def test_reconnecting_does_not_bypass_the_limit_and_all_failures_are_counted(users: int, rate: limits.Rate) -> None:
-    limiter, records = FailureLimiter(), list[Failed]()
+    limiter = FailureLimiter()
+    records = list[Failed]()
     for session in range(1, 5001):
         now_s = session / 50
         for name in "abb":
@@ -87,7 +88,8 @@ class Node(World):
         super().__init__(":memory:")
         self.rise(*level)
         self.user()
-        self.session, self.errors = self.login(), list[RaftmftError]()
+        self.session = self.login()
+        self.errors = list[RaftmftError]()
         self.worker: Any = SimpleNamespace(sessions={self.session: "ann"}, addresses={self.session: "192.0.2.1:5000"})
         self.service = Failures(self.machine, self, "id-n1")  # type: ignore[arg-type]
 
@@ -182,8 +184,10 @@ async def test_the_longest_paths_fit_into_commands(node: Node) -> None:
 
 
 async def test_below_level_10_failures_are_only_counted_in_the_metric() -> None:
-    node, counter = Node(FULL_BACKUPS), meters.FAILURES["upload_failed", "quota"]
-    before, entries = counter._value.get(), node.index
+    node = Node(FULL_BACKUPS)
+    counter = meters.FAILURES["upload_failed", "quota"]
+    before = counter._value.get()
+    entries = node.index
     node.report("upload", "a", "quota")
     await node.service.finish()
     assert (counter._value.get(), node.index) == (before + 1, entries)

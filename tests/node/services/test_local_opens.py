@@ -40,7 +40,8 @@ class Node:
     def __init__(self, world: World, folder: Path) -> None:
         world.rise()
         world.user()
-        self.world, self.session = world, world.login()
+        self.world = world
+        self.session = world.login()
         self.file = world.put(self.session, "f")
         for key, value in (("audit.opens", "relaxed"), ("reads.mode", "leased")):
             world.ok(c.ConfigSet(key, value))
@@ -52,9 +53,14 @@ class Node:
         journals = JournalService(self.log, self.log, ME, self.reads, DataDir(folder), Poller())
         self.service = LocalOpens(self.log, self.reads, self.in_use, PlaceCache(ChunkTable()), journals)
         self.service.worker_greeted(me)
-        self.number, self.sessions, self.addresses = 0, {self.session: "ann"}, {self.session: "192.0.2.1:5000"}
+        self.number = 0
+        self.sessions = {self.session: "ann"}
+        self.addresses = {self.session: "192.0.2.1:5000"}
         self.link, self.process = self, SimpleNamespace(kill=lambda: setattr(self, "is_killed", True))
-        self.pipe, self.may_open, self.is_killed, self.opens = -1, False, False, 0
+        self.pipe = -1
+        self.may_open = False
+        self.is_killed = False
+        self.opens = 0
         self.is_running = trio.Event()
         self.is_running.set()
 
@@ -64,7 +70,8 @@ class Node:
 
     async def request(self, message: ConfirmReports) -> None:
         await self.is_running.wait()
-        self.may_open, self.released = message.may_open, message.recorded
+        self.may_open = message.may_open
+        self.released = message.recorded
 
     def open(self, at: int = 0, position: int = 0) -> int:
         self.opens += 1
@@ -131,7 +138,8 @@ async def test_opens_and_ends_are_recorded_once_in_order_within_a_second(
     tmp_path: Path, autojump_clock: trio.testing.MockClock
 ) -> None:
     async with running(tmp_path) as node:
-        first, second = node.open(), node.open()
+        first = node.open()
+        second = node.open()
         for number in (second, first, first):
             node.close(number)
         await until(lambda: node.recorded("read_end"))
@@ -154,7 +162,9 @@ async def test_the_sweep_waits_for_an_open_that_has_read_the_state_but_is_not_re
     tmp_path: Path, autojump_clock: trio.testing.MockClock
 ) -> None:
     async with running(tmp_path) as node:
-        keys, read_at, node.is_running = set(keys_of(content(10).ids)), node.world.index, trio.Event()
+        keys = set(keys_of(content(10).ids))
+        read_at = node.world.index
+        node.is_running = trio.Event()
         node.world.put(node.session, "f", seed=2)
         with pytest.raises(RaftmftError, match="does not respond"):
             await node.in_use.among(keys)
@@ -169,7 +179,9 @@ async def test_the_watermark_does_not_pass_a_worker_that_has_not_confirmed(
     tmp_path: Path, autojump_clock: trio.testing.MockClock
 ) -> None:
     async with running(tmp_path) as node:
-        opens, read_at, node.is_running = node.world.machine.opens, node.world.index, trio.Event()
+        opens = node.world.machine.opens
+        read_at = node.world.index
+        node.is_running = trio.Event()
         node.world.ok(c.ConfigSet("audit.opens", "strict"))
         await until(lambda: len(node.log.batches()) > 10, 10 * CONFIRM_EVERY_S)
         assert 0 < opens.reads_from(ME) <= read_at
@@ -184,11 +196,13 @@ async def test_the_worker_pauses_while_too_many_opens_wait(
 ) -> None:
     monkeypatch.setattr(reads_module, "MAX_WAITING", 2)
     async with running(tmp_path) as node:
-        node.log.trouble, node.log.applies = NoQuorum("no quorum"), False
+        node.log.trouble = NoQuorum("no quorum")
+        node.log.applies = False
         for _ in range(3):
             node.open()
         await until(lambda: not node.may_open)
-        node.log.trouble, node.log.applies = None, True
+        node.log.trouble = None
+        node.log.applies = True
         await until(lambda: node.may_open, 2.0)
         assert node.recorded() == ["/f1", "/f2", "/f3"]
 

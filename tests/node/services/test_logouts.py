@@ -64,7 +64,8 @@ async def test_a_login_that_was_committed_after_its_client_had_left_is_ended(mem
 
 
 async def test_served_sessions_and_those_of_other_members_are_kept(member, autojump_clock):
-    ours, theirs = member.world.login(), member.world.login(member="id-n2")
+    ours = member.world.login()
+    theirs = member.world.login(member="id-n2")
     await trio.sleep(CHECK_EVERY_S + 1)  # a check between the commit of the login and its registration
     member.worker.sessions[ours] = "ann"
     await trio.sleep(10 * CHECK_EVERY_S)

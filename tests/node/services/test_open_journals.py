@@ -34,7 +34,8 @@ class Host:
     """A data directory and its cluster. No batch is committed unless a test asks for it."""
 
     def __init__(self, folder: Path) -> None:
-        self.world, self.data_dir = World(folder / "state"), DataDir(folder)
+        self.world = World(folder / "state")
+        self.data_dir = DataDir(folder)
         self.world.rise()
         self.world.user()
         self.session = self.world.login()
@@ -50,7 +51,8 @@ class Host:
         reads = Reads(
             self.log, self.log, member, record_delay_s=1e6, sync_limit_s=sync_limit_s or open_journal.SYNC_LIMIT_S
         )
-        files, listed = set(self.files()), set(machine.opens.journals.of_host(member))
+        files = set(self.files())
+        listed = set(machine.opens.journals.of_host(member))
         async with trio.open_nursery() as nursery:
             nursery.start_soon(reads.run)
             nursery.start_soon(
@@ -138,7 +140,8 @@ async def test_an_open_whose_journal_write_fails_is_committed_through_raft_or_re
     async with host.running(sync_limit_s=0.01 if is_stalled else None) as reads:
         monkeypatch.setattr(open_journal, "pwrite_all", fail)
         assert await host.open(reads) < 0 and len(host.log.records()) == 1
-        host.log.trouble, host.log.applies = NoQuorum("no quorum"), False
+        host.log.trouble = NoQuorum("no quorum")
+        host.log.applies = False
         with pytest.raises(NoQuorum):
             await host.open(reads)
     is_over.set()

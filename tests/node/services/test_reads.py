@@ -89,7 +89,8 @@ async def test_opens_are_recorded_exactly_once_after_failed_commits(
 ) -> None:
     relax(log)
     session = log.world.login()
-    log.trouble, log.applies = trouble, applies
+    log.trouble = trouble
+    log.applies = applies
     async with trio.open_nursery() as nursery:
         nursery.start_soon(reads.run)
         for _ in range(3):
@@ -97,7 +98,8 @@ async def test_opens_are_recorded_exactly_once_after_failed_commits(
             reads.ended(End(session, value["open"], 1, 10, "closed", ((0, 1),)))
         await trio.sleep(5)  # of the clock that jumps: many attempts
         assert len(log.records()) == (3 if applies else 0) and not log.records("read_end")
-        log.trouble, log.applies = None, True
+        log.trouble = None
+        log.applies = True
         await until(lambda: len(log.records("read_end")) == 3, 3.0)
         nursery.cancel_scope.cancel()
     assert len(log.records()) == 3 and log.machine.opens.count() == 0
@@ -155,7 +157,8 @@ async def test_an_open_uses_the_audit_mode_that_applies_after_its_barrier(log: L
 
 async def test_pending_opens_are_committed_before_a_command_that_refers_to_them(log: Log, reads: Reads) -> None:
     relax(log)
-    one, two = log.world.login(), log.world.login()
+    one = log.world.login()
+    two = log.world.login()
     value = await open_file(reads, one, path("f"))
     await reads.settle(two)
     assert not log.records()
@@ -195,7 +198,8 @@ async def test_a_member_reports_its_oldest_read_index_only_in_relaxed_mode(
 ) -> None:
     log.world.boot(ME)
     relax(log)
-    oldest, since = log.machine.opens.oldest, log.world.index
+    oldest = log.machine.opens.oldest
+    since = log.world.index
     async with trio.open_nursery() as nursery:
         nursery.start_soon(reads.run)
         await trio.sleep(module.REPORT_EVERY_S / 2)

@@ -19,7 +19,9 @@ class FakeWorker:
 
     def __init__(self, trouble: Exception | None = None) -> None:
         self.told: list[RevokeUpload] = []
-        self.link, self.trouble, self.number = self, trouble, 0
+        self.link = self
+        self.trouble = trouble
+        self.number = 0
 
     async def request(self, message: RevokeUpload) -> Any:
         self.told.append(message)
@@ -38,7 +40,8 @@ BEGIN = c.BeginUpload(1, (b"f",))
 async def test_the_local_worker_is_notified_when_its_upload_is_taken_over(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
-    worker, gone = FakeWorker(), FakeWorker(trio.BrokenResourceError())
+    worker = FakeWorker()
+    gone = FakeWorker(trio.BrokenResourceError())
     workers: dict[int, Any] = {5: worker, 6: worker, 8: gone}
     takeovers = Takeovers(workers.get)
     async with trio.open_nursery() as nursery:

@@ -17,7 +17,9 @@ from raftmft.node.workers.board import MAX_UPLOADS, Board
 from raftmft.raft.leases import boot_time_s
 from raftmft.wire.worker.board import RECORD_BYTES
 
-DIRECTORY, FILE, OTHER = 10, 11, 12
+DIRECTORY = 10
+FILE = 11
+OTHER = 12
 
 
 def put(name: bytes, file: int = 0) -> c.PutFile:

@@ -37,7 +37,8 @@ def in_task(handler: Any) -> Any:
 
 
 async def answers(stream: trio.SocketStream, count: int) -> list[Any]:
-    reader, found = frames.FrameReader(), []
+    reader = frames.FrameReader()
+    found = []
     while len(found) < count:
         found += reader.feed(await stream.receive_some(65536))
     return found

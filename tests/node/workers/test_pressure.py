@@ -89,15 +89,18 @@ async def test_a_worker_is_chosen_by_its_load(autojump_clock):
     assert workers.least_loaded() is one
     two.idle_sessions = 8
     assert workers.least_loaded() is two
-    two.idle_sessions, one.cpu = 0, 1.0
+    two.idle_sessions = 0
+    one.cpu = 1.0
     assert workers.least_loaded() is two
 
 
 async def test_a_worker_that_hangs_is_avoided_although_it_looks_idle(autojump_clock, nursery, caplog):
     here, there = trio.socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
-    hung, busy = Worker(0, "", SimpleNamespace(pid=7), None, here), Worker(1, "", None, None, None)
+    hung = Worker(0, "", SimpleNamespace(pid=7), None, here)
+    busy = Worker(1, "", None, None, None)
     workers = Workers(2, None, None, str)
-    workers.live, busy.cpu = {0: hung, 1: busy}, 1.0
+    workers.live = {0: hung, 1: busy}
+    busy.cpu = 1.0
     meter = PressureMeter(workers.live.values)
     nursery.start_soon(meter.run)
     with here, there:

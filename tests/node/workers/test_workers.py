@@ -46,7 +46,8 @@ async def test_traffic_totals_survive_worker_restarts() -> None:
 
     def handle(worker: Worker, *_: object) -> None:
         seen.append(workers.moved)
-        worker.bytes_in, worker.bytes_out = 1000, 10
+        worker.bytes_in = 1000
+        worker.bytes_out = 10
         seen.append(workers.moved)
         worker.process.kill()
 

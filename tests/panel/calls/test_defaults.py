@@ -13,7 +13,8 @@ pytestmark = pytest.mark.slow
 @ONE_NODE
 def test_the_defaults_page_requires_a_second_factor_and_enables_the_trash_for_everyone(page, cluster, tmp_path):
     cluster.run("group", "add", "staff")
-    inputs, dialog = Inputs(page), page.get_by_role("dialog")
+    inputs = Inputs(page)
+    dialog = page.get_by_role("dialog")
     inputs.search("Defaults")
     inputs.click(page.get_by_role("button", name="Change defaults"))
     inputs.click(dialog.get_by_label("Require a second factor"))

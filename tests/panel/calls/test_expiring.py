@@ -19,7 +19,8 @@ def test_the_front_page_warns_and_an_expired_account_is_extended(page, cluster):
     cluster.run("user", "set", "demo", "--expires", "2s")
     wait_for("the expiry", lambda: cluster.sftp("n1", "ls", check=False).returncode)
 
-    inputs, dialog = Inputs(page), page.get_by_role("dialog")
+    inputs = Inputs(page)
+    dialog = page.get_by_role("dialog")
     inputs.click(page.get_by_role("link", name="Show what expires"))
     expect(row(page, "demo")).to_contain_text("expired")
     assert not faults(page)

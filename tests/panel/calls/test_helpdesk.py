@@ -10,7 +10,9 @@ from tests.support.browser.steps import ONE_NODE, row
 
 @ONE_NODE
 def test_a_manager_finds_a_receipt_and_a_refused_login(stranger, cluster, tmp_path):
-    page, manager, key = stranger, Person(cluster).enrolled("manager"), cluster.about["users"][0]["key"]
+    page = stranger
+    manager = Person(cluster).enrolled("manager")
+    key = cluster.about["users"][0]["key"]
     cluster.run("group", "add", "couriers", "--manager", manager.name)
     cluster.run("user", "add", "courier", "--group", "couriers", "--key", f"{key}.pub")
     cluster.run("user", "add", "payroll", "--key", f"{key}.pub")

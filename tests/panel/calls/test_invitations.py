@@ -13,7 +13,8 @@ from tests.support.cluster.harness import wait_for
 from tests.support.mailbox import Mailbox
 from tests.support.one_time_codes import code
 
-SAVE, PASSWORD = "Save and show how to connect", "a long enough password"
+SAVE = "Save and show how to connect"
+PASSWORD = "a long enough password"
 PARTNERS = "user,email,protocols\n" + "".join(f"p{number},p{number}@example.org,sftp\n" for number in range(200))
 
 
@@ -22,7 +23,8 @@ def test_200_partners_are_invited_and_one_submits_a_key(page, browser, cluster, 
     cluster.run("config", "set", "https.public_url", cluster.https_url())
     with Mailbox() as mailbox:
         mailbox.set_up(cluster)
-        inputs, dialog = Inputs(page), page.get_by_role("dialog")
+        inputs = Inputs(page)
+        dialog = page.get_by_role("dialog")
         inputs.menu("Users")
         inputs.click(button(page, "Invite many"))
         inputs.fill(dialog.get_by_label("List of partners", exact=True), PARTNERS)
@@ -35,7 +37,8 @@ def test_200_partners_are_invited_and_one_submits_a_key(page, browser, cluster, 
         url = mailbox.next_to("p7@example.org").url
         wait_for("all messages", lambda: len(mailbox.received) == 200)
 
-    key, sent = tmp_path / "key", []
+    key = tmp_path / "key"
+    sent = []
     subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", key], check=True)
     exported = tmp_path / "exported"
     exported.write_text(subprocess.check_output(["ssh-keygen", "-e", "-f", key], text=True), "utf-16")

@@ -23,7 +23,9 @@ def test_an_expired_key_is_found_and_replaced(page, cluster, tmp_path):
     assert cluster.sftp("n1", "pwd", user="acme", check=False).returncode
     wait_for("the refusal", lambda: b"expired" in cluster.run("user", "refusals").stdout)
 
-    inputs, check, dialog = Inputs(page), page.locator(".login-check"), page.get_by_role("dialog")
+    inputs = Inputs(page)
+    check = page.locator(".login-check")
+    dialog = page.get_by_role("dialog")
     inputs.menu("Logins")
     expect(row(page, "acme")).to_contain_text("expired SSH key")
     assert not faults(page)
@@ -44,7 +46,8 @@ def test_a_fix_changes_only_the_setting_that_refuses_the_address(page, cluster):
     cluster.run("group", "add", "branch", "--networks", "127.9.9.0/24", "--note", "kept")
     cluster.run("user", "add", "moved", "--group", "branch", "--key", cluster.about["users"][0]["key"] + ".pub")
     visit(page, "user?name=moved")
-    check, dialog = page.locator(".login-check"), page.get_by_role("dialog")
+    check = page.locator(".login-check")
+    dialog = page.get_by_role("dialog")
     sftp = check.locator(".login-verdicts li", has_text="SFTP")
     expect(sftp).to_contain_text("depends")
     check.get_by_role("textbox").fill("127.0.0.1")

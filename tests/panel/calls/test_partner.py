@@ -13,7 +13,8 @@ from tests.support.node import many_partners
 
 pytestmark = SHARED_TAB
 
-PARTNERS, PAGE_ROWS = 52, 50
+PARTNERS = 52
+PAGE_ROWS = 50
 
 
 @pytest.fixture(scope="module", autouse=True)

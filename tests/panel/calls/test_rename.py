@@ -11,7 +11,8 @@ from tests.support.browser.steps import ONE_NODE
 def test_a_partner_gets_a_new_name_and_keeps_key_and_files(page, cluster, ann):
     cluster.sftp("n1", f"put {__file__} orders.csv\n")
     cluster.run("rule", "add", "tidy", "--on", "download", "--user", "demo", "--names", "demo_*", "--do", "delete")
-    inputs, dialog = Inputs(page), page.get_by_role("dialog")
+    inputs = Inputs(page)
+    dialog = page.get_by_role("dialog")
 
     inputs.search("demo")
     inputs.click(page.get_by_role("button", name="Rename: demo"))

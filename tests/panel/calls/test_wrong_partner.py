@@ -28,7 +28,8 @@ def test_a_file_is_moved_to_the_right_partner(page, cluster, local, tmp_path):
     cluster.run("user", "add", "globex", "--key", f"{cluster.about['users'][0]['key']}.pub")
     cluster.sftp("n1", f"put {local} payroll.csv\nget payroll.csv {tmp_path}/leaked\n")
     wait_for("the download", lambda: previews(cluster, "/demo/payroll.csv")[0]["downloads"])
-    inputs, dialog = Inputs(page), page.get_by_role("dialog")
+    inputs = Inputs(page)
+    dialog = page.get_by_role("dialog")
     inputs.click(page.get_by_role("link", name="payroll.csv").first)
     expect(move := page.get_by_role("button", name="Move: /demo/payroll.csv", exact=True)).to_be_visible()
     assert faults(page) == []

@@ -46,7 +46,8 @@ CONFIGURATION = {
 
 @pytest.fixture(scope="module")
 def node(module_clusters, tmp_path_factory):
-    node, logo = module_clusters(1), tmp_path_factory.mktemp("logo") / "logo.svg"
+    node = module_clusters(1)
+    logo = tmp_path_factory.mktemp("logo") / "logo.svg"
     logo.write_bytes(LOGO)
     node.run("logo", "set", str(logo))
     node.run("config", "set", "https.site_name", SITE)
@@ -160,7 +161,8 @@ def test_a_search_finds_files_in_subfolders_and_survives_reloading(tab, api):
             "Customs/Forms/Übersicht 2025.pdf": b"",
         },
     )
-    field, results = page.get_by_label("Search by name"), page.locator("table.results .entry")
+    field = page.get_by_label("Search by name")
+    results = page.locator("table.results .entry")
     field.fill("ÜBER 2*6*.t?t")
     expect(page.get_by_text("No name in this folder matches")).to_be_visible()
     field.fill("2026 ÜBER*.t?t")
@@ -267,7 +269,8 @@ def test_similar_files_are_neither_skipped_nor_confused_when_uploads_resume(tab,
         os.utime(path, (1e9, 1e9))
         return path
 
-    page, (a, b, c) = open_folder(tab, api, "/Alike", {}), map(lookalike, "abc")
+    page = open_folder(tab, api, "/Alike", {})
+    a, b, c = map(lookalike, "abc")
     page.route("**/uploads/*", lambda route: route.abort() if route.request.method == "PATCH" else route.continue_())
     with page.expect_request(lambda request: request.method == "PATCH") as cut:
         choose(page, a)

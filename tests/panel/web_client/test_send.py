@@ -107,7 +107,8 @@ def test_sending_returns_to_the_form_after_each_failure_and_omits_removed_files(
         "picked/virus.bad",
         "other/picked/sub/dropped.txt",
     )
-    recipients, files = tab.get_by_label("To", exact=True), tab.locator(".chosen li")
+    recipients = tab.get_by_label("To", exact=True)
+    files = tab.locator(".chosen li")
     tab.goto("/#/send")
     choose(tab, tmp_path / "picked", label="Choose folder")
     expect(files).to_have_count(1)
@@ -159,7 +160,8 @@ def test_sending_returns_to_the_form_after_each_failure_and_omits_removed_files(
 def test_a_sending_is_corrected_extended_deleted_and_found_in_the_history(browser, tab, api, mailbox, tmp_path):
     write(tmp_path, LONG)
     mailbox.replies["typo@example.org"] = "550 5.1.1 unknown"
-    main, rows = tab.locator("main"), tab.get_by_role("table", name="Recipients").locator("tbody tr")
+    main = tab.locator("main")
+    rows = tab.get_by_role("table", name="Recipients").locator("tbody tr")
     tab.goto("/#/send")
     choose(tab, tmp_path / LONG, label="Choose files")
     tab.get_by_label("To", exact=True).fill(f"{LAWYER}, typo@example.org")

@@ -38,7 +38,8 @@ def wait_until_stalled(page, balancer):
 
 def test_a_large_upload_finishes_although_its_node_is_killed(browser, cluster, tmp_path):
     size_mb = tiers.scaled(110, 200)
-    source, copy = tmp_path / "large.bin", tmp_path / "copy.bin"
+    source = tmp_path / "large.bin"
+    copy = tmp_path / "copy.bin"
     with source.open("wb") as file:
         for _ in range(size_mb):
             file.write(os.urandom(MB))
@@ -76,7 +77,8 @@ def test_an_upload_continues_after_a_pause_a_reload_and_a_new_sign_in_but_never_
     source = tmp_path / "film.mp4"
     source.write_bytes(random.Random(1).randbytes(4 * MB))
     cluster.run("user", "add", "other", "--protocols", "https", "--password-stdin", input=b"sesame\n")
-    created, warnings = [], []
+    created = []
+    warnings = []
 
     def send_a_part(start):
         balancer.stall_after(MB)

@@ -122,7 +122,8 @@ def test_floods_and_clients_that_never_read_or_log_in_are_disconnected(tmp_path)
 
 
 def test_a_data_connection_must_have_the_client_certificate_of_its_login(node, set_ftp):
-    authority, contexts = trustme.CA(), {}
+    authority = trustme.CA()
+    contexts = {}
     set_ftp(client_cas=b"".join(certificate_lists.parse(authority.cert_pem.bytes().decode())))
     for name in ("anna", "bert", "none"):
         contexts[name] = ssl.create_default_context(cafile=node.ftp_ca)

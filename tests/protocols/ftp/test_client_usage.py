@@ -20,7 +20,8 @@ each_version = pytest.mark.parametrize("version", [ssl.TLSVersion.TLSv1_2, ssl.T
 
 
 def handshake(of_client, of_server, session=None):
-    inbound, outbound = ssl.MemoryBIO(), ssl.MemoryBIO()
+    inbound = ssl.MemoryBIO()
+    outbound = ssl.MemoryBIO()
     client = of_client.wrap_bio(outbound, inbound, server_hostname="files.example", session=session)
     server = of_server.wrap_bio(inbound, outbound, server_side=True)
     for side in (client, server) * 3:

@@ -68,7 +68,8 @@ async def test_a_connection_from_another_address_is_closed_and_the_client_is_sti
 @in_loop
 async def test_behind_a_load_balancer_the_header_names_the_client(header):
     counted = []
-    settings, client = FtpSettings(trusted_proxies=PROXY, count=counted.append), Client("192.0.2.5:5000", 1, 30)
+    settings = FtpSettings(trusted_proxies=PROXY, count=counted.append)
+    client = Client("192.0.2.5:5000", 1, 30)
     with closing(await listen(settings, client, needs_address=False)) as port, dial(port, "127.0.0.9") as silent:
         for wrong in (header("192.0.2.6"), b"no header"):
             with dial(port, "127.0.0.9", wrong) as refused:
@@ -151,7 +152,8 @@ def test_unsafe_active_mode_requests_are_refused_with_a_reason(address, is_proxi
 @in_loop
 async def test_active_mode_connects_from_the_dialed_address_if_it_is_on():
     with socket.create_server(("127.0.0.2", 0)) as listener:
-        client, target = CLIENT._replace(server_host="127.0.0.4"), listener.getsockname()
+        client = CLIENT._replace(server_host="127.0.0.4")
+        target = listener.getsockname()
         with pytest.raises(ActiveRefused, match="is off"):
             await connect(FtpSettings(), client, *target)
         with await connect(FtpSettings(allows_active=True), client, *target) as connection:

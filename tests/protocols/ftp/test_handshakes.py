@@ -15,7 +15,8 @@ from tests.support.ftp.client import HOST, connect, dial
 from tests.support.ftp.transfers import VERSIONS, without_handshake
 from tests.support.worker.fake_node import FakeNode, wait_for
 
-RSA_ONLY, OLD = "ECDHE-RSA-AES128-GCM-SHA256", "AES128-SHA"
+RSA_ONLY = "ECDHE-RSA-AES128-GCM-SHA256"
+OLD = "AES128-SHA"
 AUTHORITY = trustme.CA()
 
 
@@ -136,7 +137,8 @@ def test_an_old_client_resumes_after_a_cut_and_a_renewal(node, rsa, set_ftp):
     set_ftp(requires_session_reuse=True)
     node.offer(rsa, allows_old_tls_ciphers=True)
     with dial(node.ftp_port, node.ftp_ca) as ftp:
-        ftp.context, ftp.reuses_session = limited_to(node, OLD), True
+        ftp.context = limited_to(node, OLD)
+        ftp.reuses_session = True
         ftp.context.options |= ssl.OP_NO_TICKET
         ftp.login("anna", "anna-secret")
         ftp.prot_p()
@@ -150,7 +152,8 @@ def test_an_old_client_resumes_after_a_cut_and_a_renewal(node, rsa, set_ftp):
 def test_each_transfer_gets_a_new_ticket(node, set_ftp):
     set_ftp(requires_session_reuse=True)
     with connect(node.ftp_port, node.ftp_ca, "anna", "anna-secret") as ftp:
-        ftp.reuses_session, tickets = True, set()
+        ftp.reuses_session = True
+        tickets = set()
         for _ in range(4):
             assert ftp.put("STOR ticket", b"abc").startswith("226")
             tickets.add(ftp.sock.session.id)

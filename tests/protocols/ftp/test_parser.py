@@ -117,7 +117,9 @@ def test_the_ends_of_tls_records_are_found_wherever_they_are_split():
 def test_line_endings_are_converted_wherever_the_text_is_split():
     text = b"\na\r\nb\r\r\n\n\rc\r"
     for at in range(len(text) + 1):
-        pieces, inward, outward = (text[:at], b"", text[at:]), FromNetwork(), ToNetwork()
+        pieces = (text[:at], b"", text[at:])
+        inward = FromNetwork()
+        outward = ToNetwork()
         assert b"".join(map(inward.convert, pieces)) + inward.finish() == b"\na\nb\r\n\n\rc\r"
         assert b"".join(map(outward.convert, pieces)) == b"\r\na\r\nb\r\r\n\r\n\rc\r"
     for converter in (FromNetwork(), ToNetwork()):

@@ -50,7 +50,8 @@ def test_a_port_is_released_by_the_next_request_and_by_abor(node):
     with socket.socket() as reserved:
         reserved.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         reserved.bind((HOST, 0))
-        port, usual = reserved.getsockname()[1], node._ftp.passive_ports
+        port = reserved.getsockname()[1]
+        usual = node._ftp.passive_ports
         node.set_ftp(passive_ports=f"{port}-{port}")
         with (
             connect(node.ftp_port, node.ftp_ca, "anna", "anna-secret") as one,
@@ -65,7 +66,8 @@ def test_a_port_is_released_by_the_next_request_and_by_abor(node):
 
 def test_a_link_that_cannot_be_made_is_tried_again(node):
     node.wait_for_relays()
-    attempts, node.trouble["relay.sign"] = len(node.ops("relay.sign")), (wire.FAILED, "not now")
+    attempts = len(node.ops("relay.sign"))
+    node.trouble["relay.sign"] = (wire.FAILED, "not now")
     with connect(node.ftp_port, node.ftp_ca, "anna", "anna-secret") as ftp:
         wait_for("another attempt", lambda: len(node.ops("relay.sign")) > attempts + 1)
         node.trouble.clear()

@@ -23,7 +23,8 @@ def node(tmp_path_factory):
 
 
 def through(node, gateway, waives="", **options):
-    node.gateway, node.waives_reuse = gateway, waives
+    node.gateway = gateway
+    node.waives_reuse = waives
     return connect(node.ftp_port, node.ftp_ca, "anna", "anna-secret", **options)
 
 
@@ -130,7 +131,8 @@ def test_the_client_certificate_substitutes_for_session_reuse_unless_reuse_is_re
         own, other = (Certificate("anna", issuer, has_usage=True).client_context(node.ftp_ca.read_text()) for _ in "ab")
         for node.gateway, code in (("lenient", 226), ("strict", 522)):
             with dial(node.ftp_port, node.ftp_ca) as ftp:
-                anonymous, ftp.context = ftp.context, own
+                anonymous = ftp.context
+                ftp.context = own
                 ftp.login("anna", "anna-secret")
                 ftp.prot_p()
                 assert uploads(ftp, True, False) == [226, code]

@@ -48,11 +48,13 @@ def test_each_form_of_the_authorization_header_is_parsed(header, expected):
 
 
 class FakeRequest:
-    origin, is_untouched = "https://files.example", True
+    origin = "https://files.example"
+    is_untouched = True
 
     def __init__(self, password="right", address="192.0.2.1:5000", **headers):
         self.headers = {"authorization": basic(f"ann:{password}".encode()), **headers}
-        self.client, self.aborted = Client(address, 1, 120.0), asyncio.Event()
+        self.client = Client(address, 1, 120.0)
+        self.aborted = asyncio.Event()
         self.interrupt = self.aborted.set
 
     def on_abort(self, callback):
@@ -64,10 +66,14 @@ class Site:
 
     def __init__(self, folder):
         self.cluster = TwoNodes(folder, ["ann"], is_inline=True)
-        self.world, self.node = self.cluster.world, self.cluster.nodes[0]
+        self.world = self.cluster.world
+        self.node = self.cluster.nodes[0]
         self.world.ok(c.ConfigSet("login.protocols", "all"))
-        self._serve_files, self.node.serve = self.node.serve, self._serve
-        self.access, self.logins, self.valid_s = Access(self.node.connections), 0, 3600.0
+        self._serve_files = self.node.serve
+        self.node.serve = self._serve
+        self.access = Access(self.node.connections)
+        self.logins = 0
+        self.valid_s = 3600.0
 
     async def _serve(self, message):
         if isinstance(message, ConfirmLogin):
@@ -98,7 +104,8 @@ class Site:
 
     async def upload(self, name, data, request=None):
         """Starts a request that writes `data`. Returns its task, and an event that makes it commit."""
-        written, finish = asyncio.Event(), asyncio.Event()
+        written = asyncio.Event()
+        finish = asyncio.Event()
 
         async def work(files):
             handle = await files.open_write(name)

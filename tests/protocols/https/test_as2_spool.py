@@ -20,7 +20,8 @@ def content_of(spool: Spool) -> bytes:
 
 @pytest.mark.parametrize("size", [0, 1, MEMORY_BYTES, MEMORY_BYTES + 1, MAX_CACHED_BYTES + 3 * MEMORY_BYTES + 7])
 def test_content_can_be_read_twice_and_has_no_name(tmp_path, size: int) -> None:
-    content, step = os.urandom(size), 700_001
+    content = os.urandom(size)
+    step = 700_001
     with closing(Spool(str(tmp_path))) as spool:
         for start in range(0, size, step):
             spool.write(content[start : start + step])

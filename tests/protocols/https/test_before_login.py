@@ -32,12 +32,15 @@ from tests.support.node.listeners import FakeRules, Member
 
 pytestmark = pytest.mark.slow
 
-LOGIN, BANNED, PROXY = "Authorization: Basic YTpi", "127.0.0.66", "127.0.0.2"
+LOGIN = "Authorization: Basic YTpi"
+BANNED = "127.0.0.66"
+PROXY = "127.0.0.2"
 
 
 @pytest.fixture
 def site():
-    challenged, reports = {}, queue.SimpleQueue()
+    challenged = {}
+    reports = queue.SimpleQueue()
 
     async def ask_node(message):
         match message:
@@ -58,10 +61,12 @@ def site():
             pass
         return Response(200, request.client.address.rpartition(":")[0].encode())
 
-    host, trusted = SimpleNamespace(ask=ask_node), [parse_network("127.0.0.0/30")]
+    host = SimpleNamespace(ask=ask_node)
+    trusted = [parse_network("127.0.0.0/30")]
     with serving(ReverseProxies(host, partial(challenges.guarded, host, handle), lambda: trusted).handle) as served:
         vars(served.server._host).update(ask=ask_node, spawn=served.loop.create_task)
-        served.trusted, served.reports = trusted, reports
+        served.trusted = trusted
+        served.reports = reports
         yield served
 
 
@@ -110,7 +115,8 @@ async def test_the_connection_rate_and_bans_apply_to_the_clients_of_a_proxy(auto
 
 
 async def test_a_banned_proxy_is_reported_and_a_trusted_one_is_only_delayed(tmp_path):
-    node, outages = Node(tmp_path, RELEASE_0_4), Outages("a", SimpleNamespace(on_message=lambda *_: None), bool)
+    node = Node(tmp_path, RELEASE_0_4)
+    outages = Outages("a", SimpleNamespace(on_message=lambda *_: None), bool)
     machine = node.machine
     node.ok(c.ConfigSet("guess.always", "none"))
     node.ok(c.ConfigSet("guess.ban_after", "3"))
@@ -131,7 +137,8 @@ def test_urllib_answers_the_challenge_but_never_with_a_file_that_it_has_already_
 
     monkeypatch.setattr(site.server.timings, "linger_s", 0)
     monkeypatch.setattr(site.server.timings, "first_chunk_wait_s", 1000)
-    url, basic = f"https://127.0.0.1:{site.port}/a", urllib.request.HTTPBasicAuthHandler()
+    url = f"https://127.0.0.1:{site.port}/a"
+    basic = urllib.request.HTTPBasicAuthHandler()
     basic.add_password("test", url, "a", "b")
     opener = urllib.request.build_opener(
         urllib.request.ProxyHandler({}), basic, urllib.request.HTTPSHandler(context=certificates()[0])
@@ -152,7 +159,8 @@ def test_a_challenged_stream_cannot_be_repeated_with_a_length_of_zero(site):
     def statuses(*requests):
         return [ask(site, one).status for one in requests]
 
-    empty, forwarded = partial(request, "PUT /a", "Content-Length: 0"), "X-Forwarded-For: 127.0.0.5"
+    empty = partial(request, "PUT /a", "Content-Length: 0")
+    forwarded = "X-Forwarded-For: 127.0.0.5"
     assert statuses(stream(), empty(LOGIN, "User-Agent: other"), empty(LOGIN)) == [401, 200, 400]
     assert statuses(request("PUT /a", "Content-Length: 1", forwarded) + b"a", empty(LOGIN, forwarded)) == [401, 400]
     assert statuses(stream(), stream(LOGIN), empty(LOGIN)) == [401, 200, 200]
@@ -177,7 +185,8 @@ async def test_the_latest_challenge_of_any_member_counts_once(autojump_clock):
         connected=lambda: ["other"],
         request=lambda member, _, arguments, timeout_s: other._answer(member, arguments),
     )
-    own, other = Challenges(links), Challenges(links)
+    own = Challenges(links)
+    other = Challenges(links)
     for has_content in (False, True):
         await own._note(None, m.NoteChallenge(b"key", not has_content))
         autojump_clock.jump(1)

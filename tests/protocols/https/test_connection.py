@@ -29,13 +29,15 @@ class Form:
 
 @pytest.fixture
 def site():
-    events, downloads = queue.SimpleQueue(), []
+    events = queue.SimpleQueue()
+    downloads = []
 
     async def echo(request):
         return json_response({"rest": request.rest.decode("latin-1"), "params": request.params})
 
     async def put(request):
-        digest, request.is_authenticated = hashlib.sha256(), "authorization" in request.headers
+        digest = hashlib.sha256()
+        request.is_authenticated = "authorization" in request.headers
         events.put("reading")
         try:
             while piece := await request.read():
@@ -78,7 +80,8 @@ def site():
         ]
     )
     with serving(lambda request: router.handler_of(request)(request)) as served:
-        served.events, served.downloads = events, downloads
+        served.events = events
+        served.downloads = downloads
         yield served
 
 

@@ -67,7 +67,8 @@ def read_form(body, step=1 << 17):
         return memoryview(next(pieces, b""))
 
     async def read():
-        form, content = forms.Form(b"edge", read_body), b""
+        form = forms.Form(b"edge", read_body)
+        content = b""
         await form.open()
         while piece := await form.read():
             content += piece
@@ -76,7 +77,8 @@ def read_form(body, step=1 << 17):
     return asyncio.run(read())
 
 
-FILE, END = part('name="f"; filename="a"'), b"--edge--\r\n"
+FILE = part('name="f"; filename="a"')
+END = b"--edge--\r\n"
 
 
 @pytest.mark.parametrize("content", [b"", b"\r\n--edg\r\n-x--edge\r\n"])

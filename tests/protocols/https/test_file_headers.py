@@ -18,8 +18,11 @@ from tests.support import tiers
 pytestmark = pytest.mark.slow
 
 fuzzed = settings(max_examples=tiers.scaled(100, 20_000), derandomize=not tiers.IN_SOAK, deadline=None, database=None)
-VERSION, TAG, MTIME = 0x1F, '"1f"', 784_111_777
-AT, BEFORE = "Sun, 06 Nov 1994 08:49:37 GMT", "Sun, 06 Nov 1994 08:49:36 GMT"
+VERSION = 0x1F
+TAG = '"1f"'
+MTIME = 784_111_777
+AT = "Sun, 06 Nov 1994 08:49:37 GMT"
+BEFORE = "Sun, 06 Nov 1994 08:49:36 GMT"
 
 
 def texts_of(*pieces):
@@ -167,7 +170,8 @@ def test_entry_names_are_distinct_and_stay_in_their_directory_on_any_system(name
 
 @pytest.mark.parametrize(("name", "count"), [("a", zip_plan.MAX_ENTRIES), ("a" * 4096, 512)], ids=["many", "long"])
 def test_the_entries_of_an_archive_are_bounded(name, count):
-    plan, entry = zip_plan.Plan(), zip_plan.Planned(name, (), b"a", 0, 0)
+    plan = zip_plan.Plan()
+    entry = zip_plan.Planned(name, (), b"a", 0, 0)
     for number in range(count):
         plan.add(entry, "link" if number % 2 else "file")
     with pytest.raises(HttpError, match="select fewer"):

@@ -103,7 +103,8 @@ def test_every_file_that_the_client_refers_to_is_served_and_none_names_an_admini
     ids=range(8),
 )
 def test_the_type_of_a_logo_comes_from_its_content(world, image, media_type):
-    outcome, info = world.apply(c.LogoSet(image)), world.machine.logo.info()
+    outcome = world.apply(c.LogoSet(image))
+    info = world.machine.logo.info()
     assert (info and info.media_type) == media_type
     assert (outcome.rejection is None) == bool(media_type)
 
@@ -114,7 +115,8 @@ def test_the_name_is_one_short_line(world, name):
 
 
 def test_the_name_and_logo_follow_the_state_and_a_logo_cannot_run_scripts(world, monkeypatch):
-    answers, node = [], Routes(BrandingService(world.state))
+    answers = []
+    node = Routes(BrandingService(world.state))
 
     async def ask(message):
         answers.append(await node.handler_of(message)(None, message))

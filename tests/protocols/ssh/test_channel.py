@@ -22,7 +22,9 @@ class SlowReader(asyncssh.SSHServerSession[bytes]):
 
     def __init__(self) -> None:
         self.channel: Any = None
-        self.taken, self.most_bytes, self.most_pieces = bytearray(), 0, 0
+        self.taken = bytearray()
+        self.most_bytes = 0
+        self.most_pieces = 0
         self.is_done = asyncio.Event()
 
     def connection_made(self, chan: Any) -> None:

@@ -17,7 +17,8 @@ from tests.support.worker.fake_node import FakeNode, random_file
 
 pytestmark = pytest.mark.slow
 
-GCM128, GCM256 = b"aes128-gcm@openssh.com", b"aes256-gcm@openssh.com"
+GCM128 = b"aes128-gcm@openssh.com"
+GCM256 = b"aes256-gcm@openssh.com"
 PATIENT = {"ssh_offer_wait_s": 3600, "ssh_nearby_round_trip_s": 3600}
 EARLY_REKEY = "import asyncssh.connection as c; c._DEFAULT_REKEY_BYTES = 1 << 19\n"
 

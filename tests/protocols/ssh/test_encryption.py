@@ -24,7 +24,8 @@ from tests.support.worker.raw_client import RawSftp, s
 
 pytestmark = pytest.mark.slow
 
-GCM, CTR = "aes128-gcm@openssh.com", "aes128-ctr"
+GCM = "aes128-gcm@openssh.com"
+CTR = "aes128-ctr"
 CONTENT = Random(7).randbytes(3_000_001)
 every_kind = pytest.mark.parametrize(
     "name, mac",
@@ -39,7 +40,8 @@ every_kind = pytest.mark.parametrize(
 
 @every_kind
 def test_the_cipher_output_matches_asyncssh(name: str, mac: str) -> None:
-    key, mac_key = os.urandom(int(name[3:6]) // 8), os.urandom(umac.KEY_BYTES if mac == umac.NAME else 32)
+    key = os.urandom(int(name[3:6]) // 8)
+    mac_key = os.urandom(umac.KEY_BYTES if mac == umac.NAME else 32)
     iv = os.urandom(4 if name == GCM else 8) + b"\xff" * 7 + b"\xfe"  # its counter passes zero
     theirs, *stock = (get_encryption(name.encode(), key, iv, mac.encode(), mac_key, "etm" in mac) for _ in range(3))
     ours, opener = map(in_place_of, stock)
@@ -73,7 +75,8 @@ def test_packets_are_decrypted_however_the_stream_is_split(node: FakeNode, name:
 
     async def main() -> None:
         sftp = await RawSftp.open(node, encryption_algs=[name], mac_algs=[mac])
-        transport, chance = sftp.connection._transport, Random(3)
+        transport = sftp.connection._transport
+        chance = Random(3)
 
         def send(data: bytes) -> None:
             start = 0
@@ -102,7 +105,9 @@ def test_packets_are_decrypted_however_the_stream_is_split(node: FakeNode, name:
 def test_packets_of_two_channels_and_other_packets_arrive_together(node: FakeNode, name: str, mac: str) -> None:
     async def main() -> None:
         first = await RawSftp.open(node, encryption_algs=[name], mac_algs=[mac])
-        connection, chance, wire = first.connection, Random(5), bytearray()
+        connection = first.connection
+        chance = Random(5)
+        wire = bytearray()
         channels = [first, await RawSftp.open(node, connection)]
         send_packet = connection.send_packet
 

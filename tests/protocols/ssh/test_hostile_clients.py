@@ -342,7 +342,8 @@ def test_too_much_data_before_a_subsystem_request_ends_the_connection(node: Fake
             connection, asyncio.get_running_loop(), "strict", None, "strict", MIB, 32768
         )
         await made._open(b"session")
-        made._session, made._send_state = Silent(), "open"
+        made._session = Silent()
+        made._send_state = "open"
         made.write(bytes(EARLY_BYTES + 1))
         await until_cut(connection)
 

@@ -23,7 +23,8 @@ class Person(asyncssh.SSHClient):
     """Answers what is asked: `answers` in turn. `asked` remembers the prompts."""
 
     def __init__(self, *answers: str) -> None:
-        self.answers, self.asked = list(answers), list[str]()
+        self.answers = list(answers)
+        self.asked = list[str]()
 
     def kbdint_auth_requested(self) -> str | None:
         return "" if self.answers else None

@@ -209,11 +209,13 @@ def test_the_login_has_a_time_limit(tmp_path: Path) -> None:
 
 def test_waiting_for_the_node_does_not_use_up_the_time_to_log_in() -> None:
     async def main() -> None:
-        loop, now_s = asyncio.get_running_loop(), 0
+        loop = asyncio.get_running_loop()
+        now_s = 0
         loop.time = lambda: now_s
         options = ServerOptions(server_host_keys=[asyncssh.generate_private_key("ssh-ed25519")], gss_host=None)
         connection = Connection(loop, options, Client("192.0.2.1:1", 1, 30), ProtocolTimings())
-        connection._transport, first = asyncio.Transport(), connection._login_timer
+        connection._transport = asyncio.Transport()
+        first = connection._login_timer
         now_s = 10
         with connection.awaiting_node():
             assert first.cancelled()

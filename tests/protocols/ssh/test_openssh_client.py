@@ -64,7 +64,8 @@ def test_paths_cannot_climb_out_of_the_home(node: FakeNode, tmp_path: Path) -> N
 
 
 def test_put_and_rename_replace_an_existing_file(node: FakeNode, tmp_path: Path) -> None:
-    one, two = random_file(tmp_path / "1", 100), random_file(tmp_path / "2", 50)
+    one = random_file(tmp_path / "1", 100)
+    two = random_file(tmp_path / "2", 50)
     node.sftp(f"put {tmp_path}/1 over\nput {tmp_path}/2 other\n")
     assert node.content("over") == one
     node.sftp(f"put {tmp_path}/2 over\n")

@@ -18,7 +18,8 @@ class OneRequest(asyncio.Protocol):
     """Expects a request of REQUEST_BYTES, and leaves all input unprocessed."""
 
     def __init__(self, max_delay_s: float) -> None:
-        self.unparsed, self.max_delay_s = b"", max_delay_s
+        self.unparsed = b""
+        self.max_delay_s = max_delay_s
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self.was_woken = asyncio.Event()

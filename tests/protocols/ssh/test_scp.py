@@ -343,7 +343,8 @@ class Switch:
 
 def test_too_much_unread_input_pauses_the_channel() -> None:
     async def main() -> None:
-        channel, clear = Switch(), asyncio.Event()
+        channel = Switch()
+        clear = asyncio.Event()
         stream = ByteStream(channel, clear)  # type: ignore[arg-type]
         stream.feed(b"x" * MAX_UNREAD_BYTES)
         assert channel.is_read

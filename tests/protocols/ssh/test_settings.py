@@ -150,7 +150,8 @@ def test_dropbear_logs_in_with_a_guessed_key_exchange(
         keys = (*keys, ECDSA)
     fresh.ask(fresh.ssh_settings(*keys, algorithms=algorithms))
     monkeypatch.setattr(fresh, "key", ECDSA)
-    key, converted = tmp_path / "key", tmp_path / "dropbear"
+    key = tmp_path / "key"
+    converted = tmp_path / "dropbear"
     ECDSA.write_private_key(str(key), "pkcs1-pem")
     subprocess.run(["dropbearconvert", "openssh", "dropbear", key, converted], check=True, capture_output=True)
     done = subprocess.run(

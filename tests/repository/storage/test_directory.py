@@ -18,7 +18,8 @@ from tests.support.repository.refusals import failure, failures
 def test_a_file_is_synced_before_it_gets_its_name_and_every_directory_is_synced(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    pack, synced = tmp_path / "packs/ab/pack", []
+    pack = tmp_path / "packs/ab/pack"
+    synced = []
     monkeypatch.setattr(os, "fsync", lambda fd: synced.append((os.fstat(fd).st_ino, pack.exists())))
     DirectoryStorage(tmp_path).put("packs/ab/pack", b"x")
     assert synced == [
@@ -69,7 +70,9 @@ def test_a_failed_write_leaves_nothing(
 def test_temporary_files_are_not_listed_and_old_ones_are_deleted(tmp_path: Path) -> None:
     (folder := tmp_path / "packs/ab").mkdir(parents=True)
     (tmp_path / "lost+found").mkdir()
-    old, recent, pack = folder / base.temporary_name(), folder / base.temporary_name(), folder / "old"
+    old = folder / base.temporary_name()
+    recent = folder / base.temporary_name()
+    pack = folder / "old"
     for path in (old, recent, pack, tmp_path / "lost+found/1"):
         path.touch()
     for path in (old, pack):

@@ -118,7 +118,8 @@ def test_wrong_answers_are_rejected(s3_proxy: FaultyProxy, storage: Storage) -> 
     def listed() -> object:
         return list(storage.list(""))
 
-    more, last = "<IsTruncated>true</IsTruncated>", "<IsTruncated>false</IsTruncated>"
+    more = "<IsTruncated>true</IsTruncated>"
+    last = "<IsTruncated>false</IsTruncated>"
     elsewhere = {"Location": f"http://{s3_proxy.minio.address}/"}
     cases: list[tuple[Answer, Callable[[], object], str]] = [
         (Answer(200, b"<html/>"), listed, "not from an S3 service"),
@@ -224,7 +225,8 @@ def test_uploads_work_in_a_bucket_with_object_lock(s3_proxy: FaultyProxy, opened
     unversioned = opened(s3_proxy.target().location)
     unversioned.put("config", b"x")
     assert storage.keeps_versions and not unversioned.keeps_versions
-    minio, bucket = s3_proxy.minio, location.bucket().name
+    minio = s3_proxy.minio
+    bucket = location.bucket().name
     for name in ("config", "two"):
         assert b"COMPLIANCE" in minio.request("GET", f"/{bucket}/backups/{name}?retention=")[1]
 
@@ -270,7 +272,9 @@ def test_the_documented_policy_suffices_with_a_session_token(minio: Minio, opene
 def test_tls_works_with_virtual_host_addressing_and_an_unusual_prefix(
     minio: Minio, opened: Open, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    authority, context, bucket = trustme.CA(), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), minio.bucket()
+    authority = trustme.CA()
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    bucket = minio.bucket()
     authority.issue_cert(f"{bucket}.s3.test").configure_cert(context)
     with FaultyProxy(minio, context) as front, FaultyProxy(minio) as bypassed:
         monkeypatch.setenv("HTTPS_PROXY", f"http://{HOST}:{bypassed.port}")

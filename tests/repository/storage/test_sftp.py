@@ -38,7 +38,8 @@ def files_in(directory: Path | None) -> set[str]:
 
 
 def test_transfers_survive_a_lost_connection(backup_sshd: Sshd) -> None:
-    target, pieces = backup_sshd.target(), []
+    target = backup_sshd.target()
+    pieces = []
 
     def cut_once(size: int) -> None:
         pieces.append(size)
@@ -57,7 +58,9 @@ def test_transfers_survive_a_lost_connection(backup_sshd: Sshd) -> None:
 def test_a_file_is_complete_and_synced_before_it_gets_its_name(
     backup_sshd: Sshd, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    target, synced, fsync = backup_sshd.target(), [], asyncssh.SFTPClientFile.fsync
+    target = backup_sshd.target()
+    synced = []
+    fsync = asyncssh.SFTPClientFile.fsync
 
     async def recording_fsync(file: asyncssh.SFTPClientFile) -> None:
         await fsync(file)
@@ -84,7 +87,8 @@ def test_a_hung_or_stopped_server_is_reported(tmp_path: Path, monkeypatch: pytes
 
 def test_login_failures_name_their_cause(backup_sshd: Sshd, tmp_path: Path) -> None:
     target = backup_sshd.target()
-    good, key = target.location, tmp_path / "key"
+    good = target.location
+    key = tmp_path / "key"
     subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "secret", "-a", "1", "-f", key], check=True)
     fingerprint = subprocess.check_output(["ssh-keygen", "-l", "-f", backup_sshd.host_key], text=True).split()[1]
     for location, expected in (
@@ -109,7 +113,8 @@ def test_the_directory_is_never_created_and_old_temporary_files_are_deleted(back
     with closing(open_storage(target.location)) as storage:
         assert all("the directory does not exist on the server" in text for text in failures(storage))
         root.mkdir()
-        old, recent = base.temporary_name(), base.temporary_name()
+        old = base.temporary_name()
+        recent = base.temporary_name()
         for name in (old, recent, "config"):
             (root / name).touch()
         for name in (old, "config"):

@@ -8,7 +8,8 @@ from raftmft.server.panel.history import LoadHistory
 
 
 async def test_history_is_fetched_from_another_member_if_the_first_has_none() -> None:
-    pasts, asked = {"fresh": []}, []
+    pasts = {"fresh": []}
+    asked = []
 
     async def request(member: str, kind: str, timeout_s: float) -> list:
         asked.append(member)

@@ -41,7 +41,8 @@ async def test_sessions_of_all_members_are_listed_and_killed(world: World) -> No
     client = Client(SessionsApi(world.state, world).operations())  # type: ignore[arg-type]
     for user in ("ann", "bob"):
         world.ok(c.UserAdd(user))
-    one, two = world.login("ann"), world.login("bob", "id-n2", "192.0.2.9:7")
+    one = world.login("ann")
+    two = world.login("bob", "id-n2", "192.0.2.9:7")
     sessions = (await client.get("/api/v1/sessions"))["sessions"]
     assert [(s["id"], s["member"]) for s in sessions] == [(one, "n1"), (two, "n2")]
     assert sessions[1] == {
@@ -182,7 +183,8 @@ async def test_chunks_are_listed_in_pages_and_invalid_parameters_are_refused(wor
 
 async def test_a_large_file_is_looked_up_in_its_index_chunks(world: World) -> None:
     chunks = IDS_PER_INDEX + 3
-    first, second = IDS[0] * IDS_PER_INDEX, b"".join(IDS[10:13])
+    first = IDS[0] * IDS_PER_INDEX
+    second = b"".join(IDS[10:13])
     put(world, Manifest(chunks * CHUNK_SIZE, 1, IDS[100] + IDS[101]))
     files = Files(world, dict.fromkeys(IDS, ALL), index={IDS[100]: first, IDS[101]: second})
     value = await files.show(first=IDS_PER_INDEX - 1, limit=3)

@@ -146,7 +146,8 @@ def test_chunks_of_a_full_member_are_not_under_replicated_if_others_can_store_th
 
 
 def test_the_remaining_copy_time_is_that_of_the_slowest_member() -> None:
-    slow, quick = {"missing_chunks": 3000, "copied_per_min": 750}, {"missing_chunks": 120, "copied_per_min": 60}
+    slow = {"missing_chunks": 3000, "copied_per_min": 750}
+    quick = {"missing_chunks": 120, "copied_per_min": 60}
     assert disks(slow, quick, content_bytes=50 << 20)["to_copy"] == {
         "chunks": 3120,
         "bytes": 3120 << 20,

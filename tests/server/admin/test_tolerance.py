@@ -133,7 +133,8 @@ def test_a_cluster_that_cannot_commit_has_no_quorum() -> None:
 def test_commits_count_as_blocked_after_a_lasting_stall_or_loss_of_the_majority(
     able, pending, commits_per_sample, times, is_blocked
 ) -> None:
-    watch, index = CommitWatch(lambda voter: voter in able), 7
+    watch = CommitWatch(lambda voter: voter in able)
+    index = 7
     for now in times:
         index += commits_per_sample
         watch.observe(

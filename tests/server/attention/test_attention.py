@@ -132,6 +132,7 @@ def test_a_syslog_receiver_needs_attention_while_it_fails(r, entries):
 
 
 def test_broken_rules_need_attention(entries):
-    one, other = BrokenRule("a", ["no folder f"], False), BrokenRule("b", ["no user u"], False)
+    one = BrokenRule("a", ["no folder f"], False)
+    other = BrokenRule("b", ["no user u"], False)
     assert entries(broken=[one])["broken-rules"].command == "raftmft rule show a"
     assert entries(broken=[one, other])["broken-rules"].text == "The rules a and b cannot run as configured."

@@ -38,7 +38,8 @@ def test_only_pod_0_creates_a_cluster_and_only_if_all_founders_report_none(me, a
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
 async def test_discovery_needs_the_same_join_secret_in_any_file_encoding(nursery, tmp_path, encoding):
     (tmp_path / "secret").write_text(SECRET + "\r\n", encoding)
-    door, asked = read(GIVEN | {"RAFTMFT_JOIN_SECRET_FILE": str(tmp_path / "secret")}).discovery, []
+    door = read(GIVEN | {"RAFTMFT_JOIN_SECRET_FILE": str(tmp_path / "secret")}).discovery
+    asked = []
 
     async def standing():
         asked.append(DiscoveryReply("files-1", False, "the token"))

@@ -56,7 +56,8 @@ def test_the_image_user_as_command_user_maps_to_any_non_root_uid(monkeypatch, us
 
 
 def test_the_access_that_fs_group_adds_is_removed_without_following_links(tmp_path):
-    member, outside = tmp_path / "member", tmp_path / "outside"
+    member = tmp_path / "member"
+    outside = tmp_path / "outside"
     (member / "keys").mkdir(parents=True)
     for file in (member / FILE_NAME, member / "keys/node.key", outside):
         file.touch()

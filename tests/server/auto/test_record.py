@@ -19,7 +19,8 @@ from raftmft.server.auto.record import ConfigMapRecord, RecordUnavailable
 from raftmft.server.auto.waiting import Waiting
 from raftmft.wire.token import SECRET_BYTES, JoinToken, encode_token
 
-OLD, NEW = "0a" * 8, "0b" * 8
+OLD = "0a" * 8
+NEW = "0b" * 8
 
 
 class Waits(BaseException):
@@ -47,7 +48,8 @@ def variables(record):
 @pytest.fixture
 def volume(tmp_path, monkeypatch):
     """The data directory of a container that needs no ports, and whose peers have empty volumes."""
-    data_dir, report = DataDir(tmp_path / "member"), Waiting.report
+    data_dir = DataDir(tmp_path / "member")
+    report = Waiting.report
 
     def report_and_end(self, reason, event=""):
         report(self, reason, event)
@@ -157,7 +159,8 @@ def test_a_member_starts_without_the_record_and_stops_if_it_turns_out_to_be_supe
 ):
     make_member(volume, OLD)
     record.write_text(NEW)
-    moved, stopped = record.parent.rename(record.parent.with_name("away")), threading.Event()
+    moved = record.parent.rename(record.parent.with_name("away"))
+    stopped = threading.Event()
     monkeypatch.setattr(succession, "_check_later", partial(succession._check_later, retry_s=0.01))
     monkeypatch.setattr(succession.os, "kill", lambda _, number: number == signal.SIGTERM and stopped.set())
     assert not start(variables, volume)

@@ -74,7 +74,8 @@ def cluster(
 
 def sizes(replicas: int, *samples: tuple[int, int], members: int = 0) -> list[int]:
     """Returns the number of pods after each sample of (seconds, sessions). With `members`, the others stay Pending."""
-    trend, found = None, []
+    trend = None
+    found = []
     for now_s, sessions in samples:
         facts = cluster(members or max(3, replicas), sessions)
         replicas, _, trend = decide(POLICY, Pods("files", replicas), facts, False, trend, now_s)
@@ -154,7 +155,9 @@ class Api:
     namespace = "mft"
 
     def __init__(self) -> None:
-        self.replicas, self.updated, self.has_hpa = 3, True, False
+        self.replicas = 3
+        self.updated = True
+        self.has_hpa = False
         self.refusal: RaftmftError | None = None
         self.generation = 1
         self.metadata: dict[str, Any] = {}
@@ -288,7 +291,8 @@ def test_only_a_persistent_failure_is_reported(api: Api, change: dict[str, Any],
 
 @pytest.mark.parametrize(("generation", "after"), [(1, 3), (2, 1)])
 def test_one_pod_is_raised_to_the_minimum_unless_an_operator_chose_it(api: Api, generation: int, after: int) -> None:
-    api.replicas, api.generation = 1, generation
+    api.replicas = 1
+    api.generation = generation
     raise_default_size(ScaledSet("files"), is_member=False)
     assert api.replicas == after
 

@@ -30,7 +30,8 @@ async def test_doctor_reports_each_problem_of_a_host_with_advice(tmp_path, monke
     async def no_address(*_, **__):
         raise socket.gaierror
 
-    settings, data_dir = Settings("a", "127.0.0.1"), DataDir(tmp_path / "a")
+    settings = Settings("a", "127.0.0.1")
+    data_dir = DataDir(tmp_path / "a")
     make_cluster("c", [FirstMember(data_dir.path, settings)])
     data_dir.certificates.certificate.write_text("damaged")
     monkeypatch.setattr("trio.socket.getaddrinfo", no_address)

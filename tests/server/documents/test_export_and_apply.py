@@ -91,7 +91,8 @@ async def test_only_existing_items_are_listed_as_omitted(cluster: Cluster) -> No
 
 
 async def test_an_upgraded_cluster_exports_that_its_uploads_are_not_inline(tmp_path: Path) -> None:
-    upgraded, new = Cluster(tmp_path / "upgraded", SAFE_TRASH), Cluster(tmp_path / "new")
+    upgraded = Cluster(tmp_path / "upgraded", SAFE_TRASH)
+    new = Cluster(tmp_path / "new")
     upgraded.ok(c.UserAdd("ann"))
     for member in MEMBERS:
         upgraded.ok(c.MemberBoot(member.id, b"upgraded", "2", SMALL_FILES))
@@ -105,7 +106,8 @@ async def test_an_upgraded_cluster_exports_that_its_uploads_are_not_inline(tmp_p
 
 
 async def test_only_a_new_cluster_limits_its_voters_and_an_export_says_so(tmp_path: Path) -> None:
-    upgraded, new = Cluster(tmp_path / "upgraded", 12), Cluster(tmp_path / "new")
+    upgraded = Cluster(tmp_path / "upgraded", 12)
+    new = Cluster(tmp_path / "new")
     assert upgraded.machine.options.voter_limit == 0
     for member in MEMBERS:
         upgraded.ok(c.MemberBoot(member.id, b"upgraded", "2", 13))
@@ -211,10 +213,12 @@ async def test_a_file_removes_a_second_factor_only_if_it_says_so(cluster: Cluste
 
 
 async def test_a_new_user_is_never_enabled_before_its_protections_exist(cluster: Cluster) -> None:
-    execute, seen = cluster.execute, []
+    execute = cluster.execute
+    seen = []
 
     async def watched(command: c.Command, **_: object) -> object:
-        outcome, machine = await execute(command), cluster.machine
+        outcome = await execute(command)
+        machine = cluster.machine
         if isinstance(command, PlanStep) and (user := machine.users.get("ann")) and user.enabled:
             seen.append((bool(machine.totp.get("ann")), len(machine.retention.policies.all()), len(machine.rules.all)))
         return outcome
@@ -267,11 +271,14 @@ async def test_other_resources_without_their_secrets_let_nobody_in(cluster: Clus
 
 
 async def test_the_syslog_receiver_survives_export_and_apply(cluster: Cluster, tmp_path: Path) -> None:
-    key, name, now = Ed25519PrivateKey.generate(), x509.Name.from_rfc4514_string("CN=logs"), datetime.now(UTC)
+    key = Ed25519PrivateKey.generate()
+    name = x509.Name.from_rfc4514_string("CN=logs")
+    now = datetime.now(UTC)
     certificate = x509.CertificateBuilder(name, name, key.public_key(), 1, now, now + timedelta(days=1)).sign(key, None)
     authority = certificate.public_bytes(Encoding.PEM).decode()
     await cluster.do("PUT", "/audit/syslog", address="logs.example:6514", ca=authority, format="cef")
-    other, text = Cluster(tmp_path / "other"), await cluster.export()
+    other = Cluster(tmp_path / "other")
+    text = await cluster.export()
     await other.apply_file(text)
     assert other.machine.audit_archive.receiver()[1:5] == ("logs.example:6514", authority, b"", "cef")
     assert (await other.apply_file(text))["changes"] == []

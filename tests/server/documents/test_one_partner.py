@@ -12,7 +12,8 @@ from tests.support.node.document_world import Cluster
 
 pytestmark = pytest.mark.slow
 
-FEW, MANY = 10, 30
+FEW = 10
+MANY = 30
 
 
 @pytest.fixture
@@ -34,7 +35,9 @@ async def test_the_rows_that_are_read_do_not_grow_with_the_other_partners(tmp_pa
     monkeypatch.setattr(sqlite3, "connect", connect)
     monkeypatch.setattr("raftmft.features.pulls.circulation.FEW_JOBS", 2)
     monkeypatch.setattr(excerpt.rules, "SPECS_EXAMINED", 1)
-    changed, rows, counts = partners(4), [], []
+    changed = partners(4)
+    rows = []
+    counts = []
     for section in ("users", "groups", "folders", "rules", "connections", "expectations"):
         changed[section]["p00004"]["note"] = "changed"
     changed["jobs"]["p00004"]["names"] = "*.csv"

@@ -39,7 +39,8 @@ TEXT = st.one_of(
     st.sampled_from(["true", "~", "@all", "a\u00a0b", "x: y", "\x85", "a\nb ", "none", "\u2028z"]), st.text(max_size=8)
 )
 SECRET = st.sampled_from(["s3cret", "@begins-with-at", "two words", "it's"])
-FLAG, NUMBER = st.booleans(), st.sampled_from([0, 1, 7, 1 << 30])
+FLAG = st.booleans()
+NUMBER = st.sampled_from([0, 1, 7, 1 << 30])
 LIMITS = {
     "note": TEXT,
     "max_sessions": NUMBER,
@@ -190,7 +191,8 @@ def configurations(draw: Any) -> tuple[list[tuple[str, str, dict[str, Any]]], di
                 }
             )
         )
-        inspects, actions = draw(FLAG), []
+        inspects = draw(FLAG)
+        actions = []
         for step in range(1, draw(st.integers(2, 3))):
             option, start = ("headers", "http") if inspects else ("secret", "webhook")
             secret = secrets[f"rules/{name}.{step}.{option}"] = "X-Key: " * inspects + draw(SECRET)
@@ -269,14 +271,16 @@ def configurations(draw: Any) -> tuple[list[tuple[str, str, dict[str, Any]]], di
 
 def configuration_of(cluster: Cluster) -> dict[str, Any]:
     """Reads the state without any code of the export, and with its secrets decrypted."""
-    machine, vault = cluster.machine, cluster.vault
+    machine = cluster.machine
+    vault = cluster.vault
     found: dict[Any, Any] = {
         (kind, name): machine.catalog.show(kind, name) for kind in SECTIONS for name in machine.catalog.names(kind)
     }
     for (kind, name), fields in found.items():
         if kind == DIRECTORY and fields.get(SEALED):
             fields[SEALED] = vault.open(sealed_as(name), base64.b64decode(fields[SEALED]))
-    provider, of_users = machine.admins.provider(), machine.user_sign_ins.provider.get()
+    provider = machine.admins.provider()
+    of_users = machine.user_sign_ins.provider.get()
     return found | {
         "options": machine.options.list(),
         "seeds": {
@@ -300,12 +304,14 @@ def configuration_of(cluster: Cluster) -> dict[str, Any]:
 
 
 async def round_trip(folder: Path, requests: Any, secrets: dict[str, str]) -> None:
-    source, target = Cluster(folder / "source"), Cluster(folder / "target")
+    source = Cluster(folder / "source")
+    target = Cluster(folder / "target")
     source.name_keepers()
     target.name_keepers()
     for method, path, body in requests:
         await source.do(method, path, **body)
-    document, text = await source.api.get(f"{V1}/export", hashes="true"), await source.export(hashes=True)
+    document = await source.api.get(f"{V1}/export", hashes="true")
+    text = await source.export(hashes=True)
     assert not [secret for secret in secrets.values() if secret in json.dumps(document) and len(secret) > 9]
     jsonschema.Draft202012Validator(schema()).validate(yaml.safe_load(text))
 

@@ -28,7 +28,8 @@ class Previewing(Keeps):
 
     def __init__(self, file):
         super().__init__(file)
-        self.dead, self.loads = set(), {}
+        self.dead = set()
+        self.loads = {}
 
     @property
     def level(self):

@@ -31,7 +31,8 @@ class Site(World):
         return self.machine.catalog.show(kind, name)
 
     def revocations(self, newer: World) -> list[Revocation]:
-        old, new = SavedState(self.machine._db), SavedState(newer.machine._db)
+        old = SavedState(self.machine._db)
+        new = SavedState(newer.machine._db)
         return [
             *AccountComparison(old, new, self.now_ms).revocations(),
             *authorities.revocations(old, new, self.now_ms),
@@ -143,7 +144,8 @@ def test_restrictions_are_added_but_never_lifted(old: Site) -> None:
     new.change("set", "user", "bob", groups=[])
     new.change("set", "user", "eve", networks="0.0.0.0/0", protocols="https", read_only=False)
     assert old.revoke(new) == ["user eve"]
-    ann, eve = old.shown("ann"), old.shown("eve")
+    ann = old.shown("ann")
+    eve = old.shown("eve")
     assert (ann["groups"], ann["networks"], ann["links"], ann["read_only"]) == (
         ["office"],
         "192.0.2.0/24",
@@ -267,7 +269,9 @@ def test_revocations_cover_administrators_tokens_cas_links_and_bans(old: Site) -
 
 def test_a_withdrawn_token_is_revoked_even_if_its_recipient_was_added_again(old: Site) -> None:
     old.change("add", "user", "ann", links="share", protocols="all")
-    session, eve, joe = old.login(), "eve@example.org", "joe@example.org"
+    session = old.login()
+    eve = "eve@example.org"
+    joe = "joe@example.org"
     link = old.ok(
         c.ShareLinkSend(
             session,

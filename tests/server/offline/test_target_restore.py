@@ -46,14 +46,18 @@ class Target:
     """Snapshots of a real state. Each has one pack with its only chunk, and one with its new blocks."""
 
     def __init__(self, folder: Path) -> None:
-        self.folder, self.storage, self.world = folder, new_storage(), World(":memory:")
+        self.folder = folder
+        self.storage = new_storage()
+        self.world = World(":memory:")
         self.ids: list[str] = []
         self.content_packs: list[str] = []
         self.state_packs: list[str] = []
         self.world.machine.settings.only_host_key(key_line(1))
 
     def back_up(self, cluster_id: str = "c0ffee", ancestors: dict[str, int] | None = None) -> None:
-        state, chunks, audit = self.folder / "state", blobs([len(self.ids)]), AuditLog(self.world.machine._db)
+        state = self.folder / "state"
+        chunks = blobs([len(self.ids)])
+        audit = AuditLog(self.world.machine._db)
         with closing(sqlite3.connect(state)) as db:
             db.execute("PRAGMA synchronous=OFF")
             self.world.machine._db.backup(db)
@@ -110,7 +114,8 @@ def test_a_snapshot_that_lacks_a_pack_is_refused_and_a_good_one_is_named(target:
         if operation == "get" and name in packs:
             raise ObjectUnreadable("memory", name, "it is archived")
 
-    packs, objects = target.content_packs[1:], target.storage.objects
+    packs = target.content_packs[1:]
+    objects = target.storage.objects
     for name in packs:
         if damage == "is missing":
             del objects[name]

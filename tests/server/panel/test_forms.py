@@ -170,7 +170,8 @@ async def test_a_person_gets_https_and_the_address_as_name_unless_they_could_not
     world.served = ("sftp",)
     assert "https_port" in await world.unchanged_by("/panel/onboard", person())
     assert "https_port" in (await world.panel.get("/panel/onboard"))["web_problem"]
-    world.served, world.caller = Panel.served, MANAGER
+    world.served = Panel.served
+    world.caller = MANAGER
     assert "allows only" not in await world.unchanged_by("/panel/onboard", person(groups=["scripts"]))
     assert (await world.panel.do("POST", "/panel/onboard", person()))["name"] == "ann@example.org"
     assert world.machine.profiles.protocols("ann@example.org") == ["https"]

@@ -35,7 +35,9 @@ class Clients:
     """
 
     def __init__(self, folder: Path, addresses: Callable[[], Sequence[Address]], prefix: Sequence[str] = ()) -> None:
-        self.folder, self._addresses, self._prefix = folder, addresses, prefix
+        self.folder = folder
+        self._addresses = addresses
+        self._prefix = prefix
         self.acknowledged: dict[str, str] = {}
         """File name -> SHA-256, in the order of acknowledgement."""
         self.failures: list[str] = []
@@ -150,7 +152,8 @@ class Clients:
         content = dice.randbytes(LARGE_BYTES if is_large else dice.randrange(SMALL_BYTES))
         addresses = list(self._addresses())
         dice.shuffle(addresses)
-        name, errors = f"file-{number:06}", []
+        name = f"file-{number:06}"
+        errors = []
         with tempfile.NamedTemporaryFile(dir=self.folder) as source:
             source.write(content)
             source.flush()

@@ -14,7 +14,8 @@ from typing import TypeVar
 
 T = TypeVar("T")
 Word = str | int | Path
-POLL_S, MAX_POLL_S = 1.0, 6.0
+POLL_S = 1.0
+MAX_POLL_S = 6.0
 
 
 class Unavailable(Exception):

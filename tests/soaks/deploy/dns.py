@@ -22,7 +22,8 @@ HOSTS = Path("/run/cluster-hosts")
 def records(services: list[Any], slices: list[Any]) -> Iterator[str]:
     """Yields the lines of a hosts file. The name of a headless Service resolves to its published pods."""
     for service in services:
-        namespace, name = service["metadata"]["namespace"], service["metadata"]["name"]
+        namespace = service["metadata"]["namespace"]
+        name = service["metadata"]["name"]
         domain = f"{name}.{namespace}.svc.cluster.local"
         if (address := service["spec"].get("clusterIP", "None")) != "None":
             yield f"{address} {domain}\n"

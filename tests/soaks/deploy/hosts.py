@@ -27,10 +27,14 @@ class Host:
     """One host. Its disk is the directory `root`, and its commands run in `home`. Its /tmp is mounted noexec."""
 
     def __init__(self, name: str, address: str, namespace: str, root: Path, options: Sequence[str]) -> None:
-        self.name, self.address, self.root, self.home = name, address, root, root / "root"
+        self.name = name
+        self.address = address
+        self.root = root
+        self.home = root / "root"
         self.profile = ""
         """Shell lines that run before every script."""
-        self._namespace, self._options = namespace, options
+        self._namespace = namespace
+        self._options = options
         self._cgroup = CGROUPS / namespace
         self._container: subprocess.Popen[bytes] | None = None
         self._init = 0
@@ -164,7 +168,8 @@ class Hosts:
     """The hosts on one bridge, with their disks in `folder`."""
 
     def __init__(self, folder: Path, network: Machines) -> None:
-        self._folder, self._network = folder, network
+        self._folder = folder
+        self._network = network
         self.all: list[Host] = []
 
     def add(self, name: str, number: int, template: Path, *options: str) -> Host:

@@ -60,7 +60,8 @@ class Kubernetes(Deployment):
         return int(self._container_status(member)["restartCount"])
 
     def lose_volume(self, member: int) -> None:
-        pod, claim = f"pod/{RELEASE}-{member}", f"pvc/data-{RELEASE}-{member}"
+        pod = f"pod/{RELEASE}-{member}"
+        claim = f"pvc/data-{RELEASE}-{member}"
         lost = self.get(claim)["metadata"]["uid"]
         self.kubectl("delete", claim, "--wait=false")
         self.kill(member)

@@ -39,7 +39,9 @@ class _PrefixedOutput(io.TextIOBase):
     """Writes whole lines with the time and the lane, so that concurrent lanes can be told apart."""
 
     def __init__(self, lane: str) -> None:
-        self._lane, self._output, self._rest = lane, sys.stdout, ""
+        self._lane = lane
+        self._output = sys.stdout
+        self._rest = ""
 
     def write(self, text: str) -> int:
         *lines, self._rest = (self._rest + text).split("\n")
@@ -52,7 +54,8 @@ class _Lane:
     """Runs the scenarios of one lane. Those in containers share a deployment until one of them fails."""
 
     def __init__(self, work: Work, platform: str) -> None:
-        self._work, self._platform = work, platform
+        self._work = work
+        self._platform = platform
         self._cluster: Deployment | None = None
 
     def run(self, scenarios: Sequence[Scenario]) -> list[Result]:
@@ -101,7 +104,8 @@ class _Lane:
 
     def _close(self, logs: Path | None = None) -> None:
         """Removes the deployment, after saving its logs if a directory is given. Errors are only shown."""
-        cluster, self._cluster = self._cluster, None
+        cluster = self._cluster
+        self._cluster = None
         if not cluster:
             return
         try:

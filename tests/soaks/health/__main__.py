@@ -66,7 +66,8 @@ def check_service(site: Site) -> None:
     site.start_clients()
     site.wait_for_uploads(SERVED_WITHIN_S)
     site.stop_clients()
-    uploads, nodes = site.load.acknowledged, site.working()
+    uploads = site.load.acknowledged
+    nodes = site.working()
     others = [node for node in nodes if node not in site.affected]
     shares = {node: uploads[number :: len(others)] for number, node in enumerate(others)}
     with ThreadPoolExecutor(len(nodes)) as threads:

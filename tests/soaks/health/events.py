@@ -34,7 +34,8 @@ def _assign_role(site: Site, name: str, leads: bool) -> None:
 
 def slow_disk(site: Site, name: str, *, leads: bool, delay_s: float) -> Ending:
     _assign_role(site, name, leads)
-    faults, under = site.faults(name), site.rng.choice((None, None, "raft", "chunks"))
+    faults = site.faults(name)
+    under = site.rng.choice((None, None, "raft", "chunks"))
     faults.slow_syncs(delay_s, under)
     site.impaired.add(name)
     site.wait(f"a sync at {name}", lambda: faults.delayed_syncs)
@@ -145,7 +146,8 @@ def clocks_ahead(site: Site, _: str) -> None:
     def certificates() -> set[bytes]:
         return {(site.folder / name / "keys/node.crt").read_bytes() for name in site.names}
 
-    correct_s, before = site.clock_offset_s, certificates()
+    correct_s = site.clock_offset_s
+    before = certificates()
     _boot_later(site, site.rng.choice((70, 400)))
     site.wait("the nodes to start", lambda: all(map(site.status, site.names)))
     until = time.monotonic() + WRONG_CLOCK_S
@@ -197,7 +199,8 @@ def replaced_disk(site: Site, name: str) -> None:
 
 def damaged(site: Site, name: str, *, files: str) -> None:
     """Flips a bit in the name of an acknowledged file, wherever these files contain it, and restarts the node."""
-    position, by = site.rng.choice((0, -1)), site.rng.choice((signal.SIGTERM, signal.SIGKILL))
+    position = site.rng.choice((0, -1))
+    by = site.rng.choice((signal.SIGTERM, signal.SIGKILL))
     site.wait(
         f"an upload in {files} of {name}",
         lambda: any(

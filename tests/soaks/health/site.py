@@ -34,7 +34,8 @@ class Site(MixedCluster):
         # Content survives the reversion of a majority only if the other members have a copy.
         replicas = plan.members if "reverted-majority" in plan.events else 3
         super().__init__(folder, plan.members, "--replicas", str(replicas))
-        self.plan, self.old_members = plan, plan.old_members
+        self.plan = plan
+        self.old_members = plan.old_members
         self.rng = random.Random(plan.seed)
         self.load = UploadLoad(self, SIZES, timeout_s=10, files_per_session=10, pause_s=plan.members / 5)
         self.clock_offset_s = 0
@@ -92,7 +93,8 @@ class Site(MixedCluster):
 
     def snapshot(self, name: str) -> Path:
         """Copies the data directory of a running host, which is paused meanwhile."""
-        copy, group = self.folder / f"{name}.snapshot", self.pid(name)
+        copy = self.folder / f"{name}.snapshot"
+        group = self.pid(name)
         os.killpg(group, signal.SIGSTOP)
         try:
             subprocess.run(["cp", "-a", "--sparse=always", self.folder / name, copy], check=True)

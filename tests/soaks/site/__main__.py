@@ -41,12 +41,16 @@ class Run:
     """A failed check adds to `violations`. AssertionError means that the run cannot continue."""
 
     def __init__(self, hosts: Hosts, company: Company, ledger: Ledger, violations: list[str]) -> None:
-        self._hosts, self._company, self._ledger, self._violations = hosts, company, ledger, violations
+        self._hosts = hosts
+        self._company = company
+        self._ledger = ledger
+        self._violations = violations
         self._status = StatusCheck(hosts)
         self._events = Events(hosts, company, self._status)
 
     def perform(self, events: Collection[str], seed: int, duration_s: float) -> None:
-        began, rng = time.monotonic(), random.Random(seed)
+        began = time.monotonic()
+        rng = random.Random(seed)
         self._set_up()
         self._interrupt(set(events) - set(CLOCK_EVENTS), rng, began + EVENTFUL_SHARE * duration_s)
         if duration_s:

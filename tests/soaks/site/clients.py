@@ -60,7 +60,9 @@ class Client:
     last: Request
 
     def __init__(self, access: Access, account: str) -> None:
-        self.access, self.account, self.ledger = access, account, access.ledger
+        self.access = access
+        self.account = account
+        self.ledger = access.ledger
         self.file = access.folder / f"transfer-{uuid.uuid4()}"
 
     def __enter__(self) -> Self:
@@ -230,7 +232,8 @@ class _Curl(Client):
 
 
 class Https(_Curl):
-    protocol, refusals = "https", (400, 401, 403, 404, 409, 413, 422)
+    protocol = "https"
+    refusals = (400, 401, 403, 404, 409, 413, 422)
 
     def _target(self, path: str) -> list[str]:
         return ["--fail-with-body", f"{self.access.hosts.front.https_url()}/files{path}"]
@@ -247,7 +250,8 @@ class Https(_Curl):
 
 
 class Ftps(_Curl):
-    protocol, refusals = "ftps", (530, 550, 552, 553)
+    protocol = "ftps"
+    refusals = (530, 550, 552, 553)
 
     def _target(self, path: str) -> list[str]:
         return ["--ssl-reqd", f"ftp://{HOST}:{self.access.hosts.front.ftp_port()}{path}"]

@@ -32,7 +32,8 @@ DAY_S = 10
 GUARD_S = 600
 RUSH_LOGINS = 60
 PUSH_STEPS = ("opened", "closed", "rename", "renamed")
-SSH_ACCOUNTS, API_ACCOUNTS = ("supplier", "finance", "office"), ("shop", "finance", "office")
+SSH_ACCOUNTS = ("supplier", "finance", "office")
+API_ACCOUNTS = ("shop", "finance", "office")
 PARTNERS = ("supplier", "warehouse", "shop")
 """The partners that log in."""
 
@@ -43,7 +44,10 @@ class Company:
     BACKUP_TARGET = "nas"
 
     def __init__(self, hosts: Hosts, ledger: Ledger, seed: int, folder: Path) -> None:
-        self.hosts, self.ledger, self.seed, self.folder = hosts, ledger, seed, folder
+        self.hosts = hosts
+        self.ledger = ledger
+        self.seed = seed
+        self.folder = folder
         self.random = random.Random(seed)
         self.access = Access(hosts, ledger, folder)
         self._threads: list[threading.Thread] = []
@@ -66,7 +70,8 @@ class Company:
 
     def configure(self, released: bool) -> None:
         """Follows the steps at the top of the example. With `released`, it omits what version 0.4.0 lacks."""
-        admin, is_first = self.hosts.admin, not self.access.secrets
+        admin = self.hosts.admin
+        is_first = not self.access.secrets
         site = adapted_example(self.servers, self.hosts.front.https_url(), self._keys)
         if released:
             reduce_to_released(site)
@@ -92,7 +97,8 @@ class Company:
         self.hosts.admin("backup", "target", "set", self.BACKUP_TARGET, "--schedule", "every 1m", "--keep-last", "3")
 
     def _issue_secret(self, account: str) -> None:
-        user, secret = self.ledger.user_of(account), secrets.token_hex(12)
+        user = self.ledger.user_of(account)
+        secret = secrets.token_hex(12)
         if account in API_ACCOUNTS:
             secret = self.hosts.api().call("POST", f"/api/v1/users/{user}/api-keys", {"name": "daily"})["key"]
         else:
@@ -100,7 +106,8 @@ class Company:
         self.access.secrets[account] = secret
 
     def _exchange_certificates(self, site: dict[str, Any]) -> None:
-        peer, admin = self.servers.retailer, self.hosts.admin
+        peer = self.servers.retailer
+        admin = self.hosts.admin
         peer.id, peer.their_id = site["as2_partners"]["retailer"]["id"], site["as2_identities"]["company"]["id"]
         peer.their_certificate = admin("as2", "identity", "certificate", "export", "company").stdout.decode()
         admin("as2", "partner", "certificate", "add", "retailer", "--certificate-file", str(peer.certificate_file))
@@ -216,7 +223,9 @@ class Company:
     @contextmanager
     def held_push(self) -> Iterator[str]:
         """The bank stalls at one step of a push. Yields the member that is pushing."""
-        step, is_reached, is_over = self.random.choice(PUSH_STEPS), threading.Event(), threading.Event()
+        step = self.random.choice(PUSH_STEPS)
+        is_reached = threading.Event()
+        is_over = threading.Event()
         self.servers.bank.hooks[step] = lambda *_: (is_reached.set(), is_over.wait(GUARD_S))
         try:
             self._wait(f"a push to reach the step {step}", is_reached.is_set)
@@ -247,7 +256,8 @@ class Company:
         """Renames a user during its work, and gives the old name to a new partner, who looks for the user's files."""
         role = self.roles[self.random.choice((*PARTNERS, "finance"))]
         old = self.ledger.user_of(role.account)
-        new, newcomer = f"{old}-ltd", f"successor-of-{old}"
+        new = f"{old}-ltd"
+        newcomer = f"successor-of-{old}"
         self.hosts.report(f"renaming {old} to {new}")
         self._wait(f"the rename of {old}", lambda: self._try_rename(old, new))
         self.ledger.named(role.account, new)
@@ -271,7 +281,8 @@ class Company:
     def revoke_user(self) -> Iterator[None]:
         """Revokes a user, who keeps trying, also in an SFTP session from before. It has access again afterward."""
         account = self.random.choice((*PARTNERS, "finance", "office"))
-        role, user = self.roles[account], self.ledger.user_of(account)
+        role = self.roles[account]
+        user = self.ledger.user_of(account)
         self.hosts.report(f"revoking {user}")
         with role.client_class(self.access, account) as client:
             self._wait(f"a download by {user}", lambda: client.get(role.own_file))

@@ -32,7 +32,9 @@ NOTICED_WITHIN_S = 60.0
 
 class Events:
     def __init__(self, hosts: Hosts, company: Company, status: StatusCheck) -> None:
-        self._hosts, self._company, self._status = hosts, company, status
+        self._hosts = hosts
+        self._company = company
+        self._status = status
         self._is_night = False
 
     def perform(self, step: Step) -> None:
@@ -84,7 +86,8 @@ class Events:
 
     @contextmanager
     def _outage(self, server: str) -> Iterator[None]:
-        symptom, hanging = OUTAGE_SYMPTOMS[server], self._hosts.rng.random() < 0.3
+        symptom = OUTAGE_SYMPTOMS[server]
+        hanging = self._hosts.rng.random() < 0.3
         with self._status.only_during(symptom):
             with self._company.outage(server, hanging=hanging):
                 self._hosts.report(f"the server {server} {'hangs' if hanging else 'refuses connections'}")

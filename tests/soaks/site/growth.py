@@ -28,11 +28,13 @@ TOLERANCES = {"memory, MiB": 4.0, "descriptors": 2.0, "threads": 2.0, "other fil
 """By how much a figure may rise from one third to the next."""
 HISTORY = ("state", "raft")
 """The directories with the audit log, the transfers and the events."""
-CACHED_MIB_PER_DAY, MAX_CACHED_MIB = 0.2, 64
+CACHED_MIB_PER_DAY = 0.2
+MAX_CACHED_MIB = 64
 """A node caches that history: 32 MiB of the state, and 32 MiB of the log. This is subtracted from its memory."""
 CURRENT_MIB = MAX_KEPT_MIB + 2
 """The files that every day overwrites, with their versions and trash."""
-OVERHEAD_FACTOR, OVERHEAD_MIB = 1.25, 4
+OVERHEAD_FACTOR = 1.25
+OVERHEAD_MIB = 4
 """The limit for an idle node in docs/operations/storage.md."""
 FREED_WITHIN_S = 300
 

@@ -20,7 +20,9 @@ from typing import Any, TypeVar
 
 from blake3 import blake3
 
-ACKNOWLEDGED, REFUSED, UNKNOWN = "acknowledged", "refused", "unknown"
+ACKNOWLEDGED = "acknowledged"
+REFUSED = "refused"
+UNKNOWN = "unknown"
 """REFUSED means that the server gave a definite refusal. A lost connection or any other error is UNKNOWN."""
 
 

@@ -14,8 +14,11 @@ from tests.soaks.site.clients import Access, As2, Client, Ftps, Https, Interrupt
 from tests.soaks.site.ledger import ACKNOWLEDGED, REFUSED, digest_of
 from tests.soaks.site.servers import VIRUS, Servers
 
-INLINE, ONE_CHUNK, SEVERAL_CHUNKS = 600, 70_000, 2_600_000
-ATTEMPTS, RETRY_PAUSE_S = 3, 1
+INLINE = 600
+ONE_CHUNK = 70_000
+SEVERAL_CHUNKS = 2_600_000
+ATTEMPTS = 3
+RETRY_PAUSE_S = 1
 SLOW_FAILURE_S = 20
 """An upload that takes this long to fail is repeated only on the next day."""
 DAYS_WITHOUT_STOCK = range(3, 7)
@@ -40,7 +43,9 @@ class Role:
     """A file that stays readable for this account."""
 
     def __init__(self, access: Access, servers: Servers, seed: int) -> None:
-        self.access, self.servers, self.ledger = access, servers, access.ledger
+        self.access = access
+        self.servers = servers
+        self.ledger = access.ledger
         self.random = random.Random(f"{seed} {self.account}")
         self.day = 0
         self.has_whole_example = False
@@ -131,7 +136,8 @@ class Partner(Role):
 
 
 class Supplier(Partner):
-    account, own_file = "supplier", "/in/terms.txt"
+    account = "supplier"
+    own_file = "/in/terms.txt"
 
     def prepare(self, client: Client) -> None:
         self.sometimes_send_virus(client, "order-confirmation.csv")
@@ -153,7 +159,9 @@ class Supplier(Partner):
 class Warehouse(Partner):
     """Sends nothing on four days of twelve, which is long enough to miss a deadline."""
 
-    account, client_class, own_file = "warehouse", Ftps, "/in/stock.csv"
+    account = "warehouse"
+    client_class = Ftps
+    own_file = "/in/stock.csv"
 
     def prepare(self, client: Client) -> None:
         self.sometimes_send_virus(client, "stock.csv")
@@ -163,7 +171,9 @@ class Warehouse(Partner):
 
 
 class Shop(Partner):
-    account, client_class, own_file = "shop", Https, "/in/returns.csv"
+    account = "shop"
+    client_class = Https
+    own_file = "/in/returns.csv"
 
     def prepare(self, client: Client) -> None:
         self.sometimes_send_virus(client, "returns.csv")
@@ -203,7 +213,8 @@ class Retailer(Role):
 
 
 class Finance(Role):
-    account, own_file = "finance", "/statements/statement.xml"
+    account = "finance"
+    own_file = "/statements/statement.xml"
 
     def client(self) -> Client:
         """With HTTPS, each file of a batch has a session of its own."""
@@ -244,7 +255,8 @@ class Finance(Role):
 
 
 class Office(Role):
-    account, own_file = "office", "/outbox/notes.txt"
+    account = "office"
+    own_file = "/outbox/notes.txt"
 
     def client(self) -> Client:
         return (Https if self.day % 3 == 2 else Sftp)(self.access, self.account)
@@ -288,7 +300,8 @@ class Bank(Role):
     def work(self) -> None:
         self.servers.collect_leftovers()
         if not (file := self.servers.bank.root / "out/statement.xml").exists():
-            content, path = self.content(), f"/statements/{file.name}"
+            content = self.content()
+            path = f"/statements/{file.name}"
             with self.ledger.upload(
                 self.account, "pull", path, content, readers=("finance",), destinations=(("finance", path),)
             ) as upload:

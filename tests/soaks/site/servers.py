@@ -124,7 +124,8 @@ class Servers:
 
 def _start_scanner(stack: ExitStack) -> int:
     server = stack.enter_context(ThreadingTCPServer((HOST, 0), _Scanner))
-    server.daemon_threads, server.may_answer = True, threading.Event()
+    server.daemon_threads = True
+    server.may_answer = threading.Event()
     server.may_answer.set()
     threading.Thread(target=server.serve_forever, daemon=True).start()
     stack.callback(server.shutdown)

@@ -23,7 +23,8 @@ from raftmft.node.runtime.errors import Rejected
 from raftmft.wire.worker.routing import Routes
 from tests.support.node.api_world import MEMBERS, Client, World
 
-PUBLIC_URL, OWN_URL = "https://files.example.org", "https://n1.example.org:8443"
+PUBLIC_URL = "https://files.example.org"
+OWN_URL = "https://n1.example.org:8443"
 OLD_HASH = hash_password("old")
 
 

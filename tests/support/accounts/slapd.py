@@ -24,10 +24,14 @@ from tests.support.cluster.harness import Cluster, wait_for
 from tests.support.readiness import readable
 
 ROOT = next((root for root in (Path(sys.prefix) / "slapd", Path("/")) if (root / "usr/sbin/slapd").exists()), None)
-HOST, OTHER_HOST = "127.0.38.9", "127.0.38.10"
+HOST = "127.0.38.9"
+OTHER_HOST = "127.0.38.10"
 """The certificate names the first. No client connects from them, so that a port stays free while the server is gone."""
 SUFFIX = "dc=example,dc=com"
-PEOPLE, GROUPS, ADMIN, SECRET = f"ou=people,{SUFFIX}", f"ou=groups,{SUFFIX}", f"cn=admin,{SUFFIX}", "bind-s3cret"
+PEOPLE = f"ou=people,{SUFFIX}"
+GROUPS = f"ou=groups,{SUFFIX}"
+ADMIN = f"cn=admin,{SUFFIX}"
+SECRET = "bind-s3cret"
 DEFAULT_POLICY = f"cn=default,{SUFFIX}"
 """No password policy applies until a test adds this one."""
 MAX_FOUND = 5
@@ -67,9 +71,11 @@ class Slapd:
             pytest.skip("slapd is missing: ./scripts/setup test-all")
         with socket.create_server((HOST, 0)) as taken:
             self.folder, self.port, self.tls_port = folder, taken.getsockname()[1], free_port()
-        self.ldap, self.ldaps = f"ldap://{HOST}:{self.port}", f"ldaps://{HOST}:{self.tls_port}"
+        self.ldap = f"ldap://{HOST}:{self.port}"
+        self.ldaps = f"ldaps://{HOST}:{self.tls_port}"
         self._urls = f"{self.ldap} {self.ldaps}" if tls else self.ldap
-        authority, self.ca_file = trustme.CA(), folder / "ca.pem"
+        authority = trustme.CA()
+        self.ca_file = folder / "ca.pem"
         authority.cert_pem.write_to_path(self.ca_file)
         own = authority.issue_cert(HOST)
         own.private_key_pem.write_to_path(folder / "key.pem")

@@ -22,7 +22,8 @@ from typing import NamedTuple
 import pytest
 import urllib3
 
-PYAS2LIB, LIBAS2 = "pyas2lib", "libas2"
+PYAS2LIB = "pyas2lib"
+LIBAS2 = "libas2"
 VENV = Path(sys.prefix)
 PROGRAMS = {
     PYAS2LIB: (
@@ -85,13 +86,19 @@ class Peer:
     """
 
     def __init__(self, process: subprocess.Popen, as2_id: str, folder: Path, port: int) -> None:
-        self._process, self._lock = process, threading.Lock()
-        self.id, self.their_id, self.their_certificate, self.terms = as2_id, "", "", Terms()
-        self.url, self.mdn_url = f"http://127.0.0.1:{port}/as2", f"http://127.0.0.1:{port}/mdn"
+        self._process = process
+        self._lock = threading.Lock()
+        self.id = as2_id
+        self.their_id = ""
+        self.their_certificate = ""
+        self.terms = Terms()
+        self.url = f"http://127.0.0.1:{port}/as2"
+        self.mdn_url = f"http://127.0.0.1:{port}/mdn"
         self.received: queue.Queue[Received] = queue.Queue()
         self.on_message = self.received.put
         self.mdns: queue.Queue[Entity] = queue.Queue()
-        self.key_file, self.certificate_file = folder / f"{port}.key", folder / f"{port}.crt"
+        self.key_file = folder / f"{port}.key"
+        self.certificate_file = folder / f"{port}.crt"
         subprocess.run(
             [
                 "openssl",
@@ -165,7 +172,8 @@ class _Handler(BaseHTTPRequestHandler):
     protocol_version = "HTTP/1.1"
 
     def do_POST(self) -> None:
-        peer, reply = self.server.peer, Entity({}, b"")
+        peer = self.server.peer
+        reply = Entity({}, b"")
         request = Entity(dict(self.headers), self.rfile.read(int(self.headers["Content-Length"])))
         if len(request.body) < int(self.headers["Content-Length"]):
             return

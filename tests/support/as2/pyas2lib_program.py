@@ -10,7 +10,8 @@ sent = {}
 
 
 def parties(request):
-    terms, certificate = request["terms"], request["their_certificate"].encode()
+    terms = request["terms"]
+    certificate = request["their_certificate"].encode()
     key = (request["key"] + request["certificate"]).encode()
     us = Organization(request["id"], sign_key=key, decrypt_key=key, mdn_url=request["url"], domain="example.com")
     them = Partner(

@@ -7,7 +7,8 @@ from pathlib import Path
 from tests.support.as2.peers import Peer
 from tests.support.cluster.harness import Cluster
 
-IDENTITY, OUR_ID = "main", "RAFTMFT"
+IDENTITY = "main"
+OUR_ID = "RAFTMFT"
 
 
 def enable_as2(cluster: Cluster, as2_id: str = OUR_ID) -> str:

@@ -37,7 +37,8 @@ class Balancer:
     def stall_after(self, more_bytes: float) -> None:
         """Forwards this many more bytes. After that, a connection stalls when it has more to send than a request."""
         with self._changed:
-            self._limit, self.is_stalled = self.sent.total() + more_bytes, False
+            self._limit = self.sent.total() + more_bytes
+            self.is_stalled = False
             self._changed.notify_all()
 
     def _accept(self) -> None:

@@ -16,9 +16,12 @@ from tests.support.cluster.harness import Cluster, wait_for
 from tests.support.core.machine_world import key_line
 
 USER = "accounts.payable@northern-logistics.example.org"
-GROUP, FOLDER = "suppliers_central_europe_retail", "purchase_orders_central_europe"
-RULE, JOB = "forward_purchase_orders_to_erp", "fetch_daily_account_statements"
-CONNECTION, EXPECTATION = "clearing_bank_production_sftp", "daily_remittance_advice_retail"
+GROUP = "suppliers_central_europe_retail"
+FOLDER = "purchase_orders_central_europe"
+RULE = "forward_purchase_orders_to_erp"
+JOB = "fetch_daily_account_statements"
+CONNECTION = "clearing_bank_production_sftp"
+EXPECTATION = "daily_remittance_advice_retail"
 TARGET = "second_data_center_archive_nas"
 FILE = "REMADV_NorthernLogistics_20270131_000482_corrected_final.xml"
 DIRECTORY = f"/{USER}/outgoing_remittance_advice"

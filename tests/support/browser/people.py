@@ -78,7 +78,9 @@ class Person:
 
     def __init__(self, cluster: Cluster, name: str = "") -> None:
         number = next(_numbers)
-        self.cluster, self.name, self.address = cluster, name or f"person{number}", f"127.0.1.{number}"
+        self.cluster = cluster
+        self.name = name or f"person{number}"
+        self.address = f"127.0.1.{number}"
         self.cookies: dict[str, str] = {}
         self.seed = ""
 

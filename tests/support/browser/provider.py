@@ -13,7 +13,8 @@ from urllib.parse import parse_qsl, urlencode, urlsplit
 from joserfc import jwt
 from joserfc.jwk import KeySet, RSAKey
 
-CLIENT, SECRET = "raftmft", "a-secret-of-the-client"
+CLIENT = "raftmft"
+SECRET = "a-secret-of-the-client"
 
 
 def new_key():
@@ -31,8 +32,10 @@ class Provider(ThreadingHTTPServer):
             self.socket = tls.wrap_socket(self.socket, server_side=True, do_handshake_on_connect=False)
         self.url = f"{'https' if tls else 'http'}://{host}:{self.server_port}"
         self.key = self.signer = new_key()
-        self.claims, self.codes = {}, {}
-        self.userinfo, self.metadata = None, {}
+        self.claims = {}
+        self.codes = {}
+        self.userinfo = None
+        self.metadata = {}
         threading.Thread(target=self.serve_forever, daemon=True).start()
 
     def __exit__(self, *_):
@@ -41,7 +44,8 @@ class Provider(ThreadingHTTPServer):
 
     def authorize(self, url):
         """Where the browser is sent back to."""
-        asked, code = dict(parse_qsl(urlsplit(url).query)), secrets.token_hex()
+        asked = dict(parse_qsl(urlsplit(url).query))
+        code = secrets.token_hex()
         self.codes[code] = asked
         return f"{asked['redirect_uri']}?{urlencode({'code': code, 'state': asked['state'], 'session_state': 'x'})}"
 

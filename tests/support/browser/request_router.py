@@ -28,7 +28,8 @@ class RequestRouter(ThreadingHTTPServer):
         self.responses: list[tuple[str, int]] = []
         self._urls = {name: cluster.node(name)[port] for name in cluster.names}
         self._tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-        self._tls.check_hostname, self._tls.verify_mode = False, ssl.CERT_NONE
+        self._tls.check_hostname = False
+        self._tls.verify_mode = ssl.CERT_NONE
 
     def connect(self, member: str) -> http.client.HTTPConnection:
         scheme, _, address = self._urls[member].partition("://")

@@ -31,7 +31,8 @@ class Session:
     """An SFTP session on one node, for a synchronous test."""
 
     def __init__(self, cluster: Cluster, name: str, run: Callable[[Any], Any]) -> None:
-        self._messages, self._run = cluster.folder / f"{name}.messages", run
+        self._messages = cluster.folder / f"{name}.messages"
+        self._run = run
         self.sftp: RawSftp = run(connect(cluster, name))
 
     def do(self, work: Awaitable[T]) -> T:
@@ -45,7 +46,8 @@ class Session:
         """Repeats the work until the worker has a lease for all of it, and returns the last result."""
 
         def attempt() -> list[T]:
-            before, result = self.sent(), self.do(work())
+            before = self.sent()
+            result = self.do(work())
             return [result] if self.sent() == before else []
 
         return wait_for("requests without a message", attempt)[0]

@@ -55,7 +55,8 @@ class ChangingClients:
     def __init__(self, logins: Sequence[Login], parent: str) -> None:
         self.histories: list[History] = []
         self._is_awaited = False
-        self._parent, self._over = parent, threading.Event()
+        self._parent = parent
+        self._over = threading.Event()
         self._threads = [threading.Thread(target=self._work, args=one, daemon=True) for one in enumerate(logins)]
 
     def __enter__(self) -> ChangingClients:
@@ -126,7 +127,8 @@ def logged_in(port: int, host_key: paramiko.PKey, user: str, **credentials: obje
 
 def _changes(directory: str) -> Iterator[tuple[str, bytes | None]]:
     """Every file is uploaded and overwritten, and every other one is then deleted."""
-    dice, sizes = random.Random(directory), itertools.cycle(SIZES)
+    dice = random.Random(directory)
+    sizes = itertools.cycle(SIZES)
     for number in itertools.count():
         for _ in range(2):
             yield f"{directory}/{number}", dice.randbytes(next(sizes))

@@ -7,8 +7,13 @@ from dataclasses import dataclass
 from tests.support.clients.scenarios import MIB
 from tests.support.clients.uploaders import SFTP, UPLOADERS, Uploader
 
-SIZE, CUT_AFTER_BYTES = 2 * MIB + 77, 7 * MIB // 4
-DELIVERED, RESUMED, RESTARTED, FAILS, REFUSED = "ok", "resumes", "restarts", "reports failure", "refused"
+SIZE = 2 * MIB + 77
+CUT_AFTER_BYTES = 7 * MIB // 4
+DELIVERED = "ok"
+RESUMED = "resumes"
+RESTARTED = "restarts"
+FAILS = "reports failure"
+REFUSED = "refused"
 BEHIND_PROXIES = ("home", "home-empty-file", "drop-box-again", "existing-smaller")
 """A proxy changes how connections end, but not what a client sees of names and sizes, so one of each kind is enough."""
 

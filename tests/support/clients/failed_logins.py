@@ -12,7 +12,9 @@ class Guesser(asyncssh.SSHClient):
     """Tries wrong passwords, or keys, until it is thrown out; notes how long each took, and all that it was told."""
 
     def __init__(self, keys: list[Any]) -> None:
-        self.keys, self.took, self.told = list(keys), list[float](), list[Any]()
+        self.keys = list(keys)
+        self.took = list[float]()
+        self.told = list[Any]()
         self.begun = 0.0
 
     def connection_made(self, conn: Any) -> None:

@@ -16,7 +16,8 @@ class Twins:
     """A file of the mounted directory and one of a local directory; both begin empty."""
 
     def __init__(self, mounted: Path, local: Path, seed: int) -> None:
-        self.paths, self._chance = [mounted / "twin0", local / "twin0"], random.Random(seed)
+        self.paths = [mounted / "twin0", local / "twin0"]
+        self._chance = random.Random(seed)
         self._files = [os.open(path, os.O_RDWR | os.O_CREAT | os.O_TRUNC) for path in self.paths]
         self._names = 0
 
@@ -28,15 +29,18 @@ class Twins:
     def step(self, number: int) -> None:
         """The same random operation on both; AssertionError if they then differ in what it gave, or in size."""
         kind = self._chance.choice(KINDS)
-        offset, size = self._chance.randrange(MAX_BYTES), self._chance.randrange(1, BLOCK_BYTES)
+        offset = self._chance.randrange(MAX_BYTES)
+        size = self._chance.randrange(1, BLOCK_BYTES)
         data = self._chance.randbytes(size)
         gave = [self._do(which, kind, offset, data) for which in (0, 1)]
         assert gave[0] == gave[1], f"step {number}: {kind} at {offset} of {size} bytes"
         self._names += kind == "rename"
 
     def _do(self, which: int, kind: str, offset: int, data: bytes) -> object:
-        file, path = self._files[which], self.paths[which]
-        length, given = os.fstat(file).st_size, None
+        file = self._files[which]
+        path = self.paths[which]
+        length = os.fstat(file).st_size
+        given = None
         if kind == "write":
             given = os.pwrite(file, data, offset)
         elif kind == "append":
@@ -48,7 +52,8 @@ class Twins:
         elif kind == "sync":
             os.fsync(file)
         elif kind in ("map", "read map") and length:
-            start, end = offset % length, min(offset % length + len(data), length)
+            start = offset % length
+            end = min(offset % length + len(data), length)
             with mmap.mmap(file, length) as view:
                 given = view[start:end]
                 if kind == "map":

@@ -29,7 +29,9 @@ class Session(requests.Session):
 
     def __init__(self, cluster: Cluster, node: str | None = None, auth: tuple[str, str] | bool | None = True) -> None:
         super().__init__()
-        self.url, self.verify, self.trust_env = cluster.https_url(node), cluster.ca, False
+        self.url = cluster.https_url(node)
+        self.verify = cluster.ca
+        self.trust_env = False
         self.auth = demo_login(cluster) if auth is True else auth or None
 
     def request(self, method: str, url: str, **options: Any) -> requests.Response:
@@ -75,7 +77,8 @@ def curl(
 
 def connect(cluster: Cluster, node: str | None = None, ca: str | None = None, name: str | None = None) -> ssl.SSLSocket:
     """A TLS connection to a node. Its certificate is verified strictly, for `name` or else for its address."""
-    url, context = urlsplit(cluster.https_url(node)), ssl.create_default_context(cafile=ca or cluster.ca)
+    url = urlsplit(cluster.https_url(node))
+    context = ssl.create_default_context(cafile=ca or cluster.ca)
     context.verify_flags |= ssl.VERIFY_X509_STRICT
     with socket.create_connection((url.hostname, url.port), TIMEOUT_S) as plain:
         return context.wrap_socket(plain, server_hostname=name or url.hostname)
@@ -83,7 +86,8 @@ def connect(cluster: Cluster, node: str | None = None, ca: str | None = None, na
 
 def rsa_certificate(cluster: Cluster, node: str, ca: str | None = None) -> bytes:
     """The verified DER certificate that a client gets which can use only RSA."""
-    url, context = urlsplit(cluster.https_url(node)), ssl.create_default_context(cafile=ca or cluster.ca)
+    url = urlsplit(cluster.https_url(node))
+    context = ssl.create_default_context(cafile=ca or cluster.ca)
     context.maximum_version = ssl.TLSVersion.TLSv1_2
     context.set_ciphers("ECDHE+aRSA+AESGCM")
     with (

@@ -83,22 +83,29 @@ class Library(Client):
 class Phpseclib2(Library):
     """phpseclib 2, which many applications in PHP bring along; it reads RSA keys only."""
 
-    programs, package = ("php",), "php-cli"
+    programs = ("php",)
+    package = "php-cli"
     command = ("php", str(VERBS / "phpseclib.php"))
-    library, installed, proof = "phpseclib", Path("/usr/share/php/phpseclib/autoload.php"), "rsa"
+    library = "phpseclib"
+    installed = Path("/usr/share/php/phpseclib/autoload.php")
+    proof = "rsa"
 
 
 class Phpseclib3(Phpseclib2):
     """phpseclib 3."""
 
-    library, installed, proof = "phpseclib3", Path("/usr/share/php/phpseclib3/autoload.php"), "ed25519"
+    library = "phpseclib3"
+    installed = Path("/usr/share/php/phpseclib3/autoload.php")
+    proof = "ed25519"
 
 
 class Jsch(Library):
     """JSch 0.1, as programs in Java have it that nobody changed since 2018: no Ed25519, and RSA with SHA-1 only."""
 
-    programs, package = ("java", "javac"), "default-jdk-headless"
-    installed, proof = JSCH, "ecdsa"
+    programs = ("java", "javac")
+    package = "default-jdk-headless"
+    installed = JSCH
+    proof = "ecdsa"
 
     def words(self) -> tuple[str, ...]:
         """With the class compiled once."""
@@ -126,7 +133,9 @@ class NetSftp(Library):
     """net-sftp of Ruby."""
 
     name = "net-sftp"
-    programs, package, command = ("ruby",), "ruby", ("ruby", str(VERBS / "net_sftp.rb"))
+    programs = ("ruby",)
+    package = "ruby"
+    command = ("ruby", str(VERBS / "net_sftp.rb"))
     installed = Path("/var/lib/dpkg/info/ruby-net-sftp.list")
 
 
@@ -134,15 +143,18 @@ class Foreign(Library):
     """Net::SFTP::Foreign of Perl, which runs OpenSSH's ssh."""
 
     name = "Net::SFTP::Foreign"
-    programs, package = ("perl", "ssh"), "perl"
-    command, installed = ("perl", str(VERBS / "foreign.pl")), Path("/usr/share/perl5/Net/SFTP/Foreign.pm")
+    programs = ("perl", "ssh")
+    package = "perl"
+    command = ("perl", str(VERBS / "foreign.pl"))
+    installed = Path("/usr/share/perl5/Net/SFTP/Foreign.pm")
 
 
 class Ssh2(Library):
     """ssh2 of node.js, today's."""
 
     name = "ssh2"
-    programs, package = ("node",), "npm"
+    programs = ("node",)
+    package = "npm"
     command = ("node", str(VERBS / "ssh2.js"))
     library = str(VENV / "node" / "node_modules" / "ssh2")
     installed = Path(library)

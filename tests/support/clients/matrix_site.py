@@ -27,7 +27,8 @@ class MatrixSite:
     """The cluster, the addresses of its proxies, and an address for each failing network that can exist at a time."""
 
     def __init__(self, cluster: Cluster, folder: Path) -> None:
-        self.cluster, self.folder = cluster, folder
+        self.cluster = cluster
+        self.folder = folder
         self.proxies: dict[str, tuple[str, int]] = {}
         self._free_addresses: queue.SimpleQueue[str] = queue.SimpleQueue()
 

@@ -18,7 +18,8 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
-HOLD, RUN = 0, 1
+HOLD = 0
+RUN = 1
 WHEN_CLOSED = 1 << 62
 _FIELDS = (
     "gate",
@@ -35,7 +36,9 @@ _FIELDS = (
 )
 _MAX_ACKS = 1 << 14
 _ACK_STEP_NS = 5_000_000
-_CLOSE, _WRITE, _STATUS = 4, 6, 101
+_CLOSE = 4
+_WRITE = 6
+_STATUS = 101
 _HEAD = 64
 
 
@@ -62,10 +65,12 @@ class Meter:
     def acked(self, to: int) -> None:
         """One more acknowledgement came."""
         self["acked_to"] = to
-        now, count = time.monotonic_ns(), self["acks"]
+        now = time.monotonic_ns()
+        count = self["acks"]
         at = len(_FIELDS) + 2 * count
         if count < _MAX_ACKS and (not count or now - self._words[at - 2] >= _ACK_STEP_NS):
-            self._words[at], self._words[at + 1] = now, to
+            self._words[at] = now
+            self._words[at + 1] = to
             self["acks"] = count + 1
 
     def seconds_behind(self, durable: int) -> float:
@@ -96,7 +101,8 @@ class Packets:
     """Cuts a stream into SFTP packets and gives the beginning of each; the rest is not looked at."""
 
     def __init__(self) -> None:
-        self._head, self._skip = bytearray(), 0
+        self._head = bytearray()
+        self._skip = 0
 
     def feed(self, data: bytes) -> Iterator[bytes]:
         """The first bytes of each packet that became known with `data`, without the length."""
@@ -114,7 +120,8 @@ class Packets:
                 length = int.from_bytes(self._head[:4], "big")
                 if len(self._head) == 4 + min(_HEAD, length):
                     yield bytes(self._head[4:])
-                    self._skip, self._head = length - min(_HEAD, length), bytearray()
+                    self._skip = length - min(_HEAD, length)
+                    self._head = bytearray()
 
 
 class Tap:
@@ -123,14 +130,17 @@ class Tap:
     def __init__(self, meter: Meter) -> None:
         self._meter = meter
         self._writes: dict[int, tuple[int, int]] = {}
-        self._to_server, self._to_client = Packets(), Packets()
+        self._to_server = Packets()
+        self._to_client = Packets()
         meter["first"] = -1
 
     def sent(self, data: bytes) -> bool:
         """The client sends this. True if CLOSE of a written file is in it. Waits at the gate."""
-        meter, is_closing = self._meter, False
+        meter = self._meter
+        is_closing = False
         for head in self._to_server.feed(data):
-            kind, number = head[0], int.from_bytes(head[1:5], "big")
+            kind = head[0]
+            number = int.from_bytes(head[1:5], "big")
             if kind == _WRITE:
                 (size,) = struct.unpack_from(">I", head, 5)
                 offset, length = struct.unpack_from(">QI", head, 9 + size)
@@ -175,7 +185,8 @@ def main() -> None:
     tap = Tap(meter)
     ssh = subprocess.Popen(["ssh", *sys.argv[1:]], stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0)
     assert ssh.stdin and ssh.stdout
-    to_server, from_server = ssh.stdin.fileno(), ssh.stdout.fileno()
+    to_server = ssh.stdin.fileno()
+    from_server = ssh.stdout.fileno()
 
     def up() -> None:
         try:

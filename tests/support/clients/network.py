@@ -35,7 +35,10 @@ class FailingNetwork:
         self, address: str, server: str, ports: Iterable[int], cut_after_bytes: int, ignored_bytes: int
     ) -> None:
         self._ignored_bytes = ignored_bytes
-        self._address, self._server, self._ports, self._cut_after_bytes = address, server, ports, cut_after_bytes
+        self._address = address
+        self._server = server
+        self._ports = ports
+        self._cut_after_bytes = cut_after_bytes
         self._connections: list[asyncio.StreamWriter] = []
         self._stop = asyncio.Event()
         self.has_cut = self.stays_down = False
@@ -89,7 +92,8 @@ class FailingNetwork:
                 self.sent_bytes += max(0, len(data) - ignored_bytes)
                 ignored_bytes = max(0, ignored_bytes - len(data))
                 if not self.has_cut and self.sent_bytes >= self._cut_after_bytes:
-                    self.has_cut, self.sent_bytes = True, 0
+                    self.has_cut = True
+                    self.sent_bytes = 0
                     _reset(*reversed(self._connections))  # FTP's control connection gives no advance warning
                 await sink.drain()
             sink.write_eof()

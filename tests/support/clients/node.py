@@ -18,7 +18,8 @@ class Node(Client):
     """ssh2-sftp-client: streams for puts, many reads at once for gets."""
 
     name = "ssh2-sftp-client"
-    programs, package = ("node",), "npm"
+    programs = ("node",)
+    package = "npm"
 
     def missing(self) -> str:
         """Also when npm was not there at the time of the setup."""

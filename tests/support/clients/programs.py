@@ -13,7 +13,10 @@ from tests.support.clients.base import Client, Door, quoted
 class Sftp(Client):
     """OpenSSH's sftp."""
 
-    programs, package, keeps_times, keeps_modes = ("sftp",), "openssh-client", True, True
+    programs = ("sftp",)
+    package = "openssh-client"
+    keeps_times = True
+    keeps_modes = True
 
     def _batch(self, door: Door, *lines: str) -> str:
         return self.run(
@@ -84,7 +87,8 @@ class Sftp(Client):
 class Dropbear(Sftp):
     """dropbear's client below OpenSSH's sftp: its guess of the key exchange is wrong."""
 
-    programs, package = ("sftp", "dbclient", "dropbearconvert"), "dropbear-bin"
+    programs = ("sftp", "dbclient", "dropbearconvert")
+    package = "dropbear-bin"
 
     def _batch(self, door: Door, *lines: str) -> str:
         key = door.folder / "dropbear.key"
@@ -107,7 +111,10 @@ class Dropbear(Sftp):
 class Scp(Client):
     """OpenSSH's scp, which speaks SFTP."""
 
-    programs, package, keeps_times, keeps_modes = ("scp",), "openssh-client", True, True
+    programs = ("scp",)
+    package = "openssh-client"
+    keeps_times = True
+    keeps_modes = True
     protocol: ClassVar[tuple[str, ...]] = ()
 
     def _at(self, door: Door, path: str, pattern: str = "") -> str:
@@ -154,7 +161,8 @@ class OldScp(Scp):
     them, and knows backslashes there, but no quotes.
     """
 
-    name, protocol = "scp -O", ("-O",)
+    name = "scp -O"
+    protocol = ("-O",)
 
     def _at(self, door: Door, path: str, pattern: str = "") -> str:
         escaped = re.sub(r"([^\w/.-])", r"\\\1", path)
@@ -164,7 +172,9 @@ class OldScp(Scp):
 class Lftp(Client):
     """lftp: mirror for trees, segmented downloads."""
 
-    programs, package, keeps_times = ("lftp",), "lftp", True
+    programs = ("lftp",)
+    package = "lftp"
+    keeps_times = True
 
     def _do(self, door: Door, *commands: str) -> str:
         return self._open(door, door.ssh_options(), "x", *commands)
@@ -227,7 +237,9 @@ class Lftp(Client):
 class Rclone(Client):
     """rclone; Debian's 1.60 sends WRITEs with bytes behind them. It asks for a shell to find its hash programs."""
 
-    programs, package, keeps_times = ("rclone",), "rclone", True
+    programs = ("rclone",)
+    package = "rclone"
+    keeps_times = True
 
     def _do(self, door: Door, *words: str, **proof: str) -> str:
         return self.run(
@@ -290,7 +302,8 @@ class Rclone(Client):
 class Curl(Client):
     """curl, which has libssh2."""
 
-    programs, package = ("curl",), "curl"
+    programs = ("curl",)
+    package = "curl"
 
     def _do(self, door: Door, path: str, *lines: str) -> str:
         settings = [

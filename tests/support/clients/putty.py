@@ -94,7 +94,8 @@ class Psftp(Putty):
 class Pscp(Putty):
     """PuTTY's pscp; a tree it puts only into a directory that is there, as with OpenSSH's server."""
 
-    programs, keeps_times = ("pscp", "psftp"), True
+    programs = ("pscp", "psftp")
+    keeps_times = True
     protocol: ClassVar[str] = "-sftp"
 
     def _at(self, door: Door, path: str, pattern: str = "") -> str:
@@ -129,7 +130,8 @@ class Pscp(Putty):
 class OldPscp(Pscp):
     """The same with scp's own protocol, which it speaks to servers without SFTP; a shell is to read the paths."""
 
-    name, protocol = "pscp -scp", "-scp"
+    name = "pscp -scp"
+    protocol = "-scp"
 
     def _at(self, door: Door, path: str, pattern: str = "") -> str:
         return f"{door.user}@{door.host}:{shlex.quote(path)}{pattern}"

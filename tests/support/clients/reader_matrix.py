@@ -20,7 +20,8 @@ from tests.support.clients.scenarios import MIB, THEN, doors
 from tests.support.clients.uploaders import FTPS, HTTPS, SFTP, Job, Uploader, execute
 from tests.support.clients.workflow_matrix import api, grant
 
-SMALLER, LARGER = MIB // 2, SIZE + MIB // 2
+SMALLER = MIB // 2
+LARGER = SIZE + MIB // 2
 """The sizes of old files. The progress of the overwrite is between them."""
 OTHER_CLIENT, OTHER_ADDRESS, SENDER, DISCARDED = READ_SITUATIONS = (
     "another client",
@@ -100,7 +101,10 @@ class Trial:
     """The transfers and checks of one cell."""
 
     def __init__(self, site: MatrixSite, cell: Cell) -> None:
-        self._site, self._cluster, self._cell, self._user = site, site.cluster, cell, cell.user
+        self._site = site
+        self._cluster = site.cluster
+        self._cell = cell
+        self._user = cell.user
         self._remote = "/shared" * (cell.situation in REPLACEMENTS) + f"/{self._user}.bin"
         self._local = site.folder / self._user / "local.bin"
         self._random = random.Random(str(cell))

@@ -140,7 +140,8 @@ def _rclone(name: str, program: str, protocol: str) -> Reader:
     return Reader(name, sender, lambda job: copy(job, f":{backend}:{job.remote}", job.local))
 
 
-OPENSSH, PARAMIKO = uploader("OpenSSH", SFTP), Uploader("paramiko", SFTP, _python("paramiko_put"))
+OPENSSH = uploader("OpenSSH", SFTP)
+PARAMIKO = Uploader("paramiko", SFTP, _python("paramiko_put"))
 _CURLS = (uploader("curl", SFTP), uploader("curl", FTPS), uploader("curl -T", HTTPS))
 _SSHFS = missing_programs("sshfs") or ("" if os.access("/dev/fuse", os.W_OK) else "a writable /dev/fuse is missing")
 

@@ -70,8 +70,10 @@ LIBRARIES: tuple[Library, ...] = (
 """In the suite, `test_library` stands in for their rows of the matrix."""
 MIB = 1 << 20
 ODD_NAME = "ein Wort, ünï & more+50%.txt"
-THEN, MODE = 1_500_000_000, 0o640
-PARTNER, CLERK = "table-partner", "table-clerk"
+THEN = 1_500_000_000
+MODE = 0o640
+PARTNER = "table-partner"
+CLERK = "table-clerk"
 
 
 class Judge(Sftp):
@@ -88,7 +90,9 @@ class Place:
     """A client's own directory on the server, the doors of three nodes, and a local folder."""
 
     def __init__(self, doors: list[Door], remote: str, folder: Path) -> None:
-        self.doors, self.remote, self.folder = doors, remote, folder
+        self.doors = doors
+        self.remote = remote
+        self.folder = folder
         self.random = random.Random(remote)
         judge.make(doors[0], remote)
 
@@ -102,7 +106,8 @@ class Place:
 
     def whole_and_part(self) -> tuple[Path, Path]:
         """A local file, and another that is its first part."""
-        whole, part = self.file("whole", 2 * MIB), self.folder / "part"
+        whole = self.file("whole", 2 * MIB)
+        part = self.folder / "part"
         part.write_bytes(whole.read_bytes()[: MIB + 5])
         return whole, part
 
@@ -153,7 +158,8 @@ def round_trip(client: Client, place: Place) -> None:
     files = [place.file(ODD_NAME, 2 * MIB + 77), place.file("empty", 0)]  # more than an SSH window
     for local in files:
         client.put(one, local, f"{place.remote}/{local.name}")
-    seen, down = place.folder / "seen", place.folder / "down"
+    seen = place.folder / "seen"
+    down = place.folder / "down"
     judge._batch(two, f"get -rp {quoted(place.remote)} {quoted(seen)}")
     assert contents(seen) == {local.name: local.read_bytes() for local in files}
     client.get(three, f"{place.remote}/{ODD_NAME}", down)
@@ -180,7 +186,8 @@ def patterns(client: Client, place: Place) -> None:
     """What matches *.csv comes down, and nothing else; where the client can, it is then removed, and nothing else."""
     one, two, three = place.doors
     tables = {"a.csv", "b ü.csv"}
-    local, down = place.folder / "some", place.folder / "matching"
+    local = place.folder / "some"
+    down = place.folder / "matching"
     local.mkdir()
     down.mkdir()
     for name in {*tables, "c.txt", "csv"}:
@@ -228,7 +235,8 @@ def resume_download(client: Client, place: Place) -> None:
 def drop_box(client: Client, place: Place) -> None:
     """Uploads where it may neither list nor read."""
     one, two, _ = place.doors
-    local, remote = place.file("dropped", 70_000), f"/shared/drop/{client.name}"
+    local = place.file("dropped", 70_000)
+    remote = f"/shared/drop/{client.name}"
     client.put(one, local, remote)
     assert place.seen(two, remote).read_bytes() == local.read_bytes()
 
@@ -262,7 +270,8 @@ def contents(folder: Path) -> dict[str, bytes | None]:
 
 def doors(cluster: Cluster, folder: Path) -> list[Door]:
     """The nodes' doors for the demo user."""
-    user, known_hosts = cluster.about["users"][0], Path(cluster.about["known_hosts"])
+    user = cluster.about["users"][0]
+    known_hosts = Path(cluster.about["known_hosts"])
     found = []
     for name in cluster.names:
         host, port = cluster.node(name)["sftp"].rsplit(":", 1)

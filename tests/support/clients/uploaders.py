@@ -22,7 +22,9 @@ from pathlib import Path
 from tests.support.clients.base import Door, run
 from tests.support.clients.senders import CURRENT, missing_programs
 
-SFTP, FTPS, HTTPS = "SFTP", "FTPS", "HTTPS"
+SFTP = "SFTP"
+FTPS = "FTPS"
+HTTPS = "HTTPS"
 PROGRAMS = Path(__file__).with_name("uploads")
 COMMONS_NET = Path("/usr/share/java/commons-net.jar")
 NODE_MODULES = Path(sys.prefix, "workflows-node/node_modules")
@@ -288,7 +290,8 @@ def _python(library: str, protocol: str, needs: str = "", sends_twice: bool = Fa
 
 _JAVA = missing_programs("javac") or _missing_unless(COMMONS_NET.exists(), "Commons Net")
 _PERL = _missing_unless(Path("/usr/share/perl5/IO/Socket/SSL.pm").exists(), "IO::Socket::SSL")
-_MONO, _POWERSHELL = missing_programs("mcs", "mono"), missing_programs(str(PWSH))
+_MONO = missing_programs("mcs", "mono")
+_POWERSHELL = missing_programs(str(PWSH))
 
 UPLOADERS = (
     Uploader("Commons Net", FTPS, _java(), _JAVA),

@@ -46,8 +46,12 @@ class Truth:
         may_be_new: Callable[[], bool],
         sent: Callable[[], int],
     ) -> None:
-        self.folder, self.name, self.old, self.new = folder, name, old, new
-        self.may_be_new, self.sent = may_be_new, sent
+        self.folder = folder
+        self.name = name
+        self.old = old
+        self.new = new
+        self.may_be_new = may_be_new
+        self.sent = sent
         self.new_since: float | None = None
         self.sights: Counter[str] = Counter()
         self.torn: list[str] = []
@@ -84,7 +88,9 @@ class Watcher:
     """One session through `node`, which asks as long as there is a truth; comes back when it is cut off."""
 
     def __init__(self, cluster: Cluster, node: str, watch: Watch) -> None:
-        self.node, self._cluster, self._watch = node, cluster, watch
+        self.node = node
+        self._cluster = cluster
+        self._watch = watch
         self._random = random.Random(node)
         self._pinned: bytes | None = None
         self._partial = 0
@@ -127,7 +133,9 @@ class Watcher:
             if truth is not self._watch.truth:
                 if self._pinned is not None:
                     await sftp.close_handle(self._pinned)
-                truth, self._pinned, self._partial = self._watch.truth, None, 0
+                truth = self._watch.truth
+                self._pinned = None
+                self._partial = 0
             self.is_looking = truth is not None
             if truth is None:
                 await asyncio.sleep(PAUSE_S)
@@ -157,7 +165,8 @@ class Watcher:
         """ "partial" if that may be what STAT gave: never more than was sent, and never less than before."""
         if truth.old is not None or (truth.new_since is not None and begun > truth.new_since) or size > truth.sent():
             return ""
-        before, self._partial = self._partial, size
+        before = self._partial
+        self._partial = size
         return "partial" if size >= before else f"{size} bytes, {before} before"
 
     async def _list(self, sftp: RawSftp, truth: Truth) -> None:

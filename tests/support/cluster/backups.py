@@ -15,7 +15,10 @@ class Backups:
     """The target "t" of a cluster."""
 
     def __init__(self, cluster, folder: Path) -> None:
-        self.cluster, self.folder, self.node, self.where = cluster, folder, "n1", ()
+        self.cluster = cluster
+        self.folder = folder
+        self.node = "n1"
+        self.where = ()
         self.passphrase = private_file(folder / "pass", "correct horse battery\n")
 
     def add(self, target, *options):

@@ -27,7 +27,9 @@ from tests.support.suite import forked
 
 PUBLIC = "203.0.113.7"
 """The address that partners dial, as in the manual's configuration of keepalived."""
-INTERNET, DMZ, INSIDE = "198.51.100", "203.0.113", "10.0.0"
+INTERNET = "198.51.100"
+DMZ = "203.0.113"
+INSIDE = "10.0.0"
 FIREWALL = """*filter
 :FORWARD DROP
 -A FORWARD -m conntrack --ctstate ESTABLISHED -j ACCEPT
@@ -72,7 +74,8 @@ class Host:
     """A network namespace. `stack` ends it, and all that `start` has started."""
 
     def __init__(self, stack: ExitStack, address: str = "") -> None:
-        self.stack, self.address = stack, address
+        self.stack = stack
+        self.address = address
         with _returning():
             assert _libc.unshare(CLONE_NEWNET) == 0, os.strerror(ctypes.get_errno())
             self._fd = os.open(_OWN_NAMESPACE, os.O_RDONLY)
@@ -144,7 +147,8 @@ class Network:
             Path("/proc/sys/net/netfilter/nf_conntrack_tcp_loose").write_text("0")  # only a SYN begins a connection
 
     def add(self, address: str) -> Host:
-        host, prefix = Host(self.router.stack, address), address.rpartition(".")[0]
+        host = Host(self.router.stack, address)
+        prefix = address.rpartition(".")[0]
         self.router.ip(f"link add name {address} type veth peer name eth0 netns {host.path}")
         self.plug(host, True)
         host.ip(f"address add {address}/24 dev eth0", "link set eth0 up", f"route add default via {prefix}.1")
@@ -165,7 +169,9 @@ class DmzGateway:
     """A gateway on a host of its own, with the ports of the manual."""
 
     def __init__(self, cluster: Cluster, name: str, host: Host) -> None:
-        self.name, self.host, self._cluster = name, host, cluster
+        self.name = name
+        self.host = host
+        self._cluster = cluster
         self.folder = cluster.folder.parent / name
         self.folder.mkdir()
         self._token = json.loads(cluster.run("gateway", "add", name, "--address", host.address, "-o", "json").stdout)[
@@ -263,7 +269,8 @@ class OldServer:
 
     def __init__(self, host: Host, root: Path, keys: dict[str, Path]) -> None:
         """`keys` has the public key of each user, who can write only in the directory `in`."""
-        self.host, self.root = host, root
+        self.host = host
+        self.root = root
         (root / "etc/ssh/keys").mkdir(parents=True)
         (root / "etc/ssh/sshd_config").write_text(self._CONFIG)
         host.run("ssh-keygen", "-A", "-f", root)

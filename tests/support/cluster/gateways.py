@@ -25,7 +25,9 @@ class Gateway:
     """A gateway that is added to the cluster. `front` is that cluster, as clients see it through this gateway."""
 
     def __init__(self, cluster: Cluster, name: str, timings: Timings | None = None) -> None:
-        self.cluster, self.name, self._timings = cluster, name, timings or {}
+        self.cluster = cluster
+        self.name = name
+        self._timings = timings or {}
         self.data_dir = cluster.folder.parent / f"gateway-{name}"
         self.sftp_port, self.https_port, self.ftp_port, self.implicit_port, self.member_port = free_ports(5)
         self.token = json.loads(

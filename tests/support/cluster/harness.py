@@ -48,7 +48,8 @@ class Cluster:
     """
 
     def __init__(self, folder: Path, nodes: int = 3, *options: str) -> None:
-        self.folder, self.options = folder, ["--nodes", str(nodes), *options]
+        self.folder = folder
+        self.options = ["--nodes", str(nodes), *options]
         self.dev: subprocess.Popen[bytes] | None = None
         self.restarted: list[subprocess.Popen[bytes]] = []
         self.about: dict[str, Any] = {}

@@ -97,7 +97,9 @@ class Hosts:
     """
 
     def __init__(self, folder: Path, program: Sequence[str] = RAFTMFT, timings: Timings | None = None) -> None:
-        self.folder, self.program, self.timings = folder, program, timings
+        self.folder = folder
+        self.program = program
+        self.timings = timings
         self.started: list[Host] = []
         self.env = dict(os.environ)
         """Of every process that is started from now on."""

@@ -28,12 +28,14 @@ from raftmft.cli.common.client import Client
 from tests.support.cluster.harness import Cluster, wait_for
 from tests.support.process_tree import descendants, open_files
 
-NODE_HOST, PROXY_HOST = "127.0.0.1", "127.0.0.2"
+NODE_HOST = "127.0.0.1"
+PROXY_HOST = "127.0.0.2"
 ANY = "*"
 """In place of a member: all others together."""
 STRANGER = "?"
 """The sender of traffic that comes from none of the cluster's nodes."""
-SEGMENT_BYTES, BUFFER_BYTES = 1448, 128 << 10
+SEGMENT_BYTES = 1448
+BUFFER_BYTES = 128 << 10
 """With the defaults of loopback, the kernel would queue megabytes in front of a slow line."""
 BURST_S = 0.005
 """A connection occupies a limited line for this long at a time."""
@@ -64,7 +66,8 @@ class Lines:
     """
 
     def __init__(self, cluster: Cluster, start: Callable[[], object] | None = None, *, queue_s: float = 0.05) -> None:
-        self._cluster, self._queue_s = cluster, queue_s
+        self._cluster = cluster
+        self._queue_s = queue_s
         self._start = start or self._start_nodes
         self._directions: dict[tuple[str, str], _Direction] = defaultdict(_Direction)
         self._gossip: dict[str, socket.socket] = {}
@@ -122,7 +125,8 @@ class Lines:
         return all(PROXY_HOST in view and NODE_HOST not in view for view in views)
 
     def _redirect(self, settings: Path, stack: ExitStack) -> None:
-        name, text = settings.parent.name, settings.read_text()
+        name = settings.parent.name
+        text = settings.read_text()
         ports = {kind: int(port) for kind, port in re.findall(r"(?m)^(peer|gossip)_port = (\d+)", text)}
         listener = self._listeners[name] = stack.enter_context(_tcp_socket())
         listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
@@ -152,7 +156,8 @@ class Lines:
                 server.cancel()
 
     async def _forward_gossip(self, receiver: str) -> None:
-        loop, own = asyncio.get_running_loop(), self._gossip[receiver]
+        loop = asyncio.get_running_loop()
+        own = self._gossip[receiver]
         senders = {gossip.getsockname()[1]: name for name, gossip in self._gossip.items()}
 
         def deliver(sender: str, data: bytes) -> None:
@@ -174,7 +179,8 @@ class Lines:
                 tasks.create_task(self._connect(near, port, receiver))
 
     async def _connect(self, near: socket.socket, source_port: int, receiver: str) -> None:
-        port, began = near.getsockname()[1], time.monotonic()
+        port = near.getsockname()[1]
+        began = time.monotonic()
         with near, _tcp_socket() as far, suppress(OSError):
             sender = await asyncio.to_thread(self._owner_of, source_port, port)
             await _sleep_until(began + 2 * self._directions[sender, receiver].delay_s)  # TCP's handshake
@@ -199,7 +205,8 @@ class ServerLine:
     """A line to a server on loopback, which is reached at `port` inside `with`."""
 
     def __init__(self, server_port: int, round_trip_s: float = 0.0, port: int = 0) -> None:
-        self._server_port, self._round_trip_s = server_port, round_trip_s
+        self._server_port = server_port
+        self._round_trip_s = round_trip_s
         self._listener = socket.create_server((NODE_HOST, port))
         self._listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self._listener.setblocking(False)

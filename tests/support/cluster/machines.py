@@ -52,8 +52,11 @@ class Machine:
     """One host. Its files lie below `folder`: the parts that are its own, and `home`, where its commands run."""
 
     def __init__(self, name: str, address: str, namespace: str, folder: Path, setup: str) -> None:
-        self.name, self.address, self.home = name, address, folder / "home"
-        self._namespace, self._setup = namespace, setup
+        self.name = name
+        self.address = address
+        self.home = folder / "home"
+        self._namespace = namespace
+        self._setup = setup
         self.home.mkdir(parents=True, exist_ok=True)
         self._process = subprocess.Popen(
             [
@@ -143,7 +146,8 @@ class Machines:
     """All machines of a test, below `folder`; `setup` is run before each of their scripts."""
 
     def __init__(self, folder: Path, setup: str) -> None:
-        self._folder, self._setup = folder, setup
+        self._folder = folder
+        self._setup = setup
         self._switch = f"raftmft-{os.getpid()}-switch"
         self._namespaces: list[str] = []
         self.all: list[Machine] = []
@@ -181,7 +185,8 @@ class Machines:
 
     def wire(self, name: str, number: int) -> tuple[str, str]:
         """A new network namespace on the bridge, and its address."""
-        namespace, address = f"raftmft-{os.getpid()}-{name}", f"{NETWORK}.{number}"
+        namespace = f"raftmft-{os.getpid()}-{name}"
+        address = f"{NETWORK}.{number}"
         self._namespace(namespace)
         _ip(
             "-n",

@@ -18,8 +18,11 @@ class Partners:
     """Two users of one group with one folder at /s, all named after `name`."""
 
     def __init__(self, cluster, name):
-        self.cluster, self.name, self.users = cluster, name, (name, f"{name}2")
-        self.stack, self.runner = AsyncExitStack(), asyncio.Runner()
+        self.cluster = cluster
+        self.name = name
+        self.users = (name, f"{name}2")
+        self.stack = AsyncExitStack()
+        self.runner = asyncio.Runner()
         cluster.run("config", "set", "login.rate_per_address", "1000")
         self.ask(
             "POST",

@@ -19,7 +19,9 @@ class PolledOutbox:
     """The job, its user and its connection are all called `name`. Several threads may each use one."""
 
     def __init__(self, jobs: Jobs, name: str, outbox: Outbox) -> None:
-        self._jobs, self.name, self.outbox = jobs, name, outbox
+        self._jobs = jobs
+        self.name = name
+        self.outbox = outbox
 
     def call(self, method: str, route: str = "", body: Document | None = None) -> Any:
         """Calls a route of the job."""

@@ -111,7 +111,8 @@ def applied_by(member):
 
 def adopt_state(source, members):
     """Gives all members the state of `source`, and restarts their journals after it."""
-    index, placement = applied_by(source), value_in(source, "SELECT value FROM settings WHERE key = 'placement'")
+    index = applied_by(source)
+    placement = value_in(source, "SELECT value FROM settings WHERE key = 'placement'")
     with closing(Journal(str(source.journal))) as journal:
         term = journal.getCurrentTerm()
         founders = Configuration(tuple(sorted(spec.id for spec in source.read_seed().members)))
@@ -131,7 +132,8 @@ def adopt_state(source, members):
 
 
 def main():
-    files, size = sys.argv[1], int(sys.argv[2])
+    files = sys.argv[1]
+    size = int(sys.argv[2])
     members = [DataDir(path) for path in sys.argv[3:]]
     source = max(members, key=applied_by)
     with closing(sqlite3.connect(source.state, isolation_level=None)) as db:

@@ -27,7 +27,8 @@ from tests.support.suite import forked
 
 DISK_BYTES = 2 << 30
 COMMIT_EVERY_S = 300
-_SHUTDOWN, _NO_LOG_FLUSH = 0x8004587D, struct.pack("I", 2)  # EXT4_IOC_SHUTDOWN, EXT4_GOING_FLAGS_NOLOGFLUSH
+_SHUTDOWN = 0x8004587D  # EXT4_IOC_SHUTDOWN
+_NO_LOG_FLUSH = struct.pack("I", 2)  # EXT4_GOING_FLAGS_NOLOGFLUSH
 
 SMALL_SNAPSHOTS = """
 from raftmft.raft import checkpointer, compaction, journal, snapshotter, state_file, streaming
@@ -82,7 +83,8 @@ class PowerDisk:
     size_bytes = DISK_BYTES
 
     def __init__(self, image: Path, folder: Path) -> None:
-        self.image, self.folder = image, folder
+        self.image = image
+        self.folder = folder
         folder.mkdir(parents=True, exist_ok=True)
         with open(image, "wb") as file:
             file.truncate(self.size_bytes)
@@ -174,7 +176,8 @@ class PoweredCluster(MixedCluster):
 
     def __init__(self, folder: Path, bent: str = "", kind: type[PowerDisk] = PowerDisk) -> None:
         Cluster.__init__(self, folder)
-        self._bent, self._kind = bent, kind
+        self._bent = bent
+        self._kind = kind
         self.disks: dict[str, PowerDisk] = {}
         self.nodes: dict[str, subprocess.Popen[bytes]] = {}
 
@@ -189,7 +192,8 @@ class PoweredCluster(MixedCluster):
 
     def _move_to_disks(self) -> None:
         for name in sorted(data_dir.name for data_dir in self.folder.glob("n?")):
-            folder, plain = self.folder / name, self.folder / f"{name}.plain"
+            folder = self.folder / name
+            plain = self.folder / f"{name}.plain"
             folder.rename(plain)
             disk = self.disks[name] = self._kind(self.folder / f"{name}.img", folder)
             disk.mount()

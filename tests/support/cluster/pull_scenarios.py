@@ -55,7 +55,8 @@ class Scenario:
     _job: PolledOutbox
 
     def __init__(self, seed: int) -> None:
-        self.seed, self.story = seed, []
+        self.seed = seed
+        self.story = []
         self._random = choose = random.Random(seed)
         self._server, times, mailbox, sizes = (options[seed % len(options)] for options in PERMANENT_HABITS)
         self._habits = Habits(
@@ -188,7 +189,8 @@ class Scenario:
         self.story.append(f"offer {self._describe(offer)}")
 
     def _choose_faults(self) -> None:
-        choose, habits = self._random, self._habits
+        choose = self._random
+        habits = self._habits
         habits.removals = choose.choice((Removals.WORK, Removals.WORK, *Removals))
         habits.max_listed = choose.randrange(1, 4) if choose.random() < 0.15 else None
         self._set_quota(self._used_bytes() + choose.choice((1, 2000, 50_000)) if choose.random() < 0.3 else 0)
@@ -201,7 +203,8 @@ class Scenario:
 
     def _end_faults(self) -> None:
         self.story.append("all faults end")
-        self._habits.removals, self._habits.max_listed = Removals.WORK, None
+        self._habits.removals = Removals.WORK
+        self._habits.max_listed = None
         self._set_quota(0)
         for offer in self._known:
             offer.cuts = []
@@ -217,12 +220,15 @@ class Scenario:
     # --- a poll and its checks -------------------------------------------------------------------
     def _poll(self) -> None:
         for offer in self._known:
-            offer.opens, offer.listings, offer.was_cut = 0, 0, False
+            offer.opens = 0
+            offer.listings = 0
+            offer.was_cut = False
         free_bytes = self._quota_bytes - self._used_bytes() if self._quota_bytes else None
         missing = [offer for offer, known in self._known.items() if not known.is_stored]
         self._note_doubts()
         job = self._job.poll()
-        lost, run = self._job.names_in_state("lost"), job["last_run"]
+        lost = self._job.names_in_state("lost")
+        run = job["last_run"]
         self.story.append(
             f"POLL: {job['state']}: {run['text']}; opened "
             f"{[one.name for one in self._known for _ in range(one.opens)]}, lost {lost}"
@@ -254,7 +260,9 @@ class Scenario:
 
     def _check_opening(self, offer: Offer, free_bytes: int | None) -> None:
         """A file is opened only if it can be stored, and is then stored unless a fault prevents that."""
-        known, listed_bytes, what = self._known[offer], self._outbox.size_of(offer) or 0, self._describe(offer)
+        known = self._known[offer]
+        listed_bytes = self._outbox.size_of(offer) or 0
+        what = self._describe(offer)
         if not offer.opens:
             return
         assert self._is_selected(offer), f"{what} was opened, but does not match the patterns"
@@ -270,7 +278,9 @@ class Scenario:
 
     def _check_reported(self, offer: Offer, job: Document, lost: list[str]) -> None:
         """A file that is not stored is still on the server and the job says so, or it is reported as lost."""
-        known, run, what = self._known[offer], job["last_run"], self._describe(offer)
+        known = self._known[offer]
+        run = job["last_run"]
+        what = self._describe(offer)
         assert offer.fate != Fate.REMOVED, f"{what} was removed from the server, but is not stored"
         if not self._is_selected(offer) or known.is_acknowledged or offer.fate == Fate.OVERWRITTEN:
             return

@@ -33,7 +33,9 @@ def settle(running: Mapping[str, Path], *, copies: bool = True, limit_s: float =
     Copies that are owed to a stopped member are not waited for. AssertionError names what is missing after `limit_s`.
     """
     clients = {name: Client(str(data_dir), None) for name, data_dir in running.items()}
-    began, committed, order = time.monotonic(), None, list(clients)
+    began = time.monotonic()
+    committed = None
+    order = list(clients)
     while True:
         try:
             if committed is None:

@@ -16,7 +16,9 @@ def full_chunks(path: Path) -> list[bytes]:
         salt = format.parse_segment_header(file.read(format.SEGMENT_HEADER), str(path))
         if salt is None:  # it is being made
             return []
-        codec, position, found = format.RecordCodec(salt), format.SEGMENT_HEADER, []
+        codec = format.RecordCodec(salt)
+        position = format.SEGMENT_HEADER
+        found = []
         while True:
             file.seek(position)
             header = file.read(format.RECORD_HEADER)

@@ -95,7 +95,9 @@ class Keeper:
     """Runs the service until it is stopped, ends well, or ends with a status that the unit wants no restart for."""
 
     def __init__(self, name: str, notify: socket.socket) -> None:
-        self.name, self.service, self.notify = name, read_unit(name), notify
+        self.name = name
+        self.service = read_unit(name)
+        self.notify = notify
         self.is_stopping = False
         self.stop_limit_s = float(self.service["TimeoutStopSec"])
         signal.signal(signal.SIGTERM, self.stop)
@@ -127,7 +129,8 @@ class Keeper:
             time.sleep(float(self.service["RestartSec"]))
 
     def run_once(self) -> int:
-        user, ambient = self.service["User"], capabilities(self.service["AmbientCapabilities"])
+        user = self.service["User"]
+        ambient = capabilities(self.service["AmbientCapabilities"])
         with open(f"/var/lib/{self.name}.log", "ab") as log:
             process = subprocess.Popen(
                 [

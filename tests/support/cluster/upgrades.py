@@ -83,7 +83,9 @@ class Load(threading.Thread):
 
     def __init__(self, cluster: Cluster, source: Path) -> None:
         super().__init__()
-        self._cluster, self._source, self._ended = cluster, source, threading.Event()
+        self._cluster = cluster
+        self._source = source
+        self._ended = threading.Event()
         self.times: list[float] = []
         self.names: list[str] = []
 

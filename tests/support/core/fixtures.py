@@ -27,7 +27,8 @@ def tenants_template() -> Tenants:
 
 @pytest.fixture(scope="session")
 def ruled_template() -> Ruled:
-    world, other = Ruled(":memory:"), open_machine(":memory:")
+    world = Ruled(":memory:")
+    other = open_machine(":memory:")
     other.apply_batch(world.entries)  # `replayed` does not raise the level within a batch
     assert other.digest() == world.machine.digest()
     return world

@@ -11,7 +11,9 @@ from raftmft.core.rules.commands import RuleSet
 from raftmft.core.rules.registry import READ_HERE
 from tests.support.core.machine_world import content
 
-BAD, DOUBT, NONE = Verdict((), "scan", "a virus"), Verdict((), "scan", "10.0.0.1 is down", True), Verdict()
+BAD = Verdict((), "scan", "a virus")
+DOUBT = Verdict((), "scan", "10.0.0.1 is down", True)
+NONE = Verdict()
 
 
 def rule(w, name="scan", on="inspect", **spec):

@@ -12,7 +12,8 @@ from tests.support.core.machine_world import path
 from tests.support.core.rules_world import Ruled
 
 BIG = 1 << 20
-HERE, ELSEWHERE = "198.51.100.1:5000", "198.51.100.2:5000"
+HERE = "198.51.100.1:5000"
+ELSEWHERE = "198.51.100.2:5000"
 
 
 class Linking(Ruled):

@@ -131,7 +131,8 @@ class World:
 
     def replayed(self) -> Machine:
         """Another member that has applied the same log. All entries after the first rise are in one batch."""
-        other, first = open_machine(":memory:"), first_raise.NEW_UNTIL_INDEX
+        other = open_machine(":memory:")
+        first = first_raise.NEW_UNTIL_INDEX
         other.apply_batch(self.entries[:first])
         with first_raise.remembered(other):
             other.apply_batch(self.entries[first : first + 1])

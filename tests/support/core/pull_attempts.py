@@ -34,12 +34,16 @@ class Server:
     """Plays the fetcher, the server behind it and the worker. `before` is called with each operation and its path."""
 
     def __init__(self, world):
-        self.w, self.files, self.calls = world, {}, []
+        self.w = world
+        self.files = {}
+        self.calls = []
         self.before = lambda operation, path: None
         self.verdict = None
         self.ctime_ns = 0
-        self.size_of, self.time_of = len, lambda mtime: mtime
-        self.others, self.max_entries = [], 1 << 30
+        self.size_of = len
+        self.time_of = lambda mtime: mtime
+        self.others = []
+        self.max_entries = 1 << 30
         self.is_mailbox = False
         """Whether a file is removed when it is opened. The operation "opened" follows that."""
 
@@ -94,7 +98,8 @@ class Server:
         if not (outcome := w.apply(w.creating(file))).ok:
             return _refusal(outcome)
         data = self._read("fetch", file)
-        digest, is_there = blake3(data).hexdigest(), self._key(file.path) in self.files
+        digest = blake3(data).hexdigest()
+        is_there = self._key(file.path) in self.files
         if digest in known:
             w.ok(c.ResumableDelete(w.session, offer.key, False))
             return Fetched("", "", True, is_there, not is_there, digest)

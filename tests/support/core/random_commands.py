@@ -128,7 +128,8 @@ class Author:
 
     def send(self, command: c.Command, has_id: bool) -> Outcome:
         member = MEMBERS[len(self.outcomes) % 3].id
-        identity, acked = None, 0
+        identity = None
+        acked = 0
         has_id = has_id and not isinstance(command, c.MemberBoot)  # it is proposed without
         if has_id:
             self.seq[member] += 1
@@ -168,11 +169,15 @@ class Author:
         return choice[b % len(choice)]
 
     def command(self, operation: str, a: int, b: int, flag: bool) -> c.Command:
-        world, user = self.world, USERS[a % 2]
-        session, member = self.session(a), MEMBERS[a % 3].id
-        one, two = self.path(b), self.path(b // 7)
+        world = self.world
+        user = USERS[a % 2]
+        session = self.session(a)
+        member = MEMBERS[a % 3].id
+        one = self.path(b)
+        two = self.path(b // 7)
         upload = self.upload(b)
-        manifest, placement = content(b, a), world.placement + (b % 32 == 0)
+        manifest = content(b, a)
+        placement = world.placement + (b % 32 == 0)
         match operation:
             case "user":
                 return c.UserAdd(user, quota_bytes=b * 5, max_sessions=3, read_only=b % 16 == 0)
@@ -282,7 +287,8 @@ class Author:
 
     @staticmethod
     def path(number: int) -> c.Path:
-        name, other = NAMES[number // 8 % 4], NAMES[number // 32 % 4]
+        name = NAMES[number // 8 % 4]
+        other = NAMES[number // 32 % 4]
         return ((name,), (name,), (name,), (b"d", name), (b"d", name), (name, other), (b"d", name, other), (name,))[
             number % 8
         ]

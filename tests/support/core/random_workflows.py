@@ -28,7 +28,9 @@ class Play:
     """Each public method is a move, which may well be refused."""
 
     def __init__(self, w, dice):
-        self.w, self.dice, self.uploads = w, dice, []
+        self.w = w
+        self.dice = dice
+        self.uploads = []
 
     def _name(self, names=NAMES):
         """As its user and as administrators write it."""
@@ -52,7 +54,8 @@ class Play:
             self.uploads.append(value["upload"])
 
     def close(self, goes_on=False):
-        upload, verdict = self.dice.choice(self.uploads), self._verdict() if self._flag() else Verdict()
+        upload = self.dice.choice(self.uploads)
+        verdict = self._verdict() if self._flag() else Verdict()
         size = self.w.index if self.dice.random() < 0.8 else 0
         self._do(
             ScreenedPublish(self.w.ann, upload, content(size), self.w.placement, "d", c.Attrs(), 0, goes_on, verdict)
@@ -70,13 +73,15 @@ class Play:
 
     def rename(self):
         names = self.dice.choice((NAMES, NAMES, ("d", "e")))
-        source, target = self._name(names)[0], self._name(names)[0]
+        source = self._name(names)[0]
+        target = self._name(names)[0]
         entry = self.w.stat(b"/".join(source).decode())
         version = entry.get("version", 0) if isinstance(entry, dict) else 0
         self._do(ScreenedRename(self.w.ann, source, target, self._flag(), version, self._verdict()))
 
     def tidy(self):
-        name, directory = self._name()[0], self._name(("d",))[0]
+        name = self._name()[0]
+        directory = self._name(("d",))[0]
         self._do(
             self.dice.choice(
                 (

@@ -57,7 +57,10 @@ class Scenes:
     def __init__(
         self, machine: Machine, member: str, ok: Callable[[c.Command], dict[str, Any]], store: Callable[[], Manifest]
     ) -> None:
-        self.machine, self.member, self.ok, self.store = machine, member, ok, store
+        self.machine = machine
+        self.member = member
+        self.ok = ok
+        self.store = store
         self.sessions = {}
         for user in USERS:
             ok(c.UserAdd(user))
@@ -182,7 +185,8 @@ class Scenes:
         return publish
 
     def resumable(self, name: str) -> Step:
-        session, key = self.sessions["plain"], name.encode().ljust(KEY_BYTES, b"-")
+        session = self.sessions["plain"]
+        key = name.encode().ljust(KEY_BYTES, b"-")
         spec = c.ResumableSpec(key, (name.encode(),), 10, True, None, "")
         upload = session, self.ok(c.ResumableCreate(session, spec, True))["upload"]
         self.ok(c.Checkpoint(*upload, Manifest(5, 0, self.store().ids), self.placement))
@@ -190,7 +194,9 @@ class Scenes:
         return lambda: self.ok(c.Publish(*upload, whole, self.placement, "d"))
 
     def source(self, name: str) -> Step:
-        content, handle, upload = self.put("plain", name), self.open(name), self.begin("plain", f"{name}.copy")
+        content = self.put("plain", name)
+        handle = self.open(name)
+        upload = self.begin("plain", f"{name}.copy")
         self.ok(c.CopyData(*upload, handle, content, content.size))
         self.close(handle)
         self.remove("plain", name)

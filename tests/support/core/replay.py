@@ -43,7 +43,8 @@ NAMES = ("a.csv", "b", "d/b", "a.csv.filepart", "b.tmp", ".a.csv")
 
 class AtLevel(Keeps):
     def __init__(self, level, file=":memory:"):
-        self.outcomes, self.highest = [], level
+        self.outcomes = []
+        self.highest = level
         self.digests = {}
         super().__init__(file)
 
@@ -87,7 +88,8 @@ def random_logs(level, use_newer_names):
     moves = {move.__name__: weight for move, weight in MOVES.items()} | {"finish": 4, "read": 3, "regrant": 1}
     worlds = []
     for seed in range(scaled(1, 20)):
-        w, dice = AtLevel(level), random.Random(seed)
+        w = AtLevel(level)
+        dice = random.Random(seed)
         w.policy("/:f", versions=2, write_once_s=1200 * (seed & 1))
         set_rule(w, "all", on=["upload", "download", "rename", "delete", "login", "login-refused", "upload-failed"])
         set_rule(w, "scan", on=["inspect"], names="*.csv", hold=seed % 2 == 0)

@@ -10,7 +10,8 @@ from raftmft.features.retention.expiry import TreeSchedule
 from tests.support.core.machine_world import path
 from tests.support.core.tenant_world import Tenants
 
-ONE, TWO = "admin token one", "admin token two"
+ONE = "admin token one"
+TWO = "admin token two"
 HOUR = 3600
 
 

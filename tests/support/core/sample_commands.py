@@ -6,7 +6,8 @@ from raftmft.core import commands as c
 from raftmft.core.as2.commands import Proof
 from raftmft.core.manifest import Manifest
 
-MANIFEST, ATTRS = Manifest(1, 0, b"i" * 32), c.Attrs(1, 2, None, 4, 5, 6)
+MANIFEST = Manifest(1, 0, b"i" * 32)
+ATTRS = c.Attrs(1, 2, None, 4, 5, 6)
 TARGET = c.UploadTarget(1, b"a", 2, 3, 0o644, "/a", "/:in/a")
 ARRIVAL = c.Arrival("US", "THEM", "1@acme", "mic", "a", "sha256", Proof(b"h", b"c", b"s", True), True)
 SPEC = c.MemberSpec("id", "n1", "host", 1, 2, 3, "ff", "standby", 7)

@@ -31,7 +31,8 @@ class Senders(TwoNodes):
     def __init__(self, folder, *, is_inline=True, has_rule=False):
         super().__init__(folder, ["ann", "bob"], is_inline=is_inline)
         self.arrange("set user ann", protocols="all")
-        self._clients, self._unnoticed = {}, []
+        self._clients = {}
+        self._unnoticed = []
         self._ports = itertools.count(5000)
         for name in b"in", b"out":
             self.world.ok(c.Mkdir(self.world.login(), (name,)))
@@ -43,7 +44,8 @@ class Senders(TwoNodes):
 
     async def connect(self, protocol="sftp", software="", node=0, host="192.0.2.1", user="ann"):
         software = "SSH-2.0-OpenSSH_9.2" if software == "OpenSSH" else software
-        machine, member = self.world.machine, f"id-n{node + 1}"
+        machine = self.world.machine
+        member = f"id-n{node + 1}"
         who = (
             member,
             machine.members.epoch(member),
@@ -98,7 +100,8 @@ class Senders(TwoNodes):
         """The published bytes, as a reader gets them that trusts LSTAT. None if there is no file."""
         async with self.session() as files:
             with suppress(*FILE_ERRORS):
-                size, handle = (await files.stat(path, follow=False)).size, await files.open_read(path)
+                size = (await files.stat(path, follow=False)).size
+                handle = await files.open_read(path)
                 data = b"".join([piece async for piece in await files.read(handle, 0, MAX_DATA)])
                 assert size == len(data)
                 return data
@@ -181,7 +184,8 @@ async def psftp(files, path, data, cut_at=None):
 
 
 async def paramiko_append(files, path, data):
-    handle, size = await files.open_write(path, APPEND), 0
+    handle = await files.open_write(path, APPEND)
+    size = 0
     with suppress(*FILE_ERRORS):
         size = files.attrs_of(handle).size
     await _write(files, handle, size, data, None)

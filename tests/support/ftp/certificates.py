@@ -26,7 +26,8 @@ class Certificate:
         is_ca: bool = False,
         days: tuple[int, int] = (-1, 10),
     ) -> None:
-        self.key, self.issuer = ec.generate_private_key(ec.SECP256R1()), issuer
+        self.key = ec.generate_private_key(ec.SECP256R1())
+        self.issuer = issuer
         self.name = x509.Name([x509.NameAttribute(x509.OID_COMMON_NAME, name)])
         begins, expires = (datetime.now(UTC) + timedelta(days=count) for count in days)
         usages = [x509.OID_SERVER_AUTH, *[x509.OID_CLIENT_AUTH] * has_usage]

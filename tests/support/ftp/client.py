@@ -9,7 +9,8 @@ import ssl
 from contextlib import suppress
 from pathlib import Path
 
-HOST, TIMEOUT_S = "127.0.0.1", 120
+HOST = "127.0.0.1"
+TIMEOUT_S = 120
 
 
 class Client(ftplib.FTP_TLS):
@@ -100,7 +101,8 @@ def dial(
     context.load_verify_locations(ca)
     context.maximum_version = version
     client = Client(context=context, timeout=TIMEOUT_S)
-    client.host, client.af = HOST, socket.AF_INET
+    client.host = HOST
+    client.af = socket.AF_INET
     client.sock = socket.create_connection((HOST, port), TIMEOUT_S)
     client.sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     if is_implicit:

@@ -22,7 +22,8 @@ class RelayingNode(FakeNode):
         while True:
             client, (host, port) = await self._loop.sock_accept(listener)
             self.relays += 1
-            address, peer_port = f"{host}:{port}", socket.create_server((HOST, 0))
+            address = f"{host}:{port}"
+            peer_port = socket.create_server((HOST, 0))
             near = socket.create_connection(peer_port.getsockname())
             self._pass(
                 handover.NewFtpConnection(

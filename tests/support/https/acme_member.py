@@ -50,9 +50,13 @@ class Member(Cluster):
         self.settings = Settings(
             "n1", "n1", https_port=port.port, commands=(str(ca.dns_program),), command_user=str(os.geteuid())
         )
-        self.driver, self.failover = SimpleNamespace(cluster_time_ms=lambda: self.now_ms), self
-        self.answers, self.successor, self.local_failures = True, "", []
-        self.requests, self.instead = [], lambda url, fields: None  # which may answer in place of Pebble
+        self.driver = SimpleNamespace(cluster_time_ms=lambda: self.now_ms)
+        self.failover = self
+        self.answers = True
+        self.successor = ""
+        self.local_failures = []
+        self.requests = []
+        self.instead = lambda url, fields: None  # which may answer in place of Pebble
         self.quirks = {}  # in sequence: a part of a URL, and the fields that are replaced in its next response
 
     @property
@@ -99,7 +103,8 @@ class Member(Cluster):
         """Runs the next attempt, and returns the problem. It stops dead after a request whose URL has `dies_after`."""
         job = self.acme.job
         self.ok(c.AcmeAssign(self.acme.last_job + (not job), job.attempt + 1 if job else 1, "id-n1"))
-        attempt, error = OrderAttempt(self, Assignment(*self.acme.job), Progress()), None
+        attempt = OrderAttempt(self, Assignment(*self.acme.job), Progress())
+        error = None
         send = attempt._egress.send
 
         async def send_and_die(method, url, headers, body):

@@ -14,7 +14,8 @@ from raftmft.node.host.tls_files import alternative_names
 
 def issue(issuer: Issued | None, subject: str, *names: str, days: float = 90, age_days: float = 10) -> Issued:
     """A site's certificate for these names, or without names a CA's. It is self-signed if there is no issuer."""
-    key, name = make_key(), certificates.common_name(subject)
+    key = make_key()
+    name = certificates.common_name(subject)
     signer = load_key(issuer.key if issuer else key)
     builder = certificates.certificate_builder(
         name,

@@ -17,7 +17,8 @@ from raftmft.wire.worker.routing import Routes
 from tests.support.node.api_world import MEMBERS, Client, World
 from tests.support.node.serving import CallbackEpoch, served
 
-ADDRESS, KEYS = "192.0.2.7:1", "/api/v1/users/{}/api-keys"
+ADDRESS = "192.0.2.7:1"
+KEYS = "/api/v1/users/{}/api-keys"
 
 
 class Node(World, CallbackEpoch):

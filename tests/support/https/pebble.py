@@ -19,7 +19,8 @@ from tests.support.cluster.harness import Cluster, wait_for
 
 NAME = "files.example"
 _PATH = f"{sys.prefix}/pebble/usr/bin:/usr/bin"
-EAB_KID, EAB_KEY = "kid-1", "c2l4dGVlbiBieXRlcyBhbmQgc2l4dGVlbiBtb3JlLi4"
+EAB_KID = "kid-1"
+EAB_KEY = "c2l4dGVlbiBieXRlcyBhbmQgc2l4dGVlbiBtb3JlLi4"
 OTHER_EAB_KID = "kid-2"
 _DNS_PROGRAM = """#!/bin/sh
 echo "$@" >> "$0.log"
@@ -44,7 +45,9 @@ class Pebble:
         lifetime_s: int = 90 * 86400,
         needs_eab: bool = False,
     ) -> None:
-        self._folder, self._address, self._running = folder / "pebble", address, ExitStack()
+        self._folder = folder / "pebble"
+        self._address = address
+        self._running = ExitStack()
         self._config = {
             "tlsPort": tls_port,
             "httpPort": tls_port,
@@ -63,7 +66,9 @@ class Pebble:
         self._folder.mkdir()
         self.server, management, dns, dns_management = (f"127.0.0.1:{port}" for port in _free_ports(4))
         self.directory, self._dns_url = f"https://{self.server}/dir", f"http://{dns_management}"
-        authority, pem, config = trustme.CA(), self._folder / "server.pem", self._folder / "config.json"
+        authority = trustme.CA()
+        pem = self._folder / "server.pem"
+        config = self._folder / "config.json"
         authority.cert_pem.write_to_path(self.ca_file)
         authority.issue_cert("127.0.0.1").private_key_and_cert_chain_pem.write_to_path(pem)
         config.write_text(

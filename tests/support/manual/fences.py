@@ -102,7 +102,8 @@ class Terminal:
         lasting: Mapping[str, str] | None = None,
         timeout_s: float = 300,
     ) -> None:
-        self._folder, self._timeout_s = folder, timeout_s
+        self._folder = folder
+        self._timeout_s = timeout_s
         self._absent = {} if absent is None else absent
         self._replaced = {} if replaced is None else replaced
         self._lasting = lasting or {}
@@ -119,7 +120,8 @@ class Terminal:
         return printed
 
     def _run(self, block: Block) -> str:
-        printed, rest = "", ""
+        printed = ""
+        rest = ""
         for line in block.text.splitlines(keepends=True):
             bare = line.split(" #")[0].strip()
             if bare in self._lasting:

@@ -117,7 +117,8 @@ class Disk:
     """What a crash leaves of a member's chunks: all that was synced; here that is all."""
 
     def __init__(self) -> None:
-        self.index, self.end = Index(), 64
+        self.index = Index()
+        self.end = 64
         self.data: dict[int, bytes] = {}
         self.directory = "/nowhere"
 
@@ -133,7 +134,8 @@ class Disk:
     def place(self, chunk_id: bytes, data: bytes) -> Location:
         """A worker's append, which the node is told of later."""
         self.data[self.end] = bytes(data)
-        place, self.end = Location("w-000001.seg", self.end, len(data)), self.end + 200
+        place = Location("w-000001.seg", self.end, len(data))
+        self.end = self.end + 200
         return place
 
     def append(self, chunk_id: bytes, data: bytes) -> Location:
@@ -171,7 +173,8 @@ class Marker:
         self.index = self.placement = self.losses = 0
 
     def move(self, index: int, placement: int, losses: int = 0) -> None:
-        self.index, self.placement = index, placement
+        self.index = index
+        self.placement = placement
 
     def stamp(self) -> tuple[int, int]:
         return 0, 0
@@ -182,7 +185,8 @@ class Cluster:
 
     def __init__(self, folder: Path, seed: int, replicas: int, level: int = 2) -> None:
         self.level = level
-        self.random, self.replicas = random.Random(seed), replicas
+        self.random = random.Random(seed)
+        self.replicas = replicas
         self.quorum = placement.write_quorum(self.replicas)
         self.log: list[Entry] = []
         self.newest = open_machine(folder / "newest.db")
@@ -230,8 +234,11 @@ class Member(CallbackEpoch):
     """One member in its present life. The state and the disk outlive it."""
 
     def __init__(self, cluster: Cluster, name: str, folder: Path) -> None:
-        self.cluster, self.name = cluster, name
-        self.machine, self.disk, self.marker = open_machine(folder / f"{name}.db"), Disk(), Marker()
+        self.cluster = cluster
+        self.name = name
+        self.machine = open_machine(folder / f"{name}.db")
+        self.disk = Disk()
+        self.marker = Marker()
         self.life = 0
         self.has_space = True
         self.is_up = False
@@ -261,7 +268,8 @@ class Member(CallbackEpoch):
             self.marker,  # type: ignore[arg-type]
             placement=lambda: self.machine.settings.placement,
         )
-        replicas, quorum = self.cluster.replicas, self.cluster.quorum
+        replicas = self.cluster.replicas
+        quorum = self.cluster.quorum
         coverage = Coverage(
             self.name,
             self,
@@ -404,8 +412,10 @@ class Member(CallbackEpoch):
         self, chunk_id: bytes, load: Callable[[], bytes], owners: Iterable[str], need: int | Callable[[], int]
     ) -> tuple[str, ...]:
         """As Replicator.put: the rest of the copies arrive later, or never."""
-        wanted, data = (need() if callable(need) else need), load()
-        held, enough = [], trio.Event()
+        wanted = need() if callable(need) else need
+        data = load()
+        held = []
+        enough = trio.Event()
 
         async def one(member: str) -> None:
             await self.cluster.pause(0.3)
@@ -455,10 +465,13 @@ class Client:
     """A session on one member, doing what workers do."""
 
     def __init__(self, member: Member, user: str) -> None:
-        self.member, self.user, self.cluster = member, user, member.cluster
+        self.member = member
+        self.user = user
+        self.cluster = member.cluster
 
     async def log_in(self) -> None:
-        member, machine = self.member, self.member.machine
+        member = self.member
+        machine = self.member.machine
         row = machine.users.get(self.user)
         value = await member.value(
             c.Login(
@@ -507,7 +520,9 @@ class Client:
 
     async def store(self, upload: int, number: int) -> bytes:
         """One chunk, offered first or not."""
-        member, chunk_id, data = self.member, IDS[number], CONTENTS[number]
+        member = self.member
+        chunk_id = IDS[number]
+        data = CONTENTS[number]
         if self.cluster.random.random() < 0.5:
             offered = await member.chunks.offer(member.worker, OfferChunk(upload, chunk_id))
             await self.cluster.pause()
@@ -548,7 +563,8 @@ class Client:
 
     async def stage(self, name: bytes) -> None:
         """A chunk is stored before any open is committed. It is then published, or adopted by an ordinary upload."""
-        member, upload = self.member, 0
+        member = self.member
+        upload = 0
         parent = member.machine.namespace.find(self.user, (name,)).parent
         staged = await self.ask(uploads.BeginStaging)
         try:
@@ -574,7 +590,8 @@ class Client:
     async def sync(self, name: bytes) -> None:
         """A file that is published again and again while it is open; what it was continued from is read on."""
         begun = await self.begin(name, truncate=False)
-        upload, ids = begun.upload, begun.base.content.ids
+        upload = begun.upload
+        ids = begun.base.content.ids
         try:
             for _ in range(3):
                 await self.read_all(ids)
@@ -688,7 +705,8 @@ def surplus_and_missing(cluster: Cluster) -> tuple[list[str], list[str]]:
             for chunk_id in content.id_list():
                 homes[chunk_id].add(uid)
     reader.close()
-    surplus, missing = [], []
+    surplus = []
+    missing = []
     for member in cluster.members:
         for number, chunk_id in enumerate(IDS):
             copies = len(member.disk.index.all(chunk_id))

@@ -52,7 +52,8 @@ class Cluster(World):
         for member in MEMBERS:
             self.ok(c.MemberBoot(member.id, b"nonce", "1", level))
         self.ok(c.FeatureRaise(level))
-        self.files, self.caller = folder, Caller("root", "admin")
+        self.files = folder
+        self.caller = Caller("root", "admin")
         state = self.state
         self.settings = Settings("n1", "n1")
         self.vault = vault = Vault(state, self, lambda: bytes(32))

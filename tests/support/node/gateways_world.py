@@ -26,7 +26,9 @@ class GatewaysWorld(World):
             self.ok(c.MemberBoot(member.id, b"nonce", "1", level))
         self.ok(c.FeatureRaise(level))
         self.now_ms = now_ms()
-        self.vault, self.links, self.dead = Vault(self.state, self, lambda: bytes(32)), {}, set()
+        self.vault = Vault(self.state, self, lambda: bytes(32))
+        self.links = {}
+        self.dead = set()
         view = MagicMock(members=self.machine.members.list, alive=lambda member: member not in self.dead)
         self.feature = features_of(self.state, epoch=self, vault=self.vault, view=view).get(GatewaysFeature)
         self.feature.links.states = lambda: self.links

@@ -31,8 +31,12 @@ class Node(World):
         for member in MEMBERS:
             self.ok(c.MemberBoot(member.id, b"nonce", "1", level))
         self.ok(c.FeatureRaise(level))
-        self.path, self.chunks, self.lost, self.fetched = folder / "transfers.db", {}, set(), 0
-        self.disk, self.seconds = Disk.FINE, 0
+        self.path = folder / "transfers.db"
+        self.chunks = {}
+        self.lost = set()
+        self.fetched = 0
+        self.disk = Disk.FINE
+        self.seconds = 0
         self.restart()
 
     def restart(self, had_crashed=False):

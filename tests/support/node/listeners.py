@@ -35,7 +35,9 @@ class FakeRules:
         self.proxies: tuple[Network, ...] = ()
         self.banned: tuple[Network, ...] = ()
         self.banned_automatically: tuple[Network, ...] = ()
-        self.max_startups, self.rate, self.limit = Startups(100, 30, 300), 30, 30.0
+        self.max_startups = Startups(100, 30, 300)
+        self.rate = 30
+        self.limit = 30.0
         self.__dict__.update(changes)
 
     def trusted(self) -> tuple[Network, ...]:
@@ -64,9 +66,12 @@ class Member:
     """A node's listeners with one worker, whose connections the test takes from `taken`."""
 
     def __init__(self, name: str, candidates: Collection[str] = (), **rules: object) -> None:
-        self.name, self.guard, self.rules = name, PrefaceGuard(KEY, name), FakeRules(**rules)
+        self.name = name
+        self.guard = PrefaceGuard(KEY, name)
+        self.rules = FakeRules(**rules)
         self.peers: dict[str, tuple[str, int]] = {}
-        self.has_quorum, self.is_last_resort = True, False
+        self.has_quorum = True
+        self.is_last_resort = False
         self._give, self.taken = trio.open_memory_channel(1000)
         self.worker = Worker(
             0, "w", None, SimpleNamespace(request=self._request, notify=lambda cut: self._pumping.cut(cut.relay)), None

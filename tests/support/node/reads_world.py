@@ -22,7 +22,8 @@ class Log(CallbackEpoch):
     """A cluster of one for Reads: its state and its epoch. `trouble` is raised instead of, or after, applying."""
 
     def __init__(self, world: World) -> None:
-        self.world, self.machine = world, world.machine
+        self.world = world
+        self.machine = world.machine
         self.trouble: RaftmftError | None = None
         self.applies = True
         self.commands: list[c.Command] = []

@@ -29,8 +29,10 @@ class ReferenceStorm:
 
     def __init__(self, folder: Path, seed: int, replicas: int, level: int) -> None:
         self.level = level
-        self.folder, self.cluster = folder, Cluster(folder, seed, replicas)
-        self.random, self.state = self.cluster.random, self.cluster.newest
+        self.folder = folder
+        self.cluster = Cluster(folder, seed, replicas)
+        self.random = self.cluster.random
+        self.state = self.cluster.newest
         self.stored = 0
 
     async def run(self, background: trio.Nursery) -> None:
@@ -103,7 +105,8 @@ class ReferenceStorm:
                     member.repairer.kick()
 
     async def _join(self, name: str) -> None:
-        number, token = len(self.cluster.members), blake3(name.encode()).hexdigest()
+        number = len(self.cluster.members)
+        token = blake3(name.encode()).hexdigest()
         spec = c.MemberSpec(name, name, "127.0.0.1", 7000 + number, 7000 + number, 7000 + number, token)
         self.cluster.members.append(member := Member(self.cluster, name, self.folder))
         self.ok(c.TokenCreate(token, "active", 60_000))

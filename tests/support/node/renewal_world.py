@@ -39,7 +39,8 @@ class Epoch:
     """Applies at once, as the only member."""
 
     def __init__(self, state: ReplicatedState) -> None:
-        self.state, self.index = state, 0
+        self.state = state
+        self.index = 0
 
     async def barrier(self, *, timed: bool = False) -> None:
         await trio.lowlevel.checkpoint()

@@ -27,7 +27,8 @@ def run(folder: Path, work: Callable[[Pair], Awaitable[Any]]) -> Any:
 
 async def compare(pair: Pair, asks: Any) -> list[str]:
     """The differences of a sequence from new homes, and of what it left, unless only one server did as it was told."""
-    found, is_same = [], True
+    found = []
+    is_same = True
     for ask in asks:
         theirs, ours = await pair.answers(ask)
         found.append(difference(ask, theirs, ours))

@@ -30,7 +30,8 @@ class Reference:
             pytest.skip("OpenSSH's sftp-server is missing: apt-get install openssh-sftp-server")
         if os.geteuid() != 0:
             pytest.skip("needs root: sftp-server runs in a chroot")
-        self._folder, self._count = folder, 0
+        self._folder = folder
+        self._count = 0
         self._tools = folder / "tools"
         self._tools.mkdir()
         _gather(self._tools)

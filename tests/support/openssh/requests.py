@@ -15,7 +15,12 @@ from raftmft.protocols.ssh.sftp import packets as p
 from raftmft.protocols.ssh.sftp.attrs import decode_attrs, encode_attrs
 from tests.support.worker.raw_client import RawSftp, s
 
-READ, WRITE, APPEND, CREAT, TRUNC, EXCL = 1, 2, 4, 8, 16, 32
+READ = 1
+WRITE = 2
+APPEND = 4
+CREAT = 8
+TRUNC = 16
+EXCL = 32
 PUT = WRITE | CREAT | TRUNC
 NEVER_GIVEN = b"\0\0\0\x7f"
 LONG_AGO = 1_000_000_000
@@ -129,7 +134,9 @@ class Side:
 def rows_of(body: bytes) -> list[tuple[bytes, bytes, FileAttrs]]:
     """Names, long names and attributes of a NAME reply."""
     (count,) = struct.unpack_from(">I", body)
-    view, offset, rows = memoryview(body), 4, []
+    view = memoryview(body)
+    offset = 4
+    rows = []
     for _ in range(count):
         (size,) = struct.unpack_from(">I", body, offset)
         name = body[offset + 4 : offset + 4 + size]

@@ -42,7 +42,8 @@ class Pair:
     """Sessions with both servers. `renew` begins again with new homes."""
 
     def __init__(self, folder: Path) -> None:
-        self._reference, self._cluster = Reference(folder), TwoNodes(folder, [])
+        self._reference = Reference(folder)
+        self._cluster = TwoNodes(folder, [])
         self._count = 0
         self._template: Path | None = None
         self._sides: list[Side] = []
@@ -106,7 +107,8 @@ async def everything(side: Side, path: bytes = b"") -> dict[bytes, Any]:
     for name, attrs in listing.value:
         if name in (b".", b".."):
             continue
-        at, mode = path + b"/" + name, attrs["mode"] & 0o170000
+        at = path + b"/" + name
+        mode = attrs["mode"] & 0o170000
         found[at] = [attrs]
         if mode == 0o040000:
             found.update(await everything(side, at))

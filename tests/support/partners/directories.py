@@ -85,7 +85,8 @@ class BucketPartner(Partner):
         self._request("DELETE", self._target(path))
 
     def names(self) -> list[str]:
-        prefix, names = self.endpoint.directory + "/", [""]
+        prefix = self.endpoint.directory + "/"
+        names = [""]
         while True:
             query = f"encoding-type=url&list-type=2&start-after={quote(prefix + names[-1], safe='')}"
             page = ElementTree.fromstring(self._request("GET", f"/{self.endpoint.bucket}?{query}"))
@@ -149,7 +150,8 @@ def on_vsftpd(vsftpd: Vsftpd) -> DirectoryPartner:
 
 def on_minio(minio: Minio, port: int | None = None) -> BucketPartner:
     """Returns a prefix in a new bucket. `port` is that of a proxy."""
-    bucket, port = minio.bucket(), port or minio.port
+    bucket = minio.bucket()
+    port = port or minio.port
     endpoint = Endpoint(
         kind=S3,
         host=HOST,

@@ -49,7 +49,8 @@ class _Files(asyncssh.SFTPServer):
             yield asyncssh.SFTPName(name, attrs=self.stat(os.path.join(path, name)))
 
     def read(self, file, offset, size):
-        habits, name = self._habits, os.path.basename(file.name)
+        habits = self._habits
+        name = os.path.basename(file.name)
         if name == b"endless":
             return os.urandom(size)
         data = super().read(file, offset, min(size, habits.max_reply_bytes))
@@ -67,13 +68,17 @@ class _Files(asyncssh.SFTPServer):
 @contextmanager
 def misreporting(folder: Path, habits: Habits) -> Iterator[DirectoryPartner]:
     """Runs the server on a new directory in `folder`."""
-    directory, private, public = folder / "outbox", folder / "partner.key", folder / "partner.pub"
+    directory = folder / "outbox"
+    private = folder / "partner.key"
+    public = folder / "partner.pub"
     directory.mkdir()
     key = asyncssh.generate_private_key("ssh-ed25519")
     key.write_private_key(private)
     key.write_public_key(public)
     private.chmod(0o600)
-    has_started, stop, ports = threading.Event(), threading.Event(), []
+    has_started = threading.Event()
+    stop = threading.Event()
+    ports = []
 
     async def serve() -> None:
         server = await asyncssh.listen(

@@ -11,7 +11,9 @@ import time
 from dataclasses import dataclass, field
 from enum import StrEnum
 
-HOME, DIRECTORY, ARCHIVE = "/home", "/home/out", "/home/done"
+HOME = "/home"
+DIRECTORY = "/home/out"
+ARCHIVE = "/home/done"
 FIRST_MTIME = 1_700_000_017
 
 
@@ -100,7 +102,8 @@ class Download:
     """An open file. It stays readable after a mailbox has handed the file out."""
 
     def __init__(self, outbox: Outbox, offer: Offer) -> None:
-        self._outbox, self.offer = outbox, offer
+        self._outbox = outbox
+        self.offer = offer
         self.cut_at = offer.cuts.pop(0) if offer.cuts else None
         self._is_cut = False
 

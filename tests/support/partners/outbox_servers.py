@@ -93,7 +93,8 @@ class _SftpFiles(asyncssh.SFTPServer):
 
 @contextmanager
 def sftp_server(outbox: Outbox) -> Iterator[dict[str, str]]:
-    key, started = asyncssh.generate_private_key("ssh-ed25519"), Future()
+    key = asyncssh.generate_private_key("ssh-ed25519")
+    started = Future()
 
     async def serve() -> None:
         stop = asyncio.Event()
@@ -179,7 +180,8 @@ class _FtpsFiles:
         return "502 Not implemented" if mtime is None else f"213 {_timestamp(mtime)}"
 
     def _retrieve(self, session: Session, path: str) -> str | None:
-        offset, session.offset = session.offset, 0
+        offset = session.offset
+        session.offset = 0
         download = self._outbox.open(path)
         if _send(session, download, offset):
             return "226 Done"
@@ -205,7 +207,8 @@ class _FtpsFiles:
     def _facts(self, name: str, offer: Offer, *, in_listing: bool = True) -> str:
         if offer.is_link:
             return f"Type=OS.unix=slink:{LINK_TARGET};Size={len(LINK_TARGET)};Modify={_timestamp(1)}; {name}"
-        size, mtime = self._outbox.size_of(offer), self._outbox.mtime_of(offer, in_listing=in_listing)
+        size = self._outbox.size_of(offer)
+        mtime = self._outbox.mtime_of(offer, in_listing=in_listing)
         return (
             "Type=file;"
             + ("" if size is None else f"Size={size};")

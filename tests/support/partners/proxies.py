@@ -17,7 +17,8 @@ import pytest
 from raftmft.cli.server.dev import free_ports
 from tests.support.cluster.harness import wait_for
 
-USER, PASSWORD = "proxy-user", "pr0xy-sesame"
+USER = "proxy-user"
+PASSWORD = "pr0xy-sesame"
 
 
 class RealProxy(ABC):
@@ -27,7 +28,10 @@ class RealProxy(ABC):
 
     def __init__(self, folder: Path, *, has_login: bool = True, host: str = "127.0.0.1") -> None:
         folder.mkdir(parents=True, exist_ok=True)
-        self.folder, self.has_login, self.host, (self.port,) = folder, has_login, host, free_ports(1)
+        self.folder = folder
+        self.has_login = has_login
+        self.host = host
+        (self.port,) = free_ports(1)
         self.address = f"{host}:{self.port}"
         self.url = f"{self.scheme}://{f'{USER}@' * has_login}{self.address}"
         self.secret_url = self.url.replace("@", f":{PASSWORD}@")

@@ -37,7 +37,8 @@ class Event:
         """Each attempt is made by another member."""
         self._attempts += 1
         self.position = 0
-        latest, replies = self.committed, []
+        latest = self.committed
+        replies = []
 
         def send(request: str, progress: str = "") -> None:
             nonlocal latest

@@ -19,7 +19,8 @@ HOST = "127.0.0.1"
 CA = trustme.CA()
 CA_PEM = CA.cert_pem.bytes().decode()
 PASSWORD = "pässword"
-MODIFIED, MTIME = "20010909014640", 1_000_000_000
+MODIFIED = "20010909014640"
+MTIME = 1_000_000_000
 Hook = Callable[["Session", str], object]
 
 
@@ -85,7 +86,9 @@ class Session(socketserver.BaseRequestHandler):
         self._thread = threading.current_thread()
         self.server.sessions.append(self)
         self.request.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        self.directory, self.offset, self.renamed = "/", 0, ""
+        self.directory = "/"
+        self.offset = 0
+        self.renamed = ""
         self.listener = socket.create_server((HOST, 0))
         self.listener.settimeout(60)
         self.reader = self.request.makefile("rb")
@@ -188,11 +191,14 @@ class Session(socketserver.BaseRequestHandler):
         return "350 Restarting"
 
     def do_RETR(self, path: str) -> str:
-        offset, self.offset = self.offset, 0
+        offset = self.offset
+        self.offset = 0
         return self.send(self.server.files[path][offset:]) if path in self.server.files else "550 Failed"
 
     def do_STOR(self, path: str, *, max_bytes: int | None = None) -> str:
-        files, offset, self.offset = self.server.files, self.offset, 0
+        files = self.server.files
+        offset = self.offset
+        self.offset = 0
         with self.accept() as data:
             files[path] = files.get(path, b"")[:offset]
             while piece := data.recv(1 << 16):
@@ -217,7 +223,8 @@ class Session(socketserver.BaseRequestHandler):
 
     def _line(self, path: str, name: str) -> str:
         content: Any = self.server.files.get(path)
-        is_file, size = content is not None, len(content or b"")
+        is_file = content is not None
+        size = len(content or b"")
         return {
             "mlsd": f"Type={'file' if is_file else 'dir'};Size={size};Modify={MODIFIED}.250; {name}",
             "unix": f"{'-' if is_file else 'd'}rw-r--r--   1 owner  domain users {size:8} Sep  9  2001 {name}",

@@ -13,7 +13,9 @@ from asyncssh.packet import Byte, SSHPacket, String, UInt32, UInt64
 
 from raftmft.outbound.remote.endpoint import SFTP, Endpoint
 
-HOST, PASSWORD, MTIME = "127.0.0.1", "secret", 1_000_000_000
+HOST = "127.0.0.1"
+PASSWORD = "secret"
+MTIME = 1_000_000_000
 ALL_FLAGS = sftp.FILEXFER_ATTR_SIZE | sftp.FILEXFER_ATTR_PERMISSIONS | sftp.FILEXFER_ATTR_ACMODTIME
 Reply = tuple[int, bytes]
 
@@ -34,7 +36,8 @@ class ScriptedSftp:
         self.stat_refusal: int | None = None
         self.end_of_listing = status(sftp.FX_EOF)
         self._unlisted: list[bytes] = []
-        self._has_started, self._stop = threading.Event(), threading.Event()
+        self._has_started = threading.Event()
+        self._stop = threading.Event()
         self._thread = threading.Thread(target=lambda: asyncio.run(self._serve()))
 
     def __enter__(self) -> ScriptedSftp:
@@ -129,7 +132,8 @@ class _Login(asyncssh.SSHServer):
 
 class _Session(asyncssh.SSHServerSession):
     def __init__(self, script: ScriptedSftp) -> None:
-        self._script, self._input = script, b""
+        self._script = script
+        self._input = b""
 
     def connection_made(self, chan) -> None:
         self._channel = chan
@@ -140,8 +144,10 @@ class _Session(asyncssh.SSHServerSession):
     def data_received(self, data: bytes, datatype) -> None:
         self._input += data
         while len(self._input) >= (end := 4 + int.from_bytes(self._input[:4], "big")):
-            packet, self._input = SSHPacket(self._input[4:end]), self._input[end:]
-            kind, number = packet.get_byte(), packet.get_uint32()
+            packet = SSHPacket(self._input[4:end])
+            self._input = self._input[end:]
+            kind = packet.get_byte()
+            number = packet.get_uint32()
             if kind == sftp.FXP_INIT:
                 reply = Byte(sftp.FXP_VERSION) + UInt32(3) + self._script.extensions
             else:

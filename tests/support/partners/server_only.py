@@ -9,7 +9,8 @@ from cryptography.hazmat.primitives.asymmetric import ed25519
 
 def server_only(certificate: bytes, ca_key: bytes) -> bytes:
     """Issues a certificate again, without the usage clientAuth. All values are in PEM format."""
-    old, key = x509.load_pem_x509_certificate(certificate), serialization.load_pem_private_key(ca_key, None)
+    old = x509.load_pem_x509_certificate(certificate)
+    key = serialization.load_pem_private_key(ca_key, None)
     builder = x509.CertificateBuilder(
         old.issuer, old.subject, old.public_key(), old.serial_number, old.not_valid_before_utc, old.not_valid_after_utc
     )

@@ -28,7 +28,9 @@ class KeyProgram:
     """Prints what `prints` was last given, and counts its runs."""
 
     def __init__(self, folder: Path) -> None:
-        self.path, self._output, self._runs = folder / "s3 keys", folder / "keys.json", folder / "runs"
+        self.path = folder / "s3 keys"
+        self._output = folder / "keys.json"
+        self._runs = folder / "runs"
         self.command = f"'{self.path}' '{self._output}'"
         self.settings = {"commands": (str(self.path),), "command_user": str(os.geteuid())}
         self._runs.touch()

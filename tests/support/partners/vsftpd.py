@@ -51,12 +51,16 @@ class Vsftpd:
     ) -> None:
         if VSFTPD is None:
             raise FileNotFoundError("vsftpd is missing: ./scripts/setup test-all")
-        self.folder, self.root, self.is_implicit = folder, folder / "root", is_implicit
+        self.folder = folder
+        self.root = folder / "root"
+        self.is_implicit = is_implicit
         self.root.mkdir(parents=True, exist_ok=True)
         [self.port] = free_ports(1)
         self.address = f"{HOST}:{self.port}"
         self.password = secrets.token_hex(12)
-        self.password_file, self.ca_file, self.log = folder / "password", folder / "ca.pem", folder / "log"
+        self.password_file = folder / "password"
+        self.ca_file = folder / "ca.pem"
+        self.log = folder / "log"
         self.password_file.touch(0o600)
         self.password_file.write_text(self.password + "\n")
         ca = ca or trustme.CA()

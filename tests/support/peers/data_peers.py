@@ -44,7 +44,8 @@ class Member(Peers):
 
     def __init__(self, folder: Path, name: str) -> None:
         super().__init__()
-        self.name, self.folder = name, folder / name
+        self.name = name
+        self.folder = folder / name
         self.renew()
         self.listening = socket.create_server(("127.0.0.1", 0))
         self.listening.setblocking(False)

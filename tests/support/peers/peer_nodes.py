@@ -155,7 +155,9 @@ class Node:
     """One member: listener, links, bulk, store. `cluster` is shared: its directory may be changed at will."""
 
     def __init__(self, cluster: Cluster, name: str, storage) -> None:
-        self.name, self.cluster, self.storage = name, cluster, storage
+        self.name = name
+        self.cluster = cluster
+        self.storage = storage
         self.me, self.fingerprint = make_self(cluster.folder / name, name, cluster.authority)
         cluster.directory[self.fingerprint] = name
         self.listening = open_port("127.0.0.1", 0)
@@ -163,7 +165,8 @@ class Node:
         self.events: list[tuple[str, str]] = []
         self.relayed: list = []
         self.damaged: list = []
-        self.local_chunks, timings = LocalChunks(storage), cluster.timings
+        self.local_chunks = LocalChunks(storage)
+        timings = cluster.timings
         self.links = PeerLinks(
             self.me,
             self.others,
@@ -242,7 +245,8 @@ class Node:
 
 class Cluster:
     def __init__(self, folder: Path, **timings: dict[str, float]) -> None:
-        self.folder, self.timings = folder, timings
+        self.folder = folder
+        self.timings = timings
         self.authority = certificates.make_authority("test")
         self.directory: dict[str, str] = {}
         self.nodes: dict[str, Node] = {}

@@ -16,7 +16,10 @@ class World:
 
     def __init__(self, count=3, seed=1, loss=0.0, start=True):
         print(f"World({count=}, {seed=}, {loss=})")
-        self.chance, self.loss, self.now, self.sent = random.Random(seed), loss, 0.0, 0
+        self.chance = random.Random(seed)
+        self.loss = loss
+        self.now = 0.0
+        self.sent = 0
         self.names = [f"m{n}" for n in range(count)]
         self.nodes: dict[str, Membership] = {}
         self.cut: set[frozenset[str] | tuple[str, str]] = set()
@@ -60,7 +63,8 @@ class World:
         for name, node in list(self.nodes.items()):
             if name in self.paused:
                 continue
-            arrived, self.waiting[name] = self.waiting[name], []
+            arrived = self.waiting[name]
+            self.waiting[name] = []
             for sender, message in arrived:
                 self.post(name, node.receive(sender, message, self.now))
             self.post(name, node.tick(self.now))

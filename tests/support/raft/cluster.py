@@ -49,7 +49,9 @@ class StoredMachine:
     """Keeps a MemoryMachine in a real state file."""
 
     def __init__(self, memory: MemoryMachine, path: Path, needs_snapshot_files: bool) -> None:
-        self._memory, self._path, self.needs_snapshot_files = memory, str(path), needs_snapshot_files
+        self._memory = memory
+        self._path = str(path)
+        self.needs_snapshot_files = needs_snapshot_files
         self._open()
 
     def _open(self) -> None:
@@ -86,7 +88,8 @@ class Host:
     """One member: its directory lives on; start and kill its driver at will."""
 
     def __init__(self, cluster: LiveCluster, name: str) -> None:
-        self.cluster, self.name = cluster, name
+        self.cluster = cluster
+        self.name = name
         self.machine = MemoryMachine()
         self.driver: RaftDriver | None = None
         self.error: BaseException | None = None
@@ -139,7 +142,8 @@ class Host:
                 )
             self._files = files.pop_all()
             on_failure.pop_all()
-        self._scope, self._ended = trio.CancelScope(), trio.Event()
+        self._scope = trio.CancelScope()
+        self._ended = trio.Event()
         await cluster.nursery.start(self._run)
         for other in cluster.hosts.values():
             if other is not self and other.driver is not None:
@@ -180,7 +184,8 @@ class LiveCluster:
         self.snapshots = snapshots
         """Their kind: "files" or "streams". Without any, the state is only in memory."""
         self.snapshot_timings = {"look_every_s": 0.02, "fetch_again_s": 0.05}
-        self.nursery, self.directory = nursery, directory
+        self.nursery = nursery
+        self.directory = directory
         self.names = [f"n{i}" for i in range(size)]
         self.hosts = {name: Host(self, name) for name in self.names}
         self.rng = Random(0)

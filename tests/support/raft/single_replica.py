@@ -32,7 +32,8 @@ from tests.sim.machine import MemoryMachine
 IDS = ["a", "b", "c"]
 NO_OPS: list[LogEntry] = [(b"\x01", index, 1) for index in range(2, 12)]
 Sent = list[tuple[str, Message]]
-ROUTINE, URGENT = Envelope(NoOp(b"file traffic")), Envelope(UserAdd("alice"))
+ROUTINE = Envelope(NoOp(b"file traffic"))
+URGENT = Envelope(UserAdd("alice"))
 
 
 class Bench:
@@ -41,9 +42,11 @@ class Bench:
     def __init__(
         self, me: str = "b", ids: list[str] = IDS, disk: SimDisk | None = None, machine: MemoryMachine | None = None
     ) -> None:
-        self.disk, self.now = disk or SimDisk(), 1000.0
+        self.disk = disk or SimDisk()
+        self.now = 1000.0
         self.machine = machine or MemoryMachine()
-        self.ids, self.me = ids, me
+        self.ids = ids
+        self.me = me
 
     def start(self) -> Bench:
         self.replica = Replica(

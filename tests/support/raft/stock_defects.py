@@ -31,7 +31,9 @@ class Bus(Transport):
 
     def __init__(self, sync_obj, me, others):
         super().__init__(sync_obj, me, others)
-        self.me, self.box, self.sent = me, [], []
+        self.me = me
+        self.box = []
+        self.sent = []
         Bus.all[me.id] = self
 
     def send(self, node, message):
@@ -83,7 +85,8 @@ def run(nodes, seconds, errors=None):
         for node in nodes:
             try:
                 node.doTick(0)
-                box, node.bus.box = node.bus.box, []
+                box = node.bus.box
+                node.bus.box = []
                 for source, message in box:
                     node.bus._onMessageReceived(source, message)
             except Exception as error:
@@ -163,7 +166,8 @@ def elections(out: dict[str, bool]) -> None:
     out["a member that was cut off deposes the leader"] = first.raftCurrentTerm > term + 5
 
     nodes = make(IDS)
-    first, ended = leader(nodes), []
+    first = leader(nodes)
+    ended = []
     first.put(1, callback=lambda *_: ended.append(1))
     run([first], 20)
     out["an isolated leader leads on for half a minute"] = first._isLeader()
@@ -264,7 +268,8 @@ def main() -> dict[str, bool]:
     out["an acknowledgement beyond the log counts"] = matched > node._getRaftLogSize()
 
     nodes = make(ids)
-    first, errors = leader(nodes), []
+    first = leader(nodes)
+    errors = []
     first.explode()
     run(nodes, 2, errors)
     first.put(1)
@@ -272,7 +277,9 @@ def main() -> dict[str, bool]:
     out["an exception in apply wedges"] = bool(errors) and not first.values
 
     nodes = make(ids)
-    first, errors, done = leader(nodes), [], []
+    first = leader(nodes)
+    errors = []
+    done = []
     first._applyCommand(b"\x01" + b"x" * (131052 - 1), lambda *_: done.append(1))
     run(nodes, 3, errors)
     out["a command near a multiple of the batch size stalls"] = not done
@@ -302,7 +309,8 @@ def main() -> dict[str, bool]:
         network(out, mark, Bomb())
         files(out, directory)
 
-        synced, real = [], (os.fsync, os.fdatasync)
+        synced = []
+        real = (os.fsync, os.fdatasync)
         os.fsync = os.fdatasync = lambda fd: synced.append(fd)
         path = os.path.join(directory, "journal")
         journal = FileJournal(path)

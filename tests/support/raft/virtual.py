@@ -27,7 +27,8 @@ TICK_STEPS = 2
 
 class Member:
     def __init__(self, world: Virtual, name: str) -> None:
-        self.world, self.name = world, name
+        self.world = world
+        self.name = name
         self.machine = MemoryMachine()
         self.wall_jump_s = 0.0
         self.stopped = self.hangs = False
@@ -91,7 +92,8 @@ class Virtual:
     """To be used within `patches.use_clock(lambda: world.now)`."""
 
     def __init__(self, size: int, seed: int = 1) -> None:
-        self.now, self.rng = 1000.0, Random(seed)
+        self.now = 1000.0
+        self.rng = Random(seed)
         self.names = [chr(ord("a") + at) for at in range(size)]
         self.cut: set[tuple[str, str]] = set()
         """(from, to)"""

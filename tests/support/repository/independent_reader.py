@@ -30,13 +30,15 @@ class Reader:
     """Keeps all blobs in memory, which is enough for a demonstration."""
 
     def __init__(self, root: Path, passphrase: str) -> None:
-        self.root, config = root, (root / "config").read_bytes()
+        self.root = root
+        config = (root / "config").read_bytes()
         assert config[:16] == b"RMFTREPO" + VERSION + zlib.crc32(config[16:]).to_bytes(4)
         spaced = "".join(" " if unicodedata.category(each) == "Zs" else each for each in passphrase)
         key = Scrypt(config[32:48], 32, 65536, 8, 2).derive(unicodedata.normalize("NFC", spaced).encode())
         self.id = config[16:32]
         keys = AESGCM(key).decrypt(config[48:60], config[60:], config[:12] + self.id)
-        self.data_key, self.private_key = keys[:32], X25519PrivateKey.from_private_bytes(keys[32:])
+        self.data_key = keys[:32]
+        self.private_key = X25519PrivateKey.from_private_bytes(keys[32:])
         self.blobs = dict(blob for path in root.glob("packs/?/[0-9a-f]*") for blob in self.pack(path))
 
     def label(self, path: Path) -> bytes:
@@ -46,9 +48,11 @@ class Reader:
         return AESGCM(hmac.digest(self.data_key, self.label(path), "sha256"))
 
     def pack(self, path: Path) -> Iterator[tuple[bytes, bytes]]:
-        data, cipher = path.read_bytes(), self.cipher(path)
+        data = path.read_bytes()
+        cipher = self.cipher(path)
         assert data[:12] == b"RMFTPACK" + VERSION
-        start, offset = len(data) - 4 - int.from_bytes(data[-4:]), 12
+        start = len(data) - 4 - int.from_bytes(data[-4:])
+        offset = 12
         trailer = cipher.decrypt(start.to_bytes(12), data[start:-4], data[:12])
         for blob_id, length, encoding in struct.iter_unpack(">32sIB", trailer):
             plain = cipher.decrypt(offset.to_bytes(12), data[offset : offset + length], blob_id)
@@ -68,7 +72,8 @@ class Reader:
         data = path.read_bytes()
         assert data[:12] == b"RMFTBSNP" + VERSION
         snapshot = msgpack.unpackb(self.cipher(path).decrypt(data[12:24], data[24:], data[:12]))
-        ephemeral, sealed = snapshot["sealed_key"][:32], snapshot["sealed_key"][32:]
+        ephemeral = snapshot["sealed_key"][:32]
+        sealed = snapshot["sealed_key"][32:]
         shared = self.private_key.exchange(X25519PublicKey.from_public_bytes(ephemeral))
         message = ephemeral + self.private_key.public_key().public_bytes_raw() + self.label(path)
         cluster_key = AESGCM(hmac.digest(shared, message, "sha256")).decrypt(bytes(12), sealed, None)

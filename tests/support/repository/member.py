@@ -39,7 +39,10 @@ class Member:
     """`saved` has the state of each snapshot. A new `cache` is like another coordinator."""
 
     def __init__(self, folder: Path) -> None:
-        self.folder, self.cache, self.storage, self.world = folder, folder / "cache", new_storage(), World(":memory:")
+        self.folder = folder
+        self.cache = folder / "cache"
+        self.storage = new_storage()
+        self.world = World(":memory:")
         self.chunks: dict[bytes, bytes] = {}
         self.saved: dict[str, bytes] = {}
         self.world.rise()
@@ -80,7 +83,8 @@ class Member:
         job = backups.job(self.world.ok(c.BackupBegin("t", kind, ME, json.dumps(arguments)))["job"])
         access = SimpleNamespace(require=lambda _: self.target, open=self._agent)
         failover = SimpleNamespace(succeeded=AsyncMock(), failed=AsyncMock(return_value=""))  # no other member
-        attempt, failure = _Attempt(self._services(), access, failover, job, Progress()), None
+        attempt = _Attempt(self._services(), access, failover, job, Progress())
+        failure = None
         try:
             await attempt.perform()
         except RaftmftError as error:
@@ -167,7 +171,8 @@ class _Agent:
     """Runs the functions of the backup process directly. Their callbacks must not wait."""
 
     def __init__(self, repository: Repository, scratch: Path) -> None:
-        self.repository, self._scratch = repository, scratch
+        self.repository = repository
+        self._scratch = scratch
         self.shared: dict[str, Any] = {}
 
     async def call(

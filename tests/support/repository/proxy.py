@@ -172,7 +172,9 @@ class _Handler(BaseHTTPRequestHandler):
         self.connection.shutdown(socket.SHUT_RDWR)
 
     def _forward(self, request: Request, body: bytes) -> Answer:
-        proxy, path, headers = self.server.proxy, request.path, request.headers
+        proxy = self.server.proxy
+        path = request.path
+        headers = request.headers
         if proxy.page_size and "list-type=2" in path and "max-keys" not in path:
             path += f"&max-keys={proxy.page_size}"
             headers = signed("GET", headers["Host"], path)

@@ -32,7 +32,8 @@ from tests.support.process_tree import descendants
 MINIO = shutil.which("minio") or shutil.which("minio", path=Path(sys.prefix) / "minio/bin")
 SSHD = shutil.which("sshd", path="/usr/sbin:/usr/bin")
 HOST = "127.0.0.1"
-ACCESS_KEY, SECRET_KEY = "backup-access", "backup/s3cret+key"
+ACCESS_KEY = "backup-access"
+SECRET_KEY = "backup/s3cret+key"
 KMS_KEY = "test-key"
 _RETENTION = (
     b"<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled><Rule><DefaultRetention>"
@@ -81,7 +82,8 @@ class Minio:
         if MINIO is None:
             pytest.skip("MinIO is missing: ./scripts/setup test-all")
         folder.mkdir(parents=True, exist_ok=True)
-        self.folder, (self.port,) = folder, free_ports(1)
+        self.folder = folder
+        (self.port,) = free_ports(1)
         self.address = f"{HOST}:{self.port}"
         self.credentials_file = private_file(
             folder / "credentials", f"AWS_ACCESS_KEY_ID={ACCESS_KEY}\nAWS_SECRET_ACCESS_KEY={SECRET_KEY}\n"
@@ -171,9 +173,11 @@ class Sshd:
         if SSHD is None:
             pytest.skip("sshd is missing: ./scripts/setup sshd")
         folder.mkdir(parents=True, exist_ok=True)
-        self.folder, (self.port,) = folder, free_ports(1)
+        self.folder = folder
+        (self.port,) = free_ports(1)
         self.user = pwd.getpwuid(os.getuid()).pw_name
-        self.key, self.host_key = folder / "key", folder / "host.pub"
+        self.key = folder / "key"
+        self.host_key = folder / "host.pub"
         for name in ("key", "host"):
             subprocess.run(["ssh-keygen", "-q", "-t", key_type, "-N", "", "-f", folder / name], check=True)
         (folder / "config").write_text(

@@ -30,11 +30,11 @@ class Node(World):
             self.ok(c.MemberBoot(member.id, b"nonce", "1", level))
         self.ok(c.FeatureRaise(level))
         self.ok(c.UserAdd("ann"))
-        self.session, self.stored, self.before_entry = self.login("ann"), {b"": b""}, lambda command: None
-        vault, settings = (
-            Vault(self.state, self, lambda: bytes(32)),
-            Settings("a", "a", commands=("/bin/",), command_user=str(os.geteuid())),
-        )
+        self.session = self.login("ann")
+        self.stored = {b"": b""}
+        self.before_entry = lambda command: None
+        vault = Vault(self.state, self, lambda: bytes(32))
+        settings = Settings("a", "a", commands=("/bin/",), command_user=str(os.geteuid()))
         contents = SimpleNamespace(store=self.store, read=self.read, require=AsyncMock())
         runner = InspectionRunner("id-n1", self.state, self, vault, contents, settings, list)
         self.api = Client(RulesApi(self.state, self, vault, None).operations())
@@ -82,7 +82,8 @@ class Node(World):
         """Maps the paths in ann's home to their content, or to None for anything but a file."""
         found = {}
         for entry in self.machine.namespace.list("ann", path):
-            content, below = self.machine.namespace.content(entry["id"]), (*path, entry["name"])
+            content = self.machine.namespace.content(entry["id"])
+            below = (*path, entry["name"])
             found[b"/".join(below).decode()] = content and self.stored[content[1].ids]
             found |= self.files(below) if entry["kind"] == "dir" else {}
         return found

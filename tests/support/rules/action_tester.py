@@ -27,7 +27,8 @@ class ActionTestWorld(World):
         self.allow("127.0.0.1")
         vault = Vault(self.state, self, lambda: bytes(32))
         rules = RulesApi(self.state, self, vault, None, Settings("n1", "n1", **settings))
-        self.operations, self.tester = rules.operations(), rules._tester
+        self.operations = rules.operations()
+        self.tester = rules._tester
         self.api = Client(self.operations)
 
     def allow(self, hosts: str) -> None:

@@ -77,7 +77,8 @@ def checked(kind: str, **given: str) -> dict[str, Any]:
 
 
 async def do(kind: str, work: Job, **given: str) -> str | None:
-    options, perform = checked(kind, **given), KINDS[kind].perform
+    options = checked(kind, **given)
+    perform = KINDS[kind].perform
     assert perform and KINDS[kind].describe(options, work.facts)
     with trio.fail_after(60):
         return await perform(options, work)

@@ -35,7 +35,8 @@ class Item:
 
 def archive(*items: Item | bytes, comment: bytes = b"") -> bytes:
     """A name stands for a small file, or for a directory if it ends with a slash."""
-    body, directory = b"", b""
+    body = b""
+    directory = b""
     for item in items:
         if isinstance(item, bytes):
             item = Item(item, b"", 0, mode=0o40755) if item.endswith((b"/", b"\\")) else Item(item)

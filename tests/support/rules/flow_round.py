@@ -37,7 +37,10 @@ class Upload:
 
 class Round:
     def __init__(self, cluster: Cluster, partner: RecordingPartner, folder: Path, seed: int) -> None:
-        self.cluster, self.partner, self.folder, self.random = cluster, partner, folder, random.Random(seed)
+        self.cluster = cluster
+        self.partner = partner
+        self.folder = folder
+        self.random = random.Random(seed)
         self.uploads: list[Upload] = []
         self.dead: list[str] = []
 
@@ -90,7 +93,9 @@ class Round:
 
     def group(self, rule: str, *, has_bad_file: bool):
         """Uploads some files and their marker, and yields after each."""
-        directory, count, data = f"{rule}/{len(self.uploads)}", self.random.randint(2, 3), []
+        directory = f"{rule}/{len(self.uploads)}"
+        count = self.random.randint(2, 3)
+        data = []
         bad = self.random.randrange(count) if has_bad_file else None
         for number in range(count):
             data.append(self.upload(f"{directory}/{number}.xml", is_bad=number == bad))
@@ -117,7 +122,9 @@ class Round:
     def kill(self) -> None:
         """Kills the member that owns a push, while the partner is at one of its steps. A correction follows."""
         self.revive()
-        step, is_reached, is_killed = self.random.choice(PUSH_STEPS), threading.Event(), threading.Event()
+        step = self.random.choice(PUSH_STEPS)
+        is_reached = threading.Event()
+        is_killed = threading.Event()
         self.partner.hooks[step] = lambda *_: (is_reached.set(), is_killed.wait(GUARD_S))
         try:
             self.upload("prices/a.csv")
@@ -140,7 +147,8 @@ class Round:
             self.cluster.run("event", "retry", str(one["id"]), node=self.living[0], check=False)  # it may have ended
 
     def play(self) -> None:
-        ordered, batches = self.groups("ordered"), self.groups("batch")
+        ordered = self.groups("ordered")
+        batches = self.groups("batch")
         moves = [lambda: next(ordered, None), lambda: next(batches, None)] * 12
         moves += [self.correction] * 8 + [self.outage, self.cut, self.kill, self.retry] * 2
         self.random.shuffle(moves)

@@ -14,8 +14,14 @@ import trio
 from tests.support.rules.action_world import serve
 
 MECHANISMS = ("PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512")
-PRODUCE, METADATA, SASL_HANDSHAKE, API_VERSIONS, SASL_AUTHENTICATE = 0, 3, 17, 18, 36
-UNSUPPORTED_SASL_MECHANISM, ILLEGAL_SASL_STATE, SASL_AUTHENTICATION_FAILED = 33, 34, 58
+PRODUCE = 0
+METADATA = 3
+SASL_HANDSHAKE = 17
+API_VERSIONS = 18
+SASL_AUTHENTICATE = 36
+UNSUPPORTED_SASL_MECHANISM = 33
+ILLEGAL_SASL_STATE = 34
+SASL_AUTHENTICATION_FAILED = 58
 
 
 def string(text: str) -> bytes:
@@ -84,7 +90,8 @@ class Kafka:
         return {"server": f"127.0.0.1:{self.port}", "topic": "t", "tls": "no"}
 
     async def _serve(self, stream: trio.SocketStream) -> None:
-        login, error = None, 0
+        login = None
+        error = 0
         while error in (0, ILLEGAL_SASL_STATE):
             request = await receive(stream, int.from_bytes(await receive(stream, 4)))
             if self.is_old and login and not login.is_done:

@@ -21,7 +21,9 @@ class RecordingPartner(Partner):
     def __init__(self, folder: Path) -> None:
         super().__init__(folder / "files")
         self.root.mkdir(parents=True)
-        self.key, self.host_key, self.address = folder / "login.key", folder / "host.pub", ""
+        self.key = folder / "login.key"
+        self.host_key = folder / "host.pub"
+        self.address = ""
         self.received: list[tuple[str, bytes]] = []
         self.on_file = lambda path, content: self.received.append((path, content))
         self.is_down = False
@@ -36,7 +38,8 @@ class RecordingPartner(Partner):
 
     def collect_all(self) -> list[tuple[str, bytes]]:
         """Removes and returns what has been received."""
-        received, self.received = self.received, []
+        received = self.received
+        self.received = []
         for path in dict(received):
             (self.root / path).unlink()
         return received
@@ -62,7 +65,9 @@ class _RecordedFiles(Files):
 
 @contextmanager
 def recording_partner(folder: Path) -> Iterator[RecordingPartner]:
-    partner, has_started, stop = RecordingPartner(folder), threading.Event(), threading.Event()
+    partner = RecordingPartner(folder)
+    has_started = threading.Event()
+    stop = threading.Event()
 
     class Server(asyncssh.SSHServer):
         def connection_made(self, connection: asyncssh.SSHServerConnection) -> None:

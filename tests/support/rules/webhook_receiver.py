@@ -22,7 +22,8 @@ async def receiver(
 
     async def handle(stream: Any) -> None:
         stream = trio.SSLStream(stream, tls, server_side=True) if tls else stream
-        connection, events = h11.Connection(h11.SERVER), list[Any]()
+        connection = h11.Connection(h11.SERVER)
+        events = list[Any]()
         while not isinstance(event := connection.next_event(), h11.EndOfMessage):
             if event is h11.NEED_DATA:
                 connection.receive_data(await stream.receive_some())

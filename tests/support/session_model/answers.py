@@ -39,7 +39,8 @@ async def read(sftp: RawSftp, handle: m.Handle, offset: int, count: int) -> byte
 
 async def look(sftp: RawSftp, path: str) -> bytes:
     """OPEN, READ of everything, CLOSE."""
-    handle, data = m.Handle(m.Session(""), real=await sftp.open_file(path, m.READ)), bytearray()
+    handle = m.Handle(m.Session(""), real=await sftp.open_file(path, m.READ))
+    data = bytearray()
     while piece := await read(sftp, handle, len(data), MAX_READ):
         data += piece
     await sftp.close_handle(handle.real)

@@ -45,7 +45,8 @@ def run_storm(seed: int, operations: int) -> Report:
 
 
 async def _run(seed: int, operations: int, folder: Path) -> Report:
-    cluster, report = TwoNodes(folder, ["ann"], timings=EAGER_TIMINGS), Report(seed)
+    cluster = TwoNodes(folder, ["ann"], timings=EAGER_TIMINGS)
+    report = Report(seed)
     cluster.delays = random.Random(seed)
     ticks = [asyncio.create_task(node.connections.tick()) for node in cluster.nodes]
     try:
@@ -65,7 +66,9 @@ class _Guest:
     """One session after the other."""
 
     def __init__(self, cluster: TwoNodes, seed: int, number: int, report: Report) -> None:
-        self._cluster, self._number, self._report = cluster, number, report
+        self._cluster = cluster
+        self._number = number
+        self._report = report
         self._random = random.Random(seed * 1000 + number)
         self._sftp: Client
 
@@ -73,7 +76,8 @@ class _Guest:
         """Raises AssertionError at the first thing that must not be."""
         await self._log_in()
         for _ in range(operations):
-            operation, name = self._random.choice(OPERATIONS), self._random.choice(NAMES)
+            operation = self._random.choice(OPERATIONS)
+            name = self._random.choice(NAMES)
             what = f"{self._number} {operation} {name}"
             try:
                 await getattr(self, f"_{operation}")(name)
@@ -147,7 +151,8 @@ class _Guest:
 
     async def _look(self, name: str) -> None:
         sftp = self._sftp
-        handle, data = await sftp.open_file(name, p.FXF_READ), bytearray()
+        handle = await sftp.open_file(name, p.FXF_READ)
+        data = bytearray()
         size = (await sftp.call(p.FSTAT, s(handle))).size
         while len(data) < size:
             data += await sftp.read(handle, len(data), CHUNK_SIZE // 2)

@@ -4,8 +4,17 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
-EOF, NO_SUCH_FILE, PERMISSION_DENIED, FAILURE, BAD_MESSAGE = 1, 2, 3, 4, 5
-READ, WRITE, APPEND, CREAT, TRUNC, EXCL = 1, 2, 4, 8, 16, 32
+EOF = 1
+NO_SUCH_FILE = 2
+PERMISSION_DENIED = 3
+FAILURE = 4
+BAD_MESSAGE = 5
+READ = 1
+WRITE = 2
+APPEND = 4
+CREAT = 8
+TRUNC = 16
+EXCL = 32
 
 
 class Denied(Exception):

@@ -10,7 +10,8 @@ import pytest
 
 from tests.support.worker.raw_client import Status
 
-NO_SUCH_FILE, FAILURE = 2, 4
+NO_SUCH_FILE = 2
+FAILURE = 4
 
 
 async def fails(code: int, work: Awaitable[Any]) -> None:

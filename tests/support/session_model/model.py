@@ -40,7 +40,8 @@ class Model(Resumes):
     def __init__(self, users: list[str]) -> None:
         super().__init__(users)
         self.handles: list[Handle] = []
-        self._versions, self._numbers = itertools.count(1), itertools.count(1)
+        self._versions = itertools.count(1)
+        self._numbers = itertools.count(1)
 
     # --- looking ---------------------------------------------------------------------------------
     def own_at(self, session: Session, path: str) -> Upload | None:
@@ -80,7 +81,8 @@ class Model(Resumes):
 
     def list(self, session: Session, path: str) -> dict[str, int | None]:
         """READDIR: published names, and own unpublished ones, with their present sizes (None: a directory)."""
-        directory, found = self.directory(session, path), {}
+        directory = self.directory(session, path)
+        found = {}
         session.has_listed = True
         for name, node in directory.names.items():
             found[name] = len(node.data) if isinstance(node, File) else None
@@ -144,13 +146,18 @@ class Model(Resumes):
     def _begin(self, session: Session, path: str, flags: int) -> Upload:
         spot = self.find(session, path)
         key = (spot.directory, spot.name)
-        file, data, mode, base = None, b"", 0o644, 0
+        file = None
+        data = b""
+        mode = 0o644
+        base = 0
         if isinstance(spot.node, Dir):
             raise Denied(FAILURE, "a directory")
         if spot.node is not None:
             if flags & CREAT and flags & EXCL:
                 raise Denied(FAILURE, "exists")
-            file, base, mode = spot.node, spot.node.version, spot.node.mode
+            file = spot.node
+            base = spot.node.version
+            mode = spot.node.mode
             data = b"" if flags & TRUNC else file.data
         else:
             partial = self.partials.get(key)
@@ -161,7 +168,8 @@ class Model(Resumes):
             if partial is not None and not flags & TRUNC and not (flags & CREAT and flags & EXCL):
                 if partial.owner is not None:
                     self._taken_over(partial.owner)
-                data, mode = partial.data, partial.mode
+                data = partial.data
+                mode = partial.mode
             elif partial is not None:
                 del self.partials[key]
         upload = Upload(
@@ -179,7 +187,8 @@ class Model(Resumes):
             saved=len(data),
         )
         if key in self.partials and file is None:
-            self.partials[key].owner, self.partials[key].begun = upload, upload.number
+            self.partials[key].owner = upload
+            self.partials[key].begun = upload.number
         upload.is_changed = file is None or bool(flags & TRUNC)
         if upload.appends and not flags & TRUNC:
             upload.appended_from = len(data)
@@ -279,7 +288,8 @@ class Model(Resumes):
             if guard and not size:
                 upload.guard = Guard(is_emptied=True)
             _resize(upload, size)
-            upload.is_changed, upload.appended_from = True, None
+            upload.is_changed = True
+            upload.appended_from = None
         if attrs and not upload.is_changed and upload.file is not None:
             _set(upload.file, attrs)  # an existing file without changes: at once
         upload.attrs.update(attrs)
@@ -323,7 +333,8 @@ class Model(Resumes):
         except Denied as denied:
             upload.failure = denied.code
             raise
-        upload.saved, upload.is_unsaved = size, False
+        upload.saved = size
+        upload.is_unsaved = False
 
     def _keep(self, upload: Upload, size: int) -> None:
         key = (upload.directory, upload.name)
@@ -379,7 +390,9 @@ class Model(Resumes):
             upload.failure = denied.code
             raise
         self.uploads.append(upload)
-        upload.is_live, upload.is_changed, upload.attrs = True, False, {}
+        upload.is_live = True
+        upload.is_changed = False
+        upload.attrs = {}
         upload.file, upload.base, upload.mode = file, file.version, file.mode
         upload.flags &= ~(CREAT | TRUNC | EXCL | (APPEND if upload.joins else 0))
         upload.data, upload.appended_from = bytearray(file.data), len(file.data) if upload.appends else None
@@ -393,7 +406,8 @@ class Model(Resumes):
             raise Denied(NO_SUCH_FILE, "removed")
         if not upload.is_live:
             raise Denied(FAILURE, "revoked")
-        file, data = upload.file, bytes(upload.data)
+        file = upload.file
+        data = bytes(upload.data)
         if file is not None:
             if not file.names:
                 raise Denied(NO_SUCH_FILE, "removed")
@@ -419,7 +433,8 @@ class Model(Resumes):
 
     def lose(self, session: Session) -> None:
         """The connection is lost: every upload's prefix stays, and nothing is published."""
-        session.reported, session.has_listed = {}, False
+        session.reported = {}
+        session.has_listed = False
         for one, other in itertools.permutations((u for u in self.uploads if u.session is session), 2):
             one.is_contested |= one.place == other.place  # they may end in any order
         for handle in [h for h in self.handles if h.session is session]:

@@ -93,7 +93,8 @@ class Names:
         """REMOVE: the published name, the user's partial, and what this session itself is writing there."""
         session.reported.clear()
         spot = self.find(session, path)
-        node, key = spot.node, (spot.directory, spot.name)
+        node = spot.node
+        key = (spot.directory, spot.name)
         if isinstance(node, Dir):
             raise Denied(FAILURE, "a directory")
         gone = [
@@ -119,7 +120,8 @@ class Names:
     def rename(self, session: Session, source: str, target: str, replace: bool) -> None:
         """RENAME (nothing may stand at the target), or posix-rename."""
         session.reported.clear()
-        one, two = self.find(session, source), self.find(session, target)
+        one = self.find(session, source)
+        two = self.find(session, target)
         if one.node is None:
             self._rename_partial(session, one, two, replace)
             return

@@ -73,7 +73,9 @@ class _Request(NamedTuple):
     size: int
 
     def packet(self, handles: list[bytes]) -> Packet:
-        path, other, handle = s(self.path), s(self.other), handles[self.handle]
+        path = s(self.path)
+        other = s(self.other)
+        handle = handles[self.handle]
         mode = encode_attrs(FileAttrs(mode=0o600 + self.size % 64))
         return {
             "create": opening(self.path, PUT if self.size % 8 else RESUME | p.FXF_EXCL),
@@ -100,7 +102,9 @@ class Twins:
     """The sessions of the two users, whose homes must be empty."""
 
     def __init__(self, report: Report, pipelining: RawSftp, sequential: RawSftp) -> None:
-        self._report, self._random, self._clients = report, random.Random(report.seed), (pipelining, sequential)
+        self._report = report
+        self._random = random.Random(report.seed)
+        self._clients = (pipelining, sequential)
         self._handles: tuple[list[bytes], list[bytes]] = ([b"unknown"], [b"unknown"])
         self._offsets: dict[int, int] = {}
 
@@ -123,7 +127,8 @@ class Twins:
     def _request(self, what: str) -> _Request:
         choice = self._random.choice
         is_directory = what in ("mkdir", "rmdir") or (what == "rename" and self._random.random() < 0.3)
-        names, handle = DIRECTORIES if is_directory else FILES, choice(list(self._offsets) or [0])
+        names = DIRECTORIES if is_directory else FILES
+        handle = choice(list(self._offsets) or [0])
         size = self._random.randrange(1, 200) + choice((0, 0, 70_000))
         request = _Request(what, choice(names), choice(names), handle, self._offsets.get(handle, 0), size)
         if handle and what == "write":

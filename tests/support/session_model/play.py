@@ -103,7 +103,9 @@ class Actor:
     """A session: its model and its channel."""
 
     def __init__(self, name: str, session: m.Session, sftp: RawSftp) -> None:
-        self.name, self.session, self.sftp = name, session, sftp
+        self.name = name
+        self.session = session
+        self.sftp = sftp
 
     async def again(self) -> None:
         """Breaks the connection, waits until its session has ended, and logs in again."""
@@ -130,8 +132,12 @@ class Play:
         largest_write: int,
         synced: Synced = Synced.NEVER,
     ) -> None:
-        self.random, self.model, self.actors = random.Random(seed), model, actors
-        self._most, self._largest, self._synced = most_bytes, largest_write, synced
+        self.random = random.Random(seed)
+        self.model = model
+        self.actors = actors
+        self._most = most_bytes
+        self._largest = largest_write
+        self._synced = synced
         self.trace: list[str] = []
         self.seen: Counter[str] = Counter()
 
@@ -184,12 +190,15 @@ class Play:
         line = f"{actor.name} {what}"
         self.trace.append(line)
         try:
-            got, status = await done, None
+            got = await done
+            status = None
         except Status as refusal:
-            got, status = None, refusal
+            got = None
+            status = refusal
         self.model.was_protective = status is not None and CANNOT_RESUME in status.text
         try:
-            want, code = predicted(), 0
+            want = predicted()
+            code = 0
         except m.Denied as denied:
             want, code, line = denied, denied.code, f"{line} -> {denied.code} {denied}"
         self.trace[-1] = line if code else f"{line} -> {short(want)}"
@@ -212,7 +221,8 @@ class Play:
     async def _open(self, actor: Actor) -> None:
         if sum(h.session is actor.session for h in self.model.handles) >= MAX_HANDLES:
             return
-        path, flags = self._path(actor), self.random.choice(FLAGS)
+        path = self._path(actor)
+        flags = self.random.choice(FLAGS)
         if flags == m.READ and self.model.is_directory(actor.session, path):
             return  # gives a directory's handle: test_openssh_requests.py
         await self._open_at(actor, path, flags)
@@ -232,7 +242,8 @@ class Play:
 
     async def _resume(self, actor: Actor) -> None:
         """An upload is interrupted, and the next session continues it in one of the ways that clients do."""
-        path, data = self.random.choice(NAMES), self._bytes(3000)
+        path = self.random.choice(NAMES)
+        data = self._bytes(3000)
         if (cut := await self._open_at(actor, path, m.WRITE | m.CREAT | m.TRUNC)) is None:
             return
         await self._write_at(actor, cut, 0, data[: self.random.choice((100, 300, 2000))])
@@ -298,7 +309,8 @@ class Play:
         target = self._handle(actor, lambda h: h.upload is not None and h.can_write and h.upload.directory.is_there)
         if source is None or target is None or target.upload is None:
             return
-        size, present = self.model.attrs_of(source).size or 0, len(target.upload.data)
+        size = self.model.attrs_of(source).size or 0
+        present = len(target.upload.data)
         offset = self.random.choice((0, 0, self._size(size)))
         to = self.random.choice((0, present, offset, self._size(present)))
         length = self.random.choice((0, 0, 1, CHUNK_SIZE, self._size(size)))
@@ -317,7 +329,8 @@ class Play:
         if handle is None:
             return
         size = self.model.attrs_of(handle).size or 0
-        offset, count = self._size(size), min(self.random.choice((1, 100, CHUNK_SIZE // 3, MAX_READ)), MAX_READ)
+        offset = self._size(size)
+        count = min(self.random.choice((1, 100, CHUNK_SIZE // 3, MAX_READ)), MAX_READ)
         await self._both(
             actor,
             f"read {name_of(handle)} at {offset} {count} bytes",
@@ -423,7 +436,8 @@ class Play:
         )
 
     async def _rename(self, actor: Actor) -> None:
-        source, target = self._any_path(actor), self._any_path(actor)
+        source = self._any_path(actor)
+        target = self._any_path(actor)
         replace = self.random.random() < 0.5
         await self._both(
             actor,
@@ -448,7 +462,8 @@ class Play:
         )
 
     async def _link(self, actor: Actor) -> None:
-        source, target = self._path(actor), self._path(actor)
+        source = self._path(actor)
+        target = self._path(actor)
         await self._both(
             actor,
             f"link {source} {target}",
@@ -470,7 +485,8 @@ class Play:
                     lambda h=handle: self.model.checkpoint(h),
                     actor.checkpoint(handle),
                 )
-                handle.upload.is_unsaved, handle.upload.is_told = False, True
+                handle.upload.is_unsaved = False
+                handle.upload.is_told = True
 
     # --- drawing ---------------------------------------------------------------------------------
     def _bytes(self, count: int) -> bytes:

@@ -18,7 +18,8 @@ from tests.support.session_model.play import Actor, Play, Synced
 from tests.support.session_model.seeds import Report
 from tests.support.worker.raw_client import RawSftp
 
-MAX_BYTES, LARGEST_WRITE = 3 * CHUNK_SIZE, 250_000
+MAX_BYTES = 3 * CHUNK_SIZE
+LARGEST_WRITE = 250_000
 LOGIN_TRIES = 12
 END_LIMIT_S = 60.0
 
@@ -57,7 +58,8 @@ class RealActor(Actor):
 
     def __init__(self, cluster: Cluster, name: str, session: Session) -> None:
         super().__init__(name, session, None)  # type: ignore[arg-type]
-        self._cluster, self.apart_from = cluster, self
+        self._cluster = cluster
+        self.apart_from = self
         self.member = self._address = ""
         self._nodes = itertools.cycle(cluster.names)
         self._connection: Any = None

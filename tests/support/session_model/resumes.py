@@ -26,7 +26,8 @@ from tests.support.session_model.entities import (
 )
 from tests.support.session_model.names import Names
 
-COMPARED_BYTES, CONCLUSIVE_BYTES = 1024, 256
+COMPARED_BYTES = 1024
+CONCLUSIVE_BYTES = 256
 
 
 class Resumes(Names):
@@ -39,7 +40,8 @@ class Resumes(Names):
         if not is_size_query and path in session.reported and session.reported[path].is_hidden:
             return False
         session.reported.pop(path, None)
-        file, place = spot.node, (spot.directory, spot.name)
+        file = spot.node
+        place = (spot.directory, spot.name)
         if not isinstance(file, File):
             if place in self.partials:
                 session.reported[path] = Reported(len(self.partials[place].data), is_partial=True)
@@ -85,7 +87,8 @@ class Resumes(Names):
 
     def _before_write(self, upload: Upload, offset: int, data: bytes) -> int | None:
         """Returns the size to which the upload is cut first, if any. `data` is empty for copy-data."""
-        guard, upload.guard = upload.guard, None
+        guard = upload.guard
+        upload.guard = None
         if guard is None:
             if offset < COMPARED_BYTES:
                 upload.first = None  # an inline upload is compared as it was when it was registered
@@ -109,7 +112,8 @@ class Resumes(Names):
         return None
 
     def _is_restart(self, upload: Upload, guard: Guard, offset: int, data: bytes) -> bool:
-        left, is_append = guard.left, upload.flags & APPEND
+        left = guard.left
+        is_append = upload.flags & APPEND
         if left is None or not (offset or is_append or guard.expects_empty):
             return False
         is_certain = left.is_certain

@@ -88,7 +88,9 @@ async def _run(seed: int, steps: int, folder: Path, timings: WorkerTimings) -> R
 class _Actor(Actor):
     def __init__(self, name: str, session: Session, cluster: TwoNodes, node: int, client: Client) -> None:
         super().__init__(name, session, client)
-        self._cluster, self._node, self._client = cluster, node, client
+        self._cluster = cluster
+        self._node = node
+        self._client = client
 
     async def checkpoint(self, handle: Handle) -> None:
         await self._client.checkpoint_of(handle.real)

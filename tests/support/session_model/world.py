@@ -69,7 +69,8 @@ class TwoNodes:
         self.world = World(folder / "state.db")
         self.world.now_ms = now_ms()  # the nodes compare expiry times with the real clock
         self.world.rise()
-        self.is_inline, self.timings = is_inline, timings
+        self.is_inline = is_inline
+        self.timings = timings
         for user in users:
             self.world.user(user)
         self.delays: random.Random | None = None
@@ -124,7 +125,9 @@ class Node:
     """One node and its worker. `gates` hold chunk operations back until they are set; `held` lists those held."""
 
     def __init__(self, cluster: TwoNodes, folder: Path, name: str) -> None:
-        self.cluster, self.name, self.store = cluster, name, folder / name
+        self.cluster = cluster
+        self.name = name
+        self.store = folder / name
         self.places: dict[bytes, Location] = {}
         self.gates: dict[str, asyncio.Event] = {}
         self.held: list[str] = []
@@ -165,7 +168,8 @@ class Node:
         channel.engine = Engine(channel, Operations(self.connections.file_session(session)), is_clear)
         server.engines.append(channel.engine)
         client = Client(None, _Stdin(channel), channel.reader, channel)
-        client.node, client.server = self, server
+        client.node = self
+        client.server = server
         return await client.begin()
 
     async def lose(self, server: Any) -> None:
@@ -252,7 +256,8 @@ class _Server:
     """What Connections needs of a connection."""
 
     def __init__(self, session: UserSession) -> None:
-        self.session, self.engines = session, list[Engine]()
+        self.session = session
+        self.engines = list[Engine]()
 
 
 class _Channel:
@@ -280,7 +285,8 @@ class _Channel:
         self._kept = []
 
     def resume_reading(self) -> None:
-        kept, self._kept = self._kept or [], None
+        kept = self._kept or []
+        self._kept = None
         for data in kept:
             self.feed(data)
 
@@ -293,14 +299,16 @@ class _Channel:
 
 class _Stdin:
     def __init__(self, channel: _Channel) -> None:
-        self.channel, self.write = channel, channel.feed
+        self.channel = channel
+        self.write = channel.feed
 
 
 class _Link:
     """Requests and replies pass through the real encoding, so that every value must have its declared type."""
 
     def __init__(self, node: Node) -> None:
-        self._node, self._order = node, RequestOrder()
+        self._node = node
+        self._order = RequestOrder()
 
     async def _serve_in_order(self, call: wire.Call) -> object:
         started: asyncio.Future[Position] = asyncio.Future()
@@ -346,10 +354,13 @@ class _Epoch(CallbackEpoch):
     """Commits at once."""
 
     def __init__(self, cluster: TwoNodes, member: str) -> None:
-        self._cluster, self._member, self._numbers = cluster, member, itertools.count(1)
+        self._cluster = cluster
+        self._member = member
+        self._numbers = itertools.count(1)
 
     async def value(self, command: c.Command, timeout_s: float = 0) -> dict[str, Any]:
-        identity, after = None, 0
+        identity = None
+        after = 0
         if (position := _POSITION.get()) is not None and type(command) in ORDERED:
             if (after := position.after) is None:
                 raise Rejected(OUT_OF_ORDER.code, OUT_OF_ORDER.text)

@@ -17,7 +17,9 @@ class PowerCuts:
     """
 
     def __init__(self, monkeypatch, directory: Path, left: Path, check):
-        self._directory, self._left, self._check = directory, left, check
+        self._directory = directory
+        self._left = left
+        self._check = check
         self._links = left.with_name("links")
         self._links.mkdir()
         self._names = self._present()

@@ -74,7 +74,9 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     recorded_s = recorded(config.rootpath)
     keys = {item: _key_of(item) for item in items if tiers.IN_SOAK or not item.get_closest_marker("soak")}
     counts = Counter(keys.values())
-    group_of, group_s, cluster_files = {}, Counter(), {}
+    group_of = {}
+    group_s = Counter()
+    cluster_files = {}
     for number, (item, key) in enumerate(keys.items()):
         part, file = key
         is_alone = recorded_s.get(key, 0) > SPLIT_ABOVE_S and not _shares_a_fixture(item)

@@ -118,7 +118,8 @@ def _use_tls() -> None:
         files = certificates.CertificateFiles(*(Path(folder, name) for name in ("authority", "certificate", "key")))
         certificates.write_member_files(files, authority.certificate, certificates.issue_member(authority, "member"))
         certificates.load_member(files)
-        there, back = ssl.MemoryBIO(), ssl.MemoryBIO()
+        there = ssl.MemoryBIO()
+        back = ssl.MemoryBIO()
         ends = (
             certificates.client_context(files).wrap_bio(back, there),
             certificates.server_context(files).wrap_bio(there, back, server_side=True),

@@ -25,7 +25,8 @@ class Account:
     """The link and the segments of a ChunkWriter, with the rule checked at every checkpoint and publish."""
 
     def __init__(self, folder: Path, rng: random.Random) -> None:
-        self.rng, self.folder = rng, folder
+        self.rng = rng
+        self.folder = folder
         self.segments = SegmentWriter(folder, "w", 64 << 20)
         self.lock = threading.Lock()
         self.appended: set[bytes] = set()

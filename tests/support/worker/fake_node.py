@@ -79,7 +79,11 @@ class File:
     """A published file or a directory."""
 
     def __init__(self, number: int, manifest: Manifest | None, mode: int) -> None:
-        self.id, self.manifest, self.mode, self.times, self.version = number, manifest, mode, (1000, 1000), number
+        self.id = number
+        self.manifest = manifest
+        self.mode = mode
+        self.times = (1000, 1000)
+        self.version = number
         self.digest = ""
         self.target: bytes | None = None
 
@@ -119,7 +123,9 @@ class FakeNode:
         timings: dict[str, float] | None = None,
     ) -> None:
         self.keepalive_s = keepalive_s
-        self.folder, self.window_chunks, self.login_timeout_s = folder, window_chunks, login_timeout_s
+        self.folder = folder
+        self.window_chunks = window_chunks
+        self.login_timeout_s = login_timeout_s
         self.log: list[tuple[str, Any]] = []
         self.notes: list[tuple[str, Any]] = []
         self.op_ids: list[tuple[str, str]] = []
@@ -154,8 +160,10 @@ class FakeNode:
         self.handover_socket, handover_there = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         self.listener = socket.create_server(("127.0.0.1", 0))
         self.port = self.listener.getsockname()[1]
-        self.gateway, self.waives_reuse = "", ""
-        self._ftp, self._certificate = None, b""
+        self.gateway = ""
+        self.waives_reuse = ""
+        self._ftp = None
+        self._certificate = b""
         self._ftp_listeners = [socket.create_server(("127.0.0.1", 0)) for _ in range(2 if ftp else 0)]
         if ftp:
             self._ftp = FtpConfig(**({} if ftp is True else ftp))
@@ -166,7 +174,8 @@ class FakeNode:
         self.known_hosts = folder / "known_hosts"
         public = self.host_key.export_public_key().decode().strip()
         self.known_hosts.write_text(f"[127.0.0.1]:{self.port} {public}\n")
-        self._disconnects, self._clock = folder / "disconnects", folder / "clock"
+        self._disconnects = folder / "disconnects"
+        self._clock = folder / "clock"
         self._disconnects.touch()
         self.clock_s = 0.0
         self.advance(0)
@@ -503,7 +512,8 @@ class FakeNode:
         return self.files[self.sessions[session]]
 
     def _fs_stat(self, session: int, path: Key, follow: bool, own: list[int]) -> Any:
-        tree, key = self._tree(session), self._led(session, path) if follow else path
+        tree = self._tree(session)
+        key = self._led(session, path) if follow else path
         if key and key[:-1] not in tree:
             raise Refuse("not_found")
         partial = self.partials.get((self.sessions[session], key))
@@ -589,7 +599,8 @@ class FakeNode:
     def _fs_begin(
         self, session: int, path: Key, create: bool, truncate: bool, exclusive: bool, append: bool, mode: int | None
     ) -> Any:
-        user, key = self.sessions[session], self._led(session, path)
+        user = self.sessions[session]
+        key = self._led(session, path)
         if key[:-1] not in self._tree(session):
             raise Refuse("not_found")
         file = self._tree(session).get(key)
@@ -679,7 +690,8 @@ class FakeNode:
         del self._tree(session)[path]
 
     def _fs_remove(self, session: int, path: Key) -> Any:
-        key, user = path, self.sessions[session]
+        key = path
+        user = self.sessions[session]
         gone = [number for number, about in self.uploads.items() if about["key"] == key]
         if key not in self._tree(session) and not gone and (user, key) not in self.partials:
             raise Refuse("not_found")
@@ -690,7 +702,8 @@ class FakeNode:
         return gone
 
     def _fs_rename(self, session: int, source: Key, target: Key, replace: bool) -> Any:
-        tree, user = self._tree(session), self.sessions[session]
+        tree = self._tree(session)
+        user = self.sessions[session]
         moving = [about for about in self.uploads.values() if about["key"] == source and about["user"] == user]
         if source not in tree and not moving and (user, source) not in self.partials:
             raise Refuse("not_found")

@@ -33,7 +33,8 @@ def sending(before: int, inject: Callable[[Any], None], *, strict: bool) -> type
 
     class Client(asyncssh.SSHClient):
         def connection_made(self, conn: Any) -> None:
-            send, done = conn.send_packet, []
+            send = conn.send_packet
+            done = []
 
             def send_packet(kind: int, *args: Any, **options: Any) -> None:
                 if kind == before and not done:

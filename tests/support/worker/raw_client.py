@@ -19,14 +19,18 @@ class Status(Exception):
 
     def __init__(self, code: int, text: str) -> None:
         super().__init__(f"{code}: {text}")
-        self.code, self.text = code, text
+        self.code = code
+        self.text = text
 
 
 class RawSftp:
     """One channel. `send` gives a request id, `answer` the next reply; `call` does both and checks the id."""
 
     def __init__(self, connection: Any, stdin: Any, stdout: Any, channel: Any) -> None:
-        self.connection, self.stdin, self.stdout, self.channel = connection, stdin, stdout, channel
+        self.connection = connection
+        self.stdin = stdin
+        self.stdout = stdout
+        self.channel = channel
         self.count = 0
 
     @classmethod
@@ -107,7 +111,8 @@ class RawSftp:
 
     async def read_all(self, path: str) -> bytes:
         """A whole file."""
-        handle, data = await self.open_file(path, p.FXF_READ), bytearray()
+        handle = await self.open_file(path, p.FXF_READ)
+        data = bytearray()
         while True:
             try:
                 data += await self.read(handle, len(data), p.MAX_DATA)
@@ -135,7 +140,8 @@ class RawSftp:
 
     async def names(self, path: str) -> dict[bytes, FileAttrs]:
         """A directory's names but the dots."""
-        handle, found = await self.call(p.OPENDIR, s(path)), {}
+        handle = await self.call(p.OPENDIR, s(path))
+        found = {}
         while True:
             try:
                 found.update(await self.call(p.READDIR, s(handle)))
@@ -227,7 +233,9 @@ def s(text: str | bytes) -> bytes:
 
 def _names(body: bytes) -> dict[bytes, FileAttrs]:
     (count,) = struct.unpack(">I", body[:4])
-    view, offset, found = memoryview(body), 4, {}
+    view = memoryview(body)
+    offset = 4
+    found = {}
     for _ in range(count):
         fields = []
         for _ in range(2):

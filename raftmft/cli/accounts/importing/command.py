@@ -136,7 +136,8 @@ def import_users(
             f"source {done['source']}: {counted(len(done['differences']) - kept, 'difference')} {state}; "
             f"{counted(kept, 'conflict')} left unchanged"
         )
-    added, disabled = len(done["added"]), len(done["disabled"])
+    added = len(done["added"])
+    disabled = len(done["disabled"])
     deleted = sum((one["kind"], one["field"], one["change"]) == ("user", "", "added") for one in done["differences"])
     present = len(found.users) - added - deleted
     click.echo(

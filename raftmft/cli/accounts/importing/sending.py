@@ -50,10 +50,12 @@ def send(
 
 def _add_only(client: Client, cluster: Cluster, found: Findings, dry_run: bool) -> Fields:
     """Adds the new users through a node of version 0.4.0 or older."""
-    known, folders = cluster.names(USER), cluster.names(FOLDER) if found.folders else set()
+    known = cluster.names(USER)
+    folders = cluster.names(FOLDER) if found.folders else set()
     for name, account in found.users.items():
         if name in known:
-            account.fields, account.password = {}, ""
+            account.fields = {}
+            account.password = ""
         hold_for_folders(account, folders)
     for name, owners in found.owners.items():
         if owners <= known:

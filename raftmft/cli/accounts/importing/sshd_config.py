@@ -44,7 +44,8 @@ class SshdConfig:
 
         values = self._values(account, groups)
         chroot = filled(values.get("chrootdirectory", ["none"])[0])
-        start, top = home, home if chroot == "none" else "/"
+        start = home
+        top = home if chroot == "none" else "/"
         if chroot != "none":  # sshd changes to the home only if that path exists inside the chroot
             copy = self._root / chroot.lstrip("/")
             if os.path.isdir(copy):

@@ -34,7 +34,9 @@ class ExampleSite:
     """The example in the cluster that `about` (cluster.json) describes. `wait` polls a condition until it is true."""
 
     def __init__(self, folder: Path, about: dict[str, Any], wait: Callable[[Callable[[], Any]], None]) -> None:
-        self._folder, self._about, self._wait = folder, about, wait
+        self._folder = folder
+        self._about = about
+        self._wait = wait
         self._api = Client(about["nodes"][0]["data_dir"], None)
         self._password = about["users"][0]["password"]
         self._document, self._omitted = local_parts()
@@ -86,7 +88,8 @@ class ExampleSite:
             self._api.call("PATCH", f"/api/v1/users/{name}", {"password": self._password})
 
     def _transfer_files(self) -> None:
-        clients, sales = Clients(self._about), io.BytesIO()
+        clients = Clients(self._about)
+        sales = io.BytesIO()
         clients.https("office", "POST", "/outbox/supplier?action=mkdir&parents")
         for number in (1001, 1002):  # the second one remains to be collected
             clients.https("office", "PUT", f"/outbox/supplier/purchase-{number}.csv", _table(number - 980))
@@ -115,7 +118,8 @@ class ExampleSite:
     def _miss_a_deadline(self) -> None:
         """Moves one deadline to the next seconds. A deadline that has passed before it is set would not count."""
         expectation = self._document["expectations"][MISSED]
-        deadline, lead = datetime.now(UTC), timedelta(seconds=1)
+        deadline = datetime.now(UTC)
+        lead = timedelta(seconds=1)
         while deadline <= datetime.now(UTC) and not self._misses():
             lead *= 2
             deadline = (datetime.now(UTC) + lead).replace(microsecond=0)

@@ -27,7 +27,8 @@ class Catalog:
     """Looks up the configuration. Below feature level 4, only users exist, and newer fields have their defaults."""
 
     def __init__(self, state: State, settings: Settings) -> None:
-        self._state, self._settings = state, settings
+        self._state = state
+        self._settings = settings
 
     def rows(self, query: str, *values: Any) -> list[Any]:
         """Runs a statement that needs the tables of feature level 4. Below that level, returns no rows."""

@@ -27,23 +27,38 @@ from raftmft.text.display import clipped, one_line
 from raftmft.text.display_names import MAX_DISPLAY_NAME_CHARS
 from raftmft.text.mail_addresses import is_address
 
-USER, GROUP, FOLDER, DIRECTORY, OPTION = "user", "group", "folder", "directory", "option"
+USER = "user"
+GROUP = "group"
+FOLDER = "folder"
+DIRECTORY = "directory"
+OPTION = "option"
 SECTIONS = {FOLDER: "folders", GROUP: "groups", DIRECTORY: "directories", USER: "users"}
 """The section of a configuration document for each kind. A kind may refer to the kinds before it."""
-MAX_WHOLE, MAX_TEXT, MAX_GRANT_DEPTH = 1 << 62, 4096, 32
+MAX_WHOLE = 1 << 62
+MAX_TEXT = 4096
+MAX_GRANT_DEPTH = 32
 MAX_ITEMS = {"keys": 64, "groups": 256, "grants": 2000, "managers": 256}
 GRANT = ("folder", "at", "path", "rights")
 SUBDIRECTORY = "subdirectory"
 """An optional part of a grant: the directory within the folder that is mounted. It may contain the placeholder."""
-SHARE, REQUEST = "share", "request"
+SHARE = "share"
+REQUEST = "request"
 """The kinds of share links."""
-CERTIFICATES, CERTIFICATE_REQUIRED = "ftp_certificates", "ftp_certificate_required"
+CERTIFICATES = "ftp_certificates"
+CERTIFICATE_REQUIRED = "ftp_certificate_required"
 ACCEPTED_CERTIFICATES = "ftp_accepted_certificates"
-UNCLEAN_CLOSE, RAW_NAMES = "ftp_allow_unclean_close", "ftp_raw_names"
+UNCLEAN_CLOSE = "ftp_allow_unclean_close"
+RAW_NAMES = "ftp_raw_names"
 REUSE_EXEMPT = "ftp_session_reuse_exempt"
-DISPLAY_NAME, EMAIL, TOTP_REQUIRED, LINK_PROTECTION = "display_name", "email", "totp_required", "link_protection"
+DISPLAY_NAME = "display_name"
+EMAIL = "email"
+TOTP_REQUIRED = "totp_required"
+LINK_PROTECTION = "link_protection"
 START_DIRECTORY = "start_directory"
-TOTP_EXEMPT, SELF_SERVICE_OFF, TRASH, KEEPS_MANAGERS = "totp_exempt", "self_service_off", "trash_s", "keeps_managers"
+TOTP_EXEMPT = "totp_exempt"
+SELF_SERVICE_OFF = "self_service_off"
+TRASH = "trash_s"
+KEEPS_MANAGERS = "keeps_managers"
 REQUIREMENTS = (TOTP_REQUIRED, TRASH, SELF_SERVICE_OFF, LINK_PROTECTION)
 """The fields of a group that a manager cannot take away from a member."""
 PASSWORD, CODE, PASSWORD_OR_CODE = LINK_PROTECTIONS = ("password", "code", "password-or-code")
@@ -195,7 +210,8 @@ def _check_grants(grants: list[Fields]) -> None:
         raise Refuse(Code.INVALID, "two grants are for the same path; make one of them")
 
 
-_PEOPLE, _TREES = (USER, GROUP), (USER, FOLDER)
+_PEOPLE = (USER, GROUP)
+_TREES = (USER, FOLDER)
 TERMS = {
     "note": Term((USER, GROUP, FOLDER), "", "a free-form note"),
     DISPLAY_NAME: Term((USER,), "", "the person's name, as other people see it", _check_display_name, RELEASE_0_4),

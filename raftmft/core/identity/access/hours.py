@@ -42,9 +42,11 @@ def parse_hours(text: str) -> Hours:
     wrong = Refuse(Code.INVALID, f"'{clipped(text, 64)}' are no hours like Mon-Fri 08:00-18:00, Sat 9-12 Europe/Berlin")
     rest, _, zone = text.rpartition(" ")
     if not _ZONE.fullmatch(zone):
-        rest, zone = text, "UTC"
+        rest = text
+        zone = "UTC"
     spans: list[tuple[int, int]] = []
-    days, waiting = list(range(7)), list[int]()
+    days = list(range(7))
+    waiting = list[int]()
     for part in rest.split(","):
         match = _SPAN.fullmatch(part.strip(" "))
         if match is None or not match[0]:
@@ -56,6 +58,7 @@ def parse_hours(text: str) -> Hours:
             begin, end = (int(match[at]) * 60 + int(match[at + 1] or 0) for at in (3, 5))
             if begin >= DAY_MINUTES or end > DAY_MINUTES or begin == end:
                 raise wrong
-            days, waiting = sorted(set(waiting or days)), []
+            days = sorted(set(waiting or days))
+            waiting = []
             spans += [(day * DAY_MINUTES + begin, (end - begin) % DAY_MINUTES or DAY_MINUTES) for day in days]
     return Hours((*spans, *((day * DAY_MINUTES, DAY_MINUTES) for day in waiting)), zone)

@@ -10,7 +10,10 @@ from collections.abc import Sequence
 from fnmatch import fnmatchcase
 from functools import lru_cache
 
-_SIMPLE_NS, _CALL_NS, _STEP_NS, _COMPILE_NS = 20, 400, 3, 15_000
+_SIMPLE_NS = 20
+_CALL_NS = 400
+_STEP_NS = 3
+_COMPILE_NS = 15_000
 """Estimated costs: trying a simple pattern; trying any other pattern, plus a step for each pair of pattern character
 and name character; and compiling one character.
 """

@@ -44,7 +44,8 @@ class ViewWithStorage(View):
 
     def __init__(self, state: State, uid: int, home: int, given: Sequence[Rule]) -> None:
         super().__init__(uid, home, [rule for rule in given if rule.path[:1] != STORAGE])
-        self._state, self.depth = state, max(self.depth, len(STORAGE) + 1)
+        self._state = state
+        self.depth = max(self.depth, len(STORAGE) + 1)
         self.mounts[STORAGE] = Mount(STORAGE, uid, home, "", STORAGE)
         self.rules[STORAGE] = Rule(self.mounts[STORAGE], STORAGE, 0)
         self.ways.setdefault((), set()).add(STORAGE_NAME)

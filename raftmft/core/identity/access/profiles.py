@@ -33,7 +33,8 @@ from raftmft.core.protocols import PROTOCOLS, PULL, is_allowed, level_of_protoco
 from raftmft.core.state import Refuse, State
 
 MAX_KEPT_RULES = 200_000
-ACCOUNT_EXPIRED, OTHER_NETWORK = "account expired", "network not allowed"
+ACCOUNT_EXPIRED = "account expired"
+OTHER_NETWORK = "network not allowed"
 _STORAGE_TEXT = STORAGE_NAME.decode()
 
 
@@ -49,7 +50,9 @@ class Profile:
     """One user's view and limits. `own` and the values of `groups` are fields as returned by `Catalog.terms`."""
 
     def __init__(self, view: View, own: Fields, groups: dict[str, Fields]) -> None:
-        self.view, self.own, self.groups = view, own, groups
+        self.view = view
+        self.own = own
+        self.groups = groups
         self.max_upload_bytes: int = min(self.each("max_upload_bytes"), default=0)
         self.name_lists: list[str] = self.each("names")
         self.is_removed = False
@@ -71,7 +74,9 @@ class Profiles:
     """Loads and caches the profiles of all users."""
 
     def __init__(self, state: State, catalog: Catalog, options: Options) -> None:
-        self._state, self.catalog, self._options = state, catalog, options
+        self._state = state
+        self.catalog = catalog
+        self._options = options
         self._kept: dict[str, Profile] = {}
         self._rules = 0
         self._replaced: dict[str, Profile] = {}
@@ -135,7 +140,8 @@ class Profiles:
     @contextmanager
     def replaced(self, user: str, profile: Profile) -> Iterator[None]:
         """Overrides the user's profile within the `with` block. The user does not have to exist."""
-        before, self._replaced = self._replaced, {user: profile}
+        before = self._replaced
+        self._replaced = {user: profile}
         try:
             yield
         finally:

@@ -31,7 +31,8 @@ def sender_of(profiles: Profiles, user: str, transfer: int) -> Profile | None:
         for tree, folder, rights, at, below, path in grants
     ]
     profile = Profile(View(uid, home, rules), {"max_upload_bytes": max_upload_bytes}, {})
-    profile.name_lists, profile.is_removed = name_lists, True
+    profile.name_lists = name_lists
+    profile.is_removed = True
     return profile
 
 

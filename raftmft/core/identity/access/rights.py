@@ -7,7 +7,8 @@ from raftmft.core.state import Refuse
 from raftmft.text.display import clipped
 
 LIST, READ, WRITE, OVERWRITE, RENAME, DELETE, MKDIR, ATTRIBUTES = (1 << bit for bit in range(8))
-ALL, MAKING = 0xFF, WRITE | MKDIR
+ALL = 0xFF
+MAKING = WRITE | MKDIR
 WORDS = {
     "list": LIST,
     "read": READ,

@@ -14,8 +14,11 @@ from fnmatch import fnmatchcase
 
 from raftmft.core.identity.access.patterns import compiled, wildcard_work_ns
 
-PATH, EXCLUDE, NAMES = "path", "exclude", "names"
-MAX_EXCLUSIONS, MAX_EXCLUSION_BYTES = 32, 255
+PATH = "path"
+EXCLUDE = "exclude"
+NAMES = "names"
+MAX_EXCLUSIONS = 32
+MAX_EXCLUSION_BYTES = 255
 Path = tuple[bytes, ...]
 
 
@@ -49,7 +52,8 @@ class Selector:
     def __init__(
         self, directory: Path = (), names: str = "", exclude: Iterable[str] = (), *, match_case: bool = False
     ) -> None:
-        self.directory, self._match_case = directory, match_case
+        self.directory = directory
+        self._match_case = match_case
         self._names = compiled(names) if names else None
         patterns = [self._text(one.encode("utf-8", "surrogateescape")).rstrip("/") for one in exclude]
         if not match_case:  # as in other tools, "**/" also stands for no directory

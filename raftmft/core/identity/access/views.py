@@ -50,7 +50,8 @@ class View:
     """The mount point of the user's private storage (private_storage.py), if there is any."""
 
     def __init__(self, uid: int, home: int, given: Sequence[Rule] = ()) -> None:
-        self.uid, self.home = uid, home
+        self.uid = uid
+        self.home = home
         self.mounts = {(): Mount((), uid, home)} | {rule.mount.at: rule.mount for rule in reversed(given)}
         self.rules: dict[Path, Rule] = {}
         self.ways: dict[Path, set[bytes]] = {}
@@ -83,7 +84,8 @@ class View:
 
     def paths(self, root: int, names: Path) -> list[Path]:
         """Returns all paths in the view at which the user sees the entry `names` of the tree with this root."""
-        top, first = self.mounts[()], names[:1]
+        top = self.mounts[()]
+        first = names[:1]
         if (
             top.root == root
             and self._is_top_unique

@@ -67,7 +67,9 @@ class Admins:
     """The administrator accounts and their handlers. There are no accounts below feature level 3."""
 
     def __init__(self, state: State, settings: Settings, audit: AuditWriter) -> None:
-        self._state, self._settings, self._audit = state, settings, audit
+        self._state = state
+        self._settings = settings
+        self._audit = audit
         self.handlers: Handlers = {
             c.AdminAdd: self.add,
             c.AdminSet: self.set,
@@ -110,7 +112,8 @@ class Admins:
     # --- apply ---------------------------------------------------------------------------------------------------
     def add(self, command: c.AdminAdd, subject: str = "") -> dict[str, Any]:
         """Creates an account."""
-        name, db = command.name, self._state.db
+        name = command.name
+        db = self._state.db
         if user_name_problem(name) is not None:
             raise Refuse(Code.BAD_NAME, f"an administrator's name has {NAME_RULE}")
         check_role(command.role, self._settings.level)
@@ -127,7 +130,8 @@ class Admins:
 
     def set(self, command: c.AdminSet) -> dict[str, Any]:
         """Changes an account's role, or enables or disables it. The change also applies to existing sign-ins."""
-        name, db = self._known(command.name).name, self._state.db
+        name = self._known(command.name).name
+        db = self._state.db
         if command.role is not None:
             check_role(command.role, self._settings.level)
             db.execute("UPDATE admins SET role = ? WHERE name = ?", (command.role, name))

@@ -37,7 +37,11 @@ class SignIns:
     """The sign-ins of all administrators, and their handlers."""
 
     def __init__(self, state: State, settings: Settings, options: Options, admins: Admins, audit: AuditWriter) -> None:
-        self._state, self._settings, self._options, self._admins, self._audit = state, settings, options, admins, audit
+        self._state = state
+        self._settings = settings
+        self._options = options
+        self._admins = admins
+        self._audit = audit
         self.handlers: Handlers = {
             c.AdminTry: self._try,
             c.AdminSignIn: self._sign_in,
@@ -67,7 +71,8 @@ class SignIns:
         return {"time_ms": self._state.stamp_ms}
 
     def _sign_in(self, command: c.AdminSignIn) -> dict[str, Any]:
-        state, row = self._state, self._proven(command.name, command.credential)
+        state = self._state
+        row = self._proven(command.name, command.credential)
         check_step(command.step, row.step, state.stamp_ms)
         if not row.password_hash:
             if row.invited_until_ms <= state.stamp_ms or not (command.password_hash and command.sealed):
@@ -117,7 +122,8 @@ class SignIns:
         return row
 
     def _begin(self, name: str, command: c.AdminSignIn | c.AdminVouched, how: str) -> dict[str, Any]:
-        db, now = self._state.db, self._state.stamp_ms
+        db = self._state.db
+        now = self._state.stamp_ms
         db.execute(
             "DELETE FROM sign_ins WHERE until_ms <= ? OR ticket IN (SELECT ticket FROM sign_ins WHERE name = ? "
             "ORDER BY since_ms DESC, ticket LIMIT -1 OFFSET ?)",

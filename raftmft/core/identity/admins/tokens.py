@@ -47,7 +47,9 @@ class AdminTokens:
     """The replicated admin tokens. The local token in each node's data directory is not among them."""
 
     def __init__(self, state: State, settings: Settings, audit: AuditWriter) -> None:
-        self._state, self._settings, self._audit = state, settings, audit
+        self._state = state
+        self._settings = settings
+        self._audit = audit
         self.handlers: Handlers = {AdminTokenAdd: self.add, AdminTokenRemove: self.remove}
 
     def list(self) -> Rows:
@@ -67,7 +69,8 @@ class AdminTokens:
     # --- apply ---------------------------------------------------------------------------------------------------
     def add(self, command: AdminTokenAdd) -> dict[str, Any]:
         """Creates a token."""
-        name, db = command.name, self._state.db
+        name = command.name
+        db = self._state.db
         if user_name_problem(name) is not None:
             raise Refuse(Code.BAD_NAME, "an admin token's name follows the rules of user names")
         check_role(command.role, self._settings.level)

@@ -31,12 +31,14 @@ Address = ipaddress.IPv4Address | ipaddress.IPv6Address
 Network = ipaddress.IPv4Network | ipaddress.IPv6Network
 
 AUTOMATIC_ACTOR = "cluster:guessing"
-MAX_BANS, MAX_BANS_BELOW_13 = 100_000, 10_000
+MAX_BANS = 100_000
+MAX_BANS_BELOW_13 = 10_000
 MAX_REASON_CHARS = 200
 MAX_UNTIL_MS = 253_370_764_800_000
 """The start of the year 9999, so that every expiry can be formatted as a date."""
 EXPIRE_AT_ONCE = 256
-MAX_CACHED_HOSTS, _MAX_ADDRESS_CHARS = 4096, 64
+MAX_CACHED_HOSTS = 4096
+_MAX_ADDRESS_CHARS = 64
 """Parsed addresses are cached, because every member needs that of each login several times."""
 _MAPPED = ipaddress.IPv6Network("::ffff:0:0/96")
 _LOOPBACK = (ipaddress.IPv4Network("127.0.0.0/8"), ipaddress.IPv6Network("::1/128"))
@@ -113,7 +115,9 @@ class Bans:
     """The ban list. `Sessions.ban` handles BanAdd, because it also ends sessions."""
 
     def __init__(self, state: State, settings: Settings, audit: AuditWriter) -> None:
-        self._state, self._settings, self._audit = state, settings, audit
+        self._state = state
+        self._settings = settings
+        self._audit = audit
         self.handlers: Handlers = {BanRemove: self.remove}
 
     @property

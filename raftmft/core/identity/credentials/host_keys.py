@@ -27,15 +27,24 @@ from raftmft.core.settings import Settings
 from raftmft.core.state import Refuse, State
 from raftmft.text.display import clipped
 
-NEXT, PREVIOUS = "next", "previous"
-ADD, ROTATE, LEAD, REMOVE = "add", "rotate", "lead", "remove"
+NEXT = "next"
+PREVIOUS = "previous"
+ADD = "add"
+ROTATE = "rotate"
+LEAD = "lead"
+REMOVE = "remove"
 MAX_PREVIOUS = 8
 """The number of previous keys that are kept for reference. The oldest is dropped first."""
 MAX_OVERLAP_MS = 366 * 86_400_000
 
-ED25519, ECDSA, RSA = "ssh-ed25519", "ecdsa-sha2-nistp256", "ssh-rsa"
+ED25519 = "ssh-ed25519"
+ECDSA = "ecdsa-sha2-nistp256"
+RSA = "ssh-rsa"
 TYPES = (ED25519, ECDSA, "ecdsa-sha2-nistp384", "ecdsa-sha2-nistp521", RSA)
-ALGORITHMS_KEY, MODERN, FIPS, COMPAT = "ssh.algorithms", "modern", "fips", "compat"
+ALGORITHMS_KEY = "ssh.algorithms"
+MODERN = "modern"
+FIPS = "fips"
+COMPAT = "compat"
 SERVED: dict[str, tuple[str, ...]] = {
     MODERN: TYPES,
     FIPS: tuple(kind for kind in TYPES if kind != ED25519),
@@ -167,7 +176,10 @@ class HostKeys:
     """Lists the host keys and applies HostKeyChange. `algorithms` returns the current value of `ssh.algorithms`."""
 
     def __init__(self, state: State, settings: Settings, algorithms: Callable[[], str], audit: AuditWriter) -> None:
-        self._state, self._settings, self._algorithms, self._audit = state, settings, algorithms, audit
+        self._state = state
+        self._settings = settings
+        self._algorithms = algorithms
+        self._audit = audit
         self.handlers: Handlers = {HostKeyChange: self.change}
 
     def list(self) -> tuple[HostKey, ...]:

@@ -24,7 +24,8 @@ from raftmft.core.names import text_of
 from raftmft.core.state import State
 from raftmft.text.display import clipped
 
-EXPIRED_KEY, KEY_FROM_ELSEWHERE = "an expired key", "a key that does not count from there"
+EXPIRED_KEY = "an expired key"
+KEY_FROM_ELSEWHERE = "a key that does not count from there"
 MAX_KEY_BYTES = 16_384
 """The maximum size of a key or certificate from a client. The key becomes part of the Login command."""
 

@@ -67,7 +67,9 @@ def parse_limits(options: str) -> KeyRestrictions:
                 f"the key's options are damaged at '{clipped(options[at:], 64)}'; write them "
                 'like from="10.0.0.0/8",expiry-time="20270301Z"',
             )
-        name, value, at = match[1].lower(), match[2], match.end()
+        name = match[1].lower()
+        value = match[2]
+        at = match.end()
         if name in given:
             raise Refuse(Code.INVALID, f"{clipped(name, 64)} is given twice for the key")
         given[name] = value if value is None else value.replace('\\"', '"')

@@ -43,7 +43,8 @@ def parse_key(line: str) -> tuple[str, str]:
     words = line.strip(" \t\r\n").replace("\t", " ").split(" ", 2)
     if len(words) < 2 or words[0] not in KEY_TYPES:
         raise Refuse(Code.INVALID, f"a public key line is 'type base64 comment' with a type of {', '.join(KEY_TYPES)}")
-    kind, text = words[0], words[1]
+    kind = words[0]
+    text = words[1]
     try:
         blob = base64.b64decode(text.encode("ascii"), validate=True)
     except (binascii.Error, UnicodeEncodeError):

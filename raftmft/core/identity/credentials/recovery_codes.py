@@ -27,7 +27,9 @@ class RecoveryCodes:
     """The unused recovery codes of all users."""
 
     def __init__(self, state: State, settings: Settings, audit: AuditWriter) -> None:
-        self._state, self._settings, self._audit = state, settings, audit
+        self._state = state
+        self._settings = settings
+        self._audit = audit
 
     @property
     def is_available(self) -> bool:

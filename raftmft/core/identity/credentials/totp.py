@@ -66,7 +66,10 @@ class Totp:
     """The one-time code settings of all users. `Sessions` calls `use` and `attempt` after its own login checks."""
 
     def __init__(self, state: State, settings: Settings, is_default: Callable[[], bool], audit: AuditWriter) -> None:
-        self._state, self._settings, self._is_default, self._audit = state, settings, is_default, audit
+        self._state = state
+        self._settings = settings
+        self._is_default = is_default
+        self._audit = audit
         self.recovery = RecoveryCodes(state, settings, audit)
         self.end_password_sessions: Callable[[int, str], list[int]] = lambda uid, why: []
         self.handlers: Handlers = {

@@ -45,7 +45,8 @@ class UserCas:
     """The user certificate authorities and their handlers."""
 
     def __init__(self, state: State, audit: AuditWriter) -> None:
-        self._state, self._audit = state, audit
+        self._state = state
+        self._audit = audit
         self.handlers: Handlers = {UserCaAdd: self.add, UserCaRemove: self.remove, UserCaRevoke: self.revoke}
 
     def list(self) -> Rows:
@@ -63,7 +64,8 @@ class UserCas:
     # --- apply ---------------------------------------------------------------------------------------------------
     def add(self, command: UserCaAdd) -> dict[str, Any]:
         """Adds an authority."""
-        db, name = self._state.db, command.name
+        db = self._state.db
+        name = command.name
         if user_name_problem(name) is not None:
             raise Refuse(Code.BAD_NAME, "an authority's name follows the rules of user names")
         line, fingerprint = parse_key(command.key)
@@ -90,7 +92,9 @@ class UserCas:
 
     def revoke(self, command: UserCaRevoke) -> dict[str, Any]:
         """Revokes certificates of one authority, or lifts a revocation."""
-        db, what, fingerprint = self._state.db, command.what, self._known(command.name)
+        db = self._state.db
+        what = command.what
+        fingerprint = self._known(command.name)
         if len(what) > MAX_REVOKED_CHARS or not _REVOKED.fullmatch(what):
             raise Refuse(
                 Code.INVALID,

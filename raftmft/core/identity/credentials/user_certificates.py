@@ -74,9 +74,12 @@ def parse_certificate(blob: bytes) -> Certificate:
     key = b"".join(map(_packed, (kind, *(fields.text() for _ in range(count - 1)))))
     if blob_problem(kind.decode(), key) is not None:
         raise ValueError("a certificate of a weak or damaged key")
-    serial, role, key_id = fields.number(8), fields.number(4), fields.text()
+    serial = fields.number(8)
+    role = fields.number(4)
+    key_id = fields.text()
     principals = tuple(_Fields(fields.text()).all())
-    after_s, before_s = fields.number(8), fields.number(8)
+    after_s = fields.number(8)
+    before_s = fields.number(8)
     options = _Fields(fields.text()).all()
     fields.text(), fields.text()  # the extensions, which have no effect here, and the reserved field
     authority = fields.text()
@@ -146,7 +149,8 @@ class _Fields:
     """Reads the SSH wire format (RFC 4251, section 5). Raises ValueError if the data is truncated."""
 
     def __init__(self, data: bytes) -> None:
-        self._data, self.at = data, 0
+        self._data = data
+        self.at = 0
 
     def number(self, size: int) -> int:
         """Reads an unsigned integer of `size` bytes."""

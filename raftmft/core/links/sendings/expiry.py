@@ -36,9 +36,11 @@ from raftmft.core.wiring import Context
 ENTRIES_AT_ONCE = 100
 MAX_DEPTH = 256
 """Renames can nest directories without limit, so deeper ones are first moved to the top of their sending."""
-BUSY_RETRY_MS, WRITE_ONCE_RETRY_MS = 600_000, 3_600_000
+BUSY_RETRY_MS = 600_000
+WRITE_ONCE_RETRY_MS = 3_600_000
 EXPIRED = "expired"
-ABANDONED, BY_OWNER = f"{SENDING_REMOVED} abandoned draft", f"{SENDING_REMOVED} sending by its owner"
+ABANDONED = f"{SENDING_REMOVED} abandoned draft"
+BY_OWNER = f"{SENDING_REMOVED} sending by its owner"
 """The values of `deleting`, which are also the outcomes in the audit records of the files."""
 _CLOCK = "sendings_clock"
 
@@ -66,8 +68,12 @@ class SendingExpiry:
         drafts: Drafts,
     ) -> None:
         self._state, self._settings, _, self._audit = context
-        self._fs, self._namespace, self._inspection = fs, fs.namespace, inspection
-        self._records, self._registry, self._drafts = records, registry, drafts
+        self._fs = fs
+        self._namespace = fs.namespace
+        self._inspection = inspection
+        self._records = records
+        self._registry = registry
+        self._drafts = drafts
         self._rows = fs.namespace.profiles.catalog.rows
         self.handlers: Handlers = {SendingsExpire: self._expire, SendingDelete: self._delete_for_owner}
 
@@ -126,7 +132,8 @@ class SendingExpiry:
         return now_ms + BUSY_RETRY_MS if self._inspection.pending.at(row.inode) else 0
 
     def _delete_for_owner(self, command: SendingDelete) -> dict[str, Any]:
-        owner, value = reader(self._state, command.session), {}
+        owner = reader(self._state, command.session)
+        value = {}
         if not command.link:
             self._drafts.unsent(owner.uid, command.draft)
         row = self._one(f"{'link' if command.link else 'id'} = ? AND uid = ?", command.link or command.draft, owner.uid)
@@ -151,7 +158,8 @@ class SendingExpiry:
         return value
 
     def _step(self, row: _Sending, reason: str) -> None:
-        was_deferred, next_ms = row.deleting and row.delete_ms, 0
+        was_deferred = row.deleting and row.delete_ms
+        next_ms = 0
         row = row._replace(deleting=row.deleting or reason)
         try:
             if self._remove_some(row):
@@ -166,7 +174,8 @@ class SendingExpiry:
 
     def _remove_some(self, row: _Sending) -> bool:
         """Removes up to ENTRIES_AT_ONCE entries and uploads. Returns whether that was all. Raises Protected."""
-        namespace, left = self._namespace, ENTRIES_AT_ONCE
+        namespace = self._namespace
+        left = ENTRIES_AT_ONCE
         if (top := namespace.where(row.inode, 0, b"")) is None:  # the owner is being removed
             return True
         namespace.gate.check_directory(row.inode, only_holds=True)

@@ -26,8 +26,11 @@ class Rejections:
     """Maintains the table that links/drafts.py checks. `handlers` wraps `remove`."""
 
     def __init__(self, state: State, namespace: Namespace, inspection: Inspection, remove: Handler) -> None:
-        self._state, self._namespace, self._inner = state, namespace, remove
-        self._on_lost, inspection.on_lost = inspection.on_lost, self._lost
+        self._state = state
+        self._namespace = namespace
+        self._inner = remove
+        self._on_lost = inspection.on_lost
+        inspection.on_lost = self._lost
         self.handlers: Handlers = {Remove: self._remove}
 
     def _lost(self, facts: dict[str, Any], number: int) -> None:

@@ -21,7 +21,8 @@ from raftmft.core.retention.enforcement.policies import RESTORABLE_MS, Policy
 from raftmft.core.wiring import Context
 
 TREES_AT_ONCE = 200
-_BEFORE_ALL, _AFTER_ALL = -(1 << 62), 1 << 62
+_BEFORE_ALL = -(1 << 62)
+_AFTER_ALL = 1 << 62
 _POSITION = "default_trash_after"
 """The setting with the last tree that the pass has updated, or 0 if no pass is in progress."""
 _BEGUN_AT = "default_trash_index"
@@ -36,7 +37,8 @@ class DefaultTrash:
 
     def __init__(self, context: Context, gate: RetentionGate) -> None:
         self._state, self._settings, self._options, _ = context
-        self._policies, self._history = gate.policies, gate.history
+        self._policies = gate.policies
+        self._history = gate.history
         self.handlers: Handlers = {DefaultTrashStep: lambda _: self._step()}
         self._options.observers[TRASH_KEY] = self._options.observers[TRASH_LIMIT_KEY] = self.begin_pass
 

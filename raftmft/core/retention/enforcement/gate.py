@@ -61,7 +61,10 @@ class RetentionGate:
     """Checks and records changes of files for retention. It does nothing in a tree without a policy."""
 
     def __init__(self, state: State, policies: Policies, audit: AuditWriter) -> None:
-        self._state, self.policies, self._audit, self._rows = state, policies, audit, policies.rows
+        self._state = state
+        self.policies = policies
+        self._audit = audit
+        self._rows = policies.rows
         self.history = History(state, policies)
 
     # --- protection ----------------------------------------------------------------------------------------------
@@ -179,7 +182,8 @@ class RetentionGate:
         Purging, eviction and `named` all skip trash whose `gone_ms` is in the future. When the period ends, expiry.py
         resets that to the time of the deletion, so the longer of this period and the policy's applies.
         """
-        policy, now = self.policies.ensure_over(file), self.policies.clock_ms()
+        policy = self.policies.ensure_over(file)
+        now = self.policies.clock_ms()
         path = path_text((*self.path_of(parent), name))
         just_kept = (
             "SELECT k.version FROM kept k JOIN inodes i USING (size, ids) "
@@ -204,7 +208,8 @@ class RetentionGate:
 
         It counts as removed at its `version`, so a restore of the path still prefers later content.
         """
-        policy, now = self.policies.ensure_over(root), self.policies.clock_ms()
+        policy = self.policies.ensure_over(root)
+        now = self.policies.clock_ms()
         if same := self._rows(
             "SELECT version FROM kept WHERE tree = ? AND path = ? AND at = ? AND ids = ? AND +file = 0 ORDER BY 1",
             policy.tree,
@@ -246,7 +251,8 @@ class RetentionGate:
         """
         if not self.policies.is_level_7 or (policy := self.policies.get(tree)) is None or not policy.trash_ms:
             return
-        files, now = paths(), self.policies.clock_ms()
+        files = paths()
+        now = self.policies.clock_ms()
         self._keep(policy, files, now)
         self._leave(files, now)
 
@@ -354,7 +360,8 @@ class RetentionGate:
         """Returns the inode's path in its tree, using its first name. The beginning of a path that exceeds
         MAX_PATH_BYTES is cut off, but the result still exceeds the limit, so it cannot be mistaken for a valid path.
         """
-        names, size = [], 0
+        names = []
+        size = 0
         while size <= MAX_PATH_BYTES and (
             rows := self._rows("SELECT parent, name FROM dentries WHERE inode = ? ORDER BY parent, name LIMIT 1", inode)
         ):
@@ -364,8 +371,11 @@ class RetentionGate:
         return tuple(reversed(names))
 
     def _keep(self, policy: Policy, files: Sequence[tuple[int, str]], gone_ms: int) -> None:
-        state, rows, records = self._state, [], []
-        query, synthetic = _TO_KEEP if self.policies.is_level_7 else _TO_KEEP_AT_LEVEL_5, 0
+        state = self._state
+        rows = []
+        records = []
+        query = _TO_KEEP if self.policies.is_level_7 else _TO_KEEP_AT_LEVEL_5
+        synthetic = 0
         for file, path in files:
             if self.policies.skips_trash(policy.tree, path):
                 continue
@@ -388,7 +398,8 @@ class RetentionGate:
             self._audit.record("retention", path=policy.path + path, size=size, digest=digest, outcome=outcome)
 
     def _leave(self, files: Sequence[tuple[int, str | None]], gone_ms: int) -> None:
-        state, paths = self._state, dict(files)
+        state = self._state
+        paths = dict(files)
         versions = state.for_ids("SELECT version, file FROM kept WHERE file > 0 AND file IN ({ids})", list(paths))
         state.db.executemany(
             "UPDATE kept SET file = 0, path = coalesce(?, path), gone_ms = ? WHERE version = ?",

@@ -44,7 +44,9 @@ class History:
     """Writes and prunes the histories. Only an entry's or inode's first change in a millisecond needs a row."""
 
     def __init__(self, state: State, policies: Policies) -> None:
-        self._state, self._policies, self._rows = state, policies, policies.rows
+        self._state = state
+        self._policies = policies
+        self._rows = policies.rows
 
     # --- changes of files, before they are made ------------------------------------------------------------------
     def naming(self, parent: int, name: bytes, before: int) -> None:

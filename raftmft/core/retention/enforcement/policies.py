@@ -109,7 +109,8 @@ class Policies:
     """Reads and writes the policies. Below feature level 5, there are none."""
 
     def __init__(self, state: State, settings: Settings) -> None:
-        self._state, self._settings = state, settings
+        self._state = state
+        self._settings = settings
 
     @property
     def is_level_7(self) -> bool:

@@ -78,8 +78,13 @@ class RestoreHandlers:
     def __init__(
         self, state: State, fs: FsDomain, trash_store: TrashStore, registry: RuleRegistry, audit: AuditWriter
     ) -> None:
-        self._state, self._fs, self._namespace, self._gate = state, fs, fs.namespace, fs.namespace.gate
-        self._trash_store, self._audit, self._admission = trash_store, audit, Admission(state, fs.namespace)
+        self._state = state
+        self._fs = fs
+        self._namespace = fs.namespace
+        self._gate = fs.namespace.gate
+        self._trash_store = trash_store
+        self._audit = audit
+        self._admission = Admission(state, fs.namespace)
         self.screening = Screening(state, registry)
         self.handlers: Handlers = {RestoreRecord: self._record, RestorePut: self._put, RestoreRemove: self._remove}
 
@@ -119,7 +124,9 @@ class RestoreHandlers:
         return {}
 
     def _remove(self, command: RestoreRemove) -> dict[str, Any]:
-        slot, namespace, size = self._slot(command.path, command.tree), self._namespace, None
+        slot = self._slot(command.path, command.tree)
+        namespace = self._namespace
+        size = None
         if not slot.inode:
             return {}
         if not slot.names:
@@ -151,14 +158,17 @@ class RestoreHandlers:
         self._namespace.profiles.check_not_private(tree_name + path_text(names))
         if view.uid != tree:
             raise Refuse(Code.CONFLICT, CHANGED)
-        parent, inode, kind = 0, view.home, DIRECTORY
+        parent = 0
+        inode = view.home
+        kind = DIRECTORY
         for depth, name in enumerate(names):
             if kind != DIRECTORY:
                 raise not_a_directory(names[depth - 1])
             if (found := self._namespace.lookup(inode, name)) is None:
                 missing = len(names) - depth - 1
                 return _Slot(view, names, 0 if missing else inode, 0, None, missing)
-            parent, (inode, kind) = inode, found
+            parent = inode
+            inode, kind = found
         return _Slot(view, names, parent, inode, kind, 0)
 
     def _check_unchanged(self, slot: _Slot, inode: int, version: int) -> None:
@@ -180,7 +190,8 @@ class RestoreHandlers:
             return ""
         if command.kind == LINK:
             raise Refuse(Code.CONFLICT, NO_LINK)
-        verdict, refusal = command.verdict, ""
+        verdict = command.verdict
+        refusal = ""
         if verdict.rule:
             refusal = clipped(f"{'not inspected' if verdict.is_doubt else 'refused'} by {verdict.text}", 512)
         elif case.without(verdict.passed).rules:
@@ -196,11 +207,15 @@ class RestoreHandlers:
         return refusal
 
     def _create(self, slot: _Slot, command: RestorePut) -> None:
-        state, namespace, tree, content = self._state, self._namespace, command.tree, command.content or EMPTY
+        state = self._state
+        namespace = self._namespace
+        tree = command.tree
+        content = command.content or EMPTY
         if slot.kind == DIRECTORY:
             raise Refuse(Code.IS_A_DIRECTORY, CHANGED)
         self._check_content(content, command)
-        before, directories = self._admission.quota(tree), namespace.directories.count(tree)
+        before = self._admission.quota(tree)
+        directories = namespace.directories.count(tree)
         if slot.inode:
             policy = self._gate.policies.get(tree)
             if not command.may_destroy and not (policy and policy.trash_ms):
@@ -252,7 +267,8 @@ class RestoreHandlers:
 
 def _check_shape(command: RestorePut) -> None:
     """Raises Refuse(INVALID) for an entry that no client could have created. A backup is not trusted."""
-    content, target = command.content, command.target
+    content = command.content
+    target = command.target
     is_sound = (
         command.kind in (DIRECTORY, FILE, LINK)
         and command.path.startswith("/")

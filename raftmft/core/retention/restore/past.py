@@ -17,7 +17,8 @@ _LATER = "FROM past_names WHERE tree = :tree AND parent = :parent AND +time_ms >
 _NAMES = f"""SELECT name, inode FROM (SELECT name, inode, min(time_ms) {_LATER} {{only}} GROUP BY name) WHERE inode != 0
     UNION ALL SELECT name, inode FROM dentries d WHERE parent = :parent {{only}}
     AND (SELECT uid FROM inodes WHERE id = :parent) = :tree AND NOT EXISTS (SELECT 1 {_LATER} AND name = d.name)"""
-_ALL_NAMES, _ONE_NAME = _NAMES.format(only=""), _NAMES.format(only="AND name = :name")
+_ALL_NAMES = _NAMES.format(only="")
+_ONE_NAME = _NAMES.format(only="AND name = :name")
 _BY_VERSION = (
     "SELECT size, depth, ids FROM kept WHERE version = ?1 UNION ALL "
     "SELECT size, depth, ids FROM inodes WHERE version = ?1 AND version > 0"
@@ -39,7 +40,11 @@ class PastTree:
     def __init__(
         self, reader: sqlite3.Connection, scratch: sqlite3.Connection, tree: int, root: int, time_ms: int
     ) -> None:
-        self._reader, self._scratch, self._tree, self._root, self._time_ms = reader, scratch, tree, root, time_ms
+        self._reader = reader
+        self._scratch = scratch
+        self._tree = tree
+        self._root = root
+        self._time_ms = time_ms
         self._has_index = False
 
     def entries(self, path: Path) -> Iterator[Wanted]:

@@ -96,13 +96,18 @@ class Planner:
         source: str,
         pulse: Callable[[], None] = lambda: None,
     ) -> None:
-        self._db, self._plan, self._request, self._pulse = reader, plan, request, pulse
+        self._db = reader
+        self._plan = plan
+        self._request = request
+        self._pulse = pulse
         self._state = state = State(reader)
-        settings, audit = Settings(state), AuditWriter(state)
+        settings = Settings(state)
+        audit = AuditWriter(state)
         options = Options(state, settings, audit)
         profiles = Profiles(state, Catalog(state, settings), options)
         fs = FsDomain(Context(state, settings, options, audit), profiles)
-        self._namespace, self._gate = fs.namespace, fs.namespace.gate
+        self._namespace = fs.namespace
+        self._gate = fs.namespace.gate
         self._screening = Screening(state, RuleRegistry(state, settings, profiles, audit))
         self._tree_name, self._view, self._top = fs.browser.locate(request.destination)
         check_path(self._top)
@@ -124,7 +129,8 @@ class Planner:
         """Returns the paths at which the plan would bring back content that an administrator has removed or moved."""
         if self._namespace.profiles.catalog.level < RELEASE_0_5:
             return []
-        found, depth = set(), len(self._top)
+        found = set()
+        depth = len(self._top)
         for text, size, digest, ids in self._db.execute(
             "SELECT path, size, digest, ids FROM recalled CROSS JOIN kept USING (version) WHERE tree = ?",
             (self._view.uid,),
@@ -160,7 +166,9 @@ class Planner:
                 self._create(wanted, self._parent_of(wanted.path))
 
     def _check_top(self) -> None:
-        request, top, origin = self._request, self._plan.wanted(()), clipped(self.places.origin)
+        request = self._request
+        top = self._plan.wanted(())
+        origin = clipped(self.places.origin)
         if top is None:
             raise Refuse(Code.NOT_FOUND, f"{origin} did not exist {self.places.source}; check the path and the time")
         if top.kind == DIRECTORY and not request.is_recursive:
@@ -170,7 +178,8 @@ class Planner:
 
     def _walk(self) -> Iterator[_Current]:
         """Yields the current entries at and below the destination, in the order of the plan's paths."""
-        inode, kind = self._view.home, DIRECTORY
+        inode = self._view.home
+        kind = DIRECTORY
         for depth, name in enumerate(self._top):
             if kind != DIRECTORY:
                 above = clipped(self._tree_name + path_text(self._top[:depth]))
@@ -241,7 +250,8 @@ class Planner:
         )
 
     def _update(self, wanted: Wanted, current: _Current) -> None:
-        request, is_same = self._request, _is_same_content(wanted, current)
+        request = self._request
+        is_same = _is_same_content(wanted, current)
         is_lost = is_same and wanted.size > 0 and self._plan.is_lost(wanted.path)
         if is_lost and wanted.content is not None and wanted.content.ids == current.ids:
             self._plan.add_step(Step(wanted.path, REPAIR, FILE, wanted.size, GROWING), Growth())
@@ -271,7 +281,8 @@ class Planner:
             )
 
     def _remove(self, current: _Current, *, is_obstacle: bool) -> None:
-        request, has_trash = self._request, bool(self._policy.trash_period_s)
+        request = self._request
+        has_trash = bool(self._policy.trash_period_s)
         step = Step(
             current.path,
             REMOVE,
@@ -318,7 +329,8 @@ class Planner:
     # --- limits, and steps that depend on others -----------------------------------------------------------------
     def check_limits(self) -> None:
         """Goes through the steps in the order of their execution, and marks those that cannot succeed."""
-        total, step = Growth(), None
+        total = Growth()
+        step = None
         while page := self._plan.runnable(step):
             for step, wanted, growth in page:
                 self._pulse()
@@ -333,7 +345,8 @@ class Planner:
 
     def _checked(self, step: Step, wanted: Wanted | None, total: Growth, growth: Growth) -> Step:
         """Returns the step with its final flags, or raises Refuse. `total` is the growth of the steps before it."""
-        plan, policy = self._plan, self._policy
+        plan = self._plan
+        policy = self._policy
         if step.action == REMOVE and step.kind == DIRECTORY and plan.stays_below(step.path):
             raise Refuse(Code.NOT_EMPTY, NOT_EMPTY)
         if step.action == CREATE and (plan.is_refused(step.path) or plan.is_refused(step.path[:-1])):
@@ -361,7 +374,8 @@ class Planner:
 
 def _paired(wanted: Iterator[Wanted], current: Iterator[_Current]) -> Iterator[tuple[Wanted | None, _Current | None]]:
     """Merges two sequences that are ordered by path."""
-    left, right = next(wanted, None), next(current, None)
+    left = next(wanted, None)
+    right = next(current, None)
     while left is not None or right is not None:
         takes_left = left is not None and (right is None or left.path <= right.path)
         takes_right = right is not None and (left is None or right.path <= left.path)

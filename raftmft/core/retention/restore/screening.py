@@ -22,7 +22,8 @@ class Screening:
     """
 
     def __init__(self, state: State, registry: RuleRegistry) -> None:
-        self._state, self._registry = state, registry
+        self._state = state
+        self._registry = registry
 
     def case_of(self, command: RestorePut) -> Case | None:
         """Returns the rules that match the new entry, or None if there are none.
@@ -33,7 +34,8 @@ class Screening:
         if command.kind not in (FILE, LINK) or not self._registry.has(INSPECT):
             return None
         row = self._state.db.execute("SELECT name FROM users WHERE uid = ?", (command.maker,)).fetchone()
-        user, content = row[0] if row else "", command.content or EMPTY
+        user = row[0] if row else ""
+        content = command.content or EMPTY
         lacks_groups = self._state.db.execute(
             "SELECT 1 FROM restored_trees WHERE tree = ? AND stage = ?", (command.maker, UNCONFIGURED)
         ).fetchone()

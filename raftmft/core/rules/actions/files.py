@@ -52,7 +52,8 @@ MAX_CHAIN = 4
 
 def source_of(event: Event, action: str) -> Source:
     """Returns the source of the files that an action makes from the event's. Any new action counts as a conversion."""
-    facts, origin = event.facts, _ORIGINS.get(action, origins.CONVERSION)
+    facts = event.facts
+    origin = _ORIGINS.get(action, origins.CONVERSION)
     stem = (facts["name"].rpartition(".")[0] or facts["name"]) if origin == origins.CONVERSION else ""
     return Source(origin, facts["user"], facts.get("sequence") or facts["index"], bytes_of(stem))
 
@@ -75,11 +76,21 @@ class FileActions:
         audit: AuditWriter,
         skips: Skips,
     ) -> None:
-        self._skips, self._deliveries = skips, skips.deliveries
-        self._state, self._namespace, self._fresh, self._targets = state, namespace, namespace.fresh, targets
-        self._uploads, self._tombstones, self._inspection = uploads, tombstones, inspection
-        self._registry, self._events, self._triggers, self._audit = registry, events, triggers, audit
-        self._attempts, self.admission = attempts, Admission(state, namespace)
+        self._skips = skips
+        self._deliveries = skips.deliveries
+        self._state = state
+        self._namespace = namespace
+        self._fresh = namespace.fresh
+        self._targets = targets
+        self._uploads = uploads
+        self._tombstones = tombstones
+        self._inspection = inspection
+        self._registry = registry
+        self._events = events
+        self._triggers = triggers
+        self._audit = audit
+        self._attempts = attempts
+        self.admission = Admission(state, namespace)
         self.handlers: Handlers = {
             EventFile: self.apply_level_5,
             EventAction: self.apply,
@@ -194,7 +205,9 @@ class FileActions:
 
     def apply_private(self, command: EventResult) -> dict[str, Any]:
         """Applies EventResult. The result passes the sender's limits and the inspection as if it were published."""
-        files, action, source = self._events.files, command.as_action(), self._private_input(command)
+        files = self._events.files
+        action = command.as_action()
+        source = self._private_input(command)
         event = self._events.in_turn(command.event, command.turn)
         before = files.first(event, command.step, command.position)
         is_new = command.step == event.step + 1 and command.position == files.end(event, command.step)
@@ -223,7 +236,8 @@ class FileActions:
         return source
 
     def _private_facts(self, result: Event, command: EventResult) -> Facts:
-        last, source = self._events.files.last(result, command.step), result.facts["file"]
+        last = self._events.files.last(result, command.step)
+        source = result.facts["file"]
         facts = self._facts_at(result, command.target) | {
             "before": source,
             file_lists.MADE_FROM: [command.result, command.item],
@@ -284,9 +298,11 @@ class FileActions:
             return
         self._inspect(event, command)
         if command.verb == "write":
-            file, step = self._written(event, command)._replace(file=0, file_version=self._state.index), event.step + 1
+            file = self._written(event, command)._replace(file=0, file_version=self._state.index)
+            step = event.step + 1
         else:
-            file, step = self._with_former_name(event), command.result
+            file = self._with_former_name(event)
+            step = command.result
             self._delete(event)
         facts = {"chain": [], **self._facts_at(file, command.target), "before": event.facts["file"]}
         if command.verb == "write" and file_lists.MADE_FROM in facts:  # it stays as private as its input
@@ -360,7 +376,9 @@ class FileActions:
         return str(self._registry.spec_of(event.version)["actions"][event.step]["line"]).partition(" ")[0]
 
     def _move(self, event: Event, command: EventAction, parent: int, name: bytes) -> None:
-        namespace, targets, source = self._namespace, self._targets, self._source(event)
+        namespace = self._namespace
+        targets = self._targets
+        source = self._source(event)
         if source is None and not self._fresh.is_on:
             raise Refuse(Code.INVALID, "the file was removed or overwritten meanwhile")
         if source is None:
@@ -430,7 +448,8 @@ class FileActions:
         found = self._namespace.lookup(parent, name) if self._fresh.is_on and event.size else None
         if found is not None and self._fresh.is_placeholder(found[0], uid := self._uid(event)):
             self._namespace.unlink(parent, name, found[0], finisher=uid)
-        chosen, sent = self._targets.choose(parent, name, exists), _inherited(event, name)
+        chosen = self._targets.choose(parent, name, exists)
+        sent = _inherited(event, name)
         return chosen, [*sent, name] if chosen != name and self._namespace.sent_names.is_on else sent
 
     def _place(self, event: Event, parent: int, name: bytes, file: int, sent: Sequence[bytes]) -> None:

@@ -50,9 +50,16 @@ class Senders:
         audit: AuditWriter,
         inner: Handlers,
     ) -> None:
-        self._state, self._namespace, self._fresh, self._tombstones = state, namespace, namespace.fresh, tombstones
-        self._uploads, self._opens, self._inspection, self._audit = uploads, opens, inspection, audit
-        self._events, self._inner = events, dict(inner)
+        self._state = state
+        self._namespace = namespace
+        self._fresh = namespace.fresh
+        self._tombstones = tombstones
+        self._uploads = uploads
+        self._opens = opens
+        self._inspection = inspection
+        self._audit = audit
+        self._events = events
+        self._inner = dict(inner)
         self.handlers: Handlers = {
             OpenChecksum: self._open_checksum,
             BeginUpload: self._begin,

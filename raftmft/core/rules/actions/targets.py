@@ -24,8 +24,11 @@ class Targets:
     def __init__(
         self, state: State, namespace: Namespace, partials: Partials, uploads: Uploads, audit: AuditWriter
     ) -> None:
-        self._state, self._namespace, self._partials = state, namespace, partials
-        self._uploads, self._audit = uploads, audit
+        self._state = state
+        self._namespace = namespace
+        self._partials = partials
+        self._uploads = uploads
+        self._audit = audit
 
     def reach(self, rule: str, target: str) -> tuple[int, bytes] | None:
         """Returns (directory, name) for a target path.
@@ -64,9 +67,11 @@ class Targets:
         if exists != NUMBER or self._is_free(parent, name):
             return name
         # Doubling and then bisecting finds the end of a run of n numbers in about 2 log n lookups.
-        taken, free = 0, 1
+        taken = 0
+        free = 1
         while not self._is_free(parent, _numbered(name, free)):
-            taken, free = free, 2 * free
+            taken = free
+            free = 2 * free
         while free - taken > 1:
             middle = (taken + free) // 2
             taken, free = (taken, middle) if self._is_free(parent, _numbered(name, middle)) else (middle, free)

@@ -22,7 +22,8 @@ from raftmft.core.rules.registry import Facts
 from raftmft.core.rules.uploads import ENTERED_MS
 from raftmft.core.state import Refuse, State
 
-GRACE_MS, SHORT_GRACE_MS = 30_000, 10_000
+GRACE_MS = 30_000
+SHORT_GRACE_MS = 10_000
 EXPIRE_AT_ONCE = 10_000
 _COLUMNS = "uid, parent, name, file, version, mode, atime, mtime, size, depth, ids, digest"
 _VALID = (
@@ -64,7 +65,9 @@ class Tombstones:
     """
 
     def __init__(self, state: State, namespace: Namespace) -> None:
-        self._state, self._namespace, self._fresh = state, namespace, namespace.fresh
+        self._state = state
+        self._namespace = namespace
+        self._fresh = namespace.fresh
         self.handlers: Handlers = {TombstonesExpire: self.expire}
 
     def at(self, user: str, path: Path, now_ms: int) -> tuple[Tombstone, Resolved] | None:
@@ -168,7 +171,8 @@ class Tombstones:
         namespace = self._namespace
         if ENTERED_MS not in facts or "chain" in facts or (profile := namespace.profiles.get(facts["user"])) is None:
             return None
-        uid, rights = profile.view.uid, namespace.place(profile.view, parent, name).rights
+        uid = profile.view.uid
+        rights = namespace.place(profile.view, parent, name).rights
         is_first_version = namespace.maker(file) == uid and namespace.is_current(file, file)
         if rights & READ or is_first_version or self._fresh.is_sender(uid, file, rights):
             return Fresh(uid, facts["session"], uid, facts["size"], facts[ENTERED_MS])

@@ -22,7 +22,8 @@ class ActionsDomain:
     def __init__(
         self, context: Context, fs: FsDomain, rules: RulesDomain, inspection: InspectionDomain, inner: Handlers
     ) -> None:
-        state, audit = context.state, context.audit
+        state = context.state
+        audit = context.audit
         self.tombstones = Tombstones(state, fs.namespace)
         self.senders = Senders(
             state, fs.namespace, self.tombstones, fs.uploads, fs.opens, rules.events, inspection.verdicts, audit, inner

@@ -48,8 +48,12 @@ class Collector:
         uploads: UploadEvents,
         store: BatchStore,
     ) -> None:
-        self._state, self._namespace, self._registry, self._events = state, namespace, registry, events
-        self._uploads, self._store = uploads, store
+        self._state = state
+        self._namespace = namespace
+        self._registry = registry
+        self._events = events
+        self._uploads = uploads
+        self._store = store
         self.max_files = MAX_FILES
 
     def may_select(self, rule: Rule, facts: Facts, name: bytes, user: str) -> bool:
@@ -96,7 +100,9 @@ class Collector:
 
     def left(self, record: dict[str, Any]) -> None:
         """Follows the audit record of a removal or a rename. Only its sender can take a file out of a batch."""
-        store, user, is_rename = self._store, record["user"] or "", record["kind"] == "rename"
+        store = self._store
+        user = record["user"] or ""
+        is_rename = record["kind"] == "rename"
         if not (store.select("1") and record["path"] and record["outcome"].startswith("ok")):
             return
         old, new = (
@@ -151,7 +157,8 @@ class Collector:
                     store.add_gap(batch, name)
 
     def _add(self, rule: Rule, files: Files, due_ms: int) -> None:
-        store, facts = self._store, files[0][0]
+        store = self._store
+        facts = files[0][0]
         parent = (self._namespace.sent_names.locate(facts["file"]) or (0,))[0]
         if (batch := self._batch_for(rule, parent, facts)) is None:
             store.miss(rule, len(files) - 1)
@@ -210,7 +217,8 @@ class Collector:
 
     def _batch_for(self, rule: Rule, parent: int, facts: Facts) -> Batch | None:
         """Returns the batch to which a file belongs, or None if that is new and the rule's queue is full."""
-        store, sequence = self._store, facts.get("sequence") or self._state.index
+        store = self._store
+        sequence = facts.get("sequence") or self._state.index
         batches = [
             Batch(*row)
             for row in store.rows(
@@ -243,7 +251,8 @@ class Collector:
 
     def _is_late_for(self, batch: Batch, facts: Facts, sequence: int, *, is_last: bool) -> bool:
         """Returns whether a file belongs to a closed batch: it is awaited, precedes the marker, or fills a placeholder."""
-        store, name = self._store, bytes_of(facts["name"])
+        store = self._store
+        name = bytes_of(facts["name"])
         same = store.entries(batch, "name = ?", name)
         if (
             MARKER in facts
@@ -265,7 +274,8 @@ class Collector:
         )
 
     def _open(self, rule: Rule, parent: int, facts: Facts) -> Batch | None:
-        batch, subject = self._store.open(rule, parent, facts), f"batch missed {parent}"
+        batch = self._store.open(rule, parent, facts)
+        subject = f"batch missed {parent}"
         if batch and self._events.mark(rule.name, subject):
             self._store.add_gap(batch, b"", reason=QUEUE_WAS_FULL)
         self._events.set_mark(rule.name, subject, int(batch is None and MARKER not in facts))
@@ -273,7 +283,9 @@ class Collector:
 
     def _close(self, rule: Rule, batch: Batch, marker: Facts) -> None:
         """Closes a batch at its marker, and notes the files that should have preceded that."""
-        store, event, subject = self._store, self._store.event_of(batch), f"batch interrupted {batch.parent}"
+        store = self._store
+        event = self._store.event_of(batch)
+        subject = f"batch interrupted {batch.parent}"
         sequence = marker.get("sequence") or self._state.index
         store.close(batch, marker)
         interrupted = store.rows(

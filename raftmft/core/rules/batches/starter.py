@@ -36,7 +36,8 @@ from raftmft.text.display import clipped, counted
 
 AT_ONCE = 100
 """The most batches that one log entry closes or starts."""
-MAX_NAMES, MAX_NAMES_CHARS = 100, 4000
+MAX_NAMES = 100
+MAX_NAMES_CHARS = 4000
 """Limit the fact `names`."""
 MAX_FAILED = 4
 """How many of a directory's failed batches are searched for the file of a marker."""
@@ -70,8 +71,14 @@ class Starter:
         store: BatchStore,
         collector: Collector,
     ) -> None:
-        self._state, self._audit, self._namespace, self._registry = context.state, context.audit, namespace, registry
-        self._events, self._attempts, self.store, self.collector = events, attempts, store, collector
+        self._state = context.state
+        self._audit = context.audit
+        self._namespace = namespace
+        self._registry = registry
+        self._events = events
+        self._attempts = attempts
+        self.store = store
+        self.collector = collector
         self.handlers: Handlers = {
             BatchesDue: self._close_due,
             BatchesStart: self._start_all,
@@ -89,7 +96,8 @@ class Starter:
                 if spec.get(field)
             ]
             return Readiness(" or ".join(ends) or f"raftmft event close {batch.event}", {})
-        waits_for, lost = "", {}
+        waits_for = ""
+        lost = {}
         for name, reason, is_arriving, has_arrived in self.store.rows(_GAPS, batch.event, batch.parent):
             if not reason and (is_arriving or (has_arrived and self._namespace.fresh.is_temporary(name))):
                 waits_for = f"the upload of {text_of(name)}"
@@ -118,7 +126,8 @@ class Starter:
         ]
 
     def _unfinished(self, batch: Batch, now_ms: int) -> str:
-        store, rule = self.store, self._registry.all[batch.rule]
+        store = self.store
+        rule = self._registry.all[batch.rule]
         if batch.source:
             return f"event {batch.source}, which unpacks its files"
         pending = store.rows(
@@ -240,7 +249,8 @@ class Starter:
         return {}
 
     def _start_all(self, command: BatchesStart) -> dict[str, Any]:
-        store, budget = self.store, MAX_RECORDED
+        store = self.store
+        budget = MAX_RECORDED
         for batch in map(store.get, command.events[:AT_ONCE]):
             if batch is None or batch.state != CLOSED or (event := store.event_of(batch)).state != WAITING:
                 continue

@@ -17,10 +17,14 @@ from raftmft.core.rules.file_lists import BATCH, MARKER
 from raftmft.core.rules.registry import Facts, Rule, arrival_of
 from raftmft.core.wiring import Context
 
-OPEN, CLOSED, STARTED = "open", "closed", "started"
+OPEN = "open"
+CLOSED = "closed"
+STARTED = "started"
 IN_LINE, SET_ASIDE, RETRIED = range(3)
 """A batch's `standing` in its directory. RETRIED means that it had started, was set aside, and waits to continue."""
-MAX_FILES, MAX_GAPS, MAX_RECORDED = 100_000, 1000, 250
+MAX_FILES = 100_000
+MAX_GAPS = 1000
+MAX_RECORDED = 250
 """The most files and lost files of a batch, and the most files whose joining one log entry audits."""
 MARKER_POSITION = 1 << 40
 _SENDER_FACTS = ("user", "address", "member", "protocol", "folder", "path", "file", "name", "chain", "after_download")
@@ -66,7 +70,10 @@ class BatchStore:
 
     def __init__(self, context: Context, events: Events, deliveries: Deliveries) -> None:
         self._deliveries = deliveries
-        self._state, self._settings, self._audit, self._events = context.state, context.settings, context.audit, events
+        self._state = context.state
+        self._settings = context.settings
+        self._audit = context.audit
+        self._events = events
 
     def rows(self, query: str, *values: Any) -> list[Any]:
         """Executes a statement. Below feature level 14, it returns no rows."""
@@ -138,7 +145,8 @@ class BatchStore:
 
     def start(self, batch: Batch, version: int) -> None:
         """Lets the event run with this version of its rule, after the sender's earlier ones if the rule says so."""
-        event, events = self.event_of(batch), self._events
+        event = self.event_of(batch)
+        events = self._events
         facts = event.facts
         lane = facts["user"] if events.order.is_by_sender(batch.rule) else ""
         self.forget_names(batch)
@@ -165,7 +173,8 @@ class BatchStore:
 
     def close(self, batch: Batch, marker: Facts | None = None) -> None:
         """Closes a batch, and names its event after the marker, or else after the directory and the time."""
-        state, event = self._state, self.event_of(batch)
+        state = self._state
+        event = self.event_of(batch)
         if marker is None:
             time = datetime.fromtimestamp(state.stamp_ms // 1000, UTC)
             last = bytes_of(batch.directory.rpartition("/")[2].lstrip(":"))[:100].decode(errors="ignore")
@@ -188,7 +197,8 @@ class BatchStore:
 
     def append(self, batch: Batch, files: Sequence[tuple[Facts, int]], due_ms: int) -> None:
         """Adds either one marker or any number of other files, each given by its facts and its inode."""
-        db, is_marker = self._state.db, MARKER in files[0][0]
+        db = self._state.db
+        is_marker = MARKER in files[0][0]
         stamp = {"index": self._state.index, "time": self._state.now_ms}
         placed = list(enumerate(files, MARKER_POSITION if is_marker else batch.used))
         db.executemany(

@@ -14,11 +14,15 @@ from raftmft.core.wiring import Context
 
 def wire_batches(context: Context, fs: FsDomain, rules: RulesDomain, inspection: Inspection) -> Starter:
     """Connects batches to the events and to inspection, and returns the component that has their handlers."""
-    events, store = rules.events, BatchStore(context, rules.events, Deliveries(context.state, fs.namespace))
+    events = rules.events
+    store = BatchStore(context, rules.events, Deliveries(context.state, fs.namespace))
     collector = Collector(context.state, fs.namespace, rules.registry, events, rules.triggers.uploads, store)
     starter = Starter(context, fs.namespace, rules.registry, events, rules.attempts, store, collector)
-    events.collect, events.on_delay, events.on_end = collector.add, collector.delayed, starter.ended
+    events.collect = collector.add
+    events.on_delay = collector.delayed
+    events.on_end = starter.ended
     events.on_state = starter.changed
-    inspection.on_lost, inspection.on_renamed = collector.refused, collector.renamed
+    inspection.on_lost = collector.refused
+    inspection.on_renamed = collector.renamed
     rules.triggers.on_name_left = collector.left
     return starter

@@ -29,8 +29,11 @@ class Claims:
     """Applies PushClaim. A `file` is an event with the file that it pushes."""
 
     def __init__(self, state: State, events: Events, attempts: Attempts, skips: Skips) -> None:
-        self._state, self._events, self._attempts = state, events, attempts
-        self._skips, self._deliveries = skips, skips.deliveries
+        self._state = state
+        self._events = events
+        self._attempts = attempts
+        self._skips = skips
+        self._deliveries = skips.deliveries
         self.handlers: Handlers = {PushClaim: self._claim}
         attempts.on_report = self._deliveries.end_attempt
 
@@ -57,7 +60,8 @@ class Claims:
         event = self._events.in_turn(command.event, command.turn)
         if event.member != command.member:
             raise Refuse(Code.STALE_COMMAND, "another member has taken over the event")
-        file, records = self._events.with_result(event, command.result) or event, self._deliveries.at(command.place)
+        file = self._events.with_result(event, command.result) or event
+        records = self._deliveries.at(command.place)
         if command.replaces and (newer := self._skips.newer(file, records)):
             if (outcome := self._skips.skip(file, command.result, newer, file.facts["name"])) is None:
                 return {"again": True}

@@ -17,7 +17,9 @@ from raftmft.core.rules.events import FAILED, WAITING, Event
 from raftmft.core.rules.registry import arrival_of
 from raftmft.core.state import State
 
-KEPT_RECORDS, MAX_RECORDS, SWEEP_AT_ONCE = 100_000, 1_000_000, 1000
+KEPT_RECORDS = 100_000
+MAX_RECORDS = 1_000_000
+SWEEP_AT_ONCE = 1000
 WRITING, SENT, DELIVERED = range(3)
 """The stages of a record. A file that is SENT may have reached its place, but nothing has confirmed that."""
 FORMER_LOCATIONS = "former_locations"
@@ -58,8 +60,10 @@ class Deliveries:
     """Reads and changes the records."""
 
     def __init__(self, state: State, namespace: Namespace) -> None:
-        self._state, self._namespace = state, namespace
-        self.kept_records, self.max_records = KEPT_RECORDS, MAX_RECORDS
+        self._state = state
+        self._namespace = namespace
+        self.kept_records = KEPT_RECORDS
+        self.max_records = MAX_RECORDS
 
     @property
     def is_on(self) -> bool:
@@ -94,7 +98,8 @@ class Deliveries:
 
     def current(self, location: str) -> Record | None:
         """Describes the file at a location. Its arrival is 0 if no user has written it and it has no record."""
-        where, place = self._namespace.sent_names.locate(location), place_of(location)
+        where = self._namespace.sent_names.locate(location)
+        place = place_of(location)
         row = (
             where
             and self._state.db.execute(
@@ -166,7 +171,8 @@ class Deliveries:
         (count,) = db.execute("SELECT records FROM delivery_totals").fetchone()
         if count <= self.kept_records:
             return False
-        excess, needed = count - self.max_records, [self._state.index]
+        excess = count - self.max_records
+        needed = [self._state.index]
         if excess <= 0:
             excess = count - self.kept_records
             needed += [

@@ -41,8 +41,12 @@ class Skips:
         attempts: Attempts,
         deliveries: Deliveries,
     ) -> None:
-        self._state, self._namespace, self._registry = state, namespace, registry
-        self._events, self._attempts, self.deliveries = events, attempts, deliveries
+        self._state = state
+        self._namespace = namespace
+        self._registry = registry
+        self._events = events
+        self._attempts = attempts
+        self.deliveries = deliveries
         self.handlers: Handlers = {EventSkip: self._skip_notification}
 
     def steps(self, event: int) -> dict[int, str]:
@@ -80,7 +84,8 @@ class Skips:
 
     def newer_at(self, file: Event, location: str) -> Record | None:
         """Like `newer`, for a location in the cluster. Raises Refuse if the answer has been forgotten."""
-        records, current = self.deliveries.at(place_of(location)), self.deliveries.current(location)
+        records = self.deliveries.at(place_of(location))
+        current = self.deliveries.current(location)
         records += self.deliveries.before_renames(self._events.get(file.id) or file, location)
         if current and current.version not in (file.file_version, self._source(file).file_version):
             records.append(current)
@@ -133,7 +138,8 @@ class Skips:
 
     def keep(self, file: Event, result: int) -> str:
         """Puts the file's sources into the trash, and says where. Returns "" if that needs another log entry."""
-        db, listed = self._state.db, self._events.files.first(file, 0, 0 if result else file.item)
+        db = self._state.db
+        listed = self._events.files.first(file, 0, 0 if result else file.item)
         if listed is None or (not result and listed.file_version == file.file_version):  # a zip has the whole batch
             source = self._source(file) if result else file
             return f"the trash has it as version {self._keep(source)} of {source.facts['file']}"
@@ -149,7 +155,8 @@ class Skips:
         return self._events.with_result(event, 0) or event
 
     def _keep(self, source: Event) -> int:
-        namespace, facts = self._namespace, source.facts
+        namespace = self._namespace
+        facts = source.facts
         _, tree, path = facts["file"].split("/", 2)
         root = namespace.sent_names.locate(f"/{tree}/_")
         # Unless a rule has moved the file, another tree of this name belongs to a new owner.

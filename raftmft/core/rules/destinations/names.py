@@ -10,7 +10,8 @@ from typing import NamedTuple
 
 from raftmft.core.rules.destinations.mail import account_of
 
-CONNECTION, CLUSTER_MAIL = "connection ", "the cluster's mail server"
+CONNECTION = "connection "
+CLUSTER_MAIL = "the cluster's mail server"
 MDN_URL = "MDN URL of AS2 partner "
 _NOUNS = {
     "push": "SFTP server",

@@ -38,7 +38,10 @@ class DestinationStore:
         link_actions: Callable[[], list[Any]],
     ) -> None:
         """`link_actions` returns the mail actions of the rule in links.mail_rule."""
-        self._state, self._settings, self._spec_of, self._link_actions = state, settings, spec_of, link_actions
+        self._state = state
+        self._settings = settings
+        self._spec_of = spec_of
+        self._link_actions = link_actions
 
     @property
     def exist(self) -> bool:

@@ -43,8 +43,13 @@ class Resends:
     def __init__(
         self, context: Context, fs: FsDomain, rules: RulesDomain, runs: Runs, trash: TrashStore, batches: BatchStore
     ) -> None:
-        self._state, self._audit, self._fs, self._runs, self._trash = context.state, context.audit, fs, runs, trash
-        self._events, self._batches = rules.events, batches
+        self._state = context.state
+        self._audit = context.audit
+        self._fs = fs
+        self._runs = runs
+        self._trash = trash
+        self._events = rules.events
+        self._batches = batches
         self.handlers: Handlers = {TransferResend: self._resend, DownloadResend: self._put_back}
 
     def facts(self, file: ResentFile) -> Facts:
@@ -97,7 +102,8 @@ class Resends:
 
     # --- apply ---------------------------------------------------------------------------------------------------
     def _resend(self, command: TransferResend) -> dict[str, Any]:
-        rule, index = self._runs.rule(command.rule), self._state.index
+        rule = self._runs.rule(command.rule)
+        index = self._state.index
         if rule.version != command.rule_version:
             raise Refuse(Code.CONFLICT, f"the rule {rule.name} was changed meanwhile; try again")
         if self._runs.space(rule) < (not command.run if command.batch else len(command.files) + command.left):
@@ -127,13 +133,18 @@ class Resends:
         batch = store.get(command.run) if command.run else store.open(rule, 0, own)
         if batch is None or batch.state != OPEN:
             raise Refuse(Code.CONFLICT, f"event {command.run} was closed or dropped meanwhile; drop it and try again")
-        event, used, size = store.event_of(batch), batch.used, batch.size
+        event = store.event_of(batch)
+        used = batch.used
+        size = batch.size
         for given in files:
-            facts, position = given | {"index": self._state.index, "time": self._state.now_ms}, used
+            facts = given | {"index": self._state.index, "time": self._state.now_ms}
+            position = used
             if is_marker(rule.spec, facts):
-                facts[MARKER], position = True, MARKER_POSITION
+                facts[MARKER] = True
+                position = MARKER_POSITION
             else:
-                used, size = used + 1, size + facts["size"]
+                used = used + 1
+                size = size + facts["size"]
             content = dict(zip(_CONTENT_COLUMNS, detached.columns_of(self._state.db, facts), strict=True))
             self._events.files.put(event._replace(facts=facts, item=position, **content), 0)
             store.audit(batch, facts, FILE_ADDED)
@@ -147,7 +158,8 @@ class Resends:
         return batch.event
 
     def _put_back(self, command: DownloadResend) -> dict[str, Any]:
-        file, found = command.file, self.stored(command.file)
+        file = command.file
+        found = self.stored(command.file)
         self.check_free(file.location)
         _, view, names = self._fs.browser.locate(file.location)
         parent = self._trash.make_directories(view, names[:-1], found.maker)

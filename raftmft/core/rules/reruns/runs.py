@@ -81,8 +81,12 @@ class Runs:
         self, context: Context, fs: FsDomain, rules: RulesDomain, deliveries: Deliveries, batches: BatchStore
     ) -> None:
         self._state, _, self._options, self._audit = context
-        self._fs, self._rules, self._deliveries, self._batches = fs, rules, deliveries, batches
-        self._namespace, self._rows = fs.namespace, fs.namespace.profiles.catalog.rows
+        self._fs = fs
+        self._rules = rules
+        self._deliveries = deliveries
+        self._batches = batches
+        self._namespace = fs.namespace
+        self._rows = fs.namespace.profiles.catalog.rows
         self.handlers: Handlers = {RuleRunBegin: self._begin, RuleRun: self._run}
 
     def rule(self, name: str) -> Rule:
@@ -193,7 +197,8 @@ class Runs:
         return {"run": self._state.index}
 
     def _run(self, command: RuleRun) -> dict[str, Any]:
-        rule, skipped = self.rule(command.rule), []
+        rule = self.rule(command.rule)
+        skipped = []
         reached = self.position(rule, command.run)
         for location, version, lacks_data in command.files[:MAX_FILES]:
             why, facts, file = self.examine(rule, location, version, lacks_data)

@@ -25,7 +25,8 @@ class ApiKeysApi:
     """The operations behind `raftmft user api-key`. A manager can use them for the users in its groups."""
 
     def __init__(self, state: ReplicatedState, epoch: Epoch) -> None:
-        self._state, self._epoch = state, epoch
+        self._state = state
+        self._epoch = epoch
 
     def operations(self) -> list[Operation]:
         """Returns the operations."""
@@ -87,7 +88,8 @@ class ApiKeysApi:
     async def _user(self, call: Call) -> str:
         """Returns the stored name of the requested user, after a barrier. Raises Rejected if the caller sees none."""
         await self._epoch.barrier()
-        machine, given = self._state.machine, str(call.path["name"])
+        machine = self._state.machine
+        given = str(call.path["name"])
         name = given if machine.users.get(given) is not None else composed(given)
         if machine.users.get(name) is None or not machine.managers.has(machine.managers.part_of(call.actor), name):
             raise Rejected(Code.NO_USER, f"there is no user '{given[:64]}'; see raftmft user list")

@@ -28,7 +28,8 @@ Row = tuple[str, str]
 
 def part_of(machine: Machine, partner: Partner, https_urls: list[str]) -> Fields:
     """Returns the shape PART. `https_urls` are the cluster's."""
-    identity, public = machine.as2.profiles.identity_of(partner), public_url(machine.options)
+    identity = machine.as2.profiles.identity_of(partner)
+    public = public_url(machine.options)
     return {
         "partner": partner.name,
         "urls": [public] if public else [url + PATH for url in https_urls],
@@ -70,7 +71,8 @@ def sections_of(part: Fields) -> Iterator[tuple[str, list[Row], list[str]]]:
 
 def _terms(machine: Machine, partner: Partner) -> Iterator[Row]:
     if partner.user:
-        need, is_legacy = {True: "optional", False: "required"}, partner.legacy_algorithms
+        need = {True: "optional", False: "required"}
+        is_legacy = partner.legacy_algorithms
         yield "Signature", f"{need[partner.allow_unsigned]}: SHA-256, SHA-384, SHA-512" + ", SHA-1, MD5" * is_legacy
         yield "Encryption", f"{need[partner.allow_unencrypted]}: AES-256, AES-192, AES-128" + ", 3DES" * is_legacy
         yield "Compression", "optional"

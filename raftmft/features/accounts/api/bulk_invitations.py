@@ -41,8 +41,13 @@ from raftmft.text.ages import age_text
 from raftmft.text.display import counted
 from raftmft.text.wording import reworded
 
-MAX_INVITED, MAX_AT_ONCE, MAX_LIST_CHARS = 1000, 16, 1 << 20
-MAIL, LINK, SKIPPED, FAILED = "mail", "link", "skipped", "failed"
+MAX_INVITED = 1000
+MAX_AT_ONCE = 16
+MAX_LIST_CHARS = 1 << 20
+MAIL = "mail"
+LINK = "link"
+SKIPPED = "skipped"
+FAILED = "failed"
 _ROW = {
     "user": str,
     "email": str,
@@ -90,14 +95,17 @@ class Row:
         try:
             yield
         except (Refuse, Rejected) as refusal:
-            self.result, self.detail = FAILED, reworded(str(refusal))
+            self.result = FAILED
+            self.detail = reworded(str(refusal))
 
 
 class BulkInvitationsApi:
     """The operation behind `raftmft user invite` for several users. A manager can use it within its groups."""
 
     def __init__(self, machine: Machine, epoch: Epoch, invitations: InvitationsApi) -> None:
-        self._machine, self._epoch, self._invitations = machine, epoch, invitations
+        self._machine = machine
+        self._epoch = epoch
+        self._invitations = invitations
 
     def operations(self) -> list[Operation]:
         """Returns the operations."""
@@ -119,7 +127,8 @@ class BulkInvitationsApi:
         await self._epoch.barrier()
         if self._epoch.level < RELEASE_0_5:
             raise Rejected(Code.CONFLICT, not_yet(RELEASE_0_5, self._epoch.level))
-        origin, is_dry_run = self._invitations.origin(), call.body.get("dry_run", False)
+        origin = self._invitations.origin()
+        is_dry_run = call.body.get("dry_run", False)
         try:
             check_ttl(ttl_ms_of(call))
             forecast = Forecast(self._machine, call)
@@ -158,9 +167,12 @@ class BulkInvitationsApi:
                 with row.failing():
                     await self._commit(row, call, origin)
             except RaftmftError as error:
-                row.result, row.detail = FAILED, f"{error}; repeat the request"
+                row.result = FAILED
+                row.detail = f"{error}; repeat the request"
                 for other in due:
-                    other.added, other.result, other.detail = False, FAILED, "not attempted; repeat the request"
+                    other.added = False
+                    other.result = FAILED
+                    other.detail = "not attempted; repeat the request"
 
     async def _commit(self, row: Row, call: Call, origin: str) -> None:
         if row.fields is not None:
@@ -169,7 +181,8 @@ class BulkInvitationsApi:
             row.added = True
         value, path = await self._invitations.issue(UserInviteOnce, row.user, call, again=call.body.get("again", False))
         if "skipped" in value:
-            row.result, row.detail = SKIPPED, value["skipped"]
+            row.result = SKIPPED
+            row.detail = value["skipped"]
             return
         row.result, row.url = (MAIL, None) if value["sent_to"] else (LINK, origin + path)
         row.expires, row.delay_ms = iso(value["expires_ms"]), value["delay_ms"]
@@ -180,7 +193,9 @@ class Forecast:
 
     def __init__(self, machine: Machine, call: Call) -> None:
         body = self._body = call.body
-        self._machine, self._actor, self._part = machine, call.actor, machine.managers.part_of(call.actor)
+        self._machine = machine
+        self._actor = call.actor
+        self._part = machine.managers.part_of(call.actor)
         self._group = composed(body.get("group", ""))
         if bool(body.get("names")) == ("list" in body or bool(self._group)):
             raise BadRequest("give either names, or a list or a group")
@@ -239,9 +254,11 @@ class Forecast:
         elif self._body.get("link") or self.mail_problem:
             row.result = LINK
         elif not row.email:
-            row.result, row.detail = LINK, "has no valid email address"
+            row.result = LINK
+            row.detail = "has no valid email address"
         else:
-            row.result, row.delay_ms = MAIL, self._delay_ms(row.email)
+            row.result = MAIL
+            row.delay_ms = self._delay_ms(row.email)
         row.added = is_new
 
     def _assess_existing(self, row: Row) -> str:
@@ -263,7 +280,8 @@ class Forecast:
 
     def _assess_new(self, row: Row, account: Account) -> str:
         """Sets the fields of a new user, and returns why it gets no invitation, or "". Raises Refuse."""
-        machine, part = self._machine, self._part
+        machine = self._machine
+        part = self._part
         if (renamed := machine.users.names.renamed_to(row.user)) and self._is_visible(renamed):
             raise Refuse(Code.CONFLICT, f"this user was renamed to {renamed}; correct the list")
         if any(reason != "disabled" for reason in account.reasons):
@@ -292,7 +310,8 @@ class Forecast:
 
 
 def _summary(rows: list[Row], is_dry_run: bool) -> str:
-    counts, would_be = Counter(row.result for row in rows), "would be " if is_dry_run else ""
+    counts = Counter(row.result for row in rows)
+    would_be = "would be " if is_dry_run else ""
     return (
         f"{counted(sum(row.added for row in rows), 'user')} {would_be}added; {counts[MAIL]} {would_be}invited by "
         f"mail and {counts[LINK]} by link; {counts[SKIPPED]} skipped, {counts[FAILED]} failed"

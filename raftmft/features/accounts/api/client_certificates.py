@@ -35,7 +35,8 @@ class ClientCertificatesApi:
     """The operations behind `raftmft ftp client-cert`."""
 
     def __init__(self, machine: Machine, epoch: Epoch) -> None:
-        self._machine, self._epoch = machine, epoch
+        self._machine = machine
+        self._epoch = epoch
 
     def operations(self) -> list[Operation]:
         """Returns the operations."""
@@ -145,7 +146,8 @@ def _read(text: str) -> tuple[str, list[str]]:
     leaves = [one for one in (first, *rest) if not one.is_ca]
     if len(leaves) != 1 and (rest or not first.is_self_issued):
         raise ValueError("give the partner's own certificate, not that of a CA, and only one at a time")
-    own, warnings = (leaves or [first])[0], []
+    own = (leaves or [first])[0]
+    warnings = []
     if all(one.has_client_usage for one in (first, *rest)):
         warnings.append(
             "this certificate has the clientAuth usage, so accepting it helps only if its issuer lacks "

@@ -60,11 +60,14 @@ class DirectoriesApi:
     """The operations behind `raftmft directory`."""
 
     def __init__(self, state: ReplicatedState, epoch: Epoch, directories: Directories) -> None:
-        self._state, self._epoch, self._directories = state, epoch, directories
+        self._state = state
+        self._epoch = epoch
+        self._directories = directories
 
     def operations(self) -> list[Operation]:
         """Returns the operations."""
-        all_, one = f"{V1}/directories", f"{V1}/directories/{{name}}"
+        all_ = f"{V1}/directories"
+        one = f"{V1}/directories/{{name}}"
         login = (
             Field("user", "text", "the name of a user to look up"),
             Field("password", "text", "that user's password, to test a login"),
@@ -141,7 +144,8 @@ class DirectoriesApi:
         await self._epoch.barrier()
         self._known(name := call.path["name"])
         servers = self._directories.servers(name)
-        user, password = account_name(call.body.get("user", "")), call.body.get("password", "").encode() or None
+        user = account_name(call.body.get("user", ""))
+        password = call.body.get("password", "").encode() or None
         if (user or password) and (problem := user_name_problem(user)):
             raise BadRequest(f"user: {problem}")
         if user and not password and not servers.directory.can_look_up:

@@ -50,7 +50,8 @@ _OF_CLUSTER = {"max_sessions": SESSIONS_KEY, "upload_rate": UPLOAD_KEY, "downloa
 
 def effective(machine: Machine, user: str, path: str | None) -> dict[str, Any]:
     """Returns the user's limits and protocols, with all access rules or only the rule that applies at `path`."""
-    profile, own = machine.profiles.of(user), machine.catalog.show(USER, user) or {}
+    profile = machine.profiles.of(user)
+    own = machine.catalog.show(USER, user) or {}
     most = LIST | READ if own["read_only"] else ALL
     granted = [(at, rule) for at, rule in profile.view.rules.items() if at != profile.view.hidden]
     found = sorted(granted) if path is None else [_at(machine, user, path)]

@@ -46,8 +46,11 @@ class InvitationsApi:
     def __init__(
         self, machine: Machine, epoch: Epoch, vault: Sealer, member: str, https_urls: Callable[[], Mapping[str, str]]
     ) -> None:
-        self._machine, self._epoch, self._vault = machine, epoch, vault
-        self._member, self._https_urls = member, https_urls
+        self._machine = machine
+        self._epoch = epoch
+        self._vault = vault
+        self._member = member
+        self._https_urls = https_urls
 
     def operations(self) -> list[Operation]:
         """Returns the operations."""
@@ -84,7 +87,8 @@ class InvitationsApi:
 
     async def issue(self, kind: type[UserInvite], name: str, call: Call, **more: Any) -> tuple[dict[str, Any], str]:
         """Commits an invitation with the request's OPTIONS, and returns the outcome's value and the link's path."""
-        token, ttl_ms = new_token(), ttl_ms_of(call)
+        token = new_token()
+        ttl_ms = ttl_ms_of(call)
         sealed = b"" if call.body.get("link") else await self._vault.seal(SEALED_AS, token.encode())
         hashed = token_hash(token, self._machine.settings.cluster_id)
         value = await self._epoch.value(kind(name, hashed, sealed, ttl_ms, self._member, call.actor, **more))
@@ -100,7 +104,8 @@ class InvitationsApi:
         return warnings
 
     async def _invite(self, call: Call) -> Any:
-        name, origin = await self._user(call), self.origin()
+        name = await self._user(call)
+        origin = self.origin()
         value, path = await self.issue(UserInvite, name, call)
         return {
             "sent_to": value["sent_to"] or None,

@@ -112,7 +112,8 @@ class AccountPreviews(Previews):
         return impact.key_removal(self._machine, self._user(call).name, call.query["fingerprint"])
 
     async def _api_key_revoke(self, call: Call) -> Impact:
-        user, key = self._user(call), self._machine.api_keys.get(call.query["id"])
+        user = self._user(call)
+        key = self._machine.api_keys.get(call.query["id"])
         if key is None or key.user != user.name:
             raise Rejected(Code.NOT_FOUND, "the user has no API key with this id; see raftmft user api-key list")
         return await self._scan(impact.api_key_revocation, key)
@@ -162,7 +163,8 @@ class AccountPreviews(Previews):
 
     def _user(self, call: Call) -> UserRow:
         """Returns the user that the request names. For a manager, users outside its groups do not exist."""
-        managers, name = self._machine.managers, self._known_as(USER, call.query["name"])
+        managers = self._machine.managers
+        name = self._known_as(USER, call.query["name"])
         row = self._machine.users.get(name)
         if row is None or not managers.has(managers.part_of(call.actor), name):
             raise Rejected(Code.NO_USER, missing(USER, name))

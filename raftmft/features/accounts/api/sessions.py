@@ -32,7 +32,8 @@ class SessionsApi:
     """Lists and ends sessions. A manager sees only the sessions of the users in its groups."""
 
     def __init__(self, state: ReplicatedState, epoch: Epoch) -> None:
-        self._state, self._epoch = state, epoch
+        self._state = state
+        self._epoch = epoch
 
     def operations(self) -> list[Operation]:
         """Returns the operations."""
@@ -71,7 +72,8 @@ class SessionsApi:
         machine = self._state.machine
         names = machine.members.names()
         part = machine.managers.part_of(call.actor)
-        sort, first = call.query.pop("sort", ""), call.query.pop("offset", 0)
+        sort = call.query.pop("sort", "")
+        first = call.query.pop("offset", 0)
         most = call.query.pop("limit", None)
         end = None if most is None else first + most
         found: list[dict[str, Any]] = []

@@ -63,12 +63,16 @@ class SharingApi:
     def __init__(self, state: ReplicatedState, epoch: Epoch, features: FeatureKinds = ()) -> None:
         """A removal warns about the items of `features` that need what it removes."""
         self._features = features
-        self._catalog, self._managers, self._epoch = state.machine.catalog, state.machine.managers, epoch
-        self._state, self._machine = state, state.machine
+        self._catalog = state.machine.catalog
+        self._managers = state.machine.managers
+        self._epoch = epoch
+        self._state = state
+        self._machine = state.machine
 
     def operations(self) -> list[Operation]:
         """Returns the operations."""
-        members, grants = f"{V1}/groups/{{name}}/members", f"{V1}/folders/{{name}}/grants"
+        members = f"{V1}/groups/{{name}}/members"
+        grants = f"{V1}/folders/{{name}}/grants"
         return [
             *self._of_kind(GROUP),
             *self._of_kind(FOLDER),
@@ -111,7 +115,8 @@ class SharingApi:
         ]
 
     def _of_kind(self, kind: str) -> list[Operation]:
-        every, one = f"{V1}/{SECTIONS[kind]}", f"{V1}/{SECTIONS[kind]}/{{name}}"
+        every = f"{V1}/{SECTIONS[kind]}"
+        one = f"{V1}/{SECTIONS[kind]}/{{name}}"
         shape: dict[str, Any] = {"name": str, **shape_of(kind), **_MORE[kind]}
         force = (Field("force", "flag", "also delete the files in the folder"),) if kind == FOLDER else ()
         return [
@@ -229,7 +234,8 @@ class SharingApi:
     def _holder(self, given: Fields) -> tuple[str, str, Fields]:
         if (USER in given) == (GROUP in given):
             raise BadRequest("give either a user or a group")
-        kind, rest = USER if USER in given else GROUP, dict(given)
+        kind = USER if USER in given else GROUP
+        rest = dict(given)
         return kind, self._known_as(kind, rest.pop(kind)), rest
 
     def _known_as(self, kind: str, name: str) -> str:

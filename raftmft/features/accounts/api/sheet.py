@@ -34,7 +34,8 @@ from raftmft.text.amounts import size_text
 from raftmft.text.display import clipped, one_line
 from raftmft.wire.gateway import IMPLICIT_FTPS
 
-SSH_PORT, FTP_PORT = 22, 21
+SSH_PORT = 22
+FTP_PORT = 21
 MAX_AS2_PARTNERS = 10
 SHEET = {
     "user": str,
@@ -103,8 +104,12 @@ class SheetApi:
         ftp_ports: Callable[[], Awaitable[FtpPorts]] | None = None,
         gateways: Callable[[], Sequence[KnownGateway]] = list,
     ) -> None:
-        self._ftp_ports, self._gateways = ftp_ports, gateways
-        self._machine, self._epoch, self._host_keys, self._https_urls = machine, epoch, host_keys, https_urls
+        self._ftp_ports = ftp_ports
+        self._gateways = gateways
+        self._machine = machine
+        self._epoch = epoch
+        self._host_keys = host_keys
+        self._https_urls = https_urls
 
     def operations(self) -> list[Operation]:
         """Returns the operations."""
@@ -137,7 +142,8 @@ class SheetApi:
 
     async def _get_as2(self, call: Call) -> Any:
         await self._epoch.barrier()
-        machine, name = self._machine, composed(call.path["name"])
+        machine = self._machine
+        name = composed(call.path["name"])
         if (partner := machine.as2.profiles.partner(name)) is None:
             raise Rejected(Code.NOT_FOUND, as2_profiles.missing(as2_profiles.PARTNER, name))
         part = as2_sheet.part_of(machine, partner, _https_urls(machine, self._https_urls()))
@@ -145,7 +151,8 @@ class SheetApi:
 
     async def _get(self, call: Call) -> Any:
         await self._epoch.barrier()
-        machine, name = self._machine, call.path["name"]
+        machine = self._machine
+        name = call.path["name"]
         user = machine.users.get(name) or machine.users.get(composed(name))
         if user is None or not machine.managers.has(machine.managers.part_of(call.actor), user.name):
             raise Rejected(Code.NO_USER, f"there is no user '{clipped(name, 64)}'; see raftmft user list")
@@ -232,7 +239,8 @@ def _ftps(machine: Machine, user: str, of_members: FtpPorts, gateways: Sequence[
     explicit = [(host, ftp.port) for host, ftp in serving if ftp.port]
     implicit = [(host, ftp.implicit_port) for host, ftp in serving if ftp.implicit_port]
     if public := [with_port(text, FTP_PORT) for text in machine.options.get(FTP_ADDRESS_KEY)]:
-        has_explicit, implicit_ports = bool(explicit), [port for _, port in implicit]
+        has_explicit = bool(explicit)
+        implicit_ports = [port for _, port in implicit]
         of_gateways = [one.report.ports for one in gateways if one.report.has_ftps]
         if of_gateways and (explicit or implicit) and dict(public).keys() - dict(serving).keys():
             has_explicit = any(FTPS in ports for ports in of_gateways)

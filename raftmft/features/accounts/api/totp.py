@@ -17,7 +17,8 @@ class TotpApi:
     """Turns a user's one-time codes on and off."""
 
     def __init__(self, machine: Machine, codes: Codes) -> None:
-        self._machine, self._codes = machine, codes
+        self._machine = machine
+        self._codes = codes
 
     def operations(self) -> list[Operation]:
         """Returns the operations."""

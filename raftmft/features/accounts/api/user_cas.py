@@ -23,11 +23,13 @@ class UserCasApi:
     """The operations behind `raftmft user-ca`."""
 
     def __init__(self, state: ReplicatedState, epoch: Epoch) -> None:
-        self._state, self._epoch = state, epoch
+        self._state = state
+        self._epoch = epoch
 
     def operations(self) -> list[Operation]:
         """Returns the operations."""
-        all_, one = f"{V1}/user-cas", f"{V1}/user-cas/{{name}}"
+        all_ = f"{V1}/user-cas"
+        one = f"{V1}/user-cas/{{name}}"
         name = Field("name", "text", "the certificate authority's name", required=True)
         what = (
             Field("serial", "whole", "select the certificate with this serial number", low=1, high=_MAX_SERIAL),

@@ -40,7 +40,8 @@ class UserImportApi:
     """Compares what was read from a file with the cluster, and applies the result as one plan."""
 
     def __init__(self, state: ReplicatedState, epoch: Epoch) -> None:
-        self._state, self._epoch = state, epoch
+        self._state = state
+        self._epoch = epoch
 
     def operations(self) -> list[Operation]:
         """Returns the operations."""
@@ -121,7 +122,8 @@ def _findings(given: Fields) -> Findings:
     except ValidationError:  # its text could quote a hash
         raise ValueError("findings is not what raftmft user import sends; use that command") from None
     for name, account in found.users.items():
-        account.name, account.ignored = name, found.ignored
+        account.name = name
+        account.ignored = found.ignored
     for kind, objects in ((FOLDER, found.folders), (GROUP, found.groups), (USER, found.document()["users"])):
         for name, fields in objects.items():
             with about(kind, name):

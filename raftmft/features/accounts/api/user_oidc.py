@@ -25,7 +25,9 @@ class UserOidcApi:
     """The operations behind `raftmft user oidc`."""
 
     def __init__(self, state: ReplicatedState, epoch: Epoch, vault: Vault) -> None:
-        self._machine, self._epoch, self._vault = state.machine, epoch, vault
+        self._machine = state.machine
+        self._epoch = epoch
+        self._vault = vault
 
     def operations(self) -> list[Operation]:
         """Returns the operations."""

@@ -108,14 +108,18 @@ class UsersApi:
         has_https_port: Callable[[], bool] = lambda: True,
     ) -> None:
         """A removal warns about the items of `features` that need what it removes."""
-        self._features, self._has_https_port = features, has_https_port
-        self._state, self._epoch = state, epoch
+        self._features = features
+        self._has_https_port = has_https_port
+        self._state = state
+        self._epoch = epoch
         self._hashing = trio.CapacityLimiter(HASHING)
 
     def operations(self) -> list[Operation]:
         """Returns the operations."""
-        users, one = f"{V1}/users", f"{V1}/users/{{name}}"
-        keys, enabled = _FIELDS["keys"], _FIELDS["enabled"]
+        users = f"{V1}/users"
+        one = f"{V1}/users/{{name}}"
+        keys = _FIELDS["keys"]
+        enabled = _FIELDS["enabled"]
         line = Field("key", "text", "an OpenSSH public key line", required=True, most=1 << 14)
         limits = (
             Field(
@@ -279,7 +283,9 @@ class UsersApi:
         return self._user(row)
 
     async def _add(self, call: Call) -> Any:
-        body, name, machine = call.body, _new_name(call.body["name"]), self._state.machine
+        body = call.body
+        name = _new_name(call.body["name"])
+        machine = self._state.machine
         if (part := machine.managers.part_of(call.actor)) is not None and not body.get("groups"):
             body["groups"] = list(part) if len(part) == 1 else []
         if await self._arranged("add", name, call):
@@ -332,7 +338,8 @@ class UsersApi:
         return value | {"warnings": [*value.get("warnings", ()), *warnings]} if warnings else value
 
     async def _revoke(self, call: Call) -> Any:
-        body, name = call.body, await self._known_as(call)
+        body = call.body
+        name = await self._known_as(call)
         if body.get("password") == "":
             raise BadRequest("password is empty; omit it to keep the password, or give remove_password")
         if "password" in body and body.get("remove_password"):

@@ -132,7 +132,8 @@ def value_of(column: Column, cell: str, now: datetime) -> Any:
 
 
 def _value(column: Column, cell: str, now: datetime) -> Any:
-    field, word = column.field, cell.casefold()
+    field = column.field
+    word = cell.casefold()
     if field in _FLAGS:
         is_state = word in _STATES and field in ("enabled", "disabled")
         return _STATES[word] == (field == "enabled") if is_state else _TRUTHS[word]

@@ -20,7 +20,9 @@ from raftmft.features.accounts.importing.placeholders import UnresolvedPath, fil
 from raftmft.features.accounts.importing.schema import is_set, shaped, unknown_fields
 from raftmft.text.display import clipped
 
-PRIMARY, SECONDARY, MEMBERSHIP = 1, 2, 3
+PRIMARY = 1
+SECONDARY = 2
+MEMBERSHIP = 3
 LIKE_SECONDS = range(10**9, 4 * 10**9)
 _PRIMARY_ONLY = {
     "upload_data_transfer",
@@ -78,7 +80,9 @@ def parse(file: str, text: str) -> Fields:
 def lines_of(text: str) -> dict[str, list[int]]:
     """For each list at the top of valid JSON, the lines on which its objects begin."""
     lines: dict[str, list[int]] = {}
-    line, key, depth = 1, "users", int(text.lstrip().startswith("["))
+    line = 1
+    key = "users"
+    depth = int(text.lstrip().startswith("["))
     for match in re.finditer(r'"(?:[^"\\]++|\\.)*+"|[][{}\n]', text):
         token = match[0]
         if token == "{" and depth == 2:
@@ -98,7 +102,8 @@ def with_groups(given: Fields, groups: dict[str, Fields]) -> EffectiveUser:
     user.add_unknown(unknown_fields(given, schema.USER, without=("virtual_folders",)))
     _add_paths(user, given, given["virtual_folders"], None)
     for membership in sorted(given["groups"], key=lambda membership: membership["type"]):
-        name, kind = membership["name"], membership["type"]
+        name = membership["name"]
+        kind = membership["type"]
         if name in groups and kind in (PRIMARY, SECONDARY, MEMBERSHIP):
             _add_group(user, groups[name], kind)
         elif kind != MEMBERSHIP:
@@ -120,7 +125,8 @@ def _add_group(user: EffectiveUser, group: Fields, kind: int) -> None:
     )
     if kind == MEMBERSHIP:
         return
-    settings, filters = group["user_settings"], user.fields["filters"]
+    settings = group["user_settings"]
+    filters = user.fields["filters"]
     if kind == PRIMARY:
         _add_primary(user, settings)
     _add_paths(user, settings, group["virtual_folders"], kind)

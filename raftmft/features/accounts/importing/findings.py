@@ -188,7 +188,8 @@ class Findings:
     def check(self) -> None:
         """Raises ConfigError with one line per mistake, if there are any."""
         if self.mistakes:
-            shown, more = self.mistakes[:MAX_MISTAKES_SHOWN], len(self.mistakes) - MAX_MISTAKES_SHOWN
+            shown = self.mistakes[:MAX_MISTAKES_SHOWN]
+            more = len(self.mistakes) - MAX_MISTAKES_SHOWN
             raise ConfigError("\n".join([*shown, f"and {counted(more, 'more mistake')}"] if more > 0 else shown))
 
     def for_request(self) -> Fields:

@@ -15,7 +15,8 @@ from raftmft.core.identity.access.fields import TERMS, Fields, told
 from raftmft.core.identity.credentials.key_restrictions import parse_key_line
 from raftmft.core.identity.import_records import digest_of
 
-IN_CLUSTER, IN_BOTH = "it was changed in the cluster", "it was changed in the source and in the cluster"
+IN_CLUSTER = "it was changed in the cluster"
+IN_BOTH = "it was changed in the source and in the cluster"
 NOT_READ = "it was not read from the source this time"
 _LISTS = ("keys", "groups", "grants")
 
@@ -101,7 +102,9 @@ def compare(base: dict[str, str], present: Fields, wanted: Fields, unread: Colle
     """Compares items. If the source lacks an item of an `unread` field, that does not mean that it was removed."""
     differences = []
     for item in sorted(present.keys() | wanted.keys()):
-        ours, theirs, last = present.get(item), wanted.get(item), base.get(item)
+        ours = present.get(item)
+        theirs = wanted.get(item)
+        last = base.get(item)
         is_unknown = theirs is None and field_of(item) in unread
         if ours == theirs or (is_unknown and last is None):
             continue

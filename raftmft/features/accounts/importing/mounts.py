@@ -35,7 +35,9 @@ _NEEDS = {
     "attributes": {"chmod", "chtimes"},
 }
 """Each right, and the permissions that it requires."""
-_ALL, _READ_ONLY, _NONE = ",".join(_NEEDS), "list,read", "none"
+_ALL = ",".join(_NEEDS)
+_READ_ONLY = "list,read"
+_NONE = "none"
 _KNOWN = {"*", "rename", "delete", "chown", "copy", "create_symlinks"}.union(*_NEEDS.values())
 _QUOTAS = {"quota_size": "quota_bytes", "quota_files": "max_files"}
 _ON_DISK = (0, 4)
@@ -66,7 +68,8 @@ class Mounts:
     """Creates the grants of the users of one dump, and the folders that they need."""
 
     def __init__(self, found: Findings, folders: dict[str, Fields], users: Collection[EffectiveUser]) -> None:
-        self._found, self._folders = found, folders
+        self._found = found
+        self._folders = folders
         self._homes = Counter(_place(user.fields, "home_dir") for user in users)
         self._names = {place: name for name, folder in folders.items() if (place := _place(folder, "mapped_path"))}
         self._made: dict[str, tuple[str, ...]] = {}
@@ -81,7 +84,8 @@ class Mounts:
 
     def give(self, account: Account, user: EffectiveUser) -> dict[str, Area]:
         """Sets the account's grants and quotas, and returns its areas by path. Raises ValueError."""
-        fields, rights = user.fields, _rights(account, user.permissions)
+        fields = user.fields
+        rights = _rights(account, user.permissions)
         mounts: dict[str, Target] = {}
         for at, mount in sorted(user.mounts.items(), reverse=True):  # a mount takes precedence over an outer one's list
             mounts = self._targets(account, user, at, mount) | mounts
@@ -95,7 +99,8 @@ class Mounts:
             account.fields.update({ours: max(fields[theirs], 0) for theirs, ours in _QUOTAS.items()})
         if place is None and fields["filesystem"]["provider"]:
             account.remark("the home was on external storage; here it is stored in the cluster and is not shared")
-        areas, account.fields["grants"] = {}, []
+        areas = {}
+        account.fields["grants"] = []
         for path in sorted({*rights, *mounts}):
             at = closest(path, mounts)
             target = mounts.get(at)

@@ -50,7 +50,8 @@ def names_of(account: Account, entries: dict[str, Fields], areas: dict[str, Area
     filters = {"/": NameFilter()} | {path: _filter(account, path, entry, version) for path, entry in entries.items()}
     in_use: dict[str, NameFilter] = {}
     for path in sorted({*filters, *areas}):
-        area, name_filter = areas[closest(path, areas)], filters[closest(path, filters)]
+        area = areas[closest(path, areas)]
+        name_filter = filters[closest(path, filters)]
         if area.rights - {"list"}:
             in_use[path] = name_filter
         _check_existing_files(account, area, name_filter)

@@ -32,7 +32,8 @@ def prepare(found: Findings, cluster: Cluster, salts: dict[str, str], *, dry_run
 
     The plaintext password of an existing user is compared by hashing it with the user's entry in `salts`.
     """
-    known, accounts = cluster.names(USER), list(found.users.values())
+    known = cluster.names(USER)
+    accounts = list(found.users.values())
     new = [account for account in accounts if account.name not in known]
     _check_existing_names(cluster, found, new, known)
     _check_level(cluster, new)

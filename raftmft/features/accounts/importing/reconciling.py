@@ -22,7 +22,9 @@ from raftmft.node.config.impact import some_of
 from raftmft.node.config.plan import differences
 from raftmft.text.display import counted, one_line
 
-REMOVED, DELETED, NO_RECORD = "removed from the source", "it was deleted in the cluster", "no record of an import"
+REMOVED = "removed from the source"
+DELETED = "it was deleted in the cluster"
+NO_RECORD = "no record of an import"
 _FOUND_IN = {"key-options": "keys", "password-ageing": "password_hash"}
 """Restrictions that show only if a field is read."""
 _QUOTAS = {"quota_bytes", "max_files"}
@@ -66,7 +68,9 @@ class Reconciliation:
 
     def __init__(self, catalog: Catalog, found: Findings, choices: Choices, *, dry_run: bool) -> None:
         self._dry_run = dry_run
-        self._catalog, self._found, self._choices = catalog, found, choices
+        self._catalog = catalog
+        self._found = found
+        self._choices = choices
         self._records = {kind: records_of(catalog, kind) for kind in (FOLDER, GROUP, USER)}
         self._source = choices.source or source_of(found.file, found.document()["users"], self._records[USER])
         self._done: Fields = {"changes": [], "skipped": [], "differences": [], "warnings": []}
@@ -78,7 +82,9 @@ class Reconciliation:
 
     def plan(self, default_protocols: tuple[str, ...]) -> Fields:
         """Returns the report. Raises ValueError."""
-        found, catalog, own = self._found, self._catalog, self._own(USER)
+        found = self._found
+        catalog = self._catalog
+        own = self._own(USER)
         if unknown := set(self._choices.overwrite) - found.users.keys() - own.keys():
             raise ValueError(f"--overwrite names users that the source does not have: {some_of(unknown)}")
         live = [name for name, record in own.items() if record.reasons != [REMOVED] and catalog.has(USER, name)]
@@ -135,8 +141,10 @@ class Reconciliation:
         return self._choices.sync and (self._is_own(USER, user) or user in self._choices.overwrite)
 
     def _user(self, account: Account, foreign: set[str]) -> None:
-        name, fields = account.name, account.fields
-        present, record = self._catalog.show(USER, name), self._records[USER].get(name)
+        name = account.name
+        fields = account.fields
+        present = self._catalog.show(USER, name)
+        record = self._records[USER].get(name)
         is_held = record is not None and "existing-folder" in record.reasons
         hold_for_folders(account, (foreign & folders_of(fields)) - folders_of({} if is_held else present or {}))
         unread = self._found.unread | account.unread
@@ -158,7 +166,8 @@ class Reconciliation:
     def _object(
         self, kind: str, name: str, fields: Fields, unread: Collection[str], account: Account | None = None
     ) -> None:
-        wanted, stored = items_of(fields), self._records[kind].get(name)
+        wanted = items_of(fields)
+        stored = self._records[kind].get(name)
         fresh = Record(self._source, self._found.file, base_of(wanted))
         if account:
             fresh = replace(fresh, reasons=account.reasons, salt=account.salt)
@@ -172,7 +181,8 @@ class Reconciliation:
         else:
             if self._deleted:
                 taken = self._possible(kind, name, merging.compare({}, {}, wanted, ()))
-                fields, fresh = merging.merged({}, taken), replace(fresh, base=merging.next_base({}, {}, wanted, taken))
+                fields = merging.merged({}, taken)
+                fresh = replace(fresh, base=merging.next_base({}, {}, wanted, taken))
             fields = {key: fields[key] for key, usual in DEFAULTS[kind].items() if fields.get(key, usual) != usual}
             self._write(kind, name, fresh, {"add": fields})
             self._describe("add", kind, name, DEFAULTS[kind], fields)
@@ -182,7 +192,8 @@ class Reconciliation:
         self, kind: str, name: str, present: Fields, wanted: Fields, unread: Collection[str], fresh: Record
     ) -> None:
         """Plans an object that both sides have."""
-        ours, stored = items_of(present), self._records[kind].get(name)
+        ours = items_of(present)
+        stored = self._records[kind].get(name)
         overwrites = kind == USER and name in self._choices.overwrite
         obstacle = ""
         if present.get("directory"):
@@ -231,7 +242,8 @@ class Reconciliation:
                 line for line in account.remarks if not (is_enabled and "imported as disabled" in line)
             ]
         for one in found if is_enabled else ():
-            field, is_new = merging.field_of(one.item), one.conflict != merging.IN_CLUSTER
+            field = merging.field_of(one.item)
+            is_new = one.conflict != merging.IN_CLUSTER
             if {
                 "enabled": one.wanted is False and (is_new or "disabled" in account.reasons),
                 "expires": is_new and one.wanted and (not one.present or one.wanted < one.present),
@@ -345,8 +357,11 @@ class Reconciliation:
 
     def _remark_on_others(self) -> None:
         """Reports the users that this import cannot keep in step with the source."""
-        found, records, remarks = self._found, self._records[USER], self._found.remarks
-        warnings, others = self._done["warnings"], {record.source for record in records.values()} - {self._source}
+        found = self._found
+        records = self._records[USER]
+        remarks = self._found.remarks
+        warnings = self._done["warnings"]
+        others = {record.source for record in records.values()} - {self._source}
         related = others & {record.source for name, record in records.items() if name in found.users}
         is_first = not self._own(USER)
         likely = related or (others if self._choices.sync and is_first else set())

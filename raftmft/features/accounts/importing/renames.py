@@ -31,7 +31,8 @@ def follow_renames(
 
     If the source has two names of one account, it is unknown which entry is that account, so both are left out.
     """
-    renamed, warnings = renamed_imports(catalog), []
+    renamed = renamed_imports(catalog)
+    warnings = []
     aliases = {
         old: new
         for old, new in renamed.items()
@@ -51,7 +52,8 @@ def follow_renames(
             )
         )
     )
-    accounts, found.users = found.users, {}
+    accounts = found.users
+    found.users = {}
     for new, names in listed.items():
         if len(names) > 1:
             del records[new]

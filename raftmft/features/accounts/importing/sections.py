@@ -11,7 +11,9 @@ from raftmft.features.accounts.importing.findings import Fields
 from raftmft.features.accounts.importing.schema import is_set, shaped, unknown_fields
 from raftmft.text.display import clipped
 
-ALLOW_LIST, ALLOW_MODE, SSH_BIT = 1, 1, 1
+ALLOW_LIST = 1
+ALLOW_MODE = 1
+SSH_BIT = 1
 LIST_TYPES = range(1, 5)
 """The allow list, and the lists of the defender, the rate limiters and trusted addresses."""
 TRIGGERS = range(1, 8)
@@ -24,7 +26,8 @@ class Sections:
     """The other sections of one dump. Raises ValueError if one has the wrong shape."""
 
     def __init__(self, dump: Fields, groups: dict[str, Fields], folders: dict[str, Fields]) -> None:
-        self._groups, self._folders = groups, folders
+        self._groups = groups
+        self._folders = folders
         self._unknown = unknown_fields(dump, schema.DUMP)
         entries = shaped(dump["ip_lists"], [schema.IP_LIST_ENTRY], "ip_lists")
         self._has_ip_lists = any(map(_restricts_ssh, entries))
@@ -85,7 +88,8 @@ def _why_restrictive(rule: Fields) -> str:
         return f"has {', '.join(unknown.values())}"
     if rule["trigger"] not in TRIGGERS:
         return "has an unknown trigger"
-    events, actions = rule["conditions"]["fs_events"], rule["actions"]
+    events = rule["conditions"]["fs_events"]
+    actions = rule["actions"]
     is_synchronous = any(action["relation_options"]["execute_sync"] for action in actions)
     if any(event.startswith("pre-") for event in events) or (events and is_synchronous):
         return "can refuse operations"

@@ -58,7 +58,8 @@ _HASHED = re.compile(r"\$[0-9a-z-]+\$|\{[A-Z0-9]+\}|\[\*\*redacted")
 
 def read_sftpgo(found: Findings, file: str, text: str, *, with_passwords: bool = True) -> None:
     """Reads the text of a dump."""
-    whole, lines = dump.parse(file, text), dump.lines_of(text)
+    whole = dump.parse(file, text)
+    lines = dump.lines_of(text)
     found.provides("sftpgo", file, _FIELDS, with_passwords)
 
     def each(kind: str) -> Iterator[tuple[str, Fields]]:
@@ -80,7 +81,8 @@ def read_sftpgo(found: Findings, file: str, text: str, *, with_passwords: bool =
             users[where] = dump.with_groups(schema.shaped(given, schema.USER), groups)
     mounts = Mounts(found, folders, users.values())
     for where, user in users.items():
-        fields, filters = user.fields, user.fields["filters"]
+        fields = user.fields
+        filters = user.fields["filters"]
         with found.at(where), found.user(fields["username"], where) as account:
             _account(account, fields)
             _credentials(account, fields, with_passwords)
@@ -149,7 +151,8 @@ def _protocols(account: Account, filters: Fields, restricted: set[str]) -> None:
 
     A user who was denied none gets no setting, because the dump does not say which ones the server offered.
     """
-    totp, denied = filters["totp_config"], set(filters["denied_protocols"])
+    totp = filters["totp_config"]
+    denied = set(filters["denied_protocols"])
     with_codes = filters["two_factor_protocols"] + filters["2fa_protocols"] + totp["protocols"] * totp["enabled"]
     restricted = restricted.union(with_codes, ["HTTP"] if filters["web_client"] else []) & {"FTP", "HTTP"}
     for name in sorted(restricted - denied):
@@ -163,11 +166,14 @@ def _protocols(account: Account, filters: Fields, restricted: set[str]) -> None:
 
 
 def _credentials(account: Account, user: Fields, with_passwords: bool) -> None:
-    filters, password = user["filters"], user["password"]
-    denied, totp = set(filters["denied_login_methods"]), filters["totp_config"]
+    filters = user["filters"]
+    password = user["password"]
+    denied = set(filters["denied_login_methods"])
+    totp = filters["totp_config"]
     if "SSH" in filters["denied_protocols"]:
         denied.discard("password-over-SSH")
-    by_password, by_key = not denied & {"password", "password-over-SSH"}, "publickey" not in denied
+    by_password = not denied & {"password", "password-over-SSH"}
+    by_key = "publickey" not in denied
     if not by_password and not by_key:
         account.hold("denied_login_methods", "neither a password nor a key alone was enough to log in")
         by_password = by_key = True
@@ -226,7 +232,8 @@ def _hours(account: Account, periods: list[Fields]) -> None:
     """SFTPGo includes the last minute of a period, and `hours` excludes it."""
     spans = []
     for period in periods:
-        start, end = period["from"], period["to"]
+        start = period["from"]
+        end = period["to"]
         if period["day_of_week"] not in _DAYS or not re.fullmatch(r"(\d\d:\d\d){2}", start + end) or start > end:
             account.hold("access_time", "a period of access_time cannot be read")
             return

@@ -57,7 +57,8 @@ def read_sheet(
 
 def _header(file: str, lines: list[str], naming: tuple[str, ...]) -> tuple[int, str]:
     """Returns the line index of the header, and its delimiter."""
-    best, most = None, 0
+    best = None
+    most = 0
     for first in range(min(len(lines), MAX_TITLE_LINES + 1)):
         text = "".join(lines[first : first + MAX_TITLE_LINES])[:MAX_HEADER_CHARS]
         for delimiter in DELIMITERS:
@@ -65,7 +66,8 @@ def _header(file: str, lines: list[str], naming: tuple[str, ...]) -> tuple[int, 
             fields = [column_of(cell).field for cell in cells if cell.strip()]
             known = sum(map(bool, fields))
             if known > most and known >= min(2, len(fields)) and set(fields) & set(naming):
-                best, most = (first, delimiter), known
+                best = (first, delimiter)
+                most = known
     if best is None:
         raise ConfigError(
             f"{file} is not a passwd file or an SFTPGo dump, and has no CSV header; begin it with a line "
@@ -179,7 +181,9 @@ def _display_name(account: Account, row: list[tuple[Column, str]]) -> None:
 
 
 def _cell(account: Account, column: Column, cell: str, now: datetime) -> None:
-    field, fields, text = column.field, account.fields, cell.strip()
+    field = column.field
+    fields = account.fields
+    text = cell.strip()
     if text.casefold() in _NOTHING or field in ("", "user", "number", *NAME_PARTS):
         if field == "enabled":  # if active users are ticked, the others are inactive
             account.disable()

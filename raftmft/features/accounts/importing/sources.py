@@ -24,7 +24,8 @@ def is_same_file(record: Record, file: str) -> bool:
 def source_of(file: str, users: dict[str, Fields], records: dict[str, Record]) -> str:
     """Returns the name of the source that has these users, or else an unused name. `users` has their fields."""
     form, _, location = file.partition(" ")
-    sizes, votes = Counter(record.source for record in records.values()), Counter[str]()
+    sizes = Counter(record.source for record in records.values())
+    votes = Counter[str]()
     for name, fields in users.items():
         if (record := records.get(name)) and record.file.startswith(f"{form} "):
             credentials = items_of({key: fields[key] for key in fields.keys() & {"keys", "password_hash"}})

@@ -32,7 +32,8 @@ from raftmft.node.runtime.errors import BadRequest, Rejected
 from raftmft.text.display import clipped
 
 DIRECTORY_LIMIT_S = 5.0
-DEFAULT_REFUSALS, MAX_REFUSALS = 200, 1000
+DEFAULT_REFUSALS = 200
+MAX_REFUSALS = 1000
 BAN = {"network": str, "until": (str, None), "automatic": bool, "has_logged_in": bool, "fix": FIX}
 CHECK = {
     "user": str,
@@ -50,7 +51,10 @@ class LoginCheckApi:
     def __init__(
         self, machine: Machine, epoch: Epoch, directories: Directories, is_served: Callable[[str], Awaitable[bool]]
     ) -> None:
-        self._machine, self._epoch, self._directories, self._is_served = machine, epoch, directories, is_served
+        self._machine = machine
+        self._epoch = epoch
+        self._directories = directories
+        self._is_served = is_served
 
     def operations(self) -> list[Operation]:
         """Returns the operations."""
@@ -81,7 +85,8 @@ class LoginCheckApi:
         ]
 
     async def _check(self, call: Call) -> Any:
-        address, machine = _host(call.query.get("address", "")), self._machine
+        address = _host(call.query.get("address", ""))
+        machine = self._machine
         await self._epoch.barrier()
         name = self._user(call, call.path["name"]).name
         closed = [protocol for protocol in machine.profiles.protocols(name) if not await self._is_served(protocol)]
@@ -99,7 +104,8 @@ class LoginCheckApi:
 
     async def _refusals(self, call: Call) -> Any:
         await self._epoch.barrier()
-        machine, limit = self._machine, call.query.get("limit", DEFAULT_REFUSALS)
+        machine = self._machine
+        limit = call.query.get("limit", DEFAULT_REFUSALS)
         if not machine.sessions.refusals.is_recorded:
             raise Rejected(Code.CONFLICT, levels.not_yet(levels.RELEASE_0_5, machine.settings.level))
         if call.query.get("user"):
@@ -111,7 +117,8 @@ class LoginCheckApi:
         return {"refusals": self._described(call, rows[:limit]), "more": len(rows) > limit}
 
     async def _latest_of(self, part: set[str], limit: int) -> list[RefusalRow]:
-        refusals, seen = self._machine.sessions.refusals, set()
+        refusals = self._machine.sessions.refusals
+        seen = set()
         latest: list[tuple[int, RefusalRow]] = []
         async for name in Walk().over(refusals.refused_members(part), MAX_OF_USER):
             if name not in seen and self._machine.managers.has(part, name):

@@ -51,7 +51,9 @@ def of_credentials(machine: Machine, user: UserRow, address: str, now_ms: int, e
 
 def of_client_usage(machine: Machine, user: str, now_ms: int) -> Iterator[Reason]:
     """Yields the reasons about certificates without the clientAuth usage: those that were refused or have expired."""
-    profile, methods, words = machine.profiles.of(user), (r.FTPS_PASSWORD,), "ftp client-cert accept"
+    profile = machine.profiles.of(user)
+    methods = (r.FTPS_PASSWORD,)
+    words = "ftp client-cert accept"
     if not needs_certificate(machine.options, profile):
         return
     now = f"{iso(now_ms)[:19]}Z"
@@ -103,7 +105,8 @@ def has_sftp_credential(machine: Machine, user: UserRow, now_ms: int) -> bool:
 def _directory(
     machine: Machine, user: str, directory: str, entry: Entry | None, address: str, now_ms: int
 ) -> Iterator[Reason]:
-    test, called = Fix("directory test", directory, role=ADMIN), f"The LDAP directory {directory}"
+    test = Fix("directory test", directory, role=ADMIN)
+    called = f"The LDAP directory {directory}"
     if not machine.catalog.has(DIRECTORY, directory):
         yield Reason(
             "directory-removed",
@@ -128,7 +131,8 @@ def _directory(
 def _keys(machine: Machine, keys: Sequence[KeyRow], fix: Fix | None, address: str, now_ms: int) -> Iterator[Reason]:
     if not keys:
         yield Reason("no-key", REFUSED, (r.SFTP_KEY,), "The user has no SSH key.", fix, is_absence=True)
-    found, algorithms = [], machine.options.get(ALGORITHMS_KEY)
+    found = []
+    algorithms = machine.options.get(ALGORITHMS_KEY)
     for key in keys:
         if not allows_user_key(algorithms, key.line):
             found.append(
@@ -155,7 +159,8 @@ def _keys(machine: Machine, keys: Sequence[KeyRow], fix: Fix | None, address: st
 
 
 def _password(machine: Machine, user: UserRow, now_ms: int) -> Iterator[Reason]:
-    name, tokens = user.name, machine.password_tokens
+    name = user.name
+    tokens = machine.password_tokens
     if user.password_hash:
         if must_change_password(machine.profiles.of(name).own):
             fix = Fix("user set", name, "--may-keep-password", field=MUST_CHANGE, value=True)
@@ -193,7 +198,8 @@ def _password(machine: Machine, user: UserRow, now_ms: int) -> Iterator[Reason]:
 
 
 def _api_keys(machine: Machine, user: str, now_ms: int) -> Iterator[Reason]:
-    keys, fix = machine.api_keys.of_user(user), Fix("user api-key create", user, "KEY_NAME")
+    keys = machine.api_keys.of_user(user)
+    fix = Fix("user api-key create", user, "KEY_NAME")
     if not keys:
         yield Reason("no-api-key", REFUSED, (r.API_KEY,), "The user has no API key.", fix, is_absence=True)
     expired = [key for key in keys if key.is_expired(now_ms)]
@@ -253,7 +259,8 @@ def _second_factor(machine: Machine, user: UserRow, now_ms: int) -> Iterator[Rea
 
 
 def _client_certificate(machine: Machine, user: str) -> Iterator[Reason]:
-    profile, methods = machine.profiles.of(user), (r.FTPS_PASSWORD,)
+    profile = machine.profiles.of(user)
+    methods = (r.FTPS_PASSWORD,)
     if not needs_certificate(machine.options, profile):
         return
     if not machine.options.get(FTP_CAS_KEY):

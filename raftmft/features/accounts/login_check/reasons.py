@@ -26,13 +26,15 @@ class Method(NamedTuple):
 
 SFTP_KEY, SFTP_PASSWORD, SFTP_CERTIFICATE = (Method(SFTP, SFTP, one) for one in ("key", "password", "certificate"))
 FTPS_PASSWORD = Method(FTPS, FTPS, "password")
-WEB_PASSWORD, WEB_SSO = Method(HTTPS, HTTPS, "password"), Method(HTTPS, HTTPS, "single sign-on")
+WEB_PASSWORD = Method(HTTPS, HTTPS, "password")
+WEB_SSO = Method(HTTPS, HTTPS, "single sign-on")
 API_KEY = Method(API_KEYS, HTTPS, "API key")
 AS2_MESSAGE = Method(AS2, AS2, "partner")
 
 Methods = tuple[Method, ...]
 PASSWORDS = (SFTP_PASSWORD, FTPS_PASSWORD, WEB_PASSWORD)
-SSH_AND_FTP, WEB = (SFTP_KEY, SFTP_PASSWORD, SFTP_CERTIFICATE, FTPS_PASSWORD), (WEB_PASSWORD, WEB_SSO)
+SSH_AND_FTP = (SFTP_KEY, SFTP_PASSWORD, SFTP_CERTIFICATE, FTPS_PASSWORD)
+WEB = (WEB_PASSWORD, WEB_SSO)
 ALL = (*SSH_AND_FTP, *WEB, API_KEY, AS2_MESSAGE)
 
 

@@ -21,7 +21,8 @@ from raftmft.features.accounts.protocol_checks import offered_protocols
 from raftmft.node.api.operations import ADMIN, OPERATOR
 from raftmft.node.auth.session_policy import is_within_hours
 
-HOURS, PROTOCOL = "hours", "protocol"
+HOURS = "hours"
+PROTOCOL = "protocol"
 
 
 def of_account(machine: Machine, user: UserRow, address: str, now_ms: int) -> Iterator[Reason]:

@@ -48,7 +48,8 @@ def check(
         *_configured(machine, user, now_ms, address, closed, entry),
     ]
     verdicts = {method: r.verdict_of(method, reasons) for method in _offered(machine, user)}
-    allowed, protocols = allowed_protocols(machine, user.name), []
+    allowed = allowed_protocols(machine, user.name)
+    protocols = []
     for service, label in r.LABELS.items():
         own = {method: verdict for method, verdict in verdicts.items() if method.service == service}
         if not own:

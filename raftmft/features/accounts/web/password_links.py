@@ -52,9 +52,11 @@ from raftmft.wire.worker.routing import handles
 
 log = logging.getLogger(__name__)
 
-REQUESTS_AT_ONCE, REQUEST_EVERY_S = 10, 30
+REQUESTS_AT_ONCE = 10
+REQUEST_EVERY_S = 30
 """The limit on the requests for a reset from one client address to one node."""
-COMMIT_DELAY_S, MAX_WAITING = 0.2, 1000
+COMMIT_DELAY_S = 0.2
+MAX_WAITING = 1000
 MAX_USERS_OF_ADDRESS = 5
 _SHOWN_OF_SHEET = (
     "user",
@@ -83,8 +85,12 @@ class PasswordLinks:
         sheet: Callable[[UserRow], Awaitable[Fields]],
     ) -> None:
         self._sheet = sheet
-        self._machine, self._epoch, self._logins = machine, epoch, logins
-        self._sign_ins, self._vault, self._member = sign_ins, vault, member
+        self._machine = machine
+        self._epoch = epoch
+        self._logins = logins
+        self._sign_ins = sign_ins
+        self._vault = vault
+        self._member = member
         self._threads = trio.CapacityLimiter(1)
         self._rates = AddressRates(burst_s=REQUESTS_AT_ONCE * REQUEST_EVERY_S, max_delay_s=0)
         self._unsent = LimitedLog(log, logging.INFO)
@@ -112,14 +118,16 @@ class PasswordLinks:
 
     def _users_meant(self, typed: str) -> list[str]:
         """Returns the user who could sign in under this text, and those who have it as their address."""
-        catalog, address = self._machine.catalog, folded_address(typed)
+        catalog = self._machine.catalog
+        address = folded_address(typed)
         named = catalog.user_for_sign_in(self._logins.known_as(typed))
         sharing = catalog.users_with_email(address, MAX_USERS_OF_ADDRESS) if address else []
         return list(dict.fromkeys(filter(None, [named, *sharing])))
 
     async def _mail_link(self, name: str, address: str) -> str:
         """Queues the message of a reset, or returns why the user gets none. A known refusal is not committed."""
-        machine, token = self._machine, new_token()
+        machine = self._machine
+        token = new_token()
         if (user := machine.users.get(name)) is None:
             return "the user was removed"
         if problem := machine.password_tokens.reset_problem(user, now_ms()) or denial_reason(machine, name, address):
@@ -132,7 +140,8 @@ class PasswordLinks:
 
     @handles
     async def _show(self, _: Worker, request: m.ShowPasswordLink) -> m.PasswordLink:
-        user, options = (await self._usable(request.token, request.address))[1], self._machine.options
+        user = (await self._usable(request.token, request.address))[1]
+        options = self._machine.options
         link = m.PasswordLink(
             user.name,
             bool(user.password_hash),
@@ -150,7 +159,9 @@ class PasswordLinks:
 
     @handles
     async def _redeem(self, _: Worker, request: m.RedeemPasswordLink) -> m.PasswordChosen:
-        machine, address, password = self._machine, request.address, request.new_password
+        machine = self._machine
+        address = request.address
+        password = request.new_password
         token, user = await self._usable(request.token, address)
         if not password:
             raise Rejected(Code.INVALID, "the new password is empty")
@@ -173,7 +184,9 @@ class PasswordLinks:
 
     @handles
     async def _accept(self, _: Worker, request: m.AcceptInvitation) -> str:
-        machine, address, password = self._machine, request.address, request.new_password
+        machine = self._machine
+        address = request.address
+        password = request.new_password
         token, user = await self._usable(request.token, address)
         must_enroll = machine.totp.is_outstanding(user.name)
         if not machine.acceptance.choices(user) or must_enroll != bool(request.secret):
@@ -181,10 +194,12 @@ class PasswordLinks:
         key = _key_line(request.key) if request.key else ""
         if password:
             self._check_policy(user, password)
-        step, sealed = 0, b""
+        step = 0
+        sealed = b""
         if must_enroll:
             confirmed = seeds.confirmed(request.secret, request.code)
-            step, sealed = confirmed.step, await self._logins.codes.seal(user.name, confirmed.seed)
+            step = confirmed.step
+            sealed = await self._logins.codes.seal(user.name, confirmed.seed)
         elif self._logins.codes.is_needed(user.name):
             step = await self._step_of(user, address, request.code)
         hashed = await self._hashed(user, password) if password else ""

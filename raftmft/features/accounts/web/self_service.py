@@ -38,13 +38,16 @@ class SelfService:
     """Answers the messages about a session's own account."""
 
     def __init__(self, state: ReplicatedState, epoch: Epoch, logins: Logins, sign_ins: SignIns) -> None:
-        self._machine, self._epoch, self._logins = state.machine, epoch, logins
+        self._machine = state.machine
+        self._epoch = epoch
+        self._logins = logins
         self._sign_ins = sign_ins
         self._threads = trio.CapacityLimiter(1)
 
     @handles
     def _show(self, _: Worker, request: m.ShowAccount) -> m.Account:
-        machine, rules = self._machine, self._machine.self_service
+        machine = self._machine
+        rules = self._machine.self_service
         session = machine.sessions.get(request.session)
         user = None if session is None else machine.users.get(session.user)
         if session is None or user is None:
@@ -53,7 +56,8 @@ class SelfService:
             is_owner = bool(rules.owner(session.id))
         except Refuse:
             is_owner = False
-        is_permitted, is_local = is_owner and rules.is_on_for(user.name), rules.is_local(user.name)
+        is_permitted = is_owner and rules.is_on_for(user.name)
+        is_local = rules.is_local(user.name)
         terms = machine.catalog.terms(USER, user.name)
         return m.Account(
             user.name,

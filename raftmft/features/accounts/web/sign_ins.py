@@ -60,7 +60,9 @@ class SignIns:
     """Issues, verifies and ends sign-ins. Keep `run` running."""
 
     def __init__(self, state: ReplicatedState, epoch: Epoch, logins: Logins) -> None:
-        self._state, self._epoch, self._logins = state, epoch, logins
+        self._state = state
+        self._epoch = epoch
+        self._logins = logins
         self._tokens = Tokens(b"", state, epoch.barrier)
         self._next_expiry_ms: float = math.inf
         self._waiting = trio.CancelScope()
@@ -77,7 +79,8 @@ class SignIns:
 
         The user need not exist. Call it after a barrier.
         """
-        catalog, directories = self._state.machine.catalog, self._logins.directories
+        catalog = self._state.machine.catalog
+        directories = self._logins.directories
         name = self._logins.known_as(typed)
         if (user := catalog.user_for_sign_in(name, by_email=by_email)) is None:
             # The spellings of an unknown address count together too, or the delays would reveal which are known.
@@ -190,7 +193,8 @@ class SignIns:
             if verdict.credential and verdict.needs_code and not request.code:
                 self._logins.refused(user, request.address, NO_SECOND_FACTOR, HTTPS, secret)
                 break
-            account, code = self._logins.directories.account(user), request.code if verdict.needs_code else None
+            account = self._logins.directories.account(user)
+            code = request.code if verdict.needs_code else None
             try:
                 if seed is not None and verdict.credential and self._state.machine.totp.is_outstanding(account):
                     return await self.enroll(account, request.address, PASSWORD, verdict.credential, seed)

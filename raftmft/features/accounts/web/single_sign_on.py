@@ -79,7 +79,10 @@ class SingleSignOn:
         cluster_key: Callable[[], bytes],
         proxy: OptionalProxy = NO_PROXY,
     ) -> None:
-        self._state, self._epoch, self._logins, self._sign_ins = state, epoch, logins, sign_ins
+        self._state = state
+        self._epoch = epoch
+        self._logins = logins
+        self._sign_ins = sign_ins
         self._flow = Flow(vault, cluster_key, USER_CLIENT_SECRET, "user oidc sign-in", proxy)
         self._attempts = Attempts(partial(logins.record_refusal, protocol=HTTPS))
         self._failures = LimitedLog(log)
@@ -106,7 +109,8 @@ class SingleSignOn:
         provider = await self._provider()
         with self._asking_provider(address):
             claims = await self._flow.finish(provider, request.sealed, request.query)
-            name, subject = composed(clipped(user_in(claims, provider))), str(claims["sub"])
+            name = composed(clipped(user_in(claims, provider)))
+            subject = str(claims["sub"])
             if not subject.isprintable():  # a lone surrogate could be neither looked up nor stored
                 raise Rejected(Code.PERMISSION, "single sign-on: the identity's subject is not printable text")
         # An account's `email` may be only its contact person, and no password would keep that person out.
@@ -145,8 +149,11 @@ class SingleSignOn:
         return await self._with_code(request.sign_in, seeds.confirmed(request.secret, request.sign_in.code))
 
     async def _with_code(self, request: EnterOidcCode, seed: seeds.ConfirmedSeed | None) -> Enrolled:
-        address, confirmed = request.address, self._flow.open(request.sealed, _CONFIRMED)
-        user, since, subject = confirmed["user"], confirmed["provider"], confirmed["subject"]
+        address = request.address
+        confirmed = self._flow.open(request.sealed, _CONFIRMED)
+        user = confirmed["user"]
+        since = confirmed["provider"]
+        subject = confirmed["subject"]
         self._sign_ins.check_open(user, address)
         await self._epoch.barrier()
         if self._uid(user) != confirmed["uid"]:
@@ -173,7 +180,8 @@ class SingleSignOn:
         The provider never replaces an address, because that receives password resets and people can often edit theirs.
         Nor does it give a user the address with which another one signs in.
         """
-        catalog, user = self._state.machine.catalog, confirmed["user"]
+        catalog = self._state.machine.catalog
+        user = confirmed["user"]
         if self._epoch.level < RELEASE_0_4 or self._uid(user) != confirmed["uid"]:
             return
         terms = catalog.terms(USER, user)
@@ -223,7 +231,8 @@ class SingleSignOn:
 
     async def _admitted(self, user: str, address: str, since: int, subject: str) -> int:
         """Returns the user's credential number if the identity may use the account. Otherwise raises Rejected."""
-        machine, directories = self._state.machine, self._logins.directories
+        machine = self._state.machine
+        directories = self._logins.directories
         problem = ""
         try:
             machine.user_sign_ins.provider.check(user, since, subject)

@@ -20,7 +20,9 @@ class RestoreApi:
     """The operations behind `raftmft backup abandon-restore` and `raftmft backup retry-restore`."""
 
     def __init__(self, state: ReplicatedState, epoch: Epoch, access: TargetAccess) -> None:
-        self._state, self._epoch, self._access = state, epoch, access
+        self._state = state
+        self._epoch = epoch
+        self._access = access
 
     def operations(self) -> list[Operation]:
         """Returns the operations."""
@@ -54,9 +56,12 @@ class RestoreApi:
         restore = self._state.machine.restore.latest()
         if restore is None or restore.state == COMPLETE:
             raise Rejected(Code.CONFLICT, "there is no unfinished restore from a backup target; see raftmft status")
-        location, sealed, target = restore.location, restore.sealed, restore.target
+        location = restore.location
+        sealed = restore.sealed
+        target = restore.target
         if "target" in call.body:
-            target, sealed = call.body["target"], b""
+            target = call.body["target"]
+            sealed = b""
             location = self._access.require(target).settings.location
             async with self._access.open(target) as agent:  # A source that works is not replaced by one that does not.
                 await agent.call(f"{TASKS}:require_snapshot", {"snapshot": restore.snapshot}, background=False)

@@ -40,12 +40,14 @@ log = logging.getLogger(__name__)
 
 PAGE = 512
 """References per query."""
-WINDOW_CHUNKS, WINDOW_BYTES = 1 << 16, 1 << 30
+WINDOW_CHUNKS = 1 << 16
+WINDOW_BYTES = 1 << 30
 FETCHES_PER_STEP = 32
 """The number of chunks that are fetched from other members between two chances to yield to clients."""
 MAX_NAMED = 1024
 """The number of missing chunks whose ids are remembered."""
-FIRST_RETRY_S, LAST_RETRY_S = 1.0, 15.0
+FIRST_RETRY_S = 1.0
+LAST_RETRY_S = 15.0
 LOOK_EVERY_S = 1.0
 MAX_FETCHES = 4
 BUSY_REST = 5.0
@@ -105,13 +107,21 @@ class Copier:
         has_space: Callable[[], bool],
         recheck: Callable[[], Awaitable[None]],
     ) -> None:
-        self._me, self._state, self._view, self._source = me, state, view, source
-        self._storage, self._fetcher, self._marker = storage, fetcher, marker
-        self._is_here, self._copies, self._has_space = is_here, copies, has_space
+        self._me = me
+        self._state = state
+        self._view = view
+        self._source = source
+        self._storage = storage
+        self._fetcher = fetcher
+        self._marker = marker
+        self._is_here = is_here
+        self._copies = copies
+        self._has_space = has_space
         self._recheck = recheck
         self.next_done = trio.Event()
         """Is set, and replaced, when the share has become complete."""
-        self._share, self._begun_with = Share(), (0, 0)
+        self._share = Share()
+        self._begun_with = (0, 0)
         self._loops = Walk(lambda: self._begun_with != self._conditions())
 
     @property
@@ -142,13 +152,17 @@ class Copier:
         return self._state.machine.settings.placement, self._marker.losses
 
     async def _copy_share(self) -> None:
-        restore, members = self._source.restore, sorted(member.id for member in self._view.storing())
+        restore = self._source.restore
+        members = sorted(member.id for member in self._view.storing())
         if restore is None or self._me not in members:
             return
-        start, walk = restore.through * members.index(self._me) // len(members), _Pass()
+        start = restore.through * members.index(self._me) // len(members)
+        walk = _Pass()
         if start:
             await self._walk(walk, start, restore.through, counts_through=restore.through)
-        later_bytes, missing_before, pause_s = walk.passed_bytes, 0, FIRST_RETRY_S
+        later_bytes = walk.passed_bytes
+        missing_before = 0
+        pause_s = FIRST_RETRY_S
         while True:
             walk = _Pass(passed_bytes=later_bytes)
             await self._walk(walk, 0, inf, counts_through=start or restore.through)
@@ -161,7 +175,8 @@ class Copier:
         await trio.to_thread.run_sync(self._storage.sync)  # for the chunks that were fetched one by one
         self._report("")
         await self._recheck()
-        self._share.missing, self._share.missing_ids = walk.missing, list(walk.missing_ids)
+        self._share.missing = walk.missing
+        self._share.missing_ids = list(walk.missing_ids)
 
     # --- walking ---------------------------------------------------------------------------------------------------
     async def _walk(self, walk: _Pass, after: int, until: float, *, counts_through: int) -> None:
@@ -214,7 +229,10 @@ class Copier:
     # --- copying ---------------------------------------------------------------------------------------------------
     async def _obtain(self, walk: _Pass, ids: list[bytes], progress_bytes: int = 0) -> None:
         """Stores the chunks, or records in `walk` why not. Waits while the backup is unreachable or the disk is full."""
-        total, done, rested_at, pause_s = len(ids), 0, 0.0, FIRST_RETRY_S
+        total = len(ids)
+        done = 0
+        rested_at = 0.0
+        pause_s = FIRST_RETRY_S
 
         async def advance(chunks: int) -> None:
             nonlocal done, rested_at
@@ -229,7 +247,8 @@ class Copier:
 
         while ids := await self._lacking(ids):
             self._loops.check()
-            done, rested_at = total - len(ids), trio.current_time()
+            done = total - len(ids)
+            rested_at = trio.current_time()
             try:
                 if not self._has_space():
                     raise StoreFull("the disk is full; free space or add members")
@@ -268,7 +287,8 @@ class Copier:
                     rest.append(chunk_id)
 
         for start in range(0, len(ids), MAX_ASKED):
-            asked, stored = ids[start : start + MAX_ASKED], list[bytes]()
+            asked = ids[start : start + MAX_ASKED]
+            stored = list[bytes]()
             for chunk_id, copies in zip(asked, await self._copies(asked), strict=True):
                 (stored if copies else rest).append(chunk_id)
             async for first in self._loops.over(range(0, len(stored), FETCHES_PER_STEP)):

@@ -27,7 +27,9 @@ class ReadAhead:
     """Reads ahead while `is_wanted()` is true. `run` must be running. `is_here` returns whether a chunk is stored."""
 
     def __init__(self, fetcher: Fetcher, is_here: Callable[[bytes], bool], is_wanted: Callable[[], bool]) -> None:
-        self._fetcher, self._is_here, self._is_wanted = fetcher, is_here, is_wanted
+        self._fetcher = fetcher
+        self._is_here = is_here
+        self._is_wanted = is_wanted
         self._following: dict[bytes, Sequence[bytes]] = {}
         self._fetching: set[bytes] = set()
         self._nursery: trio.Nursery | None = None

@@ -34,7 +34,8 @@ from raftmft.text.display import clipped, counted
 log = logging.getLogger(__name__)
 
 OPERATION = "restore.share"
-ASK_EVERY_S, ASK_LIMIT_S = 1.0, 2.0
+ASK_EVERY_S = 1.0
+ASK_LIMIT_S = 2.0
 MAX_EXAMPLES = 5
 """The number of files with missing content that the audit record names."""
 MAX_ERROR_CHARS = 600
@@ -72,10 +73,18 @@ class RestoreService:
         has_space: Callable[[str], bool],
         files_of: Callable[[list[bytes]], Awaitable[dict[bytes, str]]],
     ) -> None:
-        self._me, self._state, self._epoch, self._links, self._view = me, state, epoch, links, view
-        self._source, self._copier, self._has_space, self._files_of = source, copier, has_space, files_of
+        self._me = me
+        self._state = state
+        self._epoch = epoch
+        self._links = links
+        self._view = view
+        self._source = source
+        self._copier = copier
+        self._has_space = has_space
+        self._files_of = files_of
         self._others: dict[str, Share] = {}
-        self._rate, self._bytes_per_s = GrowthRate(), 0.0
+        self._rate = GrowthRate()
+        self._bytes_per_s = 0.0
         links.handle(OPERATION, contained(self._answer))
 
     async def run(self) -> None:
@@ -108,7 +117,8 @@ class RestoreService:
                     "missing_chunks": latest.missing,
                 },
             }
-        names, shares = {member.id: member.name for member in self._view.members()}, self._shares()
+        names = {member.id: member.name for member in self._view.members()}
+        shares = self._shares()
         members = sorted(
             (
                 {
@@ -177,7 +187,8 @@ class RestoreService:
 
     async def _end_if_done(self) -> None:
         placement, storing, replicas = self._view.placed()
-        shares, dead = self._shares(), self._view.dead()
+        shares = self._shares()
+        dead = self._view.dead()
         done = {
             member: share
             for member, share in shares.items()

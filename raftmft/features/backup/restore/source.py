@@ -50,15 +50,18 @@ class BackupSource:
     """Reads from the backup. `run` must be running. The methods raise RaftmftError if the backup cannot be read."""
 
     def __init__(self, state: ReplicatedState, storage: SegmentStore) -> None:
-        self._state, self._storage = state, storage
+        self._state = state
+        self._storage = storage
         self.restore: Restore | None = state.machine.restore.current()
         """The restore that is in progress."""
         self.read_error = ""
         """Why the latest read of a single chunk failed, or "" if it succeeded."""
         self._changed = trio.Event()
         self._session: tuple[Agent, trio.Nursery] | None = None
-        self._failure, self._is_connected = "", False
-        self._calls, self._connecting = trio.Semaphore(MAX_CALLS), trio.Lock()
+        self._failure = ""
+        self._is_connected = False
+        self._calls = trio.Semaphore(MAX_CALLS)
+        self._connecting = trio.Lock()
         self._writers: set[str] = set()
         """The segment writers of the process whose segments may not all have been adopted."""
         state.subscribe(self._read_state, RESTORE_COMMANDS)
@@ -87,22 +90,27 @@ class BackupSource:
         """Keeps a backup process running during each restore, until cancelled."""
         while True:
             await self.wait_until_active()
-            restore, failure = self.restore, ""
+            restore = self.restore
+            failure = ""
             assert restore is not None
             try:
                 async with self._open(restore, access, vault) as agent, trio.open_nursery() as nursery:
-                    self._session, self._failure, self._is_connected = (agent, nursery), "", False
+                    self._session = (agent, nursery)
+                    self._failure = ""
+                    self._is_connected = False
                     self._notify()
                     nursery.start_soon(self._try_to_connect)
                     while self.restore is restore and not agent.failure:
                         with trio.move_on_after(RESTART_S):
                             await self._changed.wait()
-                    self._session, failure = None, agent.failure
+                    self._session = None
+                    failure = agent.failure
                     nursery.cancel_scope.cancel()
             except RaftmftError as error:
                 failure = str(error)
             finally:
-                self._session, self._failure = None, failure
+                self._session = None
+                self._failure = failure
                 self._notify()
             for writer in list(self._writers):
                 await self._adopt_all(writer)
@@ -143,7 +151,8 @@ class BackupSource:
         Returns the chunks that the backup has lost, and an error if it could not read others.
         """
         await self._connect()
-        own, writer = self._storage.writer, f"restore{secrets.token_hex(6)}"
+        own = self._storage.writer
+        writer = f"restore{secrets.token_hex(6)}"
         self._writers.add(writer)
         try:
             result = await self._call(
@@ -167,7 +176,9 @@ class BackupSource:
     def _read_state(self, *_: object) -> None:
         restore = self._state.machine.restore.current()
         if restore != self.restore:
-            self.restore, self._session, self._is_connected = restore, None, False
+            self.restore = restore
+            self._session = None
+            self._is_connected = False
             self.read_error = ""
             self._notify()
 
@@ -207,7 +218,9 @@ class BackupSource:
     async def _call(
         self, function: str, arguments: dict[str, Any], limit_s: float = inf, callbacks: Callbacks | None = None
     ) -> Any:
-        done, results, failure = trio.Event(), list[Any](), "the restore has ended or changed its source; try again"
+        done = trio.Event()
+        results = list[Any]()
+        failure = "the restore has ended or changed its source; try again"
 
         async def call(agent: Agent) -> None:
             nonlocal failure
@@ -217,7 +230,8 @@ class BackupSource:
                 )
                 self._is_connected |= function == "connect"
             except RaftmftError as error:
-                failure, self._is_connected = str(error), False
+                failure = str(error)
+                self._is_connected = False
             finally:
                 self._calls.release()
                 done.set()

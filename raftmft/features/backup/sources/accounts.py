@@ -71,19 +71,24 @@ def plan_account(
             f"legal holds are not restored ({some_of(saved.holds)}); if they still apply, place them "
             "again with raftmft hold add"
         )
-    plan.restored, plan.warnings = list(map(one_line, plan.restored)), list(map(one_line, plan.warnings))
+    plan.restored = list(map(one_line, plan.restored))
+    plan.warnings = list(map(one_line, plan.warnings))
     return plan
 
 
 class _Planner:
     def __init__(self, stored: Stored, saved: SavedAccount, actor: str) -> None:
-        self._stored, self._catalog, self._saved, self._actor = stored, stored.catalog, saved, actor
+        self._stored = stored
+        self._catalog = stored.catalog
+        self._saved = saved
+        self._actor = actor
         self._origins = {name: origin for name, origin in saved.origins}
         self.plan = AccountPlan()
         self._warn = self.plan.warnings.append
 
     def add_policy(self) -> None:
-        terms, path = dict(self._saved.policy), root_path(self._saved.kind, self._saved.name)
+        terms = dict(self._saved.policy)
+        path = root_path(self._saved.kind, self._saved.name)
         if terms["write_once_s"] and sum(self._stored.keepers.values()) < LEAST_KEEPERS:
             self._warn(
                 f"write-once ({period_text(terms['write_once_s'])}) and expiry are not restored, because "
@@ -110,11 +115,13 @@ class _Planner:
             )
 
     def add_seed(self, peek: Callable[[str, bytes], bytes | None]) -> None:
-        name, seed = self._saved.name, self._saved.seed
+        name = self._saved.name
+        seed = self._saved.seed
         if not seed:
             return
         if peek(sealed_as(name), seed) is None:
-            seed, self.plan.may_enable = MISSING_SEED, False
+            seed = MISSING_SEED
+            self.plan.may_enable = False
             self._warn(
                 "the seed of its one-time codes is encrypted with a key that this cluster does not have; run "
                 f"raftmft user totp enable {shlex.quote(name)} before you enable the user"
@@ -148,7 +155,8 @@ class _Planner:
         self._set(self._saved.fields)
         present: dict[tuple[str, str], list[Fields]] = {}
         for saved in self._saved.grants:
-            kind, name = saved["kind"], saved["name"]
+            kind = saved["kind"]
+            name = saved["name"]
             origin = self._origins.get(name)
             if kind == USER and origin is not None:
                 name = self._stored.view.account_names.name_of(origin) or name
@@ -204,7 +212,8 @@ class _Planner:
         return True
 
     def _groups(self, *, has_grants: bool) -> list[str]:
-        name, saved = self._saved.name, self._saved.fields
+        name = self._saved.name
+        saved = self._saved.fields
         groups = [group for group in saved["groups"] if self._catalog.has(GROUP, group)]
         for group in saved["groups"]:
             if group not in groups:

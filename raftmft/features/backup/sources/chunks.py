@@ -83,9 +83,15 @@ class ChunkImport:
         members: Callable[[], Collection[str]],
         secrets: Callable[[], Sequence[bytes]],
     ) -> None:
-        self._me, self._machine, self._epoch, self._fetcher = me, machine, epoch, fetcher
-        self._coverage, self._in_use, self._locator = coverage, in_use, locator
-        self._members, self._secrets = members, secrets
+        self._me = me
+        self._machine = machine
+        self._epoch = epoch
+        self._fetcher = fetcher
+        self._coverage = coverage
+        self._in_use = in_use
+        self._locator = locator
+        self._members = members
+        self._secrets = secrets
 
     async def missing(self, backup: Backup, files: Files) -> dict[Path, str]:
         """Returns one line for each file with a chunk that neither the cluster nor the target has. Stores nothing."""
@@ -123,7 +129,8 @@ class ChunkImport:
         if not self._machine.writers.has(self._me):
             await self._epoch.value(MemberWrites(self._me))
         with self._in_use.making() as used:
-            placement, failed = self._coverage.epoch(), dict[Path, str]()
+            placement = self._coverage.epoch()
+            failed = dict[Path, str]()
             async with aclosing(self._batches(backup, files, failed, keep_index)) as batches:
                 async for batch in batches:
                     used.stored.extend(keys_of(b"".join(batch.lengths)))
@@ -144,7 +151,8 @@ class ChunkImport:
         """Yields the data chunks of all files, up to MAX_IDS at a time. Skips the rest of a file that has failed."""
         batch = _Batch()
         for path, content in files.items():
-            left, listed = content.size, content.indexed
+            left = content.size
+            listed = content.indexed
             for index_id in [*content.index_ids(), None]:
                 ids = content.data_ids()
                 if index_id is not None:
@@ -154,7 +162,8 @@ class ChunkImport:
                         break
                     if on_index is not None:
                         await on_index(index_id, index)
-                    ids, listed = split_ids(index), listed - IDS_PER_INDEX
+                    ids = split_ids(index)
+                    listed = listed - IDS_PER_INDEX
                 for chunk_id in ids:
                     if path in failed:
                         break
@@ -223,7 +232,8 @@ class ChunkImport:
         keys.go_by(self._secrets(), encrypts=False)
 
         def decrypt_all() -> dict[bytes, str]:
-            errors, room = {}, memoryview(bytearray(MAX_STORED))
+            errors = {}
+            room = memoryview(bytearray(MAX_STORED))
             for chunk_id, data in chunks:
                 try:
                     keys.decrypt(data, lengths[chunk_id], room)
@@ -236,7 +246,8 @@ class ChunkImport:
         return await trio.to_thread.run_sync(decrypt_all)
 
     async def _put_all(self, chunks: Chunks) -> None:
-        waiting, failures = list(chunks), list[RaftmftError]()
+        waiting = list(chunks)
+        failures = list[RaftmftError]()
 
         async def put_some() -> None:
             while waiting and not failures:

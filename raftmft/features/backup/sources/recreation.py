@@ -34,7 +34,8 @@ from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.errors import BadRequest, Rejected
 from raftmft.node.runtime.state import ReplicatedState
 
-REMOVED, EXISTS = "removed", "exists"
+REMOVED = "removed"
+EXISTS = "exists"
 STATES = {EMPTY: "empty", CONFIGURED: "incomplete", COMPLETE: "restored"}
 """The state of an account that a restore has recreated."""
 OpenSource = Callable[[str, str, Selection], AbstractAsyncContextManager[BackupSource]]
@@ -70,7 +71,9 @@ class Recreation:
     """
 
     def __init__(self, state: ReplicatedState, epoch: Epoch, vault: Vault, open_source: OpenSource) -> None:
-        self._state, self._epoch, self._open_source = state, epoch, open_source
+        self._state = state
+        self._epoch = epoch
+        self._open_source = open_source
         self._keyring = Keyring(DryRunVault(vault))
         self._last: tuple[str, str, SavedAccount] | None = None
         """The target, snapshot and account of the last `start`, so that `finish` need not load the state again."""
@@ -80,7 +83,9 @@ class Recreation:
 
         Changes nothing, and does not open the target, if the account exists and has no unfinished restore.
         """
-        kind, name, selection = request.kind, request.name, request.selection
+        kind = request.kind
+        name = request.name
+        selection = request.selection
         present = await self._lineage(request)
         # A folder that is in use again is completed like any other folder, by a restore of its files.
         if present is not None and present.stage >= (COMPLETE if kind == USER else CONFIGURED):
@@ -115,7 +120,9 @@ class Recreation:
 
     async def finish(self, request: Request, *, is_complete: bool) -> Report:
         """Applies the settings unless an earlier attempt has, and records whether all files are back."""
-        kind, name, snapshot = request.kind, request.name, request.selection.snapshot
+        kind = request.kind
+        name = request.name
+        snapshot = request.selection.snapshot
         await self._lineage(request)
         saved = await self._saved(request)
         present = await self._lineage(request)
@@ -146,7 +153,8 @@ class Recreation:
 
     async def _saved(self, request: Request) -> SavedAccount:
         if self._last is not None:
-            (backup, snapshot, saved), self._last = self._last, None
+            backup, snapshot, saved = self._last
+            self._last = None
             if (backup, snapshot, *saved[:2]) == (request.backup, request.selection.snapshot, *request[:2]):
                 return saved
         async with self._open_source(request.backup, root_path(*request[:2]), request.selection) as source:
@@ -164,13 +172,15 @@ class Recreation:
         await self._epoch.barrier()
         plan = await trio.to_thread.run_sync(plan_all)
         if present is not None and present.stage != EMPTY:  # administrators may have changed the settings since
-            plan.steps, plan.restored = [], []
+            plan.steps = []
+            plan.restored = []
             plan.warnings = [] if plan.may_enable else plan.warnings
         report.is_enabled = self._is_enabled(request)
         if request.kind == USER and request.enable and plan.may_enable and not report.is_enabled:
             plan.steps.append(Change("set", USER, request.name, {"enabled": True}))
             report.is_enabled = True
-        report.restored, report.warnings = plan.restored, report.warnings + plan.warnings
+        report.restored = plan.restored
+        report.warnings = report.warnings + plan.warnings
         return plan
 
     def _is_enabled(self, request: Request) -> bool:

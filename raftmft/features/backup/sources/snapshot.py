@@ -57,7 +57,10 @@ class OpenSnapshot:
     def __init__(
         self, agent: Agent, target: str, path: str, selected: Mapping[str, Any], cluster_id: str, writer: str
     ) -> None:
-        self._agent, self.target, self.path, self._writer = agent, target, path, writer
+        self._agent = agent
+        self.target = target
+        self.path = path
+        self._writer = writer
         self.id: str = selected["id"]
         self.time_ms: int = selected["time_ms"]
         self.origin: int = selected["origin"]
@@ -98,7 +101,8 @@ async def open_snapshot(
     names = names_in_tree(path)
     path = root_path(kind, name) + (path_text(names) if names else "")
     writer = "" if machine.settings.is_paused else machine.settings.cluster_id
-    account_names, present = machine.users.names, lineage_of(machine.catalog, kind, name)
+    account_names = machine.users.names
+    present = lineage_of(machine.catalog, kind, name)
     renames = (
         account_names.renames()
         if kind != USER

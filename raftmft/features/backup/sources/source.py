@@ -43,7 +43,10 @@ class BackupSource:
     """The entries at and below one path of a snapshot. See `Source` in features/retention/file_restore/source.py."""
 
     def __init__(self, snapshot: OpenSnapshot, machine: Machine, chunks: ChunkImport, *, is_recursive: bool) -> None:
-        self.snapshot, self._machine, self._chunks, self._is_recursive = snapshot, machine, chunks, is_recursive
+        self.snapshot = snapshot
+        self._machine = machine
+        self._chunks = chunks
+        self._is_recursive = is_recursive
         self.name = f"backup {snapshot.target}, snapshot {snapshot.id}"
         self.time_ms = snapshot.time_ms
         self.notes: Sequence[str] = snapshot.notes
@@ -90,7 +93,8 @@ class BackupSource:
 
     async def survey(self) -> Survey:
         """Reads all remaining pages, and counts their files."""
-        survey, request = Survey(), RestoreRequest(self.snapshot.path, None)
+        survey = Survey()
+        request = RestoreRequest(self.snapshot.path, None)
         self.notes = notes = list(self.notes)
         while page := await self.next_page():
             wanted = request.without_storage(page, self._machine.settings.level, notes)
@@ -126,7 +130,8 @@ class BackupSources:
     """Opens sources. Each has a backup process of its own while it is open."""
 
     def __init__(self, machine: Machine, access: TargetAccess, chunks: ChunkImport) -> None:
-        self._machine, self._chunks = machine, chunks
+        self._machine = machine
+        self._chunks = chunks
         self._open_snapshot = partial(open_snapshot, access, machine)
 
     @asynccontextmanager

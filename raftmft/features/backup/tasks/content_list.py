@@ -38,7 +38,9 @@ class ContentList:
         read_index: Callable[[bytes], bytes | None],
         on_lacking: Callable[[list[tuple[bytes, int, bool]]], None],
     ) -> None:
-        self._draft, self._read_index, self._on_lacking = draft, read_index, on_lacking
+        self._draft = draft
+        self._read_index = read_index
+        self._on_lacking = on_lacking
         self.unreadable: list[bytes] = []
         self._sizes: dict[bytes, int] = {}  # of the chunks in the current piece
         self._current: set[bytes] = set()  # those of them that current files refer to
@@ -71,7 +73,8 @@ class ContentList:
             end, stamp, chunks = _SECTION.unpack_from(known)
             if stamp == stamps.between(after, end) and self._draft.reuse_contents(known[_SECTION.size :], chunks):
                 return int(end)
-        self._piece_ids, self._chunks = [], 0
+        self._piece_ids = []
+        self._chunks = 0
         unreadable = len(self.unreadable)
         with closing(ordered_contents(reader, after, STAMPED)) as rows:
             last = self._add_until_boundary(rows)
@@ -126,4 +129,5 @@ class ContentList:
             self._on_lacking([(chunk_id, sizes[chunk_id], chunk_id in self._current) for chunk_id in lacking])
             self._piece_ids.append(piece_id)
             self._chunks += len(sizes)
-            self._sizes, self._current = {}, set()
+            self._sizes = {}
+            self._current = set()

@@ -105,9 +105,11 @@ class Server:
 
     def _watch(self) -> None:
         """Exits if the calls make no progress, which a backend cannot detect while a mount does not respond."""
-        setup, pacer = self._workspace.setup, self._workspace.pacer
+        setup = self._workspace.setup
+        pacer = self._workspace.pacer
         while True:
-            activity, cpu_s = (pacer.total_bytes, self._begun), time.process_time()
+            activity = (pacer.total_bytes, self._begun)
+            cpu_s = time.process_time()
             time.sleep(setup["stall_s"])
             is_idle = activity == (pacer.total_bytes, self._begun) and time.process_time() - cpu_s < MIN_WORK_S
             if self._calls and not self._questions and is_idle:

@@ -32,7 +32,8 @@ from raftmft.repository.errors import ContentLacking, DamageFound
 from raftmft.repository.snapshots import STATE_BLOCK_BYTES, SnapshotInfo, loss_text
 
 PLAN = "plan"
-MIN_PINNED_S, COPY_BYTES_S = 5.0, 200 << 20
+MIN_PINNED_S = 5.0
+COPY_BYTES_S = 200 << 20
 """The pinned checkpoint is read for about as long as a copy of it would take. If that is not enough, it is copied."""
 
 
@@ -140,7 +141,8 @@ def read_state(
             made.draft.add_state(state, block_ids)
         except _PinExpired:
             made = _new_plan(task)
-            made.copy, made.block_ids = shutil.copyfile(state, task.scratch / "state.db"), block_ids
+            made.copy = shutil.copyfile(state, task.scratch / "state.db")
+            made.block_ids = block_ids
             return _damaged_blocks(task.scratch / "state.db", block_ids)
     except Exception:  # A damaged row can cause any error.
         if damaged := _damaged_blocks(state, block_ids):
@@ -168,7 +170,8 @@ def plan(task: Task, term: int) -> dict[str, Any]:
 
 
 def _info(reader: sqlite3.Connection, term: int) -> SnapshotInfo:
-    state, audit = State(reader), AuditLog(reader)
+    state = State(reader)
+    audit = AuditLog(reader)
     settings = Settings(state)
     (users,) = reader.execute("SELECT count(*) FROM users").fetchone()
     files, file_bytes = Catalog(state, settings).totals()

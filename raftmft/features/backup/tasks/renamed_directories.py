@@ -34,7 +34,8 @@ class RenamedDirectories:
                 for grant in catalog.grants(*holder)
                 if grant["folder"] == folder and grant.get(SUBDIRECTORY)
             }:
-                before, after = subdirectory_of(template, old), subdirectory_of(template, new)
+                before = subdirectory_of(template, old)
+                after = subdirectory_of(template, new)
                 moved |= {before[: depth + 1]: name for depth, name in enumerate(after) if name != before[depth]}
         self._names = {(*path[:-1], name): name + DISPLACED for path, name in moved.items()} | moved
         self._saved = {(*path[:-1], name): path[-1] for path, name in self._names.items()}

@@ -15,7 +15,8 @@ from raftmft.repository.snapshots import lost_ids, read_snapshot, snapshot_ids
 from raftmft.repository.storage.base import ObjectMissing
 from raftmft.store.writer import SegmentWriter
 
-STEP_BYTES, STEP_CHUNKS = 8 << 20, 2048
+STEP_BYTES = 8 << 20
+STEP_CHUNKS = 2048
 """After this much, the node is told of the progress, and may delay its answer to yield to clients."""
 
 
@@ -68,7 +69,9 @@ def copy(
         segments.sync()
         task.ask("adopt", segment)
 
-    current, step_bytes, step_chunks = "", 0, 0
+    current = ""
+    step_bytes = 0
+    step_chunks = 0
     handing_over: Future[None] | None = None
     segments = SegmentWriter(task.chunks, writer, segment_bytes, reserve_bytes=reserve_bytes)
     with closing(segments), ThreadPoolExecutor(1) as syncing:

@@ -74,7 +74,8 @@ def select(
     finally:
         retire_suspects(task, writer)
     task.shared[__name__] = loaded
-    chosen, notes = loaded.snapshot, []
+    chosen = loaded.snapshot
+    notes = []
     if chosen.missing:
         notes.append(f"this snapshot is incomplete: the cluster could not supply {counted(chosen.missing, 'chunk')}")
     is_empty = loaded.top.kind == DIRECTORY and next(loaded.trees.children(loaded.top), None) is None
@@ -101,7 +102,8 @@ def account(task: Task) -> Any:
 def next_entries(task: Task, limit: int) -> Any:
     """Returns the fields of the next SavedEntry objects, and (uid, name, origin) of those makers that still existed."""
     loaded: _Loaded = task.shared[__name__]
-    page, depth = list(islice(loaded.entries, limit)), len(loaded.top.path)
+    page = list(islice(loaded.entries, limit))
+    depth = len(loaded.top.path)
     makers = [
         (uid, name, lineage.origin)
         for uid in {entry.maker for entry in page}
@@ -143,7 +145,8 @@ def download(task: Task, ids: list[bytes], writer: str) -> list[tuple[bytes, str
         size += len(chunk[1])
         if size >= HANDOVER_BYTES:
             task.ask("take", chunks)
-            chunks, size = [], 0
+            chunks = []
+            size = 0
     if chunks:
         task.ask("take", chunks)
     retire_suspects(task, writer)
@@ -210,7 +213,8 @@ def _load(
     with ExitStack() as cleanup:
         trees = StateTrees(file)
         cleanup.callback(trees.close)
-        state, owner = State(trees.db), owner_of(path)
+        state = State(trees.db)
+        owner = owner_of(path)
         settings = Settings(state)
         catalog = Catalog(state, settings)
         if owner[0] == USER:
@@ -224,7 +228,8 @@ def _load(
             )
         directories = RenamedDirectories(catalog, owner[1], () if owner[0] == USER else renames)
         saved = directories.saved(names)
-        tree, lineage = trees.tree(root_path(*owner)[1:]), lineage_of(catalog, *owner)
+        tree = trees.tree(root_path(*owner)[1:])
+        lineage = lineage_of(catalog, *owner)
         if tree is None or lineage is None or saved is None or (top := trees.lookup(tree, saved)) is None:
             return None
         cleanup.pop_all()

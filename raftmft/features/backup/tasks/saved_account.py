@@ -36,7 +36,8 @@ def root_path(kind: str, name: str) -> str:
 
 def read_account(catalog: Catalog, policies: Policies, kind: str, name: str) -> SavedAccount | None:
     """Returns the user or folder, or None if it does not exist."""
-    lineage, fields = lineage_of(catalog, kind, name), catalog.show(kind, name)
+    lineage = lineage_of(catalog, kind, name)
+    fields = catalog.show(kind, name)
     if lineage is None or fields is None:
         return None
     # During an upgrade, an older member may restore the account, and it would reject a field that it does not know.

@@ -67,7 +67,8 @@ def verify_target(task: Task, read_percent: int, good: str, writer: str) -> dict
     The result also has the id and time of the newest good snapshot, and the ids of the newest damaged ones. The
     callback "damage" gets the findings so far (see `OnDamage`).
     """
-    repository, may_retire = task.repository, False
+    repository = task.repository
+    may_retire = False
     repository.check_identity()
     forget_facts(repository.catalog)
     with suppress(ObjectDamaged):  # The verification reports that.

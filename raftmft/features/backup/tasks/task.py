@@ -25,8 +25,10 @@ class Pacer:
     """Limits the process's traffic to `bytes_per_s`, or only counts it if that is 0. Any thread may call it."""
 
     def __init__(self, bytes_per_s: int) -> None:
-        self.bytes_per_s, self.total_bytes = bytes_per_s, 0
-        self._lock, self._free_at_s = threading.Lock(), 0.0
+        self.bytes_per_s = bytes_per_s
+        self.total_bytes = 0
+        self._lock = threading.Lock()
+        self._free_at_s = 0.0
 
     def __call__(self, size: int) -> None:
         """Waits until `size` more bytes may be transferred."""
@@ -44,7 +46,9 @@ class Workspace:
     """What all calls of one process share. The storage and the repository are opened on first use."""
 
     def __init__(self, setup: dict[str, Any], ask: Ask) -> None:
-        self.setup, self.ask, self.pacer = setup, ask, Pacer(setup["bandwidth"])
+        self.setup = setup
+        self.ask = ask
+        self.pacer = Pacer(setup["bandwidth"])
         self.shared: dict[str, Any] = {}
         self._lock = threading.RLock()
         self._storage: Storage | None = None
@@ -83,9 +87,12 @@ class Task:
     """
 
     def __init__(self, workspace: Workspace, call: int) -> None:
-        self._workspace, self._call, self.pacer = workspace, call, workspace.pacer
+        self._workspace = workspace
+        self._call = call
+        self.pacer = workspace.pacer
         self.scratch, self.chunks = (Path(workspace.setup[name]) for name in ("scratch", "chunks"))
-        self.shared, self._reported_s = workspace.shared, 0.0
+        self.shared = workspace.shared
+        self._reported_s = 0.0
 
     @property
     def storage(self) -> Storage:

@@ -19,7 +19,9 @@ from raftmft.repository.facts import Facts
 from raftmft.repository.repository import Repository
 from raftmft.repository.rotation import read_share
 
-_KIND, _KEY, _UNKNOWN = "assessment", b"signs", b"unknown"
+_KIND = "assessment"
+_KEY = b"signs"
+_UNKNOWN = b"unknown"
 """This fact has the signs of damage as of the last verification in a run."""
 
 
@@ -66,7 +68,8 @@ def needs_verification(task: Task, known: list[str], is_complete: bool) -> bool:
 
     An incomplete run may not have repaired all that a complete one does.
     """
-    recorded, signs = Facts(task.repository.catalog, _KIND).get(_KEY), _signs(task.repository, known, is_complete)
+    recorded = Facts(task.repository.catalog, _KIND).get(_KEY)
+    signs = _signs(task.repository, known, is_complete)
     return recorded == _UNKNOWN or signs not in (recorded, None)
 
 

@@ -12,7 +12,8 @@ def path_of(kind: str, token: str) -> str:
 
 
 def _invitation(draft: Draft) -> Letter:
-    path, name = path_of(INVITATION, draft.secret), f"Your user name is {draft.values['user']}."
+    path = path_of(INVITATION, draft.secret)
+    name = f"Your user name is {draft.values['user']}."
     if protocols := draft.values.get("protocols"):
         return Letter(
             f"Set up your access to {draft.site}",

@@ -10,7 +10,8 @@ from raftmft.text.display import counted
 
 def _share(draft: Draft) -> Letter:
     values = draft.values
-    entries, count = values["entries"], values["count"]
+    entries = values["entries"]
+    count = values["count"]
     items = [f"{name} ({'folder' if size is None else size_text(size)})" for name, size in entries]
     if count > len(entries):
         items.append(f"and {count - len(entries)} more")
@@ -30,7 +31,8 @@ def _request(draft: Draft) -> Letter:
 
 def _to_recipient(draft: Draft, news: str, items: list[str], label: str, terms: list[str]) -> Letter:
     values = draft.values
-    sender, reply_to = values["sender"], values["reply_to"]
+    sender = values["sender"]
+    reply_to = values["reply_to"]
     terms = [*terms, f"The link works until {time_text(draft.expires_ms)}."]
     if values["has_password"]:
         terms.append("It needs a password, which you get from the sender separately.")
@@ -73,11 +75,14 @@ def _fact(what: str, who: str, name: str) -> str:
 
 
 def _notice(draft: Draft) -> Letter:
-    facts, more, link = draft.values["facts"], draft.values["more"], draft.values["link"]
+    facts = draft.values["facts"]
+    more = draft.values["more"]
+    link = draft.values["link"]
     button = Button("See the details", f"/#/links/{link}" if link else "/#/links")
     if len(facts) == 1:
         return Letter(_fact(*facts[0]), [f"{_fact(*facts[0])}."], button=button)
-    kinds, visitors = {what for what, _, _ in facts}, {who for _, who, _ in facts}
+    kinds = {what for what, _, _ in facts}
+    visitors = {who for _, who, _ in facts}
     files = counted(len(facts) + more, "file")
     if notices.UNDELIVERED in kinds:
         subject = "Your link did not reach every recipient"

@@ -132,7 +132,8 @@ class FileRestoresApi:
         return await _described(job)
 
     async def _steps(self, call: Call) -> Any:
-        job, query = self._planned(call), call.query
+        job = self._planned(call)
+        query = call.query
         steps = await job.steps(query.get("after", 0), query.get("limit", PAGE), only_undone=query.get("undone", False))
         assert job.places is not None
         return {

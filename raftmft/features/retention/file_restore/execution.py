@@ -16,7 +16,8 @@ from raftmft.features.retention.file_restore.support import for_each
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.services.inspector import Inspector
 
-MAX_BATCH_FILES, MAX_BATCH_BYTES = 256, 64 << 20
+MAX_BATCH_FILES = 256
+MAX_BATCH_BYTES = 64 << 20
 """What a source supplies at a time. A larger file is a batch of its own."""
 MAX_ATTEMPTS = 3
 """How often a step is tried if the members or the inspection rules change while it is prepared."""
@@ -34,7 +35,8 @@ def batches(page: Sequence[Work]) -> Iterator[list[Work]]:
         more = work[0].size if work[0].needs_content else 0
         if batch and (len(batch) == MAX_BATCH_FILES or size + more > MAX_BATCH_BYTES):
             yield batch
-            batch, size = [], 0
+            batch = []
+            size = 0
         batch.append(work)
         size += more
     if batch:
@@ -45,8 +47,11 @@ class Executor:
     """Carries out the steps of one plan."""
 
     def __init__(self, machine: Machine, epoch: Epoch, inspection: Inspector, source: Source, places: Places) -> None:
-        self._machine, self._epoch, self._inspection = machine, epoch, inspection
-        self._source, self._places = source, places
+        self._machine = machine
+        self._epoch = epoch
+        self._inspection = inspection
+        self._source = source
+        self._places = places
 
     async def run(self, batch: Sequence[Work], ended: list[Step]) -> None:
         """Carries out steps of one phase, and appends each to `ended` when it is done or has a problem.

@@ -36,7 +36,10 @@ class HistorySource:
     def __init__(
         self, time_ms: int, notes: Sequence[str], read_page: Callable[[], list[Wanted]], presence: Presence
     ) -> None:
-        self.time_ms, self.notes, self._read_page, self._presence = time_ms, notes, read_page, presence
+        self.time_ms = time_ms
+        self.notes = notes
+        self._read_page = read_page
+        self._presence = presence
 
     async def next_page(self) -> Sequence[Wanted]:
         """Returns the next entries."""
@@ -69,7 +72,8 @@ async def open_history(
     machine: Machine, presence: Presence, directory: FilePath, time_text: Callable[[int], str], request: RestoreRequest
 ) -> AsyncIterator[Source]:
     """Opens the history of the requested tree. Raises Refuse if it does not cover the requested time."""
-    time_ms, (tree, view, names) = request.time_ms, machine.browser.locate(request.path)
+    time_ms = request.time_ms
+    tree, view, names = machine.browser.locate(request.path)
     assert time_ms is not None
     with closing(open_reader(machine.path)) as reader, closing(scratch_database(directory)) as scratch:
         reader.execute("BEGIN")

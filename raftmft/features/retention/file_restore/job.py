@@ -32,7 +32,11 @@ from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.tasks import contain
 from raftmft.node.services.inspector import Inspector
 
-PLANNING, PLANNED, RUNNING, FINISHED, FAILED = "planning", "planned", "running", "finished", "failed"
+PLANNING = "planning"
+PLANNED = "planned"
+RUNNING = "running"
+FINISHED = "finished"
+FAILED = "failed"
 START_LIMIT_S = 900.0
 """How long a plan waits to be started."""
 NOT_DELETED = "it was not deleted, because another step has failed; run the command again"
@@ -60,23 +64,34 @@ class RestoreJob:
     """The attributes describe the job for the admin API. `done` of `total` is the progress of the current state."""
 
     def __init__(self, services: Services, request: RestoreRequest, open_source: OpenSource) -> None:
-        self._services, self._open_source, self.request = services, open_source, request
-        self.id, self.state, self.error = secrets.token_hex(8), PLANNING, ""
-        self.source_name, self.time_ms, self.notes = "", request.time_ms, list[str]()
+        self._services = services
+        self._open_source = open_source
+        self.request = request
+        self.id = secrets.token_hex(8)
+        self.state = PLANNING
+        self.error = ""
+        self.source_name = ""
+        self.time_ms = request.time_ms
+        self.notes = list[str]()
         self.done = self.total = 0
         self.totals: dict[str, int] = {}
         self.places: Places | None = None
         self._db = scratch_database(services.directory)
-        self._plan, self._lock = Plan(self._db), trio.Lock()
-        self._started, self._settled, self._scope = trio.Event(), trio.Event(), trio.CancelScope()
+        self._plan = Plan(self._db)
+        self._lock = trio.Lock()
+        self._started = trio.Event()
+        self._settled = trio.Event()
+        self._scope = trio.CancelScope()
         self._pinned: tuple[int, ...] = ()
 
     # --- for the admin API ---------------------------------------------------------------------------------------
     def start(self) -> None:
         """Lets a planned job run."""
         if self.state == PLANNED:
-            self.state, self._settled = RUNNING, trio.Event()
-            self.done, self.total = 0, sum(self.totals[action] for action in CHANGES)
+            self.state = RUNNING
+            self._settled = trio.Event()
+            self.done = 0
+            self.total = sum(self.totals[action] for action in CHANGES)
             self._started.set()
 
     def cancel(self) -> None:
@@ -139,7 +154,9 @@ class RestoreJob:
             return await trio.to_thread.run_sync(function, *values)
 
     async def _make_plan(self, source: Source) -> Places:
-        self.source_name, self.time_ms, self.notes = source.name, source.time_ms, list(source.notes)
+        self.source_name = source.name
+        self.time_ms = source.time_ms
+        self.notes = list(source.notes)
         while page := await source.next_page():
             wanted = self.request.without_storage(page, self._services.machine.settings.level, self.notes)
             await self._blocking(self._plan.add_wanted, wanted)
@@ -164,7 +181,8 @@ class RestoreJob:
                     f"this includes what an administrator has removed or moved: {some_of(recalled)}; "
                     "run raftmft file remove afterward if users must not get it"
                 )
-        self.totals, self.places = await self._blocking(self._plan.totals), planner.places
+        self.totals = await self._blocking(self._plan.totals)
+        self.places = planner.places
         return planner.places
 
     async def _find_lost(self) -> bool:
@@ -183,7 +201,8 @@ class RestoreJob:
         while page := await self._blocking(self._plan.matching, after):
             await for_each(page, check)
             await self._blocking(self._plan.add_lost, lost)
-            after, has_lost = page[-1][0], has_lost or bool(lost)
+            after = page[-1][0]
+            has_lost = has_lost or bool(lost)
             lost.clear()
         return has_lost
 
@@ -201,13 +220,15 @@ class RestoreJob:
                     )
 
     async def _execute(self, source: Source, places: Places) -> None:
-        machine, epoch = self._services.machine, self._services.epoch
+        machine = self._services.machine
+        epoch = self._services.epoch
         origin = [] if self.request.backup else [machine.browser.locate(self.request.path)[1].uid]
         trees = tuple(sorted({places.tree, *origin}))
         await epoch.value(RestoreRecord(f"{self._title()}: started", pin=trees, actor=self.request.actor))
         self._pinned = trees
         executor = Executor(machine, epoch, self._services.inspection, source, places)
-        last, has_failures = None, False
+        last = None
+        has_failures = False
         while page := await self._blocking(self._plan.runnable, last):
             last = page[-1][0]
             for batch in batches([(step, wanted) for step, wanted, _ in page]):

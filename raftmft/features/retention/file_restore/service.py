@@ -62,7 +62,8 @@ class FileRestores:
         if self._nursery is None or open_source is None:
             raise NotApplied("this node is not ready to restore files; try again, or use another node")
         self._make_space()
-        job, forgotten = RestoreJob(services, request, open_source), trio.Event()
+        job = RestoreJob(services, request, open_source)
+        forgotten = trio.Event()
         self._jobs[job.id] = job, forgotten
         self._nursery.start_soon(self._keep, job, forgotten)
         return job

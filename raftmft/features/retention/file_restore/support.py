@@ -37,7 +37,8 @@ async def for_each(items: Iterable[_T], work: Callable[[_T], Awaitable[None]]) -
 
     After a RaftmftError, no further item is started, and the error is raised when those in flight have ended.
     """
-    todo, errors = iter(items), list[RaftmftError]()
+    todo = iter(items)
+    errors = list[RaftmftError]()
 
     async def run() -> None:
         while not errors and (item := next(todo, None)) is not None:

@@ -71,7 +71,8 @@ class Invalid(ValueError):
 
     def __init__(self, text: str, field: str = "", step: int = 0) -> None:
         super().__init__(text)
-        self.field, self.step = field, step
+        self.field = field
+        self.step = step
 
 
 async def _discard_progress(_text: str) -> None:

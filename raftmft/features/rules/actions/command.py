@@ -104,7 +104,8 @@ async def _perform(options: Options, job: Job) -> str:
 
 
 async def _run_successfully(options: Options, job: Job, sink: running.Sink | None = None) -> None:
-    ran, program = await run(options, job, sink), words_of(options["run"])[0]
+    ran = await run(options, job, sink)
+    program = words_of(options["run"])[0]
     if ran.status:
         how = f"exited with status {ran.status}" if ran.status > 0 else f"was killed by signal {-ran.status}"
         # The program's output may repeat its arguments, so it is kept out of the attempt's audit record.

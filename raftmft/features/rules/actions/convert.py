@@ -27,8 +27,10 @@ def _converter(options: Options) -> TextConverter:
             raise ValueError(f"{option} must be a number of characters from 1 to {MAX_RECORD_CHARS}")
     if (newline := NEWLINES.get(options["newline"].lower())) is None:
         raise ValueError(f"newline must be one of {', '.join(NEWLINES)}")
-    source, target = charset_of(options["from"]), charset_of(options["charset"])
-    source_record, target_record = int(options["from_record"] or 0), int(options["record"] or 0)
+    source = charset_of(options["from"])
+    target = charset_of(options["charset"])
+    source_record = int(options["from_record"] or 0)
+    target_record = int(options["record"] or 0)
     if newline == NL and not (target and target.is_ebcdic):
         raise ValueError("newline=nl exists only in EBCDIC; use lf, or set charset= to a code page like ibm1047")
     if target_record and newline:

@@ -69,7 +69,8 @@ def target_of(template: str, facts: Facts) -> str:
 
 def exists_of(options: Options) -> str:
     """Returns what to do if the target exists. overwrite=yes means exists=overwrite. Raises ValueError."""
-    overwrites, exists = is_yes(options, "overwrite"), options["exists"].lower()
+    overwrites = is_yes(options, "overwrite")
+    exists = options["exists"].lower()
     if exists and exists not in EXISTS:
         raise ValueError(f"exists must be one of {', '.join(EXISTS)}")
     if overwrites and exists not in ("", OVERWRITE):
@@ -108,7 +109,8 @@ async def probe_target(options: Options, job: Job) -> str:
     query = "SELECT id FROM folders WHERE name = ?" if kind == FOLDER else "SELECT home FROM users WHERE name = ?"
     if not (rows := job.machine.catalog.rows(query, name)):
         raise Failed(missing(kind, name))
-    inode, reached = rows[0][0], f"/{tree}"
+    inode = rows[0][0]
+    reached = f"/{tree}"
     for directory in directories:
         reached += f"/{directory}"
         if (found := job.machine.namespace.lookup(inode, bytes_of(directory))) is None:

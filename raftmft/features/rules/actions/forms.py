@@ -8,7 +8,12 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-TEXT, LINES, FILE, PATH, FLAG, CHOICE = "text", "lines", "file", "path", "flag", "choice"
+TEXT = "text"
+LINES = "lines"
+FILE = "file"
+PATH = "path"
+FLAG = "flag"
+CHOICE = "choice"
 """One line; several lines; text that is usually in a file, such as a key; a path in the cluster; yes or no; a list."""
 CONNECTION = "connection"
 """The name of a connection."""

@@ -22,7 +22,8 @@ MAX_NAMED_KEYS = 5
 HIDDEN_RECIPIENT = "0" * 16
 _PREFIX = "[GNUPG:] "
 # Error codes of libgpg-error. The bits above _CODE_MASK name the component that reports the error.
-_CODE_MASK, _SYSTEM_ERROR = 0xFFFF, 0x8000
+_CODE_MASK = 0xFFFF
+_SYSTEM_ERROR = 0x8000
 _PASSPHRASE_ERRORS = {11, 177}  # bad, missing
 _ENVIRONMENT_ERRORS = {77, 78, 16383, *range(257, 282)}  # no agent, agent error, end of file, IPC
 # These have no status line. The agent reports an "unknown system error" if it has no space to store a key.

@@ -66,7 +66,8 @@ class _Exchange:
     """One request and its response. Raises ValueError if the response is incomplete or is not ICAP."""
 
     def __init__(self, stream: trio.abc.Stream, job: Job) -> None:
-        self._stream, self._job = stream, job
+        self._stream = stream
+        self._job = job
         self._sent = blake3()
         self._unread = bytearray()
         self._page = bytearray()
@@ -119,7 +120,8 @@ class _Exchange:
         size, digest = await self._read_body(file_bytes)
         if size >= file_bytes:
             return Body.SAME if size == file_bytes and digest == self._sent.digest() else Body.REPLACED
-        start, remaining = blake3(), size
+        start = blake3()
+        remaining = size
         async with aclosing(self._job.content()) as content:
             while remaining > 0 and (piece := await anext(content, None)) is not None:
                 start.update(piece[:remaining])
@@ -130,7 +132,8 @@ class _Exchange:
         """Returns the size and digest of a chunked body, and keeps its beginning as the page. It stops early once the
         body is longer than both `expected_bytes` and MAX_PAGE_BYTES.
         """
-        digest, size = blake3(), 0
+        digest = blake3()
+        size = 0
         while remaining := int((await self._until(b"\r\n")).partition(";")[0], 16):
             if remaining < 0:
                 raise ValueError("the response is not ICAP; check the url")

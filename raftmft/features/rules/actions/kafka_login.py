@@ -50,7 +50,8 @@ async def diagnose(brokers: Sequence[str], client_options: Mapping[str, Any]) ->
 
 
 async def _try_login(connection: _Connection, client_options: Mapping[str, Any]) -> str:
-    user, mechanism = client_options["sasl_plain_username"], client_options["sasl_mechanism"]
+    user = client_options["sasl_plain_username"]
+    mechanism = client_options["sasl_mechanism"]
     try:
         await connection.connect()
     except errors.SaslAuthenticationFailed:

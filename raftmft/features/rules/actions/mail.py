@@ -104,13 +104,15 @@ async def _perform(options: Options, job: Job) -> str:
 
 
 async def _transmit(options: Options, job: Job, subject: str, content: Message, recipients: Recipients) -> None:
-    to, options = _recipients(options), {**options, "from": _address(options["from"])}
+    to = _recipients(options)
+    options = {**options, "from": _address(options["from"])}
     if options["server"]:
         message = render.with_headers(content, job.key, subject, options["from"], to)
         await smtp.send(job.machine, job.settings, smtp.Server.of(options), message, recipients)
         return
     assert job.mailer is not None, "every job of a rule's action has the mailer"
-    server, name = job.mailer.cluster_server(options["from"]), render.plain(site_of(job.machine))
+    server = job.mailer.cluster_server(options["from"])
+    name = render.plain(site_of(job.machine))
     message = render.with_headers(content, job.key, subject, server["from"], to, name=name)
     await job.mailer.transmit(server, message, recipients)
 
@@ -119,16 +121,21 @@ async def deliver(options: Options, job: Job, subject: str, content: Message) ->
     """Mails the content to the recipients who do not have it yet, and returns the server's reply. Raises Failed."""
     host = smtp.Server.of(options).endpoint[0] if options["server"] else server_text(options)
     recipients = Recipients(_recipients(options), job.progress, job.connected)
-    session_error, is_final = "", False
+    session_error = ""
+    is_final = False
     cause: Failed | None = None
     if recipients.pending():
         try:
             await _transmit(options, job, subject, content, recipients)
         except smtp.SessionRefused as refusal:
             hint = "fix the cause and run raftmft event retry" if refusal.final else "see its log"
-            session_error, is_final, cause = f"{refusal}; {hint}", refusal.final, refusal
+            session_error = f"{refusal}; {hint}"
+            is_final = refusal.final
+            cause = refusal
         except Failed as failure:
-            session_error, is_final, cause = str(failure), failure.final, failure
+            session_error = str(failure)
+            is_final = failure.final
+            cause = failure
     if not recipients.pending() and not recipients.refused:
         return f"SMTP {recipients.confirmation}" if recipients.confirmation else "accepted in an earlier attempt"
     is_final = is_final or not recipients.pending()

@@ -42,14 +42,22 @@ TOO_MUCH_PADDING = (
     "it again without padding"
 )
 
-_SIGNATURE, _ONE_PASS_SIGNATURE, _COMPRESSED, _LITERAL = 2, 4, 8, 11
+_SIGNATURE = 2
+_ONE_PASS_SIGNATURE = 4
+_COMPRESSED = 8
+_LITERAL = 11
 _SESSION_KEYS = (1, 3)
-_WITHOUT_MDC, _WITH_MDC, _AEAD = 9, 18, 20
+_WITHOUT_MDC = 9
+_WITH_MDC = 18
+_AEAD = 20
 _ENCRYPTED = (_WITHOUT_MDC, _WITH_MDC, _AEAD)
 _KEYS = (5, 6)
-_MARKER, _PADDING = 10, 21
+_MARKER = 10
+_PADDING = 21
 _IGNORED = (_MARKER, _PADDING, *range(40, 64))  # tags from 40 are not critical
-_ZIP, _ZLIB, _BZIP2 = 1, 2, 3
+_ZIP = 1
+_ZLIB = 2
+_BZIP2 = 3
 
 
 class MalformedMessage(Failed):
@@ -215,7 +223,8 @@ async def _read_literal(body: Reader, data_sink: Sink, packet_sink: Sink | None)
             await data_sink(data)
         if packet_sink:
             await packet_sink(_chunk(block, is_last=await body.is_at_end()))
-        block, data_start = await body.read(), 0
+        block = await body.read()
+        data_start = 0
 
 
 async def _explain_unencrypted(tag: int, body: Reader, source: Reader) -> str:
@@ -247,7 +256,8 @@ async def _next_packet(source: Reader) -> tuple[int, Reader]:
     elif first_byte & 3 == 3:  # legacy format, indeterminate length
         return _tag_of(first_byte), source
     else:
-        remaining, is_partial = await source.read_number(1 << (first_byte & 3)), False
+        remaining = await source.read_number(1 << (first_byte & 3))
+        is_partial = False
 
     async def fetch() -> bytes:
         nonlocal remaining, is_partial

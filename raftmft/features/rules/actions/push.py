@@ -128,7 +128,8 @@ class _Link:
         """
         child = pusher.child
         child.answers = credential_programs.answers(self._job.settings)
-        reason, fault = "the server does not answer", str(Fault.SERVER)
+        reason = "the server does not answer"
+        fault = str(Fault.SERVER)
         async with AsyncExitStack() as unless_released:
             unless_released.push_async_exit(child)
             with trio.move_on_after(first_answer_s) as first_answer:
@@ -155,7 +156,8 @@ class _Link:
             reason, fault = await self.run(await start(), order)
             is_logged_in = shared.lock.statistics().owner is not trio.lowlevel.current_task()
             if fault in (Fault.LOGIN, Fault.SERVER) and not is_logged_in:
-                shared.failure, shared.failed_s = (reason, fault), trio.current_time()
+                shared.failure = (reason, fault)
+                shared.failed_s = trio.current_time()
             return reason, fault
 
     async def _serve(self, child: children.Child, first_answer: trio.CancelScope) -> tuple[str, str]:
@@ -181,7 +183,8 @@ class _Link:
                             with suppress(RaftmftError):
                                 await self.save(progress)
                         case ["note" | "done" as kind, progress]:
-                            self._latest, self.is_delivered = progress, kind == "done"
+                            self._latest = progress
+                            self.is_delivered = kind == "done"
 
     async def save(self, progress: str) -> None:
         """Commits the progress unless it is unchanged. Raises RaftmftError."""
@@ -271,14 +274,16 @@ async def _deliver(link: _Link, job: Job, endpoint: Endpoint | None, order: dict
     async def start() -> push_pool.Pusher:
         return push_pool.Pusher(account, key, await _start(endpoint))
 
-    pool, (account, key) = push_pool.current(), _account_and_key(job, endpoint, order)
+    pool = push_pool.current()
+    account, key = _account_and_key(job, endpoint, order)
     is_mount = endpoint is not None and endpoint.kind == DIRECTORY  # a second process would only hang as well
     is_resumed = str(order["scope"]) in job.progress  # a session at its limit could hide what the last attempt left
     kept = pool.take(account)
     if kept and (kept.key != key or is_resumed):
         await kept.log_out()
     elif kept:
-        shared, began_s = pool.reconnections.setdefault(key, push_pool.Reconnection()), trio.current_time()
+        shared = pool.reconnections.setdefault(key, push_pool.Reconnection())
+        began_s = trio.current_time()
         with suppress(children.ChildFailed):
             if is_mount:
                 return await link.run(kept, order)
@@ -303,7 +308,8 @@ async def _perform(options: Options, job: Job) -> str:
     try:
         reason, fault = await _deliver(link, job, endpoint, order)
     except children.ChildFailed as error:
-        reason, fault = str(error), Fault.FILE
+        reason = str(error)
+        fault = Fault.FILE
     except BaseException:
         await link.save_for_next_attempt()
         raise
@@ -331,7 +337,8 @@ def _stored_as(target: bytes, endpoint: Endpoint | None) -> str:
 
 async def _test_connection(options: Options, job: Job) -> str:
     endpoint = await job.endpoint(options["connection"])
-    subject, findings = f"connection {options['connection']}", await probe(endpoint, job.settings)
+    subject = f"connection {options['connection']}"
+    findings = await probe(endpoint, job.settings)
     if findings.failed:
         raise Failed(f"{subject} fails at the step {findings.failed}: {findings.error}")
     if endpoint.kind == DIRECTORY:

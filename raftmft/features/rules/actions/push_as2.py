@@ -53,13 +53,19 @@ class As2Push:
     """One attempt to send the file of an event, which is the result of the step `result`, or with 0 the source."""
 
     def __init__(self, epoch: Epoch, vault: specs.Opener, terms: Terms, event: Event, result: int, label: str) -> None:
-        self._epoch, self._vault, self._terms = epoch, vault, terms
-        self._event, self._result, self._label = event, result, label
-        self._number, self._mic = 0, ""
+        self._epoch = epoch
+        self._vault = vault
+        self._terms = terms
+        self._event = event
+        self._result = result
+        self._label = label
+        self._number = 0
+        self._mic = ""
 
     async def perform(self, options: Options, job: Job) -> str:
         """Implements `Kind.perform`. If an asynchronous MDN is to follow, this ends the event's turn."""
-        subject, messages = f"connection {options['connection']}", job.machine.as2.messages
+        subject = f"connection {options['connection']}"
+        messages = job.machine.as2.messages
         name = text_of(posixpath.basename(remote_path(options["to"], job.facts))).replace("\\", "_")
         event = self._event
         file = job.machine.events.with_result(event, self._result) or event
@@ -108,7 +114,8 @@ class As2Push:
         self, account: str, order: dict[str, Any], ids: tuple[str, str, str], endpoint: Endpoint, job: Job
     ) -> Result:
         """Serves the requests of a kept or a new process. Raises RaftmftError."""
-        pool, event = push_pool.current(), self._event
+        pool = push_pool.current()
+        event = self._event
         async with aclosing(_twice(job)) as content, pool.borrowed(account, _SENDER, endpoint.client_modules) as child:
             answer: object = order
             while True:

@@ -100,7 +100,9 @@ async def _amqp_login(connection: Any, server: str, user: str) -> None:
 
 
 async def _amqp(options: Options, job: Job) -> str:
-    server, has_tls, key = _amqp_server(options), is_yes(options, "tls"), _routing_key(options, job.facts)
+    server = _amqp_server(options)
+    has_tls = is_yes(options, "tls")
+    key = _routing_key(options, job.facts)
     user, password, vhost = (quote(options[name].rstrip("\r\n"), safe="") for name in ("user", "password", "vhost"))
 
     async def publish(session: asyncio_bridge.Session) -> None:
@@ -191,7 +193,8 @@ async def reach(kind: str, options: Options, machine: Machine, settings: Setting
 
 
 async def _kafka(options: Options, job: Job) -> str:
-    has_tls, answer = is_yes(options, "tls"), ""
+    has_tls = is_yes(options, "tls")
+    answer = ""
 
     async def connect(session: asyncio_bridge.Session) -> None:
         import aiokafka
@@ -208,7 +211,8 @@ async def _kafka(options: Options, job: Job) -> str:
             "sasl_plain_password": options["password"].rstrip("\r\n"),
         }
         producer = aiokafka.AIOKafkaProducer(bootstrap_servers=_brokers(options), acks="all", **client_options)
-        session.client, session.goodbye = producer, producer.stop
+        session.client = producer
+        session.goodbye = producer.stop
         try:
             await producer.start()
         except aiokafka.errors.KafkaConnectionError:

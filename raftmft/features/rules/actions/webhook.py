@@ -103,8 +103,10 @@ def _destination(options: Options, _facts: Facts) -> str:
 
 
 async def _perform(options: Options, job: Job) -> str:
-    url, body = _url(options, job.facts), bodies.body(options, job.facts)
-    key, now = http.header_text(job.key), str(int(time.time()))
+    url = _url(options, job.facts)
+    body = bodies.body(options, job.facts)
+    key = http.header_text(job.key)
+    now = str(int(time.time()))
     headers = {
         name: fill(value, job.facts, http.header_text).strip() for name, value in headers_of(options["headers"]).items()
     }

@@ -30,7 +30,8 @@ async def listing_of(entries: list[Entry], encoding: str, most: int) -> Listing:
     macOS and Info-ZIP write UTF-8 without saying so. A single name in a code page can be valid UTF-8 by chance, so
     `encoding` applies to all undeclared names as soon as one of them is not.
     """
-    listing, walk = Listing(), Walk()
+    listing = Listing()
+    walk = Walk()
     is_utf8 = all([_is_utf8(entry.raw_name) async for entry in walk.over(entries) if entry.utf8_name is None])
     async for entry in walk.over(entries, 4):
         name = entry.utf8_name or (entry.raw_name if is_utf8 else _decoded(entry, encoding))

@@ -32,15 +32,26 @@ from raftmft.node.egress.errors import Failed
 from raftmft.text.display import clipped
 
 MAX_NAME_BYTES = 1024
-_END, _END_64 = struct.Struct("<4sH4xHII2x"), struct.Struct("<4s12xI12xQQQ")
-_LOCATOR_BYTES, _MAX_COMMENT_BYTES = 20, 0xFFFF
-_CENTRAL, _LOCAL = struct.Struct("<4sxB2xHH4xIIIHHH4xII"), struct.Struct("<4s22xHH")
-_ZIP64_FIELD, _UNICODE_PATH_FIELD, _IN_ZIP64_FIELD = 0x0001, 0x7075, 0xFFFFFFFF
-_ENCRYPTED_FLAGS, _UTF8_FLAG = 0x41, 0x800
-_STORED, _DEFLATED, _DEFLATED_64, _AES = 0, 8, 9, 99
-_AES_FIELD, _AES_HEADER = 0x9901, struct.Struct("<H2xBH")
+_END = struct.Struct("<4sH4xHII2x")
+_END_64 = struct.Struct("<4s12xI12xQQQ")
+_LOCATOR_BYTES = 20
+_MAX_COMMENT_BYTES = 0xFFFF
+_CENTRAL = struct.Struct("<4sxB2xHH4xIIIHHH4xII")
+_LOCAL = struct.Struct("<4s22xHH")
+_ZIP64_FIELD = 0x0001
+_UNICODE_PATH_FIELD = 0x7075
+_IN_ZIP64_FIELD = 0xFFFFFFFF
+_ENCRYPTED_FLAGS = 0x41
+_UTF8_FLAG = 0x800
+_STORED = 0
+_DEFLATED = 8
+_DEFLATED_64 = 9
+_AES = 99
+_AES_FIELD = 0x9901
+_AES_HEADER = struct.Struct("<H2xBH")
 _OTHER_METHODS = {12: "bzip2", 14: "LZMA", 93: "Zstandard", 95: "XZ", 98: "PPMd"}
-_UNIX_SYSTEMS, _DOS_DIRECTORY = (3, 19), 0x10
+_UNIX_SYSTEMS = (3, 19)
+_DOS_DIRECTORY = 0x10
 _MAX_FIELDS = 32
 
 
@@ -82,9 +93,11 @@ class ZipReader:
     """An archive of `size` bytes. `chunks(n)` yields its chunks from the n-th on. All methods raise BadArchive."""
 
     def __init__(self, chunks: Callable[[int], AsyncGenerator[bytes, None]], size: int) -> None:
-        self._chunks, self._size = chunks, size
+        self._chunks = chunks
+        self._size = size
         self._stream: AsyncGenerator[bytes, None] | None = None
-        self._next, self._password = -1, b""
+        self._next = -1
+        self._password = b""
         self._recent: dict[int, bytes] = {}
 
     async def aclose(self) -> None:
@@ -136,7 +149,8 @@ class ZipReader:
                         )
                     except (zlib.error, ValueError):
                         raise _damaged(f"{entry.shown} cannot be decompressed") from None
-                    size, crc = size + len(piece), zlib.crc32(piece, crc)
+                    size = size + len(piece)
+                    crc = zlib.crc32(piece, crc)
                     if size > entry.size:
                         raise _damaged(f"{entry.shown} is larger than its header says")
                     if piece:
@@ -154,7 +168,8 @@ class ZipReader:
             aes = await trio.to_thread.run_sync(AesDecryptor, self._password, header[: entry.salt_bytes])
             if not header.endswith(aes.verifier):
                 raise BadArchive(f"the password for {entry.shown} is wrong; correct password=, then retry the event")
-            position, end = position + len(header), end - MAC_BYTES
+            position = position + len(header)
+            end = end - MAC_BYTES
         while position < end:
             data = await self._read(position, min(end - position, CHUNK_SIZE - position % CHUNK_SIZE))
             position += len(data)
@@ -169,7 +184,8 @@ class ZipReader:
         at = max(0, len(tail) - _END.size + 4)
         while (at := tail.rfind(b"PK\5\6", 0, at)) >= 0:  # a comment may contain the signature too
             _, disk, count, size, start = _END.unpack_from(tail, at)
-            end, at_64 = base + at, at - _LOCATOR_BYTES - _END_64.size
+            end = base + at
+            at_64 = at - _LOCATOR_BYTES - _END_64.size
             if at_64 >= 0 and tail.startswith(b"PK\6\6", at_64) and tail.startswith(b"PK\6\7", at - _LOCATOR_BYTES):
                 _, disk, count, size, start = _END_64.unpack_from(tail, at_64)
                 end = base + at_64
@@ -209,10 +225,12 @@ class ZipReader:
         position += _CENTRAL.size
         name = await self._read(position, name_bytes)
         fields = _fields(await self._read(position + name_bytes, extra_bytes))
-        wide, numbers = fields.get(_ZIP64_FIELD, b""), [size, packed_size, offset]
+        wide = fields.get(_ZIP64_FIELD, b"")
+        numbers = [size, packed_size, offset]
         for at, number in enumerate(numbers):
             if number == _IN_ZIP64_FIELD and len(wide) >= 8:
-                numbers[at], wide = int.from_bytes(wide[:8], "little"), wide[8:]
+                numbers[at] = int.from_bytes(wide[:8], "little")
+                wide = wide[8:]
         utf8_name = name if flags & _UTF8_FLAG else None
         # The field is out of date if its checksum differs, because the entry was renamed by a program that ignores it.
         if (path := fields.get(_UNICODE_PATH_FIELD, b""))[:5] == b"\1" + zlib.crc32(name).to_bytes(4, "little"):
@@ -289,5 +307,6 @@ def _fields(extra: bytes) -> dict[int, bytes]:
         if len(extra) < 4:
             break
         kind, size = struct.unpack_from("<HH", extra)
-        fields[kind], extra = extra[4 : 4 + size], extra[4 + size :]
+        fields[kind] = extra[4 : 4 + size]
+        extra = extra[4 + size :]
     return fields

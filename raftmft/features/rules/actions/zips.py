@@ -42,7 +42,8 @@ class _Output(bytearray):
 
 
 async def _zip(options: Options, job: Job) -> None:
-    output, taken = _Output(), Counter[str]()
+    output = _Output()
+    taken = Counter[str]()
     async with aclosing(job.files()) as files, publishing(options, job) as result:
         with zipfile.ZipFile(cast(IO[bytes], output), "w") as archive:
             async for facts, read in files:
@@ -65,7 +66,8 @@ def _entry(facts: Facts, taken: Counter[str]) -> zipfile.ZipInfo:
         name = f"-{number}".join(posixpath.splitext(name))
     taken[name] = 1
     info = zipfile.ZipInfo(name, max(_FIRST_DOS_TIME, datetime.fromisoformat(facts["time"]).timetuple()[:6]))
-    info.compress_type, info.external_attr = zipfile.ZIP_DEFLATED, (stat.S_IFREG | 0o644) << 16
+    info.compress_type = zipfile.ZIP_DEFLATED
+    info.external_attr = (stat.S_IFREG | 0o644) << 16
     info.file_size = facts["size"]  # zipfile decides by this whether the entry needs Zip64
     return info
 

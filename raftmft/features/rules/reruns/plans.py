@@ -54,14 +54,18 @@ class Planner:
     """Plans the resend of the transfer with the key `no`. Its methods raise Refuse."""
 
     def __init__(self, db: sqlite3.Connection, view: StateView, no: int) -> None:
-        self._db, self._view, self._no, self._batches = db, view, no, BatchMembers(db)
+        self._db = db
+        self._view = view
+        self._no = no
+        self._batches = BatchMembers(db)
         state, settings, _, audit = view.context
         self._rules = RuleRegistry(state, settings, view.fs.namespace.profiles, audit).all
         self._plan = Plan(transfer_at(db, no))
 
     def plan(self, name: str) -> Plan:
         """Returns the plan for a rule or, without a name, for the one that has handled the file."""
-        plan, transfer = self._plan, self._plan.transfer
+        plan = self._plan
+        transfer = self._plan.transfer
         if transfer.result != OK:
             state = f"has failed ({transfer.reason})" if transfer.reason else f"is {transfer.result}"
             raise Refuse(
@@ -239,7 +243,9 @@ class Planner:
         )
 
     def _file(self, lineage: Lineage, stay: Stay) -> ResentFile:
-        plan, upload, content = self._plan, lineage.upload, stay.content
+        plan = self._plan
+        upload = lineage.upload
+        content = stay.content
         assert plan.rule is not None
         home = follow_tree(self._db, f"/{stay.user}", stay.arrival)
         for tree, is_removed in {home, follow_tree(self._db, "/" + stay.location.split("/")[1], stay.raft_index)}:

@@ -48,7 +48,8 @@ class ResendApi(Previews):
 
     def __init__(self, state: ReplicatedState, epoch: Epoch, transfers: Transfers, presence: Presence) -> None:
         super().__init__(state, epoch)
-        self._transfers, self._presence = transfers, presence
+        self._transfers = transfers
+        self._presence = presence
 
     def operations(self) -> list[Operation]:
         """Returns the operations."""
@@ -83,7 +84,9 @@ class ResendApi(Previews):
             plan = await self._plan(call.path["id"], **call.body)
         except Refuse as refusal:
             raise Rejected(refusal.rejection.code, refusal.rejection.text) from None
-        rule, files, run = plan.rule, plan.files, 0
+        rule = plan.rule
+        files = plan.files
+        run = 0
         if rule is None:
             await self._epoch.value(DownloadResend(plan.transfer.id, files[0], call.actor))
         else:
@@ -146,14 +149,17 @@ class ResendApi(Previews):
         return plan
 
     def _describe(self, plan: Plan, rule: Rule) -> None:
-        machine, lines, first = self._machine, plan.impact.lines, plan.batch or plan.files[0]
+        machine = self._machine
+        lines = plan.impact.lines
+        first = plan.batch or plan.files[0]
         amount = Amount(len(plan.files), sum(one.size for one in plan.files)).text("files")
         lines.append(
             f"Rule {rule.name} gets {'the whole batch of ' * bool(plan.batch)}{amount}: "
             f"{some_of(one.location for one in plan.files)}."
         )
         facts = placeholder_values(machine, rule.name, machine.resends.facts(first) | {"time": first.time_ms})
-        tree, private = "/" + first.location.split("/")[1] + "/", specs.private_steps(rule.spec)
+        tree = "/" + first.location.split("/")[1] + "/"
+        private = specs.private_steps(rule.spec)
         for step, (name, kind, options) in enumerate(map(specs.opened, rule.spec["actions"]), 1):
             target = ""
             with suppress(Failed):

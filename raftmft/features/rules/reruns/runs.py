@@ -57,7 +57,8 @@ class RuleRuns:
     """The operation behind `raftmft rule run`."""
 
     def __init__(self, machine: Machine, epoch: Epoch) -> None:
-        self._machine, self._epoch = machine, epoch
+        self._machine = machine
+        self._epoch = epoch
         self._listings: dict[tuple[int, str, str], tuple[list[Listed], int]] = {}
         """The remaining files and their number, by the rule's version, the path and the cursor."""
 
@@ -106,9 +107,11 @@ class RuleRuns:
             resume = f"{run}.0.0"
         if (cursor := _CURSOR.fullmatch(resume)) is None or int(cursor[1]) > self._machine.applied:
             raise BadRequest(f"'{clipped(resume, 64)}' is not the position of a run; omit it to start again")
-        run, after = int(cursor[1]), (int(cursor[2]), int(cursor[3]))
+        run = int(cursor[1])
+        after = (int(cursor[2]), int(cursor[3]))
         if not dry_run and (reached := runs.position(rule, run)) > after:  # a response was lost
-            after, resume = reached, ""
+            after = reached
+            resume = ""
         known = self._listings.pop((rule.version, path, resume), None)
         files, left = known or await read_view(self._machine.path, lambda view: _listing(view, rule, path, run, after))
         page = files[:MAX_FILES]
@@ -123,7 +126,8 @@ class RuleRuns:
             reasons = []
         if reasons:
             after = page[len(reasons) - 1][:2]
-        done, resume = bisect_right(files, after, key=lambda one: one[:2]), f"{run}.{after[0]}.{after[1]}"
+        done = bisect_right(files, after, key=lambda one: one[:2])
+        resume = f"{run}.{after[0]}.{after[1]}"
         del files[:done]
         if files:
             self._listings[rule.version, path, resume] = files, left - done

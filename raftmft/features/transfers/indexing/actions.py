@@ -23,7 +23,8 @@ from raftmft.features.transfers.indexing.values import DONE, FAILED, RETRYING, S
 from raftmft.features.transfers.indexing.writer import Record, Writer
 
 MAX_MOVES_FOLLOWED = 16
-ADDED_TEXT, REMOVED_TEXT = "added to batch ", "removed from batch "
+ADDED_TEXT = "added to batch "
+REMOVED_TEXT = "removed from batch "
 _RUNNING = ""
 _OUTCOMES = {SUCCEEDED: "ok", GAVE_UP: FAILED, SKIPPED: SKIPPED, SENT: SENT}
 _WORST_FIRST = (FAILED, RETRYING, _RUNNING, SUPERSEDED, DONE)
@@ -33,7 +34,8 @@ class Actions:
     """The handler. The first attempt of an event decides which file it is about, and `events` remembers that."""
 
     def __init__(self, writer: Writer) -> None:
-        self._writer, self._db = writer, writer.db
+        self._writer = writer
+        self._db = writer.db
         self._batches = BatchMembers(writer.db)
 
     def attempted(self, record: Record) -> None:
@@ -50,7 +52,8 @@ class Actions:
             owner = transfer = self._file_of_batch(record.path, step.cause) or owner
         if not owner:
             return
-        result, rule = ActionResult.parse(record.outcome), record.user.removeprefix("rule:")
+        result = ActionResult.parse(record.outcome)
+        rule = record.user.removeprefix("rule:")
         self._claim_copy(record, owner)
         self._writer.attach_scan(owner, record, record.path)
         outcome = _OUTCOMES.get(result.state, RETRYING)
@@ -73,7 +76,9 @@ class Actions:
 
     def requested(self, record: Record) -> None:
         """Handles the `admin` record of one file of `rule run` or `transfer resend`."""
-        writer, location, target = self._writer, record.path, record.target or ""
+        writer = self._writer
+        location = record.path
+        target = record.target or ""
         if target.startswith("rule run ") and (place := writer.places.current(location)):
             writer.step(place.upload, record, "run", location, detail=target.removeprefix("rule run "))
         if (resent := Resent.parse(target)) is None or writer.columns(resent.key, "no") == (None,):
@@ -93,7 +98,9 @@ class Actions:
             self._db.execute("UPDATE events SET state = ? WHERE id = ?", (DONE, event))
 
     def _batch_changed(self, record: Record, path: str, batch: BatchChange) -> None:
-        event, rule, detail = batch.event, record.user.removeprefix("rule:"), ActionResult.parse(record.outcome).answer
+        event = batch.event
+        rule = record.user.removeprefix("rule:")
+        detail = ActionResult.parse(record.outcome).answer
         if batch.change == BATCH_CLOSED:
             self._batches.close(event, batch.cause)
             self._batches.describe(event, path, detail)
@@ -112,9 +119,11 @@ class Actions:
 
     def _batch_attempted(self, record: Record, path: str, step: ActionStep) -> None:
         """All files of a batch get its failure and the steps that concern them all, but only the first retry."""
-        result, rule = ActionResult.parse(record.outcome), record.user.removeprefix("rule:")
+        result = ActionResult.parse(record.outcome)
+        rule = record.user.removeprefix("rule:")
         outcome = _OUTCOMES.get(result.state, RETRYING)
-        text, is_whole = _sentence(rule, step, result), self._batches.is_whole(step.event, step.cause)
+        text = _sentence(rule, step, result)
+        is_whole = self._batches.is_whole(step.event, step.cause)
         own = 0 if is_whole else self._file_of_batch(path, step.cause)
         if own:
             self._claim_copy(record, own)
@@ -150,7 +159,8 @@ class Actions:
         for _ in range(MAX_MOVES_FOLLOWED):  # the event has the location that the file had at the time
             if moved is None or (move := next_move(self._db, moved, after)) is None:
                 break
-            moved, after = move.apply(moved), move.idx
+            moved = move.apply(moved)
+            after = move.idx
         if moved != location:
             place = self._writer.places.last(moved, cause) if moved else None
         place = place or self._writer.places.last(location)

@@ -25,7 +25,10 @@ class Changes:
     """The handlers."""
 
     def __init__(self, writer: Writer, uploads: Uploads, downloads: Downloads) -> None:
-        self._writer, self._places, self._uploads, self._downloads = writer, writer.places, uploads, downloads
+        self._writer = writer
+        self._places = writer.places
+        self._uploads = uploads
+        self._downloads = downloads
         self._actions = Actions(writer)
 
     def renamed(self, record: Record) -> None:
@@ -33,7 +36,8 @@ class Changes:
         if self._writer.take_note(record, "user renamed"):
             self._move_with_user(record, record.path, record.target or "")
             return
-        writer, (source, target) = self._writer, self._ends(record)
+        writer = self._writer
+        source, target = self._ends(record)
         if source == target:
             return
         writes = writer.session(record).writes
@@ -59,17 +63,20 @@ class Changes:
 
     def copied(self, record: Record) -> None:
         """Handles `copy`. A client's copy is an upload of its own, whereas a rule's copy belongs to the original."""
-        source, target = record.path, record.target or ""
+        source = record.path
+        target = record.target or ""
         if not is_of_rule(record):
             location = self._writer.mounts.label(record.user, target) or f"/{record.user}{target}"
             self._writer.step(self._downloads.copied(record), record, "copied by client", location)
             return
         if (entry := Unpacked.parse(record.outcome)) is not None:
-            upload, what = self._actions.transfers_of(entry.event, source, entry.cause)[0], "unpacked"
+            upload = self._actions.transfers_of(entry.event, source, entry.cause)[0]
+            what = "unpacked"
         else:
             same = self._places.with_digest(source, record.digest)
             place = same or self._places.last(source)
-            upload, what = place.upload if place else 0, "converted" if place and not same else "copied"
+            upload = place.upload if place else 0
+            what = "converted" if place and not same else "copied"
             # The `action` record that follows from level 10 knows the original better, and may add this step again.
             self._writer.note(record, "copy", [record.no, upload, target, record.size, record.digest])
             what = "found" if record.outcome == ALREADY_THERE else what
@@ -100,7 +107,8 @@ class Changes:
 
     def retention(self, record: Record) -> None:
         """Handles `retention`, whose paths are locations."""
-        outcome, location = record.outcome, record.path
+        outcome = record.outcome
+        location = record.path
         if outcome.startswith("refused "):
             if not self._uploads.refused_by_retention(record):
                 self._writer.note(record, "protected", True)
@@ -139,7 +147,9 @@ class Changes:
     def _recalled(self, record: Record, recall: Recall) -> None:
         if record.size is None:  # a directory
             return
-        writer, source, detail = self._writer, record.path, recall.reason and f": {recall.reason}"
+        writer = self._writer
+        source = record.path
+        detail = recall.reason and f": {recall.reason}"
         place = self._places.current(source)
         if recall.what == HIDDEN:
             if former := self._places.with_digest(source, record.digest, is_gone=True):
@@ -174,7 +184,9 @@ class Changes:
 
     def _ends(self, record: Record) -> tuple[str, str]:
         """Returns the two locations of a rename or link. Below level 10, they may have to be inferred."""
-        source, target, home = record.path, record.target or record.path, f"/{record.user}"
+        source = record.path
+        target = record.target or record.path
+        home = f"/{record.user}"
         if is_of_rule(record):
             return source, target
         if (known := self._writer.take_note(record, "locations")) is not None:

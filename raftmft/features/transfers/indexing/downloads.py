@@ -40,7 +40,8 @@ class Downloads:
     """The handlers."""
 
     def __init__(self, writer: Writer, failures: Failures) -> None:
-        self._writer, self._failures = writer, failures
+        self._writer = writer
+        self._failures = failures
 
     def opened(self, record: Record) -> None:
         """Handles an `open` for reading."""

@@ -14,7 +14,9 @@ from raftmft.features.transfers.indexing.sessions import LINGER_MS
 from raftmft.features.transfers.indexing.values import FAILED
 from raftmft.features.transfers.indexing.writer import Record, Writer, label_of
 
-REPORT, REFUSAL, ENDING = "report", "refusal", "ending"
+REPORT = "report"
+REFUSAL = "refusal"
+ENDING = "ending"
 """The sources of a failure: the record of level 10, a refusal by the state machine, and the end of the transfer."""
 MAX_RECENT = 256
 _SAME_CAUSE = ({"scan result", "unavailable", "error"}, {"retention", "permission"})
@@ -59,7 +61,8 @@ class Failures:
 
         A report has the best reason and path. A refusal has the best detail, because it names the rule.
         """
-        no, sources = recent[3], recent[6]
+        no = recent[3]
+        sources = recent[6]
         columns: dict[str, Any] = {}
         if source == REPORT:
             self.reported(record, no)

@@ -54,10 +54,14 @@ class Indexer:
         self._writer = writer = Writer(db)
         self.arrivals = writer.arrivals
         failures = Failures(writer)
-        self._uploads, self._downloads = Uploads(writer, failures), Downloads(writer, failures)
+        self._uploads = Uploads(writer, failures)
+        self._downloads = Downloads(writer, failures)
         self._changes = Changes(writer, self._uploads, self._downloads)
-        uploads, downloads, changes = self._uploads, self._downloads, self._changes
-        self._time, self._actions = 0, Actions(writer)
+        uploads = self._uploads
+        downloads = self._downloads
+        changes = self._changes
+        self._time = 0
+        self._actions = Actions(writer)
         self._handlers: dict[str, Callable[[Record], None]] = {
             "login": self._login,
             CLIENT: self._client,
@@ -114,7 +118,8 @@ class Indexer:
             if (record.target or "").startswith(VISITOR_METHOD):
                 link, _, email = str(record.target).removeprefix(VISITOR_METHOD).partition(" ")
                 session = self._writer.session(record)
-                session.link, session.email = int(link), email or None
+                session.link = int(link)
+                session.email = email or None
 
     def _client(self, record: Record) -> None:
         self._writer.session(record).client = record.target or ""

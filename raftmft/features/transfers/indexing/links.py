@@ -41,11 +41,14 @@ def link_recorded(writer: Writer, record: Record) -> None:
         if verb == "includes":
             return
         if not is_new:
-            what, detail = "link changed", f"{link} {'' if verb == 'expired' else 'was '}{verb}{rest}"
+            what = "link changed"
+            detail = f"{link} {'' if verb == 'expired' else 'was '}{verb}{rest}"
         elif recipients := _RECIPIENTS.search(rest):
-            what, detail = "sent", f"{', '.join(recipients[1].split())} through link {link}"
+            what = "sent"
+            detail = f"{', '.join(recipients[1].split())} through link {link}"
         else:
-            what, detail = "shared", link
+            what = "shared"
+            detail = link
         writer.db.execute(
             "INSERT INTO link_steps VALUES (?,?,?,?,?,?,?,?,?)",
             (

@@ -81,7 +81,8 @@ def follow_tree(
     while (move := next_move(db, f"{location}/", after_index, of_accounts=True)) and move.idx < until_index:
         if (target := move.apply(location)) is None:
             return location, True
-        location, after_index = target, move.idx
+        location = target
+        after_index = move.idx
     return location, False
 
 
@@ -89,7 +90,8 @@ class Places:
     """The tree. `last_directory` is the highest id in use, which the caller must store."""
 
     def __init__(self, db: sqlite3.Connection, last_directory: int) -> None:
-        self._db, self.last_directory = db, last_directory
+        self._db = db
+        self.last_directory = last_directory
         self._ids: dict[str, int] = {}
 
     def last(self, location: str, at_index: int = 1 << 62) -> Place | None:
@@ -109,7 +111,8 @@ class Places:
     def with_digest(self, location: str, digest: str | None, *, is_gone: bool = False) -> Place | None:
         """Returns the last file at a location that had this content. With `is_gone`, prefers one that has left."""
         directory, _, name = location.rpartition("/")
-        mark, found = mark_of(digest), None
+        mark = mark_of(digest)
+        found = None
         for place in map(
             Place._make,
             self._db.execute(

@@ -97,7 +97,8 @@ class Mounts:
         for at in [at for at in mounts if path.startswith(f"{at}/")]:
             del mounts[at]
         if label is not None:
-            names, located = path.split("/")[:-1], label.split("/")[:-1]
+            names = path.split("/")[:-1]
+            located = label.split("/")[:-1]
             while len(names) > 2 and len(located) > 2 and names[-1] == located[-1]:
                 del names[-1], located[-1]
             mounts["/".join(names)] = "/".join(located)

@@ -6,7 +6,8 @@ from typing import NamedTuple
 
 from raftmft.features.transfers.indexing.values import FAILED, OK, PENDING, RETRYING, SUPERSEDED
 
-ARRIVES, LEAVES = 1, 2
+ARRIVES = 1
+LEAVES = 2
 
 
 class StepKind(NamedTuple):

@@ -54,7 +54,10 @@ class Uploads:
     """The handlers. An upload gets its row when it has a result."""
 
     def __init__(self, writer: Writer, failures: Failures) -> None:
-        self._writer, self._db, self._places, self._failures = writer, writer.db, writer.places, failures
+        self._writer = writer
+        self._db = writer.db
+        self._places = writer.places
+        self._failures = failures
 
     def opened(self, record: Record) -> None:
         """Handles an `open` for writing."""
@@ -66,8 +69,11 @@ class Uploads:
 
     def published(self, record: Record) -> None:
         """Handles `publish`."""
-        writer, location, mark = self._writer, record.location, mark_of(record.digest)
-        there, content = self._places.current(location), {"size": record.size, "digest": packed(record.digest)}
+        writer = self._writer
+        location = record.location
+        mark = mark_of(record.digest)
+        there = self._places.current(location)
+        content = {"size": record.size, "digest": packed(record.digest)}
         if (no := writer.take_note(record, "released")) is not None:
             writer.change(no, record, result=OK, detail=None, **content)
             if writer.columns(no, "path") == (record.path,):  # after a rename, its label was only inferred
@@ -110,7 +116,9 @@ class Uploads:
 
     def partial(self, record: Record) -> None:
         """Handles `partial`."""
-        writer, key, size = self._writer, (record.user, record.path), size_text(record.size or 0)
+        writer = self._writer
+        key = (record.user, record.path)
+        size = size_text(record.size or 0)
         location = writer.mounts.label(*key) or record.location
         if record.outcome in ("expired", "discarded"):
             writer.step(self._take_partial(record), record, f"partial {record.outcome}", location)
@@ -152,7 +160,9 @@ class Uploads:
     # --- inspection ------------------------------------------------------------------------------------------------
     def inspected(self, record: Record) -> None:
         """Handles `inspect`. It is about an upload, a pending file, a rename, or a file that a rule delivers."""
-        writer, outcome, location = self._writer, record.outcome, record.location
+        writer = self._writer
+        outcome = record.outcome
+        location = record.location
         if outcome.startswith("attributes"):
             return
         if (held := _HELD.fullmatch(outcome)) is not None:
@@ -175,7 +185,9 @@ class Uploads:
             self._refused(record)
 
     def _refused(self, record: Record) -> None:
-        writer, outcome, location = self._writer, record.outcome, record.location
+        writer = self._writer
+        outcome = record.outcome
+        location = record.location
         scan = _rejection(record)
         if scan.quarantine:
             location = writer.mounts.label(record.user, record.path) or f"/{record.user}{record.path}"
@@ -200,14 +212,16 @@ class Uploads:
         ).fetchall()
         if not rows or record.path in self._writer.session(record).writes:
             return None
-        name, is_verdict = record.path.rpartition("/")[2], not record.outcome.endswith(" while held")
+        name = record.path.rpartition("/")[2]
+        is_verdict = not record.outcome.endswith(" while held")
         rows = [
             row for row in rows if row[2].rpartition("/")[2] == name and (row[3] == record.session or not is_verdict)
         ]
         return min(rows, key=lambda row: row[2] != record.path)[:2] if rows else None
 
     def _decided(self, record: Record, no: int, location: str) -> None:
-        writer, outcome = self._writer, record.outcome
+        writer = self._writer
+        outcome = record.outcome
         if outcome == "renamed while held":
             path = record.target or record.path
             target = writer.mounts.label(record.user, path) or f"/{record.user}{path}"

@@ -2,5 +2,6 @@
 
 UPLOAD, DOWNLOAD = KINDS = ("upload", "download")
 OK, FAILED, PENDING = RESULTS = ("ok", "failed", "pending")
-RETRYING, DONE = "retrying", "done"
+RETRYING = "retrying"
+DONE = "done"
 SUPERSEDED = "superseded"

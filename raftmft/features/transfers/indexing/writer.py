@@ -88,7 +88,9 @@ class Writer:
         self.arrivals: list[tuple[int, int, str]] = []
         self._last_uses: dict[int, int] = {}
         self.state = State(**json.loads(db.execute("SELECT state FROM position").fetchone()[0]))
-        self.places, self.sessions, self.mounts = Places(db, self.state.last_directory), Sessions(db), Mounts(db)
+        self.places = Places(db, self.state.last_directory)
+        self.sessions = Sessions(db)
+        self.mounts = Mounts(db)
         self.temporary_names = TemporaryNames.parse(self.state.temporary_names)
 
     def save(self, time: int) -> None:
@@ -105,7 +107,8 @@ class Writer:
     def note(self, record: Record, name: str, value: Any) -> None:
         """Leaves a JSON value for the later records of the same Raft entry."""
         if self.state.noted_idx != record.idx:
-            self.state.noted_idx, self.state.notes = record.idx, {}
+            self.state.noted_idx = record.idx
+            self.state.notes = {}
         self.state.notes[name] = value
 
     def take_note(self, record: Record, name: str) -> Any:
@@ -123,7 +126,8 @@ class Writer:
     # --- transfers -----------------------------------------------------------------------------------------------
     def add(self, record: Record, kind: str, result: str, location: str, **columns: Any) -> int:
         """Adds the transfer that begins with a record, and returns its key."""
-        state, path = self.state, record.path
+        state = self.state
+        path = record.path
         if record.idx >= state.idx:
             state.ordinal = ordinal = state.ordinal + 1 if record.idx == state.idx else 1
             state.idx = record.idx
@@ -134,7 +138,8 @@ class Writer:
             columns["alias"] = _TEMPORARY_SUFFIX.sub("", path)
         if self.session(record).link:
             columns["is_visit"] = 1
-        names, values = "".join([f", {name}" for name in columns]), ",?" * len(columns)
+        names = "".join([f", {name}" for name in columns])
+        values = ",?" * len(columns)
         self.db.execute(
             "INSERT INTO transfers (no, idx, ordinal, time, kind, user, path, label, session, size, digest, result, "
             f"hash{names}) VALUES (?,?,?,?,?,?,?,?,?,?,?,?,?{values})",
@@ -175,7 +180,8 @@ class Writer:
         """Returns the row of `sessions` with the record's address and client, which is negative without a session."""
         if record.session is None and record.address is None:
             return None
-        number, session = record.session or -record.no, self.session(record)
+        number = record.session or -record.no
+        session = self.session(record)
         if not session.is_stored:
             session.is_stored = True
             self.db.execute(

@@ -65,8 +65,12 @@ class ReportsApi:
         key: Callable[[str], Awaitable[Ed25519PrivateKey]],
         read: Callable[[Manifest], AsyncGenerator[bytes, None]],
     ) -> None:
-        self._machine, self._transfers, self._reader, self._key = state.machine, transfers, reader, key
-        self._read, self._hashing = read, trio.Semaphore(MAX_HASHING)
+        self._machine = state.machine
+        self._transfers = transfers
+        self._reader = reader
+        self._key = key
+        self._read = read
+        self._hashing = trio.Semaphore(MAX_HASHING)
 
     def operations(self) -> list[Operation]:
         """Returns the operations."""

@@ -62,7 +62,8 @@ TRANSFER = {
     "visitor_name": (str, None),
     "pulled_from": (dict.fromkeys(PullOrigin._fields, str), None),
 }
-BEGIN, END = "-----BEGIN RAFTMFT RECEIPT-----", "-----END RAFTMFT RECEIPT-----"
+BEGIN = "-----BEGIN RAFTMFT RECEIPT-----"
+END = "-----END RAFTMFT RECEIPT-----"
 NO_DIGEST = "the file was not uploaded in one piece from start to end, for example because the upload was resumed"
 READ_BYTES = 1 << 20
 _BLOCK = re.compile(rf"{BEGIN}([A-Za-z0-9+/=\s]*){END}", re.ASCII)
@@ -127,7 +128,8 @@ def is_receipt(data: bytes) -> bool:
 
 def verified(data: bytes, public: str) -> Receipt:
     """Returns the receipt in a page or in JSON. Raises RaftmftError unless the public key verifies all of it."""
-    text, key = _text(data), signing.public_key_of(public)
+    text = _text(data)
+    key = signing.public_key_of(public)
     receipt, page = (_document(text), None) if text.lstrip().startswith("{") else _split(text)
     try:
         if receipt["format"] != FORMAT:
@@ -153,7 +155,9 @@ def verified(data: bytes, public: str) -> Receipt:
 
 def check_file(receipt: Receipt, content: IO[bytes]) -> None:
     """Raises RaftmftError unless the receipt proves that this content was transferred."""
-    transfer, digest, size = receipt["transfer"], blake3(), 0
+    transfer = receipt["transfer"]
+    digest = blake3()
+    size = 0
     while piece := content.read(READ_BYTES):
         digest.update(piece)
         size += len(piece)
@@ -174,7 +178,8 @@ def check_file(receipt: Receipt, content: IO[bytes]) -> None:
 
 
 def _summary(transfer_id: str, records: Sequence[Record]) -> dict[str, Any]:
-    first, last = records[0], records[-1]
+    first = records[0]
+    last = records[-1]
     is_upload = first["kind"] == "publish"
     is_renamed = last["kind"] == "rename"
     path = last["target"] if is_renamed else first["path"]
@@ -197,8 +202,12 @@ def _summary(transfer_id: str, records: Sequence[Record]) -> dict[str, Any]:
 
 
 def _page(receipt: Receipt) -> str:
-    transfer, checkpoint, last = receipt["transfer"], receipt["checkpoint"], receipt["proofs"][-1]["record"]
-    is_upload, digest, size = transfer["kind"] == "upload", transfer["digest"], transfer["size"]
+    transfer = receipt["transfer"]
+    checkpoint = receipt["checkpoint"]
+    last = receipt["proofs"][-1]["record"]
+    is_upload = transfer["kind"] == "upload"
+    digest = transfer["digest"]
+    size = transfer["size"]
     title = "Upload receipt" if is_upload else "Download receipt"
     rows: list[tuple[str, object]] = [("File", tag("strong", transfer["name"])), ("Path", transfer["path"])]
     if transfer["uploaded_as"]:

@@ -173,7 +173,8 @@ def _check_gaps(db: sqlite3.Connection, low: int, high: int) -> None:
 
 
 def _partner(user: str, period: Period, totals: Iterable[_Total], misses: Iterable[Miss]) -> Report:
-    days, failures = [dict.fromkeys(COUNTS, 0) for _ in period.days], Counter[tuple[str, str]]()
+    days = [dict.fromkeys(COUNTS, 0) for _ in period.days]
+    failures = Counter[tuple[str, str]]()
     visitors: dict[tuple[str, str], dict[str, int]] = {}
     for total in totals:
         _count(days[total.day], total)

@@ -66,7 +66,9 @@ class Directories:
     def __init__(
         self, state: ReplicatedState, vault: Vault, arrange: Callable[[list[Change], str], Awaitable[Any]], queue: Stage
     ) -> None:
-        self._state, self._vault, self._arrange = state, vault, arrange
+        self._state = state
+        self._vault = vault
+        self._arrange = arrange
         self._servers: dict[str, tuple[Fields, Servers]] = {}
         self._queue = queue
         self.on_result: Callable[[str, Health], None] = lambda name, health: None
@@ -220,7 +222,8 @@ class Directories:
 
         An entry without a display name or an address leaves the one that an administrator has set.
         """
-        catalog, entry = self._state.machine.catalog, vouched.entry
+        catalog = self._state.machine.catalog
+        entry = vouched.entry
         account = catalog.show(USER, user)
         groups = {group for group in (*vouched.template.get("groups", ()), *entry.groups) if catalog.has(GROUP, group)}
         changes: Fields = {}

@@ -20,8 +20,11 @@ from raftmft.text.mail_addresses import address_of
 CONTROL = "useraccountcontrol"
 STATUS_ATTRIBUTES = (CONTROL, COMPUTED, "accountexpires", "shadowexpire", "nsaccountlock", "pwdstarttime", "pwdendtime")
 """These say whether an account may be used at all, by password or by key. For lockouts, see lockouts.py."""
-DISABLED, EXPIRED, NOT_YET_VALID = "account disabled", "account expired", "account not valid yet"
-ACCOUNT_DISABLE, LOCKOUT = 0x2, 0x10
+DISABLED = "account disabled"
+EXPIRED = "account expired"
+NOT_YET_VALID = "account not valid yet"
+ACCOUNT_DISABLE = 0x2
+LOCKOUT = 0x10
 _FROM_1601_TO_1970_S = 11_644_473_600
 
 

@@ -33,7 +33,8 @@ with warnings.catch_warnings(action="ignore", category=DeprecationWarning):  # l
 MAX_ANSWER_BYTES = 4 << 20
 MAX_CONTEXTS = 16
 POLICY_SEARCH_LIMIT_S = 1
-USABILITY_CONTROL, USABLE_TAG = "1.3.6.1.4.1.42.2.27.9.5.8", b"\x80"
+USABILITY_CONTROL = "1.3.6.1.4.1.42.2.27.9.5.8"
+USABLE_TAG = b"\x80"
 """Asks the server whether an account could bind. OpenLDAP answers only those who may compare its password."""
 USERS = {"ldap": "", "ad": "(objectCategory=person)(objectClass=user)"}
 GROUPS = {
@@ -77,12 +78,14 @@ class _Bind(NamedTuple):
 
 class _Query:
     def __init__(self, directory: Directory, url: str) -> None:
-        self._directory, self._url = directory, urlsplit(url)
+        self._directory = directory
+        self._url = urlsplit(url)
         self._transport = _Transport(directory, self._url.hostname or "")
         self._ldap: Any = None
 
     def open(self) -> None:
-        url, limit_s = self._url, self._directory.timeout_seconds
+        url = self._url
+        limit_s = self._directory.timeout_seconds
         server = ldap3.Server(
             url.hostname,
             url.port or PORTS[url.scheme],
@@ -219,7 +222,9 @@ class _Query:
         # password at a zero byte.
         if not password or b"\0" in password:
             return _Bind(False)
-        self._ldap.authentication, self._ldap.user, self._ldap.password = ldap3.SIMPLE, who, password
+        self._ldap.authentication = ldap3.SIMPLE
+        self._ldap.user = who
+        self._ldap.password = password
         self._ldap.bind(read_server_info=False, controls=[(POLICY_CONTROL, False, None)])
         result = self._ldap.result
         if result["result"] not in (results.RESULT_SUCCESS, *_REFUSALS):
@@ -270,14 +275,17 @@ class _Transport(ldap3.Tls):
 
     def __init__(self, directory: Directory, host: str) -> None:
         super().__init__(validate=ssl.CERT_REQUIRED)
-        self._authority, self._host, self._left_bytes = directory.ca_certificate, host, MAX_ANSWER_BYTES
+        self._authority = directory.ca_certificate
+        self._host = host
+        self._left_bytes = MAX_ANSWER_BYTES
         self._socket: socket.socket
         self.deadline_s = time.monotonic() + directory.timeout_seconds
         self.certificate_error = ""
 
     def take(self, connection: Any) -> None:
         if connection.socket is not self:
-            self._socket, connection.socket = connection.socket, self
+            self._socket = connection.socket
+            connection.socket = self
             self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
 
     def wrap_socket(self, connection: Any, do_handshake: bool = True) -> None:

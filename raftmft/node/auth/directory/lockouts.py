@@ -16,14 +16,17 @@ from datetime import UTC, datetime
 Attributes = Mapping[str, list[str]]
 """Values by attribute name in lower case."""
 
-COMPUTED, POLICY_DN = "msds-user-account-control-computed", "pwdpolicysubentry"
-LOCKED_AT, DELAYED_UNTIL = "pwdaccountlockedtime", "pwdaccounttmplockoutend"
+COMPUTED = "msds-user-account-control-computed"
+POLICY_DN = "pwdpolicysubentry"
+LOCKED_AT = "pwdaccountlockedtime"
+DELAYED_UNTIL = "pwdaccounttmplockoutend"
 LAST_USED = ("pwdlastsuccess", "pwdchangedtime")
 """The first of these that an entry has starts its idle time."""
 ATTRIBUTES = (POLICY_DN, LOCKED_AT, DELAYED_UNTIL, *LAST_USED, "lockouttime", "accountunlocktime", "passwordretrycount")
 POLICY_ATTRIBUTES = ("pwdattribute", "pwdlockout", "pwdlockoutduration", "pwdmaxidle")
 
-LOCKED, LOCKED_BY_ADMIN = "account locked", "account locked by an administrator"
+LOCKED = "account locked"
+LOCKED_BY_ADMIN = "account locked by an administrator"
 IDLE = f"{LOCKED}: unused for longer than pwdMaxIdle"
 
 _GENERALIZED_TIME = re.compile(

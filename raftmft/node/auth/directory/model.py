@@ -27,7 +27,8 @@ SEALED = "sealed_secret"
 PORTS = {"ldap": 389, "ldaps": 636}
 MAX_SERVERS = 8
 MAX_TEXTS = 256
-MAX_TEXT_CHARS, MAX_PEM_CHARS = 1024, 32 << 10
+MAX_TEXT_CHARS = 1024
+MAX_PEM_CHARS = 32 << 10
 NOT_IN_TEMPLATE = ("password", "password_hash", "must_change_password", "keys", "directory", DISPLAY_NAME, EMAIL)
 _ATTRIBUTE = r"[A-Za-z][A-Za-z0-9-]*"
 _PART = re.compile(rf"\s*({_ATTRIBUTE})\s*=((?:[^\\,]|\\.)+)(?:,(?=.)|$)")
@@ -43,7 +44,8 @@ def sealed_as(directory: str) -> str:
 
 def parts_of(dn: str) -> Dn:
     """Parses a distinguished name (RFC 4514) for comparison, ignoring escapes, case and padding. Raises ValueError."""
-    parts, at = [], 0
+    parts = []
+    at = 0
     while at < len(dn) or not dn:
         match = _PART.match(dn, at)
         if match is None:

@@ -16,7 +16,8 @@ from raftmft.node.auth.directory.lockouts import LOCKED
 POLICY_CONTROL = "1.3.6.1.4.1.42.2.27.8.5.1"
 """The password policy request and response of draft-behera-ldap-password-policy."""
 _NETSCAPE_EXPIRED_CONTROL = "2.16.840.1.113730.3.4.4"
-_WARNING_TAG, _ERROR_TAG = b"\xa0", b"\x81"
+_WARNING_TAG = b"\xa0"
+_ERROR_TAG = b"\x81"
 
 MUST_CHANGE = "password must be changed; change it in the directory"
 PASSWORD_EXPIRED = "password expired; change it in the directory"
@@ -66,7 +67,8 @@ def _policy_error(value: bytes) -> str:
 
 def _split(data: bytes) -> tuple[bytes, bytes]:
     """Returns the content of the first BER element, and what follows it."""
-    start, length = 2, int.from_bytes(data[1:2])
+    start = 2
+    length = int.from_bytes(data[1:2])
     if length & 0x80:
         start += length & 0x7F
         length = int.from_bytes(data[2:start])

@@ -40,7 +40,8 @@ MAX_HASHING = 1
 MAX_CACHED = 10_000
 REFUSAL_CACHED_S = 2.0
 """Long enough for the many keys that one client offers."""
-MIN_WRONG_PAUSE_S, MAX_WRONG_PAUSE_S = 15.0, 3600.0
+MIN_WRONG_PAUSE_S = 15.0
+MAX_WRONG_PAUSE_S = 3600.0
 WRONG_KEPT_S = 300.0
 """A wrong password is forgotten this long after its last use."""
 FAILED_SERVER_PENALTY_S = 30.0
@@ -82,9 +83,14 @@ class Servers:
     """
 
     def __init__(self, name: str, directory: Directory, secret: bytes, ask: Ask = _by_ldap) -> None:
-        self.name, self.directory, self._secret, self._ask = name, directory, secret, ask
-        self._asking, self._threads = trio.Semaphore(MAX_ASKING), trio.CapacityLimiter(MAX_THREADS)
-        self._hashing, self._salt = trio.CapacityLimiter(MAX_HASHING), secrets.token_bytes(16)
+        self.name = name
+        self.directory = directory
+        self._secret = secret
+        self._ask = ask
+        self._asking = trio.Semaphore(MAX_ASKING)
+        self._threads = trio.CapacityLimiter(MAX_THREADS)
+        self._hashing = trio.CapacityLimiter(MAX_HASHING)
+        self._salt = secrets.token_bytes(16)
         self._entries: _Cache[Entry] = _Cache()
         self._digests: _Cache[bytes] = _Cache()
         self._wrong: _Cache[_Wrong] = _Cache()  # by digest, which also covers the name
@@ -129,7 +135,8 @@ class Servers:
     async def _checked(
         self, name: str, password: bytes, digest: bytes, may_be_cached: Callable[[Entry], bool]
     ) -> Entry:
-        key, now_s = digest.hex(), trio.current_time()
+        key = digest.hex()
+        now_s = trio.current_time()
         if (wrong := self._wrong.get(key)) is not None:
             if now_s < wrong.ask_at_s:
                 self._wrong.put(key, wrong, now_s + WRONG_KEPT_S)
@@ -152,7 +159,8 @@ class Servers:
             self._digests.drop(name)
         elif (cached := self._entries.get(name)) is not None and _is_current(cached) and may_be_cached(cached):
             return replace(cached, is_proven=bool(digest) and not cached.problem)
-        asked_s, lasts_s = trio.current_time(), self.directory.cache_seconds
+        asked_s = trio.current_time()
+        lasts_s = self.directory.cache_seconds
         entry = await self._of_any(name, password)
         if digest and not entry.is_proven:
             self._entries.drop(name)  # a refused password says nothing about keys, and may have caused a lockout

@@ -29,7 +29,9 @@ class Form:
     hidden: bool = False
 
 
-ADVANCED, HIDDEN, REQUIRED = Form(advanced=True), Form(hidden=True), Form(required=True)
+ADVANCED = Form(advanced=True)
+HIDDEN = Form(hidden=True)
+REQUIRED = Form(required=True)
 
 
 def picker(of: str, option: str = "") -> Form:

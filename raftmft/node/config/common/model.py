@@ -14,7 +14,8 @@ from raftmft.node.config.common.references import in_field
 from raftmft.text.display import clipped
 
 Fields = dict[str, Any]
-MAX_TEXT, MAX_TEXTS = 4096, 1024
+MAX_TEXT = 4096
+MAX_TEXTS = 1024
 MAX_WHOLE = (1 << 62) - 1
 MAX_SHOWN_CHARS = 64
 _KINDS: dict[Any, str] = {bool: "flag", int: "whole", str: "text", list: "texts", Literal: "text"}
@@ -40,7 +41,8 @@ class Shape(NamedTuple):
     @classmethod
     def of(cls, field: FieldInfo) -> Shape:
         """Derives the shape from a model's field."""
-        origin, arguments = get_origin(field.annotation) or field.annotation, get_args(field.annotation)
+        origin = get_origin(field.annotation) or field.annotation
+        arguments = get_args(field.annotation)
         if origin is list:
             each = cls.of(FieldInfo.from_annotation(arguments[0]))
             return cls("texts", most=each.most) if each.kind == "text" else cls("list")
@@ -123,7 +125,8 @@ def model_of(value_class: Any, base: type[Resource] = Resource) -> type[Resource
     hints = get_type_hints(value_class, vars(sys.modules[value_class.__module__]), include_extras=True)
     fields: Fields = {}
     for field in dataclasses.fields(value_class):
-        arguments, annotation = dict(field.metadata), hints[field.name]
+        arguments = dict(field.metadata)
+        annotation = hints[field.name]
         if "read" in arguments:
             annotation = Annotated[annotation, BeforeValidator(arguments.pop("read"))]
         arguments |= {
@@ -152,14 +155,16 @@ def _line(model: type[Resource], error: ValidationError) -> str:
         error.errors(include_url=False), key=lambda one: {"extra_forbidden": 0, "missing": 2}.get(one["type"], 1)
     )
     names = [part for part in problem["loc"] if isinstance(part, str)]
-    kind, context = problem["type"], problem.get("ctx", {})
+    kind = problem["type"]
+    context = problem.get("ctx", {})
     if kind == "value_error":
         return ": ".join([*names, str(context["error"])])
     if not names:
         return f"{model.unknown}: its name is not valid text"
     for name in names[:-1]:  # a list of resources, such as grants
         model = get_args(model.fields()[name].annotation)[0]
-    where, known = ": ".join(names), model.fields()
+    where = ": ".join(names)
+    known = model.fields()
     if kind == "extra_forbidden":
         allowed = f"known are {', '.join(sorted(known))}" if known else "no fields are accepted here"
         return ": ".join([*names[:-1], f"{model.unknown} '{clipped(names[-1], MAX_SHOWN_CHARS)}'; {allowed}"])

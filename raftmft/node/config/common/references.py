@@ -11,7 +11,8 @@ from typing import Any, NamedTuple
 
 from raftmft.text.display import clipped
 
-FILE, ENV = "file", "env"
+FILE = "file"
+ENV = "env"
 Values = Mapping[str, str]
 """The resolved references of one request, by `Reference.key`."""
 

@@ -47,7 +47,9 @@ class ApiKeyService:
     """The verifier of API keys, and the handlers of the routes at /api/api-keys."""
 
     def __init__(self, state: ReplicatedState, epoch: Epoch, logins: Logins) -> None:
-        self._state, self._epoch, self._logins = state, epoch, logins
+        self._state = state
+        self._epoch = epoch
+        self._logins = logins
 
     async def verify(self, user: str, text: str, _: str) -> Verified:
         """Returns the owner of a key, who must be `user` unless that is "". Raises Rejected."""

@@ -17,7 +17,8 @@ class BrandingService:
     @handles
     async def _get(self, _: object, request: GetBranding) -> Branding:
         machine = self._state.machine
-        name, logo = machine.options.get(SITE_NAME_KEY), machine.logo.info()
+        name = machine.options.get(SITE_NAME_KEY)
+        logo = machine.logo.info()
         has_password_reset = machine.password_tokens.is_reset_offered
         if logo is None:
             return Branding(name, has_password_reset=has_password_reset)

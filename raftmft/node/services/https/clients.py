@@ -28,7 +28,9 @@ class HttpsClients:
     """Answers from the local state, as the listener does, so it needs no quorum."""
 
     def __init__(self, policy: ListenerPolicy, logins: Logins, outages: Outages) -> None:
-        self._policy, self._logins, self._outages = policy, logins, outages
+        self._policy = policy
+        self._logins = logins
+        self._outages = outages
         self._rates = AddressRates(max_delay_s=MAX_FORWARDED_DELAY_S)
         self._unlisted: deque[str] = deque()
 

@@ -44,7 +44,8 @@ from raftmft.wire.worker.https_logins import (
 )
 from raftmft.wire.worker.routing import handles
 
-MAX_VALID_S, MAX_DIRECTORY_VALID_S = 3600.0, 300.0
+MAX_VALID_S = 3600.0
+MAX_DIRECTORY_VALID_S = 300.0
 """How long a session accepts requests before its credential is verified again: in general, and for an LDAP user."""
 PASSWORD_REFUSED = (
     "the user name or password is wrong, or the user may not log in here; "
@@ -95,8 +96,11 @@ class HttpsLogins:
     """Begins and confirms the sessions of the HTTPS port."""
 
     def __init__(self, state: ReplicatedState, epoch: Epoch, member: str, logins: Logins, bandwidth: Bandwidth) -> None:
-        self._state, self._epoch, self._member = state, epoch, member
-        self._logins, self._bandwidth = logins, bandwidth
+        self._state = state
+        self._epoch = epoch
+        self._member = member
+        self._logins = logins
+        self._bandwidth = bandwidth
         self.verifiers: dict[str, Verifier] = {}
         """The verifier of each kind of credential, except for passwords."""
 
@@ -180,7 +184,9 @@ class HttpsLogins:
             raise Rejected(refusal.code if is_valid else UNAUTHENTICATED, text) from None
 
     async def _count_wrong(self, request: LogInByCredential, is_key: bool) -> None:
-        logins, address, secret = self._logins, request.address, (request.secret,)
+        logins = self._logins
+        address = request.address
+        secret = (request.secret,)
         user = logins.directories.account(logins.known_as(request.user))
         delay_ms = logins.failed.repeat_delay_ms(user, address, secret)
         try:
@@ -206,7 +212,8 @@ class HttpsLogins:
         return HttpsLogin(value["session"], value["uid"], user, verified.method, verified.source, credential, valid_s)
 
     async def _admit(self, request: LogInByCredential, verified: Verified, credential: int) -> dict[str, Any]:
-        user, address = verified.user, request.address
+        user = verified.user
+        address = request.address
         as_visitor = partial(VisitorLogin, visitor=verified.visitor, email=verified.email, name=verified.name)
         login = as_visitor if verified.visitor else ProtocolLogin
         command = login(

@@ -27,8 +27,11 @@ from raftmft.text.name_query import NameQuery
 from raftmft.wire.worker.routing import handles
 from raftmft.wire.worker.whole_files import SearchNames
 
-STEP_S, PAUSE_S, PAGE_S = 0.003, 0.001, 0.25
-MAX_SEARCHES, MAX_SEARCHES_PER_USER = 16, 4
+STEP_S = 0.003
+PAUSE_S = 0.001
+PAGE_S = 0.25
+MAX_SEARCHES = 16
+MAX_SEARCHES_PER_USER = 4
 """The requests that one node serves at a time."""
 MAX_PAGE_PATH_BYTES = 256 << 10
 """No further step begins once the paths of a page have this size."""
@@ -38,7 +41,8 @@ class Searches:
     """Answers SearchNames."""
 
     def __init__(self, search: FileSearch, epoch: Epoch) -> None:
-        self._search, self._epoch = search, epoch
+        self._search = search
+        self._epoch = epoch
         self._running: Counter[str] = Counter()
         self._turn = trio.Lock()
 
@@ -63,7 +67,8 @@ class Searches:
 
     async def _collect(self, request: SearchNames, query: NameQuery) -> Matches:
         found: list[Match] = []
-        after, path_bytes = request.after, 0
+        after = request.after
+        path_bytes = 0
         deadline = trio.current_time() + PAGE_S
         while True:
             async with self._turn:

@@ -26,7 +26,8 @@ class Credential:
 def parse_authorization(header: str) -> Credential | None:
     """Returns the credential in an Authorization header, or None if the header is malformed or of another scheme."""
     scheme, _, value = header.partition(" ")
-    scheme, value = scheme.lower(), value.strip(" ")
+    scheme = scheme.lower()
+    value = value.strip(" ")
     if len(header) > MAX_AUTHORIZATION_CHARS or not value.isascii():
         return None
     if scheme == "bearer":
@@ -40,7 +41,8 @@ def parse_authorization(header: str) -> Credential | None:
     user, colon, secret = raw.partition(b":")
     if not colon:
         return None
-    name, password = composed(_text(user)), _text(secret)
+    name = composed(_text(user))
+    password = _text(secret)
     if is_api_key(name):  # a common convention elsewhere; as a user name, the key would end up in the audit log
         return Credential(API_KEY, "", name)
     return Credential(API_KEY if is_api_key(password) else PASSWORD, name, password)

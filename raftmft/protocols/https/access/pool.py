@@ -43,7 +43,10 @@ class PooledSession(Pooled):
     """A cluster session and its running requests. Implements `ClientConnection` of protocols/host.py."""
 
     def __init__(self, host: Host, client: Client, login: HttpsLogin, leave_pool: Callable[[], object]) -> None:
-        self._host, self.client, self.login, self._leave_pool = host, client, login, leave_pool
+        self._host = host
+        self.client = client
+        self.login = login
+        self._leave_pool = leave_pool
         self._user = UserSession(login.session, login.user, login.uid, client.address, host.memory.budget())
         self.session: UserSession | None = self._user
         self.valid_until_s = time.monotonic() + login.valid_s

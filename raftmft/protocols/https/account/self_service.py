@@ -27,7 +27,9 @@ from raftmft.protocols.https.http.messages import HttpError, Request, Response, 
 from raftmft.protocols.https.http.routing import Route
 from raftmft.wire.worker import accounts as m
 
-_PASSWORD, _KEYS, _FACTOR = "/api/account/password", "/api/account/ssh-keys", "/api/account/second-factor"
+_PASSWORD = "/api/account/password"
+_KEYS = "/api/account/ssh-keys"
+_FACTOR = "/api/account/second-factor"
 _ME = object_of(
     user=TEXT,
     display_name=TEXT,
@@ -97,7 +99,8 @@ class SelfService:
 
     def routes(self) -> list[Route]:
         """Returns the routes. Those that need a person with a browser are omitted from OpenAPI."""
-        route, changed = self._route, "The account was changed at the same time."
+        route = self._route
+        changed = "The account was changed at the same time."
         return [
             route(
                 "GET", "/api/me", self._me, _described("Show the authenticated user", {200: answer("The user.", _ME)})

@@ -33,10 +33,14 @@ from raftmft.wire.worker.as2 import AcceptMdn, FindSender, QueueNegativeMdn, Rep
 SMALL_BYTES = 64 << 10
 BATCH_BYTES = 2 * MAX_MDN_BYTES
 """How much of a body is decoded at once. The first batch contains all of an MDN."""
-ENCODING_FACTOR, FRAMING_BYTES = 2, 1 << 20
+ENCODING_FACTOR = 2
+FRAMING_BYTES = 1 << 20
 """How much larger than its file a body may be. That allows for two layers of base64."""
-PLACES, PLACES_OF_ADDRESS, MAX_WAIT_S = 48, 16, 300.0
-MDN_PLACES, MDN_PLACES_OF_ADDRESS = 8, 4
+PLACES = 48
+PLACES_OF_ADDRESS = 16
+MAX_WAIT_S = 300.0
+MDN_PLACES = 8
+MDN_PLACES_OF_ADDRESS = 4
 
 UNKNOWN = "this server accepts no messages with this AS2-From and AS2-To from your address; check both IDs"
 UNVERIFIED = (
@@ -53,7 +57,9 @@ class Receiver:
     """What the AS2 requests of a worker share."""
 
     def __init__(self, host: Host) -> None:
-        self.host, self.store, self.threads = host, MessageStore(host), FairThreads()
+        self.host = host
+        self.store = MessageStore(host)
+        self.threads = FairThreads()
         self.small, self.known, self.unknown = (FairQueue(PLACES, PLACES_OF_ADDRESS) for _ in range(3))
         self.mdns = FairQueue(MDN_PLACES, MDN_PLACES_OF_ADDRESS)
 
@@ -75,8 +81,12 @@ class _Exchange(Pooled):
     session: UserSession | None = None
 
     def __init__(self, receiver: Receiver, request: Request, sender: Sender, agreement: Agreement) -> None:
-        self._receiver, self._host, self._request, self.client = receiver, receiver.host, request, request.client
-        self._sender, self._agreement = sender, agreement
+        self._receiver = receiver
+        self._host = receiver.host
+        self._request = request
+        self.client = request.client
+        self._sender = sender
+        self._agreement = agreement
         self._read_bytes = 0
         self._reader: MessageReader | None = None
 
@@ -105,7 +115,8 @@ class _Exchange(Pooled):
             raise NotApplied("this server cannot write the message to its disk") from None
 
     async def _dispatch(self) -> Response:
-        request, receiver = self._request, self._receiver
+        request = self._request
+        receiver = self._receiver
         fits_mdn = may_be_mdn(request.headers) and (request.content_length or 0) <= MAX_MDN_BYTES
         if self._sender.objection and not fits_mdn:
             return await self._object()
@@ -113,9 +124,11 @@ class _Exchange(Pooled):
         if not request.has_framing:
             raise _Refusal(411, "the request has no length; send Content-Length or a chunked body")
         if request.content_length is not None and request.content_length <= SMALL_BYTES:
-            start, queue = await self._read(), receiver.small
+            start = await self._read()
+            queue = receiver.small
         else:
-            start, queue = b"", receiver.known if self._sender.is_known_address else receiver.unknown
+            start = b""
+            queue = receiver.known if self._sender.is_known_address else receiver.unknown
         async with turn(queue, self.client.address, MAX_WAIT_S):
             start = start or await self._read()
             if is_mdn(request.headers, start):
@@ -171,7 +184,8 @@ class _Exchange(Pooled):
         self._agreement = new
 
     async def _store(self, headers: MessageHeaders, unpacker: Unpacker) -> Response:
-        agreement, result = self._agreement, unpacker.reader.result
+        agreement = self._agreement
+        result = unpacker.reader.result
 
         async def confirm(is_duplicate: bool) -> RawMdn | None:
             if headers.mdn is None:

@@ -21,7 +21,9 @@ from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
 
 from raftmft.as2.algorithms import Buffer
 
-MEMORY_BYTES, PIECE_BYTES, MAX_CACHED_BYTES = 512 << 10, 1 << 20, 16 << 20
+MEMORY_BYTES = 512 << 10
+PIECE_BYTES = 1 << 20
+MAX_CACHED_BYTES = 16 << 20
 _SPARE_BYTES = 16
 """`update_into` requires space for one more AES block."""
 
@@ -65,7 +67,9 @@ class Spool:
         """Yields the content. Each piece is valid until the next one is requested."""
         decryptor = self._cipher.decryptor()
         if self._file is not None:
-            fd, encrypted, plain = self._file.fileno(), _aligned_buffer(PIECE_BYTES), _aligned_buffer(PIECE_BYTES)
+            fd = self._file.fileno()
+            encrypted = _aligned_buffer(PIECE_BYTES)
+            plain = _aligned_buffer(PIECE_BYTES)
             for offset in range(0, self._file_bytes, PIECE_BYTES):
                 piece = encrypted[: min(PIECE_BYTES, self._file_bytes - offset)]
                 if await asyncio.to_thread(os.preadv, fd, [piece], offset) != len(piece):

@@ -102,7 +102,9 @@ class MessageStore:
 
 
 def _arrival_of(message: VerifiedMessage) -> Arrival:
-    headers, result, signed = message.headers, message.result, message.result.signed
+    headers = message.headers
+    result = message.result
+    signed = message.result.signed
     proof = (
         None
         if signed is None

@@ -49,7 +49,8 @@ class FairThreads:
     """Runs the cryptography and parsing of a worker's messages. Addresses take turns, and each gets one thread."""
 
     def __init__(self) -> None:
-        self._threads, self._queue = ThreadPoolExecutor(THREADS, "as2"), FairQueue(THREADS, 1)
+        self._threads = ThreadPoolExecutor(THREADS, "as2")
+        self._queue = FairQueue(THREADS, 1)
 
     async def run(self, address: str, work: Callable[[], _Result]) -> _Result:
         """Returns the result of `work`. Raises Overloaded."""
@@ -63,14 +64,18 @@ class Unpacker:
     def __init__(self, host: Host, threads: FairThreads, request: Request, sender: Sender) -> None:
         assert sender.agreement is not None
         self._agreement = agreement = sender.agreement
-        self._host, self._threads, self._sender, self._address = host, threads, sender, request.client.address
+        self._host = host
+        self._threads = threads
+        self._sender = sender
+        self._address = request.client.address
         policy = Policy(
             agreement.max_size, agreement.allow_unsigned, agreement.allow_unencrypted, agreement.legacy_algorithms
         )
         certificates = [x509.load_der_x509_certificate(der) for der in agreement.their_certificates]
         self._expired = {x509.load_der_x509_certificate(der): notice for der, notice in agreement.expired}
         self.reader = MessageReader(request.headers, keys_of(agreement), [*certificates, *self._expired], policy)
-        self.payload, self.signed_body = Spool(sender.spool_directory), Spool(sender.spool_directory)
+        self.payload = Spool(sender.spool_directory)
+        self.signed_body = Spool(sender.spool_directory)
         self._number = next(_numbers)
         self._received_bytes = self._reserved_bytes = 0
         self._error: As2Error | None = None

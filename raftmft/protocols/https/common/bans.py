@@ -19,13 +19,15 @@ async def explained(host: Host, request: Request, error: HttpError) -> Response:
 
     A browser that would display it, or ask for a password in vain, gets the web client's page, which shows the ban.
     """
-    is_navigation, left_s = request.headers.get("sec-fetch-dest") == "document", 0
+    is_navigation = request.headers.get("sec-fetch-dest") == "document"
+    left_s = 0
     if str(error) == BANNED or (is_navigation and error.status == 401):
         with suppress(RaftmftError):
             left_s = await host.ask(GetBanSeconds(request.client.address))
     if not left_s:
         raise error from None
-    headers, minutes = {"retry-after": str(left_s)}, math.ceil(left_s / 60)
+    headers = {"retry-after": str(left_s)}
+    minutes = math.ceil(left_s / 60)
     if is_navigation:
         page = await pages.page(request)
         return Response(403, page.body, {**page.headers, **headers})

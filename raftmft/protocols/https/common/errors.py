@@ -38,7 +38,8 @@ _STATUSES_BY_CODE: dict[Code | str, int] = {
 
 def http_error(error: Exception) -> HttpError:
     """Returns the answer to one of FILE_ERRORS. Its code is the reason, with underscores."""
-    reason, message = reason_of(error), message_of(error)
+    reason = reason_of(error)
+    message = message_of(error)
     if isinstance(error, OutcomeUnknown):
         return HttpError(503, message, "outcome_unknown", RETRY_AFTER)
     if isinstance(error, Mismatch):
@@ -49,6 +50,7 @@ def http_error(error: Exception) -> HttpError:
     elif reason == "name not allowed":  # the path is malformed, and no pattern has refused it
         status = 400
     elif isinstance(error, FileError) and error.reason is Reason.FAILED and reason == "invalid":
-        status, reason = 409, "conflict"
+        status = 409
+        reason = "conflict"
     code = "unavailable" if reason == LOST else reason.replace(" ", "_")
     return HttpError(status, message, code, RETRY_AFTER if status in (429, 503) else None)

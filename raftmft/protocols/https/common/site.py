@@ -15,7 +15,8 @@ class Site:
     """The worker, and the logins of its HTTPS clients."""
 
     def __init__(self, host: Host) -> None:
-        self.host, self.access = host, Access(host)
+        self.host = host
+        self.access = Access(host)
 
     async def ask(self, message: Request[Reply]) -> Reply:
         """Returns the node's reply. Raises Refused or another RaftmftError."""

@@ -42,7 +42,8 @@ _WANTED = dict.fromkeys(("want-content-digest", "want-repr-digest"), "sha-256=10
 
 def parse_checksums(fields: Mapping[str, str]) -> list[Checksum]:
     """Returns the checksums in headers or trailers. Raises HttpError."""
-    found, unsupported = [], ""
+    found = []
+    unsupported = ""
     for key, text in fields.items():
         if key not in _FIELDS or text in ("", "UNSIGNED-PAYLOAD"):
             continue
@@ -69,7 +70,8 @@ def parse_checksum(text: str, source: str) -> Checksum | None:
     name = item[1].lower().replace("-", "")
     if (algorithm := _ALIASES.get(name, name)) not in ALGORITHMS:
         return None
-    size, encoded = len(ALGORITHMS[algorithm]().digest()), item[2].strip(' :"').rstrip("=")
+    size = len(ALGORITHMS[algorithm]().digest())
+    encoded = item[2].strip(' :"').rstrip("=")
     with suppress(ValueError):
         value = encoded.encode("ascii")
         if len(value) != 2 * size:

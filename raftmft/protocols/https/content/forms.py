@@ -53,8 +53,10 @@ class Form:
     """Call `open`, and then `read` until it returns nothing. Both raise HttpError, and the errors of `read_body`."""
 
     def __init__(self, boundary: bytes, read_body: Callable[[], Awaitable[memoryview]]) -> None:
-        self._delimiter, self._read_body = b"\r\n--" + boundary, read_body
-        self._buffer, self._position = b"\r\n", 0
+        self._delimiter = b"\r\n--" + boundary
+        self._read_body = read_body
+        self._buffer = b"\r\n"
+        self._position = 0
         self._envelope_bytes = 0
         self.fields: list[tuple[str, str]] = []
         """The other fields so far. More may follow the file."""
@@ -121,7 +123,8 @@ class Form:
             searched = max(0, len(self._buffer) - self._position - len(marker))
             self._check_envelope(searched)
             await self._fill()
-        taken, self._position = self._buffer[self._position : end], end + len(marker)
+        taken = self._buffer[self._position : end]
+        self._position = end + len(marker)
         self._envelope_bytes += len(taken) + len(marker)
         self._check_envelope(0)
         return taken
@@ -129,7 +132,8 @@ class Form:
     async def _fill(self) -> None:
         if not (piece := await self._read_body()):
             raise _invalid("the form ends before its closing boundary; send all of it, with CRLF line ends")
-        self._buffer, self._position = self._buffer[self._position :] + piece, 0
+        self._buffer = self._buffer[self._position :] + piece
+        self._position = 0
 
     def _check_envelope(self, more_bytes: int) -> None:
         if self._envelope_bytes + more_bytes > MAX_ENVELOPE_BYTES:

@@ -24,10 +24,12 @@ ACTIONS = {"mkdir": (), "move": ("to",), "copy": ("to", "mtime")}
 
 async def delete(request: Request, scope: Scope) -> Response:
     """Removes a file, a link, an empty directory, or with ?recursive a whole tree."""
-    whole, path = WholeFiles(scope.files), scope.path(_below_root(request.rest))
+    whole = WholeFiles(scope.files)
+    path = scope.path(_below_root(request.rest))
     async with recording_refusal(scope, "remove", request.rest):
         intent.check_change(request)
-        condition, is_recursive = conditions.precondition_of_change(request.headers), flag(request, "recursive")
+        condition = conditions.precondition_of_change(request.headers)
+        is_recursive = flag(request, "recursive")
     found = await whole.describe(path, follow=False)
     if found.entry is None or found.entry.kind != "dir":
         with if_unmet(conditions.precondition_failed):
@@ -45,7 +47,8 @@ async def delete(request: Request, scope: Scope) -> Response:
 
 async def post(request: Request, scope: Scope) -> Response:
     """Creates a directory, or moves or copies to the path in ?to=."""
-    action, path = request.query.get("action", ""), scope.path(request.rest)
+    action = request.query.get("action", "")
+    path = scope.path(request.rest)
     if action not in ACTIONS:
         raise HttpError(400, "give ?action=mkdir, move or copy; to upload a file, use PUT (curl -T)", "invalid")
     async with recording_refusal(scope, "rename" if action == "move" else action, request.rest):
@@ -60,7 +63,8 @@ async def post(request: Request, scope: Scope) -> Response:
         elif not await whole.make_directories(path):
             return Response(204)
         return _created(scope, request.rest)
-    seen, replace = _below_root(request.query_path("to")), bool(intent.overwrite_of(request))
+    seen = _below_root(request.query_path("to"))
+    replace = bool(intent.overwrite_of(request))
     if action == "move":
         await scope.files.rename(scope.path(_below_root(request.rest)), scope.path(seen), replace=replace)
         return _created(scope, seen)

@@ -23,7 +23,8 @@ _VERSION = re.compile("[1-9a-f][0-9a-f]{0,14}")
 _RANGE = re.compile(r"bytes=[ \t,]*([0-9]*)-([0-9]*)[ \t,]*", re.IGNORECASE | re.ASCII)
 _MAX_DIGITS = 19
 _MONTHS = "Jan Feb Mar Apr May Jun Jul Aug Sep Oct Nov Dec".split()
-_MONTH, _CLOCK = f"(?P<month>{'|'.join(_MONTHS)})", r"(?P<hour>\d\d):(?P<minute>\d\d):(?P<second>\d\d)"
+_MONTH = f"(?P<month>{'|'.join(_MONTHS)})"
+_CLOCK = r"(?P<hour>\d\d):(?P<minute>\d\d):(?P<second>\d\d)"
 _DATES = [
     re.compile(pattern, re.ASCII)
     for pattern in (
@@ -82,7 +83,8 @@ def parse_tags(text: str, *, accepts_weak: bool) -> tuple[int, ...]:
 
     Raises HttpError for a malformed list, because ignoring it could overwrite what the client wanted to protect.
     """
-    versions, position = [], 0
+    versions = []
+    position = 0
     text = text.rstrip(" \t,")
     for _ in range(MAX_TAGS):
         if (match := _TAG.match(text, position)) is None:
@@ -101,7 +103,8 @@ def precondition_of(headers: Mapping[str, str]) -> Precondition | None:
     """Returns the precondition of a request, or None if it has none. Raises HttpError."""
     if CONDITIONAL_HEADERS.isdisjoint(headers):
         return None
-    match, none_match = headers.get("if-match"), headers.get("if-none-match", "")
+    match = headers.get("if-match")
+    none_match = headers.get("if-none-match", "")
     condition = Precondition(
         must_exist=match is not None,
         must_be_absent=none_match == "*",

@@ -29,7 +29,9 @@ async def get(request: Request, scope: Scope) -> Response | None:
     """Answers GET and HEAD with a file, a page of a directory, or the description of a path."""
     if flag(request, "stat"):
         return await listings.describe(request, scope)
-    whole, path, headers = WholeFiles(scope.files), scope.path(request.rest), request.headers
+    whole = WholeFiles(scope.files)
+    path = scope.path(request.rest)
+    headers = request.headers
     is_head = request.method == "HEAD"
     is_listing = request.rest.endswith(b"/") or "limit" in request.query or "after" in request.query
     if is_head or is_listing or scope.before_download or not _MAY_SEND_NOTHING.isdisjoint(headers):

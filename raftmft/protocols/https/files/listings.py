@@ -16,7 +16,8 @@ from raftmft.protocols.https.files.formats import iso_time, number, text_of
 from raftmft.protocols.https.http.messages import HttpError, Request, Response, json_response
 from raftmft.wire.worker.whole_files import Described
 
-DEFAULT_LIMIT, MAX_LIMIT = 1000, 10_000
+DEFAULT_LIMIT = 1000
+MAX_LIMIT = 10_000
 CURSOR_PATTERN = "(?:[A-Za-z0-9_-]{4}){0,85}(?:[A-Za-z0-9_-]{2,3})?"
 """A cursor is the last name of a page in base64url. It thus stays valid whatever is added or removed."""
 TYPES_BY_KIND = {"file": "file", "dir": "directory", "link": "link"}
@@ -25,7 +26,8 @@ _TYPES_BY_MODE = {stat.S_IFREG: "file", stat.S_IFDIR: "directory", stat.S_IFLNK:
 
 async def list_directory(request: Request, scope: Scope, directory: Described) -> Response:
     """Returns a page of a directory that the user may list."""
-    limit, after = number(request, "limit", 1, MAX_LIMIT) or DEFAULT_LIMIT, _name_of(request.query.get("after", ""))
+    limit = number(request, "limit", 1, MAX_LIMIT) or DEFAULT_LIMIT
+    after = _name_of(request.query.get("after", ""))
     if (condition := precondition_of(request.headers)) is not None:  # a listing has no validators
         if condition.one_of is not None:
             raise precondition_failed()
@@ -55,7 +57,8 @@ async def list_directory(request: Request, scope: Scope, directory: Described) -
 async def describe(request: Request, scope: Scope) -> Response:
     """Returns the attributes of a path and the user's rights there. It also shows the user's own pending file."""
     found = await WholeFiles(scope.files).describe(scope.path(request.rest))
-    entry, seen = found.pending or found.entry, shown_path(request.rest)
+    entry = found.pending or found.entry
+    seen = shown_path(request.rest)
     if entry is None:
         raise HttpError(404, "there is no such file or directory", "not_found")
     is_published_file = entry.kind == "file" and found.pending is None

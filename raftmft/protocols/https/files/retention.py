@@ -16,7 +16,8 @@ from raftmft.protocols.https.files.formats import iso_time, number, text_of
 from raftmft.protocols.https.files.listings import shown_path
 from raftmft.protocols.https.http.messages import HttpError, Request, Response, json_response
 
-DEFAULT_LIMIT, MAX_LIMIT = 200, 1000
+DEFAULT_LIMIT = 200
+MAX_LIMIT = 1000
 ID_PATTERN = "-?[0-9]{1,18}"
 CURSOR_PATTERN = f"(?:{ID_PATTERN}_{ID_PATTERN})?"
 
@@ -67,7 +68,8 @@ async def restore_version(request: Request, scope: Scope) -> Response:
 async def _restore(request: Request, scope: Scope, *, replace: bool) -> Response:
     if not re.fullmatch(ID_PATTERN, request.params["id"]):
         raise HttpError(404, "there is no such file in the trash, and no such version", "not_found")
-    whole, version = WholeFiles(scope.files), int(request.params["id"])
+    whole = WholeFiles(scope.files)
+    version = int(request.params["id"])
     kept = await whole.find_kept(version)
     target = shown_path(request.query_path("to")) if "to" in request.query else path_bytes(kept.path)
     async with recording_refusal(scope, "restore", target):

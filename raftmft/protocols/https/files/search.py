@@ -15,7 +15,8 @@ from raftmft.protocols.https.files.formats import iso_time, number, text_of
 from raftmft.protocols.https.files.listings import TYPES_BY_KIND, shown_path
 from raftmft.protocols.https.http.messages import HttpError, Request, Response, json_response
 
-DEFAULT_LIMIT, MAX_LIMIT = 100, 1000
+DEFAULT_LIMIT = 100
+MAX_LIMIT = 1000
 CURSOR_PATTERN = "(?:[A-Za-z0-9_-]{4}){0,1451}(?:[A-Za-z0-9_-]{2,3})?"
 """A cursor is the last path that was examined, in base64url. That is at most one name longer than a valid path."""
 
@@ -25,7 +26,8 @@ async def search(request: Request, scope: Scope) -> Response:
     if "q" not in request.query:
         raise HttpError(400, "the parameter q is required; give a part of a name", "invalid")
     top = shown_path(request.query_path("path") if "path" in request.query else b"/")
-    limit, after = number(request, "limit", 1, MAX_LIMIT) or DEFAULT_LIMIT, _position_of(request.query.get("after", ""))
+    limit = number(request, "limit", 1, MAX_LIMIT) or DEFAULT_LIMIT
+    after = _position_of(request.query.get("after", ""))
     query = request.query["q"].encode("utf-8", "surrogateescape")
     page = await WholeFiles(scope.files).search(scope.path(top), query, after, limit)
     cursor = None if page.next is None else base64.urlsafe_b64encode(b"/".join(page.next)).decode().rstrip("=")

@@ -24,7 +24,8 @@ async def free_space(request: Request, scope: Scope) -> Response:
 
 async def list_unfinished(request: Request, scope: Scope) -> Response:
     """Returns a page of the user's unfinished uploads, oldest first."""
-    limit, after = number(request, "limit", 1, MAX_LISTED) or DEFAULT_LIMIT, request.query.get("after", "")
+    limit = number(request, "limit", 1, MAX_LISTED) or DEFAULT_LIMIT
+    after = request.query.get("after", "")
     if not re.fullmatch(CURSOR_PATTERN, after):
         raise HttpError(400, "after must be the value of next from the previous page", "invalid")
     items = await WholeFiles(scope.files).unfinished(int(after or 0), limit)

@@ -57,7 +57,9 @@ class _Incoming:
     """Of the file, which differs from the body in a form."""
 
     def __init__(self, request: Request, scope: Scope, is_visitor: bool) -> None:
-        self._request, self._scope, self._is_visitor = request, scope, is_visitor
+        self._request = request
+        self._scope = scope
+        self._is_visitor = is_visitor
         self._form: forms.Form | None = None
         self._of_part: list[Checksum] = []
         self._least_bytes = request.content_length
@@ -97,7 +99,8 @@ class _Incoming:
 
     async def store(self) -> Stored:
         """Receives, verifies and publishes the content."""
-        files, path = self._scope.files, self._scope.path(self._request.rest)
+        files = self._scope.files
+        path = self._scope.path(self._request.rest)
         if self._makes_parents:
             await WholeFiles(files).make_directories(path.rpartition(b"/")[0])
         expects_reply = "expect" in self._request.headers
@@ -164,7 +167,8 @@ class _Incoming:
             and not (self._condition and self._condition.must_be_absent)
         ):
             raise _would_empty()
-        condition, empty = self._condition or Precondition(), () if entry is None else (entry.version,)
+        condition = self._condition or Precondition()
+        empty = () if entry is None else (entry.version,)
         if self._condition is None:
             self._unmet = _would_empty
         self._condition = replace(
@@ -174,7 +178,8 @@ class _Incoming:
 
     def _read_options(self, size: int | None) -> None:
         """Applies the query and the fields of the form so far. `size` is that of the file, if it is known."""
-        request, fields = self._request, []
+        request = self._request
+        fields = []
         if self._form is not None:
             fields = self._form.fields
             intent.check_form(fields, request.method)

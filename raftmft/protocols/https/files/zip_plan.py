@@ -119,7 +119,8 @@ class Plan:
                 size += entry.size
             if len(batch) == MAX_CONCURRENT or size >= BATCH_BYTES:
                 yield batch
-                batch, size = [], 0
+                batch = []
+                size = 0
         yield batch
 
     def add(self, entry: Planned, kind: str) -> None:

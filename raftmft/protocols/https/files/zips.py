@@ -34,13 +34,15 @@ log = logging.getLogger(__name__)
 
 FORM_TYPE = "application/x-www-form-urlencoded"
 MAX_FORM_BYTES = 1 << 20
-MAX_ARCHIVES, MAX_ARCHIVES_OF_USER = 16, 4
+MAX_ARCHIVES = 16
+MAX_ARCHIVES_OF_USER = 4
 """Limit the archives that a worker sends at the same time, because each keeps a list of its entries in memory."""
 DIRECTORIES_PER_STEP = 256
 """The number of directory entries that are written before other tasks may run."""
 JOINED_BYTES = 16 << 10
 """Headers and small files are joined into pieces of about this size. Larger content is sent without a copy."""
-_FIRST_DOS_TIME_S, _LAST_DOS_TIME_S = 315_532_800, 4_354_819_198
+_FIRST_DOS_TIME_S = 315_532_800
+_LAST_DOS_TIME_S = 4_354_819_198
 _in_progress: list[tuple[int, bool]] = []
 """For each archive that this worker is sending: the uid, and whether it is for the visitor of a link. Visitors are
 counted separately, so that they cannot use up the owner's limit.
@@ -51,7 +53,8 @@ async def get_zip(request: Request, scope: Scope) -> None:
     """Answers GET and POST. The field `dir` is a directory, and each field `name` selects one of its entries."""
     with _counted((scope.files.user.uid, bool(scope.base))):
         seen, selection = await _selection_of(request)
-        whole, path = WholeFiles(scope.files), scope.path(seen)
+        whole = WholeFiles(scope.files)
+        path = scope.path(seen)
         directory = await (whole.describe(path) if selection else whole.describe_readable(path, is_download=True))
         if directory.entry is None or directory.entry.kind != "dir":
             raise HttpError(404, "dir must be a directory; select files in it with name", "not_found")
@@ -94,7 +97,8 @@ class _Output:
 
     async def send(self) -> None:
         """Sends what was written."""
-        pieces, self._pieces = self._pieces, []
+        pieces = self._pieces
+        self._pieces = []
         for piece in pieces:
             await self._reply.write(piece)
 
@@ -103,7 +107,10 @@ class _Archive:
     """One archive that is being sent."""
 
     def __init__(self, files: FileSession, reply: Reply, plan: Plan) -> None:
-        self._files, self._whole, self._reply, self._plan = files, WholeFiles(files), reply, plan
+        self._files = files
+        self._whole = WholeFiles(files)
+        self._reply = reply
+        self._plan = plan
         self._output = _Output(reply)
         self._zip = zipfile.ZipFile(cast(IO[bytes], self._output), "w")
         self._sent: list[ArchivedFile] = []

@@ -39,7 +39,9 @@ class Input:
     """The bytes that a connection receives. `buffered` is what has been decrypted but belongs to no request yet."""
 
     def __init__(self, stream: TlsStream, timings: limits.HttpTimings) -> None:
-        self.stream, self.timings, self.buffered = stream, timings, bytearray()
+        self.stream = stream
+        self.timings = timings
+        self.buffered = bytearray()
 
     def try_fill(self) -> bool:
         """Adds what has already arrived, up to one record, to `buffered`. Returns whether there was anything."""
@@ -78,11 +80,14 @@ class Body:
     """The body of one request. `left` is the number of unread bytes, or None until a chunked body has ended."""
 
     def __init__(self, source: Input, head: Head) -> None:
-        self._input, self._parser, self.left = source, head.parser, head.content_length
+        self._input = source
+        self._parser = head.parser
+        self.left = head.content_length
         self._buffer = _EMPTY
         self._credit_s = self._input.timings.stall_limit_s
         self.trailers: dict[str, str] = {}
-        self._chunks, self._piece_bytes = 0, PIECE_BYTES
+        self._chunks = 0
+        self._piece_bytes = PIECE_BYTES
         self.deadline = float("inf")
         """A limit for the whole body, in addition to the minimum rate."""
 
@@ -111,7 +116,9 @@ class Body:
 
         Unless it `is_expected`, the body must begin within LINGER_S.
         """
-        self._buffer, self._piece_bytes, self._input.stream.is_bulk = _EMPTY, RECORD_BYTES, False
+        self._buffer = _EMPTY
+        self._piece_bytes = RECORD_BYTES
+        self._input.stream.is_bulk = False
         too_large = f"was larger than {limits.MAX_DISCARDED_BYTES >> 30} GiB"
         is_hopeless = (self.left or 0) > limits.MAX_DISCARDED_BYTES
         timings = self._input.timings
@@ -139,14 +146,17 @@ class Body:
             return memoryview(event.data)
         if isinstance(event, h11.EndOfMessage):
             for raw_name, raw_value in event.headers:
-                name, value = raw_name.decode(), raw_value.decode("latin-1")
+                name = raw_name.decode()
+                value = raw_value.decode("latin-1")
                 self.trailers[name] = f"{self.trailers[name]}, {value}" if name in self.trailers else value
         self._input.buffered[:0] = parser.trailing_data[0]
-        self.left, self._input.stream.is_bulk = 0, False
+        self.left = 0
+        self._input.stream.is_bulk = False
         return _EMPTY
 
     async def _receive(self, most: int) -> memoryview:
-        buffered, stream = self._input.buffered, self._input.stream
+        buffered = self._input.buffered
+        stream = self._input.stream
         if buffered:
             piece = memoryview(buffered[:most])
             del buffered[:most]

@@ -44,7 +44,9 @@ class Connection:
         on_discard_limit: Callable[[Request, str], None] = lambda *_: None,
         on_left: Callable[[Client], None] = lambda _: None,
     ) -> None:
-        self._stream, self._input, self._handle = stream, Input(stream, timings), handle
+        self._stream = stream
+        self._input = Input(stream, timings)
+        self._handle = handle
         self.client = self._last_client = client
         self._on_discard_limit = on_discard_limit
         self._on_first_request: Callable[[], None] | None = on_first_request
@@ -53,7 +55,9 @@ class Connection:
         self.idle_since: float | None = time.monotonic()
         """When it began to wait for a request or for its end, or None while it serves a request."""
         self._on_left = on_left
-        stream.on_lost, stream.on_fin, stream.is_new_client = self._lost, self._report_leaving, True
+        stream.on_lost = self._lost
+        stream.on_fin = self._report_leaving
+        stream.is_new_client = True
 
     @property
     def client_host(self) -> str:
@@ -108,11 +112,13 @@ class Connection:
             request.is_last |= self._is_closing
             request.is_first = self._on_first_request is not None
             self._report_first_request()
-            self._request, self.idle_since = request, None
+            self._request = request
+            self.idle_since = None
             try:
                 await self._answer(request)
             finally:
-                self._request, self.idle_since = None, time.monotonic()
+                self._request = None
+                self.idle_since = time.monotonic()
                 self._last_client = request.client
             try:
                 await request.skip_body()
@@ -177,7 +183,8 @@ class Connection:
             return HttpError(500, "an internal error occurred; the server's log has the details", "internal")
 
     def _report_first_request(self) -> None:
-        report, self._on_first_request = self._on_first_request, None
+        report = self._on_first_request
+        self._on_first_request = None
         if report is not None:
             report()
 

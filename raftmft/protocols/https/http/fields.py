@@ -33,7 +33,8 @@ class _Field(NamedTuple):
 
 @cache
 def _fields_of(record: Any) -> dict[str, _Field]:
-    hints, found = get_type_hints(record), {}
+    hints = get_type_hints(record)
+    found = {}
     for field in dataclasses.fields(record):
         hint = hints[field.name]
         options = get_args(hint) if isinstance(hint, UnionType) else (hint,)

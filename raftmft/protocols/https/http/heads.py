@@ -50,7 +50,8 @@ def parse_head(data: bytes) -> Head:
         raise HttpError(505, "this server speaks HTTP/1.1")
     if len(event.target) > limits.MAX_TARGET_BYTES:
         raise HttpError(414, f"the path and query may have at most {limits.MAX_TARGET_BYTES} bytes")
-    headers, is_http_1_0 = _headers_of(event), event.http_version == b"1.0"
+    headers = _headers_of(event)
+    is_http_1_0 = event.http_version == b"1.0"
     is_chunked = "transfer-encoding" in headers
     if is_chunked and (is_http_1_0 or "content-length" in headers):
         raise HttpError(400, "Transfer-Encoding requires HTTP/1.1, and excludes Content-Length")
@@ -71,7 +72,8 @@ def _headers_of(event: h11.Request) -> dict[str, str]:
         raise HttpError(431, f"a request may have at most {limits.MAX_HEADERS} headers")
     headers: dict[str, str] = {}
     for raw_name, raw_value in event.headers:
-        name, value = raw_name.decode(), raw_value.decode("latin-1")
+        name = raw_name.decode()
+        value = raw_value.decode("latin-1")
         if name in headers:
             if name in _SINGLE:
                 raise HttpError(400, f"the header {name} may occur only once")

@@ -40,8 +40,12 @@ class Request:
     """One request. Header names are in lower case, and their values are decoded as Latin-1."""
 
     def __init__(self, source: Input, head: Head, client: Client) -> None:
-        self._input, self._head, self._body = source, head, Body(source, head)
-        self.method, self.path, self.headers = head.method, head.path, head.headers
+        self._input = source
+        self._head = head
+        self._body = Body(source, head)
+        self.method = head.method
+        self.path = head.path
+        self.headers = head.headers
         self.content_length = head.content_length
         """None for a chunked body, and 0 if there is no body."""
         self.client = client._replace(software=head.headers.get("user-agent", ""))
@@ -119,7 +123,8 @@ class Request:
 
         It is empty only when the whole body has arrived. Raises BodyCut.
         """
-        is_beginning, self._has_read = not self._has_read, True
+        is_beginning = not self._has_read
+        self._has_read = True
         try:
             if self._awaits_continue and self.reply is None:
                 self._awaits_continue = False
@@ -254,6 +259,7 @@ class Request:
 
     def connection_lost(self) -> None:
         """Runs the callbacks of `on_abort`. Only the connection calls this."""
-        callbacks, self._on_abort = self._on_abort, []
+        callbacks = self._on_abort
+        self._on_abort = []
         for callback in callbacks:
             callback()

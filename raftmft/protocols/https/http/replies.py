@@ -48,10 +48,17 @@ class Reply:
         is_last: bool,
         is_proxied: Callable[[], bool],
     ) -> None:
-        self._input, self._stream, self._head, self._length = source, source.stream, head, length
-        self._is_chunked, self._has_body, self._is_for_browser = is_chunked, has_body, is_for_browser
-        self._is_last, self._is_proxied = is_last, is_proxied
-        self._timings, stall_s = source.timings, source.timings.stall_limit_s
+        self._input = source
+        self._stream = source.stream
+        self._head = head
+        self._length = length
+        self._is_chunked = is_chunked
+        self._has_body = has_body
+        self._is_for_browser = is_for_browser
+        self._is_last = is_last
+        self._is_proxied = is_proxied
+        self._timings = source.timings
+        stall_s = source.timings.stall_limit_s
         self._patience = stall_s, STALL_BYTES
         self._sent = 0
         self._is_pipelined = self._is_interrupted = False
@@ -86,7 +93,8 @@ class Reply:
         if rest := self._head + (b"0\r\n\r\n" if self._is_chunked and self._has_body else b""):
             self._note_pipelining()
             self._stream.write(rest)
-        self._head, self.is_finished = b"", True
+        self._head = b""
+        self.is_finished = True
         await self._stream.drain(*self._patience)
 
     async def is_delivered(self) -> bool:

@@ -44,7 +44,8 @@ class HttpError(Exception):
 
     def __init__(self, status: int, message: str, code: str = "", headers: Headers | None = None) -> None:
         super().__init__(message)
-        self.status, self.headers = status, dict(headers or {})
+        self.status = status
+        self.headers = dict(headers or {})
         self.code = str(code) or _PHRASES.get(status, "error").lower().replace(" ", "_").replace("-", "_")
 
     def response(self) -> Response:

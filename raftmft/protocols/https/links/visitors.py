@@ -48,8 +48,10 @@ from raftmft.wire.worker import share_links as m
 PREFIX = "/s/{token}"
 PROOF_COOKIE = "__Secure-raftmft-link"
 VISITOR_COOKIE = "__Secure-raftmft-visitor"
-NAME_HEADER, NAME_COOKIE = "x-uploader-name", "__Secure-raftmft-name"
-VISITOR_COOKIE_BYTES, VISITOR_COOKIE_LIFETIME_S = 16, 7 * 86_400
+NAME_HEADER = "x-uploader-name"
+NAME_COOKIE = "__Secure-raftmft-name"
+VISITOR_COOKIE_BYTES = 16
+VISITOR_COOKIE_LIFETIME_S = 7 * 86_400
 _HEXADECIMAL = re.compile("[0-9a-f]{32,64}")
 _PURPOSE_HEADERS = ("sec-purpose", "purpose", "x-purpose", "x-moz")
 
@@ -134,7 +136,8 @@ class _Visitors:
     async def unlock(self, request: Request) -> Response:
         """Exchanges the password and the code for a cookie, which browsers send only to this link."""
         _check_origin(request)
-        body, token = await request.json(Unlocking), request.params["token"]
+        body = await request.json(Unlocking)
+        token = request.params["token"]
         with _for_visitor():
             proof = await self._site.ask(
                 m.UnlockLink(token, request.client.address, body.password, body.email, body.code)

@@ -35,11 +35,13 @@ ID_BYTES = 16
 
 async def create(request: Request, scope: Scope) -> Response:
     """POST: creates an upload, and stores the body if there is one. An empty file is published at once."""
-    began_s, metadata = time.monotonic(), request.headers.get("upload-metadata", "")
+    began_s = time.monotonic()
+    metadata = request.headers.get("upload-metadata", "")
     has_body = request.content_length != 0
     try:
         body = _checked_body(request, "POST", 0)
-        length, target = fields.initial_length(request.headers), _target_of(request, metadata)
+        length = fields.initial_length(request.headers)
+        target = _target_of(request, metadata)
         _check_fits(request.content_length or 0, length)
         of_file = checksums.of_new_file(body, metadata, has_body=has_body)
         metadata = checksums.added_to(metadata, of_file)
@@ -61,7 +63,8 @@ async def create(request: Request, scope: Scope) -> Response:
     )
     if target.sent_name and not scope.base:  # a link numbers its files itself
         await note_sent_name(scope.files, scope.path(target.path), target.sent_name)
-    uploads, received = _uploads(scope), bytearray()
+    uploads = _uploads(scope)
+    received = bytearray()
     result: Progress | Writer | None = None
     if length is not None and length == request.content_length and uploads.may_put(length):
         while length and (piece := await body.read()):
@@ -91,10 +94,12 @@ async def describe(request: Request, scope: Scope) -> Response:
 
 async def append(request: Request, scope: Scope) -> Response:
     """PATCH: appends the body. The offset in the reply is durable, and the last byte publishes the file."""
-    offset, length = fields.number(request.headers, "Upload-Offset"), fields.number(request.headers, "Upload-Length")
+    offset = fields.number(request.headers, "Upload-Offset")
+    length = fields.number(request.headers, "Upload-Length")
     if offset is None:
         raise HttpError(400, "the request needs Upload-Offset; a HEAD request returns it", "invalid")
-    uploads, key = _uploads(scope), _key_of(request.params["id"])
+    uploads = _uploads(scope)
+    key = _key_of(request.params["id"])
     try:
         body = _checked_body(request, "PATCH", offset)
         _check_fits(offset + (request.content_length or 0), length)
@@ -146,7 +151,8 @@ def _checked_body(request: Request, method: str, offset: int) -> HashedBody:
 
 def _target_of(request: Request, metadata: str) -> fields.Target:
     """Returns the file that the metadata describes, with the options that a PUT would take from the request."""
-    target, mtime = fields.parse_target(metadata), number(request, "mtime", 0, fields.MAX_MTIME_S)
+    target = fields.parse_target(metadata)
+    mtime = number(request, "mtime", 0, fields.MAX_MTIME_S)
     if intent.overwrite_of(request) is False or request.headers.get("if-none-match") == "*":
         target = target._replace(overwrite=False)
     return target._replace(mtime=mtime) if target.mtime is None else target

@@ -50,7 +50,8 @@ def routes(site: Site) -> list[Route]:
 
 def mount(prefix: str, serve: Serve) -> list[Route]:
     """Returns the routes at `prefix`/uploads. The prefix may have parameters, but none that is named "id"."""
-    collection, upload = f"{prefix}/uploads", f"{prefix}/uploads/{{id}}"
+    collection = f"{prefix}/uploads"
+    upload = f"{prefix}/uploads/{{id}}"
     return [
         Route("OPTIONS", collection, _options),
         Route("OPTIONS", upload, _options),
@@ -129,7 +130,8 @@ def _refusal(method: str, error: HttpError, *, may_succeed_later: bool) -> Respo
 
 
 def _operations() -> dict[tuple[str, str], openapi.Json]:
-    header, size = partial(openapi.parameter, where="header"), {**openapi.INTEGER, "minimum": 0}
+    header = partial(openapi.parameter, where="header")
+    size = {**openapi.INTEGER, "minimum": 0}
     version = header(
         "Tus-Resumable",
         description="The protocol version.",

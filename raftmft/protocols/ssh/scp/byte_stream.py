@@ -22,7 +22,8 @@ class ByteStream:
     """The byte stream of one channel. `is_clear` is set while the SSH connection can send."""
 
     def __init__(self, channel: Channel, is_clear: asyncio.Event) -> None:
-        self._channel, self._clear = channel, is_clear
+        self._channel = channel
+        self._clear = is_clear
         self._unread = bytearray()
         self._arrived = asyncio.Event()
         self._may_send = asyncio.Event()
@@ -96,7 +97,8 @@ class ByteStream:
     def _take(self, most_bytes: int) -> bytearray:
         unread = self._unread
         if len(unread) <= most_bytes:
-            taken, self._unread = unread, bytearray()
+            taken = unread
+            self._unread = bytearray()
         else:
             taken = unread[:most_bytes]
             del unread[:most_bytes]  # deleting from the front of a bytearray copies nothing

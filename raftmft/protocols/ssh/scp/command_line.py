@@ -97,7 +97,9 @@ def _words(line: str) -> list[str]:
         part = _PART.match(line, position)
         if part is None:
             return []
-        position, kind, text = part.end(), part.lastgroup, part[part.lastgroup or 0]
+        position = part.end()
+        kind = part.lastgroup
+        text = part[part.lastgroup or 0]
         if kind == "space":
             words += [] if word is None else [word]
             word = None

@@ -75,7 +75,9 @@ class Scp:
 
     def __init__(self, channel: Channel, is_clear: asyncio.Event, command: Command, files: FileSession) -> None:
         self.stream = ByteStream(channel, is_clear)
-        self._channel, self._command, self._files = channel, command, files
+        self._channel = channel
+        self._command = command
+        self._files = files
         self._errors = 0
         self.task = asyncio.get_running_loop().create_task(self._run())
 
@@ -236,7 +238,8 @@ class Scp:
             elif line == b"E":
                 await self._leave(levels.pop())
             elif found := _TIMES.fullmatch(line):
-                changed_s, read_s = int(found[1]), int(found[2])
+                changed_s = int(found[1])
+                read_s = int(found[2])
                 times = FileAttrs(mtime=changed_s, atime=read_s) if max(changed_s, read_s) <= LATEST_S else None
                 await self.stream.write(b"\0")
             elif entry := _ENTRY.fullmatch(line):
@@ -250,7 +253,9 @@ class Scp:
 
     async def _receive_one(self, entry: re.Match[bytes], levels: list[Level], attrs: FileAttrs) -> None:
         """Receives a file, or enters a directory and appends it to `levels`."""
-        name, level, mode = entry[4], levels[-1], int(entry[2], 8) & MODE_BITS
+        name = entry[4]
+        level = levels[-1]
+        mode = int(entry[2], 8) & MODE_BITS
         if name in (b"", b".", b"..") or b"/" in name:
             await self._report_error(b"error: unexpected filename", name.decode("utf-8", "surrogateescape"))
             raise FatalError

@@ -6,8 +6,13 @@ import struct
 
 from raftmft.files.attrs import FileAttrs
 
-SIZE, UIDGID, PERMISSIONS, ACMODTIME = 0x1, 0x2, 0x4, 0x8
-_U32, _U64, _PAIR = struct.Struct(">I"), struct.Struct(">Q"), struct.Struct(">II")
+SIZE = 0x1
+UIDGID = 0x2
+PERMISSIONS = 0x4
+ACMODTIME = 0x8
+_U32 = struct.Struct(">I")
+_U64 = struct.Struct(">Q")
+_PAIR = struct.Struct(">II")
 _FULL = struct.Struct(">IQIIIII")
 _ALL = SIZE | UIDGID | PERMISSIONS | ACMODTIME
 
@@ -46,7 +51,8 @@ def encode_attrs(attrs: FileAttrs) -> bytes:
                 _u32(attrs.atime),
                 _u32(attrs.mtime),
             )
-    flags, parts = 0, []
+    flags = 0
+    parts = []
     if attrs.size is not None:
         flags |= SIZE
         parts.append(_U64.pack(attrs.size))

@@ -69,7 +69,9 @@ class Engine:
     """With the node's deadline of 4.5 s, a request that has waited less still fails within 5 s."""
 
     def __init__(self, channel: Channel, operations: Operations, is_clear: asyncio.Event) -> None:
-        self._channel, self._operations, self._clear = channel, operations, is_clear
+        self._channel = channel
+        self._operations = operations
+        self._clear = is_clear
         self._loop = asyncio.get_running_loop()
         self._amid_reply = asyncio.Lock()
         self._packets = p.PacketReader()
@@ -179,7 +181,8 @@ class Engine:
         self._wake()
 
     def _wake(self) -> None:
-        idle, self._idle = self._idle, None
+        idle = self._idle
+        self._idle = None
         if idle is not None and not idle.cancelled():
             idle.set_result(None)
 
@@ -197,7 +200,8 @@ class Engine:
         return reply
 
     async def _run(self) -> None:
-        turns, pipeline = 0, self._pipeline
+        turns = 0
+        pipeline = self._pipeline
         while not self._is_lost:
             if not self._queue:
                 if self._is_ending:
@@ -388,7 +392,8 @@ class Engine:
     def _flush(self) -> None:
         if self._unsent:
             data = b"".join(self._unsent)
-            self._unsent, self._unsent_bytes = [], 0
+            self._unsent = []
+            self._unsent_bytes = 0
             if not self._is_lost and not self._channel.is_closing():
                 self._channel.write(data)
 

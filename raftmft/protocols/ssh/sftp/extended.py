@@ -20,7 +20,8 @@ BLOCK_BYTES = 1024
 """The unit of statvfs. It is small so that a quota is reported almost exactly."""
 FREE_NAMES = 1 << 30
 """statvfs has to report a number of free inodes."""
-VFS_READ_ONLY, VFS_NO_SETUID = 1, 2
+VFS_READ_ONLY = 1
+VFS_NO_SETUID = 2
 
 OFFERED = (
     (b"posix-rename@openssh.com", b"1"),
@@ -144,7 +145,8 @@ class VfsStat(NamedTuple):
 
 def vfs_of(space: DiskSpace) -> VfsStat:
     """Returns the disk space in the form of statvfs(3)."""
-    blocks, free = -(-space.total_bytes // BLOCK_BYTES), space.free_bytes // BLOCK_BYTES
+    blocks = -(-space.total_bytes // BLOCK_BYTES)
+    free = space.free_bytes // BLOCK_BYTES
     flags = VFS_NO_SETUID | (VFS_READ_ONLY if space.is_read_only else 0)
     return VfsStat(
         bsize=32 << 10,

@@ -21,7 +21,9 @@ class Listing:
     """Collects the rows of one reply. `owner` is shown as the user and group of every name."""
 
     def __init__(self, owner: bytes) -> None:
-        self._owner, self._bytes, self._now_s = owner, _HEADER_BYTES, time.time()
+        self._owner = owner
+        self._bytes = _HEADER_BYTES
+        self._now_s = time.time()
         self.rows: list[tuple[bytes, bytes, FileAttrs]] = []
 
     def add(self, name: bytes, attrs: FileAttrs) -> bool:

@@ -67,9 +67,12 @@ class Operations:
     """
 
     def __init__(self, files: FileSession, *, sends_link_first: bool = False) -> None:
-        self._files, self._user, self._sends_link_first = files, files.user, sends_link_first
+        self._files = files
+        self._user = files.user
+        self._sends_link_first = sends_link_first
         self.about = files.user.about
-        self.overlap, self._accesses = files.overlap, files.accesses()
+        self.overlap = files.overlap
+        self._accesses = files.accesses()
         self._handles = HandleNames()
         self._closing_early: Handle | None = None
         self._is_first_request = True
@@ -99,7 +102,8 @@ class Operations:
 
     def access(self, request: p.Request) -> Access | None:
         """Returns what a request touches, or None if it must not overlap others."""
-        accesses, handles = self._accesses, self._handles
+        accesses = self._accesses
+        handles = self._handles
         match request:
             case p.Write():
                 return accesses.write(handles.get(request.handle), request.offset)
@@ -205,7 +209,8 @@ class Operations:
         return await self._files.open_write(request.path, how, request.attrs.mode)
 
     async def _by_path(self, request: p.ByPath) -> bytes:
-        files, path = self._files, request.path
+        files = self._files
+        path = request.path
         match request.type:
             case p.STAT:
                 return p.attrs_reply(request.id, await files.stat(path, query=Query.SIZE))

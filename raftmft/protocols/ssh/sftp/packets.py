@@ -25,15 +25,41 @@ MAX_PACKET = (256 << 10) + 1024
 JOINED_BYTES = 4096
 """Smaller pieces of a packet are merged, because two-byte pieces would use twenty times the packet's size."""
 
-INIT, VERSION_REPLY, OPEN, CLOSE, READ, WRITE = 1, 2, 3, 4, 5, 6
-LSTAT, FSTAT, SETSTAT, FSETSTAT, OPENDIR, READDIR = 7, 8, 9, 10, 11, 12
-REMOVE, MKDIR, RMDIR, REALPATH, STAT, RENAME, READLINK, SYMLINK = 13, 14, 15, 16, 17, 18, 19, 20
-STATUS, HANDLE, DATA, NAME, ATTRS = 101, 102, 103, 104, 105
+INIT = 1
+VERSION_REPLY = 2
+OPEN = 3
+CLOSE = 4
+READ = 5
+WRITE = 6
+LSTAT = 7
+FSTAT = 8
+SETSTAT = 9
+FSETSTAT = 10
+OPENDIR = 11
+READDIR = 12
+REMOVE = 13
+MKDIR = 14
+RMDIR = 15
+REALPATH = 16
+STAT = 17
+RENAME = 18
+READLINK = 19
+SYMLINK = 20
+STATUS = 101
+HANDLE = 102
+DATA = 103
+NAME = 104
+ATTRS = 105
 EXTENDED = 200
 LSETSTAT = 256
 """The type of a SetAttrs for lsetstat@openssh.com. This number does not appear on the wire."""
 
-FXF_READ, FXF_WRITE, FXF_APPEND, FXF_CREAT, FXF_TRUNC, FXF_EXCL = 0x1, 0x2, 0x4, 0x8, 0x10, 0x20
+FXF_READ = 0x1
+FXF_WRITE = 0x2
+FXF_APPEND = 0x4
+FXF_CREAT = 0x8
+FXF_TRUNC = 0x10
+FXF_EXCL = 0x20
 
 _READ_TAIL = struct.Struct(">QI")
 _REPLY_HEAD = struct.Struct(">IBI")
@@ -186,9 +212,11 @@ class PacketReader:
                     bodies.append(view[offset : offset + length])
                     offset += length
                     continue
-                self.missing_bytes, self._is_body = length, True
+                self.missing_bytes = length
+                self._is_body = True
             elif not self.missing_bytes:
-                self.missing_bytes, self._is_body = 4, False
+                self.missing_bytes = 4
+                self._is_body = False
             piece = view[offset : offset + self.missing_bytes]
             offset += len(piece)
             if (whole := self._collect(piece, end)) is None:
@@ -200,11 +228,13 @@ class PacketReader:
             if not 1 <= length <= MAX_PACKET:
                 self._refuse(length)
                 return
-            self.missing_bytes, self._is_body = length, True
+            self.missing_bytes = length
+            self._is_body = True
 
     def _collect(self, piece: memoryview, buffer_bytes: int) -> bytes | None:
         """Adds a piece from a buffer of the given size. Returns the length field or the body if that completes it."""
-        pieces, size = self._pieces, len(piece)
+        pieces = self._pieces
+        size = len(piece)
         self.missing_bytes -= size
         if not self.missing_bytes:
             self._pieces = []

@@ -39,7 +39,10 @@ class Pipeline:
         serve: Callable[[p.Request], Awaitable[Buffers | DataReply | StoredWrite]],
         progressed: Callable[[Buffers], None],
     ) -> None:
-        self._operations, self._attempt, self._serve, self._progressed = operations, attempt, serve, progressed
+        self._operations = operations
+        self._attempt = attempt
+        self._serve = serve
+        self._progressed = progressed
         self.pending: deque[_Pending] = deque()
         """The requests without a released reply. The first one is in progress."""
         self._bytes = 0
@@ -59,7 +62,8 @@ class Pipeline:
         """Serves or starts a request behind the pending ones. Returns False if some of those must end first."""
         if len(self.pending) >= MAX_PENDING or self._bytes >= MAX_PENDING_BYTES:
             return False
-        access, overlap = self._operations.access(request), self._operations.overlap
+        access = self._operations.access(request)
+        overlap = self._operations.overlap
         if access is None or not overlap.allows(access):
             return False
         reply = None if overlap.is_busy(access.path) else self._attempt(request)

@@ -4,7 +4,12 @@ from __future__ import annotations
 
 from raftmft.files.errors import Reason, describe
 
-OK, EOF, NO_SUCH_FILE, PERMISSION_DENIED, FAILURE, BAD_MESSAGE = 0, 1, 2, 3, 4, 5
+OK = 0
+EOF = 1
+NO_SUCH_FILE = 2
+PERMISSION_DENIED = 3
+FAILURE = 4
+BAD_MESSAGE = 5
 OP_UNSUPPORTED = 8
 
 _CODES = {

@@ -49,7 +49,10 @@ class _Holder:
     """A user or group in both states. `result` has its fields after the revocations that have been found so far."""
 
     def __init__(self, kind: str, name: str, old: Fields, new: Fields) -> None:
-        self.kind, self.name, self.old, self.new = kind, name, old, new
+        self.kind = kind
+        self.name = name
+        self.old = old
+        self.new = new
         self.result = dict(old)
 
     def revocation(self, change: str, action: str, *commands: Command) -> Revocation:
@@ -69,7 +72,8 @@ class _Holder:
         )
 
     def limits(self) -> Iterator[Revocation]:
-        old, new = self.old, self.new
+        old = self.old
+        new = self.new
         for field in (*_FLAGS, *_RESTRICTIONS):
             if new.get(field) and not old[field]:
                 yield self.limit(field, new[field])
@@ -104,7 +108,9 @@ class AccountComparison:
     """Compares the users and groups of the restored state `old` with those of `new`."""
 
     def __init__(self, old: SavedState, new: SavedState, now_ms: int) -> None:
-        self._old, self._new, self._now_ms = old, new, now_ms
+        self._old = old
+        self._new = new
+        self._now_ms = now_ms
         self._groups = {
             name: _Holder(GROUP, name, fields, new.groups.get(name, fields)) for name, fields in old.groups.items()
         }
@@ -122,7 +128,8 @@ class AccountComparison:
 
     def revocations(self) -> Iterator[Revocation]:
         """Yields the revocations. Call it only once."""
-        old, new = self._old, self._new
+        old = self._old
+        new = self._new
         if left := _fewer_protocols(self._default_protocols, new.options.get(PROTOCOLS_KEY)):
             self._default_protocols = left
             yield Revocation(
@@ -169,7 +176,8 @@ class AccountComparison:
         ]
 
     def _account(self, user: _Holder) -> Iterator[Revocation]:
-        old, new = user.old, user.new
+        old = user.old
+        new = user.new
         if not new["enabled"]:
             yield from user.disable("disabled")
         if new["directory"] != old["directory"]:
@@ -194,7 +202,8 @@ class AccountComparison:
                 "remove the old password",
                 password_hash="",
             )
-        had, has = _items(old[CERTIFICATES]), _items(new[CERTIFICATES])
+        had = _items(old[CERTIFICATES])
+        has = _items(new[CERTIFICATES])
         if has and (not had or set(had) - set(has)):
             left = ",".join(one for one in had if one in has)
             yield (
@@ -238,7 +247,8 @@ class AccountComparison:
         for name in user.old["groups"]:
             if name in user.new["groups"]:
                 continue
-            group, others = self._groups[name].old, [one for one in user.result["groups"] if one != name]
+            group = self._groups[name].old
+            others = [one for one in user.result["groups"] if one != name]
             restrictions = {
                 field: group[field]
                 for field in (*_RESTRICTIONS, CERTIFICATE_REQUIRED, SELF_SERVICE_OFF)

@@ -56,7 +56,8 @@ def _admins(old: SavedState, new: SavedState, now_ms: int) -> Iterator[Revocatio
         f"SELECT {columns}, invited_until_ms FROM admins WHERE enabled ORDER BY name", level=ADMIN_PANEL
     ):
         new_role, is_enabled, new_subject, new_hash, new_invitation = later.get(name, (role, False, None, "", None))
-        disable, change = c.AdminSet(name, enabled=False, actor=ACTOR), ""
+        disable = c.AdminSet(name, enabled=False, actor=ACTOR)
+        change = ""
         if new_subject != subject:
             change = "removed"
         elif not is_enabled:
@@ -85,7 +86,8 @@ def _admins(old: SavedState, new: SavedState, now_ms: int) -> Iterator[Revocatio
 
 def _tokens(old: SavedState, new: SavedState) -> Iterator[Revocation]:
     query = "SELECT token_hash, name FROM admin_tokens ORDER BY name"
-    later, keepers = new.by_key(query), _keepers(old)
+    later = new.by_key(query)
+    keepers = _keepers(old)
     for name in (name for token_hash, name in old.rows(query) if token_hash not in later):
         if TOKEN + name in keepers:  # Without it, there may never be two keepers again who can release a hold.
             yield Revocation("admin token", name, "revoked", "it is a keeper, so name other keepers, then revoke it")
@@ -145,7 +147,8 @@ def _providers(old: SavedState, new: SavedState) -> Iterator[Revocation]:
 
 def _certificate_authorities(old: SavedState, new: SavedState) -> Iterator[Revocation]:
     query = "SELECT fingerprint, name FROM user_cas ORDER BY name"
-    trusted, later = old.by_key(query), new.by_key(query)
+    trusted = old.by_key(query)
+    later = new.by_key(query)
     for fingerprint, name in trusted.items():
         if fingerprint not in later:
             yield Revocation("user CA", name, "removed", "remove it", (c.UserCaRemove(name, ACTOR),))
@@ -159,7 +162,8 @@ def _certificate_authorities(old: SavedState, new: SavedState) -> Iterator[Revoc
                 "revoke them",
                 (c.UserCaRevoke(trusted[fingerprint], what, actor=ACTOR),),
             )
-    had, has = old.options.get(FTP_CAS_KEY), new.options.get(FTP_CAS_KEY)
+    had = old.options.get(FTP_CAS_KEY)
+    has = new.options.get(FTP_CAS_KEY)
     if removed := [certificate_lists.fingerprint_of(one) for one in had if one not in has]:
         left = certificate_lists.render(tuple(one for one in had if one in has))
         yield Revocation(

@@ -32,7 +32,8 @@ def narrowed(old: list[Fields], new: list[Fields]) -> Iterator[tuple[Fields, Fie
     for grant in old:
         mount, path = _place(grant)
         above = (rights.get((mount, path[:length])) for length in range(len(path), -1, -1))
-        had, has = rights_of(grant["rights"]), next((found for found in above if found is not None), None)
+        had = rights_of(grant["rights"])
+        has = next((found for found in above if found is not None), None)
         if had & ~(has or 0):
             yield grant, None if has is None else grant | {"rights": rights_text(had & has)}
 

@@ -90,7 +90,8 @@ def _gateways(restored: SavedState, lost: SavedState, has_lost_secrets: bool) ->
 
 
 def _host_settings(old_host: Mapping[str, str], settings: Settings) -> Iterator[str]:
-    new_host, changed = settings.for_clients, []
+    new_host = settings.for_clients
+    changed = []
     for key, old in old_host.items():
         new = new_host.get(key, "")
         if key in _LISTENERS and new == "0" != old:

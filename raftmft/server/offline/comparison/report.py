@@ -110,7 +110,9 @@ def of_snapshot(
         candidates: list[tuple[str, Snapshot | RaftmftError]] = [(named.id, named)]
     else:
         candidates = [(name, one) for name, one in found if not isinstance(one, Snapshot) or continues(one, snapshot)]
-    result, history, unreadable = None, history_of(snapshot), []
+    result = None
+    history = history_of(snapshot)
+    unreadable = []
     with _opened(state) as restored:
         for name, newer in candidates[:MAX_TRIED_STATES]:
             progress(f"comparing with snapshot {name}")

@@ -83,23 +83,21 @@ def site(tmp_path: Path) -> Site:
 
 def test_every_difference_is_reported_and_a_sync_matches_a_fresh_import(site: Site, tmp_path: Path) -> None:
     site.sync(user(password=HASH, public_keys=[KEY], max_sessions=2))
-    before, file = (
-        site.shown(),
-        dump(
-            tmp_path,
-            user(
-                password=HASHES["bcrypt"],
-                public_keys=[OTHER_KEY],
-                expiration_date=10**12,
-                groups=[{"name": "g", "type": 3}],
-                virtual_folders=[POOL | {"quota_size": 5}],
-                filters={
-                    "allowed_ip": ["10.0.0.0/8"],
-                    "denied_protocols": ["FTP"],
-                    "two_factor_protocols": ["SSH"],
-                    "start_directory": "/pool",
-                },
-            ),
+    before = site.shown()
+    file = dump(
+        tmp_path,
+        user(
+            password=HASHES["bcrypt"],
+            public_keys=[OTHER_KEY],
+            expiration_date=10**12,
+            groups=[{"name": "g", "type": 3}],
+            virtual_folders=[POOL | {"quota_size": 5}],
+            filters={
+                "allowed_ip": ["10.0.0.0/8"],
+                "denied_protocols": ["FTP"],
+                "two_factor_protocols": ["SSH"],
+                "start_directory": "/pool",
+            },
         ),
     )
     fields = "password_hash keys max_sessions expires groups grants networks protocols enabled start_directory".split()

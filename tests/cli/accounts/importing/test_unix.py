@@ -85,7 +85,8 @@ def test_a_key_is_never_imported_without_its_options(tmp_path: Path, options: st
 
 
 def test_neither_a_link_out_of_the_copy_nor_a_pipe_is_read(tmp_path: Path) -> None:
-    passwd, keys = server(tmp_path / "old"), tmp_path / "old" / KEYS
+    passwd = server(tmp_path / "old")
+    keys = tmp_path / "old" / KEYS
     keys.unlink()
     keys.symlink_to(write(tmp_path / "outside", KEY))
     os.mkfifo(f"{keys}2")

@@ -17,7 +17,8 @@ from tests.support.accounts.password_links import Site
 from tests.support.core.machine_world import key_line
 from tests.support.one_time_codes import code
 
-ADDRESS, PASSWORD = "192.0.2.7:1", "a long enough password"
+ADDRESS = "192.0.2.7:1"
+PASSWORD = "a long enough password"
 
 
 @pytest.fixture

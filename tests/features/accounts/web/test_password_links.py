@@ -59,7 +59,8 @@ async def test_a_link_survives_visits_and_refused_passwords_and_then_works_once(
     site.ok(c.ConfigSet("password.min_length", "3"))
     site.change("set", "user", "ann", must_change_password=True)
     await site.invite()
-    token, before = site.mailed_token(), site.machine.applied
+    token = site.mailed_token()
+    before = site.machine.applied
     assert await site.ask(m.ShowPasswordLink(token, ADDRESS)) == m.PasswordLink(
         "ann", True, False, 3, 1, "Use at least 3 characters. Do not include your user name."
     )
@@ -74,7 +75,8 @@ async def test_a_link_survives_visits_and_refused_passwords_and_then_works_once(
 
 
 async def test_only_one_of_two_simultaneous_uses_of_a_link_succeeds(site: Site) -> None:
-    token, replies = await reset_token(site), {}
+    token = await reset_token(site)
+    replies = {}
 
     async def use(password: str) -> None:
         replies[password] = await redeem(site, token, password)
@@ -154,7 +156,8 @@ async def test_repeated_requests_are_limited_and_leave_the_first_link_valid(site
     requests = [command for command in site.commands if isinstance(command, c.PasswordResetRequest)]
     assert len(requests) == len(site.waiting()) == RESETS_OF_USER
     assert not site.apply(replace(requests[0], token_hash="of another node")).ok
-    first, last = site.mailed_token(0), site.mailed_token()
+    first = site.mailed_token(0)
+    last = site.mailed_token()
     assert await redeem(site, first) == m.PasswordChosen("", {}) and await redeem(site, last) == "not_found"
 
 

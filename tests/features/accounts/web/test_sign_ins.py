@@ -35,7 +35,8 @@ from tests.support.one_time_codes import code
 
 pytestmark = pytest.mark.slow
 
-ADDRESS, HASH = "192.0.2.7:1", hash_password("right")
+ADDRESS = "192.0.2.7:1"
+HASH = hash_password("right")
 
 
 class Node(World):
@@ -213,7 +214,8 @@ async def test_below_the_feature_level_nothing_is_proposed(tmp_path: Path) -> No
 async def test_a_busy_session_ends_when_its_sign_in_expires(
     tmp_path: Path, nursery: trio.Nursery, mock_clock: trio.testing.MockClock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    node, start_ms = Node(tmp_path), now_ms()
+    node = Node(tmp_path)
+    start_ms = now_ms()
     node.clock = lambda: start_ms + int(1000 * trio.current_time())
     monkeypatch.setattr(sign_ins, "now_ms", node.clock)
     nursery.start_soon(node.sign_ins.run)
@@ -311,7 +313,8 @@ async def failures(node: Node) -> int:
 
 
 async def test_totp_enrollment_needs_the_password_and_follows_a_required_password_change(tmp_path: Path) -> None:
-    node, refused = with_required_factor(tmp_path), ("unauthenticated", sign_ins.REFUSED)
+    node = with_required_factor(tmp_path)
+    refused = ("unauthenticated", sign_ins.REFUSED)
     node.ok(c.ConfigSet("https.self_service", "off"))
     secret, other = [(await node.ask(m.OfferFirstSeed("ann"))).secret for _ in range(2)]
     node.set("ann", protocols="sftp")
@@ -349,7 +352,8 @@ async def test_other_logins_of_a_member_who_must_enroll_are_refused_without_coun
 
 
 async def test_a_recovery_code_signs_in_once_in_any_spelling_and_uses_up_attempts(tmp_path: Path) -> None:
-    node, refused = with_required_factor(tmp_path), ("unauthenticated", sign_ins.REFUSED)
+    node = with_required_factor(tmp_path)
+    refused = ("unauthenticated", sign_ins.REFUSED)
     node.ok(c.ConfigSet("guess.ban_after", "100"))
     codes = (await enroll(node, "A" * 32)).recovery_codes
     for typed in (codes[0], codes[1].upper().replace("-", ""), f" {codes[2].replace('-', ' ').replace('0', 'O')}\n"):

@@ -11,7 +11,8 @@ import pytest
 @pytest.fixture
 def listen() -> Iterator[Callable[[Any], str]]:
     """Starts a server for asyncio in a thread, and gives its address."""
-    loop, servers = asyncio.SelectorEventLoop(), []
+    loop = asyncio.SelectorEventLoop()
+    servers = []
 
     async def start(make: Any) -> str:
         servers.append(await make(loop))

@@ -95,7 +95,8 @@ async def test_the_number_and_the_duration_of_tests_are_limited(w, nursery):
 
 
 async def test_mails_and_queue_messages_are_marked(w, nursery, listen):
-    post, broker = Post(listen), Kafka(mechanisms=())
+    post = Post(listen)
+    broker = Kafka(mechanisms=())
     assert (await w.test("mail", post.options))["text"] == "SMTP 250 OK"
     assert post.got[0]["subject"].startswith("[Test] ")
     assert "550" in (await w.test("mail", post.options | {"to": "550@example.org"}))["text"]

@@ -73,7 +73,8 @@ async def test_only_a_5xx_reply_is_final_at_every_stage(nursery: trio.Nursery, s
 
 
 async def test_retries_go_only_to_deferred_recipients_and_a_manual_retry_to_refused_ones(listen: Any) -> None:
-    post, to = Post(listen), "250@b, 450@b, 550@b, 250@b"
+    post = Post(listen)
+    to = "250@b, 450@b, 550@b, 250@b"
     for asked in (["250@b", "450@b", "550@b"], ["450@b"]):
         failure = await post.failure(to=to)
         assert post.asked == asked and not failure.final

@@ -33,7 +33,9 @@ class Partner:
     def __init__(self, home):
         self.home = Path(home)
         (self.home / "gpg-agent.conf").write_text("s2k-count 65536\ndisable-scdaemon\n")
-        self.public, self.private, self.key_ids = {}, {}, {}
+        self.public = {}
+        self.private = {}
+        self.key_ids = {}
         for name, settings in (
             ("ours", "default never"),
             ("partner", "default never"),
@@ -96,7 +98,8 @@ def gpg():
 
 def convert(kind, data, name=b"a.csv", **options):
     """Returns the published content. Checks that nothing is published if the action fails."""
-    written, answers = {}, []
+    written = {}
+    answers = []
 
     async def write(path, pieces):
         written[path] = b"".join([piece async for piece in pieces])
@@ -251,7 +254,8 @@ def test_an_aead_message_counts_as_protected(gpg):
     other = gpg("--cipher-algo AES256 -r ours -e")
     gpg(f"--status-file {gpg.home}/status --show-session-key -d", other)
     cipher = AESOCB3(bytes.fromhex(re.search(r"SESSION_KEY 9:(\w+)", (gpg.home / "status").read_text())[1]))
-    header, content = b"\xd4\x01\x09\x02\x10", literal(RECORDS)  # tag, version, AES-256, OCB, chunk size
+    header = b"\xd4\x01\x09\x02\x10"  # tag, version, AES-256, OCB, chunk size
+    content = literal(RECORDS)
     body = (
         header[1:]
         + bytes(15)
@@ -446,7 +450,8 @@ def test_a_full_disk_is_retried(gpg, monkeypatch):
 
 
 async def test_the_test_of_an_action_checks_its_keys(gpg, tmp_path):
-    world, decrypt = ActionTestWorld(tmp_path), {"key": gpg.private["ours"], "passphrase": "word"}
+    world = ActionTestWorld(tmp_path)
+    decrypt = {"key": gpg.private["ours"], "passphrase": "word"}
     for kind, options, ok, text in (
         ("decrypt", decrypt | {"signer": gpg.public["partner"]}, True, "accepts signatures by"),
         ("decrypt", decrypt | {"passphrase": "wrong"}, False, "passphrase"),

@@ -43,7 +43,8 @@ async def test_a_server_that_limits_the_messages_of_a_session_gets_each_once(ver
         return f"{code} Too many messages" if counts[session] > 2 else await handle(server, session, *rest)
 
     with Mailbox() as box:
-        counts, handle = Counter(), getattr(box, f"handle_{verb}")
+        counts = Counter()
+        handle = getattr(box, f"handle_{verb}")
         setattr(box, f"handle_{verb}", limited)
         for _ in range(5):
             await send(box.server)

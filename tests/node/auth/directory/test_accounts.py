@@ -24,7 +24,9 @@ from tests.support.accounts.slapd import PEOPLE, SECRET, Slapd, public_key, stam
 from tests.support.node.api_world import MEMBERS, Client, World
 
 pytestmark = pytest.mark.slow  # needs slapd
-ADDRESS, ALL, CORP = "192.0.2.7:1", "/api/v1/directories", "/api/v1/directories/corp"
+ADDRESS = "192.0.2.7:1"
+ALL = "/api/v1/directories"
+CORP = "/api/v1/directories/corp"
 KEY = public_key()
 
 
@@ -124,7 +126,8 @@ async def test_first_logins_at_once_share_one_account(site: Site, slapd: Slapd) 
 
 
 async def test_group_and_key_changes_apply_and_a_stale_cache_does_not_revert_them(site: Site, slapd: Slapd) -> None:
-    anna, new = slapd.person("anna", sshPublicKey=KEY), public_key()
+    anna = slapd.person("anna", sshPublicKey=KEY)
+    new = public_key()
     staff = slapd.group("staff", anna)
     await site.api.do("PATCH", CORP, {"cache_seconds": 3600, "group_map": [f"staff={staff}"]})
     assert await site.by_key("anna") == "" and site.account("anna")["groups"] == ["staff"]
@@ -252,7 +255,8 @@ async def test_a_full_directory_queue_does_not_block_local_users(site: Site) -> 
 
 async def test_the_api_hides_the_bind_password_and_accepts_its_own_output(site: Site) -> None:
     await site.api.do("PATCH", CORP, {"template": ['groups=["all", "staff"]', "read_only=yes", "quota_bytes=1k"]})
-    stored, shown = site.machine.catalog.show("directory", "corp"), await site.api.get(CORP)
+    stored = site.machine.catalog.show("directory", "corp")
+    shown = await site.api.get(CORP)
     assert SECRET not in repr(site.commands) and SECRET.encode() not in base64.b64decode(stored["sealed_secret"])
     assert stored["sealed_secret"] not in repr((shown, list(site.machine.audit.query())))
     assert shown.pop("name") and shown.pop("has_bind_password")
@@ -273,7 +277,9 @@ async def test_a_cached_password_saves_the_digest_but_not_the_query(site, slapd,
         site.ok(c.MemberBoot(member.id, b"upgraded", "1", RELEASE_0_5))
     site.ok(c.FeatureRaise(RELEASE_0_5))
     site.number += 1
-    anna, digests, digest = slapd.person("anna"), [], Servers._digest
+    anna = slapd.person("anna")
+    digests = []
+    digest = Servers._digest
     await site.api.do("PATCH", CORP, {"cache_seconds": 60})
     assert await site.by_password("anna")  # creates the account
     monkeypatch.setattr(Servers, "_digest", lambda *given: digests.append(given[-1]) or digest(*given))

@@ -81,7 +81,8 @@ def test_ambiguous_names_and_entries_with_several_names_are_refused(slapd: Slapd
 
 @pytest.mark.slow
 def test_groups_come_from_member_of_or_a_search_and_truncated_results_are_refused(slapd: Slapd) -> None:
-    anna, _ = slapd.person("anna"), slapd.person("bert")
+    anna = slapd.person("anna")
+    _ = slapd.person("bert")
     staff = slapd.group("staff", anna)
     unix = slapd.add(f"cn=unix,{GROUPS}", "posixGroup", gidNumber=7, memberUid="anna")
     mapped = [f"a={staff.upper().replace(',', ', ')}", f"b={unix}", f"c=cn=staff,{PEOPLE}"]

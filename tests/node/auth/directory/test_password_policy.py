@@ -16,7 +16,8 @@ from raftmft.node.auth.directory.model import Directory, DirectoryModel
 from raftmft.node.auth.directory.refusals import reason_for
 from tests.support.accounts.slapd import ADMIN, DEFAULT_POLICY, PEOPLE, SECRET, SUFFIX, Slapd, stamp
 
-READER, BLIND = f"cn=reader,{SUFFIX}", f"cn=blind,{SUFFIX}"
+READER = f"cn=reader,{SUFFIX}"
+BLIND = f"cn=blind,{SUFFIX}"
 ACCESS = (
     "access to attrs=userPassword by anonymous auth",
     f'access to filter=(objectClass=pwdPolicy) by dn.exact="{BLIND}" none by * read',
@@ -24,7 +25,8 @@ ACCESS = (
 )
 """As on most servers, only ADMIN may compare passwords. BLIND cannot read policies either."""
 PATTERN = {"bind_dn": "", "bind_pattern": f"uid={{user}},{PEOPLE}"}
-HOUR, PERMANENT = 3600, "000001010000Z"
+HOUR = 3600
+PERMANENT = "000001010000Z"
 LOCKING = {"pwdLockout": "TRUE", "pwdLockoutDuration": HOUR}
 
 
@@ -58,7 +60,8 @@ def test_a_lockout_after_wrong_passwords_expires_for_keys_and_passwords(slapd: S
 
 @pytest.mark.slow
 def test_a_key_is_refused_exactly_when_the_overlay_refuses_the_right_password(slapd: Slapd) -> None:
-    idle, east = {**LOCKING, "pwdMaxIdle": HOUR}, timezone(timedelta(hours=9))
+    idle = {**LOCKING, "pwdMaxIdle": HOUR}
+    east = timezone(timedelta(hours=9))
     for number, (policy, attributes, reason, is_revoked) in enumerate(
         [
             (LOCKING, {"pwdAccountLockedTime": stamp(-60)}, "account locked", False),
@@ -101,7 +104,8 @@ def test_idle_time_counts_from_the_last_bind(slapd: Slapd) -> None:
 
 @pytest.mark.slow
 def test_key_logins_stay_locked_out_while_the_password_policy_is_unknown(slapd: Slapd) -> None:
-    anna, bert = slapd.person("anna"), slapd.person("bert", pwdPolicySubentry=DEFAULT_POLICY)
+    anna = slapd.person("anna")
+    bert = slapd.person("bert", pwdPolicySubentry=DEFAULT_POLICY)
     assert slapd.accepts(anna, "right")
     assert ask(slapd, "anna", bind_dn=BLIND) == Entry(anna)
     for dn, name in ((anna, "anna"), (bert, "bert")):
@@ -115,7 +119,8 @@ def test_key_logins_stay_locked_out_while_the_password_policy_is_unknown(slapd: 
 
 @pytest.mark.slow
 def test_a_reset_or_expired_password_is_refused_with_its_reason_and_keys_still_work(slapd: Slapd) -> None:
-    anna, bert = slapd.person("anna"), slapd.person("bert", pwdPolicySubentry=slapd.policy("aging", pwdMaxAge=HOUR))
+    anna = slapd.person("anna")
+    bert = slapd.person("bert", pwdPolicySubentry=slapd.policy("aging", pwdMaxAge=HOUR))
     slapd.set(anna, pwdReset="TRUE")
     slapd.set_operational(bert, pwdChangedTime=stamp(-2 * HOUR))
     for name, reason in (("anna", "password must be changed"), ("bert", "password expired")):

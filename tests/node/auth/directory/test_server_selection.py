@@ -84,7 +84,8 @@ async def test_a_failed_server_is_temporarily_tried_last_and_a_refusal_is_final(
 
 
 async def test_while_all_servers_fail_only_one_login_waits_for_them(mock_clock: MockClock) -> None:
-    pair, answers = Pair(0), []
+    pair = Pair(0)
+    answers = []
     pair.down = "ab"
     await pair.proves(None)
     pair.answers.clear()
@@ -104,7 +105,8 @@ async def test_while_all_servers_fail_only_one_login_waits_for_them(mock_clock: 
 
 
 async def test_a_repeated_wrong_password_reaches_the_directory_ever_more_rarely(mock_clock: MockClock) -> None:
-    pair, asked_at_s = Pair(0), []
+    pair = Pair(0)
+    asked_at_s = []
     pair.servers._digest = lambda name, password: password
     for at_s in range(0, 12_000, 30):
         pair.asked = ""
@@ -122,7 +124,8 @@ async def test_a_repeated_wrong_password_reaches_the_directory_ever_more_rarely(
 
 @pytest.mark.parametrize("problem, wait_s", [("account locked", 0), ("", MIN_WRONG_PAUSE_S)])
 async def test_a_refused_password_can_become_valid(mock_clock: MockClock, problem: str, wait_s: float) -> None:
-    pair, answer = Pair(0), Entry("uid=anna", problem)
+    pair = Pair(0)
+    answer = Entry("uid=anna", problem)
     pair.servers._ask = lambda *_: answer
     assert not await pair.proves(b"new") and not await pair.proves(b"new")
     answer = Entry("uid=anna", is_proven=True)

@@ -55,7 +55,8 @@ async def test_a_password_that_waits_when_the_ban_begins_is_not_checked(node, st
     if stage == "penalty":
         await node.log_in()  # the cache would answer
         node.ok(Guessed(((ADDRESS, "ann"),) * 3))
-    before, stage = list(node.hashed), getattr(node.logins.queue, stage)
+    before = list(node.hashed)
+    stage = getattr(node.logins.queue, stage)
     async with trio.open_nursery() as nursery, AsyncExitStack() as places:
         for _ in range(min(stage.queue.places, stage.queue.places_of_address)):
             await places.enter_async_context(stage.turn(ADDRESS))

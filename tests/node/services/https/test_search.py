@@ -24,7 +24,8 @@ class EndlessTree:
 
 
 def test_searches_are_limited_take_turns_and_end_without_another_request():
-    tree, pages = EndlessTree(), []
+    tree = EndlessTree()
+    pages = []
     searches = search.Searches(tree, SimpleNamespace(barrier=trio.lowlevel.checkpoint))
     worker = SimpleNamespace(sessions={number: f"user{number}" for number in range(1, 10)})
 

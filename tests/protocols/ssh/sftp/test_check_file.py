@@ -156,7 +156,8 @@ def test_an_empty_file_has_a_digest_but_no_block_digests(node: FakeNode) -> None
 
 def test_an_invalid_request_is_refused_with_a_reason(node: FakeNode) -> None:
     async def test(sftp: RawSftp) -> None:
-        writing, directory = await sftp.open_file("writing", PUT), await sftp.call(p.OPENDIR, s("/"))
+        writing = await sftp.open_file("writing", PUT)
+        directory = await sftp.call(p.OPENDIR, s("/"))
         await expect(4, "beyond the end", check(sftp, "data", "md5", len(DATA) + 1))
         await expect(4, "at least 256", check(sftp, "data", "md5", 0, 0, 255))
         await expect(4, "md5, sha1, sha256, blake3", check(sftp, "data", "sha3-256,\xff,"))
@@ -192,7 +193,8 @@ def test_only_the_writing_session_can_check_unpublished_data(node: FakeNode) -> 
 
 def test_a_check_by_name_opens_and_closes_the_file_like_a_read(node: FakeNode) -> None:
     async def test(sftp: RawSftp) -> None:
-        opens, ends = len(node.ops("fs.open")), _ends(node)
+        opens = len(node.ops("fs.open"))
+        ends = _ends(node)
         await check(sftp, "data", "sha1", 1)
         await expect(4, "at least", check(sftp, "data", "sha1", 0, 0, 1))
         assert [args.path for args in node.ops("fs.open")[opens:]] == [(b"data",)] * 2

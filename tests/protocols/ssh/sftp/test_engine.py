@@ -174,7 +174,9 @@ def test_a_listing_reply_is_limited_to_100_names_and_34000_bytes(node: FakeNode)
             await sftp.close_handle(await sftp.open_file(f"names/{number:0250}", PUT))
             await sftp.open_file(f"names/w{number:0250}", PUT)
             expected += [b"%0250d" % number, b"w%0250d" % number]
-        handle, told, counts = await sftp.call(p.OPENDIR, s("names")), list[bytes](), []
+        handle = await sftp.call(p.OPENDIR, s("names"))
+        told = list[bytes]()
+        counts = []
         while True:
             sftp.send(p.READDIR, s(handle))
             kind, body = await sftp._packet()
@@ -231,7 +233,8 @@ def test_random_writes_at_any_offset_match_a_model(node: FakeNode) -> None:
         handles = {name: await sftp.open_file(name, RW_CREAT) for name in models}
         for _ in range(250):
             name = rng.choice(list(models))
-            model, handle = models[name], handles[name]
+            model = models[name]
+            handle = handles[name]
             kind = rng.random()
             if kind < 0.6:
                 offset = rng.choice([len(model), rng.randrange(6 * MIB), MIB * rng.randrange(6) - 50])

@@ -132,7 +132,8 @@ def copied(node: FakeNode, before: bytes, offset: int, length: int, to: int, fla
     """Copies into a new file that has `before`; checks its content; gives how many chunks were stored for it."""
 
     async def test(sftp: RawSftp) -> int:
-        read, write = await sftp.open_file("source", p.FXF_READ), await sftp.open_file("copy", flags)
+        read = await sftp.open_file("source", p.FXF_READ)
+        write = await sftp.open_file("copy", flags)
         await sftp.write(write, 0, before)
         await sftp.checkpoint("copy")
         count = len(node.ops("chunk.put"))
@@ -189,7 +190,8 @@ def test_large_files_are_shared_with_their_index(node: FakeNode) -> None:
         await sftp.fsetstat(writing, FileAttrs(size=66 * MIB))
         await sftp.write(writing, 66 * MIB, b"12345")
         await sftp.close_handle(writing)
-        read, puts = await sftp.open_file("large", p.FXF_READ), []
+        read = await sftp.open_file("large", p.FXF_READ)
+        puts = []
         for name, offset in (("all", 0), ("but-one", MIB)):
             before = len(node.ops("chunk.put"))
             write = await sftp.open_file(f"large-{name}", RW_CREAT)
@@ -233,7 +235,8 @@ def test_a_part_of_a_huge_sparse_file_is_copied_across_the_edge_of_its_index(nod
         await sftp.write(write, edge - 5, b"the edge of it")
         await sftp.fsetstat(write, FileAttrs(size=1 << 40))
         await sftp.close_handle(write)
-        read, write = await sftp.open_file("vast", p.FXF_READ), await sftp.open_file("part", RW_CREAT)
+        read = await sftp.open_file("vast", p.FXF_READ)
+        write = await sftp.open_file("part", RW_CREAT)
         before = len(node.ops("chunk.put"))
         await sftp.copy(read, write, edge - 2 * MIB, 4 * MIB, 0)
         await sftp.copy(read, write, edge - 5, 14, 9 * MIB)
@@ -256,7 +259,8 @@ def test_a_copy_ends_with_its_session(own_node: FakeNode) -> None:
         writing = await sftp.open_file("huge", PUT)
         await sftp.fsetstat(writing, FileAttrs(size=1 << 40))
         await sftp.close_handle(writing)
-        read, write = await sftp.open_file("huge", p.FXF_READ), await sftp.open_file("copy", PUT)
+        read = await sftp.open_file("huge", p.FXF_READ)
+        write = await sftp.open_file("copy", PUT)
         await sftp.write(write, 0, b"x")
         sftp.send(p.EXTENDED, s("copy-data"), s(read), struct.pack(">QQ", 0, 0), s(write), struct.pack(">Q", 5))
         await asyncio.to_thread(wait_for, "the copy", lambda: own_node.ops("fs.copy"))
@@ -269,7 +273,8 @@ def test_a_copy_ends_with_its_session(own_node: FakeNode) -> None:
 
 def test_a_copy_can_be_overwritten_and_truncated(node: FakeNode, source: bytes) -> None:
     async def test(sftp: RawSftp) -> None:
-        read, write = await sftp.open_file("source", p.FXF_READ), await sftp.open_file("changed", RW_CREAT)
+        read = await sftp.open_file("source", p.FXF_READ)
+        write = await sftp.open_file("changed", RW_CREAT)
         await sftp.copy(read, write)
         await sftp.write(write, MIB - 2, b"edit")
         await sftp.fsetstat(write, FileAttrs(size=3 * MIB + 5))
@@ -293,7 +298,8 @@ def test_a_copy_can_be_overwritten_and_truncated(node: FakeNode, source: bytes) 
 
 def test_a_copy_handles_end_of_file_empty_ranges_and_invalid_handles(node: FakeNode, source: bytes) -> None:
     async def test(sftp: RawSftp) -> None:
-        read, write = await sftp.open_file("source", p.FXF_READ), await sftp.open_file("ends", RW_CREAT)
+        read = await sftp.open_file("source", p.FXF_READ)
+        write = await sftp.open_file("ends", RW_CREAT)
         await expect(1, "End of file", sftp.copy(read, write, 3 * MIB, 9999, 0))
         await expect(1, "End of file", sftp.copy(read, write, 9 * MIB, 1, 0))
         await sftp.copy(read, write, 9 * MIB, 0, 0)
@@ -314,7 +320,8 @@ def test_a_copy_handles_end_of_file_empty_ranges_and_invalid_handles(node: FakeN
 def test_a_copy_to_an_appending_handle_goes_to_its_end(node: FakeNode, source: bytes) -> None:
     async def test(sftp: RawSftp) -> None:
         await sftp.put("log", b"x" * MIB)
-        read, write = await sftp.open_file("source", p.FXF_READ), await sftp.open_file("log", APPEND)
+        read = await sftp.open_file("source", p.FXF_READ)
+        write = await sftp.open_file("log", APPEND)
         await sftp.copy(read, write, 0, 0, 0)
         await sftp.close_handle(write)
 
@@ -325,7 +332,8 @@ def test_a_copy_to_an_appending_handle_goes_to_its_end(node: FakeNode, source: b
 def test_a_failed_commit_copies_and_publishes_nothing(own_node: FakeNode) -> None:
     async def test(sftp: RawSftp) -> None:
         await sftp.put("source", DATA)
-        read, write = await sftp.open_file("source", p.FXF_READ), await sftp.open_file("copy", RW_CREAT)
+        read = await sftp.open_file("source", p.FXF_READ)
+        write = await sftp.open_file("copy", RW_CREAT)
         own_node.trouble["fs.copy"] = ("no_quorum", "no quorum")
         await expect(4, "no quorum", sftp.copy(read, write))
         assert (await sftp.call(p.FSTAT, s(write))).size == 0
@@ -339,7 +347,8 @@ def test_a_failed_commit_copies_and_publishes_nothing(own_node: FakeNode) -> Non
 
 def test_an_interrupted_copy_leaves_a_partial(node: FakeNode, source: bytes) -> None:
     async def test(sftp: RawSftp) -> None:
-        read, write = await sftp.open_file("source", p.FXF_READ), await sftp.open_file("cut", PUT)
+        read = await sftp.open_file("source", p.FXF_READ)
+        write = await sftp.open_file("cut", PUT)
         await sftp.copy(read, write)
         await sftp.checkpoint("cut")
         assert node.partials["anna", (b"cut",)].size == len(DATA)
@@ -350,7 +359,9 @@ def test_an_interrupted_copy_leaves_a_partial(node: FakeNode, source: bytes) -> 
 # --- append ------------------------------------------------------------------------------------------------------
 @pytest.mark.parametrize("size", [1, 5 * MIB + 3])
 def test_an_append_is_rebased_onto_a_newer_version(node: FakeNode, size: int) -> None:
-    base, other, tail = os.urandom(MIB + 5), os.urandom(2 * MIB + 9), os.urandom(size)
+    base = os.urandom(MIB + 5)
+    other = os.urandom(2 * MIB + 9)
+    tail = os.urandom(size)
 
     async def test(sftp: RawSftp) -> None:
         await sftp.put("shared", base)

@@ -18,7 +18,9 @@ from tests.support.worker.raw_client import PUT, RESUME, Status, s
 
 pytestmark = pytest.mark.slow
 
-PIECE, PIECES, OLD = 200_000, 7, b"the old version"
+PIECE = 200_000
+PIECES = 7
+OLD = b"the old version"
 NEW = b"".join(bytes([number]) * PIECE for number in range(1, PIECES + 1))
 PACKETS = PIECES + 3
 """OPEN, WRITEs, FSETSTAT, CLOSE."""

@@ -22,7 +22,8 @@ from tests.support.openssh.server_pair import Pair
 
 pytestmark = pytest.mark.slow
 
-EXAMPLES, MAX_STEPS = tiers.scaled(25, 60), 12
+EXAMPLES = tiers.scaled(25, 60)
+MAX_STEPS = 12
 PATHS = st.sampled_from(
     (
         "file",

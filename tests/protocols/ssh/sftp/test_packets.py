@@ -126,7 +126,10 @@ def test_a_write_beyond_its_packet_is_malformed() -> None:
 @given(st.builds(FileAttrs, size=st.none() | st.integers(0, 2**64 - 1), mode=MAYBE_U32), MAYBE_U32, MAYBE_U32)
 def test_attributes_round_trip(attrs: FileAttrs, one: int | None, two: int | None) -> None:
     if one is not None and two is not None:
-        attrs.uid, attrs.gid, attrs.atime, attrs.mtime = one, two, two, one
+        attrs.uid = one
+        attrs.gid = two
+        attrs.atime = two
+        attrs.mtime = one
     assert decode_attrs(memoryview(b"xx" + encode_attrs(attrs) + b"yy"), 2) == attrs
 
 

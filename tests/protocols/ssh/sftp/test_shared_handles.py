@@ -13,7 +13,8 @@ from tests.support.worker.raw_client import PUT, RW_CREAT, RawSftp
 pytestmark = pytest.mark.slow
 
 RW = p.FXF_READ | p.FXF_WRITE
-OLD, NEW = b"old" * 500_000, b"new" * 600_000
+OLD = b"old" * 500_000
+NEW = b"new" * 600_000
 
 
 @pytest.mark.parametrize("is_new", [True, False])

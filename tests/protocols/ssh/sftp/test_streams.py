@@ -31,7 +31,8 @@ ATTRS = st.builds(FileAttrs, size=st.none() | OFFSETS, uid=st.none() | U32, mode
 
 
 def attrs_of(drawn: FileAttrs) -> bytes:
-    drawn.gid, drawn.mtime = drawn.uid, drawn.atime
+    drawn.gid = drawn.uid
+    drawn.mtime = drawn.atime
     return encode_attrs(drawn)
 
 
@@ -39,8 +40,12 @@ def fields(*parts: st.SearchStrategy[bytes]) -> st.SearchStrategy[bytes]:
     return st.tuples(*parts).map(b"".join)
 
 
-NAME, HANDLE, DATA = NAMES.map(s), HANDLES.map(s), st.binary(max_size=300).map(s)
-OFFSET, NUMBER, SET = OFFSETS.map(struct.Struct(">Q").pack), U32.map(struct.Struct(">I").pack), ATTRS.map(attrs_of)
+NAME = NAMES.map(s)
+HANDLE = HANDLES.map(s)
+DATA = st.binary(max_size=300).map(s)
+OFFSET = OFFSETS.map(struct.Struct(">Q").pack)
+NUMBER = U32.map(struct.Struct(">I").pack)
+SET = ATTRS.map(attrs_of)
 FLAGS = st.sampled_from([1, 2, 0x1A, 0x1B, 0x0B, 0x0E, 0x2A]).map(struct.Struct(">I").pack)
 BODIES: dict[int, st.SearchStrategy[bytes]] = {
     p.OPEN: fields(NAME, FLAGS, SET),

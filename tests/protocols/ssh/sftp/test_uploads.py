@@ -197,7 +197,9 @@ def test_a_checkpoint_does_not_publish(node: FakeNode) -> None:
 def test_writes_are_stored_but_not_acknowledged_while_a_checkpoint_is_due(own_node: FakeNode, ending: str) -> None:
     """With checkpoints held back, at most 16 MiB are acknowledged. `answer` checks the order of the replies."""
     own_node.gate("fs.checkpoint")
-    piece, count, allowed = os.urandom(p.MAX_DATA), 82, 16 * MIB // p.MAX_DATA
+    piece = os.urandom(p.MAX_DATA)
+    count = 82
+    allowed = 16 * MIB // p.MAX_DATA
 
     async def test(sftp: RawSftp) -> None:
         handle = await sftp.open_file("stream", PUT)
@@ -248,7 +250,9 @@ def test_acknowledgements_do_not_run_two_seconds_ahead_of_a_checkpoint_that_is_l
     """In real time; tests/worker/test_checkpoint_lag.py asserts the same in simulated time."""
 
     async def test(sftp: RawSftp) -> int:
-        handle, size, loop = await sftp.open_file("late", PUT), 1, asyncio.get_running_loop()
+        handle = await sftp.open_file("late", PUT)
+        size = 1
+        loop = asyncio.get_running_loop()
         timed_node.gate("fs.checkpoint")
         try:
             await sftp.write(handle, 0, b"x")

@@ -22,7 +22,8 @@ from tests.soaks.deploy.registry import scenario
 from tests.support.manual.fences import shell_blocks
 from tests.support.one_time_codes import code
 
-PANEL_PAGE, HTTPS_PAGE = "docs/operations/panel.md", "docs/operations/https.md"
+PANEL_PAGE = "docs/operations/panel.md"
+HTTPS_PAGE = "docs/operations/https.md"
 FORWARDED_AT = "127.0.0.74"
 """Compose runs at the same time, and has the port 7480 of 127.0.0.1."""
 TIMEOUT_S = 60
@@ -65,7 +66,8 @@ def accept_invitation(printed: str, host: str, trust: ssl.SSLContext) -> str:
     """Does what the panel does with the link, and returns the cookie. `host` stands for the machine's 127.0.0.1."""
     link = urlsplit(next(word for word in printed.split() if "#/invitation" in word))
     assert (link.scheme, link.hostname) == ("https", "127.0.0.1") and link.port, link
-    panel, token = ((host, link.port), "127.0.0.1", trust), link.fragment.partition("token=")[2]
+    panel = ((host, link.port), "127.0.0.1", trust)
+    token = link.fragment.partition("token=")[2]
     check_https(*panel)
     with request(*panel, "POST", "/panel/invitation", {"token": token}) as response:
         seed = json.load(response)["seed"]
@@ -95,7 +97,8 @@ def published_ports(cluster: Compose) -> None:
 
     follow(cluster, HTTPS_PAGE, "compose-addresses")
     cluster.raftmft("user", "set", USER, "--protocols", "sftp,https,ftps")
-    sheet, trust = cluster.json("user", "sheet", USER), client_trust(cluster)
+    sheet = cluster.json("user", "sheet", USER)
+    trust = client_trust(cluster)
 
     def published(address: str) -> Address:
         assert address.startswith("127.0.0.1:"), sheet
@@ -147,7 +150,8 @@ def certificate_names(cluster: Kubernetes) -> None:
         "one certificate group",
         lambda: {one["certificate_group"] for one in cluster.json("https", "show")["members"]} == {1},
     )
-    for_admins, for_clients = admin_trust(cluster), client_trust(cluster)
+    for_admins = admin_trust(cluster)
+    for_clients = client_trust(cluster)
 
     def names(host: str) -> list[str]:
         return [host, *(f"{host}.{cluster.namespace}{suffix}" for suffix in ("", ".svc", ".svc.cluster.local"))]
@@ -160,8 +164,10 @@ def certificate_names(cluster: Kubernetes) -> None:
     for name in shared:
         check_https(https, name, for_clients)
     for pod in (f"{RELEASE}-{member}" for member in range(MEMBERS)):
-        about, own = cluster.get(f"pod/{pod}"), names(f"{pod}.{RELEASE}-members")
-        address, annotations = about["status"]["podIP"], about["metadata"]["annotations"]
+        about = cluster.get(f"pod/{pod}")
+        own = names(f"{pod}.{RELEASE}-members")
+        address = about["status"]["podIP"]
+        annotations = about["metadata"]["annotations"]
         assert annotations["prometheus.io/scheme"] == "https"
         for name in (address, *own, *shared):  # Prometheus uses the address
             check_https((address, int(annotations["prometheus.io/port"])), name, for_admins, "/metrics")

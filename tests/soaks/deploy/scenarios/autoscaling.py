@@ -28,7 +28,8 @@ VALUES = (
     f"autoscaling.scaleDownSeconds=10,settings.drain_timeout_s={DRAIN_S}"
 )
 CONTENT_MIB = 20
-UPLOAD_BYTES, UPLOAD_RATE_KBIT = 3_000_000, 2400
+UPLOAD_BYTES = 3_000_000
+UPLOAD_RATE_KBIT = 2400
 
 
 @scenario("kubernetes", order=40)

@@ -35,7 +35,8 @@ def kill(cluster: Deployment) -> None:
 def hang(cluster: Deployment) -> None:
     """The leader's node is stopped with SIGSTOP. The others serve clients, and it is restarted within minutes."""
     member = leader(cluster)
-    before, began = cluster.restarts(member), time.monotonic()
+    before = cluster.restarts(member)
+    began = time.monotonic()
     cluster.hang(member)
     cluster.clients.wait_progress()
     assert cluster.restarts(member) == before, "no upload was acknowledged while the node hung"
@@ -46,7 +47,8 @@ def hang(cluster: Deployment) -> None:
 @scenario("compose", "kubernetes", order=24)
 def no_quorum(cluster: Deployment) -> None:
     """A node that is merely without a quorum is not restarted."""
-    node, before = cluster.node_pid(0), cluster.restarts(0)
+    node = cluster.node_pid(0)
+    before = cluster.restarts(0)
     with cluster.only_first_member():
         until("the loss of the quorum", lambda: cluster.call(0, "raftmft", "status").returncode == NO_QUORUM)
         end = time.monotonic() + WITHOUT_QUORUM_S

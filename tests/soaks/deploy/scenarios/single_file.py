@@ -21,7 +21,8 @@ from tests.soaks.deploy.commands import call, run, until
 from tests.soaks.deploy.registry import scenario
 from tests.soaks.deploy.work import Work
 
-ROOT, USER = 0, 1000
+ROOT = 0
+USER = 1000
 HOMES = {ROOT: "/root", USER: "/home/user"}
 BUILDS = {ROOT: "/usr/local/lib/raftmft/", USER: "/home/user/.local/share/raftmft/"}
 ROOT_PACKAGES = {"bullseye": ("ca-certificates",), "trixie": ()}
@@ -253,7 +254,8 @@ def prepare_oldest(work: Work) -> None:
 @scenario("package", order=22, prepare=prepare_oldest)
 def file_on_glibc_2_28(work: Work) -> None:
     """The single file serves transfers, and loads all its modules, with the oldest supported C library."""
-    prefix, directory = work.conda("glibc", *OLDEST_SYSTEM), work.scratch("glibc")
+    prefix = work.conda("glibc", *OLDEST_SYSTEM)
+    directory = work.scratch("glibc")
     sysroot = prefix / "x86_64-conda-linux-gnu/sysroot"
     for path in ("usr", "etc"):
         (directory / path).mkdir()

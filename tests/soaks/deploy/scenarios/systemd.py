@@ -22,11 +22,14 @@ from tests.soaks.deploy.work import BUILD_LIMIT_S, Work
 from tests.support.manual.fences import CHECKOUT, shell_blocks
 
 PIP_RELEASE = "191a3936"
-INSTALL, UPGRADE = "docs/getting-started/install.md", "docs/operations/upgrade.md"
-RECOVER, BACKUPS = "docs/recovery/recover-cluster.md", "docs/recovery/backups.md"
+INSTALL = "docs/getting-started/install.md"
+UPGRADE = "docs/operations/upgrade.md"
+RECOVER = "docs/recovery/recover-cluster.md"
+BACKUPS = "docs/recovery/backups.md"
 BUILDS = "/usr/local/lib/raftmft"
 BACKUP_MOUNT = "/mnt/backups"
-DEGRADED, NO_QUORUM = 3, 4
+DEGRADED = 3
+NO_QUORUM = 4
 """Exit codes of raftmft status."""
 HEALED_WITHIN_S = 300
 HOOK = """#!/bin/sh
@@ -116,7 +119,8 @@ class Site:
     """The three hosts, their clients, and the directory that stands for a network file system."""
 
     def __init__(self, work: Work, hosts: Hosts) -> None:
-        self.work, self.roots = work, roots(work)
+        self.work = work
+        self.roots = roots(work)
         self.backups = work.scratch("backups")
         self.backups.chmod(0o755)
         self.hosts = [
@@ -224,7 +228,8 @@ def kill(site: Site) -> None:
 def hang(site: Site) -> None:
     """Host b hangs. Then c is stopped, which leaves a without a quorum until the watchdog has restarted b."""
     a, b, c = site.hosts
-    alone, hung = a.service("MainPID"), b.service("MainPID")
+    alone = a.service("MainPID")
+    hung = b.service("MainPID")
     b.run(f"kill -STOP {hung}")
     began = time.monotonic()
     site.clients.wait_progress()

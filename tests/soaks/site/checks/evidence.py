@@ -22,7 +22,9 @@ Row = dict[str, Any]
 AUDITOR = "auditor"
 HARNESS_USERS = (AUDITOR, "demo")
 """Their transfers are not in the ledger."""
-ARCHIVE, ERRORS, QUARANTINE = "/:archive/", "/:errors/", "/:quarantine/"
+ARCHIVE = "/:archive/"
+ERRORS = "/:errors/"
+QUARANTINE = "/:quarantine/"
 RECEIPTS_PER_KIND = 5
 """Each receipt hashes up to two audit packs, and a run has about 25 kinds and three verifications."""
 LIMIT_S = 600
@@ -51,7 +53,9 @@ class Evidence:
 
 def collect(hosts: Hosts, folder: Path) -> Evidence:
     """The audit key and the checkpoints stay in `folder`, so that a restored cluster must match the earlier ones."""
-    api, key, export = hosts.api(), folder / "audit.pub", folder / "audit.jsonl"
+    api = hosts.api()
+    key = folder / "audit.pub"
+    export = folder / "audit.jsonl"
     if not key.exists():
         key.write_text(api.get("/api/v1/audit/key")["key"])
     shared = [one["name"] for one in api.get("/api/v1/folders")["folders"]]
@@ -89,7 +93,8 @@ def collect(hosts: Hosts, folder: Path) -> Evidence:
 
 
 def _download(hosts: Hosts, shared: list[str], folder: Path) -> dict[str, str]:
-    api, key = hosts.api(), Path(f"{hosts.about['users'][0]['key']}.pub").read_text().strip()
+    api = hosts.api()
+    key = Path(f"{hosts.about['users'][0]['key']}.pub").read_text().strip()
     api.call("POST", "/api/v1/users", {"name": AUDITOR, "keys": [key]})
     for name in shared:
         api.call("POST", f"/api/v1/folders/{name}/grants", {"user": AUDITOR, "rights": "read-only"})
@@ -110,7 +115,8 @@ def _described(api: Client, directory: str) -> Iterator[tuple[str, str]]:
     after = None
     while page := api.get("/api/v1/files", path=directory, after=after)["files"]:
         for entry in page:
-            path, after = f"{directory}/{entry['name']}", entry["name"]
+            path = f"{directory}/{entry['name']}"
+            after = entry["name"]
             if entry["kind"] == "file":
                 yield path, api.get("/api/v1/file", path=path)["digest"]
             else:
@@ -125,7 +131,8 @@ def _kept(api: Client, kind: str, path: str) -> Iterator[Row]:
 
 
 def _transfers(hosts: Hosts, member: str) -> Iterator[Row]:
-    api, before = Client(str(hosts.folder / member), None), None
+    api = Client(str(hosts.folder / member), None)
+    before = None
     hosts.wait(f"the transfer index of {member}", lambda: not api.get("/api/v1/transfers")["indexing"], LIMIT_S)
     while True:
         page = api.get("/api/v1/transfers", LIMIT_S, limit=2000, before=before)

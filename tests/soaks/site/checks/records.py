@@ -58,12 +58,15 @@ def _reconcile(
     key: Callable[..., Hashable],
     recorded: Iterable[Hashable],
 ) -> None:
-    by_key, counts = grouped(requests, key), Counter(recorded)
+    by_key = grouped(requests, key)
+    counts = Counter(recorded)
     for one in dict.fromkeys((*by_key, *counts)):
         outcomes = Counter(request.outcome for request in by_key[one])
-        least, most = outcomes[ACKNOWLEDGED], outcomes[ACKNOWLEDGED] + outcomes[UNKNOWN]
+        least = outcomes[ACKNOWLEDGED]
+        most = outcomes[ACKNOWLEDGED] + outcomes[UNKNOWN]
         if any(request.protocol == "as2" for request in by_key[one]):  # a repeated message is not stored again
-            least, most = min(least, 1), min(most, 1)
+            least = min(least, 1)
+            most = min(most, 1)
         findings.expect(
             subject,
             least <= counts[one] <= most,
@@ -147,7 +150,8 @@ def _check_downloads(
         # If a node or the connection fails at the end of a download, only one side knows that it was complete.
         interrupted = sum(row["reason"] == "connection lost" for row in rows[key])
         unknown = len(requests[key]) - received.total()
-        missing, surplus = received - listed, listed - received
+        missing = received - listed
+        surplus = listed - received
         findings.expect(
             "listed downloads",
             missing.total() <= interrupted and surplus.total() <= unknown,
@@ -159,7 +163,8 @@ def _check_delivery_states(ledger: Ledger, files: Files, transfers: list[Row], f
     arrived = {one.digest for one in ledger.all(Arrival)}
     uploads = grouped((row for row in transfers if (row["kind"], row["result"]) == ("upload", "ok")), files.digest_in)
     for file in files.all:
-        rows, has_arrived = uploads[file.upload.digest], file.upload.digest in arrived
+        rows = uploads[file.upload.digest]
+        has_arrived = file.upload.digest in arrived
         for row in rows:
             findings.expect(
                 "owners of transfers",

@@ -62,7 +62,8 @@ def _charset(spelling: str) -> Charset:
 def _ebcdic(name: str, page: codecs.CodecInfo) -> Charset:
     """The library's pages disagree about 0x15 and 0x25. This maps them to NL and LF in every page, as iconv does."""
     characters = list(page.decode(bytes(range(256)), "replace")[0].replace("\ufffd", "\ufffe"))  # U+FFFE is undefined
-    characters[0x15], characters[0x25] = NL, "\n"
+    characters[0x15] = NL
+    characters[0x25] = "\n"
     table = "".join(characters)
     inverse = codecs.charmap_build(table)
     return Charset(

@@ -13,7 +13,9 @@ from raftmft.node.egress.errors import Failed
 
 NEWLINES = {"keep": "", "lf": "\n", "crlf": "\r\n", "cr": "\r", "nl": NL}
 MAX_RECORD_CHARS = 32_760
-_MAX_STEP_BYTES, _MAX_PADDED_CHARS, _MAX_CHARACTER_BYTES = 64 << 10, 4 << 20, 4
+_MAX_STEP_BYTES = 64 << 10
+_MAX_PADDED_CHARS = 4 << 20
+_MAX_CHARACTER_BYTES = 4
 _BOMS = {
     codecs.BOM_UTF32_LE: "utf-32-le",
     codecs.BOM_UTF32_BE: "utf-32-be",
@@ -22,7 +24,8 @@ _BOMS = {
     codecs.BOM_UTF16_BE: "utf-16-be",
 }
 _MARKS = "\u0300-\u036f\u0653-\u0655\u1160-\u11ff\u3099\u309a"  # accents, and the parts of Arabic, Hangul and kana
-_DECOMPOSED, _MAX_LETTER_CHARS = re.compile(f"[^{_MARKS}][{_MARKS}]{{1,3}}"), 4
+_DECOMPOSED = re.compile(f"[^{_MARKS}][{_MARKS}]{{1,3}}")
+_MAX_LETTER_CHARS = 4
 _LAST_LETTER = re.compile(rf"[^\r\n{_MARKS}][{_MARKS}]*\Z")
 
 
@@ -36,12 +39,17 @@ class TextConverter:
     def __init__(
         self, source: Charset | None, target: Charset | None, newline: str, source_record: int, target_record: int
     ) -> None:
-        self._is_declared, self._keeps_charset = source is not None, not (source or target)
+        self._is_declared = source is not None
+        self._keeps_charset = not (source or target)
         default = cast(Charset, charset_of("latin-1" if self._keeps_charset else "utf-8"))
-        self._source, self._target = source or default, target or default
-        self._newline, self._source_record, self._target_record = newline, source_record, target_record
+        self._source = source or default
+        self._target = target or default
+        self._newline = newline
+        self._source_record = source_record
+        self._target_record = target_record
         self.step_bytes = min(_MAX_STEP_BYTES, _MAX_PADDED_CHARS // (target_record or 1))
-        self._has_begun, self._undecoded = False, b""
+        self._has_begun = False
+        self._undecoded = b""
         self._decoded = ""
         # The position of the next character, counted from 0.
         self._line = self._column = self._offset = 0
@@ -59,7 +67,8 @@ class TextConverter:
             text, used = self._source.codec.decode(data[: error.start])
         is_invalid = len(data) - used >= (1 if is_last else _MAX_CHARACTER_BYTES)
         if not (is_last or is_invalid) and (tail := self._unfinished(text)):
-            text, used = text.removesuffix(tail), used - len(self._source.codec.encode(tail)[0])
+            text = text.removesuffix(tail)
+            used = used - len(self._source.codec.encode(tail)[0])
         self._decoded = text
         self._check(text := self._composed(text))
         if is_invalid:
@@ -69,7 +78,8 @@ class TextConverter:
             )
         result = self._with_line_ends(text)
         self._line, self._column = self._position_after(text)
-        self._offset, self._undecoded = self._offset + used, data[used:]
+        self._offset = self._offset + used
+        self._undecoded = data[used:]
         if is_last and self._column:
             if self._source_record:
                 raise self._error(
@@ -88,7 +98,9 @@ class TextConverter:
                 )
             self._source = cast(Charset, charset_of(f"{_BOMS[bom]}-bom"))
             self._target = self._source if self._keeps_charset else self._target
-            self._is_declared, self._offset, self._undecoded = True, len(bom), self._undecoded[len(bom) :]
+            self._is_declared = True
+            self._offset = len(bom)
+            self._undecoded = self._undecoded[len(bom) :]
         elif self._undecoded and (name := self._source.name) in ("utf-16", "utf-32"):
             raise self._error("", f"the file has no byte order mark; set from={name}le or from={name}be")
         return "\ufeff" * self._target.has_bom

@@ -12,7 +12,8 @@ from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
 
 AES_KEY_BYTES = {1: 16, 2: 24, 3: 32}
 """By the strength in the entry's header. The salt has half as many bytes."""
-VERIFIER_BYTES, MAC_BYTES = 2, 10
+VERIFIER_BYTES = 2
+MAC_BYTES = 10
 _COUNTER = struct.Struct("<Q8x")
 _FEED_BYTES = 64
 _per_thread = threading.local()
@@ -25,15 +26,18 @@ class AesDecryptor:
         size = 2 * len(salt)
         keys = hashlib.pbkdf2_hmac("sha1", password, salt, 1000, 2 * size + VERIFIER_BYTES)
         self._cipher = Cipher(algorithms.AES(keys[:size]), modes.ECB()).encryptor()
-        self._mac, self.verifier = hmac.new(keys[size : 2 * size], digestmod="sha1"), keys[2 * size :]
-        self._counter, self._key_stream = 1, b""
+        self._mac = hmac.new(keys[size : 2 * size], digestmod="sha1")
+        self.verifier = keys[2 * size :]
+        self._counter = 1
+        self._key_stream = b""
 
     def decrypt(self, data: bytes) -> bytes:
         """Returns the next clear text, which is not yet authenticated."""
         self._mac.update(data)
         counters = range(self._counter, self._counter + (len(data) - len(self._key_stream)) // _COUNTER.size + 1)
         stream = self._key_stream + self._cipher.update(b"".join([_COUNTER.pack(counter) for counter in counters]))
-        self._counter, self._key_stream = counters.stop, stream[len(data) :]
+        self._counter = counters.stop
+        self._key_stream = stream[len(data) :]
         return (int.from_bytes(data) ^ int.from_bytes(stream[: len(data)])).to_bytes(len(data))
 
     def is_authentic(self, mac: bytes) -> bool:
@@ -50,12 +54,15 @@ class Inflater64:
     """
 
     def __init__(self) -> None:
-        self._inflater, self._output = inflate64.Inflater(), bytearray()
-        self.unconsumed_tail, self.eof = b"", False
+        self._inflater = inflate64.Inflater()
+        self._output = bytearray()
+        self.unconsumed_tail = b""
+        self.eof = False
 
     def decompress(self, data: bytes, max_length: int) -> bytes:
         """Returns fewer than `max_length` bytes only if it needs more data or is at the end. Raises ValueError."""
-        at, buffer = 0, vars(_per_thread).setdefault("buffer", bytearray(_FEED_BYTES))
+        at = 0
+        buffer = vars(_per_thread).setdefault("buffer", bytearray(_FEED_BYTES))
         while at < len(data) and len(self._output) < max_length and not self._inflater.eof:
             if len(data) - at >= _FEED_BYTES:
                 buffer[:] = data[at : at + _FEED_BYTES]
@@ -66,5 +73,6 @@ class Inflater64:
             at += len(feed)
         piece = bytes(self._output[:max_length])
         del self._output[:max_length]
-        self.unconsumed_tail, self.eof = data[at:], self._inflater.eof and not self._output
+        self.unconsumed_tail = data[at:]
+        self.eof = self._inflater.eof and not self._output
         return piece

@@ -108,7 +108,8 @@ async def test_padding_is_produced_in_bounded_pieces():
 @pytest.mark.skipif(not shutil.which("iconv"), reason="iconv is missing")
 @pytest.mark.parametrize("page", [37, 273, 277, 280, 284, 297, 500, 1047, *range(1140, 1150)])
 async def test_every_byte_of_an_ebcdic_page_is_converted_as_by_iconv(page):
-    name, data = f"IBM{page:03}", bytes(range(256))
+    name = f"IBM{page:03}"
+    data = bytes(range(256))
     text = subprocess.run(["iconv", "-f", name, "-t", "UTF-8"], input=data, capture_output=True, check=True).stdout
     assert await converted(f"from={name}", data) == text.replace("\x85".encode(), b"\n")
     assert await converted(f"from=utf-8 charset={name}", text) == data

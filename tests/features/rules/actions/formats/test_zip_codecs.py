@@ -53,7 +53,9 @@ async def test_damage_to_any_encrypted_byte_is_detected(method):
 
 
 def test_deflate64_neither_expands_at_once_nor_keeps_its_input():
-    deflater, inflater, size = inflate64.Deflater(), Inflater64(), 0
+    deflater = inflate64.Deflater()
+    inflater = Inflater64()
+    size = 0
     data = deflater.deflate(bytes(20 * CHUNK_SIZE) + _RANDOM) + deflater.flush()
     tracemalloc.start()
     try:
