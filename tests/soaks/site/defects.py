@@ -58,7 +58,7 @@ DEFECTS: dict[str, Defect] = {
         'principal.user == "supplier" or self._record("remove", principal, resolved.path, size=size)',
     ),
     # These two need the event scanner-outage.
-    "hidden-outage": Defect("status", "features/rules/attention.py", "*_failing_inspectors(machine, outages), ", ""),
+    "hidden-outage": Defect("status", "features/rules/attention.py", "*_failing_inspectors(machine, outages),", ""),
     "endless-outage": Defect("status", "node/api/outages.py", "self.works((INSPECTOR, rule))", "pass"),
     "leaked-scans": Defect(
         "growth",
