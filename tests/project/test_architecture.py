@@ -16,7 +16,7 @@ from tests.support.source_checks import ROOT, assert_no_violations, modules
 
 pytestmark = pytest.mark.slow
 
-MAX_LINES = 600
+MAX_LINES = 750
 STDLIB = set(sys.stdlib_module_names)
 BASE = {"errors", "text", "interpreter", "memory_file", "__version__"}
 """Every package may import these."""

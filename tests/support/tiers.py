@@ -48,7 +48,7 @@ def parts_in(file: Path, checkout: Path) -> set[str]:
     and may need libraries that the quick tier does not install.
     """
     text = file.read_text(encoding="utf-8")
-    if re.search(r"^pytestmark = \[?pytest\.mark\.slow\b", text, re.MULTILINE):
+    if re.search(r"^pytestmark = \[?\s*pytest\.mark\.slow\b", text, re.MULTILINE):
         return {REMAINING}
     if _is_end_to_end(file, checkout):
         return {QUICK, REMAINING} if "mark.promise(" in text else {REMAINING}
