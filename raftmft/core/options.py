@@ -709,8 +709,8 @@ OPTIONS: dict[str, Option] = {
             "name",
             "",
             "the name of a rule, or nothing",
-            "the rule whose first mail action provides the server, login and sender for the mail of links; the rule may "
-            "be disabled; if this is empty, links use the cluster's mail server",
+            "the rule whose first mail action provides the server, login and sender for the mail of links; the rule "
+            "may be disabled; if this is empty, links use the cluster's mail server",
             _name,
             level=WEB_ACCESS,
         ),
@@ -819,8 +819,8 @@ OPTIONS: dict[str, Option] = {
             "int",
             "120",
             f"a whole number, 0 to {MAX_FTP_WAIT_S}",
-            "seconds for which rules wait for the next block of an FTP upload that is known to have several, unless the "
-            "client disconnects",
+            "seconds for which rules wait for the next block of an FTP upload that is known to have several, "
+            "unless the client disconnects",
             _whole(0, MAX_FTP_WAIT_S),
             level=RELEASE_0_4,
         ),

@@ -1,4 +1,6 @@
-"""One process's complete chunk store: its writer, a reader, the directory's index, and space reclamation (reclaim.py)."""
+"""One process's complete chunk store: its writer, a reader, the directory's index, and space reclamation
+(reclaim.py).
+"""
 
 from __future__ import annotations
 

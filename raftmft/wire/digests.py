@@ -1,4 +1,6 @@
-"""The encoding of the state digests that members exchange over control links: msgpack, with strict shapes and limits."""
+"""The encoding of the state digests that members exchange over control links: msgpack, with strict shapes and
+limits.
+"""
 
 from __future__ import annotations
 

@@ -79,8 +79,8 @@ certificate = add_shared_commands(
     KIND,
     "acme",
     (
-        "All unexpired signing certificates of a partner are accepted, and messages are encrypted to the active one. For "
-        "a rollover, add the new certificate, activate it at the agreed time, and later remove the old one."
+        "All unexpired signing certificates of a partner are accepted, and messages are encrypted to the active one. "
+        "For a rollover, add the new certificate, activate it at the agreed time, and later remove the old one."
     ),
 )
 

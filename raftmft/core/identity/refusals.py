@@ -71,8 +71,8 @@ class Refusals:
             else [
                 RefusalRow(*row)
                 for row in self._rows(
-                    f"SELECT {_COLUMNS} FROM users CROSS JOIN login_refusals USING (uid) WHERE name = ? AND until_ms > ? "
-                    "ORDER BY until_ms DESC",
+                    f"SELECT {_COLUMNS} FROM users CROSS JOIN login_refusals USING (uid) WHERE name = ? AND until_ms > "
+                    "? ORDER BY until_ms DESC",
                     user,
                     self._state.access_ms,
                 )
@@ -87,7 +87,8 @@ class Refusals:
             else [
                 RefusalRow(*row)
                 for row in self._rows(
-                    f"SELECT '' AS {_COLUMNS} FROM login_refusals WHERE uid = ? AND until_ms > ? ORDER BY until_ms DESC",
+                    f"SELECT '' AS {_COLUMNS} FROM login_refusals WHERE uid = ? AND until_ms > ? "
+                    "ORDER BY until_ms DESC",
                     NO_ACCOUNT,
                     self._state.access_ms,
                 )

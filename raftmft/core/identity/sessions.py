@@ -198,7 +198,8 @@ class Sessions:
             for row in self._state.db.execute(
                 f"{self._select} LEFT JOIN members m ON m.id = s.member "
                 "WHERE s.id > ? AND u.name = coalesce(?, u.name) AND "
-                "instr(lower(u.name || ' ' || s.address || ' ' || coalesce(m.name, '')), lower(?)) ORDER BY s.id LIMIT ?",
+                "instr(lower(u.name || ' ' || s.address || ' ' || coalesce(m.name, '')), lower(?)) "
+                "ORDER BY s.id LIMIT ?",
                 (after, user, contains, limit),
             )
         ]

@@ -82,8 +82,8 @@ class Markers:
         row = (
             event.role == MARKER
             and self._state.db.execute(
-                f"SELECT id FROM events INDEXED BY events_of_failed_data WHERE {FAILED_DATA} AND lane = ? AND rule = ? AND "
-                f"(sequence, id) < (?, ?) AND (? OR json_type(facts, '$.{ORIGINAL_TIME}') IS NULL) AND {_IS_FOR} "
+                f"SELECT id FROM events INDEXED BY events_of_failed_data WHERE {FAILED_DATA} AND lane = ? AND rule = ? "
+                f"AND (sequence, id) < (?, ?) AND (? OR json_type(facts, '$.{ORIGINAL_TIME}') IS NULL) AND {_IS_FOR} "
                 f"AND {_IS_WITHIN} ORDER BY sequence, id LIMIT 1",
                 (
                     event.lane,

@@ -44,7 +44,7 @@ def report_in_plan(plan: Plan) -> None:
         plan.lose(
             f"change option {CHOSEN_LENGTH_KEY}",
             [
-                f"users can then choose passwords of only {counted(after, 'character')}; to prevent that, set the option "
-                "in the file"
+                f"users can then choose passwords of only {counted(after, 'character')}; to prevent that, "
+                "set the option in the file"
             ],
         )

@@ -12,7 +12,9 @@ from raftmft.node.host.clock import now_ms
 
 GAUGES = {
     "backup_targets": "Number of backup targets of the cluster",
-    "key_export_outdated": "1 if the cluster key was rotated after the last recorded key export and no target has a good backup",
+    "key_export_outdated": (
+        "1 if the cluster key was rotated after the last recorded key export and no target has a good backup"
+    ),
     "restore_progress_ratio": "Share of the content that a restored cluster has copied from its backup; otherwise 1",
     "restore_failing": "1 if a restored cluster cannot copy content from its backup; see raftmft status",
 }

@@ -46,8 +46,8 @@ def check_rules(plan: Plan, rules: Mapping[str, Fields]) -> None:
                 raise ValueError(
                     f"rule {rule}: "
                     + (
-                        f"it uses the connection {name}, which --prune would remove; list the connection, or change the "
-                        "rule"
+                        f"it uses the connection {name}, which --prune would remove; list the connection, "
+                        "or change the rule"
                         if name in plan.stored.connections
                         else missing(name)
                     )

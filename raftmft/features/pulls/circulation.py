@@ -158,8 +158,9 @@ class _Search:
             yield from (
                 name
                 for (name,) in pulls.rows(
-                    "SELECT name FROM pull_jobs WHERE uid IN (SELECT uid FROM json_each(?) JOIN users ON name = value) OR "
-                    "EXISTS (SELECT 1 FROM json_each(?) WHERE value != '/' AND instr(location || '/', value) = 1) LIMIT ?",
+                    "SELECT name FROM pull_jobs WHERE uid IN (SELECT uid FROM json_each(?) JOIN users ON name = value) "
+                    "OR EXISTS (SELECT 1 FROM json_each(?) WHERE value != '/' AND instr(location || '/', value) = 1) "
+                    "LIMIT ?",
                     json.dumps(spec["users"]),
                     json.dumps(trees),
                     MAX_RELATED_JOBS,

@@ -111,8 +111,8 @@ async def list_source(fetcher: Fetcher, settings: JobSettings, selection: Select
                 (
                     text_of(directory) or ".",
                     (
-                        f"the listing was cut off here, at {MAX_ENTRIES} entries or {MAX_LISTING_S / 60:g} minutes; remove old "
-                        "files from the server, or give the job a smaller directory"
+                        f"the listing was cut off here, at {MAX_ENTRIES} entries or {MAX_LISTING_S / 60:g} minutes; "
+                        "remove old files from the server, or give the job a smaller directory"
                     ),
                 )
             )

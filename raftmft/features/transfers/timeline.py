@@ -149,7 +149,8 @@ def limited_timeline_of(db: sqlite3.Connection, no: int, accounts: Accounts) -> 
     downloads = {
         one
         for (one,) in db.execute(
-            "SELECT no FROM transfers WHERE upload = ? AND merged IS NULL AND is_seen(user, idx) ORDER BY idx DESC LIMIT ?",
+            "SELECT no FROM transfers WHERE upload = ? AND merged IS NULL AND is_seen(user, idx) "
+            "ORDER BY idx DESC LIMIT ?",
             (owner, MAX_STEPS // 2),
         )
     }

@@ -1,4 +1,6 @@
-"""Proposes a list of configuration changes, however long, in log entries of bounded work (see core/identity/plans.py)."""
+"""Proposes a list of configuration changes, however long, in log entries of bounded work (see
+core/identity/plans.py).
+"""
 
 from __future__ import annotations
 

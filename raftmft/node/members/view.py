@@ -1,4 +1,6 @@
-"""This node's view of the cluster: members from Raft, liveness and load from gossip, and quorum from the Raft driver."""
+"""This node's view of the cluster: members from Raft, liveness and load from gossip, and quorum from the Raft
+driver.
+"""
 
 from __future__ import annotations
 

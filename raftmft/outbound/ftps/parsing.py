@@ -24,7 +24,8 @@ _TRUNCATED = re.compile(
     "|".join(
         [
             r"tr[ou]n[ckq]|too many (?:files|entries)|incomplete|partial list",
-            r"beschr.{1,2}nkt|afrundet|afgekort|avkortet|zkr.{1,2}cen|skrateny|csonk|obci.{1,2}te|shkurtuar|saltmas|t'en file",
+            r"beschr.{1,2}nkt|afrundet|afgekort|avkortet|zkr.{1,2}cen|skrateny|csonk|obci.{1,2}te"
+            r"|shkurtuar|saltmas|t'en file",
             *(
                 re.escape(word.encode(encoding).decode("latin-1"))
                 for word, legacy in _TRUNCATED_IN_OTHER_SCRIPTS

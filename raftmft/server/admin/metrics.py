@@ -58,7 +58,9 @@ GAUGES = {
     "routing_host_ratio": "Part of this node's cores that all programs together use",
     "routing_quota_ratio": "Used part of this node's CPU quota, or the part of the time for which it is throttled",
     "routing_lag_seconds": "Average lag of the event loop of this node or of its workers, whichever is greater",
-    "missing_chunks": "Chunks that this node should store but cannot fetch from any member; see raftmft file list --damaged",
+    "missing_chunks": (
+        "Chunks that this node should store but cannot fetch from any member; see raftmft file list --damaged"
+    ),
     "repair_queue_length": "Chunks that this node still has to fetch for repair or rebalancing",
     "repair_queue_age_seconds": "How long the oldest chunk in the repair queue has waited, or 0 if the queue is empty",
     "copy_lag_bytes": "Content that this node has yet to fetch because uploads were faster than its line",
@@ -76,7 +78,9 @@ GAUGES = {
     "reclaimable_bytes": "Space on this node's disk that deleted chunks still occupy and that can be reclaimed",
     "files": "Published files in the whole cluster",
     "file_bytes": "Total size of the published files in the whole cluster, counting each file once",
-    "partial_bytes": "Total size of the partial uploads in the whole cluster; included in quotas, but not in raftmft_file_bytes",
+    "partial_bytes": (
+        "Total size of the partial uploads in the whole cluster; included in quotas, but not in raftmft_file_bytes"
+    ),
     "configuration_unchecked": "Kinds of item (rules, expectations, pull jobs) whose metrics await a background check",
     "copies_kept": "Copies that the cluster keeps of each file, limited by the number of members that store content",
     "copies_configured": "Copies that the cluster is configured to keep of each file",
@@ -90,32 +94,56 @@ GAUGES = {
     "waiting_reads": "Metadata reads on this node that are waiting for the leader's confirmation",
     "relayed_connections": "Client connections that this node relays to other members, without FTP data connections",
     "waiting_logins": "Client connections to this node that have not logged in yet",
-    "certificate_end_timestamp_seconds": "Expiry of this member's certificate, in Unix time; it is renewed automatically 30 days earlier",
+    "certificate_end_timestamp_seconds": (
+        "Expiry of this member's certificate, in Unix time; it is renewed automatically 30 days earlier"
+    ),
     "authority_end_timestamp_seconds": "Expiry of the cluster's CA certificate, in Unix time",
-    "authority_overlap_end_timestamp_seconds": "Time from which clients need the cluster's new CA, in Unix time; 0 if no overlap is in progress",
-    "admin_certificate_end_timestamp_seconds": "Expiry of the admin port's certificate, in Unix time, or 0 if the port does not use TLS",
-    "admin_certificate_warning_timestamp_seconds": "Time from which the renewal of the admin port's certificate is overdue, in Unix time, or 0 if there is none",
-    "https_certificate_end_timestamp_seconds": "Expiry of the certificate for HTTPS and FTPS, in Unix time, or 0 if those ports are off",
-    "https_certificate_warning_timestamp_seconds": "Time from which the renewal of the HTTPS and FTPS certificate is overdue, in Unix time, or 0 if there is none",
+    "authority_overlap_end_timestamp_seconds": (
+        "Time from which clients need the cluster's new CA, in Unix time; 0 if no overlap is in progress"
+    ),
+    "admin_certificate_end_timestamp_seconds": (
+        "Expiry of the admin port's certificate, in Unix time, or 0 if the port does not use TLS"
+    ),
+    "admin_certificate_warning_timestamp_seconds": (
+        "Time from which the renewal of the admin port's certificate is overdue, in Unix time, or 0 if there is none"
+    ),
+    "https_certificate_end_timestamp_seconds": (
+        "Expiry of the certificate for HTTPS and FTPS, in Unix time, or 0 if those ports are off"
+    ),
+    "https_certificate_warning_timestamp_seconds": (
+        "Time from which the renewal of the HTTPS and FTPS certificate is overdue, in Unix time, or 0 if there is none"
+    ),
     "https_waiting_connections": "HTTPS connections to this node whose first request has not arrived yet",
     "ftp_sessions": "FTP sessions that this node serves, with or without TLS",
     "ftp_waiting_connections": "FTP connections to this node that have not logged in yet",
-    "host_key_end_timestamp_seconds": "When the SSH host keys are replaced by their successors, in Unix time, or 0 if no rotation is in progress",
+    "host_key_end_timestamp_seconds": (
+        "When the SSH host keys are replaced by their successors, in Unix time, or 0 if no rotation is in progress"
+    ),
     "paused": "1 while a restored cluster is paused and waits for raftmft resume, otherwise 0",
 }
 COUNTERS = {
     "operations": "SFTP requests other than READ and WRITE that this node has received since it started",
-    "raft_leader_changes": "Leader changes that this node has observed since it started; each pauses writes for about a second",
+    "raft_leader_changes": (
+        "Leader changes that this node has observed since it started; each pauses writes for about a second"
+    ),
     "connections": "SFTP connections that this node has accepted since it started",
     "https_connections": "Connections that this node's HTTPS port has accepted since it started",
-    "https_relayed_connections": "Attempts of this node to relay an HTTPS connection to another member since it started",
-    "https_refused_connections": "HTTPS connections that this node has closed since it started because of a ban, a limit or a lack of members",
+    "https_relayed_connections": (
+        "Attempts of this node to relay an HTTPS connection to another member since it started"
+    ),
+    "https_refused_connections": (
+        "HTTPS connections that this node has closed since it started because of a ban, a limit or a lack of members"
+    ),
     "ftp_connections": "Control connections that this node's FTP ports have accepted since it started",
     "ftp_relayed_connections": "Attempts of this node to relay an FTPS session to another member since it started",
-    "ftp_refused_connections": "FTP connections that this node has closed since it started because of a ban or a limit, or while unavailable",
+    "ftp_refused_connections": (
+        "FTP connections that this node has closed since it started because of a ban or a limit, or while unavailable"
+    ),
     "ftp_passive_exhausted": "PASV and EPSV commands for which this node has had no free port since it started",
     "ftp_data_timeouts": "FTP transfers since this node started whose client never reached the passive port",
-    "ftp_refused_data_connections": "FTP data connections that this node has refused since it started, for their address or their PROXY header",
+    "ftp_refused_data_connections": (
+        "FTP data connections that this node has refused since it started, for their address or their PROXY header"
+    ),
     "dropped_raft_messages": "Incoming Raft messages that this node has discarded since it started",
     "chunk_syncs": "Number of times that this node has synced chunks to its disk since it started",
     "received_bytes": "Bytes that this node has received from clients since it started",

@@ -1,4 +1,6 @@
-"""Processes as docs/surface.md has them: workers die with their node and are restarted; dev, SIGTERM, pid files, locks."""
+"""Processes as docs/surface.md has them: workers die with their node and are restarted; dev, SIGTERM, pid files,
+locks.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,6 @@
-"""Keyboard-interactive at a worker: which prompts each user gets, a key as only the first factor, and limited attempts."""
+"""Keyboard-interactive at a worker: which prompts each user gets, a key as only the first factor, and limited
+attempts.
+"""
 
 from __future__ import annotations
 

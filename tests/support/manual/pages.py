@@ -41,20 +41,32 @@ HERE = (
 )
 ELSEWHERE = {
     "docs/automation/recipes.md": "tests/docs/test_recipes.py runs it for two days",
-    "docs/accounts/invitations.md": "its commands need an HTTPS port; tests/panel/web_client/test_password_links.py runs them",
-    "docs/automation/connections.md": "its servers are examples; tests/e2e/automation/test_connections.py uses real ones",
+    "docs/accounts/invitations.md": (
+        "its commands need an HTTPS port; tests/panel/web_client/test_password_links.py runs them"
+    ),
+    "docs/automation/connections.md": (
+        "its servers are examples; tests/e2e/automation/test_connections.py uses real ones"
+    ),
     "docs/operations/mail.md": "its servers are examples; tests/features/mail/ uses real ones",
     "docs/automation/receipts.md": "its transfers are examples; tests/panel/test_reports_page.py uses a real one",
-    "docs/recovery/restore-files.md": "its snapshots are examples; tests/e2e/backup/test_file_restore.py makes real ones",
+    "docs/recovery/restore-files.md": (
+        "its snapshots are examples; tests/e2e/backup/test_file_restore.py makes real ones"
+    ),
     "docs/accounts/directories.md": "its servers are examples; tests/e2e/accounts/test_ldap.py uses a real one",
-    "docs/getting-started/migrate.md": "it reads the keys and users of an old server; tests/e2e/admin/test_file_import.py imports files",
+    "docs/getting-started/migrate.md": (
+        "it reads the keys and users of an old server; tests/e2e/admin/test_file_import.py imports files"
+    ),
     "docs/getting-started/install.md": "tests/e2e/deployment/test_installation.py runs it",
-    "docs/getting-started/containers.md": "there is no container engine; see tests/project/test_deploy.py and tests/e2e/deployment/test_stateful_set.py",
+    "docs/getting-started/containers.md": (
+        "there is no container engine; see tests/project/test_deploy.py and tests/e2e/deployment/test_stateful_set.py"
+    ),
     "docs/operations/https.md": "its commands need containers; ./scripts/soak deploy runs them",
     "docs/recovery/containers.md": "there is no container engine; tests/soaks/deploy/scenarios/recovery.py runs it",
     "docs/operations/autoscaling.md": "it needs Kubernetes; ./scripts/soak deploy runs it",
     "CONTRIBUTING.md": ".ci/run runs its scripts",
-    "docs/develop.md": "it names scripts, of which .ci/run runs some; tests/docs/test_pages_and_links.py checks that they exist",
+    "docs/develop.md": (
+        "it names scripts, of which .ci/run runs some; tests/docs/test_pages_and_links.py checks that they exist"
+    ),
 }
 """Pages whose commands are not run here, and why."""
 ABSENT = {

@@ -222,7 +222,8 @@ class Collector:
         batches = [
             Batch(*row)
             for row in store.rows(
-                "SELECT * FROM batches WHERE parent = ? AND rule = ? AND state != 'started' ORDER BY event DESC LIMIT ?",
+                "SELECT * FROM batches WHERE parent = ? AND rule = ? AND state != 'started' "
+                "ORDER BY event DESC LIMIT ?",
                 parent,
                 rule.name,
                 MAX_EXAMINED,
@@ -250,7 +251,9 @@ class Collector:
         return current
 
     def _is_late_for(self, batch: Batch, facts: Facts, sequence: int, *, is_last: bool) -> bool:
-        """Returns whether a file belongs to a closed batch: it is awaited, precedes the marker, or fills a placeholder."""
+        """Returns whether a file belongs to a closed batch: it is awaited, precedes the marker, or fills a
+        placeholder.
+        """
         store = self._store
         name = bytes_of(facts["name"])
         same = store.entries(batch, "name = ?", name)
@@ -308,8 +311,8 @@ class Collector:
             absent += [
                 (name, marker["user"], 0, NOT_COLLECTED)
                 for name, size in store.rows(
-                    "SELECT name, size FROM (SELECT name, inode FROM dentries WHERE parent = ? ORDER BY name LIMIT ?) d "
-                    "JOIN inodes ON id = inode WHERE version > ? AND version < ? AND NOT EXISTS (SELECT 1 FROM "
+                    "SELECT name, size FROM (SELECT name, inode FROM dentries WHERE parent = ? ORDER BY name LIMIT ?) "
+                    "d JOIN inodes ON id = inode WHERE version > ? AND version < ? AND NOT EXISTS (SELECT 1 FROM "
                     "batch_names WHERE event = ? AND name = d.name) ORDER BY name LIMIT ?",
                     batch.parent,
                     MAX_FILES,

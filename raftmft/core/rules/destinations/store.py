@@ -66,7 +66,8 @@ class DestinationStore:
         return [
             Destination(*row)
             for row in self.rows(
-                "SELECT * FROM destinations INDEXED BY destinations_troubled WHERE failures + paused_ms > 0 ORDER BY name"
+                "SELECT * FROM destinations INDEXED BY destinations_troubled WHERE failures + paused_ms > 0 "
+                "ORDER BY name"
             )
         ]
 
