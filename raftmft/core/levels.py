@@ -34,6 +34,7 @@ from raftmft.core.command import FULL_BACKUPS as FULL_BACKUPS
 from raftmft.core.command import PULL_JOBS as PULL_JOBS
 from raftmft.core.command import RELEASE_0_4 as RELEASE_0_4
 from raftmft.core.command import RELEASE_0_5 as RELEASE_0_5
+from raftmft.core.command import RELEASE_0_6 as RELEASE_0_6
 from raftmft.core.command import SAFE_TRASH as SAFE_TRASH
 from raftmft.core.command import SHARING as SHARING
 from raftmft.core.command import SMALL_FILES as SMALL_FILES
@@ -164,6 +165,7 @@ LEVELS: tuple[Level, ...] = (
         "a minimum length for chosen passwords, recovery from wrong clocks and forks, faster "
         "logins and uploads, selection by path, reconciling imports, and AS2",
     ),
+    _collect(RELEASE_0_6, "no new features"),
 )
 CURRENT = Features(LEVELS)
 """The levels that this program supports."""
