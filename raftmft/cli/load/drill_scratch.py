@@ -6,13 +6,13 @@ import json
 import subprocess
 import time
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
 from raftmft.cli.common.client import Client
-from raftmft.cli.server.dev import free_ports
+from raftmft.cli.server.dev import reserve_ports
 from raftmft.errors import RaftmftError
 from raftmft.interpreter import python_command
 from raftmft.node.host.families import loopback
@@ -42,29 +42,30 @@ def scratch_node(folder: Path, restore_options: Sequence[str]) -> Iterator[Scrat
     """
     data_dir = folder / "data"
     log = folder / "node.log"
-    ports = free_ports(len(PORT_OPTIONS))
-    restored = json.loads(
-        run(
-            "restore",
-            *restore_options,
-            f"--data-dir={data_dir}",
-            f"--advertise={loopback()}",
-            f"--listen={loopback()}",
-            *(f"{option}={port}" for option, port in zip(PORT_OPTIONS, ports, strict=True)),
-            "--output=json",
+    with ExitStack() as reservations:
+        ports = reserve_ports(len(PORT_OPTIONS), reservations)
+        restored = json.loads(
+            run(
+                "restore",
+                *restore_options,
+                f"--data-dir={data_dir}",
+                f"--advertise={loopback()}",
+                f"--listen={loopback()}",
+                *(f"{option}={port}" for option, port in zip(PORT_OPTIONS, ports, strict=True)),
+                "--output=json",
+            )
         )
-    )
-    command = [*RAFTMFT, "node", f"--data-dir={data_dir}"]
-    with open(log, "wb") as output, subprocess.Popen(command, stdout=output, stderr=output) as node:
-        try:
-            client = Client(str(data_dir), None)
-            _wait_until_serving(client, node, log)
-            if client.get("/api/v1/status")["paused"] is None:
-                raise RaftmftError("the restored cluster is not paused; this is a bug, please report it")
-            client.call("PUT", "/api/v1/config/proxy.trusted", {"value": ""})  # it has no load balancer
-            yield Scratch(client, data_dir, (loopback(), ports[0]), restored)
-        finally:
-            node.terminate()
+        command = [*RAFTMFT, "node", f"--data-dir={data_dir}"]
+        with open(log, "wb") as output, subprocess.Popen(command, stdout=output, stderr=output) as node:
+            try:
+                client = Client(str(data_dir), None)
+                _wait_until_serving(client, node, log)
+                if client.get("/api/v1/status")["paused"] is None:
+                    raise RaftmftError("the restored cluster is not paused; this is a bug, please report it")
+                client.call("PUT", "/api/v1/config/proxy.trusted", {"value": ""})  # it has no load balancer
+                yield Scratch(client, data_dir, (loopback(), ports[0]), restored)
+            finally:
+                node.terminate()
 
 
 def run(*words: str) -> str:

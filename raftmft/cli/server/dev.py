@@ -13,6 +13,7 @@ import subprocess
 import time
 import warnings
 from collections.abc import Callable
+from contextlib import ExitStack, suppress
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -45,14 +46,15 @@ DRAIN_UNKNOWN_S = 20
 POLL_S = 0.05
 PORTS = (10_000, 32_000)
 PORTS_VARIABLE = "RAFTMFT_DEV_PORTS"
-"""Overrides PORTS with LOW-HIGH, so that clusters created at the same time do not choose the same ports."""
+"""Overrides PORTS with LOW-HIGH."""
 PLAN = "dev.json"
 PLAN_KIND = "dev plan"
 PLAN_FORMAT = 1
 EXAMPLE_STEPS = "example_steps"
 """The key of the plan that counts the finished steps of the example site. Other clusters do not have it."""
 USER = "demo"
-PORTS_PER_NODE = 6
+PORT_KEYS = ("sftp_port", "peer_port", "gossip_port", "admin_port", "https_port", "ftp_port")
+PORTS_PER_NODE = len(PORT_KEYS)
 CA_FILE = "https-ca.crt"
 
 
@@ -123,6 +125,7 @@ class DevCluster:
         self.poll_s = poll_s
         self._plan: dict[str, Any] = {}
         self._processes: dict[str, subprocess.Popen[bytes]] = {}
+        self._reservations = ExitStack()
 
     def prepare(self, nodes: int, workers: int, replicas: int, *, example: bool = False) -> None:
         """Creates a new cluster in the directory, or reads the plan of the existing one."""
@@ -151,6 +154,8 @@ class DevCluster:
 
     def start(self) -> None:
         """Starts the nodes that are not already running."""
+        for name in self._plan["nodes"]:
+            self._reserve_ports_of(name)
         for name in self._plan["nodes"]:
             if _running(self.folder / name) is None:
                 log = open(self.folder / f"{name}.log", "ab")
@@ -280,6 +285,14 @@ class DevCluster:
             _signal(pid, signal.SIGKILL)
         for process in self._processes.values():
             process.wait()
+        self._reservations.close()
+
+    def _reserve_ports_of(self, name: str) -> None:
+        """Keeps new clusters away from a node's ports while it is starting or down."""
+        with suppress(RaftmftError):  # the node reports invalid settings, and ports that are in use
+            settings = load(self.folder / name)
+            for key in PORT_KEYS:
+                _reserve(getattr(settings, key), self._reservations)
 
     def _alive(self, names: list[str]) -> list[int]:
         running = [pid for name in names if (pid := _running(self.folder / name)) is not None]
@@ -305,7 +318,7 @@ class DevCluster:
     def _make(self, nodes: int, workers: int, replicas: int, example: bool) -> None:
         names = [f"n{number}" for number in range(1, nodes + 1)]
         token = secrets.token_urlsafe(32)
-        ports = iter(free_ports(PORTS_PER_NODE * nodes))
+        ports = iter(reserve_ports(PORTS_PER_NODE * nodes, self._reservations))
         members = [
             FirstMember(
                 self.folder / name,
@@ -446,7 +459,13 @@ def is_free(port: int, *, allows_time_wait: bool = False) -> bool:
 
 
 def free_ports(count: int) -> list[int]:
-    """Returns ports that are currently free for TCP and UDP.
+    """Returns ports that are currently free and not reserved, without reserving them."""
+    with ExitStack() as reservations:
+        return reserve_ports(count, reservations)
+
+
+def reserve_ports(count: int, reservations: ExitStack) -> list[int]:
+    """Returns ports that are free for TCP and UDP. No other raftmft process chooses them until `reservations` closes.
 
     They are below the kernel's ephemeral range, so that a restarted node finds its ports still free.
     """
@@ -457,11 +476,30 @@ def free_ports(count: int) -> list[int]:
     for port in candidates:
         if len(ports) == count:
             break
-        if is_free(port):
-            ports.append(port)
+        with ExitStack() as attempt:
+            # Reserve first: the probe binds the port for a moment, in which another cluster's node could fail to start.
+            if _reserve(port, attempt) and is_free(port):
+                ports.append(port)
+                reservations.push(attempt.pop_all())
     if len(ports) < count:
         raise RaftmftError(f"only {len(ports)} of {count} ports between {low} and {high} are free; stop other clusters")
     return ports
+
+
+def _reserve(port: int, reservations: ExitStack) -> bool:
+    """Reserves a port for a node that will bind it later. Returns False if it is already reserved.
+
+    A reservation is an abstract socket address. Like a port, that belongs to the network namespace, and the kernel
+    releases it when the process ends.
+    """
+    lock = socket.socket(socket.AF_UNIX)
+    try:
+        lock.bind(f"\0raftmft-port-{port}")
+    except OSError:
+        lock.close()
+        return False
+    reservations.enter_context(lock)
+    return True
 
 
 def port_range() -> tuple[int, int]:

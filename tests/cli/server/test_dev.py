@@ -11,6 +11,7 @@ from raftmft.cli.server import dev
 from raftmft.cli.server.dev import DevCluster, _Stop
 from raftmft.errors import ConfigError, RaftmftError
 from raftmft.node.host import jsonfile
+from raftmft.node.host.settings import load
 
 
 class ReadyNode:
@@ -96,3 +97,45 @@ def test_a_range_with_just_enough_free_ports_is_enough(monkeypatch: pytest.Monke
     assert dev.free_ports(1) == [port]
     with pytest.raises(RaftmftError, match="only 1 of 2 ports"):
         dev.free_ports(2)
+
+
+def ports_of(cluster: DevCluster) -> set[int]:
+    settings = load(cluster.folder / "n1")
+    return {getattr(settings, key) for key in dev.PORT_KEYS}
+
+
+@pytest.fixture
+def few_ports(monkeypatch: pytest.MonkeyPatch) -> set[int]:
+    """Limits the choice to the ports of two nodes, which are free whatever else runs on this machine."""
+    low, _ = dev.port_range()
+    ports = set(range(low, low + 2 * dev.PORTS_PER_NODE))
+    monkeypatch.setenv(dev.PORTS_VARIABLE, f"{low}-{low + len(ports)}")
+    monkeypatch.setattr(dev, "is_free", lambda _: True)
+    return ports
+
+
+def test_clusters_that_have_not_bound_their_ports_yet_get_different_ones(tmp_path: Path, few_ports: set[int]) -> None:
+    first = DevCluster(tmp_path / "first")
+    second = DevCluster(tmp_path / "second")
+    first.prepare(1, 1, 1)
+    second.prepare(1, 1, 1)
+    assert ports_of(first) | ports_of(second) == few_ports
+    with pytest.raises(RaftmftError, match="only 0 of 1 ports"):
+        dev.free_ports(1)
+    first.stop()
+    second.stop()
+    assert set(dev.free_ports(len(few_ports))) == few_ports
+
+
+def test_a_restarted_cluster_keeps_its_ports_from_a_new_one(
+    tmp_path: Path, few_ports: set[int], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    cluster = DevCluster(tmp_path / "d")
+    cluster.prepare(1, 1, 1)
+    cluster.stop()
+    restarted = DevCluster(cluster.folder)
+    restarted.prepare(1, 1, 1)
+    monkeypatch.setattr(dev, "python_command", lambda *_: ["true"])  # a node that has not bound its ports
+    restarted.start()
+    assert set(dev.free_ports(dev.PORTS_PER_NODE)) == few_ports - ports_of(restarted)
+    restarted.stop()

@@ -111,7 +111,7 @@ class Templates:
         folder = self._new_folder() / "c"
         own = list(itertools.islice(ports.claim(), PORTS_PER_NODE * shape[0]))
         assert len(own) == PORTS_PER_NODE * shape[0], "no reserved ports are left for another template (ports.py)"
-        with patch("raftmft.cli.server.dev.free_ports", return_value=own):  # it would reject ports in TIME_WAIT
+        with patch("raftmft.cli.server.dev.reserve_ports", return_value=own):  # it would reject ports in TIME_WAIT
             DevCluster(folder).prepare(*shape)
         cluster = ForkedCluster(folder, {})
         try:
