@@ -1,4 +1,4 @@
-"""The cluster options that `raftmft config` sets. OPTIONS defines them, and the replicated state stores their values.
+"""The cluster options that `raftmft config` sets. OPTIONS defines them, and option_store.py stores their values.
 
 A value is text in commands and in the state ("config.<key>" in the `settings` table), and is parsed when it is first
 read. Only text that `parse` accepts is stored, in the canonical form that `render` returns, so different spellings of a
@@ -7,25 +7,12 @@ value are stored identically. To add an option, append it to OPTIONS.
 
 from __future__ import annotations
 
-import ipaddress
-import re
-from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Any
 
-from raftmft.core.audit.log import AuditWriter
-from raftmft.core.identity.credentials.host_keys import (
-    ALGORITHMS_KEY,
-    MODERN,
-    SERVED,
-    check_algorithms,
-    check_users,
-    listed,
-)
+from raftmft.core.identity.credentials.host_keys import ALGORITHMS_KEY, MODERN, SERVED
 from raftmft.core.levels import (
     ADMIN_PANEL,
     AUTOMATION,
-    BASELINE,
     ENCRYPTION,
     EVENT_ORDER,
     EXPECTED_FILES,
@@ -37,155 +24,33 @@ from raftmft.core.levels import (
     SMALL_FILES,
     WEB_ACCESS,
 )
-from raftmft.core.machine.commands import ConfigSet
-from raftmft.core.names import user_name_problem
-from raftmft.core.outcome import Code
-from raftmft.core.protocols import SFTP, level_of_protocols, parse_protocols
-from raftmft.core.settings import MAX_REPLICAS, Settings
-from raftmft.core.state import Refuse, State
+from raftmft.core.option_types import (
+    MAX_NETWORKS,
+    MAX_SITE_NAME_CHARS,
+    MAX_VOTERS,
+    Option,
+    number_option,
+    one_of,
+    parse_name,
+    parse_networks,
+    parse_proxies,
+    parse_rate,
+    parse_site_name,
+    parse_size,
+    parse_voters,
+    switch_option,
+    whole_number,
+)
+from raftmft.core.protocols import SFTP, parse_protocols
+from raftmft.core.settings import MAX_REPLICAS
 from raftmft.text import certificate_lists, temporary_names
 from raftmft.text.addresses import hosts_of, https_origin_of, web_address_of
-from raftmft.text.amounts import size_of
-from raftmft.text.display import clipped
 
-MAX_VALUE_CHARS = 4096
 MAX_CERTIFICATES_CHARS = 65_536
-MAX_NETWORKS = 256
-MAX_VOTERS = 63
 MAX_RATE = 1_000_000
 MAX_STARTUPS = 1_000_000
 MAX_DIRECTORIES = 10**18 - 1
-MAX_SITE_NAME_CHARS = 80
 MAX_DEFAULT_TRASH_S = 3660 * 86_400
-
-Network = ipaddress.IPv4Network | ipaddress.IPv6Network
-
-
-@dataclass(frozen=True, slots=True)
-class Startups:
-    """A limit on unauthenticated connections, in the format of sshd's MaxStartups (node/listener/handshakes.py)."""
-
-    start: int
-    rate: int
-    full: int
-
-
-@dataclass(frozen=True, slots=True)
-class Option:
-    """The definition of an option, which can be set from feature `level` on.
-
-    `parse` returns the typed value or raises ValueError. `allowed` completes the rejection "<key> must be ...", so it
-    is part of the replicated format. `help` is only displayed.
-    """
-
-    key: str
-    kind: str
-    default: str
-    allowed: str
-    help: str
-    parse: Callable[[str], Any]
-    render: Callable[[Any], str] = str
-    level: int = BASELINE
-    max_chars: int = MAX_VALUE_CHARS
-
-    def shown(self, text: str) -> str:
-        """Returns a valid value as audit records and plans show it: certificates by their fingerprints."""
-        if self.kind != "certificates":
-            return text
-        return ",".join(map(certificate_lists.fingerprint_of, self.parse(text)))
-
-    def level_of(self, text: str) -> int:
-        """Returns the feature level from which the option can have this value."""
-        if (self.key, text) == (OPENS_KEY, JOURNALED):
-            return RELEASE_0_4
-        return max(self.level, level_of_protocols(text) if self.kind == "protocols" else 0)
-
-    def allowed_at(self, level: int) -> str:
-        """Returns `allowed` as the rejections at a feature level word it."""
-        return "strict or relaxed" if self.key == OPENS_KEY and level < RELEASE_0_4 else self.allowed
-
-
-@dataclass(frozen=True, slots=True)
-class OptionRow:
-    """An option's current `value` and its `default`, as text. `is_set` is False while the default applies."""
-
-    key: str
-    value: str
-    default: str
-    is_set: bool
-    kind: str
-    allowed: str
-    help: str
-
-
-def _whole(low: int, high: int) -> Callable[[str], int]:
-    def parse(text: str) -> int:
-        if not text.isascii() or not text.isdigit() or len(text) > 18 or not low <= int(text) <= high:
-            raise ValueError(text)
-        return int(text)
-
-    return parse
-
-
-def _voters(text: str) -> int:
-    count = _whole(0, MAX_VOTERS)(text)
-    if count and (count < 3 or count % 2 == 0):
-        raise ValueError(text)
-    return count
-
-
-def _size(text: str) -> int:
-    if not text.isascii():
-        raise ValueError(text)
-    return _whole(0, 1 << 50)(str(size_of(text)))
-
-
-def _rate(text: str) -> int:
-    return _size(text.removesuffix("/s"))
-
-
-def _networks(text: str) -> tuple[Network, ...]:
-    parts = [part.strip() for part in text.split(",") if part.strip()]
-    if len(parts) > MAX_NETWORKS or any(not part.isascii() or "%" in part for part in parts):
-        raise ValueError(text)
-    return tuple(dict.fromkeys(ipaddress.ip_network(part) for part in parts))
-
-
-def _proxies(text: str) -> tuple[Network, ...]:
-    networks = _networks(text)
-    if any(not network.prefixlen for network in networks):  # every client could choose its own address
-        raise ValueError(text)
-    return networks
-
-
-def _startups(text: str) -> Startups:
-    start, rate, full = (_whole(0, MAX_STARTUPS)(part) for part in text.split(":"))
-    if not 1 <= start <= full or not 1 <= rate <= 100:
-        raise ValueError(text)
-    return Startups(start, rate, full)
-
-
-def _site_name(text: str) -> str:
-    # The characters are listed, because str.isprintable() differs between versions of Python.
-    if len(text) > MAX_SITE_NAME_CHARS or re.search(r"[\x00-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069]", text):
-        raise ValueError(text)
-    return text.strip(" ")
-
-
-def _name(text: str) -> str:
-    if text and user_name_problem(text):
-        raise ValueError(text)
-    return text
-
-
-def _one_of(*words: str) -> Callable[[str], str]:
-    def parse(text: str) -> str:
-        if text not in words:
-            raise ValueError(text)
-        return text
-
-    return parse
-
 
 GC_AUDIT_KEY = "gc.audit_days"
 KEEPALIVE_KEY = "session.keepalive_s"
@@ -217,7 +82,6 @@ ENCRYPTION_KEY = "content.encryption"
 ON = "on"
 OFF = "off"
 OPENS_KEY = "audit.opens"
-OPENS_SINCE = "opens_since"
 STRICT = "strict"
 JOURNALED = "journaled"
 RELAXED = "relaxed"
@@ -259,17 +123,42 @@ TOTP_KEY = "login.totp_required"
 TRASH_KEY = "trash.default_s"
 TRASH_LIMIT_KEY = "trash.default_max_bytes"
 
+
+@dataclass(frozen=True, slots=True)
+class Startups:
+    """A limit on unauthenticated connections, in the format of sshd's MaxStartups (node/listener/handshakes.py)."""
+
+    start: int
+    rate: int
+    full: int
+
+
+def _startups(text: str) -> Startups:
+    start, rate, full = (whole_number(0, MAX_STARTUPS)(part) for part in text.split(":"))
+    if not 1 <= start <= full or not 1 <= rate <= 100:
+        raise ValueError(text)
+    return Startups(start, rate, full)
+
+
+class _OpensOption(Option):
+    """`audit.opens`, whose value "journaled" needs a higher feature level than the option itself."""
+
+    def level_of(self, text: str) -> int:
+        return RELEASE_0_4 if text == JOURNALED else self.level
+
+    def allowed_at(self, level: int) -> str:
+        return "strict or relaxed" if level < RELEASE_0_4 else self.allowed
+
+
 OPTIONS: dict[str, Option] = {
     option.key: option
     for option in (
-        Option(
+        number_option(
             "replicas",
-            "int",
             "",
-            f"a whole number, 1 to {MAX_REPLICAS}",
+            (1, MAX_REPLICAS),
             "number of copies of each chunk, limited by the number of members that store content; the default is the "
             "number that the cluster was created with",
-            _whole(1, MAX_REPLICAS),
         ),
         Option(
             "proxy.trusted",
@@ -277,7 +166,7 @@ OPTIONS: dict[str, Option] = {
             "",
             f"networks like 10.0.0.0/8,fd00::/8 (at most {MAX_NETWORKS}), or nothing",
             "networks of the load balancers whose PROXY protocol headers are trusted",
-            _networks,
+            parse_networks,
             lambda networks: ",".join(map(str, networks)),
         ),
         Option(
@@ -291,30 +180,24 @@ OPTIONS: dict[str, Option] = {
             _startups,
             lambda s: f"{s.start}:{s.rate}:{s.full}",
         ),
-        Option(
+        number_option(
             "login.rate_per_address",
-            "int",
             "30",
-            f"a whole number, 1 to {MAX_RATE}",
+            (1, MAX_RATE),
             "maximum number of new connections per second from one address to one node; others wait in the login queue",
-            _whole(1, MAX_RATE),
         ),
-        Option(
+        number_option(
             "login.limit_s",
-            "int",
             "30",
-            "a whole number, 1 to 3600",
+            (1, 3600),
             "seconds that a client has to log in before it is disconnected, not counting the login queue",
-            _whole(1, 3600),
         ),
-        Option(
+        number_option(
             KEEPALIVE_KEY,
-            "int",
             "0",
-            "a whole number, 0 to 86400",
+            (0, 86_400),
             "seconds of inactivity after which a client is sent a keepalive request; a client that misses three is "
             "disconnected; 0 disables keepalives",
-            _whole(0, 86_400),
             level=ENCRYPTION,
         ),
         Option(
@@ -324,19 +207,16 @@ OPTIONS: dict[str, Option] = {
             "home or cluster",
             "whether identical content is stored once per home or once in the whole cluster; with cluster, a user can "
             "infer from the duration of an upload that another user has the same content",
-            _one_of("home", "cluster"),
+            one_of("home", "cluster"),
         ),
-        Option(
+        switch_option(
             ENCRYPTION_KEY,
-            "word",
             OFF,
-            "on or off",
             "whether newly uploaded content is encrypted on disk; the default is on, but off in clusters that had "
             "files before feature level 2",
-            _one_of(ON, OFF),
             level=ENCRYPTION,
         ),
-        Option(
+        _OpensOption(
             OPENS_KEY,
             "word",
             STRICT,
@@ -345,46 +225,38 @@ OPTIONS: dict[str, Option] = {
             "response; with journaled, on the node's disk before the response and in the log within 1 second, so the "
             "records of a node's last second are lost only with its disk; with relaxed, within 1 second, so they can "
             "be lost if the node crashes",
-            _one_of(STRICT, JOURNALED, RELAXED),
+            one_of(STRICT, JOURNALED, RELAXED),
         ),
-        Option(
+        number_option(
             KEEP_RECORDS_KEY,
-            "int",
             "20000",
-            "a whole number, 0 to 100000000",
+            (0, 100_000_000),
             "number of recent audit records that stay in the replicated state; older records are packed into chunks; "
             "0 disables packing",
-            _whole(0, 100_000_000),
             level=AUTOMATION,
         ),
-        Option(
+        number_option(
             GC_AUDIT_KEY,
-            "int",
             "30",
-            "a whole number, 0 to 3650",
+            (0, 3650),
             "days after which each member compares its reference counts with all files again; with 0, an audit runs "
             "only when 'raftmft gc audit' starts it",
-            _whole(0, 3650),
             level=RELEASE_0_4,
         ),
-        Option(
+        number_option(
             SCRUB_KEY,
-            "int",
             "14",
-            "a whole number, 0 to 3650",
+            (0, 3650),
             "days in which each member reads and verifies every copy on its disk once; with 0, a scrub runs only when "
             "'raftmft scrub --now' starts it",
-            _whole(0, 3650),
             level=ENCRYPTION,
         ),
-        Option(
+        number_option(
             REPAIR_KEY,
-            "int",
             "600",
-            "a whole number, 0 to 31536000",
+            (0, 31_536_000),
             "seconds after which the copies of a dead member are recreated on other members; with 0, this happens "
             "only when the member is removed",
-            _whole(0, 31_536_000),
             level=ENCRYPTION,
         ),
         Option(
@@ -393,7 +265,7 @@ OPTIONS: dict[str, Option] = {
             "0",
             "bytes a second, like 100MB",
             "maximum bandwidth with which each member fetches copies for repair and rebalancing; 0 means no limit",
-            _rate,
+            parse_rate,
             level=RELEASE_0_4,
         ),
         Option(
@@ -404,7 +276,7 @@ OPTIONS: dict[str, Option] = {
             "how members send each other large chunks that are already encrypted: direct omits TLS for them, which "
             "saves CPU time, but an eavesdropper sees which chunks are equal, and can read recorded chunks if a "
             "content key ever leaks",
-            _one_of("tls", DIRECT),
+            one_of("tls", DIRECT),
             level=RELEASE_0_4,
         ),
         Option(
@@ -414,24 +286,20 @@ OPTIONS: dict[str, Option] = {
             "modern, fips or compat",
             "the algorithms that new SSH connections may use; fips permits only those that FIPS 140-3 allows, and "
             "compat adds SHA-1 for old clients",
-            _one_of(*SERVED),
+            one_of(*SERVED),
         ),
-        Option(
+        number_option(
             IDLE_KEY,
-            "int",
             "1800",
-            "a whole number, 60 to 43200",
+            (60, 43_200),
             "seconds of inactivity after which an administrator is signed out of the control panel",
-            _whole(60, 43_200),
             level=ADMIN_PANEL,
         ),
-        Option(
+        number_option(
             SESSIONS_KEY,
-            "int",
             "0",
-            "a whole number, 0 to 1000000",
+            (0, 1_000_000),
             "maximum number of concurrent sessions in the whole cluster; 0 means no limit",
-            _whole(0, 1_000_000),
             level=SHARING,
         ),
         *(
@@ -441,37 +309,31 @@ OPTIONS: dict[str, Option] = {
                 "0",
                 "bytes a second, like 100MB",
                 f"maximum combined bandwidth of all {what} in the cluster; 0 means no limit",
-                _rate,
+                parse_rate,
                 level=SHARING,
             )
             for key, what in ((UPLOAD_KEY, "uploads"), (DOWNLOAD_KEY, "downloads"))
         ),
-        Option(
+        number_option(
             BAN_AFTER_KEY,
-            "int",
             "20",
-            "a whole number, 0 to 1000",
+            (0, 1000),
             "number of failed login attempts after which an address is banned; 0 disables both bans and delays, and "
             "is the default in clusters that had users before feature level 4",
-            _whole(0, 1000),
             level=SHARING,
         ),
-        Option(
+        number_option(
             WINDOW_KEY,
-            "int",
             "600",
-            "a whole number, 1 to 86400",
+            (1, 86_400),
             "seconds for which a failed login attempt counts toward a ban",
-            _whole(1, 86_400),
             level=SHARING,
         ),
-        Option(
+        number_option(
             BAN_KEY,
-            "int",
             "600",
-            "a whole number, 1 to 86400",
+            (1, 86_400),
             "seconds that the first automatic ban of an address lasts; each further ban is twice as long, up to a day",
-            _whole(1, 86_400),
             level=SHARING,
         ),
         Option(
@@ -480,48 +342,40 @@ OPTIONS: dict[str, Option] = {
             "127.0.0.0/8,::1/128",
             f"networks like 10.0.0.0/8 (at most {MAX_NETWORKS}), or none",
             "networks that brute-force protection never delays or bans",
-            lambda text: _networks("" if text == "none" else text),
+            lambda text: parse_networks("" if text == "none" else text),
             lambda networks: ",".join(map(str, networks)) or "none",
             SHARING,
         ),
-        Option(
+        number_option(
             LENGTH_KEY,
-            "int",
             "1",
-            "a whole number, 1 to 128",
+            (1, 128),
             "minimum number of characters in a user's new password, including one that an administrator sets",
-            _whole(1, 128),
             level=SHARING,
         ),
-        Option(
+        number_option(
             CHOSEN_LENGTH_KEY,
-            "int",
             str(DEFAULT_CHOSEN_LENGTH),
-            "a whole number, 1 to 128",
+            (1, 128),
             "minimum number of characters in a password that users choose themselves, for their account or for a link "
             "in the web client; password.min_length applies as well; the default is 1 in clusters that were created "
             "before feature level 14",
-            _whole(1, 128),
             level=RELEASE_0_5,
         ),
-        Option(
+        number_option(
             PASSWORD_CACHE_KEY,
-            "int",
             "90000",
-            "a whole number, 0 to 2592000",
+            (0, 30 * 86_400),
             "seconds after its last use for which a node remembers a verified password, as a keyed hash in memory; "
             "changes to the account still take effect immediately; 0 verifies every login with the slow hash",
-            _whole(0, 30 * 86_400),
             level=RELEASE_0_5,
         ),
-        Option(
+        number_option(
             KINDS_KEY,
-            "int",
             "1",
-            "a whole number, 1 to 4",
+            (1, 4),
             "minimum number of character classes in a user's new password; the classes are lowercase letters, "
             "uppercase letters, digits and other characters",
-            _whole(1, 4),
             level=SHARING,
         ),
         Option(
@@ -535,22 +389,18 @@ OPTIONS: dict[str, Option] = {
             ",".join,
             AUTOMATION,
         ),
-        Option(
+        number_option(
             QUEUE_KEY,
-            "int",
             "100000",
-            "a whole number, 1 to 1000000",
+            (1, 1_000_000),
             "maximum number of waiting and failed events per rule; further events are discarded and reported as missed",
-            _whole(1, 1_000_000),
             level=AUTOMATION,
         ),
-        Option(
+        number_option(
             BATCH_WAIT_KEY,
-            "int",
             "14400",
-            "a whole number, 1 to 31536000",
+            (1, 31_536_000),
             "seconds for which a batch may wait for its marker, or after that for its start, before status reports it",
-            _whole(1, 31_536_000),
             level=RELEASE_0_5,
         ),
         Option(
@@ -570,18 +420,15 @@ OPTIONS: dict[str, Option] = {
             "a whole number, 0 (no limit) or more",
             "maximum number of directories and links in a home or folder that has no limit of its own; 0 means no "
             "limit, and is the default in clusters that had users before feature level 7",
-            _whole(0, MAX_DIRECTORIES),
+            whole_number(0, MAX_DIRECTORIES),
             level=SAFE_TRASH,
         ),
-        Option(
+        switch_option(
             INLINE_KEY,
-            "word",
             ON,
-            "on or off",
             "whether a file of under 1 MiB is uploaded as a single Raft log entry, which is about twice as fast; "
             "an exclusive create then does not notice another session's plain open that is under a second old; off is "
             "the default in clusters that had users before feature level 8",
-            _one_of(ON, OFF),
             level=SMALL_FILES,
         ),
         Option(
@@ -592,7 +439,7 @@ OPTIONS: dict[str, Option] = {
             "how a node ensures that a read is current: with strict, it asks the leader each time; with leased, it "
             "answers locally under a lease, which is faster but relies on clocks and lets a failed node briefly delay "
             "writes",
-            _one_of("strict", LEASED),
+            one_of("strict", LEASED),
             level=SMALL_FILES,
         ),
         Option(
@@ -623,7 +470,7 @@ OPTIONS: dict[str, Option] = {
             f"networks like 10.0.0.7,fd00::/64 (at most {MAX_NETWORKS}, and none with the prefix /0), or nothing",
             "addresses of the HTTP reverse proxies whose X-Forwarded-For header is trusted; they can claim any client "
             "address, and are never banned automatically",
-            _proxies,
+            parse_proxies,
             lambda networks: ",".join(map(str, networks)),
             RELEASE_0_4,
         ),
@@ -633,7 +480,7 @@ OPTIONS: dict[str, Option] = {
             "",
             f"one line of at most {MAX_SITE_NAME_CHARS} characters, or nothing",
             "the name that the web client shows on every page, such as that of your organization",
-            _site_name,
+            parse_site_name,
             level=WEB_ACCESS,
         ),
         Option(
@@ -646,42 +493,31 @@ OPTIONS: dict[str, Option] = {
             ",".join,
             WEB_ACCESS,
         ),
-        Option(
+        number_option(
             USER_IDLE_KEY,
-            "int",
             "1800",
-            "a whole number, 60 to 43200",
+            (60, 43_200),
             "seconds of inactivity after which a user is signed out of the web client; a running transfer counts as "
             "activity",
-            _whole(60, 43_200),
             level=WEB_ACCESS,
         ),
-        Option(
+        switch_option(
             SELF_SERVICE_KEY,
-            "word",
             ON,
-            "on or off",
             "whether users can change their own password, SSH keys and second factor, and create API keys",
-            _one_of(ON, OFF),
             level=WEB_ACCESS,
         ),
-        Option(
+        switch_option(
             PASSWORD_RESET_KEY,
-            "word",
             OFF,
-            "on or off",
             "whether the sign-in page offers to mail a link for a forgotten password; this needs a mail server and "
             "https.public_url",
-            _one_of(ON, OFF),
             level=RELEASE_0_4,
         ),
-        Option(
+        switch_option(
             AS2_ENABLED_KEY,
-            "word",
             OFF,
-            "on or off",
             "whether the HTTPS port accepts AS2 messages and asynchronous receipts (MDNs) at /as2",
-            _one_of(ON, OFF),
             level=RELEASE_0_5,
         ),
         Option(
@@ -694,14 +530,12 @@ OPTIONS: dict[str, Option] = {
             lambda text: text and web_address_of(text),
             level=RELEASE_0_5,
         ),
-        Option(
+        number_option(
             LINK_DAYS_KEY,
-            "int",
             "30",
-            "a whole number, 1 to 3650",
+            (1, 3650),
             "maximum number of days for which a share or request link is valid; lowering it also shortens existing "
             "links",
-            _whole(1, 3650),
             level=WEB_ACCESS,
         ),
         Option(
@@ -711,26 +545,22 @@ OPTIONS: dict[str, Option] = {
             "the name of a rule, or nothing",
             "the rule whose first mail action provides the server, login and sender for the mail of links; the rule "
             "may be disabled; if this is empty, links use the cluster's mail server",
-            _name,
+            parse_name,
             level=WEB_ACCESS,
         ),
-        Option(
+        number_option(
             MAIL_USER_KEY,
-            "int",
             "100",
-            "a whole number, 1 to 100000",
+            (1, 100_000),
             "maximum number of recipients to whom a user can send links in a day, in the whole cluster",
-            _whole(1, 100_000),
             level=RELEASE_0_4,
         ),
-        Option(
+        number_option(
             MAIL_ADDRESS_KEY,
-            "int",
             "20",
-            "a whole number, 1 to 100000",
+            (1, 100_000),
             "maximum number of messages of one kind to one address in an hour, in the whole cluster; it does not limit "
             "rules",
-            _whole(1, 100_000),
             level=RELEASE_0_4,
         ),
         Option(
@@ -751,7 +581,7 @@ OPTIONS: dict[str, Option] = {
             "modern or compat",
             "TLS 1.2 ciphers of HTTPS and FTPS; compat adds AES-CBC, and RSA key exchange without forward secrecy, for "
             "clients that support nothing better",
-            _one_of("modern", "compat"),
+            one_of("modern", "compat"),
             level=RELEASE_0_4,
         ),
         Option(
@@ -760,68 +590,52 @@ OPTIONS: dict[str, Option] = {
             "",
             f"networks like 10.0.0.0/8,fd00::/8 (at most {MAX_NETWORKS}), or nothing",
             "client networks that may use FTP without TLS, which sends passwords and files unencrypted",
-            _networks,
+            parse_networks,
             lambda networks: ",".join(map(str, networks)),
             PULL_JOBS,
         ),
-        Option(
+        switch_option(
             FTP_ACTIVE_KEY,
-            "word",
             OFF,
-            "on or off",
             "whether FTP clients may use active mode (PORT and EPRT), in which the node connects to the client",
-            _one_of(ON, OFF),
             level=PULL_JOBS,
         ),
-        Option(
+        switch_option(
             FTP_REUSE_KEY,
-            "word",
             OFF,
-            "on or off",
             "whether an FTPS data connection must resume the TLS session of its control connection; some clients "
             "cannot do that",
-            _one_of(ON, OFF),
             level=PULL_JOBS,
         ),
-        Option(
+        switch_option(
             FTP_NUL_KEY,
-            "word",
             OFF,
-            "on or off",
             "whether FTP's ASCII mode accepts files with NUL bytes, such as a mainframe's low-values; a binary file "
             "that is sent in ASCII mode is then damaged instead of refused",
-            _one_of(ON, OFF),
             level=PULL_JOBS,
         ),
-        Option(
+        switch_option(
             FTP_ROUTING_KEY,
-            "word",
             ON,
-            "on or off",
             "whether FTPS sessions are relayed to the least-loaded member that has the same certificate; with off, the "
             "node that a client dials serves it; the default is off in clusters that were created before feature level "
             "13",
-            _one_of(ON, OFF),
             level=RELEASE_0_4,
         ),
-        Option(
+        number_option(
             FTP_UPLOAD_WAIT_KEY,
-            "int",
             "10",
-            f"a whole number, 0 to {MAX_FTP_WAIT_S}",
+            (0, MAX_FTP_WAIT_S),
             "seconds for which rules wait for a second block (APPE or REST) of an FTP upload, unless the client "
             "disconnects or uploads another file",
-            _whole(0, MAX_FTP_WAIT_S),
             level=RELEASE_0_4,
         ),
-        Option(
+        number_option(
             FTP_BLOCK_WAIT_KEY,
-            "int",
             "120",
-            f"a whole number, 0 to {MAX_FTP_WAIT_S}",
+            (0, MAX_FTP_WAIT_S),
             "seconds for which rules wait for the next block of an FTP upload that is known to have several, "
             "unless the client disconnects",
-            _whole(0, MAX_FTP_WAIT_S),
             level=RELEASE_0_4,
         ),
         Option(
@@ -835,13 +649,10 @@ OPTIONS: dict[str, Option] = {
             PULL_JOBS,
             MAX_CERTIFICATES_CHARS,
         ),
-        Option(
+        switch_option(
             FTP_CERTIFICATES_KEY,
-            "word",
             OFF,
-            "on or off",
             "whether every FTPS login requires a client certificate in addition to the password",
-            _one_of(ON, OFF),
             level=PULL_JOBS,
         ),
         Option(
@@ -851,26 +662,21 @@ OPTIONS: dict[str, Option] = {
             f"an odd number, 3 to {MAX_VOTERS}, or 0",
             "number of members that vote; the others store content and serve clients, and replace voters that fail; 0 "
             "lets all members vote, and is the default in clusters that were created before feature level 13",
-            _voters,
+            parse_voters,
             level=RELEASE_0_4,
         ),
-        Option(
+        switch_option(
             SYMLINKS_KEY,
-            "word",
             ON,
-            "on or off",
             "whether users can create symbolic links; existing links are not affected",
-            _one_of(ON, OFF),
             level=RELEASE_0_4,
         ),
-        Option(
+        number_option(
             DELETE_AFTER_KEY,
-            "int",
             "0",
-            "a whole number, 0 to 31536000000",
+            (0, 31_536_000_000),
             "seconds, or a period like 7y, after which audit records and the history of transfers are deleted; 0 keeps "
             "them forever; setting or shortening the period requires two keepers",
-            _whole(0, 31_536_000_000),
             level=RELEASE_0_4,
         ),
         Option(
@@ -880,36 +686,29 @@ OPTIONS: dict[str, Option] = {
             "a whole number, 604800 (7 days) to 31536000000",
             "seconds, or a period like 7y, for which the signatures and receipts of AS2 messages are kept, and "
             "duplicates are recognized",
-            _whole(604_800, 31_536_000_000),
+            whole_number(604_800, 31_536_000_000),
             level=RELEASE_0_5,
         ),
-        Option(
+        number_option(
             AS2_KEEP_CONTENT_KEY,
-            "int",
             "7776000",
-            "a whole number, 0 to 31536000000",
+            (0, 31_536_000_000),
             "seconds, or a period like 30d, for which the content of AS2 messages is kept as evidence, even if their "
             "files are deleted; 0 keeps none",
-            _whole(0, 31_536_000_000),
             level=RELEASE_0_5,
         ),
-        Option(
+        switch_option(
             TOTP_KEY,
-            "word",
             OFF,
-            "on or off",
             "whether every user who is not exempt needs a second factor, also for SFTP and FTPS",
-            _one_of(ON, OFF),
             level=RELEASE_0_5,
         ),
-        Option(
+        number_option(
             TRASH_KEY,
-            "int",
             "0",
-            f"a whole number, 0 to {MAX_DEFAULT_TRASH_S}",
+            (0, MAX_DEFAULT_TRASH_S),
             "seconds, or a period like 30d, for which homes and folders without their own trash period keep deleted "
             "and replaced files; 0 means no trash",
-            _whole(0, MAX_DEFAULT_TRASH_S),
             level=RELEASE_0_5,
         ),
         Option(
@@ -919,158 +718,8 @@ OPTIONS: dict[str, Option] = {
             "bytes, like 50GB",
             "size above which the default trash of each home or folder is purged early, unless it has its own limit; 0 "
             "means no limit",
-            _size,
+            parse_size,
             level=RELEASE_0_5,
         ),
     )
 }
-
-
-class Options:
-    """Reads the cluster options and applies ConfigSet."""
-
-    def __init__(self, state: State, settings: Settings, audit: AuditWriter) -> None:
-        self._state = state
-        self._settings = settings
-        self._audit = audit
-        self._values: dict[str, Any] = {}
-        self.guards: dict[str, Callable[[Any, str], bool]] = {}
-        """Called with an option's new value and the actor. False means that the change awaits a second keeper."""
-        self.observers: dict[str, Callable[[], dict[str, Any]]] = {}
-        """Called after an option was set. The result is added to the command's value."""
-
-    def get(self, key: str) -> Any:
-        """Returns an option's typed value, or its default if it is not set. Values are cached, so this is cheap."""
-        if key in self._values:
-            return self._values[key]
-        value = OPTIONS[key].parse(self._text(key))
-        if self._settings.is_bootstrapped:  # the default of `replicas` is not known before the bootstrap
-            self._values[key] = value
-        return value
-
-    @property
-    def opens_are_deferred(self) -> bool:
-        """Whether opens for reading are committed after the response instead of before it."""
-        return bool(self.get(OPENS_KEY) != STRICT)
-
-    @property
-    def opens_are_journaled(self) -> bool:
-        """Whether a deferred open must be in a local journal before the response."""
-        return bool(self.get(OPENS_KEY) == JOURNALED)
-
-    @property
-    def uploads_are_inline(self) -> bool:
-        """Whether a small upload may be a single log entry (fs/inline_uploads.py)."""
-        return self._settings.level >= SMALL_FILES and self.get(INLINE_KEY) == ON
-
-    @property
-    def voter_limit(self) -> int:
-        """The number of members that should vote, or 0 for all.
-
-        An inline upload is acknowledged when a majority of the voters has it. The limit is therefore raised until that
-        majority is as large as the write quorum of `replicas`.
-        """
-        limit = self.get(VOTERS_KEY) if self._settings.level >= RELEASE_0_4 else 0
-        return int(max(limit, self.get("replicas") // 2 * 2 + 1)) if limit else 0
-
-    @property
-    def reads_are_leased(self) -> bool:
-        """Whether members answer reads under a lease instead of asking the leader."""
-        return bool(self.get(READS_KEY) == LEASED)
-
-    @property
-    def opens_since(self) -> int:
-        """The Raft index at which `audit.opens` was last set, or 0 if it never was."""
-        return self._settings.get(OPENS_SINCE, 0)
-
-    def requires_totp(self) -> bool:
-        """Returns whether users need a second factor by default."""
-        return bool(self.get(TOTP_KEY) == ON)
-
-    def row(self, key: str) -> OptionRow | None:
-        """Returns an option's current value and description, or None for an unknown key."""
-        option = OPTIONS.get(key)
-        if option is None:
-            return None
-        return OptionRow(
-            key,
-            self._text(key),
-            self._default(key),
-            self._stored(key) is not None,
-            option.kind,
-            option.allowed,
-            option.help,
-        )
-
-    def list(self) -> tuple[OptionRow, ...]:
-        """Returns the current values and descriptions of all options, in the order of OPTIONS."""
-        return tuple(row for row in map(self.row, OPTIONS) if row is not None)
-
-    def forget(self) -> None:
-        """Drops the cached values. Called after a rollback or a change of the feature level."""
-        self._values.clear()
-
-    # --- apply ---------------------------------------------------------------------------------------------------
-    def set(self, command: ConfigSet) -> dict[str, Any]:
-        """Sets an option, or resets it to its default if the value is ""."""
-        key = command.key
-        text = command.value
-        if not self._settings.is_bootstrapped:
-            raise Refuse(Code.INVALID, "the cluster is not made yet; try again in a moment")
-        # Below its level, an option must get the same rejection as from older programs, because members compare
-        # outcomes.
-        known = {option.key: option for option in OPTIONS.values() if option.level <= self._settings.level}
-        option = known.get(key)
-        if option is None:
-            raise Refuse(Code.NOT_FOUND, f"there is no option '{clipped(key, 64)}'; known are {', '.join(known)}")
-        before = self.get("replicas")
-        if text:
-            try:
-                if len(text) > option.max_chars or option.level_of(text) > self._settings.level:
-                    raise ValueError(text)
-                text = option.render(option.parse(text))
-            except ValueError:
-                allowed = option.allowed_at(self._settings.level)
-                raise Refuse(Code.INVALID, f"{key} must be {allowed}, not '{clipped(text, 64)}'") from None
-        if key in self.guards and not self.guards[key](option.parse(text or option.default), command.actor):
-            return {"value": self._text(key), "done": False}
-        self._state.db.execute("DELETE FROM settings WHERE key = ?", (_row_key(key),))
-        if text:
-            self._state.db.execute("INSERT INTO settings VALUES (?, ?)", (_row_key(key), text))
-        self._values.clear()
-        if key == ALGORITHMS_KEY:
-            check_algorithms(listed(self._state), self.get(key))
-            check_users(self._state, self.get(key))
-        if self.get("replicas") != before:
-            self._settings.replicas_changed(self.get("replicas"))
-        if key == OPENS_KEY:
-            self._settings.put(OPENS_SINCE, self._state.index)
-        if self.opens_are_deferred:
-            # From this entry on, members may serve reads that are not in the log yet. Each reports its progress later.
-            self._state.db.execute(
-                "UPDATE members SET reads_from = ? WHERE reads_from = 0 AND epoch > 0 AND epoch = nonce_epoch",
-                (self._state.index,),
-            )
-        self._audit.admin(clipped(f"config set {key}={option.shown(text)}", MAX_VALUE_CHARS), actor=command.actor)
-        return {"value": self._text(key)} | self.observers.get(key, dict)()
-
-    def _text(self, key: str) -> str:
-        stored = self._stored(key)
-        return self._default(key) if stored is None else stored
-
-    def _stored(self, key: str) -> str | None:
-        return self._settings.get(_row_key(key), "") or None
-
-    def _default(self, key: str) -> str:
-        if key == "replicas":
-            return str(self._settings.first_replicas)
-        if key == CHOSEN_LENGTH_KEY and self._settings.level < RELEASE_0_5:
-            return "1"  # as on the members that are not upgraded yet
-        if key == PASSWORD_CACHE_KEY and self._settings.level < RELEASE_0_5:
-            return "0"  # nobody could turn it off yet
-        # see "default.*" in the tables.py files
-        return self._settings.get(f"default.{key}", "") or OPTIONS[key].default
-
-
-def _row_key(key: str) -> str:
-    return f"config.{key}"

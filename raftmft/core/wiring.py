@@ -6,7 +6,7 @@ from typing import NamedTuple, Protocol
 
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import Handlers
-from raftmft.core.options import Options
+from raftmft.core.option_store import Options
 from raftmft.core.settings import Settings
 from raftmft.core.state import State
 

@@ -12,7 +12,8 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metri
 from raftmft.cli.common.exit_codes import MEANINGS
 from raftmft.core.fs.origins import ORIGINS, POLICIES
 from raftmft.core.levels import BASELINE
-from raftmft.core.options import ENCRYPTION_KEY, OPTIONS, Option
+from raftmft.core.option_types import Option
+from raftmft.core.options import ENCRYPTION_KEY, OPTIONS
 from raftmft.node.host.settings import Settings
 from raftmft.server.admin.metrics import Metrics
 from raftmft.server.offline.bootstrap import DEFAULT_REPLICAS

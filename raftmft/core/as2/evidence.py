@@ -13,7 +13,8 @@ from raftmft.core.as2.messages import MessageStore
 from raftmft.core.audit.kinds import AS2
 from raftmft.core.command import Handlers
 from raftmft.core.fs.wiring import FsDomain
-from raftmft.core.options import AS2_KEEP_CONTENT_KEY, AS2_KEEP_MESSAGES_KEY, Options
+from raftmft.core.option_store import Options
+from raftmft.core.options import AS2_KEEP_CONTENT_KEY, AS2_KEEP_MESSAGES_KEY
 from raftmft.core.wiring import Context
 
 MAX_EXPIRED = 250

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from raftmft.core.option_store import Options
 from raftmft.core.options import (
     AS2_ENABLED_KEY,
     AS2_KEEP_CONTENT_KEY,
@@ -10,7 +11,6 @@ from raftmft.core.options import (
     ON,
     OPTIONS,
     PUBLIC_URL_KEY,
-    Options,
 )
 from raftmft.core.retention.enforcement.policies import period_text
 

@@ -28,7 +28,8 @@ from typing import NamedTuple
 from raftmft.core.command import RELEASE_0_4
 from raftmft.core.identity.access.permissions import Principal
 from raftmft.core.identity.access.rights import WRITE
-from raftmft.core.options import FTP_BLOCK_WAIT_KEY, FTP_UPLOAD_WAIT_KEY, MAX_FTP_WAIT_S, Options
+from raftmft.core.option_store import Options
+from raftmft.core.options import FTP_BLOCK_WAIT_KEY, FTP_UPLOAD_WAIT_KEY, MAX_FTP_WAIT_S
 from raftmft.core.protocols import FTPS
 from raftmft.core.settings import Settings
 from raftmft.core.state import State

@@ -13,7 +13,8 @@ from __future__ import annotations
 from raftmft.core.command import RELEASE_0_4, SAFE_TRASH
 from raftmft.core.identity.access.catalog import Catalog
 from raftmft.core.identity.access.fields import FOLDER, USER
-from raftmft.core.options import DIRECTORIES_KEY, Options
+from raftmft.core.option_store import Options
+from raftmft.core.options import DIRECTORIES_KEY
 from raftmft.core.outcome import Code
 from raftmft.core.settings import Settings
 from raftmft.core.state import Refuse, State

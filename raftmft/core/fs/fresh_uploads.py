@@ -24,7 +24,8 @@ from raftmft.core.command import EVENT_ORDER
 from raftmft.core.fs.blocks import Blocks
 from raftmft.core.identity.access.permissions import Principal
 from raftmft.core.identity.access.rights import ALL, WRITE
-from raftmft.core.options import TEMPORARY_KEY, Options
+from raftmft.core.option_store import Options
+from raftmft.core.options import TEMPORARY_KEY
 from raftmft.core.settings import Settings
 from raftmft.core.state import State
 from raftmft.text.temporary_names import TemporaryNames

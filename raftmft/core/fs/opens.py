@@ -36,7 +36,7 @@ from raftmft.core.fs.ranges import Range
 from raftmft.core.identity.access.permissions import Principal, reader
 from raftmft.core.identity.access.rights import READ, need
 from raftmft.core.names import bytes_of, path_text, text_of
-from raftmft.core.options import Options
+from raftmft.core.option_store import Options
 from raftmft.core.outcome import Code, Rejection
 from raftmft.core.state import Refuse, State
 from raftmft.text.display import clipped

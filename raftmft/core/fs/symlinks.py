@@ -27,7 +27,8 @@ from raftmft.core.identity.access.profiles import Profiles
 from raftmft.core.identity.access.rights import READ
 from raftmft.core.identity.access.views import Mount, Rule, View
 from raftmft.core.names import MAX_PATH_BYTES, text_of
-from raftmft.core.options import OFF, SYMLINKS_KEY, Options
+from raftmft.core.option_store import Options
+from raftmft.core.options import OFF, SYMLINKS_KEY
 from raftmft.core.outcome import Code
 from raftmft.core.retention.enforcement.gate import RetentionGate
 from raftmft.core.state import Refuse, State

@@ -25,7 +25,8 @@ from raftmft.core.identity.credentials.bans import AUTOMATIC_ACTOR, Bans, covers
 from raftmft.core.identity.credentials.commands import BanAdd, BanRemove
 from raftmft.core.identity.known_networks import KnownNetworks
 from raftmft.core.machine.commands import ConfigSet
-from raftmft.core.options import ALWAYS_KEY, BAN_AFTER_KEY, BAN_KEY, HTTPS_PROXIES_KEY, WINDOW_KEY, Options
+from raftmft.core.option_store import Options
+from raftmft.core.options import ALWAYS_KEY, BAN_AFTER_KEY, BAN_KEY, HTTPS_PROXIES_KEY, WINDOW_KEY
 from raftmft.core.state import State
 from raftmft.text.display import clipped
 

@@ -40,7 +40,7 @@ from raftmft.core.identity.users import Users
 from raftmft.core.levels import PULL_JOBS, RELEASE_0_4, RELEASE_0_5, SAFE_TRASH, not_yet
 from raftmft.core.machine.commands import ConfigSet
 from raftmft.core.names import NAME_RULE, user_name_problem
-from raftmft.core.options import Options
+from raftmft.core.option_store import Options
 from raftmft.core.outcome import Code
 from raftmft.core.retention.enforcement.default_trash import DefaultTrash
 from raftmft.core.state import Refuse, State

@@ -14,7 +14,8 @@ from raftmft.core.identity.access.fields import CERTIFICATE_REQUIRED, CERTIFICAT
 from raftmft.core.identity.access.profiles import Profile
 from raftmft.core.identity.commands import FtpTransport
 from raftmft.core.identity.credentials.bans import covers, parse_host
-from raftmft.core.options import FTP_CERTIFICATES_KEY, FTP_PLAIN_KEY, ON, Options
+from raftmft.core.option_store import Options
+from raftmft.core.options import FTP_CERTIFICATES_KEY, FTP_PLAIN_KEY, ON
 from raftmft.text.display import clipped
 
 NO_TLS = "plain FTP not allowed"

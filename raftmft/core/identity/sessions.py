@@ -48,7 +48,8 @@ from raftmft.core.identity.ftp_logins import transport_problem
 from raftmft.core.identity.last_use import delete_session
 from raftmft.core.identity.refusals import Refusals
 from raftmft.core.identity.session_protocols import remember_ending
-from raftmft.core.options import SESSIONS_KEY, Options
+from raftmft.core.option_store import Options
+from raftmft.core.options import SESSIONS_KEY
 from raftmft.core.outcome import Code
 from raftmft.core.protocols import (
     HTTPS,

@@ -19,7 +19,8 @@ from raftmft.core.identity.known_networks import RECENT_MS
 from raftmft.core.links.unlocking import GUESS_EVERY_MS, MAIL_EVERY_MS, MAX_GUESSES, MAX_MAILS
 from raftmft.core.mail.limits import HOUR_MS
 from raftmft.core.members.admission import MAX_TTL_MS
-from raftmft.core.options import WINDOW_KEY, Options
+from raftmft.core.option_store import Options
+from raftmft.core.options import WINDOW_KEY
 from raftmft.core.state import MAX_LEAD_MS, State
 
 MAX_CODE_WAIT_MS = HOUR_MS

@@ -43,7 +43,7 @@ from raftmft.core.mail.wiring import MailDomain
 from raftmft.core.members.commands import Refound
 from raftmft.core.members.local_failures import LocalFailures
 from raftmft.core.members.wiring import MembersDomain
-from raftmft.core.options import Options
+from raftmft.core.option_store import Options
 from raftmft.core.pause import RestorePause
 from raftmft.core.pulls.wiring import PullsDomain
 from raftmft.core.recalls.handlers import Recalls

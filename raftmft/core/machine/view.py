@@ -20,7 +20,7 @@ from raftmft.core.identity.access.fields import FOLDER, GROUP, USER
 from raftmft.core.identity.access.profiles import Profiles
 from raftmft.core.inspection.pending import PendingFiles
 from raftmft.core.machine.database import open_reader
-from raftmft.core.options import Options
+from raftmft.core.option_store import Options
 from raftmft.core.rules.actions.tombstones import Tombstones
 from raftmft.core.settings import Settings
 from raftmft.core.state import State

@@ -13,7 +13,7 @@ from raftmft.core.lookups import Lookup
 from raftmft.core.members.commands import FeatureRaise
 from raftmft.core.members.registry import Members
 from raftmft.core.members.rsa_keys import RSA_MIGRATED_MS
-from raftmft.core.options import Options
+from raftmft.core.option_store import Options
 from raftmft.core.outcome import Code
 from raftmft.core.settings import Settings
 from raftmft.core.state import Refuse, State

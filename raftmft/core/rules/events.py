@@ -18,7 +18,8 @@ from raftmft.core.audit.formats import iso
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import EVENT_ORDER, Handlers
 from raftmft.core.members.registry import Members
-from raftmft.core.options import LINK_MAIL_KEY, QUEUE_KEY, Options
+from raftmft.core.option_store import Options
+from raftmft.core.options import LINK_MAIL_KEY, QUEUE_KEY
 from raftmft.core.outcome import Code
 from raftmft.core.rules import detached
 from raftmft.core.rules.commands import EventFilesSweep, EventProgress, EventRetry, EventsTake, EventStep

@@ -7,7 +7,8 @@ because an administrator must be able to set whatever password a partner's syste
 from __future__ import annotations
 
 from raftmft.core.identity.credentials.password_policy import excludes_name, length_of, problem_of
-from raftmft.core.options import CHOSEN_LENGTH_KEY, KINDS_KEY, LENGTH_KEY, Options
+from raftmft.core.option_store import Options
+from raftmft.core.options import CHOSEN_LENGTH_KEY, KINDS_KEY, LENGTH_KEY
 
 MAX_PASSWORD_BYTES = 1024
 

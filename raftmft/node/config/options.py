@@ -8,16 +8,8 @@ from typing import Annotated, Any
 
 from pydantic import Field, PlainValidator, WithJsonSchema, create_model
 
-from raftmft.core.options import (
-    AS2_KEEP_CONTENT_KEY,
-    DELETE_AFTER_KEY,
-    FTP_CAS_KEY,
-    OFF,
-    ON,
-    OPTIONS,
-    TRASH_KEY,
-    Option,
-)
+from raftmft.core.option_types import Option
+from raftmft.core.options import AS2_KEEP_CONTENT_KEY, DELETE_AFTER_KEY, FTP_CAS_KEY, OFF, ON, OPTIONS, TRASH_KEY
 from raftmft.node.config.common import spelling, values
 from raftmft.node.config.common.model import Fields, Resource, reference_hint
 from raftmft.node.listener.client_cas import check_client_cas

@@ -11,7 +11,8 @@ from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import BASELINE, FULL_BACKUPS, Command
 from raftmft.core.identity.access.catalog import Catalog
 from raftmft.core.identity.access.fields import GROUP, USER, Fields
-from raftmft.core.options import PROTOCOLS_KEY, Options
+from raftmft.core.option_store import Options
+from raftmft.core.options import PROTOCOLS_KEY
 from raftmft.core.protocols import ALLOWABLE_PROTOCOLS, is_allowed, parse_protocols
 from raftmft.core.settings import Settings
 from raftmft.core.state import State

@@ -14,7 +14,8 @@ from raftmft.core.identity.access.fields import USER, owner_of
 from raftmft.core.identity.admins.accounts import Provider
 from raftmft.core.identity.credentials.user_cas import UserCaRow, UserCas
 from raftmft.core.levels import ADMIN_PANEL, AUTOMATION, WEB_ACCESS
-from raftmft.core.options import INLINE_KEY, OPTIONS, OptionRow, Options
+from raftmft.core.option_store import OptionRow, Options
+from raftmft.core.options import INLINE_KEY, OPTIONS
 from raftmft.core.retention.enforcement.policies import OFF, Policy
 from raftmft.core.retention.keepers import Keepers
 from raftmft.core.rules.registry import Rule

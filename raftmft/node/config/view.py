@@ -19,7 +19,7 @@ from raftmft.core.identity.access.profiles import Profiles
 from raftmft.core.identity.account_names import AccountNames
 from raftmft.core.identity.credentials.totp import Totp
 from raftmft.core.machine import database
-from raftmft.core.options import Options
+from raftmft.core.option_store import Options
 from raftmft.core.pulls.store import PullStore
 from raftmft.core.retention.enforcement.policies import Policies
 from raftmft.core.retention.management import Retention

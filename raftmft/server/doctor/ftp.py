@@ -9,7 +9,8 @@ from pathlib import Path
 from raftmft.cluster.listener import open_port
 from raftmft.core.identity.credentials.bans import Network, covers, parse_host
 from raftmft.core.members.registry import MemberRow
-from raftmft.core.options import FTP_ADDRESS_KEY, FTP_CAS_KEY, FTP_CERTIFICATES_KEY, FTP_PLAIN_KEY, ON, Options
+from raftmft.core.option_store import Options
+from raftmft.core.options import FTP_ADDRESS_KEY, FTP_CAS_KEY, FTP_CERTIFICATES_KEY, FTP_PLAIN_KEY, ON
 from raftmft.node.api.finding import OK, PROBLEM, WARNING, Finding, judged
 from raftmft.node.host.settings import Settings
 from raftmft.node.listener.client_cas import describe

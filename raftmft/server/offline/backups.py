@@ -37,7 +37,8 @@ from raftmft.core.commands import ClusterPause, MemberSpec, Refound, RestoreOrig
 from raftmft.core.identity.access.catalog import Catalog
 from raftmft.core.identity.credentials.host_keys import ALGORITHMS_KEY, SERVED
 from raftmft.core.machine.state_machine import discard, open_reader
-from raftmft.core.options import ENCRYPTION_KEY, ON, Options
+from raftmft.core.option_store import Options
+from raftmft.core.options import ENCRYPTION_KEY, ON
 from raftmft.core.settings import Settings as StateSettings
 from raftmft.core.sqlite_errors import failure
 from raftmft.core.state import State

@@ -27,7 +27,8 @@ from raftmft.core.identity.access.rights import rights_of
 from raftmft.core.identity.access.views import Mount, Rule, View
 from raftmft.core.identity.credentials.bans import parse_host
 from raftmft.core.identity.credentials.key_restrictions import admits, parse_sources
-from raftmft.core.options import DOWNLOAD_KEY, PROTOCOLS_KEY, UPLOAD_KEY, Options
+from raftmft.core.option_store import Options
+from raftmft.core.options import DOWNLOAD_KEY, PROTOCOLS_KEY, UPLOAD_KEY
 from raftmft.core.outcome import Code
 from raftmft.core.protocols import PROTOCOLS, PULL, is_allowed, level_of_protocols, parse_protocols
 from raftmft.core.state import Refuse, State

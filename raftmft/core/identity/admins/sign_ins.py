@@ -12,7 +12,8 @@ from raftmft.core.command import ADMIN_PANEL, Handlers
 from raftmft.core.identity.admins import commands as c
 from raftmft.core.identity.admins.accounts import AdminRow, Admins, actor_of
 from raftmft.core.identity.credentials.totp import TRY_EVERY_MS, busy_after_try, check_step
-from raftmft.core.options import IDLE_KEY, Options
+from raftmft.core.option_store import Options
+from raftmft.core.options import IDLE_KEY
 from raftmft.core.outcome import Code
 from raftmft.core.settings import Settings
 from raftmft.core.state import Refuse, State

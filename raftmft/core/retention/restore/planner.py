@@ -24,7 +24,7 @@ from raftmft.core.identity.access.private_storage import STORAGE
 from raftmft.core.identity.access.profiles import Profiles
 from raftmft.core.manifest import Manifest
 from raftmft.core.names import MAX_PATH_BYTES, bytes_of, check_path, path_text
-from raftmft.core.options import Options
+from raftmft.core.option_store import Options
 from raftmft.core.outcome import Code
 from raftmft.core.retention.enforcement.history import fingerprint_of
 from raftmft.core.retention.enforcement.policies import Policy
