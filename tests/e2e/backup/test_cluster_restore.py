@@ -263,6 +263,7 @@ def test_a_damaged_pack_is_named_and_can_be_retried_or_abandoned(hosts: Hosts, b
     assert "no unfinished restore" in refused(run(hosts, a, "backup", "retry-restore"))
 
 
+@pytest.mark.soak
 @pytest.mark.timings(FAST_COPY)  # The repairer keeps its usual pauses, so a retry ends before its next pass.
 def test_a_complete_retry_leaves_no_member_reporting_the_chunks_that_were_missing(
     hosts: Hosts, backup: Backup, copied: Path

@@ -99,8 +99,10 @@ async def besieged(cluster: Cluster, addresses: list[str]) -> AsyncIterator[list
 @pytest.mark.timed
 @pytest.mark.parametrize(
     "addresses",
-    [["127.0.0.2"], [f"127.0.{1 + n // 250}.{1 + n % 250}" for n in range(300)]],
-    ids=["one address", "300 addresses"],
+    [
+        pytest.param(["127.0.0.2"], id="one address", marks=pytest.mark.soak),
+        pytest.param([f"127.0.{1 + n // 250}.{1 + n % 250}" for n in range(300)], id="300 addresses"),
+    ],
 )
 def test_300_unauthenticated_connections_block_no_login_and_time_out(lone: Cluster, addresses: list[str]) -> None:
     for key, value in (("limit_s", str(LIMIT_S)), ("rate_per_address", "30"), ("max_startups", "100:30:300")):

@@ -149,7 +149,7 @@ def test_a_busy_worker_survives_many_simultaneous_requests_to_drop_connections(l
     asyncio.run(main())
 
 
-@pytest.mark.parametrize("way", ["direct", "relayed", "gateway"])
+@pytest.mark.parametrize("way", [pytest.param("direct", marks=pytest.mark.soak), "relayed", "gateway"])
 def test_a_burst_of_logins_on_all_protocols_is_served_during_an_upload(clusters, way: str) -> None:
     async def main(partners: Partners) -> None:
         async with running_upload(cluster, partners) as file:

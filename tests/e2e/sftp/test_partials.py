@@ -67,7 +67,7 @@ def test_checkpointed_bytes_survive_a_killed_node(cluster: Cluster) -> None:
     asyncio.run(run())
 
 
-@pytest.mark.parametrize("until_expired", [False, True])
+@pytest.mark.parametrize("until_expired", [False, pytest.param(True, marks=pytest.mark.soak)])
 def test_a_paused_session_cannot_publish_an_upload_that_another_has_resumed(
     cluster: Cluster, until_expired: bool
 ) -> None:

@@ -141,6 +141,7 @@ def test_a_slow_owner_slows_the_client_and_fills_no_memory(cluster: Cluster, tmp
     assert (tmp_path / "back").read_bytes() == source.read_bytes()
 
 
+@pytest.mark.soak
 @pytest.mark.timed
 def test_a_download_survives_the_failure_of_members_that_store_its_chunks(five: Cluster, tmp_path: Path) -> None:
     content = os.urandom(24 * MIB)
