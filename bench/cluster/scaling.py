@@ -61,8 +61,9 @@ MACHINE_SHARE = 0.54
 """The default share of this machine for the largest cluster. Clients that download need most of the rest."""
 IDLE_S = 2.0
 WARM_UP_S = 2.0
+"""Timing starts after this time and one more file or visit for each session."""
 MAX_WARM_UP_S = 10.0
-"""Timing starts after WARM_UP_S and one more file or visit for each session."""
+"""How long the warm-up waits for those files or visits."""
 MIX_FACTOR = 2
 """The mix is timed this many times as long, because its visits are few and unequal."""
 SATURATED = 0.9

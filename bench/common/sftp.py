@@ -17,9 +17,11 @@ from urllib.request import ProxyHandler, build_opener
 from bench.common.servers import Server
 
 MIB = 1 << 20
+
+# A session that raftmft relays to another member is opened again, after gossip has had time to report the loads.
 LOGIN_ATTEMPTS = 4
 LOGIN_PAUSE_S = 0.4
-"""A session that raftmft relays to another member is opened again, after gossip has had time to report the loads."""
+
 _RELAYED = re.compile(rb"^raftmft_relayed_connections (\d+)", re.MULTILINE)
 _ESTABLISHED = "01"
 

@@ -52,10 +52,12 @@ CHANGED_SHARE = 0.01
 FIRST = "first backup"
 CHANGED = "1% changed"
 UNCHANGED = "unchanged"
+
+# The aims. All other steps should take no longer than with restic.
 UNCHANGED_RATIO = 0.1
 MAX_EXTRA_MIB = 150
 KEPT_PERCENT = 80
-"""The aims. All other steps should take no longer than with restic."""
+
 Row = dict[str, Any]
 
 

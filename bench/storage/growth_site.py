@@ -23,9 +23,10 @@ from tests.support.cluster.hosts import Host, Hosts
 from tests.support.cluster.populate import populate
 
 LIMIT_S = 7200.0
+
+# Background work is over when a node has used less than QUIET_SHARE of a core in each of QUIET_S seconds.
 QUIET_S = 8
 QUIET_SHARE = 0.06
-"""Background work is over when a node has used less than this share of a core in each of so many seconds."""
 
 
 @dataclass(frozen=True, slots=True)

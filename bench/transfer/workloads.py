@@ -36,8 +36,9 @@ DOWNLOAD_ONLY_FILES = 1000
 QUIET_STEP_S = 0.1
 MAX_QUIET_STEPS = 10
 QUIET_CORES = 0.2
-QUIET_CORES_PER_NODE = 0.05
 """After the work, a server's CPU time is counted until its usage during one step is below this."""
+QUIET_CORES_PER_NODE = 0.05
+"""Added to QUIET_CORES for each node."""
 
 
 class Figure(NamedTuple):

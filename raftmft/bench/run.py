@@ -26,11 +26,13 @@ KEPT = 4
 PAUSE_S = 0.5
 """The delay before a lost session is reopened."""
 LOGINS_SHARE = 0.25
-LEAST_LOGINS_S = 5.0
 """The measurement waits for the logins for at most this share of its duration. Later sessions join while it runs."""
+LEAST_LOGINS_S = 5.0
+"""Even a short measurement waits up to this long for the logins."""
 WARM_UP_SHARE = 0.1
-MAX_WARM_UP_S = 2.0
 """The load runs for this share of the duration before it is measured, so that the servers' buffers are already full."""
+MAX_WARM_UP_S = 2.0
+"""The longest warm-up, whatever the duration."""
 ANSWER_LIMIT_S = 10.0
 """How long a request to create or remove something may take. A node that is running responds within 5 s."""
 FILES_PER_CLEANER = 32

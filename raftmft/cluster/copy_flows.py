@@ -14,15 +14,17 @@ from raftmft.cluster.line_meter import PROBE_BYTES, LineMeter
 LATE_S = 0.25
 """A copy that takes this much longer than a round trip has its line measured."""
 TOGETHER_S = 0.005
+"""Two large copies that are acknowledged within this time clear their line of suspicion."""
 CLEARED_S = 1.0
-"""Two large copies that are acknowledged within the first time clear their line of suspicion for the second."""
+"""How long a line stays cleared of suspicion."""
 STUCK_BYTES = 16 << 20
 """A member that pauses with this much on its way is holding uploads up, so its line is measured again soon."""
 SENT_AHEAD_S = 0.5
 """How much traffic may wait for a slow line. It must arrive before the owner's repairer looks for it."""
 OVERFLOW_S = 1.0
+"""A slow line is left to repair for this long after it was full."""
 MAX_LAG_S = 5.0
-"""A slow line is left to repair for the first time after it was full, and while repair needs more than the second."""
+"""A slow line is also left to repair while repair needs more than this time to catch up."""
 
 
 @dataclass(slots=True)

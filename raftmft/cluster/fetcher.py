@@ -33,8 +33,9 @@ ANSWER_TIMEOUT_S = 5.0
 PATIENCE_S = 1.0
 """After this long without a response, the next member is asked too, because the first one's disk may hang."""
 BATCH_TIMEOUT_S = 10.0
+"""The time that one member may take to send a batch."""
 DEMOTED_S = 120.0
-"""The time that one member may take to send a batch, and for how long it is asked last after it has exceeded that."""
+"""For how long a member is asked last after it has exceeded BATCH_TIMEOUT_S."""
 DIAL_ROUND_TRIPS = 4
 MAX_TRICKLE_S = 600.0
 """The longest that a slow line extends any of these times."""

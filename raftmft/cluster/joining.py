@@ -37,10 +37,9 @@ ANSWER_LIMIT_S = 8.0
 CONNECT_LIMIT_S = 3.0
 ANSWER_WAIT_S = ANSWER_LIMIT_S + 2.0
 NO_QUORUM_LIMIT_S = 6.0
+"""How long a join is retried, measured from its start. This outlasts an election."""
 UNKNOWN_LIMIT_S = 45.0
-"""How long a join is retried, measured from its start. The first limit outlasts an election. The second applies once an
-outcome is unknown, and is longer because only a response shows whether this host was admitted.
-"""
+"""The limit once an outcome is unknown. It is longer, because only a response shows whether this host was admitted."""
 PAUSE_S = 0.3
 CLOCK_SKEW_MS = 5 * 60 * 1000
 

@@ -31,10 +31,12 @@ from raftmft.wire.frames import FrameError, unpack
 
 MAGIC = b"RMFTKEXP"
 VERSION = 1
+
+# With these parameters, each attempt at a passphrase costs 128 MiB and about half a second.
 SCRYPT_N = 1 << 17
 SCRYPT_R = 8
 SCRYPT_P = 1
-"""Each attempt at a passphrase costs 128 MiB and about half a second."""
+
 LEAST_PASSPHRASE_CHARS = 12
 MAX_PASSPHRASE_BYTES = 1 << 12
 MAX_FILE_BYTES = 1 << 16

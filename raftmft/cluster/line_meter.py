@@ -22,23 +22,28 @@ from raftmft.wire import peer
 from raftmft.wire.frames import FrameError
 
 PROBE_BYTES = 128 << 10
+"""The size of a probe. The peer receives it without a thread."""
 PROBES = 2
-"""A train has an empty probe and then these. The peer receives them without a thread."""
+"""A train has an empty probe, and then this many of PROBE_BYTES."""
+
+# A line counts as slow only after this many trains and this much time.
 MIN_TRAINS = 3
 MIN_SLOW_S = 0.6
-"""A line counts as slow only after this many trains and this much time."""
+
 LIMIT_S = 60.0
 SUSPECT_AGAIN_S = 3.0
-MAX_SUSPECT_AGAIN_S = 120.0
 """The shortest pause between measurements of a fast line. It grows, because all copies are late under overload."""
+MAX_SUSPECT_AGAIN_S = 120.0
+"""The limit to which that pause grows."""
 CHECK_AGAIN_S = 15.0
+"""The pause between measurements of a slow line. It doubles without traffic, up to MAX_CHECK_AGAIN_S."""
 MAX_CHECK_AGAIN_S = 300.0
-"""The pause between measurements of a slow line. It doubles without traffic."""
 LOOP_TURNS = 4
 """A train may need this many turns of both event loops. If their lag explains its time, the line counts as fast."""
 SILENT_CHUNKS = 16
-UNDECIDED_S = 3.0
 """The connections on a slow line share it, so it may carry this many chunks before one of them is complete."""
+UNDECIDED_S = 3.0
+"""The additional silence that a member is allowed while the measurement of its line is undecided."""
 
 log = logging.getLogger(__name__)
 

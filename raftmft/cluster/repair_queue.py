@@ -31,8 +31,9 @@ log = logging.getLogger(__name__)
 MAGIC = b"RMFTRPRQ\0\1"
 BLOCK_CHUNKS = 4096
 MAX_PEEKED_BLOCKS = 4
+"""Limits the blocks that are fetched together, without a gap between them."""
 MAX_PEEKED_BYTES = 128 << 20
-"""Limits the blocks that are fetched together, without a gap between them, and the size of their content."""
+"""Limits the size of the content of those blocks."""
 MAX_UNSAVED_CHUNKS = 1 << 16
 """The number of chunks (44 bytes each) from which the queue must be saved or drained before it grows."""
 HEAD = "head"

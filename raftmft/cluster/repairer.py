@@ -159,7 +159,7 @@ class Repairer:
         """Whether content that is missing on this node may have moved beyond the horizon."""
         self._logged = logged
         self._walked_gap = -1
-        """`_walked_gap` is the latest `last_gap` after which a walk has reached the last reference."""
+        """The latest `last_gap` after which a walk has reached the last reference."""
         self._asked: list[trio.Event] = []
         self._whole: dict[bytes, None] = {}
         self._dropped = 0

@@ -79,15 +79,15 @@ REMOTE_PATIENCE = 3
 SLOW_FIRST_S = 5.0
 """How long a member is not used to start a chain after it was silent for CHAIN_PATIENCE_S."""
 USUAL_COPY_S = 0.25
+"""If the fastest copies take longer than this, the waits before further copies grow in proportion."""
 MAX_SLOWDOWN = 4.0
-"""If the fastest copies take longer than this, the waits before further copies grow in proportion, up to the factor."""
+"""The largest factor by which those waits grow."""
 LATENCY_SAMPLES = 16
 LATENCY_KEPT_S = 10.0
 TOLD_S = 10.0
+"""How long a copy that was left to its owner's repairer counts as `owed`. Then the repairer reports it itself."""
 MAX_TOLD = 10_000
-"""How long a copy that was left to its owner's repairer counts as `owed`, and how many such copies are tracked. After
-that time, the repairer reports the copy itself.
-"""
+"""How many such copies are tracked."""
 
 Buffer = bytes | bytearray | memoryview
 Chain = Callable[[Sequence[str], bytes, Buffer, OnResult], Awaitable[None]]

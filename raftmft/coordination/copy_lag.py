@@ -16,11 +16,14 @@ from raftmft.coordination.swim import CopyLag
 
 MAX_ANNOUNCEMENTS = 1024
 QUIET_S = 5.0
-MAX_UNPUBLISHED_S = 600.0
-"""Announced chunks that a later pass did not find were deleted, or their upload is running. They are forgotten after
-the first time if no others have followed, and otherwise after the second.
+"""Announced chunks that a later pass did not find are forgotten after this time, if no others have followed.
+
+Such chunks were deleted, or their upload is running.
 """
+MAX_UNPUBLISHED_S = 600.0
+"""If others have followed, those chunks are forgotten after this time."""
 TREND_STEP_S = 300.0
+"""The length of the periods in which the growth of the lag is observed."""
 TREND_STEPS = 3
 """The lag *keeps growing* if it has grown in this many periods in a row."""
 

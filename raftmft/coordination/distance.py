@@ -13,9 +13,10 @@ from dataclasses import dataclass, field
 
 from raftmft.coordination.swim import MAX_SLOW_LINES, Position
 
+# A round trip is clearly longer than another if it exceeds it by MARGIN_S plus MARGIN_SHARE of it.
 MARGIN_S = 0.005
 MARGIN_SHARE = 0.5
-"""A round trip is clearly longer than another if it exceeds it by this time plus this share."""
+
 RETURN_SHARE = 0.6
 """A distant member is near again below this share of the margin."""
 SLOW_LINE_S = 0.1

@@ -19,33 +19,40 @@ from raftmft.coordination.swim import SMALL_CLUSTER, Disk, Load, MemberView, Syn
 from raftmft.coordination.work_meters import GAPS_OVER_S, MAX_STEP_S
 
 SLOW_FACTOR = 4
+
+# A disk that syncs the log, or content, within this time is never slow.
 LOG_FLOOR_S = 0.1
 CONTENT_FLOOR_S = 0.25
-"""A disk that syncs within this time is never slow."""
+
 UNUSABLE_S = 2.0
 """A disk that takes this long is slow whatever the others take: an operation may wait for two syncs, and has 4.5 s."""
+
+# A disk has recovered once it has stayed below RECOVERED_SHARE of the limits for RECOVERY_S.
 RECOVERED_SHARE = 0.6
 RECOVERY_S = 3.0
-"""A disk has recovered once it has stayed below this share of the limits for this long."""
+
 RELAPSE_S = 60.0
+"""A relapse within this time doubles the recovery time, because a throttled disk is quick while it gets no work."""
 MAX_RECOVERY_S = 24.0
-"""A relapse within RELAPSE_S doubles that time, because a throttled disk is quick as long as it gets no work."""
+"""The limit to which the recovery time doubles."""
 LATE_S = 5.0
+"""The limit for the age of a report and of an unapplied entry."""
 GOSSIP_S_PER_MEMBER = 0.25
-"""The limit for the age of a report and of an unapplied entry. Reports take longer to spread in a large cluster."""
+"""Added to LATE_S for each member beyond SMALL_CLUSTER, because reports take longer to spread in a large cluster."""
 SILENT_S = 2.0
 """The leader does not count a member as following if it has acknowledged nothing for this long."""
 LEADERLESS_S = 3.0
-MAX_LEADERLESS_S = 4.0
 """A member is behind once it has spent this much more time without the leader than with it."""
+MAX_LEADERLESS_S = 4.0
+"""That time is counted up to this limit, at which the finding is severe."""
 EXCESS_GAPS = 3
 """A member's link is lossy if its gaps in the leader's heartbeats exceed twice those of most others by this many."""
 LEADER_GAPS = 4
+"""The leader's link is lossy if all other members have this many gaps, unless the leader is overloaded."""
 MAX_LEADER_PAUSE_MS = 100
+"""A leader with longer pauses counts as overloaded."""
 BLAME_AGAIN_S = 3600.0
-"""The leader's link is lossy if all others have this many gaps, unless it is overloaded. No other leader is blamed for
-BLAME_AGAIN_S, so that leadership does not circle in a network that is lossy everywhere.
-"""
+"""No other leader is blamed for this long, so that leadership does not circle in a network that is lossy everywhere."""
 FAILED_AFTER_S = 3.0
 MAX_COMMITS = 1200
 

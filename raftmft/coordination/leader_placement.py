@@ -10,9 +10,10 @@ from raftmft.coordination.swim import Load
 
 PATIENCE_S = 3.0
 """How long the leader must have been distant, and its successor suitable."""
+
+# The time between one member's attempts doubles within these limits. It is reset after twice the maximum.
 MIN_PAUSE_S = 10.0
 MAX_PAUSE_S = 3600.0
-"""The time between one member's attempts doubles within these limits. It is reset after twice the maximum."""
 
 
 class LeaderPlacement:

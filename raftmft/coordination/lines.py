@@ -19,9 +19,10 @@ SLOW_FACTOR = 4
 TYPICAL_BYTES = 1 << 20
 QUEUE_S = 0.03
 """How much traffic one connection may queue in front of a slow line. Linux allows up to twice as much."""
+
+# The range of limits for socket buffers. By default, Linux lets a program ask for no more than 208 KiB.
 MIN_WINDOW_BYTES = 16 << 10
 MAX_WINDOW_BYTES = 200 << 10
-"""The range of limits for socket buffers. By default, Linux lets a program ask for no more than 208 KiB."""
 
 
 class Line(NamedTuple):

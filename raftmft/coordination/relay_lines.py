@@ -13,8 +13,9 @@ from raftmft.coordination.swim import Load
 EVERY_S = 3.0
 """At most one line is measured within this time."""
 AGAIN_S = 10.0
+"""A known line is measured again after another relay and this time, if the member is busy."""
 BUSY_BYTES_PER_S = 64 << 10
-"""A known line is measured again after another relay and this time, once the member's clients exceed this rate."""
+"""A member is busy once its clients exceed this rate."""
 
 
 class RelayLines:

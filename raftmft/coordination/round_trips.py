@@ -16,7 +16,7 @@ from raftmft.coordination.distance import differ, is_farther
 
 WINDOW = 8
 SPACING_S = 0.35
-"""Samples less than SPACING_S apart count as one, so that a single pause cannot fill the window."""
+"""Samples that are less than this time apart count as one, so that a single pause cannot fill the window."""
 MAX_UNANSWERED = 32
 """How many pings to one member are remembered. An answer counts even if its probe has timed out."""
 MAX_EXTRA_PINGS = 4

@@ -25,16 +25,20 @@ RELAXED = 0.5
 BUSY_SESSIONS = 4.0
 """The charge for full pressure in a cluster without sessions."""
 SATURATED = 0.8
+"""A member is saturated from this busyness on."""
 TYPICAL_AT_MOST = 0.5
+"""Half of the members have CPU to spare if the typical busyness is at most this."""
 SATURATED_FACTOR = 3.0
-"""The charge is multiplied for a member whose busyness is SATURATED while half of the members have CPU to spare."""
+"""Multiplies the charge of a saturated member while half of the members have CPU to spare."""
 FULL_LAG_MS = 200
 """The average lag of an event loop that counts as full pressure."""
 LEADER_SHARE_PER_MEMBER = 0.25
-MAX_LEADER_SHARE = 2.0
-"""The leader's additional charge grows with each member beyond two, because more clients wait for it, and more members
-can take its sessions.
+"""The leader's additional charge grows by this much with each member beyond two.
+
+More clients then wait for the leader, and more members can take its sessions.
 """
+MAX_LEADER_SHARE = 2.0
+"""The limit of the leader's additional charge."""
 
 
 class Score(NamedTuple):

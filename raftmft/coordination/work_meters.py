@@ -17,13 +17,16 @@ MAX_STEP_S = 2 * SAMPLE_S
 WINDOW_STALLS = 1.5
 """The window as a multiple of `stall_s`. A single delay that is too short for a stall does not reach `usual_ms`."""
 PROBE_EVERY_S = 2.0
+"""A disk is probed if it has completed no sync for this long."""
 PROBE_AGAIN_S = 0.25
+"""Applies instead of PROBE_EVERY_S if the disk's last sync was not quick."""
 QUICK_S = 0.05
-"""A disk is probed if it has completed no sync for the first time, or the second if its last sync was not quick."""
+"""A sync is quick if it takes less than this time."""
 PAUSE_SAMPLES = 240
 GAP_S = 0.35
+"""A longer silence of the leader is a gap."""
 GAPS_OVER_S = 15.0
-"""A longer silence of the leader is a gap, and counts for the second time."""
+"""How long a gap counts."""
 
 
 class SyncMeter:

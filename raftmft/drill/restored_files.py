@@ -18,9 +18,10 @@ from raftmft.core.names import MAX_PATH_BYTES, text_of
 from raftmft.text.amounts import size_text
 from raftmft.text.display import clipped
 
+# The limits of the default sample. The large and the small file are added to it.
 SAMPLE_FILES = 100
 SAMPLE_BYTES = 1 << 30
-"""The limits of the default sample. The large and the small file are added to it."""
+
 MAX_FAILURES = 20
 """Reading stops after this many files have failed, because each may take a while to fail."""
 _FILES = (

@@ -175,10 +175,9 @@ class WriteHandle:
         self.is_owner = is_owner
         self.began_s = time.monotonic()
         self.opened = upload.joins
+        """The value of `upload.joins` when this handle was opened."""
         self.written = -1
-        """The value of `upload.joins` when this handle was opened, and when it last changed something. `written` is -1
-        if the handle has no unpublished changes.
-        """
+        """The value of `upload.joins` at this handle's last change, or -1 if it has no unpublished changes."""
         self.retried_at: int | None = None
         """The offset at which a client that `resumes_overwrites` repeats an interrupted upload."""
 

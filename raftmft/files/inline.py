@@ -62,8 +62,9 @@ MAX_AGE_S = 0.6
 MAX_PER_SESSION = 256
 """Limits a login's open uploads, of any kind, up to which another one may be inline."""
 MAX_WORKER_BYTES = 12 << 20
+"""Limits the content of all inline and staged uploads of a worker."""
 STAGING_BELOW_BYTES = 8 << 20
-"""Limit the content of all inline and staged uploads of a worker. The latter leave space for the former."""
+"""The lower limit for staged uploads, which leaves space for inline ones."""
 MAX_STAGING_S = 0.4
 """If a chunk takes longer, its upload is registered meanwhile. Both share the deadline of the close."""
 LOOK_AHEAD_FILES = 8

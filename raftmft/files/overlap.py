@@ -24,10 +24,11 @@ from raftmft.files.paths import Path
 from raftmft.wire.worker import names, uploads
 from raftmft.wire.worker.message import Request
 
+# These limit the paths with operations in progress, except that each channel may always have one. A path has one
+# request at the node, so half of the smallest lane that they use (wire/worker/lanes.py) remains for other clients.
 MAX_LOGIN_FILES = 64
 MAX_WORKER_FILES = 128
-"""Limit the paths with operations in progress, except that each channel may always have one. A path has one request at
-the node, so half of the smallest lane that they use (wire/worker/lanes.py) remains for other clients."""
+
 NOT_ATTEMPTED = "no quorum: an earlier request timed out, so this one was not attempted; try again later"
 
 

@@ -44,11 +44,12 @@ PROXY_LIMIT_S = 5.0
 FIRST_WORD_S = 3.0
 """A member that has not accepted a client by then is passed over, unless it is the last one."""
 PATIENCE_S = 3.0
-LOOK_AGAIN_S = 0.1
 """How long a client waits while no member can serve it, to ride out an election."""
+LOOK_AGAIN_S = 0.1
 MAX_LINGERING = 64
-LINGER_S = 2.0
 """This many refused connections stay open until the client has read the reason, which a reset could discard."""
+LINGER_S = 2.0
+"""How long such a connection stays open at most."""
 CHECK_LINK_S = 2.0
 BUSY = "too many connections: try again in a moment"
 FEW_DESCRIPTORS = "the gateway is running out of file descriptors (raise ulimit -n)"

@@ -9,8 +9,9 @@ import os
 import time
 
 TICK_S = 0.02
+"""Two changes within this time can get the same ctime."""
 COARSE_TICK_S = 2.0
-"""Two changes within this time can get the same ctime. The second value is for file systems with whole seconds."""
+"""The same time for file systems with whole seconds."""
 
 
 def version_of(status: os.stat_result) -> tuple[int, int, int, int]:

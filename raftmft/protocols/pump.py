@@ -41,9 +41,10 @@ MAX_CLOSE_NOTIFY_BYTES = 85
 """The size of the record with which a TLS client closes: 24 bytes in TLS 1.3, and 23 to 85 in TLS 1.2."""
 TARGET_RESET_S = 2.0
 """How long a client may leave unread what the target has sent before its reset."""
+
+# No event signals an acknowledgment, so a connection that is ending is polled, with pauses in this range.
 FIRST_PAUSE_S = 0.005
 LONGEST_PAUSE_S = 0.5
-"""No event signals an acknowledgment, so a connection that is ending is polled."""
 
 _FLAGS = os.SPLICE_F_MOVE | os.SPLICE_F_NONBLOCK
 _READING, _WRITING, _HELD, _ENDING, _ENDED, _DISCARDED = range(6)

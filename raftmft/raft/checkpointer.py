@@ -34,8 +34,9 @@ T = TypeVar("T")
 
 LOOK_EVERY_S = 0.25
 PATIENCE_S = 0.01
+"""How long a flush normally waits for readers."""
 MAX_PATIENCE_S = 0.5
-"""How long a flush waits for readers: normally, and when the WAL is large or a checkpoint keeps failing."""
+"""How long it waits when the WAL is large or a checkpoint keeps failing."""
 LAST_PATIENCE_S = 2.0
 WARN_EVERY_S = 60.0
 MAX_AGE_S = 3600.0

@@ -30,14 +30,17 @@ WINDOW_S = 0.5
 MIN_ENTRIES = 6
 """Rounds are paced only if this many entries were uncommitted at once during the last window."""
 IDLE = 0.5
+"""The busy share of the leader's event loop at which pacing ends."""
 RELIEVED = 0.8
+"""The busy share at which the interval shrinks."""
 SATURATED = 0.92
-"""The busy shares of the leader's event loop at which pacing ends, the interval shrinks, and it grows."""
+"""The busy share at which the interval grows."""
 STEP = 1.25
+
+# The range of the interval, and its first value, as multiples of the leader's overhead for one round.
 LEAST_COSTS = 1.5
 FIRST_COSTS = 4
 MOST_COSTS = 10
-"""The range of the interval, and its first value, as multiples of the leader's overhead for one round."""
 
 
 class Pacer:

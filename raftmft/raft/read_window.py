@@ -15,8 +15,9 @@ SPACING_S = 0.002
 MAX_ROUNDS = 32
 PERIOD_S = 1.0
 LATE_S = 0.04
+"""A round is late after this time plus twice the average duration."""
 MAX_LATE_S = 0.5
-"""A round is late after LATE_S plus twice the average duration."""
+"""A round is always late after this time."""
 SMOOTHING = 0.125
 
 

@@ -66,12 +66,15 @@ MAX_APPEND_PAUSE_S = 0.5
 MAX_UNCOMMITTED_BYTES = 32 << 20
 """Above this limit, a leader leaves commands in the queue until a majority has caught up."""
 APPLY_SLICE_S = 0.005
+
+# The bounds for the number of entries in one apply batch, which is adjusted to take about APPLY_SLICE_S.
 MIN_APPLY = 16
 MAX_APPLY = 1024
-"""The bounds for the number of entries in one apply batch, which is adjusted to take about APPLY_SLICE_S."""
+
 MIN_LIGHT_APPLY = 64
+"""A batch may always be filled up to this size with the commands in _LIGHT."""
 _LIGHT = stamped.prefixes([PutFile, OpenRead, ImportEntry])
-"""A batch may always be filled up to this size with these commands, which are cheap and cheaper together."""
+"""These commands are cheap, and cheaper together."""
 MAX_APPLY_BYTES = 4 << 20
 """The limit for the commands in one apply batch, because entries may contain file content."""
 _ENDS_BATCH = frozenset({PlanStep, ExpireMember, MemberBoot, ClusterResume, EventRetry})

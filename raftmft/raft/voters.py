@@ -30,8 +30,9 @@ were committed FRESH_S ago. The second case applies under load, when a single ba
 REPLACE_AFTER_S = 10.0
 """A member has *failed* if it has not been caught up for this long. An ordinary restart takes less."""
 STABLE_S = 3.0
+"""A member replaces a working voter only after it has been caught up for this long."""
 PROBATION_S = 60.0
-"""A member replaces a working voter only after it has been caught up for STABLE_S, or PROBATION_S if it had failed."""
+"""Applies instead of STABLE_S to a member that had failed."""
 NOMINATION_S = 3.0
 """How long a request to transfer the leadership entitles a member to a vote."""
 

@@ -20,10 +20,11 @@ from raftmft.repository.parallel import in_parallel
 from raftmft.repository.repository import Repository
 from raftmft.repository.storage.base import ObjectMissing, ObjectUnreadable, StorageError
 
+# How the description of a pack's damage begins.
 MISSING = "is missing"
 DAMAGED = "is damaged"
 REFUSED = "cannot be read"
-"""How the description of a pack's damage begins."""
+
 PACKS_READ_AHEAD = 2
 _PROBE_BYTES = 16
 

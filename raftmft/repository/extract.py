@@ -28,9 +28,10 @@ from raftmft.repository.repository import Repository
 from raftmft.repository.trees import DIRECTORY, FILE, Entry, Names, StateTrees, Tree, is_name
 from raftmft.store.contentkeys import ContentKeys
 
+# No user's name begins with a dot, so these directories cannot collide with a home.
 VERSIONS = b".versions"
 TRASH = b".trash"
-"""No user's name begins with a dot, so these directories cannot collide with a home."""
+
 MAX_PROCESSES = 4
 MIN_BYTES_PER_PROCESS = 64 << 20
 SLICES_PER_PROCESS = 16

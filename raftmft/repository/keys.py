@@ -32,10 +32,12 @@ from raftmft.text.display import clipped
 MAGIC = b"RMFTREPO"
 VERSION = 1
 CONFIGS = ("config", "config.copy")
+
+# With these parameters, each attempt at a passphrase costs 64 MiB and about half a second.
 SCRYPT_N = 1 << 16
 SCRYPT_R = 8
 SCRYPT_P = 2
-"""Each attempt at a passphrase costs 64 MiB and about half a second."""
+
 KEY_SIZE = 32
 NONCE_SIZE = 12
 TAG_SIZE = 16

@@ -21,9 +21,10 @@ from raftmft.repository.snapshots import Snapshot, read_snapshots, snapshot_ids
 from raftmft.repository.storage.base import StorageError
 from raftmft.repository.usage import Progress, no_progress, raise_if_request_failed
 
+# How much of the essential blobs that it reuses a run reads. The bytes are counted as they are stored.
 BUDGET_BYTES = 32 << 20
 BUDGET_BLOBS = 2048
-"""How much of the essential blobs that it reuses a run reads. The bytes are counted as they are stored."""
+
 _LOOKUP_IDS = 256
 _POSITION_DIGITS = 8
 

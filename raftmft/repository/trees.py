@@ -17,9 +17,11 @@ FILE = 1
 LINK = 2
 FOLDER_MARK = ":"
 PAGE = 1000
+
+# The same values as in core/machine/database.py, whose import would load the whole state machine.
 APPLICATION_ID = 0x724D4654
 FORMAT_VERSION = 7
-"""Those of core/machine/database.py, whose import would load the whole state machine."""
+
 _COLUMNS = "i.id, i.kind, mode, gid, atime, mtime, nlink, version, digest, target, size, depth, ids"
 _IS_PLAIN_FILE = f"i.kind = {FILE} AND nlink = 1"
 

@@ -42,7 +42,7 @@ log = logging.getLogger(__name__)
 
 LOAD_EVERY_S = 0.25
 MOVED_OVER_S = 2.0
-"""Workers report their transferred bytes once per second."""
+"""The period over which the transfer rate is measured. Workers report their transferred bytes once per second."""
 HAND_OVER_LIMIT_S = 2.0
 essential = partial(Task, essential=True)
 

@@ -36,8 +36,9 @@ log = logging.getLogger(__name__)
 KIND = "divergence"
 FORMAT = 1
 MAX_REPAIRS = 3
+"""A further incident within PERIOD_MS is not repaired."""
 PERIOD_MS = 86_400_000
-"""A further incident within the period is not repaired. `status` reports a repair for the same period."""
+"""The period in which repairs are counted. `status` reports a repair for the same period."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -21,8 +21,9 @@ from raftmft.store.writer import NO_ROOM
 BUFFERED = 1 << 16
 """The number of changes after which a checkpoint is due. They take about 13 MiB of memory."""
 MAX_BUFFERS_ADDING = 2
+"""At this multiple of BUFFERED, new copies are refused."""
 MAX_BUFFERS_FREEING = 3
-"""At these multiples of BUFFERED, new copies are refused, and so are changes that free space."""
+"""At this multiple of BUFFERED, changes that free space are refused too."""
 UNLOGGED_BYTES = 256 << 10
 """The amount of changes after which the log is written."""
 MAX_LOG_BYTES = 16 << 20

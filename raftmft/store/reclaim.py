@@ -48,13 +48,16 @@ from raftmft.store.writer import NO_ROOM, SegmentWriter
 log = logging.getLogger(__name__)
 
 MOVED_AT_ONCE = 8 << 20
+"""How many bytes are moved before they are synced and the index is updated."""
 MAX_MOVED = 2048
-"""How many bytes or chunks are moved before they are synced and the index is updated."""
+"""The same limit for the number of chunks."""
 LOOKED_AT_ONCE = 256
 """How many entries of a hint file are processed before other threads get a chance to run."""
+
+# The size limits of a gap. Version 0.1.0 cannot skip a longer one, and a host may be downgraded until all upgrade.
 LEAST_GAP = format.record_size(1)
 MOST_GAP = format.record_size(CHUNK_SIZE)
-"""The size limits of a gap. Version 0.1.0 cannot skip a longer one, and a host may be downgraded until all upgrade."""
+
 _NO_HOLES = {errno.EOPNOTSUPP, errno.ENOSYS, errno.EINVAL}
 
 T = TypeVar("T")

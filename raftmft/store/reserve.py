@@ -18,12 +18,14 @@ STATE_ROOM_BYTES = 1 << 30
 FLOOR_BYTES = 64 << 20
 """Space for writes that cannot wait: applying journal entries to the state, and writing marker files and keys."""
 FLOOR_SHARE = 64
+
+# The stages within the reserve, as multiples of the floor. See "A full disk" in node/DESIGN.md.
 TIGHT_FLOORS = 7
 INDEX_FLOORS = 6
 SEVERE_FLOORS = 4
 CRITICAL_FLOORS = 3
 LAST_FLOORS = 1.5
-"""The stages within the reserve, as multiples of the floor. See "A full disk" in node/DESIGN.md."""
+
 BALLAST_FLOORS = 3
 
 

@@ -21,10 +21,9 @@ from raftmft.store.writer import MAX_CHUNKS
 SLACK = 2 * files.PAGE
 """A segment with at most this much waste is not reclaimed."""
 WORTH = 1 / 8
+"""A segment is reclaimed when its waste has grown by this fraction of its live bytes."""
 MOST = 1 / 5
-"""Fractions of a segment's live bytes. A segment is reclaimed when its waste has grown by WORTH. It is rewritten if
-punching holes would leave more waste than MOST.
-"""
+"""A segment is rewritten if punching holes would leave more waste than this fraction of its live bytes."""
 SMALL = 1 / 16
 """A finished segment is small if it has less than this fraction of a full one's bytes and of its chunks. If more than
 MAX_SMALL are, they are merged.

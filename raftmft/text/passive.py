@@ -19,9 +19,11 @@ DIALED = "auto"
 """Stands for the address to which the client made its control connection."""
 LEAST_PORTS = 20
 """With fewer passive ports, simultaneous transfers may fail."""
+
+# Fewer failures are normal, because clients sometimes ask for a port that they do not use.
 LEAST_FAILURES = 2
 LEAST_FAILED_SHARE = 0.2
-"""Fewer failures are normal, because clients sometimes ask for a port that they do not use."""
+
 _PRIVATE = tuple(
     map(
         ipaddress.IPv4Network,

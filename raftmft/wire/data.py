@@ -17,15 +17,18 @@ TICKET_BYTES = 16
 OPENING = struct.Struct(f">8sI{TICKET_BYTES}s")
 HEADER = struct.Struct(">BBHQI")
 
+# The frames of the side that dials. The value of HELLO is [cluster id, operation].
 HELLO = 1
 REQUEST = 2
-"""The frames of the side that dials. The value of HELLO is [cluster id, operation]."""
+
+# The frames of the other side. The value of WELCOME is [process id, ticket]. PAIRED confirms the companion.
 WELCOME = 3
 PAIRED = 4
 PROGRESS = 5
 REPLY = 6
 REFUSAL = 7
-"""The frames of the other side. The value of WELCOME is [process id, ticket]. PAIRED confirms the companion."""
+
 ENCRYPTED = 1
+"""A flag: the payload is an encrypted chunk."""
 BYPASSES = 2
-"""Flags: the payload is an encrypted chunk; it follows on the companion."""
+"""A flag: the payload follows on the companion."""

@@ -36,8 +36,9 @@ MAX_NEW_CLIENTS = MAX_OPENING * 3 // 4
 limit, because a member still counts a client while it awaits admission.
 """
 HEARTBEAT_S = 1.0
+"""Each side sends its `Report` or `Offer` at this interval."""
 SILENCE_S = 5.0
-"""Each side sends its `Report` or `Offer` at the first interval, and closes a link that is silent for the second."""
+"""Each side closes a link that is silent for this long."""
 LOST_S = 10.0
 """When a control link has been down for this long, both sides end the clients' connections between them."""
 

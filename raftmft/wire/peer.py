@@ -34,10 +34,12 @@ from raftmft.wire.frames import MAX_FRAME, FrameError
 VERSION = OLDEST = 1
 """The newest and oldest supported protocol versions. Two members use the newest that both support."""
 MAX_HELLO = 16 << 10
+
+# The limits of the chain in an ordinary greeting. A certificate has 500 bytes.
 MAX_ENDORSEMENTS = 8
 MAX_CERTIFICATE = 1 << 10
 MAX_SIGNATURE = 128
-"""The limits of the chain in an ordinary greeting. A certificate has 500 bytes."""
+
 MAX_FULL_CHAIN = 256
 """The endorsements that a Hello with `wants_full_chain` can get. They cover 40 years of automatic renewals."""
 MAX_LINEAGE = MAX_HELLO + MAX_FULL_CHAIN * (MAX_CERTIFICATE + MAX_SIGNATURE)

@@ -96,8 +96,9 @@ LAST_ARRIVALS_S = 0.02
 """A drain waits this long for connections that the node handed over just before it."""
 FULL_LOG_EVERY_S = 10.0
 TURNED_AWAY_S = 2.0
+"""How long a refused client may take to read the reason."""
 MAX_TURNING = 16
-"""How long a refused client may take to read the reason, and how many may do so at a time. Others are not awaited."""
+"""How many refused clients may read the reason at a time. Others are not awaited."""
 EXIT_NODE_GONE = 0
 EXIT_REFUSED = 4
 

@@ -25,9 +25,11 @@ if TYPE_CHECKING:
     from tests.sim.cluster import Cluster
 
 HAND_OVER_EVERY_S = 0.25
+
+# Instead of the Governor, PACE_CHANGE_SHARE of the ticks choose one of PACE_INTERVALS_S.
 PACE_INTERVALS_S = (0.0, 0.001, 0.01, 0.05)
 PACE_CHANGE_SHARE = 0.1
-"""Instead of the Governor, this share of the ticks chooses one of these intervals."""
+
 CAUGHT_UP_ENTRIES = 5
 
 

@@ -22,9 +22,11 @@ SOAK_VARIABLE = "RAFTMFT_SOAK"
 IN_SOAK = bool(os.environ.get(SOAK_VARIABLE))
 IS_TIMED = os.environ.get(SOAK_VARIABLE) == "timing"
 USES_GATEWAY = os.environ.get(SOAK_VARIABLE) == "gateway"
+
+# The two parts of the suite.
 QUICK = "quick"
 REMAINING = "remaining"
-"""The two parts of the suite."""
+
 END_TO_END_FOLDERS = ("tests/e2e", "tests/panel")
 SERVER_FOLDERS = ("/usr/sbin/", "/usr/lib/openssh/")
 

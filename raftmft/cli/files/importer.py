@@ -36,8 +36,9 @@ THREADS = 3
 COMPARED_AT_ONCE = 500
 SENT_AT_ONCE = 250
 MAX_BATCH_BYTES = 2 << 20
+"""A batch ends once it has this many bytes of content or paths."""
 MAX_SMALL_BYTES = 1 << 20
-"""A batch ends once it has this many bytes of content or paths. A larger file has a request of its own."""
+"""A larger file has a request of its own."""
 ESCAPED_FACTOR = 7
 """A path in a request is at most this many times as long as its bytes."""
 REQUEST_LIMIT_S = 3600.0

@@ -23,8 +23,9 @@ from raftmft.node.members.faults import SLOW_DISK
 CALM_S = 1.5
 POLL_S = 0.2
 WELL_LIMIT_S = 600.0
+"""How long a member may take to recover after a fault has ended."""
 REFUSED_LIMIT_S = 10.0
-"""A member of a busy cluster is often briefly not ready, so a refused fault is retried for REFUSED_LIMIT_S."""
+"""A member of a busy cluster is often briefly not ready, so a refused fault is retried for this long."""
 
 
 class NotBegun(RaftmftError):

@@ -20,8 +20,8 @@ from raftmft.node.host.families import loopback
 RAFTMFT = python_command("-m", "raftmft")
 PORT_OPTIONS = "--sftp-port", "--peer-port", "--gossip-port", "--admin-port"
 START_LIMIT_S = 1800.0
-POLL_S = 0.1
 """At its first start, the node unpacks the whole state."""
+POLL_S = 0.1
 
 
 @dataclass(frozen=True, slots=True)

@@ -34,8 +34,9 @@ from raftmft.text.schedules import FORMS
 CONTACT_TIMEOUT_S = 90.0
 """Longer than the node's limit for one test."""
 RUN_TIMEOUT_S = 300.0
+"""How long `rule run` waits for a page of files or for space in the queue."""
 RUN_POLL_S = 0.5
-"""How long `rule run` waits for a page of files or for space in the queue, and how often it asks."""
+"""How often it asks during that wait."""
 selection_options = combined(
     click.option(
         "--path",

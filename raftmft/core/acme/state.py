@@ -18,20 +18,26 @@ from typing import Any, NamedTuple
 from raftmft.core.settings import Settings
 
 LETS_ENCRYPT = "https://acme-v02.api.letsencrypt.org/directory"
+
+# The names under which the vault seals the secrets.
 ACCOUNT_KEY = "ACME account key"
 CERTIFICATE_KEY = "ACME certificate key"
 EAB_KEY = "ACME external account key"
-"""The names under which the vault seals the secrets."""
+
 ISSUED = "issued"
+"""The CA has issued a certificate."""
 REFUSED = "refused"
+"""The CA has declared an order invalid."""
 UNUSABLE = "unusable"
+"""The CA has sent a wrong chain."""
 DELAYED = "delayed"
-"""The CA has issued a certificate, has declared an order invalid, has sent a wrong chain, or has sent Retry-After."""
+"""The CA has sent Retry-After."""
 HOUR_MS = 3_600_000
 WEEK_MS = 7 * 24 * HOUR_MS
 MAX_REFUSED_PER_HOUR = 5
+"""The limit of Let's Encrypt."""
 MAX_ISSUED_PER_WEEK = 5
-"""Those of Let's Encrypt. The second applies only there, because a private CA may need several renewals a day."""
+"""The limit of Let's Encrypt. It applies only there, because a private CA may need several renewals a day."""
 _KEY = "acme"
 _SINCE_LEVEL_14 = (
     "registration",

@@ -111,10 +111,11 @@ BATCH_CLOSED = "closed"
 BATCH_DONE = "done"
 ALREADY_THERE = "ok: the target already has this content"
 """The outcome of a `copy` record for which a resend has written nothing."""
+
+# What a `Recall` has done. HIDDEN concerns a former version or a trash entry.
 REMOVED = "removed"
 MOVED = "moved"
 HIDDEN = "hidden"
-"""What a `Recall` has done. HIDDEN concerns a former version or a trash entry."""
 
 _RECALL = re.compile(r"(removed|moved|hidden) by an administrator(?:: (.*))?", re.DOTALL)
 _BATCH = re.compile(r"batch (\d+), index (\d+): (.*)")

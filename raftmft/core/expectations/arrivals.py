@@ -30,8 +30,9 @@ MAX_MOVED_MATCHES = 10_000
 scoped, all are examined, and rules/move_budget.py refuses a move that is too large.
 """
 MAX_EXISTING_FILES = 1000
-MAX_EXISTING_TREES = 8
 """A new expectation looks for files that have already arrived among this many of the newest files of each tree."""
+MAX_EXISTING_TREES = 8
+"""It looks in at most this many trees."""
 
 
 class Arrivals:

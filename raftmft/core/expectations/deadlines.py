@@ -39,8 +39,9 @@ from raftmft.text.amounts import duration_text
 from raftmft.text.display import clipped, counted
 
 UNASSIGNED = 0
+"""In place of an arrival's deadline: it is not known yet."""
 EARLY = -1
-"""In place of an arrival's deadline: it is not known yet, or the name has the date of no deadline so far."""
+"""In place of an arrival's deadline: the name has the date of no deadline so far."""
 MAX_UNASSIGNED = 2 * MAX_COUNT
 MAX_DOUBTFUL_MISSES = 2
 MAX_SETTLED = 500

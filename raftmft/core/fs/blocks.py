@@ -47,8 +47,9 @@ RESUMABLE_MS = 86_400_000
 MAX_WAITING_PER_SESSION = 32
 EXPIRE_AT_ONCE = 500
 LEAST_BLOCK_BYTES = 1024
+"""Less is taken for a line of a log."""
 LEAST_FIRST_BLOCK_BYTES = 65_536
-"""Less is taken for a line of a log or, after REST 0, for a whole file."""
+"""After REST 0, less is taken for a whole file."""
 TOO_LATE = "the beginning of this file has already been delivered; upload the whole file again with STOR"
 
 

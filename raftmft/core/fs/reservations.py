@@ -39,8 +39,9 @@ FIRST_HEADROOM_BYTES = 4 << 20
 USUAL_HEADROOM_BYTES = 8 << 20
 MAX_HEADROOM_BYTES = 256 << 20
 USUAL_SHARE = 16
+"""Up to USUAL_HEADROOM_BYTES, a grant is at most the spare bytes divided by this."""
 LARGE_SHARE = 256
-"""A grant is at most this fraction of the spare bytes: the first up to USUAL_HEADROOM_BYTES, the second above it."""
+"""Above USUAL_HEADROOM_BYTES, a grant is at most the spare bytes divided by this."""
 MAX_EARLIER_ATTEMPTS = 16
 _IDLE = "FROM reservations WHERE file = +? AND file > 0 AND upload NOT IN (SELECT id FROM uploads)"
 

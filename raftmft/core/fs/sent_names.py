@@ -22,9 +22,11 @@ MAX_SENT_NAMES = 8
 KEEP_MS = 86_400_000
 """How long a row is kept without a file or an upload."""
 SWEEP_AT_ONCE = 256
+
+# Special values of `check_ms`. The trigger in tables.py sets _JUST_GONE, because it does not know the time.
 _NEVER = 0
 _JUST_GONE = 1
-"""Special values of `check_ms`. The trigger in tables.py sets the second, because it does not know the time."""
+
 _AT = "parent = ?1 AND name = ?2"
 _IS_PUBLISHED = f"EXISTS (SELECT 1 FROM dentries WHERE {_AT})"
 _IS_ARRIVING = (

@@ -34,8 +34,9 @@ from raftmft.core.retention.enforcement.gate import RetentionGate
 from raftmft.core.state import Refuse, State
 
 INODES_AT_ONCE = 50_000
+"""One step of the scan reads at most this many inodes."""
 NAMES_AT_ONCE = 2000
-"""One step of the scan reads at most this many inodes, and about this many names in the paths of links."""
+"""One step of the scan reads about this many names in the paths of links."""
 _SCANNED = 1 << 62
 
 LEAVES_SUBDIRECTORY = "leaves-subdirectory"

@@ -15,12 +15,13 @@ from collections.abc import Sequence
 
 from raftmft.core.gateways.registry import Gateway
 
+# The reasons in the audit log.
 NOT_REUSED = "data connection without session reuse"
 NO_LONGER_REUSED = "data connection stopped session reuse"
-"""The reasons in the audit log."""
+
+# The waivers that depend on the cluster's state.
 EXEMPT = "the user is exempt"
 PARALLEL = "the client has parallel logins"
-"""The waivers that depend on the cluster's state."""
 
 
 def requiring(gateway: Gateway, gateways: Sequence[Gateway]) -> Gateway | None:

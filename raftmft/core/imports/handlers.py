@@ -41,12 +41,13 @@ from raftmft.core.state import Refuse
 from raftmft.core.wiring import Context
 from raftmft.text.display import clipped
 
+# The results. SUPERSEDED means that the entry was imported before, and then deleted or replaced in the cluster.
 NEW = "new"
 CHANGED = "changed"
 UNCHANGED = "unchanged"
 SUPERSEDED = "superseded"
 NEEDS_DIGEST = "needs_digest"
-"""The results. SUPERSEDED means that the entry was imported before, and then deleted or replaced in the cluster."""
+
 MAX_STAMP_CHARS = 64
 CONFLICT = "the cluster has another {} here, which an import does not replace; to import this one, remove that first"
 WORDS = {DIRECTORY: "directory", FILE: "file", LINK: "link"}

@@ -23,16 +23,18 @@ from raftmft.core.state import Refuse
 from raftmft.core.wiring import Context
 from raftmft.text.display import clipped
 
+# The results. KEPT means that the entry now belongs to the cluster, and LEFT_OUT that a later run may remove it.
 REMOVED = "removed"
 ABSENT = "absent"
 KEPT = "kept"
 LEFT_OUT = "left_out"
-"""The results. KEPT means that the entry now belongs to the cluster, and LEFT_OUT that a later run may remove it."""
+
 NOT_EMPTY = "it contains entries that stay"
 RESTORABLE_DAYS = 7
 MAX_ENTRIES = 100
+"""The limit for the entries of one command."""
 MAX_NAMES = MAX_PATH_BYTES // 2
-"""The limits for one command. The second counts the names in all its paths, and admits the deepest path."""
+"""The limit for the names in all paths of one command. It admits the deepest path."""
 
 
 class Decision(NamedTuple):

@@ -27,10 +27,9 @@ from raftmft.core.rules.triggers import INSPECT
 from raftmft.core.state import State
 
 MAX_NAMES = 256
+"""A file with more names than this is assumed to match every name pattern and every path in its tree."""
 MAX_NAMES_WITH_PATHS = 16
-"""A file with more names than this is assumed to match every name pattern and every path in its tree. The second
-limit applies while a rule is scoped, because the path of each name must then be looked up.
-"""
+"""Applies instead of MAX_NAMES while a rule is scoped, because the path of each name must then be looked up."""
 _BELOW = """WITH RECURSIVE below(id, name, parent) AS (SELECT ?, x'', 0 UNION ALL SELECT d.inode, d.name, d.parent
     FROM below JOIN dentries d ON d.parent = below.id LIMIT ?)
     SELECT id, name, kind, size, parent FROM below CROSS JOIN inodes USING (id)"""

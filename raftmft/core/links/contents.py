@@ -21,11 +21,14 @@ from raftmft.core.wiring import Context
 from raftmft.text.display import clipped
 
 MAX_SENT_ENTRIES = 10_000
+"""How many files and folders are examined for a link that is mailed or has private storage."""
 MAX_SHARED_ENTRIES = MAX_SELECTED
-"""How many files and folders are examined for a link that is mailed or has private storage, and for any other."""
+"""How many files and folders are examined for any other link."""
+
+# A page of files and one of uses must fit into one reply to a worker.
 PAGE_FILES = 500
 MAX_PATH_CHARS = 1000
-"""A page of files and one of uses must fit into one reply to a worker."""
+
 _ENTRIES = "SELECT name, d.kind, inode, size FROM dentries d CROSS JOIN inodes i ON i.id = inode WHERE parent = ?"
 
 

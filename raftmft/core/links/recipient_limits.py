@@ -25,8 +25,9 @@ from raftmft.text.display import counted
 OWN_USED_UP = "you have reached your maximum number of downloads; ask the sender to resend the link"
 RECIPIENTS_ONLY = "only the recipients can use this link; open it from the message that was sent to you"
 MAX_FILES_AT_ONCE = 200
+"""Limits the paths of one ShareLinkArchive."""
 MAX_NAMES_AT_ONCE = 4000
-"""Limit the paths of one ShareLinkArchive, and the names in all of them."""
+"""Limits the names in all paths of one ShareLinkArchive."""
 MAX_LISTED = 1000
 MAX_LISTED_PATH_BYTES = 1000
 _OWN = "link = ? AND email = ? AND renewed = ?"

@@ -52,9 +52,11 @@ NO_DOWNLOADS_LEFT = "the maximum number of downloads is reached"
 UNAVAILABLE = "this link does not exist or is no longer valid; ask its sender for a new one"
 """The only reason that a visitor gets."""
 USED_UP = "this link has reached its maximum number of downloads; ask its sender for a new one"
+
+# The states of a recipient's message, besides WAITING.
 SENT = "sent"
 FAILED = "failed"
-"""The states of a recipient's message, besides WAITING."""
+
 _SELECT = (
     "SELECT id, token_hash, uid, name, kind, path, inode, version, created_ms, expires_ms, l.password_hash, "
     "emails, max_downloads, downloads, uploads, used_ms, guesses_ms {} "
@@ -100,9 +102,9 @@ class Recipient(NamedTuple):
     downloads: int = 0
 
 
+# The columns that exist at feature level 13.
 _DETAILS_13 = Details._fields[:7]
 _RECIPIENT_13 = Recipient._fields[:5]
-"""The columns that exist at feature level 13."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -40,8 +40,9 @@ from raftmft.core.state import Refuse, State
 MAX_NUMBERED_NAMES = 20
 """How many names like "report (2).pdf" are tried, before the Raft index serves as the number."""
 MAX_HIDDEN = 20_000
+"""The most names that one page of a listing skips."""
 LEAST_ROWS_A_QUERY = 100
-"""The most names that one page of a listing skips, and the fewest that it reads at once."""
+"""The fewest names that a listing reads at once."""
 UNFINISHED_FACTOR = 2
 """A link's unfinished uploads may have this many times its size limit, so that an abandoned one blocks no other."""
 

@@ -23,14 +23,17 @@ from raftmft.core.wiring import Context
 
 SEALED_AS = "secret of a message"
 MAX_WAITING = 10_000
+
+# The causes of an error that lie in the recipient's address. With ADDRESS, the server's reply was about that mailbox,
+# and with NEEDS_UTF8, the server lacks SMTPUTF8. From feature level 14, the cause of a message's last error is the
+# `progress` of its event.
 ADDRESS = "address"
 NEEDS_UTF8 = "utf8"
-"""The causes of an error that lie in the recipient's address: the server's reply was about that mailbox, or the server
-lacks SMTPUTF8. From feature level 14, the cause of a message's last error is the `progress` of its event."""
+
 UNEXPLAINED = "unexplained"
+"""The cause if the server refuses a recipient without a status, as Exim does for a typo and if it will not relay."""
 MAX_UNEXPLAINED = 2
-"""The cause if the server refuses a recipient without a status, as Exim does for a typo and also if it will not relay.
-Up to MAX_UNEXPLAINED different addresses in a row are assumed to be typos."""
+"""Up to this many different addresses in a row that are refused without a status are assumed to be typos."""
 _UNEXPLAINED_SETTING = "mail_unexplained"
 _ADDRESSED_BY_USERS = ("link-share", "link-request", "link-code")
 _FACT = "message"

@@ -20,9 +20,10 @@ from raftmft.core.state import Refuse, State
 
 MAX_AUTHORITIES = 8
 MAX_CERTIFICATE_CHARS = 2048
+
+# The keys in the `settings` table.
 AUTHORITIES = "authorities"
 ADOPTED = "authorities.adopted"
-"""The keys in the `settings` table."""
 
 
 @dataclass(frozen=True, slots=True)

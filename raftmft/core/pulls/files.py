@@ -54,8 +54,9 @@ OUTSTANDING = (WAITING, READY, FAILED)
 """The states of a file that the job still has to store."""
 MAX_MTIME = 1 << 62
 ZONE_STEP_S = 900
+"""Any two time zones differ by a multiple of this."""
 MAX_ZONE_SHIFT_S = 26 * 3600
-"""Any two time zones differ by a multiple of the first, and by at most the second."""
+"""Any two time zones differ by at most this."""
 
 
 class Mark(StrEnum):

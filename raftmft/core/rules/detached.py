@@ -13,9 +13,11 @@ from raftmft.core.rules.registry import Facts
 REQUEST = "request"
 """The fact that names the command and its administrator."""
 ORIGINAL_TIME = "original_time"
+"""A fact of a resend: the time for placeholders."""
 COPIES = "copies"
+"""A fact of a resend: `ResentFile.copies`."""
 CONTENT = "content"
-"""The facts of a resend: the time for placeholders, `ResentFile.copies`, and the version with a detached content."""
+"""A fact of a resend: the version with a detached content."""
 DETACHED = -1
 """The inode of a detached event."""
 

@@ -46,8 +46,9 @@ AT_ONCE = 2000
 MAX_RETRIED = 250
 """The number of events that one entry should retry or drop."""
 KEEP_FAILED_MS = 7 * 86_400_000
-EXPIRE_AT_ONCE = 100
 """Failed events of built-in rules are deleted after this time."""
+EXPIRE_AT_ONCE = 100
+"""How many of them are deleted in one step."""
 TOLD_EVERY_MS = 60_000
 INCOMPLETE = (
     "the file is incomplete, because a later block of its FTP upload has failed or is missing; the sender "

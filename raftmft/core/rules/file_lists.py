@@ -29,15 +29,17 @@ from raftmft.core.state import State
 
 MARKER = "marker"
 """The fact of a batch's last file, which conversions pass on unchanged."""
+
+# The facts of a privately unpacked file and of its results. SUBDIRECTORY is its directory in the archive, BASE is the
+# archive's own directory, and ENTRY is [its number from 1, the number of files in the archive].
 SUBDIRECTORY = "subdirectory"
 BASE = "base"
 ENTRY = "entry"
-"""The facts of a privately unpacked file and of its results: its directory in the archive, the archive's own directory,
-and [its number from 1, the number of files in the archive].
-"""
+
 MADE_FROM = "made_from"
+"""A fact of a private result: [step, position] of its input."""
 LIST_BYTES = "list_bytes"
-"""The facts of a private result: [step, position] of its input, and the size of its list up to and including it."""
+"""A fact of a private result: the size of its list up to and including it."""
 FORMER_NAMES = "former_names"
 """The fact with [step, previous name] for each step that has renamed the file. Rebuilding a result needs them."""
 FILES_OF = "files_of"

@@ -28,17 +28,22 @@ from raftmft.core.state import Refuse, State
 
 MAX_WORK_NS = 450_000_000
 RULE_NS = 15_000
+"""The cost per file of applying one rule, excluding its name patterns."""
 KEEP_NS = 30_000
-"""The cost per file of applying one rule, excluding its name patterns, and of keeping the file in the trash."""
+"""The cost per file of keeping it in the trash."""
+
+# Both operations cost an additional PATH_BYTE_NS for each byte by which a path exceeds ORDINARY_PATH_BYTES.
 ORDINARY_PATH_BYTES = 256
 PATH_BYTE_NS = 100
-"""Both operations cost an additional PATH_BYTE_NS for each byte by which a path exceeds ORDINARY_PATH_BYTES."""
+
 SCOPED_NS = 15_000
+"""The cost per file of matching a path, excluding the exclusions."""
 EXPECTATION_NS = 25_000
-"""The cost per file of matching a path, excluding the exclusions, and of counting the file for one expectation."""
+"""The cost per file of counting it for one expectation."""
 BATCH_NS = 250_000
+"""The cost per directory of opening a batch."""
 MARKER_NS = 1_500_000
-"""The cost per directory of opening a batch, and per marker of closing one."""
+"""The cost per marker of closing a batch."""
 _NAMES = """WITH RECURSIVE below (id, name) AS (SELECT ?, x'' UNION ALL SELECT inode, d.name FROM below JOIN dentries d
     ON parent = id LIMIT ?) SELECT name FROM below"""
 _BELOW = """WITH RECURSIVE below (id, kind, name_bytes, path_bytes, depth) AS (SELECT ?, 0, 0, 0, 0 UNION ALL

@@ -19,8 +19,9 @@ from raftmft.core.names import bytes_of, text_of
 
 MAX_KEY_NAMES = 8
 SCOPED = ":scoped"
+"""The scope of an index that lists all scoped items."""
 RELATIVE = ":relative"
-"""The scopes of an index that list all scoped items, and all with a relative path."""
+"""The scope of an index that lists all items with a relative path."""
 
 
 class Directory:

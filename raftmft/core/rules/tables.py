@@ -96,9 +96,10 @@ _FILE_LISTS = (
     "CREATE TABLE event_leftovers (event INTEGER PRIMARY KEY, after_step INTEGER NOT NULL)",
 )
 
+# The roles of events (markers.py). Other events have 0, and so does a failed one whose file was corrected.
 DATA = 1
 MARKER = 2
-"""The roles of events (markers.py). Other events have 0, and so does a failed one whose file was corrected."""
+
 SOURCE_DIRECTORY = "rtrim(source, replace(source, '/', ''))"  # up to and including the last slash
 OPEN_DATA = f"role = {DATA} AND state != 'done'"
 FAILED_DATA = f"role = {DATA} AND state = 'failed'"

@@ -26,10 +26,11 @@ from raftmft.core.web_accounts.password_tokens import CHANGED_MEANWHILE, Passwor
 from raftmft.core.wiring import Context
 from raftmft.text.display import clipped
 
+# The choices of an invited user. KEEP only adds the second factor to the existing credentials.
 KEY = "key"
 PASSWORD = "password"
 KEEP = "keep"
-"""The choices of an invited user. KEEP only adds the second factor to the existing credentials."""
+
 _NOT_OFFERED = {
     KEY: "this account cannot use an SSH key; choose a password",
     PASSWORD: "this account must use an SSH key; submit a public key",

@@ -38,16 +38,19 @@ from raftmft.core.web_accounts import commands as c
 from raftmft.core.wiring import Context
 from raftmft.text.display import clipped
 
+# The names of the mail templates. INVITATION and RESET are also the kinds of tokens, and pages of the web client.
 INVITATION = "invitation"
 RESET = "reset"
 PASSWORD_CHANGED = "password-changed"
-"""The names of the mail templates. The first two are also the kinds of tokens, and pages of the web client."""
+
 INVITATION_MS = 7 * 24 * HOUR_MS
 MAX_INVITATION_MS = 30 * 24 * HOUR_MS
 RESET_MS = HOUR_MS
+
+# The limits for one hour. Several users can share an address.
 RESETS_OF_USER = 3
 RESETS_TO_ADDRESS = 6
-"""The limits for one hour. Several users can share an address."""
+
 EXPIRE_AT_ONCE = 500
 NOT_VALID = "this link is no longer valid: it has expired, has been used, or has been replaced"
 CHANGED_MEANWHILE = "your account was changed meanwhile; try again"

@@ -17,8 +17,9 @@ from raftmft.node.keys.publickeys import read_public_key
 from raftmft.text.addresses import is_private_way, is_web_address, network_text
 
 CLIENT_SECRET = "oidc client secret"
+"""The name under which the secret of the administrators' provider is sealed."""
 USER_CLIENT_SECRET = "user oidc client secret"
-"""The names under which the secrets of the administrators' and the users' provider are sealed."""
+"""The name under which the secret of the users' provider is sealed."""
 MAX_KEY_CHARS = 1 << 14
 
 

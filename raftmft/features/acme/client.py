@@ -26,8 +26,9 @@ POLL_LIMIT_S = 600.0
 MAX_POLL_DELAY_S = 3600.0
 """A longer Retry-After is not an estimate of the work in progress, and is ignored: ZeroSSL asks for a day."""
 MAX_BUSY_RETRIES = 3
+"""How often a request that the CA has refused with a short Retry-After is repeated without failing the order."""
 MAX_BUSY_DELAY_S = 30.0
-"""A request that the CA has refused with such a short Retry-After is repeated without failing the order."""
+"""The longest Retry-After that counts as short."""
 CHECK_DIRECTORY = "check that --directory is the URL of the CA's ACME directory"
 _ADVICE = {
     "caa": "allow this CA in the CAA records of the name",

@@ -33,9 +33,10 @@ from raftmft.wire.worker.routing import handles
 
 log = logging.getLogger(__name__)
 
+# After PROMPT_REFUSALS within PROMPT_REFUSALS_S, further refusals of an address are committed only once a minute.
 PROMPT_REFUSALS = 60
 PROMPT_REFUSALS_S = 600.0
-"""Further refusals of an address within this time are committed only once a minute."""
+
 _OF_PARTNER = "partner "
 
 

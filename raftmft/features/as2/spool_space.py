@@ -15,8 +15,9 @@ from raftmft.wire.worker.as2 import ReserveSpool
 from raftmft.wire.worker.routing import handles
 
 PARTNER_FACTOR = 4
+"""The messages of a partner may take this multiple of its maximum size."""
 LEAST_PARTNER_BYTES = 1 << 30
-"""The messages of a partner may take this multiple of its maximum size, and at least this much."""
+"""The messages of a partner may always take this much."""
 
 
 class SpoolSpace:

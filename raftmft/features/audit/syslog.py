@@ -67,9 +67,11 @@ FIRST_RETRY_S = 0.5
 MAX_RETRY_S = 30.0
 CONNECT_LIMIT_S = 10.0
 ROUND_LIMIT_S = 120.0
+
+# The records per read, and the reads per round. Their product limits how many are sent again after a failure.
 PAGE = 2000
 MAX_PAGES = 20
-"""The records per read, and the reads per round. Their product limits how many are sent again after a failure."""
+
 MAX_ERROR_CHARS = 400
 SERVICE = Service("syslog", "syslog receiver")
 

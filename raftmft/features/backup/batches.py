@@ -24,7 +24,7 @@ MIN_STREAM_BYTES_S = 1 << 20
 """A bandwidth limit is not divided into slower streams, because servers drop uploads that are nearly idle."""
 MIN_BATCH_BYTES = 1 << 20
 BATCH_S = 10
-"""Under a limit, a batch takes about BATCH_S, so that progress is visible and an interruption loses little."""
+"""Under a limit, a batch takes about this long, so that progress is visible and an interruption loses little."""
 
 
 class Division(NamedTuple):

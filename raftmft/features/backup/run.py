@@ -48,8 +48,8 @@ MAX_ROUNDS = 3
 ROUND_PAUSE_S = 2.0
 MAX_MISSING_CHUNKS = 100_000
 BUSY_REST = 4.0
+"""While clients are busy, each member sends one batch at a time, and then rests this many times as long as it took."""
 LONGEST_REST_S = 10.0
-"""While clients are busy, each member sends one batch at a time, and then rests BUSY_REST times as long as it took."""
 PLAN_WAIT_S = 5.0
 
 

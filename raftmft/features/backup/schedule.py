@@ -20,9 +20,11 @@ from raftmft.raft.driver import RaftDriver
 
 LOOK_EVERY_S = 1.0
 PRUNE_EVERY_MS = 3600_000
+
+# A target with a schedule repeats a failed run, so that a short outage does not cost a whole day's backup.
 RETRY_AFTER_MS = 600_000
 MAX_RETRIES = 3
-"""A target with a schedule repeats a failed run, so that a short outage does not cost a whole day's backup."""
+
 _ARGUMENTS = {RUN: "{}", PRUNE: '{"incremental": true}'}
 
 

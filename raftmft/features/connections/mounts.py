@@ -23,8 +23,9 @@ ANSWER_LIMIT_S = 10.0
 MAX_CHECK_S = 25.0
 """The process reports a hung mount by itself. This limit also covers its start."""
 VALID_S = 2.0
-HUNG_VALID_S = 30.0
 """How long the result of a check is used."""
+HUNG_VALID_S = 30.0
+"""How long the result of a check that hung is used."""
 _CHECKER = "raftmft.outbound.remote.mount"
 
 

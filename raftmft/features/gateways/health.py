@@ -26,9 +26,11 @@ DEGRADED = "degraded"
 UNREACHABLE = "unreachable"
 PENDING = "pending"
 EXPIRED = "expired"
+
+# The states on a member that does not dial.
 PAUSED = "paused"
 UNKNOWN = "unknown"
-"""The states on a member that does not dial."""
+
 SETTLING_MS = 5000
 """A link that has changed this recently needs no attention yet, because the members may be connecting."""
 SHAPE = {

@@ -66,12 +66,14 @@ MAX_BROKEN_FILES = 3
 MAX_IDLE_CONNECTION_S = 10.0
 """For a longer wait, the run gives up its connection and its slot."""
 MAX_INSPECTION_WAIT_S = 60.0
-INSPECTION_POLL_S = 0.1
 """How long a run waits for the verdicts on its files, so that it can remove them from the server."""
+INSPECTION_POLL_S = 0.1
 EDIT_POLL_S = 1.0
+
+# The limits for the kept files without a time that a run reads again, because nothing else would show a rewrite.
 MAX_RECHECKED_FILES = 20
 MAX_RECHECKED_BYTES = 64 << 20
-"""Limits the kept files without a time that a run reads again, because nothing else would show a rewrite."""
+
 MAX_WASTED_FILES = 2
 """After this many downloads that were not stored, a listing checks whether they have used up the files."""
 LOSING = (

@@ -51,13 +51,17 @@ from raftmft.node.egress.errors import Failed
 from raftmft.outbound.remote import checks
 from raftmft.outbound.remote.endpoint import SFTP, Endpoint
 
+# With more than FEW_JOBS jobs and at most FEW_CHANGES changes, only the jobs that share a server, user or folder with a
+# change are followed.
 FEW_JOBS = 100
 FEW_CHANGES = 20
-"""Beyond FEW_JOBS, only the jobs that share a server, user or folder with one of FEW_CHANGES are followed."""
+
 MAX_STEPS = 30_000
-MAX_STEPS_PER_CHANGE = 20
-STEPS_PER_JOB = 15
 """Limits how often a sample is compared with a rule or job."""
+MAX_STEPS_PER_CHANGE = 20
+"""Added to MAX_STEPS for each change."""
+STEPS_PER_JOB = 15
+"""The steps that are charged for following one job."""
 MAX_SAMPLES = 64
 MAX_RELATED_JOBS = 500
 MAX_JOBS_IN_CIRCLE = 3

@@ -25,9 +25,12 @@ from raftmft.text.addresses import address_text
 from raftmft.wire.pull import Offer
 
 MODULE = "raftmft.features.pulls.process"
+
+# A call fails unless it ends, or transfers MIN_PROGRESS_BYTES, within MAX_STALL_S. A client's own limits apply to
+# single replies.
 MAX_STALL_S = 600.0
 MIN_PROGRESS_BYTES = 64 << 10
-"""A call fails unless it ends, or transfers this much, in this time. A client's own limits apply to single replies."""
+
 MAX_STORING_S = 3600.0
 """The limit for publishing a file, which includes its inspection."""
 MAX_RESOLVE_S = 60.0

@@ -22,8 +22,9 @@ MAX_IDLE = 16
 MAX_IDLE_S = 6 * 60.0
 EXPIRE_EVERY_S = 30.0
 MAX_POLLS = 100
+"""A process that has made more polls is replaced to return its memory."""
 MAX_ENTRIES = 10_000
-"""A process that has made more polls, or has listed more entries in one call, is replaced to return its memory."""
+"""A process that has listed more entries in one call is replaced too."""
 MAX_CHECK_S = 2.0
 
 

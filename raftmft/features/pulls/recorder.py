@@ -25,8 +25,9 @@ from raftmft.text.display import clipped, counted
 log = logging.getLogger(__name__)
 
 SHORT_PAUSE_MS = 3_600_000
+"""The longest pause before a failed file is tried again, if the cause may pass by itself."""
 LONG_PAUSE_MS = 86_400_000
-"""The longest pause before a failed file is tried again: if the cause may pass by itself, and otherwise."""
+"""The longest pause for any other cause."""
 _T = TypeVar("_T")
 
 

@@ -54,8 +54,9 @@ from raftmft.wire.worker.handover import NewPull
 log = logging.getLogger(__name__)
 
 MAX_PROCESSES = 8
+"""Limits the runs that talk to servers at the same time on this member. The others wait."""
 MAX_DRY_RUNS = 2
-"""Limits the runs, and the dry runs, that talk to servers at the same time on this member. The others wait."""
+"""The same limit for dry runs."""
 MAX_ATTEMPT_S = 86_400.0
 MAX_DRY_RUN_S = 120.0
 MAX_INTERRUPTIONS = 10

@@ -30,8 +30,8 @@ from raftmft.outbound.sftp.pins import pins_in
 
 NOTIFICATIONS = ("webhook", "mail", "amqp", "kafka", "command")
 MAX_WAIT_S = 10
-LOOK_EVERY_S = 0.05
 """How long an attempt waits for another push to the same place, before it leaves that to its retry."""
+LOOK_EVERY_S = 0.05
 MAX_REMOVAL_S = 30
 _REMOVER = "raftmft.outbound.push.leftovers"
 

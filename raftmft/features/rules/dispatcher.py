@@ -31,10 +31,12 @@ from raftmft.node.runtime.state import ReplicatedState
 MAX_LOCAL = 128
 DEFAULT_LIMIT = 32
 """Of one destination, unless a rule's `parallel` is higher."""
+
+# Separate capacities, so that destinations that hang cannot take the first slot of one that works.
 MAX_FIRST = 256
 MAX_FURTHER = 128
 MAX_PROBES = 64
-"""Separate capacities, so that destinations that hang cannot take the first slot of one that works."""
+
 MAX_COMMANDS = 16
 LOGIN_PROVEN_S = 5.0
 RULES_PER_S = 2000

@@ -25,8 +25,9 @@ from raftmft.node.runtime.failover import Failover, Service
 ACTION = "action"
 GPG = "program gpg"
 FIRST_MOVES = (2, 4)
-MOVE_EVERY = 10
 """After so many failures that count, the next member makes the following attempts. Each move costs a log entry."""
+MOVE_EVERY = 10
+"""The attempts also move after each multiple of this number of failures."""
 
 
 def service_of(rule: str, kind: str, target: Target) -> Service | None:

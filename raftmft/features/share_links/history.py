@@ -14,9 +14,10 @@ from raftmft.node.runtime.errors import Rejected
 from raftmft.text.name_query import NameQuery
 
 PAGE_LINKS = 50
+
+# A page ends early after this many links or search terms, so that a rare match does not make a request time out.
 MAX_EXAMINED = 5000
 MAX_TERMS = 500_000
-"""A page ends early after this many links or search terms, so that a rare match does not make a request time out."""
 
 
 async def search(

@@ -51,9 +51,10 @@ REFUSAL_DELAY_S = 1.0
 MAX_REFUSALS = 20
 """Limits the records of refusals in each REFUSAL_DELAY_S."""
 CUT_WAIT_S = 2.0
+"""A client may retry before the cut of its first attempt is committed, so it waits this long for that report."""
 CUT_POLL_S = 0.05
 MAX_AWAITING_CUT = 32
-"""A client may retry before the cut of its first attempt is committed, so its request waits for that report."""
+"""Limits the requests that wait for such a report at the same time."""
 MAX_TIME_LAG_S = 1.0
 """A shared folder hides provisional files for a few seconds of the state's time, which stands still without entries."""
 _PROOF_MS = 1000 * m.PROOF_LIFETIME_S

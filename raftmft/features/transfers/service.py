@@ -52,12 +52,14 @@ BACKGROUND_RECORDS = 8192
 MAX_QUERY_BACKLOG = 16_384
 """The largest backlog that a query indexes itself."""
 FIRST_PASS_RECORDS = 8192
+"""A rebuild first indexes this many of the newest records."""
 PASS_FACTOR = 16
-"""A rebuild first indexes this many of the newest records, and then this many times as many in each further pass."""
+"""Each further pass indexes this many times as many records."""
 BARRIER_AGAIN_S = 1.0
 WAIT_S = 2.0
+"""How long a query waits for the child process to reduce a larger backlog."""
 READ_WAIT_S = 15.0
-"""How long a query, and `read`, wait for the child process to reduce a larger backlog."""
+"""How long `read` waits for that."""
 MAX_BACKLOG_IN_RESERVE = 65_536
 MAX_CATCH_UP_S = 8.0
 LINGER_S = 30.0
@@ -128,9 +130,11 @@ class Transfers:
         self._child_work = trio.CancelScope()
         self._start = Start()
         self._next_path = Path(f"{path}.next")
+        """The file of a rebuild's next pass."""
         self._next_done = 0
+        """The number of records in that file."""
         self._next_problem = ""
-        """The file of a rebuild's next pass, the number of records in it, and why it does not advance."""
+        """Why the next pass does not advance."""
         self._replacing = threading.Lock()
         """Keeps a reader from opening one file with the write-ahead log of another."""
         self._start_due = trio.Event()

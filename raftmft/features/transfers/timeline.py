@@ -22,8 +22,9 @@ from raftmft.text.display import actor_text
 MAX_STEPS = 500
 """A longer timeline has its first and its last steps, half of each."""
 MAX_CHANGES = 5000
+"""The number of changes of location that are followed."""
 MAX_LOCATIONS = 100
-"""The number of changes of location that are followed, and the number of a file's copies that are listed."""
+"""The number of a file's copies that are listed."""
 _COLUMNS = "no, what, idx, time, user, session, location, source, detail, event, other"
 _CHANGES = ", ".join(f"'{what}'" for what, kind in STEP_KINDS.items() if kind.effect)
 _RANKS = {"rejected": 0, "kept": 2}

@@ -28,10 +28,9 @@ MAX_ISLANDS = 256
 MAX_LISTINGS = 64
 """How many directory listings of a worker may keep unsent names (up to 500 names, or 270 KiB, each)."""
 WORKER_HANDLES = 16_384
+"""Limits the open handles of a worker. A handle uses 2 KiB, or 20 KiB for a large file."""
 LEAST_HANDLES = 256
-"""Limits the open handles of a worker, except that each session may always have LEAST_HANDLES. A handle uses 2 KiB, or
-20 KiB for a large file.
-"""
+"""Each session may always have this many handles, even beyond WORKER_HANDLES."""
 WINDOWS_BYTES = 256 << 20
 """Limits the sum of the windows of a worker's channels, except that each gets at least LEAST_WINDOW_BYTES."""
 MAX_WINDOW_BYTES = 4 << 20

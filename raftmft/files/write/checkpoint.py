@@ -100,8 +100,9 @@ class Checkpoints:
         self._reach_bytes = MAX_BEHIND_BYTES
         """How far the client is known to write beyond a checkpoint."""
         self._slots_end = chunk_count(upload.size) * CHUNK_SIZE
+        """The end of the furthest slot that the upload has reached."""
         self._last_slot_at = -math.inf
-        """The end of the furthest slot that the upload has reached, and when it did."""
+        """When the upload reached that slot."""
 
     @property
     def size(self) -> int:

@@ -24,6 +24,7 @@ from raftmft.wire.worker.names import OLD_VERSION, PARTIAL, TAKEN
 from raftmft.wire.worker.uploads import NoteOverwrite, Overwritten
 
 FINGERPRINTED_BYTES = 1024
+"""How many of the first bytes a fingerprint covers."""
 LEAST_CONCLUSIVE_BYTES = 256
 """A shorter match could be a header line that an append repeats."""
 NO_BYTES = bytes(2)

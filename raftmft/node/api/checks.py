@@ -25,7 +25,7 @@ T = TypeVar("T")
 MAX_CHECKED_AT_ONCE = 50
 MIN_PAUSE_S = 1.0
 PAUSE_FACTOR = 30
-"""After a walk, the next one waits this many times its CPU time."""
+"""After a walk, the next one waits this many times its CPU time, and at least MIN_PAUSE_S."""
 REPEAT_AFTER_S = 600.0
 """The interval without a relevant command. An account can expire without one."""
 OVERDUE_AFTER_S = 5.0

@@ -39,9 +39,11 @@ log = logging.getLogger(__name__)
 
 DIGITS = 6
 SEED_BYTES = 20
+
+# The accepted sizes of imported seeds. RFC 4226 requires 16 bytes, but some programs use fewer.
 LEAST_SEED_BYTES = 10
 MAX_SEED_BYTES = 64
-"""The accepted sizes of imported seeds. RFC 4226 requires 16 bytes, but some programs use fewer."""
+
 _URI = re.compile(r"otpauth://[^\s\"'<>]+", re.IGNORECASE)
 
 

@@ -22,8 +22,9 @@ from raftmft.node.chunks.tally import BUCKET, FAN_OUT, FOUR_VALUES, PART, PARTS,
 from raftmft.node.host.clock import now_ms
 
 MAX_TAKEN = 1 << 14
+"""The number of new entries that one pass examines."""
 MAX_RETRIED = 1 << 11
-"""The numbers of new and of spared entries that one pass examines."""
+"""The number of spared entries that one pass examines."""
 _EACH_ID = f"SELECT substr(?1, value, {ID_SIZE}) AS id FROM json_each(?2)"
 
 

@@ -16,9 +16,11 @@ import trio
 
 from raftmft.core.members.placement import Members
 
+# A put is reported as short (WARN_S) before it gives up (PATIENCE_S), so that all members know of it by the time it is
+# acknowledged.
 WARN_S = 6.0
 PATIENCE_S = 10.0
-"""A put is reported as short before it gives up, so that all members know of it by the time it is acknowledged."""
+
 REPORTED_S = 10.0
 """How long the report lasts. The owners' repairers notice a missing copy within that time."""
 

@@ -43,8 +43,9 @@ NUMBER = 4
 ENTRY = PREFIX + NUMBER
 """To learn about another home's chunk, an attacker would have to match 96 bits of its id."""
 SLICE = 1 << 13
+"""The entries that are sorted in one step, which blocks other threads for a few milliseconds."""
 RUN = 1 << 16
-"""Entries sorted in one step (which blocks other threads for a few milliseconds), and the length of the longest run."""
+"""The length of the longest run."""
 PAGE = 1 << 10
 """Manifests in memory at a time. Each has up to 2 KiB of ids."""
 FEW_FILES = 64

@@ -32,8 +32,8 @@ log = logging.getLogger(__name__)
 
 LOOK_EVERY_S = 1.0
 FIRST_SCRUB_S = 60.0
-SCRUB_EVERY_S = 3600.0
 """The first scrub is early, because the start may have read the log from the page cache."""
+SCRUB_EVERY_S = 3600.0
 RETRY_S = 30.0
 MAX_ANCHOR_BYTES = 4 << 20
 """No anchor is written if more log than this follows the checkpoint. The base of a segment is near it then."""
@@ -71,10 +71,11 @@ class LogScrubber:
         self._lock = trio.Lock()
         self._reported: set[Segment] = set()
         self._anchored: int | None = None
+
+        # The bytes read, and the damaged and the repaired segments, since the node started.
         self.read_bytes = 0
         self.bad = repairs
         self.repaired = repairs
-        """The bytes read, and the damaged and the repaired segments, since the node started."""
 
     def standing(self) -> dict[str, int]:
         """Returns the counters."""

@@ -34,15 +34,17 @@ MOST_BYTES_S = 50 << 20
 WORK_SHARE = 0.3
 """The fraction of a core that reclaiming may use."""
 BUSY_BYTES_S = 10 << 20
+"""While clients transfer more than this per second, reclaiming is slower."""
 BUSY_FACTOR = 5
-"""While clients transfer more than this per second, reclaiming is slower by the factor."""
+"""The factor by which it is slower."""
 SHORTEST_NAP_S = 0.005
 LONGEST_NAP_S = 0.25
 MOST_CREDIT_S = 0.02
 """The most idle time that can be saved up for later work. A thread that works without pause delays the event loop."""
 FINISH_BUSY = 16 << 20
+"""The amount of garbage at which an open segment is finished while the node is busy."""
 FINISH_IDLE = 1 << 20
-"""The amount of garbage at which an open segment is finished, while busy and while idle."""
+"""The same amount while the node is idle."""
 AHEAD = 1 << 20
 """The space that an open segment may occupy beyond its content while the node is idle."""
 ANSWER_LIMIT_S = 10.0

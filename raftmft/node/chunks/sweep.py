@@ -95,9 +95,11 @@ MAX_CONDEMNED = 1 << 16
 """The number of chunks that one full sweep may drop. The next one continues with the rest."""
 MAX_MARKED = 1 << 22
 """Limits the memory of a full sweep. With more chunks, it has more false positives."""
+
+# One pass examines up to EXAMINE_STEPS times EXAMINED_AT_ONCE of the new copies.
 EXAMINED_AT_ONCE = 8192
 EXAMINE_STEPS = 32
-"""One pass examines up to the product of these of the new copies."""
+
 WALK_STEPS = 2
 """The steps of the walk over all copies in one pass. Deletions wait for them, and for the pause that follows."""
 STRIDE = 37

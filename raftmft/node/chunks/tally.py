@@ -40,13 +40,15 @@ STEP_PAGES = 32
 STEP_INDEXES = 256
 STAGED_AT_ONCE = 256
 FOLD_ROWS = 2048
+"""A transaction folds whole parts until it has this many changes, each of which may be on a page of its own."""
 MAX_PART_ROWS = 1 << 16
-"""A transaction folds whole parts until it has FOLD_ROWS changes, each of which may be on a page of its own."""
+"""A transaction folds at most this many changes of its last part."""
 CACHE_KIB = 4096
 WAL_BYTES = 1 << 20
 PART = 56
+"""The number of low bits by which the keys in one part differ."""
 BUCKET = 48
-"""The number of low bits by which the keys in one part or bucket differ."""
+"""The number of low bits by which the keys in one bucket differ."""
 PARTS = range(-128, 128)
 FAN_OUT = 256
 _MASK = (1 << 63) - 1

@@ -19,8 +19,9 @@ from raftmft.text.encodings import text_of_bytes
 MAX_FILE_BYTES = 24 << 20
 MAX_DEPTH = 32
 MAX_GROWTH = 1000
+"""Aliases may multiply the size of a file by this factor."""
 LEAST_LIMIT_BYTES = 1 << 20
-"""Aliases may multiply the size of a file by MAX_GROWTH, and may always bring it to LEAST_LIMIT_BYTES."""
+"""Aliases may always bring a file to this size."""
 _SYNTAX_HINT = "; indent with spaces, and put quotes around text that begins with * or !"
 _TOO_DEEP = f"this is nested more than {MAX_DEPTH} levels deep, counting what its aliases stand for"
 _BYTES_PER_VALUE = 4

@@ -17,7 +17,7 @@ from pathlib import Path
 
 ANY_IPV4 = "0.0.0.0"
 ANY_IPV6 = "::"
-"""A socket on ANY_IPV6 accepts IPv4 too (cluster/listener.py)."""
+"""A socket on this address accepts IPv4 too (cluster/listener.py)."""
 LOOPBACK_IPV4 = "127.0.0.1"
 LOOPBACK_IPV6 = "::1"
 _NET = Path("/proc/thread-self/net")

@@ -22,8 +22,9 @@ from raftmft.wire.fair_queue import MAX_WAITING, FairQueue
 
 DECIDE_EVERY_S = 0.05
 BANNED_SHARE = 2
+"""All banned addresses together may have the `start` of `login.max_startups` divided by this."""
 BANNED_ADDRESS_SHARE = 5
-"""All banned addresses together, and each of them, may have these fractions of the `start` of `login.max_startups`."""
+"""Each banned address may have that `start` divided by this."""
 BANNED_TURN_S = 0.5
 """A banned address keeps each place for at least this long, which limits the rate of its handshakes."""
 MAX_BANNED_WAITING = 256

@@ -38,10 +38,12 @@ log = logging.getLogger(__name__)
 
 LOOPBACK = ("localhost", "127.0.0.1", "::1")
 AUDIENCE_BYTES = 4
+
+# The sources of a certificate, in the order of precedence.
 SITE = "site"
 ACME = "acme"
 CLUSTER = "cluster"
-"""The sources of a certificate, in the order of precedence."""
+
 ACME_PROBLEM = "the ACME certificate"
 UNREADABLE = (RaftmftError, x509.DuplicateExtension, x509.UnsupportedGeneralNameType, *UNUSABLE)
 

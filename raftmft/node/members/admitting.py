@@ -24,8 +24,8 @@ from raftmft.wire.joining import Admitted, decode_join, decode_renew, decode_ret
 from raftmft.wire.token import hash_of
 
 DEAD_WAIT_S = 4.5
-LOOK_EVERY_S = 0.1
 """How long to wait for a member that has just stopped to be declared dead. Less than joining.ANSWER_LIMIT_S."""
+LOOK_EVERY_S = 0.1
 _SPEC = ("id", "name", "host", "peer_port", "gossip_port", "sftp_port", "fingerprint", "mode", "weight")
 
 

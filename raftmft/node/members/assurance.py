@@ -17,8 +17,9 @@ from raftmft.node.members.view import ClusterView
 from raftmft.raft.driver import RaftDriver
 
 BROKEN_SAMPLES = 12
-MAX_BROKEN_SAMPLES = 20
 """A link counts as broken once this many more samples have found it down than up. There are four per second."""
+MAX_BROKEN_SAMPLES = 20
+"""The limit up to which that difference is counted."""
 
 
 class Assurance:

@@ -32,9 +32,10 @@ from raftmft.wire.digests import decode_claims, encode_claims
 
 log = logging.getLogger(__name__)
 
+# The kinds of control message that carry digests. Releases up to 0.4.0 ignore IDLE_DIGESTS.
 DIGESTS = "digests"
 IDLE_DIGESTS = "idle-digests"
-"""The kinds of control message that carry digests. Releases up to 0.4.0 ignore the second."""
+
 REPEAT_S = 10.0
 IDLE_EVERY_S = 600.0
 

@@ -36,11 +36,11 @@ LATE_COPY_S = 1.0
 HOLD_S = 2.0
 """How long repair pauses after a notice that copies are still on their way."""
 BUSY_BYTES_PER_S = 64 << 10
+"""A member is busy while its clients exceed this rate."""
 LATE_LOG_S = 1.0
+"""A busy member measures its line to any member that is this late in the log."""
 LEADER_LOOKS = 40
-"""While its clients exceed this rate, a member measures its line to any that is this late in the log, and to the leader
-at every so many looks.
-"""
+"""A busy member measures its line to the leader once in this many looks."""
 MAX_ANNOUNCED = 1 << 48
 
 

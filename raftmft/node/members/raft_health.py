@@ -7,10 +7,9 @@ from raftmft.raft.base import LEADER
 from raftmft.raft.replica import Replica
 
 GRACE_PAUSES = 10
+"""Under overload, a connected member may be silent for this many of the measured pauses."""
 MAX_GRACE_S = 1.8
-"""Under overload, a connected member may be silent for this many of the measured pauses, up to the limit. That leaves
-time to replace a silently failed leader within the 3 s of docs/contract.md.
-"""
+"""The limit of that silence. It leaves time to replace a silently failed leader within the 3 s of docs/contract.md."""
 
 
 def apply_health(replica: Replica, assessment: Assessment) -> None:

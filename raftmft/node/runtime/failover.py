@@ -28,9 +28,10 @@ from raftmft.text.display import clipped
 
 log = logging.getLogger(__name__)
 
+# The range of the time between two rounds of checks.
 FIRST_PAUSE_S = 2.0
 MAX_PAUSE_S = 60.0
-"""The time between two rounds of checks."""
+
 SERVER_DELAYS_S = (60.0, 300.0, 900.0)
 """Between the checks of a partner's server. By default, fail2ban bans an address after five failures in ten minutes."""
 MAX_CHECK_S = 90.0

@@ -29,8 +29,9 @@ from raftmft.node.runtime.tasks import Task, contain, every, note_run
 from raftmft.raft.driver import RaftDriver
 
 DEAD_AFTER_S = 3.0
+"""Seconds without a Raft acknowledgment until a member's work moves, if gossip reports it dead."""
 CUT_OFF_AFTER_S = 15.0
-"""Seconds without a Raft acknowledgment until a member's work moves: if gossip reports it dead, and otherwise."""
+"""The same time for a member that gossip does not report dead."""
 TAKEOVER_EVERY_S = 1.0
 LOOK_EVERY_S = 5.0
 """A new boot epoch changes the assignments without a command of a job."""

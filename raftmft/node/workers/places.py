@@ -20,8 +20,9 @@ from raftmft.wire.worker.handover import PlacesFile
 from raftmft.wire.worker.routing import handles
 
 MAX_PRELOADED = CAPACITY // 2
-PRELOADED_AT_ONCE = 256
 """How many of the chunks that are already stored are added to a new cache."""
+PRELOADED_AT_ONCE = 256
+"""How many of them are added before other tasks may run."""
 
 
 class PlaceCache:

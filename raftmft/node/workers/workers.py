@@ -46,12 +46,13 @@ FORGOTTEN_AFTER_S = 300.0
 HANDOVER_LIMIT_S = 5.0
 UNMEASURED_S = 3.0
 """About how long a relay or a data connection counts as a session. After that, its cost shows in the CPU use."""
+
+# After so many calls of `check_progress` without progress (four per second), a worker counts as stalled, a warning is
+# logged, and the worker is replaced.
 STALLED_CHECKS = 4
 LOGGED_CHECKS = 40
 HUNG_CHECKS = 480
-"""After so many calls of `check_progress` without progress (four per second), a worker counts as stalled, a warning is
-logged, and the worker is replaced.
-"""
+
 _WARNINGS = ("-W", "ignore:DSA is deprecated")
 """asyncssh imports DSA, which makes cryptography print a warning on standard error, and thus in the log."""
 _ALLOCATOR = {"MALLOC_ARENA_MAX": "1", "MALLOC_MMAP_THRESHOLD_": str(1 << 20), "MALLOC_TRIM_THRESHOLD_": str(8 << 20)}

@@ -20,11 +20,13 @@ from raftmft.protocols.tls import RECORD_BYTES, ConnectionLost, TlsStream, TooSl
 from raftmft.wire.client_guesses import Guess
 
 PIECE_BYTES = MAX_DATA // RECORD_BYTES * RECORD_BYTES
+
+# An upload waits GRACE_SHARE of its duration, within these limits, for an ABOR, or for the end of the control
+# connection, that its end has overtaken.
 GRACE_SHARE = 0.02
 LEAST_GRACE_S = 0.001
 MAX_GRACE_S = 0.1
-"""An upload waits this share of its duration for an ABOR, or for the end of the control connection, that its end has
-overtaken."""
+
 FIRST_BLOCK = WriteMode(create=True, truncate=True, append=True)
 """For a STOR after REST 0, with which clients such as fsspec begin a file in blocks (core/fs/blocks.py)."""
 NO_ASCII_RESTART = "A transfer cannot be resumed in ASCII mode; use binary mode (TYPE I), or start again"

@@ -20,9 +20,11 @@ from raftmft.server.components import Components
 
 OPERATION = "usage"
 ASK_LIMIT_S = 2.0
+
+# The limits for another member's reply.
 MAX_WORKERS = 1024
 MAX_COUNTER = 1e15
-"""The limits for another member's reply."""
+
 _DEVICES = ("host_busy_s", "log_disk_busy_s", "content_disk_busy_s")
 USAGE = {
     "members": [

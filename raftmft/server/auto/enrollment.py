@@ -44,9 +44,9 @@ from raftmft.wire.token import decode_token
 
 log = logging.getLogger(__name__)
 
+# The backoff between attempts to join. Each attempt uses a join token, and a cluster keeps only a limited number.
 PAUSE_S = 0.5
 MAX_PAUSE_S = 60.0
-"""The backoff between attempts to join. Each attempt uses a join token, and a cluster keeps only a limited number."""
 
 
 def enter(auto: Auto, data_dir: DataDir) -> None:

@@ -13,9 +13,11 @@ from raftmft.wire.worker.message import Request, message
 OIDC_CALLBACK = "/api/oidc/callback"
 OIDC_LIMIT_S = 600
 """How long a user has to sign in at the identity provider, and again to enter a one-time code."""
+
+# The codes of rejections for a user who is already signed in.
 WRONG_PASSWORD = "wrong_password"
 WRONG_CODE = "wrong_code"
-"""The codes of rejections for a user who is already signed in."""
+
 MUST_ENROLL = "must_enroll"
 """The code of the rejection of a sign-in that lacks only the second factor that a group requires."""
 

@@ -7,15 +7,16 @@ from dataclasses import dataclass, field
 from raftmft.wire.worker.lanes import LOGINS
 from raftmft.wire.worker.message import Request, message
 
+# The kinds of credential. Except for a password, the kind is also the prefix of a session's `source`.
 PASSWORD = "password"
 API_KEY = "api-key"
 SIGN_IN = "sign-in"
 LINK = "link"
-"""The kinds of credential. Except for a password, the kind is also the prefix of a session's `source`."""
 
 UNAUTHENTICATED = "unauthenticated"
+"""The code of the rejection for a credential that is not valid."""
 UNAVAILABLE = "unavailable"
-"""The codes of the rejections for a credential that is not valid, and for a feature level that is too low."""
+"""The code of the rejection for a feature level that is too low."""
 
 
 @dataclass(slots=True)

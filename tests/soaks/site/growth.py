@@ -29,13 +29,16 @@ TOLERANCES = {"memory, MiB": 4.0, "descriptors": 2.0, "threads": 2.0, "other fil
 HISTORY = ("state", "raft")
 """The directories with the audit log, the transfers and the events."""
 CACHED_MIB_PER_DAY = 0.2
+"""A node caches that history, so this much per day is subtracted from its memory."""
 MAX_CACHED_MIB = 64
-"""A node caches that history: 32 MiB of the state, and 32 MiB of the log. This is subtracted from its memory."""
+"""The limit of those caches: 32 MiB of the state, and 32 MiB of the log."""
 CURRENT_MIB = MAX_KEPT_MIB + 2
 """The files that every day overwrites, with their versions and trash."""
+
+# The limit for an idle node in docs/operations/storage.md.
 OVERHEAD_FACTOR = 1.25
 OVERHEAD_MIB = 4
-"""The limit for an idle node in docs/operations/storage.md."""
+
 FREED_WITHIN_S = 300
 
 

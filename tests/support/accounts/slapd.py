@@ -24,9 +24,12 @@ from tests.support.cluster.harness import Cluster, wait_for
 from tests.support.readiness import readable
 
 ROOT = next((root for root in (Path(sys.prefix) / "slapd", Path("/")) if (root / "usr/sbin/slapd").exists()), None)
+
+# The certificate names only HOST. No client connects from these addresses, so that a port stays free while the server
+# is gone.
 HOST = "127.0.38.9"
 OTHER_HOST = "127.0.38.10"
-"""The certificate names the first. No client connects from them, so that a port stays free while the server is gone."""
+
 SUFFIX = "dc=example,dc=com"
 PEOPLE = f"ou=people,{SUFFIX}"
 GROUPS = f"ou=groups,{SUFFIX}"

@@ -20,9 +20,10 @@ from tests.support.clients.scenarios import MIB, THEN, doors
 from tests.support.clients.uploaders import FTPS, HTTPS, SFTP, Job, Uploader, execute
 from tests.support.clients.workflow_matrix import api, grant
 
+# The sizes of old files. The progress of the overwrite is between them.
 SMALLER = MIB // 2
 LARGER = SIZE + MIB // 2
-"""The sizes of old files. The progress of the overwrite is between them."""
+
 OTHER_CLIENT, OTHER_ADDRESS, SENDER, DISCARDED = READ_SITUATIONS = (
     "another client",
     "another address",

@@ -34,9 +34,11 @@ ANY = "*"
 """In place of a member: all others together."""
 STRANGER = "?"
 """The sender of traffic that comes from none of the cluster's nodes."""
+
+# With the defaults of loopback, the kernel would queue megabytes in front of a slow line.
 SEGMENT_BYTES = 1448
 BUFFER_BYTES = 128 << 10
-"""With the defaults of loopback, the kernel would queue megabytes in front of a slow line."""
+
 BURST_S = 0.005
 """A connection occupies a limited line for this long at a time."""
 BURSTS_IN_FLIGHT = 512

@@ -41,9 +41,11 @@ MAX_ITEMS = {"keys": 64, "groups": 256, "grants": 2000, "managers": 256}
 GRANT = ("folder", "at", "path", "rights")
 SUBDIRECTORY = "subdirectory"
 """An optional part of a grant: the directory within the folder that is mounted. It may contain the placeholder."""
+
+# The kinds of share links.
 SHARE = "share"
 REQUEST = "request"
-"""The kinds of share links."""
+
 CERTIFICATES = "ftp_certificates"
 CERTIFICATE_REQUIRED = "ftp_certificate_required"
 ACCEPTED_CERTIFICATES = "ftp_accepted_certificates"

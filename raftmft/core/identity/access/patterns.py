@@ -11,12 +11,13 @@ from fnmatch import fnmatchcase
 from functools import lru_cache
 
 _SIMPLE_NS = 20
+"""The estimated cost of trying a simple pattern."""
 _CALL_NS = 400
+"""The estimated cost of trying any other pattern, without its steps."""
 _STEP_NS = 3
+"""The estimated cost of a step. There is one for each pair of pattern character and name character."""
 _COMPILE_NS = 15_000
-"""Estimated costs: trying a simple pattern; trying any other pattern, plus a step for each pair of pattern character
-and name character; and compiling one character.
-"""
+"""The estimated cost of compiling one character."""
 _WILDCARD = re.compile(r"[*?\[]")
 
 

@@ -38,8 +38,9 @@ MAX_UNTIL_MS = 253_370_764_800_000
 """The start of the year 9999, so that every expiry can be formatted as a date."""
 EXPIRE_AT_ONCE = 256
 MAX_CACHED_HOSTS = 4096
-_MAX_ADDRESS_CHARS = 64
 """Parsed addresses are cached, because every member needs that of each login several times."""
+_MAX_ADDRESS_CHARS = 64
+"""A longer text is not parsed as an address."""
 _MAPPED = ipaddress.IPv6Network("::ffff:0:0/96")
 _LOOPBACK = (ipaddress.IPv4Network("127.0.0.0/8"), ipaddress.IPv6Network("::1/128"))
 

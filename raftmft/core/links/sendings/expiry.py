@@ -39,9 +39,11 @@ MAX_DEPTH = 256
 BUSY_RETRY_MS = 600_000
 WRITE_ONCE_RETRY_MS = 3_600_000
 EXPIRED = "expired"
+
+# The values of `deleting`, which are also the outcomes in the audit records of the files.
 ABANDONED = f"{SENDING_REMOVED} abandoned draft"
 BY_OWNER = f"{SENDING_REMOVED} sending by its owner"
-"""The values of `deleting`, which are also the outcomes in the audit records of the files."""
+
 _CLOCK = "sendings_clock"
 
 

@@ -36,9 +36,11 @@ from raftmft.text.display import clipped, counted
 
 AT_ONCE = 100
 """The most batches that one log entry closes or starts."""
+
+# The limits of the fact `names`.
 MAX_NAMES = 100
 MAX_NAMES_CHARS = 4000
-"""Limit the fact `names`."""
+
 MAX_FAILED = 4
 """How many of a directory's failed batches are searched for the file of a marker."""
 AHEAD_MS = 600_000

@@ -23,9 +23,11 @@ STARTED = "started"
 IN_LINE, SET_ASIDE, RETRIED = range(3)
 """A batch's `standing` in its directory. RETRIED means that it had started, was set aside, and waits to continue."""
 MAX_FILES = 100_000
+"""The most files of a batch."""
 MAX_GAPS = 1000
+"""The most lost files of a batch."""
 MAX_RECORDED = 250
-"""The most files and lost files of a batch, and the most files whose joining one log entry audits."""
+"""The most files whose joining one log entry audits."""
 MARKER_POSITION = 1 << 40
 _SENDER_FACTS = ("user", "address", "member", "protocol", "folder", "path", "file", "name", "chain", "after_download")
 _encode = json.JSONEncoder(sort_keys=True).encode

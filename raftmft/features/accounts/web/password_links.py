@@ -52,9 +52,10 @@ from raftmft.wire.worker.routing import handles
 
 log = logging.getLogger(__name__)
 
+# The limit on the requests for a reset from one client address to one node.
 REQUESTS_AT_ONCE = 10
 REQUEST_EVERY_S = 30
-"""The limit on the requests for a reset from one client address to one node."""
+
 COMMIT_DELAY_S = 0.2
 MAX_WAITING = 1000
 MAX_USERS_OF_ADDRESS = 5

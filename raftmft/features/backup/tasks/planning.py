@@ -32,9 +32,11 @@ from raftmft.repository.errors import ContentLacking, DamageFound
 from raftmft.repository.snapshots import STATE_BLOCK_BYTES, SnapshotInfo, loss_text
 
 PLAN = "plan"
+
+# The pinned checkpoint is read for about as long as a copy of it would take at COPY_BYTES_S, and for at least
+# MIN_PINNED_S. If that is not enough, it is copied.
 MIN_PINNED_S = 5.0
 COPY_BYTES_S = 200 << 20
-"""The pinned checkpoint is read for about as long as a copy of it would take. If that is not enough, it is copied."""
 
 
 class _PinExpired(Exception):

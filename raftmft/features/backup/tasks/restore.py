@@ -15,9 +15,9 @@ from raftmft.repository.snapshots import lost_ids, read_snapshot, snapshot_ids
 from raftmft.repository.storage.base import ObjectMissing
 from raftmft.store.writer import SegmentWriter
 
+# After this much, the node is told of the progress, and may delay its answer to yield to clients.
 STEP_BYTES = 8 << 20
 STEP_CHUNKS = 2048
-"""After this much, the node is told of the progress, and may delay its answer to yield to clients."""
 
 
 def connect(task: Task) -> None:

@@ -19,10 +19,10 @@ from raftmft.repository.facts import Facts
 from raftmft.repository.repository import Repository
 from raftmft.repository.rotation import read_share
 
+# The fact with this kind and key has the signs of damage as of the last verification in a run, or _UNKNOWN.
 _KIND = "assessment"
 _KEY = b"signs"
 _UNKNOWN = b"unknown"
-"""This fact has the signs of damage as of the last verification in a run."""
 
 
 def survey(task: Task) -> None:

@@ -16,9 +16,10 @@ from raftmft.features.retention.file_restore.support import for_each
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.services.inspector import Inspector
 
+# What a source supplies at a time. A larger file is a batch of its own.
 MAX_BATCH_FILES = 256
 MAX_BATCH_BYTES = 64 << 20
-"""What a source supplies at a time. A larger file is a batch of its own."""
+
 MAX_ATTEMPTS = 3
 """How often a step is tried if the members or the inspection rules change while it is prepared."""
 COMMAND_LIMIT_S = 30.0

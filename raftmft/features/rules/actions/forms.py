@@ -9,12 +9,17 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 TEXT = "text"
+"""One line."""
 LINES = "lines"
+"""Several lines."""
 FILE = "file"
+"""Text that is usually in a file, such as a key."""
 PATH = "path"
+"""A path in the cluster."""
 FLAG = "flag"
+"""Yes or no."""
 CHOICE = "choice"
-"""One line; several lines; text that is usually in a file, such as a key; a path in the cluster; yes or no; a list."""
+"""One value from a list."""
 CONNECTION = "connection"
 """The name of a connection."""
 

@@ -15,9 +15,11 @@ from raftmft.features.transfers.indexing.values import FAILED
 from raftmft.features.transfers.indexing.writer import Record, Writer, label_of
 
 REPORT = "report"
+"""A source of a failure: the record of level 10."""
 REFUSAL = "refusal"
+"""A source of a failure: a refusal by the state machine."""
 ENDING = "ending"
-"""The sources of a failure: the record of level 10, a refusal by the state machine, and the end of the transfer."""
+"""A source of a failure: the end of the transfer."""
 MAX_RECENT = 256
 _SAME_CAUSE = ({"scan result", "unavailable", "error"}, {"retention", "permission"})
 """A report and a refusal describe the same failure only if their reasons are in one of these sets."""

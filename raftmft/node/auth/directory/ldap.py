@@ -34,8 +34,9 @@ MAX_ANSWER_BYTES = 4 << 20
 MAX_CONTEXTS = 16
 POLICY_SEARCH_LIMIT_S = 1
 USABILITY_CONTROL = "1.3.6.1.4.1.42.2.27.9.5.8"
-USABLE_TAG = b"\x80"
 """Asks the server whether an account could bind. OpenLDAP answers only those who may compare its password."""
+USABLE_TAG = b"\x80"
+"""The answer begins with this if the account could bind."""
 USERS = {"ldap": "", "ad": "(objectCategory=person)(objectClass=user)"}
 GROUPS = {
     "ldap": "(|(member={dn})(uniqueMember={dn})(memberUid={user}))",

@@ -45,8 +45,9 @@ from raftmft.wire.worker.https_logins import (
 from raftmft.wire.worker.routing import handles
 
 MAX_VALID_S = 3600.0
+"""How long a session accepts requests before its credential is verified again."""
 MAX_DIRECTORY_VALID_S = 300.0
-"""How long a session accepts requests before its credential is verified again: in general, and for an LDAP user."""
+"""The same time for an LDAP user."""
 PASSWORD_REFUSED = (
     "the user name or password is wrong, or the user may not log in here; "
     "a user with a second factor must use an API key"

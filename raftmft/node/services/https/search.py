@@ -30,9 +30,11 @@ from raftmft.wire.worker.whole_files import SearchNames
 STEP_S = 0.003
 PAUSE_S = 0.001
 PAGE_S = 0.25
+
+# The requests that one node serves at a time.
 MAX_SEARCHES = 16
 MAX_SEARCHES_PER_USER = 4
-"""The requests that one node serves at a time."""
+
 MAX_PAGE_PATH_BYTES = 256 << 10
 """No further step begins once the paths of a page have this size."""
 

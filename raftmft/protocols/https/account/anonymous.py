@@ -12,9 +12,10 @@ from raftmft.wire.fair_queue import FairQueue
 from raftmft.wire.worker import message
 from raftmft.wire.worker.accounts import SignInByPassword
 
+# These limit the anonymous requests that the node works on. Passwords wait in the node's own queue instead.
 PLACES = 128
 PLACES_OF_ADDRESS = 16
-"""Limits the anonymous requests that the node works on. Passwords wait in the node's own queue instead."""
+
 MAX_FIELD_CHARS = 1024
 
 

@@ -33,9 +33,11 @@ from raftmft.wire.worker.as2 import AcceptMdn, FindSender, QueueNegativeMdn, Rep
 SMALL_BYTES = 64 << 10
 BATCH_BYTES = 2 * MAX_MDN_BYTES
 """How much of a body is decoded at once. The first batch contains all of an MDN."""
+
+# How much larger than its file a body may be. That allows for two layers of base64.
 ENCODING_FACTOR = 2
 FRAMING_BYTES = 1 << 20
-"""How much larger than its file a body may be. That allows for two layers of base64."""
+
 PLACES = 48
 PLACES_OF_ADDRESS = 16
 MAX_WAIT_S = 300.0

@@ -34,9 +34,11 @@ log = logging.getLogger(__name__)
 
 FORM_TYPE = "application/x-www-form-urlencoded"
 MAX_FORM_BYTES = 1 << 20
+
+# These limit the archives that a worker sends at the same time, because each keeps a list of its entries in memory.
 MAX_ARCHIVES = 16
 MAX_ARCHIVES_OF_USER = 4
-"""Limit the archives that a worker sends at the same time, because each keeps a list of its entries in memory."""
+
 DIRECTORIES_PER_STEP = 256
 """The number of directory entries that are written before other tasks may run."""
 JOINED_BYTES = 16 << 10

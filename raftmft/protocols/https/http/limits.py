@@ -28,17 +28,20 @@ LINGER_S = 5.0
 """How long input is discarded after the last reply, so that a client that is still sending can read it."""
 MAX_SKIPPED_BYTES = 64 << 10
 """After an unread body up to this size, the connection can be used again."""
+
+# The limits for the body of a refused request. Many clients read the response only after they have sent all of it.
 MAX_DISCARDED_BYTES = 2 << 30
 DISCARD_LIMIT_S = 3600.0
-"""For the body of a refused request. Many clients read the response only after they have sent all of it."""
+
 FIRST_CHUNK_WAIT_S = 1.0
 """How long a Basic challenge waits to see whether a chunked body is empty."""
 LEAST_CHUNK_COST_BYTES = 1 << 10
 """A smaller chunk counts as this much toward MAX_DISCARDED_BYTES, because parsing it takes as long."""
+
+# How long a download waits for evidence that it was delivered (replies.py).
 LEAST_QUIET_S = 0.2
 MOST_QUIET_S = 10.0
 PROXIED_QUIET_S = 300.0
-"""How long a download waits for evidence that it was delivered (replies.py)."""
 
 
 @dataclass(slots=True)

@@ -28,9 +28,11 @@ RECOVER = "docs/recovery/recover-cluster.md"
 BACKUPS = "docs/recovery/backups.md"
 BUILDS = "/usr/local/lib/raftmft"
 BACKUP_MOUNT = "/mnt/backups"
+
+# Exit codes of raftmft status.
 DEGRADED = 3
 NO_QUORUM = 4
-"""Exit codes of raftmft status."""
+
 HEALED_WITHIN_S = 300
 HOOK = """#!/bin/sh
 cat > "/var/lib/raftmft-command/$RAFTMFT_EVENT_NAME"
