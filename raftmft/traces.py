@@ -90,8 +90,9 @@ def carried(args: dict[str, Any]) -> dict[str, Any]:
 
 
 def begin(name: str, parent: Span | None, **attributes: str | int) -> Span:
-    """Starts a child of `parent`, or of this task's current span. Call this only while tracing is on, and `end`
-    later.
+    """Starts a child of `parent`, or of this task's current span.
+
+    Call this only while tracing is on, and `end` later.
     """
     with within(parent):
         return tracer.start_span(name, attributes=attributes)

@@ -257,8 +257,9 @@ class LocalChunks:
         self._storage.forget(chunk_id, place)
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-        """Runs the requested syncs one at a time until cancelled. Raises if a sync fails, and the node must then
-        stop.
+        """Runs the requested syncs one at a time until cancelled.
+
+        Raises if a sync fails, and the node must then stop.
         """
         task_status.started()
         try:

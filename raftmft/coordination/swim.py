@@ -268,8 +268,9 @@ class MemberView:
 
 @dataclass(frozen=True, slots=True)
 class Event:
-    """A change in the view. `what` is the member's new state ("alive", "suspect", "dead"), or "load" for a new
-    report.
+    """A change in the view.
+
+    `what` is the member's new state ("alive", "suspect", "dead"), or "load" for a new report.
     """
 
     member: str

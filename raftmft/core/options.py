@@ -543,8 +543,8 @@ OPTIONS: dict[str, Option] = {
             "name",
             "",
             "the name of a rule, or nothing",
-            "the rule whose first mail action provides the server, login and sender for the mail of links; the rule "
-            "may be disabled; if this is empty, links use the cluster's mail server",
+            "the rule whose first mail action provides the server, login and sender for the mail of links; "
+            "the rule may be disabled; if this is empty, links use the cluster's mail server",
             parse_name,
             level=WEB_ACCESS,
         ),

@@ -1,6 +1,4 @@
-"""Internal cluster-wide values: the name and id, sealed secrets, number of copies, placement epoch and feature
-level.
-"""
+"""Internal cluster-wide values: name and id, sealed secrets, number of copies, placement epoch and feature level."""
 
 from __future__ import annotations
 

@@ -80,8 +80,9 @@ async def sync(lookup: Lookup, upload: Upload) -> None:
 
 
 async def _publish(lookup: Lookup, upload: Upload, *, goes_on: bool = False) -> Upload:
-    """Publishes the upload, rebasing it if necessary. Returns `upload`, or a rebased copy that the caller must
-    close.
+    """Publishes the upload, rebasing it if necessary.
+
+    Returns `upload`, or a rebased copy that the caller must close.
     """
     latest = upload
     attempt = 0

@@ -152,8 +152,9 @@ class _Blocks:
         self._left -= len(piece)
 
     def end(self) -> bytes:
-        """Returns all digests. The last block may be short. Empty input has one digest if `size` is 0, otherwise
-        none.
+        """Returns all digests.
+
+        The last block may be short. Empty input has one digest if `size` is 0, otherwise none.
         """
         if not self._size or self._left < self._size:
             self._done += self._hash.digest()

@@ -267,8 +267,9 @@ class Directory:
         del self.entries[:count]
 
     def apply_budget(self, budget: Budget) -> None:
-        """Discards the unsent names if the worker's budget has no space for them. They are fetched again when
-        needed.
+        """Discards the unsent names if the worker's budget has no space for them.
+
+        They are fetched again when needed.
         """
         if budget.worker is None:
             return

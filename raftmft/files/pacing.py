@@ -56,8 +56,9 @@ class Pace:
             rest = rest[size:]
 
     async def pay(self, size: int) -> bool:
-        """Waits until `size` bytes are paid for. Returns False after `close`. Cancellation does not refund any
-        bytes.
+        """Waits until `size` bytes are paid for.
+
+        Returns False after `close`. Cancellation does not refund any bytes.
         """
         while size and not self._is_closed:
             size -= await self._some(size)

@@ -79,8 +79,9 @@ Digests = tuple[str, bytes]
 
 @dataclass(frozen=True, slots=True)
 class FileServices:
-    """What all file sessions of a worker share. `window_chunks`: how many chunks of an upload may await their
-    copies.
+    """What all file sessions of a worker share.
+
+    `window_chunks` is how many chunks of an upload may await their copies.
     """
 
     link: NodeLink

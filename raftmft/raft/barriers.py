@@ -43,8 +43,9 @@ class Barriers:
         return len(self.waiting)
 
     def add(self, notify: Callable[[], None]) -> Waiter:
-        """Adds a read to the next round. `notify` is called when it may proceed. Raises NotApplied above
-        MAX_WAITERS.
+        """Adds a read to the next round.
+
+        `notify` is called when it may proceed. Raises NotApplied above MAX_WAITERS.
         """
         if len(self.waiting) >= MAX_WAITERS:
             raise NotApplied(f"{MAX_WAITERS} reads are already waiting: try again later")

@@ -183,9 +183,7 @@ class Engine(Replication):
         self.append(entries)
 
     def _hint(self, prev: int, known: int | None) -> int:
-        """Returns the index that the leader should try next: the end of the log, or the start of the conflicting
-        term.
-        """
+        """Returns the index that the leader should try next: the log's end, or the conflicting term's start."""
         journal = self.journal
         commit = self.commit_index()
         if known is None:

@@ -116,8 +116,9 @@ monotonic: Callable[[], float] = time.monotonic
 
 @contextmanager
 def use_clock(clock: Callable[[], float]) -> Iterator[None]:
-    """Makes every engine in this process use `clock` within the block. The change is global, so it is for
-    simulations.
+    """Makes every engine in this process use `clock` within the block.
+
+    The change is global, so it is for simulations.
     """
     global monotonic
     before = monotonic

@@ -115,8 +115,9 @@ def read_header(data: bytes | bytearray) -> Snapshot:
 
 
 class SnapshotFolder:
-    """The snapshot files with the prefix `path`. Only one thread may write at a time. Use `latest` on the event
-    loop.
+    """The snapshot files with the prefix `path`.
+
+    Only one thread may write at a time. Use `latest` on the event loop.
     """
 
     def __init__(self, path: str) -> None:

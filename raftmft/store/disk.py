@@ -1,6 +1,4 @@
-"""One process's complete chunk store: its writer, a reader, the directory's index, and space reclamation
-(reclaim.py).
-"""
+"""One process's complete chunk store: its writer, a reader, the directory's index, and reclamation (reclaim.py)."""
 
 from __future__ import annotations
 

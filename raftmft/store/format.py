@@ -65,8 +65,9 @@ Entry = tuple[bytes, int, int]
 
 
 class Location(NamedTuple):
-    """The location of a chunk's data: the segment's file name, and the offset (after the header) and length in
-    bytes.
+    """The location of a chunk's data: the segment's file name, and its offset (after the header) and length.
+
+    Both are in bytes.
     """
 
     segment: str

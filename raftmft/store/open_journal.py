@@ -82,8 +82,9 @@ def open_for_writer(path: Path) -> int:
 
 
 def read(path: Path, recorded: int) -> Contents:
-    """Returns the records from the position `recorded` on. Blocks. Raises OSError, or CorruptFile for another
-    version.
+    """Returns the records from the position `recorded` on.
+
+    Blocks. Raises OSError, or CorruptFile for another version.
     """
     with path.open("rb") as file:
         data = pread_readable(file.fileno(), PAGE_BYTES + RING_BYTES, 0)

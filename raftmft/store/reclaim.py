@@ -284,8 +284,9 @@ class Reclaimer:
         return True
 
     def _move(self, segment: str, pace: Pace) -> None:
-        """Copies the live chunks to another segment and gives up the old copies. After an error, only some are
-        moved.
+        """Copies the live chunks to another segment and gives up the old copies.
+
+        After an error, only some are moved.
         """
         hint = files.read_hint(self._directory, segment)
         moved: list[tuple[bytes, Location, Location]] = []

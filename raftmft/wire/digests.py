@@ -1,6 +1,4 @@
-"""The encoding of the state digests that members exchange over control links: msgpack, with strict shapes and
-limits.
-"""
+"""The encoding of the state digests that members exchange over control links: msgpack with strict shapes and limits."""
 
 from __future__ import annotations
 

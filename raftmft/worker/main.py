@@ -176,8 +176,9 @@ class Worker:
             self._connections.pacer.receive(message)
 
     def _use_settings(self, settings: Settings) -> None:
-        """Applies settings. Host keys and algorithms affect only new connections, and content keys apply
-        immediately.
+        """Applies settings.
+
+        Host keys and algorithms affect only new connections, and content keys apply immediately.
         """
         connections = self._connections
         assert connections is not None and self._receiver is not None and self._writer is not None

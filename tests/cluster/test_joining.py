@@ -1,5 +1,6 @@
-"""Both sides of a join over real TLS: the member is verified before it gets the secret, and lost requests are
-retried.
+"""Both sides of a join over real TLS.
+
+The member is verified before it gets the secret, and lost requests are retried.
 """
 
 from __future__ import annotations

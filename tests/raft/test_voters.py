@@ -14,8 +14,9 @@ from raftmft.raft.voters import PROBATION_S, REPLACE_AFTER_S, Candidate, VoterPo
 
 
 class Group:
-    """Members a, b, c... with one letter of `zones` each ("." for none). a leads, and commits 4,000 entries a
-    second.
+    """Members a, b, c... with one letter of `zones` each ("." for none).
+
+    Member a leads, and commits 4,000 entries a second.
     """
 
     def __init__(self, zones: str, voters: str = "abcde", limit: int = 5) -> None:

@@ -47,8 +47,9 @@ certificate = add_shared_commands(
     KIND,
     "main",
     (
-        "All certificates of an identity decrypt, and the active one signs. For a rollover, add a certificate, send it "
-        "to your partners, activate it at the agreed time, and later remove the old one."
+        "All certificates of an identity decrypt, and the active one signs. "
+        "For a rollover, add a certificate, send it to your partners, activate it at the agreed time, "
+        "and later remove the old one."
     ),
 )
 

@@ -213,8 +213,8 @@ def _tell_provider(output: str, value: dict[str, Any]) -> None:
         "no identity provider; see raftmft admin oidc set --help"
         if found is None
         else (
-            f"{found['issuer']}, as client {found['client_id']}\nroles by {found['claim']}: "
-            f"{', '.join(found['grants'])}"
+            f"{found['issuer']}, as client {found['client_id']}\n"
+            f"roles by {found['claim']}: {', '.join(found['grants'])}"
         )
     )
     say(output, value, f"{text}\nredirect URI to allow at the provider: {value['redirect_uri']}")

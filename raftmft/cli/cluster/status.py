@@ -289,9 +289,7 @@ def _if_current(member: dict[str, Any], *cells: object) -> tuple[object, ...]:
 
 
 def _attention(document: dict[str, Any], width: int | None) -> list[str]:
-    """Returns the section about what needs attention, or no lines. Commands are never wrapped, so they can be
-    copied.
-    """
+    """Returns the section about what needs attention, or no lines. Commands stay unwrapped, for copying."""
     if not (entries := document.get("attention")):
         return []
     is_stale = document["verdict"] == "no-quorum"

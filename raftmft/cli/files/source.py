@@ -146,8 +146,9 @@ class Source:
         return descriptor
 
     def read(self, found: Found, most_bytes: int = PIECE_BYTES) -> Iterator[bytes]:
-        """Yields the content of a file in pieces. Raises Unreadable instead of a piece if it is no longer as
-        `found`.
+        """Yields the content of a file in pieces.
+
+        Raises Unreadable instead of a piece if it is no longer as `found`.
         """
         status = found.status
         descriptor = None

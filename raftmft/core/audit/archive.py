@@ -28,8 +28,9 @@ class Receiver(NamedTuple):
 
 
 class AuditArchive:
-    """The handlers of the audit commands. Packing and forwarding are not audited, since each record would cause
-    more.
+    """The handlers of the audit commands.
+
+    Packing and forwarding are not audited, since each record would cause more.
     """
 
     def __init__(

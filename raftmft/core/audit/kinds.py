@@ -245,8 +245,9 @@ class ActionResult(NamedTuple):
 
 
 class Resent(NamedTuple):
-    """The `admin` record of one resent file. `key` is the number of its upload's first record. A download has no
-    rule.
+    """The `admin` record of one resent file.
+
+    `key` is the number of its upload's first record. A download has no rule.
     """
 
     transfer: str

@@ -87,8 +87,9 @@ class MerkleTree:
 
 
 def root_of(records: Iterable[tuple[bytes, bytes]]) -> bytes:
-    """Returns the root hash of (line, chain hash) pairs, whose number must be a power of two. Faster than
-    MerkleTree.
+    """Returns the root hash of (line, chain hash) pairs, whose number must be a power of two.
+
+    Faster than MerkleTree.
     """
     level = [leaf_of(salt_of(chained), line) for line, chained in records]
     while len(level) > 1:

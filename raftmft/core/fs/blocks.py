@@ -127,8 +127,8 @@ class Blocks:
         return next(
             iter(
                 self._select(
-                    f"file = ?1 AND state != '{TAKEN}' AND version = (SELECT version FROM inodes WHERE id = ?1 "
-                    "AND nlink < 2)",
+                    f"file = ?1 AND state != '{TAKEN}' "
+                    "AND version = (SELECT version FROM inodes WHERE id = ?1 AND nlink < 2)",
                     file,
                 )
                 if file

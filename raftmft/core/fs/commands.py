@@ -151,9 +151,7 @@ class NoteSentName(Command):
 
 @command(33, BASELINE, Frees.RARELY)
 class Checkpoint(Command):
-    """Commits the upload's durable prefix, which remains as a partial upload if the upload is interrupted. Value:
-    {}.
-    """
+    """Commits the upload's durable prefix, which remains as a partial upload after an interruption. Value: {}."""
 
     session: int
     upload: int
@@ -368,8 +366,9 @@ class Rmdir(Command):
 
 @command(42, BASELINE)
 class Remove(Command):
-    """Removes a file's name, and the user's partial upload to that name. Value: {"uploads": [IDs of revoked
-    uploads]}.
+    """Removes a file's name, and the user's partial upload to that name.
+
+    Value: {"uploads": [IDs of revoked uploads]}.
     """
 
     session: int
@@ -520,8 +519,9 @@ class ArchiveEnded(Command):
 
 @command(460, RELEASE_0_4, Frees.NEVER)
 class NoteOverwrite(Command):
-    """Records that a session is replacing a version of a file, unless the file has changed (overwrites.py). Value:
-    {}.
+    """Records that a session is replacing a version of a file, unless the file has changed (overwrites.py).
+
+    Value: {}.
     """
 
     session: int

@@ -143,8 +143,9 @@ class Downloads:
         return (
             EXPIRE_AT_ONCE
             == db.execute(
-                "DELETE FROM downloads WHERE (version, user) IN (SELECT version, user FROM downloads WHERE touched_ms "
-                "<= ? ORDER BY touched_ms, version, user LIMIT ?)",
+                "DELETE FROM downloads WHERE (version, user) IN "
+                "(SELECT version, user FROM downloads WHERE touched_ms <= ? "
+                "ORDER BY touched_ms, version, user LIMIT ?)",
                 (max(row[0] if row else 0, self._state.now_ms - KEEP_MS), EXPIRE_AT_ONCE),
             ).rowcount
         )

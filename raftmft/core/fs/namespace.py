@@ -229,9 +229,7 @@ class Namespace:
         return self._answer(ask)
 
     def content(self, inode: int) -> tuple[int, Manifest, str] | None:
-        """Returns (version, manifest, digest) of a file's published content, or None if it is not a file with a
-        name.
-        """
+        """Returns (version, manifest, digest) of a file's published content, or None unless it is a named file."""
         row = self._state.db.execute(
             "SELECT version, size, depth, ids, digest FROM inodes WHERE id = ? AND kind = ? AND nlink > 0",
             (inode, FILE),

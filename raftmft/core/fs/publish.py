@@ -78,9 +78,7 @@ class Publisher:
     def write(
         self, command: Publish, principal: Principal, upload: Upload, origin: Origin = UPLOAD
     ) -> tuple[int, int, Place]:
-        """Writes the content to a new or existing file, and returns the file's ID, mtime and location. Raises
-        Refuse.
-        """
+        """Writes the content to a new or existing file, and returns its ID, mtime and location. Raises Refuse."""
         if command.base not in (0, upload.base) and not (upload.append and upload.file):
             raise Refuse(Code.INVALID, "only what is appended may go to another version than the one that was opened")
         if upload.file:

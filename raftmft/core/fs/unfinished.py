@@ -59,8 +59,9 @@ class _Row(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class UnfinishedUpload:
-    """An item of a list. `size` is the bytes that it has stored or reserved, and `path` is escaped as in the audit
-    log.
+    """An item of a list.
+
+    `size` is the bytes that it has stored or reserved, and `path` is escaped as in the audit log.
     """
 
     id: int

@@ -59,8 +59,9 @@ class AccountNames:
             map(
                 FormerName._make,
                 self._rows(
-                    "SELECT name, max(ended), ended_ms FROM account_names WHERE name != ?1 AND account = (SELECT "
-                    "account FROM account_names WHERE name = ?1 AND NOT ended) GROUP BY name ORDER BY 2 DESC",
+                    "SELECT name, max(ended), ended_ms FROM account_names WHERE name != ?1 "
+                    "AND account = (SELECT account FROM account_names WHERE name = ?1 AND NOT ended) "
+                    "GROUP BY name ORDER BY 2 DESC",
                     name,
                 ),
             )

@@ -93,8 +93,8 @@ class BruteForceProtection:
             []
             if self._catalog.level < RELEASE_0_5
             else self._rows(
-                "SELECT network, user, sum(repeats), max(until_ms) - ? FROM wrong_secrets WHERE repeats AND until_ms > "
-                "? GROUP BY network, user ORDER BY 4 DESC, 1, 2 LIMIT ?",
+                "SELECT network, user, sum(repeats), max(until_ms) - ? FROM wrong_secrets "
+                "WHERE repeats AND until_ms > ? GROUP BY network, user ORDER BY 4 DESC, 1, 2 LIMIT ?",
                 SECRET_KEPT_MS,
                 self._state.access_ms,
                 limit,

@@ -45,8 +45,8 @@ def unused_since(db: sqlite3.Connection, level: int, since_ms: int) -> set[str]:
     return {
         name
         for (name,) in db.execute(
-            f"SELECT name FROM users WHERE uid NOT IN ({' UNION '.join(used)}) AND (uid IN (SELECT uid FROM "
-            "last_logins) OR (SELECT atime FROM inodes WHERE id = home) < ?1 / 1000)",
+            f"SELECT name FROM users WHERE uid NOT IN ({' UNION '.join(used)}) "
+            "AND (uid IN (SELECT uid FROM last_logins) OR (SELECT atime FROM inodes WHERE id = home) < ?1 / 1000)",
             (since_ms,),
         )
     }

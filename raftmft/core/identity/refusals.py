@@ -71,8 +71,8 @@ class Refusals:
             else [
                 RefusalRow(*row)
                 for row in self._rows(
-                    f"SELECT {_COLUMNS} FROM users CROSS JOIN login_refusals USING (uid) WHERE name = ? AND until_ms > "
-                    "? ORDER BY until_ms DESC",
+                    f"SELECT {_COLUMNS} FROM users CROSS JOIN login_refusals USING (uid) "
+                    "WHERE name = ? AND until_ms > ? ORDER BY until_ms DESC",
                     user,
                     self._state.access_ms,
                 )

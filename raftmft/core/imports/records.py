@@ -24,8 +24,9 @@ _BELOW = "tree = :tree AND path >= :top AND path < :end AND (path = :top OR path
 
 
 class Record(NamedTuple):
-    """`inode` is 0 if the import found the same content there. `identity` is a hash of the source's content and
-    mtime.
+    """The record of an imported entry.
+
+    `inode` is 0 if the import found the same content there. `identity` is a hash of the source's content and mtime.
     """
 
     inode: int

@@ -36,8 +36,9 @@ _BELOW = """WITH RECURSIVE below(id, name, parent) AS (SELECT ?, x'', 0 UNION AL
 
 
 class Case(NamedTuple):
-    """Content, and the rules that still have to accept it. `version` is the file's version if it is already
-    published.
+    """Content, and the rules that still have to accept it.
+
+    `version` is the file's version if it is already published.
     """
 
     rules: list[Rule]

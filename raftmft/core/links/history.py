@@ -178,8 +178,9 @@ class History:
         return len(due) == FORGET_AT_ONCE
 
     def purge(self, left: int) -> bool:
-        """Deletes up to `left` rows that ended links and deleted records have left. Returns True if there may be
-        more.
+        """Deletes up to `left` rows that ended links and deleted records have left.
+
+        Returns True if there may be more.
         """
         db = self._state.db
         links = db.execute("SELECT link FROM deleted_links ORDER BY link LIMIT ?", (FORGET_AT_ONCE,)).fetchall()

@@ -30,8 +30,9 @@ MAX_UNFINISHED = {"visitor": 1000, "host": 2000, "source": 10_000}
 
 
 class Visitor(NamedTuple):
-    """Who has a session. `email` is proven by a code or a recipient's token, and `name` is not proven. Both may be
-    "".
+    """Who has a session.
+
+    `email` is proven by a code or a recipient's token, and `name` is not proven. Both may be "".
     """
 
     identity: str
@@ -77,8 +78,8 @@ class Identities:
         return [
             session
             for (session,) in self._state.db.execute(
-                "SELECT id FROM sessions CROSS JOIN visitor_sessions ON session = id WHERE source = +? AND source != "
-                "'' AND email = ? ORDER BY id",
+                "SELECT id FROM sessions CROSS JOIN visitor_sessions ON session = id "
+                "WHERE source = +? AND source != '' AND email = ? ORDER BY id",
                 (source, email),
             )
         ]

@@ -72,8 +72,9 @@ class Notices:
             db.execute("DELETE FROM link_notices WHERE uid = ?", (uid,))
 
     def _extend(self, number: int, due_ms: int, link: ShareLink, address: str, fact: list[str]) -> bool:
-        """Adds a fact to a notice, and returns whether that was possible. A notice about several links has the link
-        0.
+        """Adds a fact to a notice, and returns whether that was possible.
+
+        A notice about several links has the link 0.
         """
         # A notice that is due may be on its way, and would be sent again for each addition.
         if self._state.stamp_ms >= due_ms or (notice := self._outbox.waiting(number)) is None or notice.to != address:

@@ -249,8 +249,9 @@ class ShareLinkRecords:
             return False
         return (
             self._state.db.execute(
-                "WITH RECURSIVE above(id) AS (SELECT ? UNION SELECT parent FROM above JOIN dentries ON inode = "
-                "above.id) SELECT 1 FROM above CROSS JOIN share_links ON inode = above.id AND kind = ? LIMIT 1",
+                "WITH RECURSIVE above(id) AS "
+                "(SELECT ? UNION SELECT parent FROM above JOIN dentries ON inode = above.id) "
+                "SELECT 1 FROM above CROSS JOIN share_links ON inode = above.id AND kind = ? LIMIT 1",
                 (directory, SHARE),
             ).fetchone()
             is not None

@@ -97,8 +97,9 @@ class ShareLinkRegistry:
         self._begin_purge()
 
     def revoke_all_of(self, uid: int, actor: str) -> list[int]:
-        """Deletes a user's links, and returns their IDs. The caller revokes the user's sessions, and so the
-        visitors'.
+        """Deletes a user's links, and returns their IDs.
+
+        The caller revokes the user's sessions, and so the visitors'.
         """
         links = list(self._records.select("uid = ? ORDER BY id", uid))
         for link in links:

@@ -134,8 +134,8 @@ _RECIPIENTS = Layout(
         "ALTER TABLE link_recipients ADD COLUMN downloads INTEGER NOT NULL DEFAULT 0",
         "ALTER TABLE link_recipients ADD COLUMN renewed INTEGER NOT NULL DEFAULT 0",
         # The tokens of messages that were sent again; see changes.py.
-        "CREATE TABLE link_tokens (token_hash TEXT PRIMARY KEY, link INTEGER NOT NULL, "
-        "email TEXT NOT NULL) WITHOUT ROWID",
+        "CREATE TABLE link_tokens (token_hash TEXT PRIMARY KEY, link INTEGER NOT NULL, email TEXT NOT NULL) "
+        "WITHOUT ROWID",
         "CREATE INDEX link_tokens_by_link ON link_tokens (link, email)",
         "CREATE TRIGGER link_tokens_ended AFTER DELETE ON share_links "
         "BEGIN DELETE FROM link_tokens WHERE link = old.id; END",

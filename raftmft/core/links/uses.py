@@ -123,8 +123,9 @@ class Uses:
             self._add(*file)
 
     def refused(self, number: int, _reason: str) -> None:
-        """Notes that a pending file of any session is being deleted. Its visitor has left, so only the owner learns
-        it.
+        """Notes that a pending file of any session is being deleted.
+
+        Its visitor has left, so only the owner learns it.
         """
         if (file := self._pending(number)) is not None:
             self._charge(file.link, -file.size)
@@ -144,9 +145,9 @@ class Uses:
             self._history.is_on
             and self._state.db.execute(
                 "INSERT INTO link_use_counts SELECT link, email, 1 FROM link_uses u WHERE link = ?1 AND number = ?2 "
-                "AND NOT (?3 AND EXISTS (SELECT 1 FROM link_uses INDEXED BY link_uses_by_file WHERE link = ?1 AND "
-                "email = u.email AND path = u.path AND number < ?2)) ON CONFLICT (link, email) DO UPDATE SET kept = "
-                "kept + 1 WHERE kept < ?4",
+                "AND NOT (?3 AND EXISTS (SELECT 1 FROM link_uses INDEXED BY link_uses_by_file "
+                "WHERE link = ?1 AND email = u.email AND path = u.path AND number < ?2)) "
+                "ON CONFLICT (link, email) DO UPDATE SET kept = kept + 1 WHERE kept < ?4",
                 (link.id, number, link.kind == SHARE, MAX_OLDER_USES),
             ).rowcount
             > 0

@@ -171,9 +171,10 @@ class RecallQueries:
         return [
             Listed(*row)
             for row in self._rows(
-                "SELECT DISTINCT id, rule, (SELECT n.position FROM batch_names n WHERE n.event = f.event AND f.step = "
-                "0 AND n.position = f.position) FROM event_files f CROSS JOIN events ON id = f.event WHERE "
-                "f.file_version = ? AND state != 'done' ORDER BY 1, 3 LIMIT ?",
+                "SELECT DISTINCT id, rule, (SELECT n.position FROM batch_names n "
+                "WHERE n.event = f.event AND f.step = 0 AND n.position = f.position) "
+                "FROM event_files f CROSS JOIN events ON id = f.event "
+                "WHERE f.file_version = ? AND state != 'done' ORDER BY 1, 3 LIMIT ?",
                 version,
                 AT_ONCE,
             )

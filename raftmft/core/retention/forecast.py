@@ -126,8 +126,9 @@ def forecast(reader: sqlite3.Connection, command: RetentionSet, now_ms: int) -> 
 
 
 def _oldest(reader: sqlite3.Connection, policy: Policy) -> list[tuple[int, int]]:
-    """Returns (version, size) for the oldest trash in excess of the size limit, which is purged below feature level
-    7.
+    """Returns (version, size) for the oldest trash in excess of the size limit.
+
+    Below feature level 7, that trash is purged.
     """
     return reader.execute(
         "SELECT version, size FROM (SELECT version, size, sum(size) OVER (ORDER BY gone_ms, version) - size AS before "

@@ -48,8 +48,9 @@ class Waits:
         row = (
             self._registry.has_waits
             and self._state.db.execute(
-                f"SELECT id FROM {_AWAITING} AND due_ms <= ?1 UNION ALL SELECT id FROM (SELECT id, due_ms, delay_ms "
-                f"FROM {_AWAITING} ORDER BY due_ms DESC LIMIT 1) WHERE due_ms - delay_ms > ?1 + ?2 LIMIT 1",
+                f"SELECT id FROM {_AWAITING} AND due_ms <= ?1 "
+                f"UNION ALL SELECT id FROM (SELECT id, due_ms, delay_ms FROM {_AWAITING} ORDER BY due_ms DESC LIMIT 1) "
+                "WHERE due_ms - delay_ms > ?1 + ?2 LIMIT 1",
                 (now_ms, 2 * MAX_DELAY_MS),
             ).fetchone()
         )

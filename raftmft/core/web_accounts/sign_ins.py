@@ -103,8 +103,8 @@ class UserSignIns:
         return [
             UserSignInRow(*row)
             for row in self._state.db.execute(
-                "SELECT id, uid, name, method, confirmed_ms, until_ms FROM user_sign_ins i CROSS JOIN users USING "
-                f"(uid) WHERE {condition}",
+                "SELECT id, uid, name, method, confirmed_ms, until_ms "
+                f"FROM user_sign_ins i CROSS JOIN users USING (uid) WHERE {condition}",
                 values,
             )
         ]

@@ -72,8 +72,9 @@ def update(db: sqlite3.Connection, before: int, records: int, changed: Iterable[
 
 
 class BlockSearch:
-    """Finds the candidates for a query. Users and folders are compared by their hashes, so the caller must check
-    them.
+    """Finds the candidates for a query.
+
+    Users and folders are compared by their hashes, so the caller must check them.
     """
 
     def __init__(self, query: TransferQuery, scope: Scope | None = None) -> None:

@@ -184,8 +184,9 @@ class Transfers:
         )
 
     async def timeline(self, transfer_id: str, name: str = "", actor: str = "") -> Timeline | None:
-        """Returns the timeline of a transfer, or None if there is none. Raises Indexing if it may not be indexed
-        yet.
+        """Returns the timeline of a transfer, or None if there is none.
+
+        Raises Indexing if it may not be indexed yet.
         """
 
         def find(db: sqlite3.Connection) -> Timeline | None:

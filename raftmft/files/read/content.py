@@ -90,8 +90,9 @@ class ChunkReader:
         )
 
     async def load(self, chunk_id: bytes, place: Location | None = None) -> bytes:
-        """Returns a verified chunk in its stored form, trying `place` first. Raises RaftmftError if no copy is
-        intact.
+        """Returns a verified chunk in its stored form, trying `place` first.
+
+        Raises RaftmftError if no copy is intact.
         """
         return bytes(await self._load(chunk_id, place, None))
 
@@ -251,8 +252,9 @@ class Content:
         return ids[position * ID_SIZE : (position + 1) * ID_SIZE]
 
     async def ids(self, first: int, end: int) -> bytes:
-        """Returns the concatenated ids of the slots `first` to `end - 1`, which must exist and share one index
-        chunk.
+        """Returns the concatenated ids of the slots `first` to `end - 1`.
+
+        These slots must exist and share one index chunk.
         """
         group = first // IDS_PER_INDEX
         index = await self.index(group) if first < self._indexed else b""

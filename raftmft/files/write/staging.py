@@ -36,8 +36,9 @@ class StagedChunk:
         return self._storing.done() and self._storing.exception() is None
 
     async def pass_to(self, upload: Upload) -> None:
-        """Gives the chunk to the ordinary upload of the same bytes, so that it is not sent twice. An error poisons
-        it.
+        """Gives the chunk to the ordinary upload of the same bytes, so that it is not sent twice.
+
+        An error poisons it.
         """
         try:
             await upload.checkpoints.stop()

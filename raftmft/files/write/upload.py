@@ -411,8 +411,9 @@ class Upload:
 
     # --- reading ---------------------------------------------------------------------------------
     async def read(self, offset: int, length: int) -> bytes:
-        """Returns the upload's bytes, including unpublished ones. Raises RaftmftError if some were lost in a
-        failure.
+        """Returns the upload's bytes, including unpublished ones.
+
+        Raises RaftmftError if some were lost in a failure.
         """
         if self.saves.is_lossy:
             raise self.saves.failure or RaftmftError("the upload has failed, and some of its data was discarded")

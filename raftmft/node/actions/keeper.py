@@ -1,5 +1,6 @@
-"""The entry point of node/egress/supervisor.py for systemd. Installed units name this module, so it must keep its
-name.
+"""The entry point of node/egress/supervisor.py for systemd.
+
+Installed units name this module, so it must keep its name.
 """
 
 from raftmft.node.egress.supervisor import main

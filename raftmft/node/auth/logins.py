@@ -143,8 +143,9 @@ class Logins:
         self._refusals.delay_s = SPARING_DELAY_S if is_needed else REFUSALS_DELAY_S
 
     def known_as(self, user: str) -> str:
-        """Returns the stored form of a user name. Names arrive in composed Unicode, but older ones may be
-        decomposed.
+        """Returns the stored form of a user name.
+
+        Names arrive in composed Unicode, but older ones may be decomposed.
         """
         apart = decomposed(user)
         return apart if apart != user and self._state.machine.users.get(apart) is not None else user

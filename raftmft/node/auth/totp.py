@@ -121,8 +121,9 @@ class Codes:
 
 
 def step_of(seed: bytes, code: str, now: int) -> int:
-    """Returns the latest step near `now` that has this code, or 0. It computes all steps, so that its time is
-    constant.
+    """Returns the latest step near `now` that has this code, or 0.
+
+    It computes all steps, so that its time is constant.
     """
     totp = TOTP(seed, DIGITS, SHA1(), STEP_MS // 1000, enforce_key_length=False)
     found = 0

@@ -251,8 +251,8 @@ class Tally:
         return dict(
             json.loads(
                 self._value(
-                    "SELECT json_group_array(json_array(prefix, total)) FROM sums WHERE bits = ? "
-                    "AND prefix BETWEEN ? AND ?",
+                    "SELECT json_group_array(json_array(prefix, total)) FROM sums "
+                    "WHERE bits = ? AND prefix BETWEEN ? AND ?",
                     bits,
                     first,
                     first + FAN_OUT - 1,

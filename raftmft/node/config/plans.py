@@ -1,6 +1,4 @@
-"""Proposes a list of configuration changes, however long, in log entries of bounded work (see
-core/identity/plans.py).
-"""
+"""Proposes a list of configuration changes, however long, in log entries of bounded work (core/identity/plans.py)."""
 
 from __future__ import annotations
 

@@ -295,8 +295,9 @@ def _disk_reason(facts: Facts, member: MemberRow) -> str:
 
 
 def _to_copy(facts: Facts, members: Sequence[MemberRow]) -> dict[str, Any]:
-    """Returns what these members lack and how long the slowest will take at its current rate (None without
-    progress).
+    """Returns what these members lack, and how long the slowest will take at its current rate.
+
+    The time is None without progress.
     """
     loads = [load for load in map(facts.load_of, members) if load.missing_chunks]
     unsized = sum(load.missing_chunks for load in loads if not load.missing_bytes)

@@ -1,6 +1,4 @@
-"""This node's view of the cluster: members from Raft, liveness and load from gossip, and quorum from the Raft
-driver.
-"""
+"""This node's view of the cluster: members from Raft, liveness and load from gossip, and quorum from Raft's driver."""
 
 from __future__ import annotations
 

@@ -94,8 +94,9 @@ class RequestOrder:
         self._unknown.ended(LookupError())
 
     def add(self, number: int, after: int, start: Callable[[Position], None]) -> None:
-        """Calls `start`, which must not raise, when the request's handler may start. `after` is 0 or its
-        predecessor.
+        """Calls `start`, which must not raise, when the request's handler may start.
+
+        `after` is 0 or its predecessor.
         """
         predecessor = self._positions.get(after, self._unknown) if after else None
         position = self._positions[number] = Position(self._run, predecessor)

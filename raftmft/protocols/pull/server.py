@@ -188,8 +188,9 @@ class PullConnection:
             raise
 
     async def _suspend(self, writer: Writer) -> None:
-        """Keeps what has arrived. Even with all its bytes, a file is not published before it is known to be
-        unchanged.
+        """Keeps what has arrived.
+
+        Even with all its bytes, a file is not published before it is known to be unchanged.
         """
         with suppress(RaftmftError):
             await (writer.end() if writer.offset == writer.length else writer.finish())

@@ -123,8 +123,8 @@ class FtpApi:
         answer = await self._replace(stored, tuple(dict.fromkeys((*stored, *added))), call.actor)
         return answer | {
             "warnings": [
-                f"{one.subject or one.fingerprint} lacks the clientAuth usage, so trusting it is not enough; also "
-                "accept each partner's certificate with raftmft ftp client-cert accept USER FILE"
+                f"{one.subject or one.fingerprint} lacks the clientAuth usage, so trusting it is not enough; "
+                "also accept each partner's certificate with raftmft ftp client-cert accept USER FILE"
                 for one in map(describe, added)
                 if not one.has_client_usage
             ]

@@ -134,8 +134,9 @@ def _is_ipv4_member(data_dir: Path) -> bool:
 
 
 def _value(variable: str, text: str, default: object) -> object:
-    """Converts a variable to the type of the setting's default. Text that does not fit is left for `parse` to
-    reject.
+    """Converts a variable to the type of the setting's default.
+
+    Text that does not fit is left for `parse` to reject.
     """
     if isinstance(default, bool):
         return FLAGS.get(text.lower(), text)

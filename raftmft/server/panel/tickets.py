@@ -70,8 +70,9 @@ class Tickets:
         return response
 
     async def end(self, caller: Caller, response: Response) -> Response:
-        """Signs out and deletes the cookie. If the sign-out cannot be committed, the sign-in expires when it is
-        idle.
+        """Signs out and deletes the cookie.
+
+        If the sign-out cannot be committed, the sign-in expires when it is idle.
         """
         with suppress(RaftmftError):
             await self._epoch.execute(AdminSignOut(caller.ticket))

@@ -1,5 +1,6 @@
-"""The transfer index makes one row of each upload and download, and follows each file. Real commands write the
-records.
+"""The transfer index makes one row of each upload and download, and follows each file.
+
+Real commands write the records.
 """
 
 import pytest

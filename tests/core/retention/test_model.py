@@ -1,5 +1,6 @@
-"""Random operations in one folder, beside docs/recovery/retention.md as a small model. A content is known by its
-size.
+"""Random operations in one folder, beside docs/recovery/retention.md as a small model.
+
+A content is known by its size.
 """
 
 import random

@@ -155,9 +155,9 @@ def test_simultaneous_sessions_each_get_their_own_files(site):
             "--norc",
             "-c",
             (
-                f"set ssl:ca-file {site.cluster.ca}; set ftp:ssl-force yes; set net:max-retries 1; set cmd:fail-exit "
-                f"yes; open -u {','.join(site.login)} {PUBLIC}; mirror -R {source} {source.name}; mirror {source.name} "
-                f"{copy}"
+                f"set ssl:ca-file {site.cluster.ca}; set ftp:ssl-force yes; set net:max-retries 1; "
+                f"set cmd:fail-exit yes; open -u {','.join(site.login)} {PUBLIC}; "
+                f"mirror -R {source} {source.name}; mirror {source.name} {copy}"
             ),
         )
         return contents(copy) == contents(source)

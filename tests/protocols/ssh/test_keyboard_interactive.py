@@ -1,6 +1,4 @@
-"""Keyboard-interactive at a worker: which prompts each user gets, a key as only the first factor, and limited
-attempts.
-"""
+"""Keyboard-interactive at a worker: the prompts of each user, a key as only the first factor, and limited attempts."""
 
 from __future__ import annotations
 

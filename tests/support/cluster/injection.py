@@ -141,8 +141,9 @@ def _route_by_sessions(router: Any, route: Any, members: Any, loads: Any, *more:
 def _choose_pinned(
     choose: Any, data_dir: Path, members: Any, loads: Any, routed: Any, me: str, *more: Any
 ) -> str | None:
-    """A pin overrides only the comparison of loads: a member that drains, stands by or has no quorum is still
-    avoided.
+    """A pin overrides only the comparison of loads.
+
+    A member that drains, stands by or has no quorum is still avoided.
     """
     chosen = choose(members, loads, routed, me, *more)
     file = Path(f"{data_dir}.pin")

@@ -169,8 +169,9 @@ class Totp:
         return None if busy_ms is None else (step, busy_ms)
 
     def use(self, uid: int, step: int) -> None:
-        """Marks the code of `step` as used; 0 means that none was given. Raises Refuse if the login must not
-        proceed.
+        """Marks the code of `step` as used; 0 means that none was given.
+
+        Raises Refuse if the login must not proceed.
         """
         row = self._state.db.execute("SELECT step FROM totp WHERE uid = ? AND sealed <> x''", (uid,)).fetchone()
         if row is None and not step:

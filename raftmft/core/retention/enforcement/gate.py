@@ -104,9 +104,7 @@ class RetentionGate:
             raise self._refusal(policy, inode, WRITTEN)
 
     def latest_hold(self, inode: int) -> int:
-        """Returns the Raft index of the latest hold on the inode or on any directory above it, or 0 if there is
-        none.
-        """
+        """Returns the Raft index of the latest hold on the inode or on any directory above it, or 0 if none."""
         query = _UP.format("SELECT ?") + "SELECT max(holds.id) FROM up JOIN holds ON inode = up.id"
         return int(self._rows(query, inode)[0][0] or 0)
 

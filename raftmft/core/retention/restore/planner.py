@@ -211,8 +211,9 @@ class Planner:
                 stack.append((entry.path, self._children(entry.inode)))
 
     def _is_directory_expected(self) -> bool:
-        """Returns False if --to names a directory for a file, which is more likely a mistake than a wish to remove
-        it.
+        """Returns False if --to names a directory for a file.
+
+        That is more likely a mistake than a wish to remove the directory.
         """
         top = self._plan.wanted(())
         return not self._request.to or (top is not None and top.kind == DIRECTORY)

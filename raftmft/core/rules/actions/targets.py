@@ -118,8 +118,9 @@ class Targets:
         """
         return (
             self._state.db.execute(
-                "SELECT 1 FROM dentries WHERE parent = ?1 AND name = ?2 UNION ALL SELECT 1 FROM held WHERE parent = ?1 "
-                "AND name = ?2 UNION ALL SELECT 1 FROM uploads WHERE file = 0 AND parent = ?1 AND name = ?2",
+                "SELECT 1 FROM dentries WHERE parent = ?1 AND name = ?2 "
+                "UNION ALL SELECT 1 FROM held WHERE parent = ?1 AND name = ?2 "
+                "UNION ALL SELECT 1 FROM uploads WHERE file = 0 AND parent = ?1 AND name = ?2",
                 (parent, name),
             ).fetchone()
             is None

@@ -251,8 +251,9 @@ class Collector:
         return current
 
     def _is_late_for(self, batch: Batch, facts: Facts, sequence: int, *, is_last: bool) -> bool:
-        """Returns whether a file belongs to a closed batch: it is awaited, precedes the marker, or fills a
-        placeholder.
+        """Returns whether a file belongs to a closed batch.
+
+        It does if it is awaited, precedes the marker, or fills a placeholder.
         """
         store = self._store
         name = bytes_of(facts["name"])
@@ -311,9 +312,11 @@ class Collector:
             absent += [
                 (name, marker["user"], 0, NOT_COLLECTED)
                 for name, size in store.rows(
-                    "SELECT name, size FROM (SELECT name, inode FROM dentries WHERE parent = ? ORDER BY name LIMIT ?) "
-                    "d JOIN inodes ON id = inode WHERE version > ? AND version < ? AND NOT EXISTS (SELECT 1 FROM "
-                    "batch_names WHERE event = ? AND name = d.name) ORDER BY name LIMIT ?",
+                    "SELECT name, size "
+                    "FROM (SELECT name, inode FROM dentries WHERE parent = ? ORDER BY name LIMIT ?) d "
+                    "JOIN inodes ON id = inode WHERE version > ? AND version < ? "
+                    "AND NOT EXISTS (SELECT 1 FROM batch_names WHERE event = ? AND name = d.name) "
+                    "ORDER BY name LIMIT ?",
                     batch.parent,
                     MAX_FILES,
                     event.facts["index"],

@@ -107,8 +107,8 @@ class BatchStore:
         return [
             Entry(*(*row[:3], json.loads(row[3]), *row[4:]))
             for row in self.rows(
-                "SELECT name, position, due_ms, facts, file, file_version, size FROM batch_names CROSS JOIN "
-                f"event_files USING (event, position, file) WHERE step = 0 AND event = ? AND {where}",
+                "SELECT name, position, due_ms, facts, file, file_version, size FROM batch_names "
+                f"CROSS JOIN event_files USING (event, position, file) WHERE step = 0 AND event = ? AND {where}",
                 batch.event,
                 *values,
             )

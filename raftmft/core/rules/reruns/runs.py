@@ -62,9 +62,11 @@ def unfinished_events(db: sqlite3.Connection, version: int) -> dict[str, str]:
     return {
         row[1]: event_text(*row)
         for row in db.execute(
-            f"{own} > 0 UNION ALL {own} = 0 AND file != 0 UNION ALL SELECT id, rule, state FROM event_files f CROSS "
-            "JOIN events ON id = event WHERE f.file_version = ?1 AND state != 'done' UNION ALL SELECT id, rule, state "
-            "FROM event_results r CROSS JOIN events ON id = event WHERE max(r.file_version, 1) = ?1 ORDER BY 2, 1 DESC",
+            f"{own} > 0 UNION ALL {own} = 0 AND file != 0 "
+            "UNION ALL SELECT id, rule, state FROM event_files f CROSS JOIN events ON id = event "
+            "WHERE f.file_version = ?1 AND state != 'done' "
+            "UNION ALL SELECT id, rule, state FROM event_results r CROSS JOIN events ON id = event "
+            "WHERE max(r.file_version, 1) = ?1 ORDER BY 2, 1 DESC",
             (version,),
         )
     }

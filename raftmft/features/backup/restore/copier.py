@@ -228,8 +228,9 @@ class Copier:
 
     # --- copying ---------------------------------------------------------------------------------------------------
     async def _obtain(self, walk: _Pass, ids: list[bytes], progress_bytes: int = 0) -> None:
-        """Stores the chunks, or records in `walk` why not. Waits while the backup is unreachable or the disk is
-        full.
+        """Stores the chunks, or records in `walk` why not.
+
+        Waits while the backup is unreachable or the disk is full.
         """
         total = len(ids)
         done = 0

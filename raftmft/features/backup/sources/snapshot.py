@@ -1,5 +1,6 @@
-"""A snapshot whose state is loaded in a backup process, as the node uses it
-(features/backup/tasks/restore_source.py).
+"""A snapshot whose state is loaded in a backup process, as the node uses it.
+
+The other side is features/backup/tasks/restore_source.py.
 """
 
 from __future__ import annotations

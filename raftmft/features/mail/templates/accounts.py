@@ -18,8 +18,8 @@ def _invitation(draft: Draft) -> Letter:
         return Letter(
             f"Set up your access to {draft.site}",
             [
-                f"You have been invited to exchange files with {draft.site} by {' or '.join(protocols).upper()}. The "
-                "link lets you set up your login, and then shows how to connect.",
+                f"You have been invited to exchange files with {draft.site} by {' or '.join(protocols).upper()}. "
+                "The link lets you set up your login, and then shows how to connect.",
                 name,
             ],
             button=Button("Set up your access", path),

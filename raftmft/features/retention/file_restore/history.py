@@ -99,8 +99,8 @@ async def open_history(
             []
             if machine.now_ms < now_ms() + MAX_CLOCK_LEAD_MS
             else [
-                f"the cluster's time is {time_text(machine.now_ms)} because a clock is or was ahead, and all changes "
-                "since then count as later than the requested time"
+                f"the cluster's time is {time_text(machine.now_ms)} because a clock is or was ahead, "
+                "and all changes since then count as later than the requested time"
             ]
         )
         yield HistorySource(time_ms, notes, read_page, presence)

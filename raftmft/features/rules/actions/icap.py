@@ -83,8 +83,8 @@ class _Exchange:
             await self._stream.send_all(
                 (
                     f"RESPMOD {url._replace(scheme='icap').geturl()} ICAP/1.0\r\nHost: {url.netloc}\r\nAllow: 204\r\n"
-                    f"Connection: close\r\nEncapsulated: req-hdr=0, res-hdr={len(request)}, "
-                    f"res-body={len(both)}\r\n\r\n{both}"
+                    "Connection: close\r\n"
+                    f"Encapsulated: req-hdr=0, res-hdr={len(request)}, res-body={len(both)}\r\n\r\n{both}"
                 ).encode()
             )
             async with aclosing(self._job.content()) as content:

@@ -151,9 +151,9 @@ def _listing(view: StateView, rule: Rule, path: str, run: int, after: tuple[int,
         else {
             tree + path_text(view.fs.namespace.gate.path_of(parent)).rstrip("/")
             for (parent,) in view.rows(
-                "SELECT id FROM inodes WHERE uid = ? AND id IN (SELECT parent FROM uploads UNION SELECT parent FROM "
-                "held UNION SELECT parent FROM events CROSS JOIN dentries ON inode = file WHERE state IN ('waiting', "
-                "'failed') AND rule = ? AND session != ? AND size > 0)",
+                "SELECT id FROM inodes WHERE uid = ? AND id IN (SELECT parent FROM uploads "
+                "UNION SELECT parent FROM held UNION SELECT parent FROM events CROSS JOIN dentries ON inode = file "
+                "WHERE state IN ('waiting', 'failed') AND rule = ? AND session != ? AND size > 0)",
                 root.uid,
                 rule.name,
                 run,

@@ -369,8 +369,9 @@ class Uploads:
         return self._failures.add(record, UPLOAD, source, location, failure)
 
     def _never_stored(self, record: Record, path: str, opened: Opened, failure: Failure) -> None:
-        """Adds a failed row for an open without a result, unless the client may have left an existing file
-        unchanged.
+        """Adds a failed row for an open without a result.
+
+        No row is added if the client may have left an existing file unchanged.
         """
         there = self._places.current(opened.location)
         if there is not None and (

@@ -286,8 +286,9 @@ def _time(text: str) -> str:
 
 
 def _split(text: str) -> tuple[Receipt, str]:
-    """Returns the receipt in a page, and the page without it. A file's name may look like a block, so the last
-    counts.
+    """Returns the receipt in a page, and the page without it.
+
+    A file's name may look like a block, so the last counts.
     """
     if not (blocks := list(_BLOCK.finditer(text))):
         raise RaftmftError(_NOT_A_RECEIPT)

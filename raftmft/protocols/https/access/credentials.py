@@ -16,8 +16,9 @@ MAX_AUTHORIZATION_CHARS = 2048
 
 @dataclass(frozen=True, slots=True)
 class Credential:
-    """What a client presents. `kind` is one of wire/worker/https_logins.py, and `user` may be "" unless for a
-    password.
+    """What a client presents.
+
+    `kind` is one of wire/worker/https_logins.py, and `user` may be "" unless for a password.
     """
 
     kind: str

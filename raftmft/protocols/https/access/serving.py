@@ -98,8 +98,9 @@ def _is_cross_site(request: Request) -> bool:
 
 
 def _challenge(request: Request, kind: str) -> dict[str, str]:
-    """Returns the header of a 401. The web client gets no Basic challenge, which would open the browser's own
-    dialog.
+    """Returns the header of a 401.
+
+    The web client gets no Basic challenge, which would open the browser's own dialog.
     """
     is_web_client = CLIENT_HEADER in request.headers or request.headers.get("sec-fetch-site") == "same-origin"
     if is_web_client or kind not in (PASSWORD, API_KEY):

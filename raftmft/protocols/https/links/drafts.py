@@ -62,10 +62,10 @@ def routes(site: Site) -> list[Route]:
                 "Check a sending, and create a private directory for its files",
                 body=NewDraft,
                 description=(
-                    "Takes the body of POST /api/links without path, href and names, and makes the same checks. size "
-                    "and files are the bytes and the number of the files that are still to be uploaded. With draft, it "
-                    "only checks again. The terms are not stored: upload below href, and then repeat them in POST "
-                    "/api/links, with draft."
+                    "Takes the body of POST /api/links without path, href and names, and makes the same checks. "
+                    "size and files are the bytes and the number of the files that are still to be uploaded. "
+                    "With draft, it only checks again. "
+                    "The terms are not stored: upload below href, and then repeat them in POST /api/links, with draft."
                 ),
                 responses={
                     201: openapi.answer("The draft.", _DRAFT),

@@ -183,8 +183,8 @@ def routes(site: Site) -> list[Route]:
                 "Show a link, and who has used it",
                 {
                     200: openapi.answer(
-                        "The active or ended link with up to 500 files and 1,000 uses, newest first. The first page "
-                        "has the latest uses of every address. With more, there is another page.",
+                        "The active or ended link with up to 500 files and 1,000 uses, newest first. "
+                        "The first page has the latest uses of every address. With more, there is another page.",
                         object_of(
                             **_LINK,
                             message=nullable(TEXT),

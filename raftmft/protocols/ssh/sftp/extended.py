@@ -225,8 +225,9 @@ def vfs_reply(number: int, vfs: VfsStat) -> bytes:
 
 
 def users_groups_reply(number: int, users: Sequence[bytes], groups: Sequence[bytes]) -> bytes:
-    """Returns the reply to users-groups-by-id: one name for each requested id, which is empty if it is not
-    disclosed.
+    """Returns the reply to users-groups-by-id.
+
+    It has one name for each requested id. A name that is not disclosed is empty.
     """
     return _reply(number, pack(b"".join(map(pack, users))) + pack(b"".join(map(pack, groups))))
 
