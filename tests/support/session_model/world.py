@@ -67,8 +67,8 @@ class TwoNodes:
         self, folder: Path, users: list[str], *, is_inline: bool = False, timings: WorkerTimings = PATIENT
     ) -> None:
         self.world = World(folder / "state.db")
+        self.world.rise()  # before the time is set, so that first_raise.py sees the same state in each test
         self.world.now_ms = now_ms()  # the nodes compare expiry times with the real clock
-        self.world.rise()
         self.is_inline = is_inline
         self.timings = timings
         for user in users:
