@@ -222,7 +222,7 @@ async def ask(
         await opened.send_all(joining.MAGIC)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.minimum_version = ssl.TLSVersion.TLSv1_3
-    # Verified below, against the token.
+    # The certificate is verified below, against the token.
     context.check_hostname = False
     context.verify_mode = ssl.CERT_NONE
     sock = socket.socket(opened.socket.family, socket.SOCK_STREAM, fileno=opened.socket.detach())

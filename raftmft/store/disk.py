@@ -48,7 +48,8 @@ class SegmentStore:
         self.damaged = 0
         """The number of copies that were found to be damaged."""
         self.space = Space(self.directory, self.index, self.writer.segment_size)
-        mover = SegmentWriter(  # only this writer may use the reserved segment (reserve.py)
+        # Only this writer may use the reserved segment (reserve.py).
+        mover = SegmentWriter(
             directory,
             writer + MOVED,
             segment_size,

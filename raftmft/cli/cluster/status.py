@@ -202,6 +202,7 @@ def _lines(document: dict[str, Any]) -> list[str]:
         ],
         width,
     )
+    # A member that runs 0.1.0 reports no disk.
     disks = table_lines(
         ("name", "disk", "size", "room", "live", "reclaimable", "to copy"),
         [
@@ -218,7 +219,7 @@ def _lines(document: dict[str, Any]) -> list[str]:
             if m.get("disk_size_bytes") or "disk" in m and not _is_current(m)
         ],
         width,
-    )  # 0.1.0 has none
+    )
     return [
         *(line for text in prose for line in wrapped(text, width)),
         *roles,

@@ -253,11 +253,10 @@ def _finish_test(output: str, report: dict[str, Any], value: dict[str, Any], rem
     if output == "json":
         print_json(value)
     elif report["ok"] or report["failed_step"]:
+        # The detail of a failed step is omitted, because the error follows on a line of its own.
         print_table(
             ("step", "result", "detail"),
-            [  # the error follows on a line of its own
-                (one["step"], one["result"], one["detail"] * (one["result"] != "failed")) for one in report["steps"]
-            ],
+            [(one["step"], one["result"], one["detail"] * (one["result"] != "failed")) for one in report["steps"]],
         )
     if output != "json" and (members := report.get("members")):
         click.echo()

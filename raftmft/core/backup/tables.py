@@ -20,7 +20,8 @@ _LEVEL_9 = (
         result TEXT NOT NULL DEFAULT '{}')""",
 )
 
-_POSITIONS = {  # the position of a row, and the columns besides size and ids that affect its reference
+# For each table: the position of a row, and the columns besides size and ids that affect its reference.
+_POSITIONS = {
     "inodes": ("{row}.version", "version, depth"),
     # The condition is SYNTHETIC_VERSION of retention/tables.py.
     "kept": ("CASE WHEN {row}.version >> 52 THEN {row}.at ELSE {row}.version END", "version, at, depth"),

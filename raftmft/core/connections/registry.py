@@ -170,10 +170,11 @@ def _parsed(text: str) -> dict[str, Any]:
 def changes_of(before: dict[str, Any] | None, new: dict[str, Any]) -> list[str]:
     """Describes each changed field for the audit log. `before` is None for a new item."""
     old = before or {}
+    # The note comes last, because it may be clipped.
     changed = sorted(
         (field for field in old.keys() | new.keys() if (old.get(field) or "") != (new.get(field) or "")),
         key=lambda field: (field != "url", field == "note", field),
-    )  # a note may be clipped
+    )
     return [
         f"{field}: {_value(old.get(field))} -> {_value(new.get(field))}" if before else f"{field}={_value(new[field])}"
         for field in changed

@@ -76,7 +76,8 @@ class Overwrites:
 
     def files_in(self, uid: int, parent: int, limit: int) -> list[tuple[int, bytes]]:
         """Returns (file, name) for the names in a directory whose sizes may be hidden from a client of the user."""
-        return self._state.db.execute(  # CROSS JOIN fixes the order: a directory may be huge, and overwrites are few
+        # CROSS JOIN fixes the order: a directory may be huge, and overwrites are few.
+        return self._state.db.execute(
             "SELECT o.file, d.name FROM overwrites o CROSS JOIN dentries d ON d.inode = o.file "
             "WHERE o.uid = ? AND +d.parent = ? LIMIT ?",
             (uid, parent, limit),

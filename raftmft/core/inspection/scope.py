@@ -91,11 +91,9 @@ class Scope:
                 if row != (parent, name)
             ),
         ]
+        # A very long path is cut off, so it counts as unknown.
         is_unknown = has_paths and (
-            len(rows) > MAX_NAMES_WITH_PATHS
-            or any(  # a very long path is cut off
-                len(one["file"].encode()) > MAX_PATH_BYTES for one in each
-            )
+            len(rows) > MAX_NAMES_WITH_PATHS or any(len(one["file"].encode()) > MAX_PATH_BYTES for one in each)
         )
         if len(rows) > MAX_NAMES or is_unknown:
             found = {

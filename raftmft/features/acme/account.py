@@ -105,9 +105,10 @@ class Account:
         eab_key = self._state.open(EAB_KEY, self._state.read().sealed_eab_key)
         try:
             if spec["eab_kid"] and not eab_key:
+                # The CA would answer with the same status.
                 raise AcmeError(
                     "the key of the external account is not available", "give it with --eab-key-file", status=401
-                )  # as the CA would answer
+                )
             is_new = await client.register(self._contact, spec["agree_terms"], spec["eab_kid"], eab_key or b"")
         except AcmeError as error:
             # An attempt that died before it stored the URL may have used up the binding.

@@ -246,9 +246,8 @@ class Client:
         )
         with suppress(ValidationError):
             if (status := Resource.model_validate_json(answer.body).status) in ("deactivated", "revoked"):
-                raise AcmeError(
-                    f"the account is {status}", "run raftmft https acme renew --new-account", status=401
-                )  # as most CAs answer
+                # Most CAs answer with this status.
+                raise AcmeError(f"the account is {status}", "run raftmft https acme renew --new-account", status=401)
         self.account_url = location_of(answer)
         return answer
 

@@ -20,11 +20,14 @@ ACCOUNT = "account"
 _STATUS = re.compile(r"\s*#?[45]\.(\d{1,3}\.\d{1,3})(?!\.?\d)")
 _ACCOUNT_CODES = (421, 432, 530, 534, 535, 538)
 _OF_ACCOUNT = {
+    # The sender's address, and a system that accepts nothing.
     "1.7",
     "1.8",
     "3.1",
-    "3.2",  # the sender's address, and a system that accepts nothing
-    "4.5",  # Gmail's daily quota
+    "3.2",
+    # Gmail's daily quota.
+    "4.5",
+    # Microsoft's quotas and Send As.
     "1.90",
     "2.251",
     "2.252",
@@ -33,12 +36,13 @@ _OF_ACCOUNT = {
     "2.255",
     "7.60",
     "7.232",
-    "7.233",  # Microsoft's quotas and Send As
+    "7.233",
+    # Microsoft's further limits of a whole tenant.
     "7.236",
     "7.705",
     "7.708",
     "7.750",
-}  # its further limits of a whole tenant
+}
 _OF_ADDRESS = {"1.1", "1.2", "1.3", "1.4", "1.6", "1.10"}
 _OF_ADDRESS_AT_RCPT = {"2.1", "2.2", "4.4"}
 _MAILBOX_CODES = (450, 501, 556)

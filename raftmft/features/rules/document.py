@@ -140,9 +140,10 @@ def secrets_of_rules(export: Export) -> Iterator[str]:
         specs.HIDDEN,
         level=AUTOMATION,
     )
+    # Parsing a line is slow, so a sealed secret is checked first.
     rules = [
         name
-        for name, spec in rows  # parsing a line is slow, so a sealed secret is checked first
+        for name, spec in rows
         if any(action["sealed"] or specs.lacks_secrets(action) for action in all_actions(json.loads(spec)))
     ]
     if rules:

@@ -76,6 +76,7 @@ def is_near_a_limit(db: sqlite3.Connection, keys: Iterable[tuple[str, bytes, byt
     ):
         return True
     alike = {"rule": rules.MAX_ALIKE, "expectation": expectation_store.MAX_ALIKE, "job": jobs.MAX_JOBS_PER_CONNECTION}
+    # A scope of one part has no limit.
     return any(
         db.execute(
             "SELECT 1 FROM lookups WHERE kind = ? AND scope = ? AND prefix = ? LIMIT 1 OFFSET ?",
@@ -83,4 +84,4 @@ def is_near_a_limit(db: sqlite3.Connection, keys: Iterable[tuple[str, bytes, byt
         ).fetchone()
         for kind, scope, prefix in keys
         if kind in alike and b"\0" in scope
-    )  # a scope of one part has no limit
+    )

@@ -28,11 +28,12 @@ from raftmft.outbound.proxy import MAX_HANDSHAKE_S, Proxy, ProxyError, parse, re
 from raftmft.text import bypass
 from raftmft.text.addresses import address_text
 
+# URL parsers read a name that ends in a number as an IPv4 address.
 _LOCAL_NAME = re.compile(
     r"(.+\.)?localhost|localhost\.localdomain|ip6-(localhost|loopback)"
     r"|metadata(\.google\.internal|\.goog)?|instance-data(\.ec2\.internal)?"
     r"|(.+\.)?(0x[0-9a-f]*|[0-9]+)"
-)  # URL parsers read a name that ends in a number as an IPv4 address
+)
 
 
 async def route(machine: Machine | None, settings: Settings, host: str, port: int) -> Route:

@@ -122,7 +122,8 @@ class FtpListener(TlsListener):
     def _greeted(self, worker: Worker, arrived: socket.socket, client: str, by: str) -> Iterator[Greeted]:
         async def hand_over(chosen: Worker, connection: socket.socket, deadline: float) -> None:
             self.origins.note(client, by)
-            await (worker if ftp.session else chosen).hand_over_ftp(  # the acknowledgment has named the worker
+            # If there is a session, the acknowledgment has named the worker.
+            await (worker if ftp.session else chosen).hand_over_ftp(
                 connection,
                 client,
                 deadline,

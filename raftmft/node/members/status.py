@@ -64,9 +64,10 @@ def describe(facts: Facts) -> dict[str, Any]:
             "file list --damaged lists the files)"
         )
     reasons += _shortage_reasons(facts)
+    # A stalled disk is omitted, because it is reported as part of the member's health.
     disk_reasons = {
         m: _disk_reason(facts, m) for m in facts.members if m not in dead and _disk(facts, m) is not Disk.STALLED
-    }  # that is part of its health
+    }
     is_well = not reasons and all(_disk(facts, m) <= Disk.FILLING for m in disk_reasons)
     reasons += filter(None, disk_reasons.values())
     # The panel (web/pages/cluster.js) selects these reasons by the word "UDP".

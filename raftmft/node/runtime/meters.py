@@ -105,10 +105,9 @@ LOGINS_REFUSED = _LOGINS.labels("refused")
 LOGINS_QUEUED = {stage: _QUEUED.labels(stage) for stage in LOGIN_STAGES}
 LOGINS_TURNED_AWAY = {stage: _TURNED_AWAY.labels(stage) for stage in LOGIN_STAGES}
 LOGINS_ABANDONED = {stage: _ABANDONED.labels(stage) for stage in LOGIN_STAGES}
+# A label has no spaces, because scripts split a sample at its space.
 FAILURES = {
-    (kind, reason): _FAILURES.labels(kind, reason.replace(" ", "_"))  # scripts split a sample at its space
-    for kind in FAILURE_KINDS
-    for reason in REASONS
+    (kind, reason): _FAILURES.labels(kind, reason.replace(" ", "_")) for kind in FAILURE_KINDS for reason in REASONS
 }
 _TRANSFERS = {
     (histogram is _UPLOADS, result): histogram.labels(result)

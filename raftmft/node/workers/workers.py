@@ -97,10 +97,12 @@ class Worker:
         self._extra_connections = 0
         self._handover_lock = trio.Lock()  # trio allows only one task at a time to wait on a socket
         self.bytes_in = self.bytes_out = 0
-        # From its last report.
+
+        # From the worker's last report.
         self.idle_sessions = 0
         self.cpu = 0.0
         self.lag_ms = 0
+
         self._unmeasured = scores.RecentCount(UNMEASURED_S)
         self._unread_bytes = self._checks_without_progress = 0
         self._has_sent_since_check = False

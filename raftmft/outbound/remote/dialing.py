@@ -19,6 +19,7 @@ from raftmft.text.addresses import address_text
 MAX_HANDSHAKE_S = 20.0
 SSH_GREETING = b"SSH-"
 FTP_GREETING = b"220"
+
 # OpenSSL's X509_V_ERR codes.
 _NOT_YET_VALID = 9
 _EXPIRED = 10

@@ -386,11 +386,12 @@ class FileActions:
             return
         if source == (parent, name):
             return
+        # A file with several names is copied to another tree, because its other names stay in theirs.
         if existing_copy(self._state.db, event, parent, name, command.exists == NUMBER) or (
             is_scoped(self._registry.spec_of(event.version))
             and namespace.count_names(event.file) > 1
             and namespace.tree_of(event.file) != namespace.tree_of(parent)
-        ):  # its other names stay in their tree
+        ):
             self._events.set_file(self._copy(event, command, parent, name), command.result)
             self._delete(event)
             return
@@ -478,11 +479,12 @@ class FileActions:
     def _case(self, event: Event, command: EventAction) -> Case:
         content = command.content or event.content
         facts = self._facts_at(event._replace(size=content.size), command.target)
+        # The numbered name may match more rules.
         if (
             self._namespace.sent_names.is_on
             and command.exists == NUMBER
             and (where := self._namespace.sent_names.locate(command.target))
-        ):  # the numbered name may match more rules
+        ):
             facts = with_sent_names(facts, [*sent_names_of(facts), self._targets.choose(*where, NUMBER)])
         if command.content is not None:
             return self._inspection.scope.of_delivery({**facts, "digest": command.digest}, content)

@@ -123,12 +123,13 @@ class Collector:
                 store.remove(batch, entry, f"its sender has {'renamed' if is_rename else 'deleted'} it")
                 moved = entry.facts | {key: new[key] for key in ("path", "file", "name", "folder")}
                 moved |= {"sent_as": [], "sequence": self._state.index}
+                # Unless all of this applies, the rename is an upload, or no match.
                 if (
                     target
                     and old["folder"] == new["folder"]
                     and is_batched(rule.spec)
                     and not self._uploads.unmet(rule, moved)
-                ):  # otherwise the rename is an upload, or no match
+                ):
                     self.add(rule, [(moved, entry.file)], 0)
                 self._discard_if_empty(batch)
 

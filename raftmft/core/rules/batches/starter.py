@@ -269,10 +269,11 @@ class Starter:
                 "names": self._names(batch),
             }
             self._events.restate(event, facts)
+            # A resend reads the numbers in this record.
             store.audit(
                 batch,
                 facts,
-                BATCH_CLOSED,  # a resend reads these numbers
+                BATCH_CLOSED,
                 f"{counted(batch.files, 'file')}, as of index {arrival_of(facts)}, time {facts['time']}",
             )
             if lost := lost or self._left_behind(batch, event.facts["name"]):

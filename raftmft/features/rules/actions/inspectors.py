@@ -37,9 +37,10 @@ async def _command(options: Options, job: Job) -> None:
     if ran.status < 0:
         raise Failed(f"the command was killed by signal {-ran.status}: {ran.last_line or 'no error message'}")
     if ran.status:
+        # The cause counts as local: for example, this host's daemon is down.
         raise Failed(
             f"the command exited with status {ran.status}: {ran.last_line or 'no error message'}", is_local=True
-        )  # for example, this host's daemon is down
+        )
 
 
 def _check_http(options: Options) -> None:

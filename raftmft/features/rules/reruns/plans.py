@@ -125,9 +125,10 @@ class Planner:
             if (name not in self._rules or trigger_of(self._rules[name]))
             and (not events[0][1].chain or self._batches.of(events[0][0], 1))
         ]
+        # A removed rule may have pushed.
         pushing = [
             name
-            for name in lineage.handled  # a removed rule may have pushed
+            for name in lineage.handled
             if name not in self._rules or "push" in map(kind_of, self._rules[name].spec["actions"])
         ]
         if len(pushing) == 1 and pushing[0] in names:

@@ -89,7 +89,8 @@ class Actions:
             return
         writer.step(resent.key, record, "forced" if resent.is_forced else "resent", location, detail=resent.rule)
         self._db.execute("INSERT OR REPLACE INTO reports VALUES (?,?,?)", (record.idx, location, resent.key))
-        for (event,) in self._db.execute(  # from now on, the resend says whether this rule has delivered the file
+        # From now on, the resend says whether this rule has delivered the file.
+        for (event,) in self._db.execute(
             "SELECT DISTINCT event FROM steps WHERE owner = ? AND user = ? AND what IN ('action failed', "
             "'action skipped')",
             (resent.key, f"rule:{resent.rule}"),

@@ -54,9 +54,10 @@ def attachment_headers(name: bytes, media_type: str = "application/octet-stream"
     text = name_for_saving(name) or "download"
     plain = _UNSAFE_IN_QUOTES.sub("_", text)
     extended = "" if plain == text else f"; filename*=UTF-8''{quote(text, safe='')}"
+    # Without x-accel-buffering, nginx takes a whole file at once, which looks like its delivery.
     return {
         "content-type": media_type,
         "content-disposition": f'attachment; filename="{plain}"{extended}',
         "content-security-policy": "sandbox; default-src 'none'; frame-ancestors 'none'",
         "x-accel-buffering": "no",
-    }  # otherwise, nginx takes a whole file at once, which looks like its delivery
+    }
