@@ -98,6 +98,7 @@ def test_only_files_that_ran_completely_are_recorded(tmp_path) -> None:
         "e2e/test_cluster.py": END_TO_END,
         "test_broken.py": "def test_a(): assert False",
         "durations.json": json.dumps({"quick": {"tests/test_unit.py": 77, "tests/test_deleted.py": 1}}),
+        "recorded_counts.json": json.dumps({"tests/test_unit.py": 1, "tests/test_deleted.py": 1}),
     }
     assert "needs whole files" in run_pytest(tmp_path, files, "--record-durations", "-k", "promise").stderr
     run_pytest(tmp_path, files, "--record-durations")
@@ -105,4 +106,23 @@ def test_only_files_that_ran_completely_are_recorded(tmp_path) -> None:
         ("quick", "tests/test_unit.py"): 77,
         ("quick", "tests/e2e/test_cluster.py"): ANY,
         ("remaining", "tests/e2e/test_cluster.py"): ANY,
+    }
+    counts = json.loads((tmp_path / durations.COUNTS_FILE).read_text())
+    assert counts == {"tests/test_unit.py": 1, "tests/e2e/test_cluster.py": 3}
+
+
+def test_a_file_that_has_moved_to_the_soaks_costs_nothing(tmp_path) -> None:
+    before = dict.fromkeys(["tests/e2e/test_moved.py", "tests/e2e/test_skipped.py"], 77)
+    files = {
+        "e2e/test_cluster.py": END_TO_END,
+        "e2e/test_moved.py": "import pytest\n@pytest.mark.soak\ndef test_a(): pass",
+        "e2e/test_skipped.py": "import pytest\npytest.importorskip('missing')",
+        "durations.json": json.dumps({"remaining": before}),
+        "recorded_counts.json": "{}",
+    }
+    run_pytest(tmp_path, files, "--remaining", "--record-durations")
+    assert durations.recorded(tmp_path) == {
+        ("remaining", "tests/e2e/test_cluster.py"): ANY,
+        ("remaining", "tests/e2e/test_moved.py"): 0,
+        ("remaining", "tests/e2e/test_skipped.py"): 77,
     }

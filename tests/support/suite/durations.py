@@ -1,7 +1,8 @@
 """Records how long test files take, and schedules the longest first, so that all processes end together.
 
 durations.json has the seconds of each file, separately for the two parts of the suite. Only `--record-durations` writes
-it, and only for files whose tests have all run and passed.
+it, and only for files whose tests have all run and passed. recorded_counts.json has the number of test functions that
+each file had then, so that the budgets notice a test that was added since.
 
 Tests that share a module-scoped fixture run in one process, in the order of their file; so do the tests of a short
 file. Any other test is scheduled by itself. A file that is not recorded starts first. The quick tier has few tests with
@@ -12,7 +13,9 @@ from __future__ import annotations
 
 import json
 import math
+import re
 from collections import Counter
+from collections.abc import Iterable
 from pathlib import Path
 
 import pytest
@@ -20,6 +23,8 @@ import pytest
 from tests.support import tiers
 
 FILE = "tests/durations.json"
+COUNTS_FILE = "tests/recorded_counts.json"
+UNRECORDED_FILE_S = {tiers.QUICK: 5.0, tiers.REMAINING: 30.0}
 SPLIT_ABOVE_S = 20.0
 QUICK_CLUSTER_GROUPS = 2
 FILTER_OPTIONS = ("keyword", "markexpr", "deselect", "lf", "stepwise", "maxfail", "setuponly", "setupplan")
@@ -38,6 +43,29 @@ def recorded(checkout: Path) -> dict[Key, float]:
     return {(part, file): took_s for part, files in parts.items() for file, took_s in files.items()}
 
 
+def estimated(checkout: Path, parts: Iterable[str]) -> Counter[str]:
+    """Returns the seconds of each file in these parts. A test that is not recorded counts as its file's average."""
+    recorded_s = recorded(checkout)
+    counts = _recorded_counts(checkout)
+    took_s: Counter[str] = Counter()
+    for part in parts:
+        for path in tiers.files_of(part, checkout):
+            file = str(path.relative_to(checkout))
+            if (part, file) in recorded_s:
+                took_s[file] += recorded_s[part, file] * max(1, _count_tests(path) / counts[file])
+            else:
+                took_s[file] += UNRECORDED_FILE_S[part]
+    return took_s
+
+
+def _recorded_counts(checkout: Path) -> dict[str, int]:
+    return json.loads((checkout / COUNTS_FILE).read_text())
+
+
+def _count_tests(file: Path) -> int:
+    return max(1, len(re.findall(r"^ *(?:async )?def test_", file.read_text(encoding="utf-8"), re.MULTILINE)))
+
+
 def _record(checkout: Path) -> None:
     passed_s = {key: round(took_s, 2) for key, took_s in _measured_s.items() if key not in _incomplete}
     parts: dict[str, dict[str, float]] = {}
@@ -45,6 +73,10 @@ def _record(checkout: Path) -> None:
         if (checkout / file).exists() and part in tiers.parts_in(checkout / file, checkout):
             parts.setdefault(part, {})[file] = took_s
     (checkout / FILE).write_text(json.dumps(parts, indent=0) + "\n")
+
+    counts = _recorded_counts(checkout) | {file: _count_tests(checkout / file) for _, file in passed_s}
+    kept = {file: count for file, count in sorted(counts.items()) if (checkout / file).exists()}
+    (checkout / COUNTS_FILE).write_text(json.dumps(kept, indent=0) + "\n")
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -101,14 +133,30 @@ def pytest_runtest_makereport(item: pytest.Item):
 def pytest_runtest_logreport(report: pytest.TestReport) -> None:
     if key := getattr(report, "duration_key", None):  # the report of a crashed process has none
         _measured_s[key] += report.duration
+    _note_unless_passed(report)
+
+
+def pytest_collectreport(report: pytest.CollectReport) -> None:
+    _note_unless_passed(report)
+
+
+def _note_unless_passed(report: pytest.TestReport | pytest.CollectReport) -> None:
     if not report.passed:
         _incomplete.update((part, report.fspath) for part in (tiers.QUICK, tiers.REMAINING))
+
+
+def _note_files_without_tests(part: str, checkout: Path) -> None:
+    """After a run of a whole part, gives 0 seconds to the files whose tests all belong to soaks or the other part."""
+    for path in tiers.files_of(part, checkout):
+        _measured_s.setdefault((part, str(path.relative_to(checkout))), 0)
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter, exitstatus: int, config: pytest.Config) -> None:
     if hasattr(config, "workerinput"):
         return
     if config.option.record_durations and exitstatus in (pytest.ExitCode.OK, pytest.ExitCode.TESTS_FAILED):
+        if config.option.part and config.args_source != config.ArgsSource.ARGS:
+            _note_files_without_tests(config.option.part, config.rootpath)
         _record(config.rootpath)
         for file in sorted({file for _, file in _incomplete}):
             terminalreporter.write_line(f"not recorded, because a test failed or was skipped: {file}", yellow=True)
