@@ -14,7 +14,7 @@ import pytest
 from hypothesis.internal.conjecture import providers
 
 from tests.support import tiers
-from tests.support.suite import ports, slow_results
+from tests.support.suite import forked, ports, slow_results
 
 pytest_plugins = [
     "tests.support.suite.databases",
@@ -64,6 +64,7 @@ def pytest_configure(config: pytest.Config) -> None:
     )
     hypothesis.settings.load_profile("raftmft")
     ports.claim()
+    forked.uses_one_server = config.option.part == tiers.QUICK
     if IN_CI and config.option.part == tiers.QUICK:
         tiers.forbid_servers()
     if not tiers.IN_SOAK:

@@ -58,6 +58,9 @@ _adoption_lock = threading.Lock()
 _turns = itertools.cycle(range(NODE_SERVERS))
 _special_servers: dict[frozenset[tuple[str, str]], socket.socket] = {}
 
+uses_one_server = False
+"""Set in the quick tier, which is too short to pay for the start of three servers."""
+
 
 @dataclass
 class Request:
@@ -204,9 +207,13 @@ def _read_at_start(env: Mapping[str, str]) -> frozenset[tuple[str, str]]:
     return frozenset((name, env[name]) for name in env if name.startswith(READ_AT_START))
 
 
-@functools.cache
 def _server(name: str) -> socket.socket:
     """The connection to a fork server, which ends with this process."""
+    return _lasting_server("both" if uses_one_server else name)
+
+
+@functools.cache
+def _lasting_server(name: str) -> socket.socket:
     return _start_server(name, _ENVIRONMENT)
 
 
@@ -245,7 +252,10 @@ def _serve(name: str, results: str = "") -> None:
         modules += ["raftmft.cli.server.node", "raftmft.server.process", WORKER_MODULE]
     for module in [*modules, "raftmft.node.host.restart", "tests.support.cluster.injection"]:
         importlib.import_module(module)
-    warm_up.for_commands() if name == "commands" else warm_up.for_nodes()
+    if name in ("commands", "both"):
+        warm_up.for_commands()
+    if name != "commands":
+        warm_up.for_nodes()
     if results:
         slow_results.reuse(Path(results))
     gc.collect()
