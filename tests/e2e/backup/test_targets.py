@@ -112,7 +112,7 @@ def test_a_failing_bucket_fails_the_run_and_the_next_one_resumes(lone, s3_proxy,
 
 
 @pytest.mark.promise(11)
-def test_damage_is_repaired_and_a_snapshot_with_lost_content_is_not_marked_good(lone, tmp_path):
+def test_a_damaged_snapshot_is_not_marked_good_and_the_next_run_repairs_it(lone, tmp_path):
     backups = Backups(lone, tmp_path)
     lone.store_plain()
     directory = backups.add_directory("--keep-last", "1")
@@ -140,8 +140,15 @@ def test_damage_is_repaired_and_a_snapshot_with_lost_content_is_not_marked_good(
     assert backups.json("prune", "t")["result"]["removed_snapshots"] == [first]
     assert not truncated.exists() and not flipped.exists()
     backups.json("verify", "t", "--read-data", "100%")
-    good = backups.target()
-    assert backups.states() == ["good"] and good["error"] == ""
+    assert backups.states() == ["good"] and backups.target()["error"] == ""
+
+
+def test_an_unmounted_target_is_refused_and_a_snapshot_with_lost_content_is_not_marked_good(lone, tmp_path):
+    backups = Backups(lone, tmp_path)
+    lone.store_plain()
+    directory = backups.add_directory("--keep-last", "1")
+    data = backups.put("kept", 100_000)
+    good = backups.json("run", "t")["result"]["snapshot"]
 
     directory.rename(unmounted := tmp_path / "unmounted")
     directory.mkdir()
@@ -158,13 +165,13 @@ def test_damage_is_repaired_and_a_snapshot_with_lost_content_is_not_marked_good(
                 os.pwrite(file.fileno(), bytes(64), offset)
     assert "is incomplete, because no member could supply 1 chunk" in backups.error("run", "t")
     assert backups.states() == ["good", "incomplete"]
-    assert backups.target()["last_good"]["snapshot"] == good["last_good"]["snapshot"]
+    assert backups.target()["last_good"]["snapshot"] == good
 
     replacement = backups.put("lost", 10)
     result = backups.json("run", "t")["result"]
     assert (result["missing_chunks"], result["lost_chunks"]) == (0, 1)
     version = re.search(r"/demo/lost \(kept version (\d+)", result["warnings"][0])[1]
-    assert backups.extracted() == {"secret-name": data, "lost": replacement}
+    assert backups.extracted() == {"kept": data, "lost": replacement}
     assert f"raftmft file drop {version}".encode() in lone.run("check", "sync", check=False).stdout
     assert b"Gives up 1 former version" in lone.run("file", "drop", version, "--dry-run").stdout
     lone.run("file", "drop", version)

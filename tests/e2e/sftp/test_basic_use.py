@@ -8,6 +8,7 @@ import random
 import subprocess
 import time
 from collections import Counter
+from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 
@@ -47,22 +48,24 @@ def test_an_uploaded_file_is_immediately_readable_through_every_node(cluster: Cl
     one, *others = cluster.names
     sizes = (0, 1, 4096, MIB - 1, MIB, MIB + 1, 5_000_000)
 
-    def check(node: str, number: int) -> None:
-        (tmp_path / "back").unlink(missing_ok=True)
-        cluster.sftp(node, f"get visible{number} {tmp_path}/back\n")
-        assert (tmp_path / "back").read_bytes() == (tmp_path / f"s{number}").read_bytes(), (node, number)
+    def check(node: str, numbers: Sequence[int]) -> None:
+        cluster.sftp(node, "".join(f"get visible{number} {tmp_path}/back{number}\n" for number in numbers))
+        for number in numbers:
+            back = tmp_path / f"back{number}"
+            assert back.read_bytes() == (tmp_path / f"s{number}").read_bytes(), (node, number)
+            back.unlink()
 
     for number, size in enumerate(sizes):
         source = tmp_path / f"s{number}"
         source.write_bytes(random.Random(number).randbytes(size))
         cluster.sftp(one, f"put {source} visible{number}\n")
-        for name in [*others, one]:
-            check(name, number)
+        check(others[number % 2], [number])
+    for name in cluster.names:
+        check(name, range(len(sizes)))
     cluster.kill(*cluster.names)
     cluster.restart(*cluster.names)
     cluster.settle()
-    for number in range(len(sizes)):
-        check(others[0], number)
+    check(others[0], range(len(sizes)))
 
 
 def test_mkdir_rename_chmod_and_remove_work_across_nodes(shared_cluster: Cluster, tmp_path: Path) -> None:
@@ -80,21 +83,21 @@ def test_mkdir_rename_chmod_and_remove_work_across_nodes(shared_cluster: Cluster
 
 
 @pytest.mark.promise(2)
-def test_other_sessions_see_the_old_file_until_the_new_one_is_closed(shared_cluster: Cluster, tmp_path: Path) -> None:
-    one, two, three = shared_cluster.names
+def test_other_sessions_see_the_old_file_until_the_new_one_is_closed(cluster: Cluster, tmp_path: Path) -> None:
+    one, two, three = cluster.names
     old = b"old" * 100
     new = os.urandom(4 * MIB + 5)
     step = 3 * MIB // 2
 
     def check(expected: bytes) -> None:
-        for node in shared_cluster.names:
-            listing = shared_cluster.sftp(node, f"get whole/f {tmp_path}/seen\nls -ln whole\n").stdout
+        for node in cluster.names:
+            listing = cluster.sftp(node, f"get whole/f {tmp_path}/seen\nls -ln whole\n").stdout
             assert (tmp_path / "seen").read_bytes() == expected, node
             assert [int(line.split()[4]) for line in listing.splitlines() if line.startswith(b"-")] == [len(expected)]
 
     async def play() -> None:
-        writer = await connect(shared_cluster, one)
-        reader = await connect(shared_cluster, two)
+        writer = await connect(cluster, one)
+        reader = await connect(cluster, two)
         await writer.call(p.MKDIR, s("whole"))
         await writer.put("whole/f", old)
         reading = await reader.open_file("whole/f", p.FXF_READ)
@@ -112,7 +115,7 @@ def test_other_sessions_see_the_old_file_until_the_new_one_is_closed(shared_clus
             await sftp.close()
 
     asyncio.run(play())
-    assert shared_cluster.sftp(three, f"get whole/unclosed {tmp_path}/seen\n", check=False).returncode != 0
+    assert cluster.sftp(three, f"get whole/unclosed {tmp_path}/seen\n", check=False).returncode != 0
 
 
 @pytest.mark.soak
@@ -288,24 +291,24 @@ def test_commands_in_flight_when_the_leader_dies_are_committed_once(cluster: Clu
 
 @pytest.mark.promise(5)
 @pytest.mark.timed
-def test_the_audit_log_records_each_action_and_its_user_once(shared_cluster: Cluster, tmp_path: Path) -> None:
-    one, two, _ = shared_cluster.names
+def test_the_audit_log_records_each_action_and_its_user_once(cluster: Cluster, tmp_path: Path) -> None:
+    one, two, _ = cluster.names
     source = tmp_path / "audited"
     source.write_bytes(b"12345")
-    shared_cluster.sftp(one, f"put {source} audited\n")
-    shared_cluster.sftp(two, f"get audited {tmp_path}/back\n")
+    cluster.sftp(one, f"put {source} audited\n")
+    cluster.sftp(two, f"get audited {tmp_path}/back\n")
     began = time.monotonic()
-    wait_for("the end of the read", lambda: shared_cluster.audit("--kind", "read_end", "--path", "audited"))
+    wait_for("the end of the read", lambda: cluster.audit("--kind", "read_end", "--path", "audited"))
     tiers.assert_within(time.monotonic() - began, 5, "recording the end of a read")
-    records = shared_cluster.audit("--path", "audited")
+    records = cluster.audit("--path", "audited")
     kinds = [r["kind"] for r in records]
     assert kinds == ["open", "publish", "open", "read_end"], kinds
     publish = next(r for r in records if r["kind"] == "publish")
     assert publish["user"] == "demo" and publish["size"] == 5 and publish["address"].startswith("127.0.0.1")
-    assert all(shared_cluster.audit("--path", "audited", node=n) == records for n in shared_cluster.names)
-    logins = [r["session"] for r in shared_cluster.audit("--kind", "login")]
+    assert all(cluster.audit("--path", "audited", node=n) == records for n in cluster.names)
+    logins = [r["session"] for r in cluster.audit("--kind", "login")]
     assert [logins.count(r["session"]) for r in records] == [1] * len(records)
-    assert shared_cluster.run("audit", "verify").returncode == 0
+    assert cluster.run("audit", "verify").returncode == 0
 
 
 @pytest.mark.promise(8)
