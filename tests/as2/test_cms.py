@@ -21,6 +21,8 @@ from raftmft.as2.signatures import MAX_SIGNERS, OpaqueReader, Signature, sign
 from tests.support.as2 import cms
 from tests.support.as2.cms import certified, children, decode, digests_of, encrypted, fields_of, key_pair, signed
 
+pytestmark = pytest.mark.slow
+
 CONTENT = random.Random(1).randbytes(5000)
 
 
@@ -248,7 +250,6 @@ def test_compression_stays_within_the_maximum_expansion_ratio():
     assert size < compression.MAX_RATIO * len(deflater.compress(bytes(size)) + deflater.flush())
 
 
-@pytest.mark.slow
 def test_extreme_inflation_is_refused_in_bounded_pieces():
     deflater = zlib.compressobj()
     first, repeated = (deflater.compress(bytes(1 << 20)) + deflater.flush(zlib.Z_FULL_FLUSH) for _ in range(2))
@@ -257,7 +258,6 @@ def test_extreme_inflation_is_refused_in_bounded_pieces():
             assert len(piece) <= ber.MAX_PIECE_BYTES
 
 
-@pytest.mark.slow
 def test_pyasn1_is_imported_only_at_its_first_use():
     program = "import sys; from raftmft.as2 import compression, envelopes, signatures; exit('pyasn1' in sys.modules)"
     subprocess.run([sys.executable, "-c", program], check=True)

@@ -26,6 +26,8 @@ from tests.support.as2.messages import (
     signed,
 )
 
+pytestmark = pytest.mark.slow
+
 CONTENT = b"ISA*00~\nGS\r\n--signedX\r\n" + bytes(range(256))
 PART = part(CONTENT)
 REQUEST = (

@@ -14,6 +14,8 @@ from raftmft.as2.mime import base64_lines, format_head, header_map
 from raftmft.as2.writer import MessageWriter
 from tests.support.as2.messages import ADDRESS, mic_of, protection, read, write
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.mark.parametrize(("sign", "encrypt", "compress", "base64"), list(itertools.product([False, True], repeat=4)))
 def test_each_combination_has_its_announced_length_and_mic(sign, encrypt, compress, base64) -> None:

@@ -18,6 +18,8 @@ from tests.support.readiness import readable
 from tests.support.sockets import tcp_pair
 from tests.support.steady_clock import GUARD_S
 
+pytestmark = pytest.mark.slow
+
 PATIENT = Policy(math.inf, math.inf, math.inf)
 
 

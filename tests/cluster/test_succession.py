@@ -13,6 +13,8 @@ from raftmft.cluster import certificates as certs
 from raftmft.cluster.succession import archive_chain, chain_of, full_chain, objection, succeed
 from raftmft.wire.peer import MAX_CERTIFICATE, MAX_ENDORSEMENTS, MAX_FULL_CHAIN, MAX_SIGNATURE
 
+pytestmark = pytest.mark.slow
+
 NOW = datetime(2026, 3, 1, tzinfo=timezone.utc)
 AUTHORITY = certs.make_authority("c", now=NOW)
 CLUSTER = "c0ffee"

@@ -19,6 +19,8 @@ from tests.support.peers.repair_world import World
 from tests.support.steady_clock import steady_clock  # noqa: F401
 from tests.support.task_steps import StepMeter
 
+pytestmark = pytest.mark.slow
+
 MANY = 12 * SLICE
 BOUND = SLICE + SLICE // 2
 """One slice, and the references that are read ahead of it."""

@@ -8,6 +8,8 @@ from hypothesis import strategies as st
 
 from raftmft.coordination.bandwidth import BURST_S, Buckets, Claim, share
 
+pytestmark = pytest.mark.slow
+
 SIZES = st.integers(0, 20) | st.integers(0, 10**9)
 CLAIMS = st.lists(st.builds(Claim, SIZES, st.lists(st.sampled_from("abcd"), unique=True).map(tuple)), max_size=10)
 

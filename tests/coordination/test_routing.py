@@ -14,6 +14,8 @@ from raftmft.coordination.routing import LOW_DISK_BYTES, RANKS, SETTLE_S, Routed
 from raftmft.coordination.scores import scores
 from raftmft.coordination.swim import Activity, Disk, Load
 
+pytestmark = pytest.mark.slow
+
 
 @dataclass
 class Member:

@@ -22,6 +22,8 @@ from raftmft.coordination.swim import (
 from tests.support.peers.swim_world import TICK_S, World
 from tests.support.tiers import scaled
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.mark.parametrize("count", [2, 3, 5, 12])
 def test_members_find_each_other_at_once(count):

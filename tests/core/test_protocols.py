@@ -24,6 +24,8 @@ from tests.support.core.machine_world import World, path
 from tests.support.core.tenant_world import change
 from tests.support.core.transfers_world import Indexed
 
+pytestmark = pytest.mark.slow
+
 
 class Mixed(Indexed):
     def login_command(self, protocol, user="ann"):
@@ -56,6 +58,7 @@ def w(tmp_path):
     return Mixed(tmp_path / "state.db")
 
 
+@pytest.mark.quick
 def test_the_user_and_all_groups_must_allow_a_protocol_and_otherwise_the_option_decides(w):
     w.do("add group other")
     w.do("join user ann", group="other")

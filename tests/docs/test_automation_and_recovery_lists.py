@@ -27,6 +27,8 @@ from raftmft.features.transfers.indexing.steps import STEP_KINDS
 from raftmft.outbound.remote.base import Step
 from tests.support.manual.fences import CHECKOUT
 
+pytestmark = pytest.mark.slow
+
 
 def section(page: str, title: str) -> str:
     """Returns the text from a heading to the next one, without its examples."""

@@ -14,6 +14,8 @@ from raftmft.outbound import dialer, tls
 from raftmft.outbound.sftp.link import Login
 from raftmft.outbound.sftp.login import log_in
 
+pytestmark = pytest.mark.slow
+
 OPEN = "127.0.0.1"
 CLOSED = "127.0.0.2"
 SILENT = "127.0.0.3"

@@ -32,6 +32,8 @@ from tests.support.partners.pushing import Event
 from tests.support.repository.servers import HOST
 from tests.support.rules.action_world import CA_PEM, checked, do, job, server_tls
 
+pytestmark = pytest.mark.slow
+
 BANNER = b"SSH-2.0-server\r\n"
 SOCKS_OK = b"\x05\x00\x05\x00\x00"
 
@@ -133,7 +135,6 @@ def test_the_url_for_a_child_process_keeps_any_password_and_no_text_shows_it() -
     assert "sa" not in f"{parsed} {parsed!r} {Route([], parsed.secret_url)}"
 
 
-@pytest.mark.slow
 async def test_a_real_proxy_explains_its_refusals(proxy: RealProxy, closed_port: int) -> None:
     for url, cause in (
         (f"{proxy.scheme}://{proxy.address}", "requires authentication"),
@@ -144,7 +145,6 @@ async def test_a_real_proxy_explains_its_refusals(proxy: RealProxy, closed_port:
             await blocking(url, HOST, closed_port)
 
 
-@pytest.mark.slow
 def test_each_kind_of_server_is_read_and_written_through_a_proxy(each_partner: Partner, proxy: RealProxy) -> None:
     endpoint = replace(each_partner.endpoint, proxy=proxy.secret_url)
     content = os.urandom(3 << 20)
@@ -160,7 +160,6 @@ def test_each_kind_of_server_is_read_and_written_through_a_proxy(each_partner: P
     assert to_port and (proxy.tunnels() - before[0] > to_port) == (endpoint.kind == "ftps"), "data connections"
 
 
-@pytest.mark.slow
 def test_a_failed_proxy_is_never_bypassed(each_partner: Partner, closed_port: int, tmp_path: Path) -> None:
     with Tinyproxy(tmp_path, ["ConnectPort 443"]) as strict:
         for url, text in (
@@ -171,14 +170,12 @@ def test_a_failed_proxy_is_never_bypassed(each_partner: Partner, closed_port: in
             assert failed["step"] == "connect" and failed["text"].startswith(text)
 
 
-@pytest.mark.slow
 def test_a_proxy_that_denies_the_passive_ports_is_named(ftps_partner: Partner, tmp_path: Path) -> None:
     with Tinyproxy(tmp_path, [f"ConnectPort {ftps_partner.endpoint.port}"]) as strict:
         failed: Any = probe(replace(ftps_partner.endpoint, proxy=strict.secret_url))["failed"]
     assert "passive port" in failed["text"] and f"the proxy {strict.address} answered 403" in failed["text"]
 
 
-@pytest.mark.slow
 def test_an_ftps_push_that_the_proxy_cuts_names_it_and_is_resumed(ftps_partner: Partner, tmp_path: Path) -> None:
     with Microsocks(tmp_path) as socks:
         event = Event(replace(ftps_partner.endpoint, proxy=socks.secret_url), os.urandom(3 << 20), b"a")
@@ -191,7 +188,6 @@ def test_an_ftps_push_that_the_proxy_cuts_names_it_and_is_resumed(ftps_partner: 
     assert ftps_partner.files() == {"a": event.content}
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("server", ["minio", "backup_sshd"])
 def test_a_backup_location_is_reached_through_a_proxy(
     server: str, proxy: RealProxy, request: pytest.FixtureRequest
@@ -209,7 +205,6 @@ def test_a_backup_location_is_reached_through_a_proxy(
         storage.get("config")
 
 
-@pytest.mark.slow
 async def test_a_push_without_a_connection_and_its_scan_of_the_host_key_use_the_proxy(
     sftp_partner: DirectoryPartner, tmp_path: Path
 ) -> None:
@@ -228,7 +223,6 @@ async def test_a_push_without_a_connection_and_its_scan_of_the_host_key_use_the_
         assert socks.tunnels() > 1
 
 
-@pytest.mark.slow
 def test_an_ftps_upload_survives_a_session_ticket_that_arrives_after_its_last_byte(proxy: RealProxy) -> None:
     content = bytes(60_000)
     is_finished = threading.Event()

@@ -18,6 +18,8 @@ from tests.support.partners.directories import on_sshd
 from tests.support.partners.scripted_sftp import MTIME, ScriptedSftp, status
 from tests.support.repository.servers import Sshd
 
+pytestmark = pytest.mark.slow
+
 A = Entry(b"a", False, 7, MTIME)
 DIRECTORY = Entry(b"directory", True, 0, None)
 
@@ -38,7 +40,6 @@ def assert_pulled(server: ScriptedSftp, file: Entry = A) -> None:
         assert remote.stat(b"a") is None and b"a" not in server.files
 
 
-@pytest.mark.slow
 def test_the_banner_and_the_version_line_may_have_any_encoding(tmp_path: Path) -> None:
     (tmp_path / "banner").write_bytes("Accès réservé\n".encode("latin-1"))
     with Sshd(tmp_path, settings=[f"Banner {tmp_path}/banner", "VersionAddendum Société"]) as sshd:

@@ -12,6 +12,8 @@ from packaging.utils import canonicalize_name
 
 from scripts.dependencies import components, lockfile, notices
 
+pytestmark = pytest.mark.slow
+
 BUNDLED = {"base", "queues", "traces"}
 
 
@@ -66,7 +68,6 @@ def test_the_notices_and_the_bill_of_materials_list_exactly_what_is_bundled(writ
     assert "openssl" in {part["name"] for part in listed["cryptography"]["components"]}
 
 
-@pytest.mark.slow
 def test_the_bill_of_materials_matches_the_cyclonedx_schema(written):
     pytest.importorskip("cyclonedx", reason="cyclonedx-python-lib is missing")
     from cyclonedx.schema import SchemaVersion

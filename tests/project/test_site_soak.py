@@ -21,6 +21,8 @@ from tests.soaks.site.ledger import (
     Upload,
 )
 
+pytestmark = pytest.mark.slow
+
 STOCK = "/inbox/stock.csv"
 
 

@@ -17,6 +17,8 @@ from raftmft.raft.messages import decode as decode_message
 from raftmft.wire.frames import FrameError
 from tests.support.raft.single_replica import Bench
 
+pytestmark = pytest.mark.slow
+
 IDS = st.sets(st.sampled_from("abcdefg"), max_size=6)
 
 

@@ -24,6 +24,8 @@ from tests.sim.disk import SimDisk
 from tests.support.raft.cluster import Host, LiveCluster, command, quick_disk, until  # noqa: F401
 from tests.support.virtual_time import virtual_time  # noqa: F401
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 async def cluster(tmp_path: Path, nursery: trio.Nursery):  # type: ignore[no-untyped-def]

@@ -23,6 +23,8 @@ from raftmft.raft.journal import Journal, JournalFailed
 from tests.sim.disk import SimDisk, tear
 from tests.support.tiers import scaled
 
+pytestmark = pytest.mark.slow
+
 HEADER = 32
 FIRST = ".00000001"
 

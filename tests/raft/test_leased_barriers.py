@@ -16,6 +16,8 @@ from raftmft.raft.messages import AppendEntries, ReadIndexReply, ReadIndexReques
 from tests.support.raft.cluster import Host, LiveCluster, quick_disk, until
 from tests.support.virtual_time import virtual_time
 
+pytestmark = pytest.mark.slow
+
 __all__ = ["quick_disk", "virtual_time"]
 
 

@@ -19,6 +19,8 @@ from tests.sim.cluster import Cluster
 from tests.sim.machine import MODE
 from tests.sim.member import Member
 
+pytestmark = pytest.mark.slow
+
 LEASE_S = Timing().lease_s
 SLACK_S = 0.15
 """A tick, and the slowest syncs of the simulation on the leader and a follower."""

@@ -15,6 +15,8 @@ from raftmft.raft.readindex import digest_of
 from tests.support.raft.cluster import LiveCluster, quick_disk  # noqa: F401
 from tests.support.raft.single_replica import ROUTINE, Bench, Sent, forward, leader, routine_no_ops, step, with_entries
 
+pytestmark = pytest.mark.slow
+
 __all__ = ["leader", "routine_no_ops"]
 INTERVAL_S = 0.05
 

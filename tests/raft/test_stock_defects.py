@@ -18,6 +18,8 @@ import pytest
 
 from tests.support.raft.stock_library import stock
 
+pytestmark = pytest.mark.slow
+
 COVERED = {
     # pickle
     "a frame from the network is unpickled": [

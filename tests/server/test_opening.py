@@ -18,6 +18,8 @@ from tests.support.core.machine_world import BOOTSTRAP, MEMBERS, World
 from tests.support.database_images import copy_state
 from tests.support.next_level import NEXT, NextMachine
 
+pytestmark = pytest.mark.slow
+
 LINE = f"the cluster is at feature level {NEXT} and this program knows level {NEXT - 1} only"
 JOURNAL = SimpleNamespace(base_index=0)
 

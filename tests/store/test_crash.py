@@ -21,6 +21,8 @@ from raftmft.store.reader import SegmentReader
 from raftmft.store.writer import SegmentWriter
 from tests.support.store.chunks import chunk
 
+pytestmark = pytest.mark.slow
+
 SYNCED = 6
 UNSYNCED = 5
 SIZES = (1, 100, 3000, 17, 4096, 9000, 8, 5000, 60, 2500, 1)
@@ -70,7 +72,6 @@ def copy_of(left: Path) -> TemporaryDirectory[str]:
     return holder
 
 
-@pytest.mark.slow
 @settings(max_examples=100, deadline=None)
 @given(data=st.data())
 def test_synced_chunks_survive_any_damage_to_the_unsynced_tail(left, data):

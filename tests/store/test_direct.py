@@ -15,6 +15,8 @@ from raftmft.store.errors import StoreBroken, StoreFull
 from raftmft.store.format import MAX_CHUNK
 from raftmft.store.writer import SegmentWriter
 
+pytestmark = pytest.mark.slow
+
 
 def chunks_of(*sizes: int) -> list[tuple[bytes, bytes]]:
     return [(blake3(data).digest(), data) for data in map(os.urandom, sizes)]

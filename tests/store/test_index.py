@@ -19,6 +19,8 @@ from raftmft.store.table import ChunkTable
 from raftmft.store.writer import SegmentWriter
 from tests.support.store.chunks import CHUNKS, chunk, written
 
+pytestmark = pytest.mark.slow
+
 
 def abandon(writer: SegmentWriter) -> None:
     """The writing process is killed: its descriptors are closed, nothing else happens."""

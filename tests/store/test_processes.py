@@ -16,6 +16,8 @@ from raftmft.store.index import ChunkIndex
 from raftmft.store.reader import SegmentReader
 from tests.support.store.chunks import chunk
 
+pytestmark = pytest.mark.slow
+
 ROOT = Path(__file__).parents[2]
 WRITER = """
 import sys
@@ -79,7 +81,6 @@ while True:
 
 
 @pytest.mark.parametrize("punches", [True, False])
-@pytest.mark.slow
 def test_live_chunks_survive_sigkill_during_reclaiming(tmp_path, punches):
     for number, acknowledgements in enumerate((2, 3, 5, 9)):
         folder = tmp_path / str(number)
@@ -122,7 +123,6 @@ def small_disk(tmp_path):
     subprocess.run(["umount", str(tmp_path)], check=True)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("reserve", [0, 1 << 20])
 def test_a_full_file_system_refuses_appends_until_space_is_freed(small_disk, reserve):
     store = SegmentStore(small_disk / "chunks", reserve_bytes=reserve)

@@ -5,12 +5,16 @@ from __future__ import annotations
 import ast
 from pathlib import Path
 
+import pytest
+
 import raftmft
 from raftmft.core.names import NAME_RULE
 from raftmft.core.outcome import Code
 from raftmft.files.errors import Refused, describe
 from raftmft.node.api.operations import error
 from raftmft.text.wording import REWORDED, reworded
+
+pytestmark = pytest.mark.slow
 
 ROOT = Path(raftmft.__file__).parent
 

@@ -23,6 +23,8 @@ from raftmft.wire.worker.names import Entry, Found, ListDirectory, Page, Stat
 from raftmft.wire.worker.routing import Routes, handles
 from raftmft.wire.worker.uploads import Publish
 
+pytestmark = pytest.mark.slow
+
 
 def whole(frame: bytes) -> Any:
     (value,) = frames.FrameReader().feed(frame)

@@ -21,6 +21,8 @@ from raftmft.wire.preface import (
     rest_length,
 )
 
+pytestmark = pytest.mark.slow
+
 KEY = preface_key(b"k" * 32)
 texts = st.text(st.characters(max_codepoint=0x7F), min_size=1, max_size=60)
 prefaces = st.builds(

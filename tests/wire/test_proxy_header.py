@@ -14,6 +14,8 @@ from raftmft.wire.frames import FrameError
 from raftmft.wire.proxy_header import V1_MOST_BYTES, V2_MOST_BYTES, V2_SIGNATURE, HeaderReader, ProxyHeader
 from tests.support.tiers import scaled
 
+pytestmark = pytest.mark.slow
+
 PORTS = st.integers(0, 65535)
 V4 = st.ip_addresses(v=4)
 V6 = st.ip_addresses(v=6).filter(lambda a: a.ipv4_mapped is None)

@@ -19,6 +19,8 @@ from raftmft.wire.worker.logins import KillSession
 from tests.support.worker.fake_node import FakeNode, wait_for
 from tests.support.worker.raw_client import PUT, RawSftp, s
 
+pytestmark = pytest.mark.slow
+
 DATA = bytes(range(250)) * 4
 FOR_EVER = float("inf")
 

@@ -14,6 +14,8 @@ from raftmft.errors import ConfigError
 from raftmft.repository.storage.locations import Location
 from raftmft.repository.storage.urls import Bucket, Server, server_of
 
+pytestmark = pytest.mark.slow
+
 PIN = "SHA256:" + "A" * 43
 KEYS = {"access_key": "AKIA1", "secret_key": "s3cret/+=="}
 

@@ -1,5 +1,6 @@
 """Tables fit, lose nothing, and break no word."""
 
+import pytest
 from click.testing import CliRunner
 from hypothesis import given
 from hypothesis import strategies as st
@@ -8,6 +9,8 @@ from rich.cells import cell_len
 from raftmft.cli.cluster.status import status
 from raftmft.cli.common.client import Client
 from raftmft.cli.common.tables import table_lines, wrapped
+
+pytestmark = pytest.mark.slow
 
 WORD = st.text("abc/+:日", min_size=1, max_size=30) | st.just("f" * 64) | st.integers(0, 1 << 64)
 

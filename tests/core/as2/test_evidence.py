@@ -13,6 +13,8 @@ from raftmft.node.config.view import StateView
 from tests.support.core.machine_world import content
 from tests.support.core.reference_world import Scenes, referenced
 
+pytestmark = pytest.mark.slow
+
 DAY_MS = 86_400_000
 
 
@@ -33,6 +35,7 @@ def expire_after(world, days):
     return world.ok(c.As2Expire())["more"]
 
 
+@pytest.mark.quick
 def test_content_outlives_its_file_and_the_record_outlives_the_content(world, scenes, store):
     scenes.as2_evidence("a")
     (message,) = store.select("1")

@@ -13,6 +13,8 @@ from raftmft.core.levels import PULL_JOBS, SMALL_FILES
 from raftmft.core.outcome import Code
 from tests.support.core.machine_world import World
 
+pytestmark = pytest.mark.slow
+
 SETTINGS = TargetSettings("/mnt/backup", schedule="* * * * *", keep={"daily": 7})
 
 

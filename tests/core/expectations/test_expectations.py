@@ -13,6 +13,8 @@ from raftmft.node.config.view import StateView
 from tests.support.core.expectations_world import Expecting, moment
 from tests.support.core.machine_world import content, path
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def x():
@@ -22,6 +24,7 @@ def x():
 
 
 # --- deadlines -------------------------------------------------------------------------------------------------------
+@pytest.mark.quick
 async def test_a_miss_is_recorded_triggers_matching_rules_and_is_resolved_by_a_late_file(x):
     x.rule("all", on=["file-missed", "file-late"], users=["ann"], folders=["f"], groups=["all"])
     x.rule("of-bob", on=["file-missed"], users=["bob"])

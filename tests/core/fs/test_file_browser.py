@@ -12,6 +12,8 @@ from raftmft.core.names import bytes_of, text_of
 from raftmft.core.outcome import Code, Rejection
 from tests.support.core.machine_world import World, content
 
+pytestmark = pytest.mark.slow
+
 
 @given(st.binary(min_size=1, max_size=40))
 def test_a_name_round_trips_through_its_escaped_text(name: bytes) -> None:

@@ -11,6 +11,8 @@ from raftmft.core.fs.opens import REPORT_LIMIT_MS
 from raftmft.core.outcome import Code, Rejection
 from tests.support.core.machine_world import World, path
 
+pytestmark = pytest.mark.slow
+
 ME = "id-n1"
 OTHER = "id-n2"
 

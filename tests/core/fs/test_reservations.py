@@ -9,6 +9,8 @@ from tests.support.core.inspections import hold, rule
 from tests.support.core.machine_world import content, path
 from tests.support.core.resumable_world import Resuming
 
+pytestmark = pytest.mark.slow
+
 
 class Reserving(Resuming):
     """The folder f has a quota of 100 bytes."""

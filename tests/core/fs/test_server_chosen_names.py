@@ -11,6 +11,8 @@ from tests.support.core.expectations_world import Expecting
 from tests.support.core.links_world import Linking
 from tests.support.core.machine_world import content, path
 
+pytestmark = pytest.mark.slow
+
 NAME = "f/may_orders.csv"
 PATTERN = "*_orders.csv"
 

@@ -10,6 +10,8 @@ from raftmft.core import commands as c
 from raftmft.core.outcome import Code
 from tests.support.core.machine_world import World
 
+pytestmark = pytest.mark.slow
+
 HASH = hashlib.sha256(b"secret").hexdigest()
 
 

@@ -6,6 +6,8 @@ from raftmft.core import commands as c
 from raftmft.core.outcome import Code
 from tests.support.core.tenant_world import Tenants, change
 
+pytestmark = pytest.mark.slow
+
 DESK = "admin token desk"
 
 

@@ -15,6 +15,8 @@ from tests.support.core.machine_world import World
 from tests.support.core.tenant_world import change
 from tests.support.core.transfers_world import Indexed
 
+pytestmark = pytest.mark.slow
+
 ONE = "SHA256:" + "1" * 64
 OTHER = "SHA256:" + "2" * 64
 ONE_ID = f"{ONE}@2099-01-01T00:00:00Z"

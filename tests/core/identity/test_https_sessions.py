@@ -9,6 +9,8 @@ from raftmft.core.outcome import Code
 from tests.support.core.machine_world import World, path
 from tests.support.core.tenant_world import Tenants, change
 
+pytestmark = pytest.mark.slow
+
 HASH = "0" * 64
 
 

@@ -12,6 +12,8 @@ from raftmft.core.state import Refuse
 from tests.support.core.expectations_world import Expecting
 from tests.support.core.machine_world import content, path
 
+pytestmark = pytest.mark.slow
+
 OLD = 1_000_000_000
 
 
@@ -56,6 +58,7 @@ def run(w, command):
     return predicted
 
 
+@pytest.mark.quick
 def test_entries_keep_their_times_and_modes_in_any_order_and_are_audited_once(r):
     r.rule(on=("upload", "mkdir"))
     commands = [

@@ -13,6 +13,8 @@ from raftmft.features.share_links import warnings
 from tests.support.core.links_world import BIG, ELSEWHERE, HERE, Linking
 from tests.support.core.machine_world import content, path
 
+pytestmark = pytest.mark.slow
+
 HALF = BIG // 2
 
 
@@ -27,6 +29,7 @@ def w(template):
 
 
 # --- downloads -----------------------------------------------------------------------------------------------------
+@pytest.mark.quick
 def test_ranges_of_different_people_never_add_up_to_a_download(w):
     w.rule(on=("download",))
     link = w.link("out")

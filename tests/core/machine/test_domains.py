@@ -12,6 +12,8 @@ from raftmft.core.command import BASELINE, RELEASE_0_4, Command, InPlan, by_wire
 from raftmft.core.wiring import combine
 from tests.support.core.machine_world import World, open_machine
 
+pytestmark = pytest.mark.slow
+
 CORE = Path(c.__file__).parent
 
 

@@ -9,6 +9,8 @@ from raftmft.core.machine import row_slices, state_machine
 from raftmft.core.machine.row_slices import advance_slices, digest_slices
 from tests.support.core.machine_world import World
 
+pytestmark = pytest.mark.slow
+
 SINGLE_ROW = {"retention", "provider", "user_provider", "syslog", "directory_scan", "symlink_scan"}
 
 

@@ -24,6 +24,8 @@ from raftmft.server.offline import backups
 from tests.support.core.machine_world import open_machine
 from tests.support.repository.memory import new_storage, repository_in
 
+pytestmark = pytest.mark.slow
+
 WRONG = "SELECT FROM"
 REFUSAL = "this Python uses SQLite 3.33.0, but raftmft requires SQLite 3.34 or later"
 

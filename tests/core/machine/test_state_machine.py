@@ -18,6 +18,8 @@ from raftmft.errors import CorruptFile, RaftmftError
 from raftmft.wire.commands import encode_outcome
 from tests.support.core.machine_world import BOOTSTRAP, World, open_machine, path
 
+pytestmark = pytest.mark.slow
+
 
 def envelope(command: c.Command, seq: int, epoch: int, acked_below: int = 0) -> c.Envelope:
     return c.Envelope(command, c.CommandId("id-n1", epoch, seq), acked_below)

@@ -12,6 +12,8 @@ from raftmft.core.ancestors import ancestors_of
 from raftmft.core.outcome import Code
 from tests.support.core.machine_world import HOUR_MS, MEMBERS, World, content, path
 
+pytestmark = pytest.mark.slow
+
 RECOVER = c.Refound("recover", MEMBERS[0], 5, "new id", "", "key2", b"host 2", b"ca 2")
 FRESH = c.MemberSpec("id-new", "new", "10.0.0.9", 7400, 7400, 2222, "9" * 64)
 RESTORE = c.Refound("restore", FRESH, 5, "new id", "", "key2", b"host 2", b"ca 2", "ssh-ed25519 BBBB")

@@ -13,6 +13,8 @@ from raftmft.core.identity.credentials.host_keys import ADD, LEAD, MAX_PREVIOUS,
 from raftmft.core.outcome import Code
 from tests.support.core.machine_world import BOOTSTRAP, MEMBERS, World, key_line
 
+pytestmark = pytest.mark.slow
+
 DAY_MS = 86_400_000
 
 

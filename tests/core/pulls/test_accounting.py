@@ -13,6 +13,8 @@ from raftmft.features.pulls.recorder import JobEdited
 from raftmft.outbound.remote.base import Entry, RemoteError, Step
 from tests.support.core.pull_attempts import running
 
+pytestmark = pytest.mark.slow
+
 w = pytest.fixture(running)
 CUT = RemoteError(Step.TRANSFER, "connection reset")
 
@@ -39,7 +41,6 @@ def test_a_mailbox_file_is_lost_if_its_transfer_is_cut_or_its_node_dies(w, after
 
 
 @pytest.mark.parametrize("cause", ["cuts", "quota"])
-@pytest.mark.slow
 def test_a_job_that_keeps_losing_files_leaves_the_others_in_the_mailbox(w, cause):
     w.server.is_mailbox = True
     w.server.size_of = lambda data: 0
@@ -58,6 +59,7 @@ def test_a_job_that_keeps_losing_files_leaves_the_others_in_the_mailbox(w, cause
     assert w.stored_names() == list("xyz")
 
 
+@pytest.mark.quick
 def test_downloads_that_are_refused_do_not_stop_a_job_whose_server_keeps_them(w):
     w.do("set folder f", quota_bytes=5)
     w.server.size_of = lambda data: 0
@@ -187,7 +189,6 @@ def test_every_entry_is_counted_and_has_a_reason(w):
         assert report.listed + report.ignored + report.failed == 7
 
 
-@pytest.mark.slow
 def test_files_are_recorded_in_batches_and_each_before_it_is_opened(w):
     def check(operation, path):
         assert operation != "fetch" or w.machine.pulls.files_at(w.job.id, path)[0].state == "ready"

@@ -19,6 +19,8 @@ from tests.support.core.machine_world import path
 from tests.support.core.pulls_world import Pulling, remote
 from tests.support.core.tenant_world import GRANT, change
 
+pytestmark = pytest.mark.slow
+
 OWN = "/:t/partners/ann"
 OF_THE_PAST = re.compile(r'"former_locations": .*?]]]]|"detail": ".*?"')
 

@@ -1,10 +1,14 @@
 """A recreated user or folder keeps its origin, and its files get no more trust than they had."""
 
+import pytest
+
 from raftmft.core import commands as c
 from raftmft.core.fs.namespace import FILE
 from raftmft.core.identity.restored_trees import lineage_of
 from raftmft.core.outcome import Code
 from tests.support.core.machine_world import content
+
+pytestmark = pytest.mark.slow
 
 
 def recreate(w, kind, name, origin=7):

@@ -12,6 +12,8 @@ from tests.support.core.machine_world import path
 from tests.support.core.retention_world import HOUR, Keeps
 from tests.support.core.tenant_world import change
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture(scope="module")
 def template():

@@ -13,6 +13,8 @@ from raftmft.core.rules.registry import READ_HERE
 from raftmft.core.rules.triggers import INSPECT, TRIGGERS
 from tests.support.core.machine_world import content, path
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture(autouse=True)
 def another_member_agrees(w):
@@ -35,6 +37,7 @@ def act(w, number, *what):
         pass
 
 
+@pytest.mark.quick
 def test_each_operation_triggers_one_event(w):
     rule(w, on=[one for one in TRIGGERS if one != INSPECT])
     w.put(w.login(), "in/x", 0)

@@ -10,6 +10,8 @@ from raftmft.core.web_accounts.sign_ins import LONGEST_MS, MAX_SIGN_INS
 from tests.support.core.machine_world import key_line
 from tests.support.core.tenant_world import Tenants, change
 
+pytestmark = pytest.mark.slow
+
 ADDRESS = "192.0.2.1:5000"
 ISSUER = "https://id.example"
 IDLE_MS = 1800_000
@@ -87,6 +89,7 @@ def test_a_sign_in_ends_with_its_sessions_and_does_not_return(w, command):
     assert not w.is_in() and w.refused(w.logging_in(source)) == Code.PERMISSION
 
 
+@pytest.mark.quick
 def test_a_sign_in_outlives_other_changes_and_serves_only_its_user(w):
     source = w.machine.user_sign_ins.of_session(w.browser()).source
     w.ok(c.UserKeyAdd("ann", key_line()))

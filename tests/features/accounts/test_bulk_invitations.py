@@ -16,6 +16,8 @@ from raftmft.features.accounts.importing.invitees import read_invitees
 from raftmft.node.api.operations import Call, Caller
 from tests.support.accounts.password_links import Site
 
+pytestmark = pytest.mark.slow
+
 PATH = "/api/v1/invitations"
 DAY_MS = 86_400_000
 

@@ -18,6 +18,8 @@ from tests.support.accounts.password_links import Site
 from tests.support.node.api_world import MEMBERS
 from tests.support.node.document_world import Cluster
 
+pytestmark = pytest.mark.slow
+
 ADDRESS = "192.0.2.7:1"
 
 

@@ -14,6 +14,8 @@ from raftmft.features.accounts.api.invitations import pending_invitation
 from tests.support.accounts.password_links import OWN_URL, PUBLIC_URL, Site
 from tests.support.node.api_world import MEMBERS
 
+pytestmark = pytest.mark.slow
+
 PATH = "/api/v1/users/ann/invitation"
 
 

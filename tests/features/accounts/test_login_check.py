@@ -13,6 +13,8 @@ from raftmft.node.api.operations import Caller
 from tests.support.https.login_node import Node
 from tests.support.node.api_world import Client
 
+pytestmark = pytest.mark.slow
+
 CHECK = "/api/v1/users/ann/login-check"
 REFUSED = "/api/v1/refused-logins"
 

@@ -15,6 +15,8 @@ from raftmft.node.listener.https_certificate import CertificateSource
 from tests.support.https.certificates import issue
 from tests.support.node.document_world import Cluster
 
+pytestmark = pytest.mark.slow
+
 FILE = "acme: {names: [Files.Example., b.example], directory: 'https://ca.example/dir'%s}"
 
 

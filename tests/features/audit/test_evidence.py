@@ -32,6 +32,8 @@ from tests.support.node.api_world import MEMBERS, Client, World
 from tests.support.partners.server_only import server_only
 from tests.support.steady_clock import GUARD_S, steady_clock  # noqa: F401
 
+pytestmark = pytest.mark.slow
+
 SYSLOG = "/api/v1/audit/syslog"
 
 
@@ -95,6 +97,7 @@ def test_query_prints_the_options_for_the_next_page_until_the_last(world, begin)
     assert "".join(page.stdout for page in (pages if begin else pages[::-1])) == run("query -o json").stdout
 
 
+@pytest.mark.quick
 def test_the_word_yesterday_is_parsed_as_a_date():
     assert moment_of("Yesterday", datetime(2027, 3, 1, 8, tzinfo=UTC), back=True) == datetime(2027, 2, 28, tzinfo=UTC)
 
@@ -233,7 +236,6 @@ async def shown(world, condition):
 
 
 @pytest.mark.parametrize("ways", ["answers", "closes", "away away answers", "unread closes", "crashes away closes"])
-@pytest.mark.slow
 async def test_syslog_gets_every_record(world, ways):
     async with receiving(world, ways.split()) as kept:
         for name in ("bob", "cy"):

@@ -20,6 +20,8 @@ from raftmft.node.api.operations import V1
 from tests.support.node.api_world import MEMBERS, NOW_MS
 from tests.support.node.document_world import Cluster
 
+pytestmark = pytest.mark.slow
+
 MINUTE_MS = 60_000
 HOUR_MS = 3_600_000
 MIDNIGHT_MS = (NOW_MS // (24 * HOUR_MS) + 1) * 24 * HOUR_MS

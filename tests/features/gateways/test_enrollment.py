@@ -14,6 +14,8 @@ from raftmft.errors import ConfigError
 from raftmft.wire import gateway_token
 from tests.support.node.gateways_world import GATEWAYS, GatewaysWorld
 
+pytestmark = pytest.mark.slow
+
 
 async def test_a_token_enrolls_one_host_and_racing_members_all_succeed(w):
     token = await w.add()

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from raftmft.core import commands as c
 from raftmft.core.gateways.registry import TOKEN_LIFETIME_MS
 from raftmft.errors import NoQuorum
@@ -11,6 +13,8 @@ from raftmft.node.config.impact import Impact
 from raftmft.wire.gateway import Report
 from tests.support.node.api_world import Client, bearer
 from tests.support.node.gateways_world import GATEWAYS
+
+pytestmark = pytest.mark.slow
 
 
 def reported(w, later_ms=SETTLING_MS):

@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+import pytest
+
 from raftmft.core.mail.server import stored_server
 from raftmft.features.mail import model
 from tests.support.node.document_world import Cluster
+
+pytestmark = pytest.mark.slow
 
 SERVER = {"server": "smtp.example.org", "from": "files@example.org", "user": "files", "password": "sesame"}
 

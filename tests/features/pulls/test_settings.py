@@ -20,6 +20,8 @@ from raftmft.node.config.impact import Impact
 from tests.support.node.api_world import NOW_MS
 from tests.support.node.document_world import Cluster
 
+pytestmark = pytest.mark.slow
+
 BASE = {"connection": "bank", "user": "ann"}
 ACCOUNTS = """
 folders: {inbox: {}, archive: {}}
@@ -82,6 +84,7 @@ def test_settings_are_read_as_people_write_them(given, field, value):
     assert fields_in(changed(None, BASE | given, PULL_JOBS))[field] == value
 
 
+@pytest.mark.quick
 def test_a_job_that_stops_moving_files_loses_its_destination():
     moving = changed(None, BASE | {"after": "move", "move_to": "done"}, PULL_JOBS)
     assert changed(moving, {"names": "*.xml"}, PULL_JOBS).move_to == "done"
@@ -156,7 +159,6 @@ async def test_jobs_need_feature_level_12(tmp_path):
     assert "level 12" in await cluster.refusal(JOB)
 
 
-@pytest.mark.slow
 async def test_an_export_rebuilds_the_jobs_and_applying_it_again_keeps_their_records(cluster, tmp_path):
     await cluster.apply_file(ACCOUNTS + JOB)
     run(cluster, takes=b"out/a.xml")
@@ -214,7 +216,6 @@ async def test_a_job_whose_target_maps_to_another_folder_is_broken_until_the_tar
     assert "not to the shared folder inbox" in " ".join(rebuilt["warnings"])
 
 
-@pytest.mark.slow
 async def test_changing_the_url_of_a_connection_warns_about_its_jobs(cluster):
     await cluster.apply_file(ACCOUNTS + JOB)
     run(cluster, takes=b"out/a.xml")
@@ -288,7 +289,6 @@ async def test_one_failure_of_a_daily_job_needs_attention_unless_it_is_retried(c
 MOVING = JOB.replace("after: delete", "recursive: yes, after: move, move_to: out/2026")
 
 
-@pytest.mark.slow
 async def test_former_archives_survive_apply_and_export_until_they_are_cleared(cluster, tmp_path):
     await cluster.apply_file(ACCOUNTS + MOVING)
     assert "former archive out/2026" in (await cluster.do("PATCH", "/jobs/in", move_to="out/2027"))["warnings"][0]
@@ -304,7 +304,6 @@ async def test_former_archives_survive_apply_and_export_until_they_are_cleared(c
     assert "out/2027 again" in (await cluster.do("PATCH", "/jobs/in", **{"from": "out/2027"}))["warnings"][0]
 
 
-@pytest.mark.slow
 async def test_below_level_14_exclusions_are_refused_and_another_archive_causes_a_warning(tmp_path):
     cluster = Cluster(tmp_path, RELEASE_0_4)
     await cluster.do("POST", "/connections", name="bank", url="ftpes://u@bank.example/home", password="secret")
@@ -315,7 +314,6 @@ async def test_below_level_14_exclusions_are_refused_and_another_archive_causes_
     assert "[" not in cluster.machine.pulls.job("in").settings.encode()
 
 
-@pytest.mark.slow
 async def test_a_recursive_job_is_advised_to_exclude_archives_and_directories_in_negated_patterns(cluster):
     applied = await cluster.apply_file(ACCOUNTS + MOVING.replace("}}", ", names: '*.xml,!old,!test*'}}"))
     for [line] in (applied["warnings"], (await cluster.do("GET", "/jobs/in"))["warnings"]):
@@ -326,7 +324,6 @@ async def test_a_recursive_job_is_advised_to_exclude_archives_and_directories_in
         assert "archive of the job in" in line and line.endswith("--exclude /out/2026")
 
 
-@pytest.mark.slow
 async def test_jobs_on_two_host_names_with_one_host_key_get_a_warning(cluster):
     await cluster.apply_file(ACCOUNTS)
     for name in ("a", "b"):
@@ -342,7 +339,6 @@ async def test_jobs_on_two_host_names_with_one_host_key_get_a_warning(cluster):
     assert "let both use one connection" in job["warnings"][0]
 
 
-@pytest.mark.slow
 async def test_an_exclusion_that_repeats_the_remote_directory_is_refused(cluster):
     await cluster.apply_file(ACCOUNTS + MOVING)
     for source in ("out", "./out/", "/home/out"):

@@ -17,6 +17,8 @@ from raftmft.errors import RaftmftError
 from raftmft.features.transfers.reports import receipts
 from tests.support.node.transfer_documents import Partners
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def w(tmp_path):
@@ -33,6 +35,7 @@ def records(answer):
     return [(one["record"]["kind"], one["record"]["user"]) for one in answer["receipt"]["proofs"]]
 
 
+@pytest.mark.quick
 async def test_a_partner_verifies_the_page_and_its_own_file_offline(w, tmp_path, monkeypatch):
     answer, page, key = await issued(w, w.upload(w.acme, b"orders.csv"))
     assert all(text in page for text in ("orders.csv", "7 bytes", blake3(b"content").hexdigest(), "BLAKE3", "acme"))

@@ -19,6 +19,8 @@ from raftmft.node.runtime.errors import BadRequest, Rejected
 from raftmft.server.admin.config import ConfigApi
 from tests.support.node.api_world import Answer, Client, World, bearer
 
+pytestmark = pytest.mark.slow
+
 KEY = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA me@here"
 
 

@@ -8,6 +8,8 @@ from raftmft.node.api.operations import V1
 from tests.support.core import machine_world
 from tests.support.node.clocked_api_world import World
 
+pytestmark = pytest.mark.slow
+
 
 async def pages(client, of, key, **query):
     """Returns one key of all rows, which are read in pages of two."""

@@ -8,6 +8,8 @@ from blake3 import blake3
 from raftmft.core.manifest import ID_SIZE
 from raftmft.node.chunks.marks import BYTES_A_CHUNK, LEAST_BYTES, Marks
 
+pytestmark = pytest.mark.slow
+
 
 def ids_of(first: int, count: int) -> list[bytes]:
     return [blake3(number.to_bytes(8, "big")).digest(length=ID_SIZE) for number in range(first, first + count)]

@@ -13,6 +13,8 @@ from raftmft.node.chunks import surplus
 from raftmft.node.chunks.count_file import Referenced
 from raftmft.store.disk import SegmentStore
 
+pytestmark = pytest.mark.slow
+
 STORING = [StorageMember("a", 100), StorageMember("b", 100)]
 
 

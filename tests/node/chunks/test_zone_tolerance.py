@@ -11,6 +11,8 @@ from raftmft.core.members.placement import StorageMember, owners
 from raftmft.core.members.registry import MemberRow
 from raftmft.node.members.zone_tolerance import describe_zones, zones
 
+pytestmark = pytest.mark.slow
+
 
 def members(places: str) -> list[MemberRow]:
     """One for each word, like a1: its zone is the letter ("-": none); one in upper case is a witness."""

@@ -29,6 +29,8 @@ from tests.support.node.api_world import MEMBERS, NOW_MS
 from tests.support.node.document_world import Cluster
 from tests.support.node.features import attention_of, features_of
 
+pytestmark = pytest.mark.slow
+
 A, B, C = PARTNERS = [many_partners.name_of(number) for number in (4, 9, 14)]
 LONG = "l" * (lookups.MAX_PREFIX_BYTES + 1)
 PATTERNS = [
@@ -76,7 +78,6 @@ def expectation(site, name, **fields):
     return c.ExpectationSet(name, json.dumps(asdict(Terms(collect_s=60, **fields))), version)
 
 
-@pytest.mark.slow
 async def test_the_same_rules_match_as_in_a_scan(site):
     pick = random.Random(1).choice
     rules = site.machine.rules
@@ -107,7 +108,6 @@ async def test_the_same_rules_match_as_in_a_scan(site):
             assert rules.matching("upload", facts) == [one for one in enabled if not rules.unmet(one, facts)]
 
 
-@pytest.mark.slow
 async def test_the_same_expectations_select_a_file_as_in_a_scan(site):
     pick = random.Random(1).choice
     store = site.machine.expectations.store
@@ -150,6 +150,7 @@ async def test_the_same_expectations_select_a_file_as_in_a_scan(site):
             ]
 
 
+@pytest.mark.quick
 async def test_references_managers_and_totals_survive_the_upgrade(site):
     machine = site.machine
     site.ok(c.AdminTokenAdd(A, "manager", "3" * 64))
@@ -226,7 +227,6 @@ async def test_a_timetable_visits_due_and_changed_items_and_all_after_the_clock_
         assert "".join(visited) == expected
 
 
-@pytest.mark.slow
 async def test_many_items_are_checked_in_the_background(site, monkeypatch, nursery, autojump_clock):
     monkeypatch.setattr(checks, "MAX_CHECKED_AT_ONCE", 2)
     features = features_of(site.state)

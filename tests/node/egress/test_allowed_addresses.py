@@ -13,6 +13,8 @@ from raftmft.node.egress.errors import Failed
 from raftmft.text.addresses import hosts_of
 from tests.support.rules.action_world import do, job, machine, serve
 
+pytestmark = pytest.mark.slow
+
 SETTINGS = job().settings
 
 

@@ -17,6 +17,8 @@ from raftmft.outbound import resolver
 from raftmft.outbound.resolver import MAX_WAIT_S, MIN_WAIT_S, SILENT_WAIT_S
 from tests.support.rules.action_world import machine
 
+pytestmark = pytest.mark.slow
+
 LOOPBACK = ["127.0.0.1"]
 INTERNAL = ["192.0.2.1"]
 SETTINGS = Settings("a", "a", proxy="http://proxy.test:3128", proxy_bypass=("192.0.2.0/24",))

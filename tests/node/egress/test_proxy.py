@@ -19,6 +19,8 @@ from raftmft.node.host.settings import Settings, parse
 from tests.support.rules.action_world import CA_PEM, checked, do, job, serve, server_tls
 from tests.support.rules.webhook_receiver import receiver
 
+pytestmark = pytest.mark.slow
+
 CREDENTIALS = "me%40corp:se:sa@me%25"
 AUTHORIZATION = "proxy-authorization: Basic " + base64.b64encode(b"me@corp:se:sa@me%").decode()
 

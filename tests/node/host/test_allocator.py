@@ -4,6 +4,10 @@ import os
 import subprocess
 import sys
 
+import pytest
+
+pytestmark = pytest.mark.slow
+
 THREADS = 4
 MIB_PER_THREAD = 16
 PROGRAM = f"""

@@ -18,6 +18,8 @@ from raftmft.wire import joining
 from tests.support.node.renewal_world import CLUSTER, NOW, World, now_ms
 from tests.support.steady_clock import GUARD_S, steady_clock  # noqa: F401
 
+pytestmark = pytest.mark.slow
+
 
 async def test_a_certificate_that_is_due_is_renewed_and_the_old_one_retired(tmp_path: Path) -> None:
     world = World(tmp_path, timedelta(days=70))

@@ -30,6 +30,8 @@ from raftmft.server.doctor.https import examine
 from raftmft.text.addresses import https_origin_of
 from tests.support.https.certificates import issue
 
+pytestmark = pytest.mark.slow
+
 CLUSTER = make_authority("files")
 HOSTS = ["a.example", "192.0.2.2", "2001:db8::3"]
 

@@ -22,6 +22,8 @@ from tests.support.node.listeners import KEY, Member
 from tests.support.readiness import readable, writable
 from tests.support.steady_clock import GUARD_S
 
+pytestmark = pytest.mark.slow
+
 CLOSE_NOTIFY = bytes(24)
 
 

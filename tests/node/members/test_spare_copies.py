@@ -19,6 +19,8 @@ from raftmft.server.offline.bootstrap import FirstMember, make_cluster
 from tests.support.steady_clock import GUARD_S, steady_clock  # noqa: F401
 from tests.support.suite.host_keys import shared_rsa_key  # noqa: F401
 
+pytestmark = pytest.mark.slow
+
 OTHERS = (Other("f" * 64, "10.0.0.2", 7400),)
 COPIED = ("seed.json", "keys/ca.crt", "keys/node.crt", "keys/node.key")
 

@@ -13,6 +13,8 @@ from raftmft.raft.checkpoint import StateFailed
 from raftmft.raft.journal import JournalFailed
 from raftmft.store.errors import StoreBroken
 
+pytestmark = pytest.mark.slow
+
 
 class Member:
     """A runner with one task, whose `work` records the time of each call and raises `error`, if there is one."""

@@ -13,6 +13,8 @@ from raftmft.protocols.tls import HandshakeFailed, TlsStream
 from raftmft.protocols.tls_contexts import Offers
 from tests.support.ftp.certificates import Certificate
 
+pytestmark = pytest.mark.slow
+
 SERVER_CA = trustme.CA()
 OFFERS = Offers(SERVER_CA.issue_cert("files.example").private_key_and_cert_chain_pem.bytes())
 TRUSTED, UNKNOWN = (Certificate(name, has_usage=True, is_ca=True) for name in ("trusted", "unknown"))

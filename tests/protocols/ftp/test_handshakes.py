@@ -15,6 +15,8 @@ from tests.support.ftp.client import HOST, connect, dial
 from tests.support.ftp.transfers import VERSIONS, without_handshake
 from tests.support.worker.fake_node import FakeNode, wait_for
 
+pytestmark = pytest.mark.slow
+
 RSA_ONLY = "ECDHE-RSA-AES128-GCM-SHA256"
 OLD = "AES128-SHA"
 AUTHORITY = trustme.CA()

@@ -20,6 +20,8 @@ from raftmft.worker.connections import WorkerTimings
 from tests.support.session_model.expecting import until
 from tests.support.session_model.world import TwoNodes
 
+pytestmark = pytest.mark.slow
+
 KEY = render_api_key(17, "x" * 43)
 
 

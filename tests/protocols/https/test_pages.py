@@ -20,6 +20,8 @@ from raftmft.wire.worker.routing import Routes
 from tests.support.https.server import certificates, serving
 from tests.support.node.api_world import MEMBERS, World
 
+pytestmark = pytest.mark.slow
+
 PNG = b"\x89PNG\r\n\x1a\n" + bytes(20)
 SVG = b'<?xml version="1.0"?>\n<!-- a logo -->\n<svg xmlns="http://www.w3.org/2000/svg"><script>x()</script></svg>'
 

@@ -17,6 +17,8 @@ from raftmft.node.members.facts import BrokenRule
 from tests.support.core.machine_world import content
 from tests.support.node.features import attention_of, features_of
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def outages():
@@ -39,6 +41,7 @@ def fail(r, number, delay_ms=0):
     r.ok(EventStep(number, r.machine.events.get(number).turn, "HTTP 503", delay_ms))
 
 
+@pytest.mark.quick
 def test_an_event_needs_attention_once_it_keeps_failing_and_until_it_is_retried(r, entries):
     r.rule()
     r.put(r.ann, "a")

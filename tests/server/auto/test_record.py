@@ -19,6 +19,8 @@ from raftmft.server.auto.record import ConfigMapRecord, RecordUnavailable
 from raftmft.server.auto.waiting import Waiting
 from raftmft.wire.token import SECRET_BYTES, JoinToken, encode_token
 
+pytestmark = pytest.mark.slow
+
 OLD = "0a" * 8
 NEW = "0b" * 8
 

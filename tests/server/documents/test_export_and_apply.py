@@ -38,6 +38,8 @@ from tests.support.core.machine_world import key_line
 from tests.support.node.api_world import MEMBERS
 from tests.support.node.document_world import Cluster
 
+pytestmark = pytest.mark.slow
+
 SEED = "JBSWY3DPEHPK3PXPJBSWY3DPEHPK3PXP"
 HOOK = "rules: {hook: {on: upload, actions: ['webhook url=https://example.com/%s secret=@%s']}}"
 
@@ -52,6 +54,7 @@ def secrets_of(cluster: Cluster, rule: str, option: str = "secret") -> list[str]
     return [specs.opened(action, cluster.vault)[2][option] for action in actions]
 
 
+@pytest.mark.quick
 def test_every_configuration_table_is_exported_or_listed_as_omitted(cluster: Cluster) -> None:
     tables = {name for (name,) in cluster.machine.catalog.rows("SELECT name FROM sqlite_master WHERE type = 'table'")}
     assert tables == {table.name for table in TABLES}
@@ -154,7 +157,6 @@ def test_a_repeated_reference_is_read_once(tmp_path: Path, monkeypatch) -> None:
     assert len(reads) == 1
 
 
-@pytest.mark.slow
 async def test_a_reference_is_refused_where_no_secret_belongs(cluster: Cluster) -> None:
     cluster.provide("s", "HUSH")
     for text in (
@@ -174,7 +176,6 @@ def test_every_option_that_is_on_or_off_accepts_booleans() -> None:
         assert OptionValues.read(dict.fromkeys(switches, given)) == dict.fromkeys(switches, value)
 
 
-@pytest.mark.slow
 async def test_apply_warns_if_an_omitted_field_enables_a_user_or_removes_keys(cluster: Cluster) -> None:
     assert (await cluster.apply_file(f"users: {{ann: {{enabled: no, keys: ['{key_line(1)}']}}}}"))["losses"] == []
     enabled, keys = (await cluster.apply_file("users: {ann: }", dry_run=True))["losses"]
@@ -412,7 +413,6 @@ async def test_an_error_in_a_late_step_changes_nothing(cluster: Cluster) -> None
         ("users", 200),
     ],
 )
-@pytest.mark.slow
 async def test_a_section_needs_the_role_of_its_routes(cluster: Cluster, section: str, status: int) -> None:
     cluster.caller = Caller("someone", "operator")
     assert (await cluster.api.ask("POST", f"{V1}/apply", cluster.body(f"{section}:", prune=True))).status == status
@@ -427,7 +427,6 @@ async def test_below_level_7_an_export_still_applies_to_its_own_cluster(tmp_path
 
 # --- spellings and the schema ------------------------------------------------------------------------------------
 @pytest.mark.parametrize("word", ["true", "Yes", "ON", "1"])
-@pytest.mark.slow
 async def test_booleans_are_spelt_alike_everywhere(cluster: Cluster, word: str) -> None:
     file = f"""
         options: {{content.encryption: {word}}}
@@ -457,7 +456,6 @@ def test_the_schema_describes_the_file(text: str, is_valid: bool) -> None:
     assert jsonschema.Draft202012Validator(schema()).is_valid(yaml.safe_load(text)) == is_valid
 
 
-@pytest.mark.slow
 def test_plain_commands_and_workers_do_not_import_pydantic() -> None:
     commands = ("accounts.user", "rules.rule", "cluster.apply", "cluster.status")
     modules = ["worker.main", "node.host.settings", *(f"cli.{name}" for name in commands)]

@@ -22,6 +22,8 @@ from tests.support.core.retention_world import HOUR, Keeps
 from tests.support.node.api_world import Client
 from tests.support.node.features import all_previews
 
+pytestmark = pytest.mark.slow
+
 
 class Previewing(Keeps):
     """Also serves as the node's epoch."""
@@ -96,6 +98,7 @@ def w(tmp_path):
     world.machine.close()
 
 
+@pytest.mark.quick
 async def test_removing_a_folder_counts_each_kind_of_data_and_names_users_and_rules(w):
     w.policy(versions=1, trash_s=HOUR)
     w.put(w.ann, "g/elsewhere", 100)

@@ -28,7 +28,7 @@ from tests.support.core.machine_world import key_line
 from tests.support.node.api_world import Client
 from tests.support.node.document_world import Cluster
 
-pytestmark = pytest.mark.trio
+pytestmark = [pytest.mark.slow, pytest.mark.trio]
 HOST_KEY, NEXT_KEY = (" ".join(key_line(number).split()[:2]) for number in (1, 2))
 MANAGER = Caller("admin token boss", "manager")
 SETUP = """
@@ -153,7 +153,6 @@ async def test_onboarding_is_one_log_entry_and_its_checks_change_nothing(world: 
         ({"user": {"directory": "corp"}}, "only these fields"),
     ],
 )
-@pytest.mark.slow
 async def test_a_refused_onboarding_creates_nothing(world: Panel, change: dict[str, Any], says: str) -> None:
     assert says in await world.unchanged_by("/panel/onboard", PARTNER | change)
     assert says in await world.unchanged_by("/panel/onboard", PARTNER | change | {"check": "all"})
@@ -300,7 +299,6 @@ def upload(content: bytes, **more: Any) -> dict[str, Any]:
 
 
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16", "cp1252"])
-@pytest.mark.slow
 async def test_a_spreadsheet_is_previewed_and_imported(world: Panel, encoding: str) -> None:
     content = "User;Password;Groups\r\nmüller;sésame;mine\r\nacme;other;\r\n".encode(encoding)
     preview = await world.panel.do("POST", "/panel/import", upload(content, dry_run=True))

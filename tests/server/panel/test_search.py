@@ -13,7 +13,7 @@ from raftmft.server.panel import search
 from tests.support.node.api_world import Client
 from tests.support.node.document_world import Cluster
 
-pytestmark = pytest.mark.trio
+pytestmark = [pytest.mark.slow, pytest.mark.trio]
 SETUP = """
 folders: {acme-inbox: {}}
 groups: {acme-desk: {managers: ["token:boss"]}, acme-others: {grants: [{folder: acme-inbox, rights: all}]}}
@@ -47,6 +47,7 @@ async def world(tmp_path: Path) -> Searched:
     return await Searched(tmp_path).set_up()
 
 
+@pytest.mark.quick
 async def test_each_role_finds_only_what_it_can_list(world: Searched) -> None:
     world.make("for-acme")
     of_viewers = ["acme", "a-acme", "/acme/for-acme", "acme-desk", "acme-others", "acme-inbox"]

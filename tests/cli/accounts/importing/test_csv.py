@@ -11,6 +11,8 @@ import pytest
 
 from tests.support.accounts.import_samples import HASH, KEY, OTHER_KEY, SECRET, found_in, mistake_in, write
 
+pytestmark = pytest.mark.slow
+
 ROWS = [
     ["Name", "User name", "Passwort", "SSH key", "Quota (GB)", "Gültig bis", "Groups", "Active"],
     ["Müller, Söhne", "müller", 'a;b,"c"€', "", "1,5", "01.03.2027", "b; a", "WAHR"],

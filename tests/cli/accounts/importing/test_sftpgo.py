@@ -13,6 +13,8 @@ from raftmft.features.accounts.importing.findings import Fields, Findings
 from tests.support.accounts.import_samples import HASH, KEY, SECRET, found_in, mistake_in, said, write
 from tests.support.accounts.sftpgo_dumps import POOL, dump, user
 
+pytestmark = pytest.mark.slow
+
 
 def grants(found: Findings, name: str = "acme") -> dict[str, Any]:
     return {

@@ -24,6 +24,8 @@ from tests.support.core.machine_world import key_line
 from tests.support.core.tenant_world import change
 from tests.support.one_time_codes import code
 
+pytestmark = pytest.mark.slow
+
 ADDRESS = "192.0.2.7:1"
 
 

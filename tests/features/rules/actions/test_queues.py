@@ -10,6 +10,8 @@ from raftmft.node.egress.errors import Failed
 from tests.support.rules.action_world import do, job, serve
 from tests.support.rules.kafka_broker import MECHANISMS, Kafka, receive
 
+pytestmark = pytest.mark.slow
+
 
 async def error_of(kind: str, **options: str) -> str:
     with pytest.raises(Failed) as failure:

@@ -25,6 +25,8 @@ from raftmft.node.egress.errors import Failed
 from tests.support.rules.action_world import CA_PEM, NAMES, checked, do, job, server_tls
 from tests.support.rules.webhook_receiver import receiver
 
+pytestmark = pytest.mark.slow
+
 BODY = {name: value for name, value in job().facts.items() if name not in FAILURE_FACTS + BATCH_FACTS}
 
 

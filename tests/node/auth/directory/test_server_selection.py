@@ -20,6 +20,8 @@ from raftmft.node.auth.directory.servers import (
     Servers,
 )
 
+pytestmark = pytest.mark.slow
+
 
 class Pair:
     """The servers a and b."""

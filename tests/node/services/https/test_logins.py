@@ -17,6 +17,8 @@ from tests.support.accounts.slapd import SECRET, Slapd
 from tests.support.https.login_node import KEYS, Node
 from tests.support.node.api_world import Client
 
+pytestmark = pytest.mark.slow
+
 REFUSED = (UNAUTHENTICATED, https_logins.PASSWORD_REFUSED)
 
 
@@ -121,7 +123,6 @@ async def test_a_manager_does_not_see_the_keys_of_other_users(node):
     assert await manager.get(KEYS.format("ann")) == {"api_keys": []}
 
 
-@pytest.mark.slow  # needs slapd
 async def test_the_directory_is_asked_again_soon_about_a_password_and_about_a_key(node, tmp_path):
     (tmp_path / "slapd").mkdir()
     with Slapd(tmp_path / "slapd") as slapd:
