@@ -20,6 +20,16 @@ from tests.support.partners.temporary_keys import KeyProgram, assume_role
 from tests.support.repository.servers import private_file
 from tests.support.rules.action_world import CA, server_tls
 
+pytestmark = pytest.mark.timings(
+    {
+        "node.runtime.failover.FIRST_PAUSE_S": 0.5,
+        "node.runtime.failover.MAX_PAUSE_S": 2.0,
+        "node.runtime.backoff.FIRST_DELAY_MS": 500,
+        "features.rules.delivery.LOOK_EVERY_S": 0.2,
+        "features.audit.syslog.ROUND_S": 0.5,
+    }
+)
+
 
 @pytest.fixture
 def receiver():

@@ -16,7 +16,7 @@ from tests.support.cluster.stored_copies import stored
 MIB = 1 << 20
 
 
-@pytest.mark.timings(FAST_REPAIR, FAST_SWEEP)
+@pytest.mark.timings(FAST_REPAIR, FAST_SWEEP, {"node.chunks.sweep.LOOK_EVERY_S": 1.0})
 def test_the_chunks_of_a_dead_member_get_temporary_copies_until_it_returns(clusters: Clusters, tmp_path: Path) -> None:
     four = clusters(4, replicas=2)
     file = tmp_path / "file"
