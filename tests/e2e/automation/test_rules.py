@@ -1,4 +1,4 @@
-"""Rules from the command line to a real receiver, through three nodes."""
+"""Rules from the command line to a real receiver, through three nodes. The last test kills one."""
 
 import json
 import os
@@ -22,6 +22,11 @@ class Receiver(BaseHTTPRequestHandler):
         self.server.may_answer.wait(120)
         self.send_response(500 if self.path == "/broken" else 204)
         self.end_headers()
+
+
+@pytest.fixture(scope="module")
+def cluster(module_clusters):
+    return module_clusters(3)
 
 
 @pytest.fixture
@@ -84,6 +89,32 @@ def test_a_failed_event_stays_visible_and_continues_when_its_rule_is_fixed(clust
         cluster.run(*words.split())
 
 
+def test_files_from_a_staging_directory_are_delivered_once_and_the_selection_is_exported(cluster, tmp_path):
+    selection = ("--path", "stage/ready", "--exclude", ".*", "--exclude", "/old")
+    cluster.run("rule", "add", "staged", "--on", "upload", *selection, "--do", "move to=/demo/taken/ exists=number")
+    cluster.run("expect", "add", "staged", "--user", "demo", *selection, "--collect-within", "4h")
+    cluster.sftp(
+        "n1",
+        "mkdir stage\ncd stage\nmkdir ready\nmkdir tmp\nmkdir tmp/batch\n"
+        + "".join(f"put {__file__} tmp/{name}\n" for name in ("a", "b", "batch/c", "batch/.d")),
+    )
+    cluster.sftp("n2", "cd stage\nrename tmp/a ready/a\nln tmp/b ready/b\nrm tmp/b\nrename tmp/batch ready/batch\n")
+
+    def shown(*words):
+        return json.loads(cluster.run(*words, "-o", "json", node="n2").stdout)
+
+    wait_for("the deliveries", lambda: not shown("rule", "show", "staged")["waiting"])
+    assert shown("rule", "show", "staged")["done"] == shown("expect", "show", "staged")["files"] == 3
+    (file := tmp_path / "site.yaml").write_bytes(exported := cluster.run("export").stdout)
+    cluster.run("rule", "set", "staged", "--path", "none", "--exclude", "none")
+    cluster.run("expect", "set", "staged", "--path", "none", "--exclude", "none")
+    assert b"/old" in exported and b"/old" not in cluster.run("export").stdout
+    cluster.run("apply", "-f", str(file))
+    for kind in ("rule", "expect"):
+        assert shown(kind, "show", "staged").items() >= {"path": "stage/ready", "exclude": [".*", "/old"]}.items()
+        cluster.run(kind, "remove", "staged", "--yes")
+
+
 @pytest.fixture
 def mailbox(cluster, hook):
     with Mailbox() as mailbox:
@@ -114,29 +145,3 @@ def test_the_owner_is_killed_between_delivery_and_its_record(cluster, hook, mail
     )
     assert {one["key"] for one in hook.heard if one["event"] == "upload"} == {first["key"]}
     assert mailbox.next_to("demo@example.org").message["Message-ID"] == mailbox.seen[0]["Message-ID"]
-
-
-def test_files_from_a_staging_directory_are_delivered_once_and_the_selection_is_exported(cluster, tmp_path):
-    selection = ("--path", "stage/ready", "--exclude", ".*", "--exclude", "/old")
-    cluster.run("rule", "add", "staged", "--on", "upload", *selection, "--do", "move to=/demo/taken/ exists=number")
-    cluster.run("expect", "add", "staged", "--user", "demo", *selection, "--collect-within", "4h")
-    cluster.sftp(
-        "n1",
-        "mkdir stage\ncd stage\nmkdir ready\nmkdir tmp\nmkdir tmp/batch\n"
-        + "".join(f"put {__file__} tmp/{name}\n" for name in ("a", "b", "batch/c", "batch/.d")),
-    )
-    cluster.sftp("n2", "cd stage\nrename tmp/a ready/a\nln tmp/b ready/b\nrm tmp/b\nrename tmp/batch ready/batch\n")
-
-    def shown(*words):
-        return json.loads(cluster.run(*words, "-o", "json", node="n2").stdout)
-
-    wait_for("the deliveries", lambda: not shown("rule", "show", "staged")["waiting"])
-    assert shown("rule", "show", "staged")["done"] == shown("expect", "show", "staged")["files"] == 3
-    (file := tmp_path / "site.yaml").write_bytes(exported := cluster.run("export").stdout)
-    cluster.run("rule", "set", "staged", "--path", "none", "--exclude", "none")
-    cluster.run("expect", "set", "staged", "--path", "none", "--exclude", "none")
-    assert b"/old" in exported and b"/old" not in cluster.run("export").stdout
-    cluster.run("apply", "-f", str(file))
-    for kind in ("rule", "expect"):
-        assert shown(kind, "show", "staged").items() >= {"path": "stage/ready", "exclude": [".*", "/old"]}.items()
-        cluster.run(kind, "remove", "staged", "--yes")

@@ -17,11 +17,13 @@ from pathlib import Path
 import asyncssh
 import pytest
 
+from raftmft.cli.common.client import Client
 from raftmft.cluster.keyring import FIRST, KeyRing
 from raftmft.cluster.relay import PrefaceGuard
 from raftmft.wire.proxy_header import V2_SIGNATURE
 from tests.support import tiers
 from tests.support.clients.greeting import greeting
+from tests.support.cluster.fixtures import Clusters
 from tests.support.cluster.harness import Cluster, wait_for
 from tests.support.cluster.templates import ForkedCluster
 
@@ -45,6 +47,24 @@ rights = [(socket.SOL_SOCKET, socket.SCM_RIGHTS, array.array("i", [connection.fi
 socket.socket(fileno=1).sendmsg([b"x"], rights)
 """
 """A balancer for OpenSSH's ProxyCommand, with ProxyUseFdpass: the header goes first, the rest is the client's own."""
+
+
+@pytest.fixture(scope="module")
+def nodes(module_clusters: Clusters) -> ForkedCluster:
+    return module_clusters(3)
+
+
+@pytest.fixture
+def cluster(nodes: ForkedCluster) -> ForkedCluster:
+    """The module's cluster, without the options, pins and sessions of earlier tests."""
+    for option in ("proxy.trusted", "login.limit_s"):
+        nodes.run("config", "set", option, "")
+    for name in nodes.names:
+        nodes.pin(name)
+    admin = Client(nodes.node("n1")["data_dir"], None)
+    wait_for("the ends of earlier sessions", lambda: not admin.get("/api/v1/sessions")["sessions"])
+    nodes.settle()
+    return nodes
 
 
 def test_a_ban_applies_on_every_node_immediately_and_ends_live_sessions(cluster: Cluster) -> None:
@@ -202,19 +222,26 @@ def test_the_login_timeout_disconnects_direct_and_relayed_clients(cluster: Forke
             took = dict(zip(cases, pool.map(lambda case: closed_after_s(cluster, *case), cases), strict=True))
         for (name, talk), took_s in took.items():
             assert_cut_at_the_limit(took_s, f"a client of {name} that {talk.__name__}")
-        # What the door itself takes counts, too: here, a balancer that holds its header back, just long enough
-        # for a limit that began with the header to be over the bound.
-        cluster.run("config", "set", "proxy.trusted", "127.0.0.0/8")
-        cluster.settle()
-        with ThreadPoolExecutor(2) as pool:
-            late = list(pool.map(lambda name: closed_after_s(cluster, name, sends_its_banner, HEADER, 2.2), (one, two)))
-        for name, took_s in zip((one, two), late, strict=True):
-            assert_cut_at_the_limit(took_s, f"a client of {name} with a late header")
         assert session.poll() is None
         assert len(json.loads(cluster.run("sessions", "list", "-o", "json").stdout)) == 1
     finally:
         session.kill()
         session.wait()
+
+
+@pytest.mark.soak
+@pytest.mark.timed
+def test_the_login_timeout_includes_the_wait_for_a_proxy_header(cluster: ForkedCluster) -> None:
+    """The balancer holds its header back so long that a limit which began with the header would exceed the bound."""
+    one, two, _ = cluster.names
+    cluster.run("config", "set", "login.limit_s", str(LIMIT_S))
+    cluster.run("config", "set", "proxy.trusted", "127.0.0.0/8")
+    cluster.settle()
+    cluster.pin(two, one)
+    with ThreadPoolExecutor(2) as pool:
+        late = list(pool.map(lambda name: closed_after_s(cluster, name, sends_its_banner, HEADER, 2.2), (one, two)))
+    for name, took_s in zip((one, two), late, strict=True):
+        assert_cut_at_the_limit(took_s, f"a client of {name} with a late header")
 
 
 # --- many --------------------------------------------------------------------------------------------------------
