@@ -3,7 +3,6 @@
 import json
 import random
 from dataclasses import replace
-from itertools import product
 
 import pytest
 
@@ -17,7 +16,7 @@ from raftmft.core.identity import plans
 from raftmft.core.identity.access.fields import Change
 from raftmft.core.identity.credentials.totp import STEP_MS
 from raftmft.core.levels import RELEASE_0_4
-from raftmft.core.options import DELETE_AFTER_KEY, OPTIONS, PASSWORD_RESET_KEY, PUBLIC_URL_KEY
+from raftmft.core.options import DELETE_AFTER_KEY, PASSWORD_RESET_KEY, PUBLIC_URL_KEY
 from raftmft.core.outcome import Code
 from raftmft.core.pulls.files import READY, WAITING
 from raftmft.core.retention.enforcement.policies import MAX_GAP_MS
@@ -27,17 +26,23 @@ from tests.support.core import ftp_sessions
 from tests.support.core.links_world import BIG, HERE, Linking
 from tests.support.core.machine_world import HOUR_MS, MEMBERS, content, path
 from tests.support.core.pulls_world import Pulling, remote
-from tests.support.core.replay import AtLevel, assert_same_replay, random_logs
+from tests.support.core.replay import (
+    AtLevel,
+    assert_same_replay,
+    commands_of,
+    random_logs,
+    repeat_at_random,
+    set_every_option,
+    use_newer_options,
+)
 from tests.support.core.retention_world import ONE, TWO
 from tests.support.core.sample_commands import FULL
-from tests.support.core.tenant_world import change
-from tests.support.tiers import scaled
 
 pytestmark = [
     pytest.mark.slow,
     pytest.mark.skipif(not is_in_history(RELEASED_0_4), reason="the git history of the releases is missing"),
 ]
-COMMANDS = [command for command in c.COMMANDS.values() if command.feature_level == RELEASE_0_4]
+COMMANDS = commands_of(RELEASE_0_4)
 DAY_MS = 24 * HOUR_MS
 MEMBER = "id-n1"
 
@@ -74,23 +79,6 @@ class AtLevel13(AtLevel, Linking, Pulling):
 
     def redeeming(self, token, user):
         return c.PasswordTokenRedeem(token, f"hash {self.index}", MEMBER, self.epoch, HERE, self.credential(user))
-
-
-def use_names_of_level_14(w):
-    """Applies old commands that contain new options. Some rejections list the names that the program knows."""
-    newer = [key for key, option in OPTIONS.items() if option.level > RELEASE_0_4]
-    for key, text in product((*newer, "unknown"), ("12", "0", "invalid", "")):
-        assert not w.apply(c.ConfigSet(key, text)).ok
-        assert not w.apply(change(f"set option {key}", value=text)).ok
-    for holder in ("user ann", "group all", "folder f"):
-        assert not w.apply(change(f"set {holder}", unknown=1)).ok
-
-
-def set_every_option(w):
-    use_names_of_level_14(w)
-    for key, option in OPTIONS.items():
-        for text in ("invalid", "1", option.default, ""):
-            w.apply(c.ConfigSet(key, text))
 
 
 def mail_links(w):
@@ -325,19 +313,11 @@ def rotate_the_ca(w):
     w.ok(c.AuthorityFinish())
 
 
-def repeat_at_random(w, first, dice):
-    """Repeats the commands from the position `first` out of order and at later times, so that many are rejected."""
-    commands = list({repr(entry.envelope): entry.envelope.command for entry in w.entries[first:]}.values())
-    for command in dice.choices(commands, k=scaled(150, 3000)):
-        w.now_ms += dice.choice((0, 0, 1000, 60_000, HOUR_MS))
-        w.apply(command)
-
-
 LOGS = (
     (invite_and_reset_passwords, mail_links, enroll_and_revoke_a_user),
     (enroll_gateways, order_certificates, rotate_the_ca, maintain_backups, apply_a_staged_plan),
     (journal_downloads, unpack_an_archive, track_remote_files, upload_and_discard, import_files),
-    (remove_versions_and_audit_records, set_every_option),
+    (remove_versions_and_audit_records, use_newer_options, set_every_option),
 )
 
 
@@ -352,4 +332,4 @@ def test_logs_give_the_released_programs_state_and_outcomes(tmp_path):
         for command in COMMANDS:  # most of these refer to something that does not exist
             w.apply(FULL[command])
     assert {command for w in worlds for command in w.succeeded} == set(COMMANDS)
-    assert_same_replay(RELEASED_0_4, [*worlds, *random_logs(RELEASE_0_4, use_names_of_level_14)], tmp_path)
+    assert_same_replay(RELEASED_0_4, [*worlds, *random_logs(RELEASE_0_4, use_newer_options)], tmp_path)

@@ -6,15 +6,18 @@ import random
 import subprocess
 import sys
 from contextlib import suppress
+from itertools import product
 
 import msgpack
 
 from raftmft.core import commands as c
+from raftmft.core.options import OPTIONS
 from raftmft.core.rules.actions.commands import EventFile
 from raftmft.core.rules.commands import EventStep
-from raftmft.wire.commands import encode_envelope, encode_outcome
+from raftmft.wire.commands import decode_outcome, encode_envelope, encode_outcome
 from tests.support.cluster.released import unpack
-from tests.support.core.machine_world import path
+from tests.support.core.machine_world import HOUR_MS, World, path
+from tests.support.core.random_commands import WEIGHTED, Author
 from tests.support.core.random_workflows import MOVES, Play, set_rule
 from tests.support.core.retention_world import Keeps
 from tests.support.core.tenant_world import change
@@ -23,7 +26,10 @@ from tests.support.tiers import scaled
 REPLAY = """
 import os, sys, msgpack, raftmft
 assert os.path.samefile(raftmft.__path__[0], "raftmft"), "this is not the older program"
-from raftmft.core.machine.state_machine import Entry, Machine
+if os.path.isdir("raftmft/core/machine"):
+    from raftmft.core.machine.state_machine import Entry, Machine
+else:  # 0.1.0 and 0.2.0
+    from raftmft.core.machine import Entry, Machine
 from raftmft.wire.commands import decode_envelope, decode_outcome, encode_outcome
 results = []
 for log, checkpoints in msgpack.unpack(sys.stdin.buffer):
@@ -41,15 +47,13 @@ msgpack.pack(results, sys.stdout.buffer)
 NAMES = ("a.csv", "b", "d/b", "a.csv.filepart", "b.tmp", ".a.csv")
 
 
-class AtLevel(Keeps):
-    def __init__(self, level, file=":memory:"):
-        self.outcomes = []
-        self.highest = level
-        self.digests = {}
-        super().__init__(file)
+class Recorded(World):
+    """A world that keeps the outcomes and digests with which a replay is compared."""
 
-    def rise(self):
-        super().rise(self.highest)
+    def __init__(self, file=":memory:", **options):
+        self.outcomes = []
+        self.digests = {}
+        super().__init__(file, **options)
 
     def apply(self, command, **options):
         self.outcomes.append(encode_outcome(outcome := super().apply(command, **options)))
@@ -58,6 +62,61 @@ class AtLevel(Keeps):
     def record_state(self):
         """Makes the replay compare the current state, which later entries may overwrite."""
         self.digests[len(self.entries)] = self.machine.digest()
+
+    def accepted(self):
+        """Returns the types of the commands that have succeeded at least once."""
+        return {
+            type(entry.envelope.command)
+            for entry, outcome in zip(self.entries, self.outcomes, strict=True)
+            if decode_outcome(outcome).ok
+        }
+
+
+class AtLevel(Recorded, Keeps):
+    def __init__(self, level, file=":memory:"):
+        self.highest = level
+        super().__init__(file)
+
+    def rise(self):
+        super().rise(self.highest)
+
+
+def commands_of(level):
+    """Returns the types of the commands that a level has added."""
+    return [command for command in c.COMMANDS.values() if command.feature_level == level]
+
+
+def use_newer_options(w):
+    """Applies old commands that contain new options. Some rejections list the names that the program knows."""
+    newer = [key for key, option in OPTIONS.items() if option.level > w.machine.settings.level]
+    for key, text in product((*newer, "unknown"), ("12", "0", "invalid", "")):
+        assert not w.apply(c.ConfigSet(key, text)).ok
+        assert not w.apply(change(f"set option {key}", value=text)).ok
+    for holder in ("user ann", "group all", "folder f"):
+        assert not w.apply(change(f"set {holder}", unknown=1)).ok
+
+
+def set_every_option(w):
+    for key, option in OPTIONS.items():
+        for text in ("invalid", "1", option.default, ""):
+            w.apply(c.ConfigSet(key, text))
+
+
+def repeat_at_random(w, first, dice):
+    """Repeats the commands from the position `first` out of order and at later times, so that many are rejected."""
+    commands = list({repr(entry.envelope): entry.envelope.command for entry in w.entries[first:]}.values())
+    for command in dice.choices(commands, k=scaled(150, 3000)):
+        w.now_ms += dice.choice((0, 0, 1000, 60_000, HOUR_MS))
+        w.apply(command)
+
+
+def play_basic_commands(w, dice, count):
+    """Bootstraps a world, and applies random commands of the first level, some of them twice with the same id."""
+    author = Author(w)
+    for operation in dice.choices(WEIGHTED, k=count):
+        author.step(operation, dice.randrange(1000), dice.randrange(1000), dice.random() < 0.5)
+        if len(w.entries) % 20 == 0:
+            w.record_state()
 
 
 def change_accounts(w):
