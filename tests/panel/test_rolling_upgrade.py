@@ -20,7 +20,8 @@ from tests.support.browser.steps import menu_pages, visit
 from tests.support.clients.https import Session
 from tests.support.cluster import share_links
 from tests.support.cluster.harness import Cluster
-from tests.support.cluster.released import RELEASED_0_4, is_in_history, start_released
+from tests.support.cluster.released import RELEASED_0_4, is_in_history
+from tests.support.cluster.upgrades import ReleasedCluster, shared_programs
 
 pytestmark = pytest.mark.skipif(not is_in_history(RELEASED_0_4), reason="the git history is missing")
 OLD = "n1"
@@ -51,15 +52,15 @@ def prevent_relaying(data_dir):
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
     """A cluster of 0.4.0, of which two members have been upgraded."""
-    cluster = Cluster(tmp_path_factory.mktemp("versions") / "cluster", 3)
+    cluster = ReleasedCluster(tmp_path_factory.mktemp("versions") / "cluster", {}, shared_programs(tmp_path_factory))
     write_later_version(later := cluster.folder.with_name("later"))
     try:
-        start_released(cluster, RELEASED_0_4)
+        cluster.start_release(RELEASED_0_4, nodes=3)
         cluster.kill(CURRENT, LATER)
         for name in (CURRENT, LATER):
             prevent_relaying(cluster.folder / name)
         cluster.start_node(CURRENT)
-        cluster.start_node(LATER, cwd=later, env=os.environ | {"PYTHONPATH": str(later)})
+        Cluster.start_node(cluster, LATER, cwd=later, env=os.environ | {"PYTHONPATH": str(later)})
         cluster.wait_ready()
         cluster.run(
             "user",

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import argparse
 import compileall
+import fcntl
 import os
 import subprocess
 import sys
@@ -61,11 +62,27 @@ def libraries_of(commit: str) -> list[Path]:
     return [LIBRARIES] if commit in (RELEASED, RELEASED_0_2) else []
 
 
-def start_released(cluster: Cluster, commit: str = RELEASED) -> None:
-    """The program is unpacked beside the cluster's folder."""
-    (program := cluster.folder.with_name("released")).mkdir()
-    unpack(commit, program)
-    compileall.compile_dir(program, quiet=1)
+def _install(commit: str, programs: Path) -> Path:
+    """Returns a directory in `programs` with the compiled package of a commit. Only the first caller creates it."""
+    program = programs / f"released-{commit}"
+    with open(f"{program}.lock", "w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        if not program.exists():
+            staged = Path(f"{program}.new")
+            staged.mkdir(exist_ok=True)
+            unpack(commit, staged)
+            compileall.compile_dir(staged, ddir=program, quiet=1)
+            staged.rename(program)
+    return program
+
+
+def start_released(cluster: Cluster, commit: str = RELEASED, programs: Path | None = None) -> None:
+    """Starts a cluster with the program of a commit, which the link `released` beside its folder then points to.
+
+    Compiling a program takes seconds, so clusters can share the directory `programs`.
+    """
+    program = _install(commit, programs or cluster.folder.parent)
+    cluster.folder.with_name("released").symlink_to(program.absolute())
     with released_commands(cluster, commit):
         cluster.start()
 

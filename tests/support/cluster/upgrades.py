@@ -7,6 +7,8 @@ import signal
 import sqlite3
 import threading
 import time
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
@@ -20,6 +22,8 @@ from tests.support.cluster.released import is_in_history, libraries_of, released
 from tests.support.cluster.templates import ForkedCluster
 
 ENDS = (signal.SIGTERM, signal.SIGKILL, signal.SIGTERM)
+EARLIER_RELEASE_NODES = tiers.scaled(2, 3)
+"""Two nodes are enough for a mixed cluster. The upgrade from the latest release is always tested with three."""
 
 
 class ReleasedCluster(ForkedCluster):
@@ -27,9 +31,13 @@ class ReleasedCluster(ForkedCluster):
 
     start = Cluster.start
 
+    def __init__(self, folder, timings, programs=None):
+        super().__init__(folder, timings)
+        self._programs = programs
+
     def start_release(self, commit, nodes):
         self.options = ["--nodes", str(nodes)]
-        start_released(self, commit)
+        start_released(self, commit, self._programs)
 
 
 def needs_release(commit):
@@ -40,9 +48,15 @@ def needs_release(commit):
     )
 
 
+def shared_programs(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """Returns the directory in which all processes of a test run keep the released programs."""
+    own = tmp_path_factory.getbasetemp()
+    return own.parent if "PYTEST_XDIST_WORKER" in os.environ else own
+
+
 @pytest.fixture
-def old(request, tmp_path):
-    cluster = ReleasedCluster(tmp_path / "c", timings_of(request))
+def old(request, tmp_path, tmp_path_factory):
+    cluster = ReleasedCluster(tmp_path / "c", timings_of(request), shared_programs(tmp_path_factory))
     try:
         yield cluster
     finally:
@@ -105,3 +119,25 @@ class Load(threading.Thread):
         self._ended.set()
         self.join()
         return max((b - a for a, b in zip(self.times, self.times[1:], strict=False)), default=0.0)
+
+
+@contextmanager
+def uploading(cluster: Cluster, folder: Path) -> Iterator[None]:
+    """Uploads files during the block. They must succeed at its end, and none that was acknowledged may be lost."""
+    content = os.urandom(100)
+    received = folder / os.urandom(4).hex()
+    received.mkdir()
+    source = received.with_suffix(".source")
+    source.write_bytes(content)
+    load = Load(cluster, source)
+    load.start()
+    try:
+        wait_for("an upload", lambda: load.names)
+        yield
+        count = len(load.names)
+        wait_for("a further upload", lambda: len(load.names) > count)
+    finally:
+        load.end()
+    cluster.settle()
+    cluster.sftp(cluster.names[0], f"get load* {received}\nrm load*\n")
+    assert {(received / name).read_bytes() for name in load.names} == {content}
