@@ -38,6 +38,7 @@ from raftmft.wakeups import beat
 from tests.sim.disk import SimDisk
 from tests.support.core.machine_world import BOOTSTRAP, MEMBERS, open_machine
 from tests.support.node import chunk_cluster
+from tests.support.suite.first_raise import share_raises
 from tests.support.tiers import scaled
 from tests.support.virtual_time import virtual_time  # noqa: F401
 
@@ -83,7 +84,7 @@ class Node:
     def __init__(self, cluster: Cluster, me: str) -> None:
         self.cluster = cluster
         self.me = me
-        self.machine = open_machine(":memory:")
+        self.machine = share_raises(open_machine(":memory:"))
         state = ReplicatedState(self.machine)
         replica = Replica(
             me, IDS, Journal("journal", disk=SimDisk()), state, timing=Timing(), rng=Random(cluster.rng.random())

@@ -37,6 +37,7 @@ from raftmft.wire import peer
 from tests.support.core.machine_world import open_machine
 from tests.support.node.renewal_world import CLUSTER, KEY
 from tests.support.steady_clock import GUARD_S
+from tests.support.suite.first_raise import share_raises
 
 START_MS = 1_800_000_000_000
 ERRORS_MS = [sign * size for size in (60_000, 70 * DAY_MS, 7300 * DAY_MS) for sign in (1, -1)] + [-START_MS]
@@ -50,7 +51,7 @@ class Member:
         self.name = name
         self.files = files
         self.error_ms = 0
-        self.state = state = ReplicatedState(open_machine(":memory:"))
+        self.state = state = ReplicatedState(share_raises(open_machine(":memory:")))
         self.roster = Roster(Seed("files", CLUSTER, name, specs, 3, "", "00", "00"), state, lambda _: None)
         self.me = hello.LocalIdentity.load(name, CLUSTER, files, self.roster.endorsed)
         self.authority = Authority(

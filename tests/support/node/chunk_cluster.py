@@ -50,6 +50,7 @@ from raftmft.wire.worker.chunks import OfferChunk, PutChunk
 from raftmft.wire.worker.routing import Routes
 from tests.support.core.machine_world import open_machine
 from tests.support.node.serving import CallbackEpoch, served
+from tests.support.suite.first_raise import share_raises
 
 MEMBERS = 4
 USERS = ("ann", "bob")
@@ -189,7 +190,7 @@ class Cluster:
         self.replicas = replicas
         self.quorum = placement.write_quorum(self.replicas)
         self.log: list[Entry] = []
-        self.newest = open_machine(folder / "newest.db")
+        self.newest = share_raises(open_machine(folder / "newest.db"))
         self.members = [Member(self, f"n{number}", folder) for number in range(MEMBERS)]
         self.counts: Counter[str] = Counter()
         self.background: trio.Nursery
@@ -236,7 +237,7 @@ class Member(CallbackEpoch):
     def __init__(self, cluster: Cluster, name: str, folder: Path) -> None:
         self.cluster = cluster
         self.name = name
-        self.machine = open_machine(folder / f"{name}.db")
+        self.machine = share_raises(open_machine(folder / f"{name}.db"))
         self.disk = Disk()
         self.marker = Marker()
         self.life = 0
