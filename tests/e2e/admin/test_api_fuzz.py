@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import http.client
+import itertools
 import json
 import socket
 from collections import Counter
@@ -17,6 +18,7 @@ from hypothesis import HealthCheck, Phase, given, settings
 from hypothesis.errors import Unsatisfiable
 from schemathesis.checks import not_a_server_error
 from schemathesis.generation import GenerationMode
+from schemathesis.specs.openapi._hypothesis import can_negate_path_parameters
 from schemathesis.specs.openapi.checks import (
     content_type_conformance,
     ignored_auth,
@@ -71,13 +73,20 @@ def silent_address() -> Iterator[str]:
         yield f"127.0.0.1:{server.getsockname()[1]}"
 
 
+def modes_of(operation: Any) -> list[GenerationMode]:
+    """Omits the negative mode where no request is invalid. Hypothesis would discard hundreds before it gives up."""
+    has_path_rules = bool(operation.path_parameters) and can_negate_path_parameters(operation)
+    can_be_invalid = operation.body or operation.query or operation.headers or operation.cookies or has_path_rules
+    return list(GenerationMode) if can_be_invalid or tiers.IN_SOAK else [GenerationMode.POSITIVE]
+
+
 def test_generated_requests_get_valid_responses(silent_address: str, api: Any, session: requests.Session) -> None:
     schema, headers, _ = api
     asked: Counter[int] = Counter()
     for found in schema.get_all_operations():
         operation = found.ok()
         before = asked.total()
-        for mode in GenerationMode:
+        for mode in modes_of(operation):
             try:
                 cases = operation.as_strategy(generation_mode=mode)
             except Unsatisfiable:
@@ -118,7 +127,7 @@ def test_generated_requests_get_valid_responses(silent_address: str, api: Any, s
 def test_malformed_bodies_get_a_one_line_error_everywhere(api: Any) -> None:
     schema, headers, cluster = api
     host, port = cluster.node(cluster.names[0])["admin"].removeprefix("http://").rsplit(":", 1)
-    bodies = (
+    non_objects = (
         b"{",
         b"\0",
         b"[]",
@@ -128,20 +137,20 @@ def test_malformed_bodies_get_a_one_line_error_everywhere(api: Any) -> None:
         b"\xff\xfe",
         b"[" * 50_000,
         b"9" * 5000,
-        b'{"\\ud800": 1}',
-        b'{"name": NaN}',
         b'{"a":' * 20_000,
         b"x" * 300_000,
     )
+    objects = (b'{"\\ud800": 1}', b'{"name": NaN}')
     with_body = [
         (path, method)
         for path, methods in schema.raw_schema["paths"].items()
         for method, told in methods.items()
         if "requestBody" in told
     ]
-    assert len(with_body) >= 5
-    for path, method in with_body:
-        for body in bodies:
+    assert len(with_body) >= len(non_objects)
+    # One function reads the bodies of all routes, and only an object reaches the route's own fields.
+    for (path, method), non_object in zip(with_body, itertools.cycle(non_objects)):
+        for body in (*objects, *tiers.scaled([non_object], non_objects)):
             connection = http.client.HTTPConnection(host, int(port), timeout=60)
             try:
                 connection.request(method.upper(), path.replace("{", "").replace("}", ""), body, headers)
