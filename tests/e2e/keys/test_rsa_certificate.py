@@ -5,6 +5,7 @@ import ssl
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 
+import pytest
 from cryptography import x509
 
 from tests.support.clients.https import rsa_certificate
@@ -48,6 +49,7 @@ def test_all_members_serve_one_key_until_the_ca_is_replaced(cluster, tmp_path):
     assert x509.load_der_x509_certificate(second).public_key() != x509.load_der_x509_certificate(first).public_key()
 
 
+@pytest.mark.soak
 @needs_release(RELEASED_0_4)
 def test_an_upgrade_from_0_4_0_keeps_the_certificate(old):
     old.start_release(RELEASED_0_4, nodes=2)
