@@ -73,7 +73,7 @@ def assert_serves(cluster: Cluster, days: int, *names: str) -> None:
 
 @pytest.mark.parametrize(
     "days",
-    [70, DAYS_TO_1970, pytest.param(7300, marks=pytest.mark.soak)],
+    [pytest.param(70, marks=pytest.mark.soak), DAYS_TO_1970, pytest.param(7300, marks=pytest.mark.soak)],
     ids=["70 days ahead", "1970", "20 years ahead"],
 )
 def test_running_nodes_follow_wrong_clocks_and_their_correction(cluster: Cluster, days: int) -> None:
@@ -103,6 +103,7 @@ def test_a_cluster_that_was_off_beyond_the_expiry_of_its_ca_serves_without_its_r
     assert cluster.status("n3").get("verdict", "no-quorum") == "no-quorum"
 
 
+@pytest.mark.soak
 def test_a_member_returns_after_years_of_renewals_and_a_rotation_of_the_ca(cluster: Cluster) -> None:
     cluster.kill("n3")
     cluster.settle()
@@ -114,7 +115,9 @@ def test_a_member_returns_after_years_of_renewals_and_a_rotation_of_the_ca(clust
     assert_serves(cluster, days, *cluster.names)
 
 
-@pytest.mark.parametrize("days", [7300, DAYS_TO_1970], ids=["20 years ahead", "1970"])
+@pytest.mark.parametrize(
+    "days", [7300, pytest.param(DAYS_TO_1970, marks=pytest.mark.soak)], ids=["20 years ahead", "1970"]
+)
 def test_clients_and_new_hosts_accept_a_cluster_that_was_created_with_a_wrong_clock(hosts: Hosts, days: int) -> None:
     def output(*words: str) -> str:
         return hosts.run(*words, "--data-dir", str(a.data_dir)).stdout.decode()
@@ -165,6 +168,7 @@ def test_clients_and_new_hosts_accept_a_cluster_that_was_created_with_a_wrong_cl
     hosts.settle(a, b)
 
 
+@pytest.mark.soak
 @needs_release(RELEASED_0_4)
 def test_an_upgrade_recovers_a_cluster_that_version_0_4_has_locked_out(old: Cluster) -> None:  # noqa: F811
     def start_released(days: int) -> None:
