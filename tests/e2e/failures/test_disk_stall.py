@@ -48,6 +48,7 @@ def add_user(cluster: PoweredCluster, name: str, node: str) -> None:
     cluster.run("user", "add", name, "--key", f"{cluster.about['users'][0]['key']}.pub", node=node)
 
 
+@pytest.mark.soak
 @pytest.mark.timings({"raft.timing.Timing.stall_s": 6.0})  # a busy machine prolongs the short stall
 def test_leadership_moves_after_a_long_disk_stall_but_not_a_short_one(cluster: PoweredCluster) -> None:
     leader = cluster.leader()
@@ -74,7 +75,7 @@ def test_leadership_moves_after_a_long_disk_stall_but_not_a_short_one(cluster: P
     assert cluster.status(other)["term"] <= term + 2
 
 
-@pytest.mark.parametrize("role", ["leader", "follower"])
+@pytest.mark.parametrize("role", ["leader", pytest.param("follower", marks=pytest.mark.soak)])
 def test_a_disk_stall_delays_clients_of_other_nodes_only_briefly(
     cluster: ForkedPoweredCluster, tmp_path: Path, role: str
 ) -> None:
