@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+from tests.support.cluster.copied_hosts import CLUSTER_NAME, members
 from tests.support.cluster.harness import wait_for
-from tests.support.cluster.host_steps import add_user, put, recover, three
+from tests.support.cluster.host_steps import add_user, put, recover
 from tests.support.cluster.hosts import Host, Hosts
+
+__all__ = ["members"]
 
 CONTENT = b"kept through it all" * 100_000
 
@@ -32,7 +35,7 @@ def come_back(hosts: Hosts, survivor: Host, *others: Host) -> None:
     """Follows docs/recovery/recover-cluster.md: recovers one member and joins the others to it. All nodes are stopped
     before the call, and running after it.
     """
-    recover(hosts, survivor)
+    recover(hosts, survivor, "--i-accept-data-loss", CLUSTER_NAME)
     hosts.start(survivor)
     hosts.settle(survivor)
     for count, host in enumerate(others, 1):
@@ -44,20 +47,18 @@ def no_quorum(hosts: Hosts, host: Host) -> None:
     wait_for("no quorum", lambda: hosts.run("status", "--data-dir", str(host.data_dir)).returncode == 4)
 
 
-def test_a_cluster_is_recovered_after_all_hosts_change_their_addresses(hosts: Hosts) -> None:
-    a, b, c = every = three(hosts)
+def test_a_cluster_is_recovered_after_all_hosts_change_their_addresses(hosts: Hosts, members: list[Host]) -> None:
+    a, b, c = every = members
     put(a, "kept", CONTENT)
     hosts.settle(*every)
-    for host in every:
-        hosts.end(host)
+    hosts.stop()
     for host, at in zip(every, ("127.0.0.2", "127.0.0.3", "127.0.0.4"), strict=True):
         address(host, at)
     hosts.start(*every)
     no_quorum(hosts, b)
-    for host in every:
-        hosts.end(host)
+    hosts.stop()
     come_back(hosts, b, a, c)
-    assert {m["name"]: m["host"] for m in hosts.members(c)} == {"a": "127.0.0.2", "b": "127.0.0.3", "c": "127.0.0.4"}
+    assert {m["name"]: m["host"] for m in hosts.members(c)} == {"n1": "127.0.0.2", "n2": "127.0.0.3", "n3": "127.0.0.4"}
     hosts.end(b)
     add_user(hosts, a, "bob")
     hosts.settle(a, c)

@@ -11,9 +11,12 @@ import pytest
 from raftmft.node.host.datadir import DataDir
 from raftmft.raft.anchor import read_anchor
 from raftmft.raft.disk import OsDisk
+from tests.support.cluster.copied_hosts import members
 from tests.support.cluster.harness import wait_for
-from tests.support.cluster.host_steps import add_user, get, put, recover, three
+from tests.support.cluster.host_steps import add_user, get, put, recover
 from tests.support.cluster.hosts import Host, Hosts
+
+__all__ = ["members"]
 
 
 def damage(host: Host, text: bytes) -> None:
@@ -103,14 +106,16 @@ def test_the_regular_scrub_replaces_a_deleted_segment(hosts: Hosts) -> None:
 
 
 @pytest.mark.timings({"node.chunks.log_scrubber.FIRST_SCRUB_S": 3600.0})
-def test_the_quorum_returns_after_hidden_damage_while_another_member_is_replaced(hosts: Hosts) -> None:
-    a, b, c = three(hosts)
+def test_the_quorum_returns_after_hidden_damage_while_another_member_is_replaced(
+    hosts: Hosts, members: list[Host]
+) -> None:
+    a, b, c = members
     put(a, "first-file", b"first")
     assert get(b, "first-file") == b"first"
     identities = [DataDir(host.data_dir).read_seed().me for host in (a, b)]
     damage(a, b"first-file")
     damage(b, b"first-file")
-    found = hosts.json(b, "scrub", "--now", "--member", "b")["members"][0]["log"]
+    found = hosts.json(b, "scrub", "--now", "--member", b.name)["members"][0]["log"]
     assert (found["bad"], found["repaired"]) == (1, 1) and list(b.data_dir.glob("damaged/*journal*"))
     hosts.end(c, signal.SIGKILL)
     shutil.rmtree(c.data_dir / "raft")

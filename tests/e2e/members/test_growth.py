@@ -1,4 +1,4 @@
-"""A cluster of one grows to two, three, five while a client writes, and shrinks again: no gap, no failure, no loss."""
+"""A cluster of one grows while a client writes, and shrinks again, without a gap, a failure or a loss."""
 
 from __future__ import annotations
 
@@ -11,9 +11,12 @@ import pytest
 from raftmft.cli.main import REMOVED
 from tests.support import tiers
 from tests.support.clients.steady_writer import PASSWORD, Writer
+from tests.support.cluster.copied_hosts import members
 from tests.support.cluster.harness import wait_for
 from tests.support.cluster.host_steps import joined
 from tests.support.cluster.hosts import Host, Hosts, port_options
+
+__all__ = ["members"]
 
 GAP_S = 1.0
 GAP_WRITES = 50
@@ -30,7 +33,7 @@ def add(hosts: Hosts, through: Host, name: str, *options: str) -> Host:
 
 
 @pytest.mark.timed
-def test_a_cluster_grows_to_five_members_and_shrinks_to_three_while_a_client_writes(hosts: Hosts) -> None:
+def test_a_cluster_grows_and_shrinks_while_a_client_writes(hosts: Hosts) -> None:
     first = hosts.init("h1", "--name", "h1")
     hosts.start(first)
     hosts.wait_ready(first)
@@ -49,7 +52,7 @@ def test_a_cluster_grows_to_five_members_and_shrinks_to_three_while_a_client_wri
         since = time.monotonic()
         second = hosts.join("h2", hosts.token(first))
         count = len(writer.done)
-        wait_for("writes while h2 is admitted and does not run", lambda: len(writer.done) > count + 20)
+        wait_for("writes while h2 is admitted and does not run", lambda: len(writer.done) > count + tiers.scaled(8, 20))
         step("admitted", since)
         since = time.monotonic()
         hosts.start(second)
@@ -60,15 +63,17 @@ def test_a_cluster_grows_to_five_members_and_shrinks_to_three_while_a_client_wri
         joined(hosts, first, second, third)
         step("2 to 3", since)
         since = time.monotonic()
-        more = [add(hosts, third, "h4"), add(hosts, first, "h5")]
+        more = [add(hosts, third, "h4")]
+        if tiers.IN_SOAK:
+            more.append(add(hosts, first, "h5"))
         joined(hosts, first, second, third, *more)
-        step("3 to 5", since)
+        step(f"3 to {3 + len(more)}", since)
         since = time.monotonic()
         for gone in more:
             done = hosts.run("member", "remove", gone.name, "--data-dir", str(third.data_dir), timeout_s=120)
             assert done.returncode == 0, done.stderr.decode()
         hosts.wait_members(first, 3)
-        step("5 to 3", since)
+        step("back to 3", since)
         ordinary_s = median(writer.gaps_s(began))
     print(f"{len(writer.done)} files of {ordinary_s:.3f} s; longest time without a success, s: {gaps}")
     assert not writer.failures, writer.failures[:3]
@@ -83,12 +88,8 @@ def test_a_cluster_grows_to_five_members_and_shrinks_to_three_while_a_client_wri
     assert len(published) == len(writer.done)
 
 
-def test_a_host_that_comes_back_under_another_address_is_found_again(hosts: Hosts) -> None:
-    first = hosts.init("h1", "--name", "h1")
-    hosts.start(first)
-    hosts.wait_ready(first)
-    others = [add(hosts, first, "h2"), add(hosts, first, "h3")]
-    hosts.settle(first, *others)
+def test_a_host_that_comes_back_under_another_address_is_found_again(hosts: Hosts, members: list[Host]) -> None:
+    first, *others = members
     ids = {m["name"]: m["id"] for m in hosts.json(first, "member", "list")}
     # The one with the smallest id is dialled by all others; the one with the largest dials all.
     smallest, middle, largest = sorted([first, *others], key=lambda host: ids[host.name])

@@ -15,14 +15,19 @@ import time
 import urllib.request
 from pathlib import Path
 
+import pytest
+
 from raftmft.node.host.datadir import DataDir
 from raftmft.raft.journal import Journal
 from raftmft.raft.snapshots import SnapshotFolder
 from tests.support import tiers
+from tests.support.cluster.copied_hosts import CLUSTER_NAME, NAMES, members
 from tests.support.cluster.harness import wait_for
-from tests.support.cluster.host_steps import get, names, put, recover, three
+from tests.support.cluster.host_steps import get, names, put, recover
 from tests.support.cluster.hosts import Host, Hosts
 from tests.support.cluster.timeouts import run_with
+
+__all__ = ["members"]
 
 FLIPS = 20
 WITHIN_S = 60
@@ -72,19 +77,18 @@ def seed() -> int:
     return number
 
 
-def risen(hosts: Hosts) -> list[Host]:
-    """Three members at the second feature level, with content."""
-    made = three(hosts)
-    wait_for("the feature level", lambda: hosts.json(made[0], "status")["feature_level"] >= 2)
-    put(made[0], "before", CONTENT)
+@pytest.fixture
+def filled(hosts: Hosts, members: list[Host]) -> list[Host]:
+    """Three members with content."""
+    put(members[0], "before", CONTENT)
     # Tests count on each member's own copies, the last of which may come after the CLOSE, and cut the last record off.
-    wait_for("the end of the session", lambda: not hosts.json(made[0], "sessions", "list"))
-    hosts.settle(*made)
-    return made
+    wait_for("the end of the session", lambda: not hosts.json(members[0], "sessions", "list"))
+    hosts.settle(*members)
+    return members
 
 
-def test_each_kind_of_damaged_file_is_repaired_without_copying_content_again(hosts: Hosts) -> None:
-    a, b, c = risen(hosts)
+def test_each_kind_of_damaged_file_is_repaired_without_copying_content_again(hosts: Hosts, filled: list[Host]) -> None:
+    a, b, c = filled
     dice = random.Random(seed())
     was = {member_id(b)}
     for number in "12":  # backups are snapshots: b has made two then
@@ -94,7 +98,7 @@ def test_each_kind_of_damaged_file_is_repaired_without_copying_content_again(hos
         assert backup.returncode == 0, backup.stderr.decode()
         put(a, f"between-{number}", b"x")
     hosts.settle(a, b, c)
-    from_spare = tiers.scaled(["keys/node.key"], ["seed.json", "keys/node.crt", "keys/ca.crt", "keys/node.key"])
+    with_spare = tiers.scaled([], ["seed.json", "keys/node.crt", "keys/ca.crt", "keys/node.key", "keys/spare"])
     once_more = tiers.scaled([], ["raft/journal.*"])
     for kind in (
         "raft/snapshot.*",
@@ -103,9 +107,8 @@ def test_each_kind_of_damaged_file_is_repaired_without_copying_content_again(hos
         "state/state.db",
         "state/clean",
         "repair.mark",
-        *from_spare,
+        *with_spare,
         "keys/cluster.key",
-        "keys/spare",
         "chunks/*.hint",
         *once_more,
     ):
@@ -136,7 +139,7 @@ def test_each_kind_of_damaged_file_is_repaired_without_copying_content_again(hos
         assert metric(b, "repaired_chunks_total") <= 1, kind  # what was put while it was away
         was.add(member_id(b))
     hosts.settle(a, b, c)
-    assert names(hosts, a) == ["a", "b", "c"]
+    assert names(hosts, a) == NAMES
     assert len(was) == 2
     assert not (was - {member_id(b)}) & {member["id"] for member in hosts.members(a)}
 
@@ -147,8 +150,8 @@ def damage_journal(host: Host, dice: random.Random) -> None:
     flip(max((host.data_dir / "raft").glob("journal.*[0-9]"), key=lambda file: file.stat().st_size), dice)
 
 
-def test_a_rejoin_survives_kills_and_quorum_loss_but_is_refused_after_removal(hosts: Hosts) -> None:
-    a, b, c = risen(hosts)
+def test_a_rejoin_survives_kills_and_quorum_loss_but_is_refused_after_removal(hosts: Hosts, filled: list[Host]) -> None:
+    a, b, c = filled
     dice = random.Random(seed())
     # It led a moment ago, it is killed in the middle, and damaged again.
     leader = next(host for host in (a, b, c) if host.name == hosts.json(a, "status")["leader"])
@@ -173,7 +176,7 @@ def test_a_rejoin_survives_kills_and_quorum_loss_but_is_refused_after_removal(ho
             flip(leader.data_dir / "seed.json", dice)
     hosts.start(leader)
     hosts.settle(a, b, c)
-    assert names(hosts, a) == ["a", "b", "c"] and get(leader, "before") == CONTENT
+    assert names(hosts, a) == NAMES and get(leader, "before") == CONTENT
     assert old not in {member["id"] for member in hosts.members(a)}
 
     # Without a majority it waits.
@@ -200,10 +203,9 @@ def test_a_rejoin_survives_kills_and_quorum_loss_but_is_refused_after_removal(ho
     assert names(hosts, lone) == sorted(host.name for host in others)
 
 
-def test_a_member_that_is_waiting_to_rejoin_can_recover_the_cluster_alone(hosts: Hosts) -> None:
-    made = risen(hosts)
-    a = made[0]
-    for host in made:
+def test_a_member_that_is_waiting_to_rejoin_can_recover_the_cluster_alone(hosts: Hosts, filled: list[Host]) -> None:
+    a = filled[0]
+    for host in filled:
         hosts.end(host)
     journal = max((a.data_dir / "raft").glob("journal.*[0-9]"))
     (a.data_dir / "raft/anchor").unlink()  # with it, the node would repair the damage
@@ -212,7 +214,7 @@ def test_a_member_that_is_waiting_to_rejoin_can_recover_the_cluster_alone(hosts:
     hosts.start(a)
     wait_for("it to wait", lambda: "cannot readmit this node yet" in a.log.read_text())
     hosts.end(a)
-    recover(hosts, a)
+    recover(hosts, a, "--i-accept-data-loss", CLUSTER_NAME)
     hosts.start(a)
     hosts.wait_ready(a)
-    assert get(a, "before") == CONTENT and names(hosts, a) == ["a"]
+    assert get(a, "before") == CONTENT and names(hosts, a) == [a.name]

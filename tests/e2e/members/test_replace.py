@@ -12,11 +12,14 @@ import pytest
 
 from tests.support import tiers
 from tests.support.clients.steady_writer import Writer
+from tests.support.cluster.copied_hosts import CLUSTER_NAME, NAMES, members
 from tests.support.cluster.harness import wait_for
 from tests.support.cluster.host_steps import get, joined, names, put, put_everywhere, recover, sftp_port, three
 from tests.support.cluster.hosts import Host, Hosts, refused
 from tests.support.cluster.injection import FAST_REPAIR
 from tests.support.cluster.timeouts import run_with
+
+__all__ = ["members"]
 
 pytestmark = pytest.mark.timings(FAST_REPAIR)
 DEAD_WAIT = "node.members.admitting.DEAD_WAIT_S"
@@ -47,24 +50,26 @@ def damage(file: Path) -> None:
 
 @pytest.mark.timed
 @pytest.mark.timings({DEAD_WAIT: 30})
-def test_a_wiped_member_is_replaced_under_load_and_never_votes_again(hosts: Hosts, tmp_path: Path) -> None:
-    a, b, c = three(hosts)
+def test_a_wiped_member_is_replaced_under_load_and_never_votes_again(
+    hosts: Hosts, members: list[Host], tmp_path: Path
+) -> None:
+    a, b, c = members
     put(a, "before", b"x" * 2_000_000)
     old_id = member_id(b)
     with Writer(sftp_port(a)) as writer:
         hosts.end(b, signal.SIGKILL)
         b.data_dir.rename(tmp_path / "old-b")
         begun = time.monotonic()
-        new = hosts.join("b", hosts.token(a), "--replace")
+        new = hosts.join(b.name, hosts.token(a), "--replace")
         hosts.start(new)
         joined(hosts, a, new, c)
         print(f"replaced and ready after {time.monotonic() - begun:.1f} s")
         count = len(writer.done)
-        wait_for("writes with the new member", lambda: len(writer.done) > count + 20)
+        wait_for("writes with the new member", lambda: len(writer.done) > count + tiers.scaled(8, 20))
         gap = writer.gap_s(begun)
     assert not writer.failures, writer.failures[:3]
     tiers.assert_within(gap, GAP_S, "the longest time without a write")
-    assert member_id(new) != old_id and names(hosts, a) == ["a", "b", "c"]
+    assert member_id(new) != old_id and names(hosts, a) == NAMES
     assert get(new, "before") == b"x" * 2_000_000
     # The old self, from a copy of its disk: refused by all, and no election takes it for a voter.
     hosts.end(new)
@@ -154,8 +159,8 @@ def test_errors_about_lost_or_damaged_files_name_the_recovery_command(hosts: Hos
     )
 
 
-def test_a_member_from_before_a_recovery_joins_again_with_its_chunks(hosts: Hosts) -> None:
-    a, b, c = three(hosts)
+def test_a_member_from_before_a_recovery_joins_again_with_its_chunks(hosts: Hosts, members: list[Host]) -> None:
+    a, b, c = members
     put_everywhere(hosts, a, "content", b"z" * 3_000_000)
     for host in (a, b, c):
         hosts.end(host, signal.SIGKILL)
@@ -163,7 +168,7 @@ def test_a_member_from_before_a_recovery_joins_again_with_its_chunks(hosts: Host
     shutil.rmtree(a.data_dir / "chunks")
     (a.data_dir / "chunks").mkdir(mode=0o700)
     assert hosts.json(a, "replace-disk")["replaced"]
-    recover(hosts, a)
+    recover(hosts, a, "--i-accept-data-loss", CLUSTER_NAME)
     hosts.start(a)
     wait_for(
         "the loss to be told",

@@ -18,15 +18,16 @@ from pathlib import Path
 import pytest
 
 from tests.support import tiers
+from tests.support.cluster.copied_hosts import members
 from tests.support.cluster.harness import Cluster, wait_for
-from tests.support.cluster.host_steps import add_user, get, put, three
-from tests.support.cluster.hosts import Hosts
+from tests.support.cluster.host_steps import add_user, get, put
+from tests.support.cluster.hosts import Host, Hosts
 from tests.support.cluster.released import RELEASED_0_3, released_commands
 from tests.support.cluster.stored_files import segments
 from tests.support.cluster.timeouts import STEADY_LEADER
 from tests.support.cluster.upgrades import needs_release, old
 
-__all__ = ["old"]
+__all__ = ["members", "old"]
 
 pytestmark = pytest.mark.timings(
     {
@@ -105,18 +106,19 @@ def damage(file: Path) -> None:
         "raft.state_file.CHECKED_BYTES": 0,
     }
 )
-def test_a_damaged_state_is_rebuilt_and_a_member_without_a_valid_checkpoint_is_replaced(hosts: Hosts) -> None:
-    a, b, c = three(hosts)
+def test_a_damaged_state_is_rebuilt_and_a_member_without_a_valid_checkpoint_is_replaced(
+    hosts: Hosts, members: list[Host]
+) -> None:
+    a, b, c = members
     put(a, "kept", b"z" * 1_000_000)
     state = c.data_dir / "state/state.db"
     checkpoint = c.data_dir / "raft/checkpoint/state.db"
-
-    def is_compacted(count: int) -> bool:
-        put(a, f"more{count}", os.urandom(4000))
-        return not first.exists()
-
     first = min((c.data_dir / "raft").glob("journal.*[0-9]"))
-    wait_for("a compacted log", lambda count=iter(range(10_000)): is_compacted(next(count)), 120)
+    count = 0
+    while first.exists():
+        put(a, f"more{count}", os.urandom(4000))
+        count += 1
+        assert count < 1000, "no log is dropped"
     damage(state)
     assert c.process is not None and c.process.wait(60) == 1
     assert "fails its checksum" in c.log.read_text().splitlines()[-1]
