@@ -7,6 +7,7 @@ import os
 from tests.support.cluster.harness import wait_for
 from tests.support.cluster.host_steps import add_user, get, put_everywhere
 from tests.support.cluster.hosts import Hosts, refused
+from tests.support.cluster.timeouts import run_with
 
 
 def test_a_node_stops_without_its_content_disk_and_refills_a_replacement(hosts: Hosts) -> None:
@@ -21,7 +22,7 @@ def test_a_node_stops_without_its_content_disk_and_refills_a_replacement(hosts: 
         (a.data_dir / name).unlink()
     chunks = a.data_dir / "chunks"
     disk = chunks.rename(hosts.folder / "disk")
-    assert f"{chunks} is missing" in refused(hosts.run("node", "--data-dir", str(a.data_dir)))
+    assert f"{chunks} is missing" in refused(run_with({}, "node", "--data-dir", a.data_dir))
     assert hosts.json(a, "replace-disk")["warning"] == "no other member stores content"
     chunks.rename(hosts.folder / "mistake")
     disk.rename(chunks)
@@ -36,7 +37,7 @@ def test_a_node_stops_without_its_content_disk_and_refills_a_replacement(hosts: 
     chunks.rename(disk)
     chunks.mkdir()
     assert a.process.wait(60) == 1 and "was unmounted" in a.log.read_text()
-    assert f"{chunks} is empty" in refused(hosts.run("node", "--data-dir", str(a.data_dir)))
+    assert f"{chunks} is empty" in refused(run_with({}, "node", "--data-dir", a.data_dir))
     assert hosts.json(a, "replace-disk")["warning"] is None
     hosts.start(a)
     hosts.wait_ready(a, b)

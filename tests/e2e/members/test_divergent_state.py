@@ -1,6 +1,6 @@
 """A member whose state differs from the others' replaces it, while the others keep serving.
 
-In the processes themselves states are compared every 200 entries, and one member's apply gives new directories
+In the processes themselves states are compared every POINT_EVERY entries, and one member's apply gives new directories
 another mode while a file tells it to.
 """
 
@@ -13,11 +13,13 @@ from pathlib import Path
 
 import pytest
 
+from tests.support import tiers
 from tests.support.cluster import injection
 from tests.support.cluster.fixtures import Clusters
 from tests.support.cluster.harness import Cluster, process_is_alive, wait_for
 
-pytestmark = pytest.mark.timings({"core.machine.divergence.POINT_EVERY": 200})
+POINT_EVERY = tiers.scaled(60, 200)
+pytestmark = pytest.mark.timings({"core.machine.divergence.POINT_EVERY": POINT_EVERY})
 IDLE = {"node.members.divergence.IDLE_EVERY_S": 1, "node.members.divergence.REPEAT_S": 0.5}
 ODD = """
 import os
@@ -109,24 +111,24 @@ def test_without_heal_the_divergent_member_stops_and_the_others_keep_serving(clu
     lines = [line for line in settings.read_text().splitlines() if not line.startswith("heal ")]
     settings.write_text("\n".join(["heal = false", *lines, ""]))
     cluster.start()
-    mkdirs(cluster, first, 0, 250)
+    made = POINT_EVERY + 20
+    mkdirs(cluster, first, 0, made)
     mark = Path(cluster.node(odd)["data_dir"]) / "state" / "odd"
     mark.touch()
-    made = 250
     pid = cluster.pid(odd)
     while cluster.pid_or(odd):  # no outcome shows it: it takes a digest of rows
-        mkdirs(cluster, first, made, 100)
-        made += 100
+        mkdirs(cluster, first, made, POINT_EVERY // 2)
+        made += POINT_EVERY // 2
         assert made < 10_000, "nobody noticed"
     wait_for("its last words", lambda: not process_is_alive(pid))  # they come after the pid file is gone
     lines = [line for line in log_of(cluster, odd).splitlines() if "a majority: this member stops" in line]
     assert len(lines) == 1 and "the rows of the state here differ from those of" in lines[0]
     assert "Traceback" not in log_of(cluster, odd)
-    mkdirs(cluster, other, made, 50)
+    mkdirs(cluster, other, made, 20)
     assert not any("this member stops" in log_of(cluster, name) for name in (first, other))
 
     mark.unlink()
     cluster.restart(odd)
     cluster.wait_ready(odd)
-    mkdirs(cluster, odd, made + 50, 450)
+    mkdirs(cluster, odd, made + 20, 2 * POINT_EVERY + 20)
     assert cluster.pid_or(odd) and f"d{made}" in cluster.sftp(odd, "ls -1\n").stdout.decode().split()
