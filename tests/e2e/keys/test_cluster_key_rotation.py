@@ -1,46 +1,15 @@
-"""After a member is excluded, the cluster key changes on all others, even if they were away or are killed."""
+"""After a member is excluded, the cluster key changes. test_missed_renewal.py has a member that is away meanwhile."""
 
 from __future__ import annotations
-
-from pathlib import Path
 
 import pytest
 
 from raftmft.cli.main import REMOVED
 from raftmft.cluster.keyring import KeyRing
 from raftmft.node.host.datadir import DataDir
-from tests.support.cluster.harness import Cluster, wait_for
+from tests.support.cluster.harness import wait_for
 from tests.support.cluster.hosts import Hosts
-from tests.support.cluster.keys import keys
 from tests.support.cluster.timeouts import STEADY_LEADER
-
-
-def test_a_member_that_was_away_fetches_the_key_and_a_power_cut_changes_nothing(five: Cluster) -> None:
-    leader = five.leader()
-    away, gone, *stay = (name for name in five.names if name != leader)
-    stay.append(leader)
-    first = keys(five, leader)
-    five.kill(away)
-    five.run("member", "remove", gone, "--force", node=leader)
-    wait_for(
-        "another key on all that are here",
-        lambda: all(len(keys(five, name)) == 1 and keys(five, name) != first for name in stay),
-    )
-    new = keys(five, leader)
-    assert {tuple(keys(five, name)) for name in stay} == {tuple(new)} and keys(five, away) == first
-    five.restart(away)
-    everyone = [*stay, away]
-    five.settle(*everyone)
-    wait_for("the key where it was away", lambda: keys(five, away) == new)
-    wait_for(
-        "all to hear each other's gossip", lambda: all(five.status(name).get("verdict") == "ok" for name in everyone)
-    )
-    five.kill(*everyone)
-    five.restart(*everyone)
-    five.settle(*everyone)
-    assert {tuple(keys(five, name)) for name in everyone} == {tuple(new)}
-    five.sftp(away, f"put {Path(__file__)} after")
-    assert keys(five, gone) != new
 
 
 @pytest.mark.timings(STEADY_LEADER)

@@ -49,7 +49,8 @@ def assert_well(cluster: Cluster, *names: str) -> None:
         cluster.sftp(name, f"put {Path(__file__)} through-{name}")
 
 
-@pytest.mark.parametrize("times", [pytest.param(1, marks=pytest.mark.soak), 2])
+@pytest.mark.soak
+@pytest.mark.parametrize("times", [1, 2])
 def test_a_member_reconnects_after_missing_the_certificate_renewals_of_all_others(cluster: Cluster, times: int) -> None:
     leader = cluster.leader()
     away, other = (name for name in cluster.names if name != leader)
@@ -77,11 +78,21 @@ def test_a_member_reconnects_after_missing_renewals_and_a_cluster_key_rotation(c
         "another key on all that are here",
         lambda: all(len(keys(cluster, name)) == 1 and keys(cluster, name) != first for name in stay),
     )
+    new = keys(cluster, leader)
+    assert keys(cluster, away) == first and keys(cluster, gone) != new
     renew(cluster, *stay)  # signed with what the new key unseals
     cluster.restart(away)
-    assert_well(cluster, *stay, away)
-    assert keys(cluster, away) == keys(cluster, leader) != first
+    everyone = [*stay, away]
+    assert_well(cluster, *everyone)
+    assert keys(cluster, away) == new
     assert "its listed certificate endorses it" in log_of(cluster, away)
+
+    renew(cluster, away)
+    cluster.kill(*everyone)
+    cluster.restart(*everyone)
+    cluster.settle(*everyone)
+    assert all(keys(cluster, name) == new for name in everyone)
+    cluster.sftp(away, f"put {Path(__file__)} after")
 
 
 def test_a_power_cut_right_after_all_renewed_at_once_locks_nobody_out(cluster: Cluster) -> None:

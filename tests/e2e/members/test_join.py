@@ -90,7 +90,9 @@ def test_a_join_with_a_duplicate_name_does_not_use_up_the_token(hosts: Hosts, fi
     before = names(hosts, first)
     assert "already exists" in refused(hosts.run_join("c", token, "--name", FIRST))
     assert not (hosts.folder / "c").exists() and names(hosts, first) == before
+    assert is_good(hosts, token)
     hosts.join("d", token)
+    assert not is_good(hosts, token)
 
 
 def test_forged_expired_and_foreign_tokens_get_different_errors(hosts: Hosts, refusing: Host) -> None:
@@ -114,13 +116,6 @@ def is_good(hosts: Hosts, token: str) -> bool:
     line = refused(hosts.run_join("asked", token, "--name", FIRST))
     assert "already exists" in line or "already used" in line
     return "already exists" in line
-
-
-def test_a_used_token_is_invalid(hosts: Hosts, first: Host) -> None:
-    token = hosts.token(first)
-    assert is_good(hosts, token)
-    hosts.join("e", token)
-    assert not is_good(hosts, token)
 
 
 @pytest.mark.parametrize("setting", ["sftp-port", "peer-port", "admin-port", "gossip-port"])
