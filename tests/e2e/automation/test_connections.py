@@ -23,7 +23,7 @@ pytestmark = pytest.mark.timings({"features.rules.delivery.LOOK_EVERY_S": 0.2})
 
 @pytest.fixture(scope="module")
 def node(module_clusters: Clusters) -> Cluster:
-    cluster = module_clusters(1, replicas=1)
+    cluster = module_clusters(1)
     cluster.run("config", "set", "rules.allowed_hosts", "127.0.0.1")
     return cluster
 

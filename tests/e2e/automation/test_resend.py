@@ -4,6 +4,7 @@ import io
 import itertools
 import json
 import zipfile
+from pathlib import Path
 
 import pytest
 
@@ -30,9 +31,23 @@ class Site:
         self.cluster = cluster
         self.api = Client(cluster.node("n1")["data_dir"], None)
         self.scratch = (directory / f"local-{number}" for number in itertools.count())
+        self._clear()
+        self.first_index = cluster.status()["commit_index"]
         self.push, server = push_to_itself(cluster, "bank/")
         self.run("config", "set", "rules.allowed_hosts", server)
         self.sftp("mkdir in")
+
+    def _clear(self):
+        """Removes the rules, events and files of the previous test, and resets its options."""
+        for event in self.events():
+            if event["state"] == "failed":
+                self.run("event", "drop", str(event["id"]))
+        for rule in self.api.get("/api/v1/rules")["rules"]:
+            self.api.call("DELETE", f"/api/v1/rules/{rule['name']}")
+        self.api.call("PUT", "/api/v1/config/rules.max_queue", {"value": ""})
+        self.api.call("DELETE", "/api/v1/users/demo")
+        key = Path(self.cluster.about["users"][0]["key"] + ".pub").read_text().strip()
+        self.api.call("POST", "/api/v1/users", {"name": "demo", "keys": [key]})
 
     def run(self, *words):
         done = self.cluster.run(*words)
@@ -84,17 +99,23 @@ class Site:
         self.sftp(f"get -r / {(top := next(self.scratch))}")
         return {str(path.relative_to(top)): path.read_bytes() for path in top.rglob("*") if path.is_file()}
 
+    def audit(self, kind):
+        return self.cluster.audit("--kind", kind, "--after", str(self.first_index))
+
     def pushed(self):
         return [
-            one["target"].removeprefix("/bank/")
-            for one in self.cluster.audit("--kind", "rename")
-            if one["target"].startswith("/bank/")
+            one["target"].removeprefix("/bank/") for one in self.audit("rename") if one["target"].startswith("/bank/")
         ]
 
 
+@pytest.fixture(scope="module")
+def node(module_clusters):
+    return module_clusters(1)
+
+
 @pytest.fixture
-def site(lone, tmp_path):
-    return Site(lone, tmp_path)
+def site(node, tmp_path):
+    return Site(node, tmp_path)
 
 
 def test_an_archived_file_is_sent_again_and_no_existing_file_is_touched(site):
@@ -118,25 +139,6 @@ def test_an_archived_file_is_sent_again_and_no_existing_file_is_touched(site):
     assert timeline.count("Sent again through rule r by local administrator") == 2 and timeline.count(": push") == 3
     site.sftp("rm old/a")
     assert "no longer in a file, a version or the trash" in site.refusal(transfer)
-
-
-def test_only_force_replaces_a_correction(site):
-    site.run("retention", "set", "/demo", "--trash", "1d")
-    site.rule("r", f"{site.push} overwrite=yes", "delete")
-    first = site.put({"a": b"first"})
-    corrected = site.put({"a": b"right"})
-    assert "skipped, unless you add --force" in site.resend(first)
-    assert site.files() == {"bank/a": b"right"}
-    site.sftp("rm bank/a")
-    site.resend(corrected)
-    assert site.files() == {"bank/a": b"right"}
-    site.resend(first, "--force")
-    assert site.files() == {"bank/a": b"first"}
-    assert site.api.get(f"/api/v1/transfers/{first}")["delivery"] == "done"
-    assert "a forced resend since" in site.resend(corrected)
-    assert f"by the resend of transfer {first}" in site.events()[-1]["superseded"]
-    site.resend(corrected, "--force")
-    assert site.files() == {"bank/a": b"right"}
 
 
 def test_a_chain_delivers_once_and_each_rule_gets_the_content_that_it_had(site):
@@ -164,9 +166,10 @@ def test_an_encrypted_resend_fails_instead_of_waiting_if_the_name_is_taken(site,
     site.rule("r", f"encrypt key=@{tmp_path}/public", site.push)
     transfer = site.put({"a": b"clear"})
     site.resend(transfer, state="failed")
-    assert "exists with different content" in site.events()[-1]["error"]
-    assert "event 2 of rule r has failed" in site.refusal(transfer)
-    site.run("event", "drop", "2")
+    failed = site.events()[-1]
+    assert "exists with different content" in failed["error"]
+    assert f"event {failed['id']} of rule r has failed" in site.refusal(transfer)
+    site.run("event", "drop", str(failed["id"]))
     site.sftp("rm bank/*")
     site.resend(transfer)
     assert (files := site.files())["bank/a.pgp"] == files["in/a.pgp"] and len(files) == 3
@@ -216,7 +219,7 @@ def test_a_run_takes_the_selected_files_in_order_through_a_short_queue(site, opt
     assert (result["queued"], result["skipped"]) == (5, 2)
     assert {event["state"] for event in site.events()} == {"done"}
     assert site.pushed() == ["c", "a", "b", "e", "all.done"] and not site.api.get("/api/v1/events")["missed"]
-    assert "rule run r /demo" in [one["target"] for one in site.cluster.audit("--kind", "admin")]
+    assert "rule run r /demo" in [one["target"] for one in site.audit("admin")]
     assert "was run on /demo/in/a by local administrator" in site.run("transfer", "show", site.transfer("/in/a"))
     assert b"there is no file" in site.cluster.run("rule", "run", "r", "/demo/no", check=False).stderr
 
@@ -255,3 +258,23 @@ def test_a_run_on_an_older_batch_does_not_replace_the_newer_archive(site):
     for day, count in (("monday", 2), ("tuesday", 3)):
         site.run("rule", "run", "r", f"/demo/in/{day}")
         assert site.events()[-1]["state"] == "done" and site.pushed() == ["x.zip", "x.done"] * count
+
+
+def test_only_force_replaces_a_correction(site):
+    """It is the last test, because its retention policy prevents the removal of the user."""
+    site.run("retention", "set", "/demo", "--trash", "1d")
+    site.rule("r", f"{site.push} overwrite=yes", "delete")
+    first = site.put({"a": b"first"})
+    corrected = site.put({"a": b"right"})
+    assert "skipped, unless you add --force" in site.resend(first)
+    assert site.files() == {"bank/a": b"right"}
+    site.sftp("rm bank/a")
+    site.resend(corrected)
+    assert site.files() == {"bank/a": b"right"}
+    site.resend(first, "--force")
+    assert site.files() == {"bank/a": b"first"}
+    assert site.api.get(f"/api/v1/transfers/{first}")["delivery"] == "done"
+    assert "a forced resend since" in site.resend(corrected)
+    assert f"by the resend of transfer {first}" in site.events()[-1]["superseded"]
+    site.resend(corrected, "--force")
+    assert site.files() == {"bank/a": b"right"}
