@@ -17,6 +17,7 @@ from tests.support.cluster.stored_copies import assert_added, stored
 from tests.support.cluster.timeouts import STEADY_COPIES
 from tests.support.worker.raw_client import PUT, RESUME, Status
 
+pytestmark = pytest.mark.timings(STEADY_COPIES)
 MIB = 1 << 20
 
 
@@ -40,6 +41,25 @@ def content(cluster: Cluster, node: str, name: str, folder: Path) -> bytes:
     """A file as OpenSSH's client gets it."""
     cluster.sftp(node, f"get {name} {folder}/got\n")
     return (folder / "got").read_bytes()
+
+
+def test_cp_moves_no_bytes(shared_cluster: Cluster, large: Path, tmp_path: Path) -> None:
+    """It is the first test, so that it counts no late copies of other files."""
+    one, two, three = shared_cluster.names
+    start = stored(shared_cluster)
+    shared_cluster.sftp(one, f"put {large} cp-from\n")
+    assert_added(shared_cluster, start, 4)
+    before = stored(shared_cluster)
+    shared_cluster.sftp(two, "cp cp-from cp-to\n")
+    assert_added(shared_cluster, before, 0)
+    assert content(shared_cluster, three, "cp-to", tmp_path) == large.read_bytes()
+    (copy,) = shared_cluster.audit("--kind", "copy", "--path", "cp-from", node=three)
+    put = shared_cluster.audit("--kind", "publish", "--path", "cp-from")
+    copied = shared_cluster.audit("--kind", "publish", "--path", "cp-to")
+    assert (copy["path"], copy["target"], copy["size"]) == ("/cp-from", "/cp-to", large.stat().st_size)
+    assert put[0]["digest"] == copied[0]["digest"] == copy["digest"] != ""
+    shared_cluster.sftp(three, "rm cp-from\n")
+    assert content(shared_cluster, one, "cp-to", tmp_path) == large.read_bytes()
 
 
 def test_symbolic_links(shared_cluster: Cluster, source: Path, tmp_path: Path) -> None:
@@ -84,25 +104,6 @@ def test_hard_links(shared_cluster: Cluster, source: Path, tmp_path: Path) -> No
     assert shared_cluster.sftp(one, "ln ha ha/c\n", check=False).returncode == 1
     (record,) = shared_cluster.audit("--kind", "link", "--path", "ha/b", node=three)
     assert (record["path"], record["target"]) == ("/ha/a", "/ha/b")
-
-
-@pytest.mark.timings(STEADY_COPIES)
-def test_cp_moves_no_bytes(cluster: Cluster, large: Path, tmp_path: Path) -> None:
-    one, two, three = cluster.names
-    start = stored(cluster)
-    cluster.sftp(one, f"put {large} cp-from\n")
-    assert_added(cluster, start, 4)
-    before = stored(cluster)
-    cluster.sftp(two, "cp cp-from cp-to\n")
-    assert_added(cluster, before, 0)
-    assert content(cluster, three, "cp-to", tmp_path) == large.read_bytes()
-    (copy,) = cluster.audit("--kind", "copy", "--path", "cp-from", node=three)
-    put = cluster.audit("--kind", "publish", "--path", "cp-from")
-    copied = cluster.audit("--kind", "publish", "--path", "cp-to")
-    assert (copy["path"], copy["target"], copy["size"]) == ("/cp-from", "/cp-to", large.stat().st_size)
-    assert put[0]["digest"] == copied[0]["digest"] == copy["digest"] != ""
-    cluster.sftp(three, "rm cp-from\n")
-    assert content(cluster, one, "cp-to", tmp_path) == large.read_bytes()
 
 
 def test_df_shows_the_quota_or_else_the_space_of_the_cluster(

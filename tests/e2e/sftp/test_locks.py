@@ -1,4 +1,7 @@
-"""Exclusive create is a lock: through whatever node it is asked for, one session gets the name."""
+"""Exclusive create is a lock: through whatever node it is asked for, one session gets the name.
+
+The last test kills a node.
+"""
 
 from __future__ import annotations
 
@@ -16,6 +19,7 @@ from tests.support import tiers
 from tests.support.clients.mounts import NO_CACHE, mounted, needs_fuse, needs_sshfs
 from tests.support.clients.scenarios import doors, judge
 from tests.support.clients.sessions import connect
+from tests.support.cluster.fixtures import Clusters
 from tests.support.cluster.harness import Cluster, wait_for
 from tests.support.worker.raw_client import RawSftp, Status
 
@@ -42,6 +46,11 @@ for _ in range(int(os.environ["ROUNDS"])):
 """
 
 
+@pytest.fixture(scope="module")
+def cluster(module_clusters: Clusters) -> Cluster:
+    return module_clusters(3)
+
+
 async def grab(sftp: RawSftp, name: str) -> bytes | None:
     """The handle, if this session gets the name."""
     try:
@@ -51,13 +60,13 @@ async def grab(sftp: RawSftp, name: str) -> bytes | None:
         return None
 
 
-def test_exactly_one_of_eight_concurrent_exclusive_creates_succeeds(shared_cluster: Cluster) -> None:
+def test_exactly_one_of_eight_concurrent_exclusive_creates_succeeds(cluster: Cluster) -> None:
 
     async def run() -> None:
         async with AsyncExitStack() as stack:
             sessions = []
-            for name in (shared_cluster.names * 3)[:8]:
-                sessions.append(await connect(shared_cluster, name))
+            for name in (cluster.names * 3)[:8]:
+                sessions.append(await connect(cluster, name))
                 stack.push_async_callback(sessions[-1].close)
             for number in range(5):
                 got = await asyncio.gather(*(grab(sftp, f"lock{number}") for sftp in sessions))
@@ -67,6 +76,29 @@ def test_exactly_one_of_eight_concurrent_exclusive_creates_succeeds(shared_clust
                 await sessions[number].remove(f"lock{number}")
 
     asyncio.run(run())
+
+
+@needs_sshfs
+@needs_fuse
+def test_no_update_is_lost_between_two_mounts(cluster: Cluster, tmp_path: Path) -> None:
+    """As git changes a file: create a lock exclusively, write the new content to it, rename it over the old one."""
+    first, second, _ = doors(cluster, tmp_path)
+    judge.make(first, "/counted")
+    with ExitStack() as stack:
+        points = [
+            stack.enter_context(mounted(door, "/counted", tmp_path / name, *NO_CACHE))
+            for door, name in ((first, "one"), (second, "two"))
+        ]
+        (points[0] / "count").write_text("0")
+        wait_for("the file at the other node", lambda: (points[1] / "count").exists())
+        programs = [
+            subprocess.Popen([sys.executable, "-c", COUNTER], cwd=point, env={"ROUNDS": str(ROUNDS)})
+            for point in points * 2
+        ]
+        for program in programs:
+            stack.callback(program.kill)  # one that never gets the lock would try for ever, and keep its mount
+        assert [program.wait(HANG_LIMIT_S) for program in programs] == [0] * 4
+        assert int((points[0] / "count").read_text()) == int((points[1] / "count").read_text()) == 4 * ROUNDS
 
 
 @pytest.mark.timed
@@ -93,26 +125,3 @@ def test_an_exclusively_opened_name_is_released_when_its_session_is_lost(cluster
         await other.close()
 
     asyncio.run(run())
-
-
-@needs_sshfs
-@needs_fuse
-def test_no_update_is_lost_between_two_mounts(shared_cluster: Cluster, tmp_path: Path) -> None:
-    """As git changes a file: create a lock exclusively, write the new content to it, rename it over the old one."""
-    first, second, _ = doors(shared_cluster, tmp_path)
-    judge.make(first, "/counted")
-    with ExitStack() as stack:
-        points = [
-            stack.enter_context(mounted(door, "/counted", tmp_path / name, *NO_CACHE))
-            for door, name in ((first, "one"), (second, "two"))
-        ]
-        (points[0] / "count").write_text("0")
-        wait_for("the file at the other node", lambda: (points[1] / "count").exists())
-        programs = [
-            subprocess.Popen([sys.executable, "-c", COUNTER], cwd=point, env={"ROUNDS": str(ROUNDS)})
-            for point in points * 2
-        ]
-        for program in programs:
-            stack.callback(program.kill)  # one that never gets the lock would try for ever, and keep its mount
-        assert [program.wait(HANG_LIMIT_S) for program in programs] == [0] * 4
-        assert int((points[0] / "count").read_text()) == int((points[1] / "count").read_text()) == 4 * ROUNDS

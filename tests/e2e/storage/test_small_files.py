@@ -1,4 +1,7 @@
-"""What small files cost in entries of the Raft log, and opens that are recorded afterwards (audit.opens relaxed)."""
+"""What small files cost in entries of the Raft log, and opens that are recorded afterwards (audit.opens relaxed).
+
+The last test kills a node.
+"""
 
 from __future__ import annotations
 
@@ -14,6 +17,7 @@ from raftmft.core.machine.database import open_reader
 from raftmft.node.host.datadir import DataDir
 from raftmft.protocols.ssh.sftp import packets as p
 from tests.support import tiers
+from tests.support.cluster.fixtures import Clusters
 from tests.support.cluster.harness import Cluster, wait_for
 from tests.support.cluster.small_files import connect, opens_of
 from tests.support.worker.raw_client import PUT, RawSftp
@@ -39,6 +43,11 @@ def settled(cluster: Cluster) -> int:
 
     wait_for("a quiet log", look)
     return int(seen[0])
+
+
+@pytest.fixture(scope="module")
+def cluster(module_clusters: Clusters) -> Cluster:
+    return module_clusters(3)
 
 
 @pytest.fixture
@@ -68,16 +77,16 @@ async def costs(cluster: Cluster, prefix: str) -> tuple[float, float, float]:
 
 
 @pytest.mark.timings({"files.inline.MAX_AGE_S": 60.0})
-def test_a_put_costs_one_or_two_log_entries_and_a_get_about_one(cluster: Cluster) -> None:
+def test_a_put_costs_one_or_two_log_entries_and_a_get_about_one(lone: Cluster) -> None:
     """Without inline uploads, OPEN for writing and CLOSE are an entry each. So is an OPEN for reading, and the ends of
     reads are batched, at most four times a second. The cheaper of two rounds counts, because background work adds
     entries too.
     """
-    rounds = [asyncio.run(costs(cluster, f"inline-{number}")) for number in range(2)]
+    rounds = [asyncio.run(costs(lone, f"inline-{number}")) for number in range(2)]
     assert min(put for put, _, _ in rounds) == FILES
-    cluster.run("config", "set", "upload.inline", "off")
-    cluster.settle()
-    rounds = [asyncio.run(costs(cluster, f"cost-{number}")) for number in range(2)]
+    lone.run("config", "set", "upload.inline", "off")
+    lone.settle()
+    rounds = [asyncio.run(costs(lone, f"cost-{number}")) for number in range(2)]
     assert min(put for put, _, _ in rounds) == 2 * FILES
     assert any(FILES < get <= FILES + 2 + 4 * took_s for _, get, took_s in rounds), rounds
 
@@ -148,6 +157,25 @@ def test_the_setting_is_switched_while_sessions_read(cluster: Cluster) -> None:
     assert cluster.run("audit", "verify").returncode == 0
 
 
+def test_files_that_were_synced_and_closed_do_not_stay_open_in_the_state(cluster: Cluster) -> None:
+    """Else a long session would come to its limit of open files."""
+
+    def still_open() -> int:
+        with closing(open_reader(str(DataDir(cluster.node("n1")["data_dir"]).state))) as state:
+            return state.execute("SELECT count(*) FROM uploads WHERE name = ?", (b"released",)).fetchone()[0]
+
+    async def main() -> None:
+        sftp = await connect(cluster, "n1")
+        handle = await sftp.open_file("released", PUT)
+        await sftp.fsync(handle)
+        await asyncio.to_thread(wait_for, "the upload", still_open)
+        await sftp.close_handle(handle)
+        await asyncio.to_thread(wait_for, "its end", lambda: not still_open())
+        await sftp.close()
+
+    asyncio.run(main())
+
+
 @pytest.mark.timed
 def test_a_killed_node_loses_no_more_than_its_last_second(relaxed: Cluster, tmp_path: Path) -> None:
     one, other, _ = relaxed.names
@@ -183,22 +211,3 @@ def test_a_killed_node_loses_no_more_than_its_last_second(relaxed: Cluster, tmp_
     assert len({(r["index"], r["hash"]) for r in found}) == len(found)
     oldest_lost_at = min(answered_at[len(found) :], default=killed_at)
     tiers.assert_within(killed_at - oldest_lost_at, 1.0, "the age of the oldest open that was lost")
-
-
-def test_files_that_were_synced_and_closed_do_not_stay_open_in_the_state(shared_cluster: Cluster) -> None:
-    """Else a long session would come to its limit of open files."""
-
-    def still_open() -> int:
-        with closing(open_reader(str(DataDir(shared_cluster.node("n1")["data_dir"]).state))) as state:
-            return state.execute("SELECT count(*) FROM uploads WHERE name = ?", (b"released",)).fetchone()[0]
-
-    async def main() -> None:
-        sftp = await connect(shared_cluster, "n1")
-        handle = await sftp.open_file("released", PUT)
-        await sftp.fsync(handle)
-        await asyncio.to_thread(wait_for, "the upload", still_open)
-        await sftp.close_handle(handle)
-        await asyncio.to_thread(wait_for, "its end", lambda: not still_open())
-        await sftp.close()
-
-    asyncio.run(main())
