@@ -99,6 +99,7 @@ def stranger(request, browser, cluster):
         errors = shared.errors
         errors.clear()
         yield shared.page
+        shared.page.unroute_all(behavior="ignoreErrors")
         shared.page.keyboard.press("Escape")  # closes any dialog
         visit(shared.page, "documents")  # shows no data, so the next test loads all that it sees
     else:

@@ -7,6 +7,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.support import tiers
+
 AXE = Path(sys.prefix) / "node/node_modules/axe-core/axe.min.js"
 
 
@@ -23,6 +25,11 @@ def faults(page, without=()):
     }""",
         list(without),
     )
+
+
+def faults_in_soak(page):
+    """As `faults`, but only in a soak. For a view that the suite checks elsewhere, with other data."""
+    return faults(page) if tiers.IN_SOAK else []
 
 
 def too_wide(page):

@@ -10,9 +10,11 @@ from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from http.cookies import SimpleCookie
 from typing import Any, NamedTuple
+from urllib.parse import quote
 
 from playwright.sync_api import Browser, Page, sync_playwright
 
+from raftmft.cli.common.client import Client
 from tests.support.cluster.harness import Cluster
 from tests.support.one_time_codes import code
 
@@ -116,7 +118,9 @@ class Person:
         )
 
     def enrolled(self, role: str = "admin") -> Person:
-        answer = self.accept(invite(self.cluster, self.name, role))
+        api = Client(self.cluster.node("n1")["data_dir"], None)
+        api.call("POST", "/api/v1/admins", {"name": self.name, "role": role})
+        answer = self.accept(api.call("POST", f"/api/v1/admins/{quote(self.name, safe='')}/invitation", {})["link"])
         assert answer.status == 200, answer.body
         return self
 

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import Locator, Page, expect
 
-from tests.support.browser.people import Person
+from tests.support.browser.people import PATIENCE_MS, Person
 from tests.support.cluster.harness import Cluster
 
 PICTURES = Path(__file__).parents[3] / "docs" / "pictures"
@@ -20,17 +20,35 @@ ONE_NODE = pytest.mark.parametrize("cluster", [1], indirect=True, ids=["one node
 """For tests that involve no other member."""
 SHARED_TAB = pytest.mark.usefixtures("shared_tab")
 """For tests that share one node and one tab with others in their file. They use their own names, and never sign out."""
+_UNTIL = f"""(what, condition) => new Promise((resolve, reject) => {{
+  const timer = setTimeout(() => reject(new Error(`${{what}}: not within {PATIENCE_MS} ms`)), {PATIENCE_MS});
+  const check = () => {{
+    if (!condition()) return;
+    observer.disconnect();
+    clearTimeout(timer);
+    resolve();
+  }};
+  const observer = new MutationObserver(check);
+  requestAnimationFrame(() => setTimeout(() => {{ // after the render and the effects that are already due
+    observer.observe(document, {{ subtree: true, childList: true, characterData: true, attributes: true }});
+    check();
+  }}));
+}})"""
+"""A script that waits inside the page, for the most frequent steps. `expect` would ask only every half second."""
 
 
 def visit(page: Page, place: str) -> None:
     """Opens a page, and waits until it has loaded its data."""
     page.goto(f"/#/{place}")
-    title = page.evaluate(
-        "async (name) => (await import('/static/bundle.js')).$modules['texts.js'].T.pages[name]",
+    page.evaluate(
+        f"""async (name) => {{
+          const title = (await import("/static/bundle.js")).$modules["texts.js"].T.pages[name];
+          await ({_UNTIL})(`the page ${{name}}`, () =>
+            title && document.querySelector("h1 > span")?.textContent === title
+            && !document.querySelector("[aria-busy]"));
+        }}""",
         place.partition("?")[0],
     )
-    expect(page.locator("h1 > span")).to_have_text(title)
-    expect(page.locator("[aria-busy]")).to_have_count(0)
 
 
 def menu_pages(page: Page) -> list[str]:
@@ -59,13 +77,16 @@ def begin(page: Page, button: str, fields: dict[str, str | bool] | None = None) 
 def enter(form: Locator, label: str, value: str | bool) -> None:
     """Fills in a field. A picker or a group of checkboxes takes one name per line, and rights take a preset."""
     control = form.get_by_label(label, exact=True).or_(form.locator(f'fieldset:has(> legend:text-is("{label}"))'))
-    control.wait_for(state="attached")
-    if not control.is_visible():
+    describe = """(controls) => controls.map((it) => [
+      it.checkVisibility(), it.role === "combobox" ? (it.name ? "picker" : "pickers") : it.localName])"""
+    while not (found := control.evaluate_all(describe)):  # one request, where `evaluate` makes three
+        control.wait_for(state="attached")
+    ((is_visible, kind),) = found
+    if not is_visible:
         form.get_by_text("Advanced settings").click()
     if isinstance(value, bool):
         control.set_checked(value)
         return
-    kind = control.evaluate("(it) => it.role === 'combobox' ? (it.name ? 'picker' : 'pickers') : it.localName")
     if kind == "select":
         control.select_option(value)
     elif label == "Rights":
@@ -86,11 +107,14 @@ def enter(form: Locator, label: str, value: str | bool) -> None:
 def do(page: Page, button: str, fields: dict[str, str | bool] | None = None) -> str:
     """Performs an action, asserts that it succeeds, and returns the first value of its result."""
     begin(page, button, fields).locator(".primary").click()
-    expect(page.locator("dialog form:not(:has([role=alert]))")).to_have_count(0)
-    assert not page.locator("dialog [role=alert]").all_inner_texts()
-    shown = page.locator("dialog .result bdi").all_inner_texts()
+    errors, shown = page.evaluate(f"""async () => {{
+      await ({_UNTIL})("the end of the action", () => !document.querySelector("dialog form:not(:has([role=alert]))"));
+      const texts = (selector) => [...document.querySelectorAll(selector)].map((element) => element.innerText);
+      return [texts("dialog [role=alert]"), texts("dialog .result bdi")];
+    }}""")
+    assert not errors
     if shown:
-        page.get_by_role("button", name="Close").click()
+        page.locator("dialog").get_by_role("button", name="Close").click()
     expect(page.locator("dialog")).to_have_count(0)
     return shown[0] if shown else ""
 
