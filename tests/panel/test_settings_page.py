@@ -34,17 +34,26 @@ def test_every_option_has_a_subject_and_a_distinct_label(page):
 
 
 def test_every_control_starts_with_the_current_value_and_offers_only_valid_choices(page, ann):
-    visit(page, "options")
-    for key in sorted(OPTIONS.keys() - {DELETE_AFTER_KEY, FTP_CAS_KEY}):
-        setting(page, key).locator("button").dispatch_event("click")
-        form = page.locator("dialog form")
-        is_valid, value, choices = form.evaluate("""(form) =>
-          [form.checkValidity(), form.value.value, [...form.querySelectorAll("option")].map((one) => one.value)]""")
-        assert is_valid and value == stored(ann, key)["value"], key
+    """The controls are rendered alone, because each dialog would render the whole page again."""
+    options = {option["key"]: option for option in ann.ask("GET", "/api/v1/config").json["options"]}
+    keys = sorted(OPTIONS.keys() - {DELETE_AFTER_KEY, FTP_CAS_KEY})
+    visit(page, "documents")
+    controls = page.evaluate(
+        """async (options) => {
+      const { "preact.js": { html, render }, "options/control.js": { OptionControl } } =
+        (await import("/static/bundle.js")).$modules;
+      return options.map((option) => {
+        const form = document.createElement("form");
+        render(html`<${OptionControl} name="value" subject=${option} />`, form);
+        return [form.checkValidity(), form.value.value, [...form.querySelectorAll("option")].map((one) => one.value)];
+      });
+    }""",
+        [options[key] for key in keys],
+    )
+    for key, (is_valid, value, choices) in zip(keys, controls, strict=True):
+        assert is_valid and value == options[key]["value"], key
         if OPTIONS[key].kind == "word":
             assert value in [OPTIONS[key].parse(choice) for choice in choices or ("on", "off")], key
-        page.keyboard.press("Escape")
-        expect(form).to_have_count(0)
 
 
 @pytest.mark.parametrize(
@@ -68,12 +77,20 @@ def test_every_control_starts_with_the_current_value_and_offers_only_valid_choic
         ("https.site_name", {"Value": "<b>Site"}, "<b>Site", "<b>Site"),
     ],
 )
-def test_a_setting_is_changed_and_reset(page, ann, key, fields, value, shown):
+def test_a_setting_is_changed(page, ann, key, fields, value, shown):
     visit(page, f"options?key={key}")
-    expect(setting(page, key)).to_be_in_viewport()
+    page.locator("main [type=checkbox]").check()  # hides the other settings, which makes each step faster
     do(page, edit_button(page, key), fields)
     assert stored(ann, key)["value"] == value
     expect(setting(page, key).locator("strong")).to_have_text(shown)
+    assert ann.ask("PUT", f"/api/v1/config/{key}", {"value": ""}).status == 200
+
+
+def test_a_link_leads_to_a_setting_which_is_then_reset(page, ann):
+    key = "links.max_days"
+    assert ann.ask("PUT", f"/api/v1/config/{key}", {"value": "2"}).status == 200
+    visit(page, f"options?key={key}")
+    expect(setting(page, key)).to_be_in_viewport()
     default = setting(page, key).locator("small").inner_text().removeprefix("Default: ")
     do(page, edit_button(page, key), {f"Use the default: {default}": True})
     assert not stored(ann, key)["is_set"]
