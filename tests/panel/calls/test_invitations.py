@@ -5,21 +5,25 @@ import subprocess
 
 from playwright.sync_api import expect
 
+from raftmft.features.accounts.api.bulk_invitations import MAX_AT_ONCE
+from tests.support import tiers
 from tests.support.browser.accessibility import faults
 from tests.support.browser.client_steps import button, check_accessibility, client_tab, downloaded
 from tests.support.browser.inputs import Inputs
-from tests.support.browser.steps import ONE_NODE, row, visit
+from tests.support.browser.steps import SHARED_TAB, row, visit
 from tests.support.cluster.harness import wait_for
 from tests.support.mailbox import Mailbox
 from tests.support.one_time_codes import code
 
+pytestmark = SHARED_TAB
+
 SAVE = "Save and show how to connect"
 PASSWORD = "a long enough password"
-PARTNERS = "user,email,protocols\n" + "".join(f"p{number},p{number}@example.org,sftp\n" for number in range(200))
+COUNT = tiers.scaled(2 * MAX_AT_ONCE + 1, 200)
+PARTNERS = "user,email,protocols\n" + "".join(f"p{number},p{number}@example.org,sftp\n" for number in range(COUNT))
 
 
-@ONE_NODE
-def test_200_partners_are_invited_and_one_submits_a_key(page, browser, cluster, tmp_path):
+def test_many_partners_are_invited_and_one_submits_a_key(page, browser, cluster, tmp_path):
     cluster.run("config", "set", "https.public_url", cluster.https_url())
     with Mailbox() as mailbox:
         mailbox.set_up(cluster)
@@ -29,13 +33,15 @@ def test_200_partners_are_invited_and_one_submits_a_key(page, browser, cluster, 
         inputs.click(button(page, "Invite many"))
         inputs.fill(dialog.get_by_label("List of partners", exact=True), PARTNERS)
         inputs.click(button(dialog, "Preview"))
-        expect(dialog).to_contain_text("200 users would be added")
+        expect(dialog).to_contain_text(f"{COUNT} users would be added")
         assert not faults(page)
         inputs.click(button(dialog, "Invite"))
-        expect(dialog).to_contain_text("200 users added; 200 invited by mail")
-        assert b"200 skipped" in cluster.run("user", "invite", "--file", "-", input=PARTNERS.encode()).stderr
+        expect(dialog).to_contain_text(f"{COUNT} users added; {COUNT} invited by mail")
+        assert (
+            f"{COUNT} skipped".encode() in cluster.run("user", "invite", "--file", "-", input=PARTNERS.encode()).stderr
+        )
         url = mailbox.next_to("p7@example.org").url
-        wait_for("all messages", lambda: len(mailbox.received) == 200)
+        wait_for("all messages", lambda: len(mailbox.received) == COUNT)
 
     key = tmp_path / "key"
     sent = []
@@ -59,7 +65,6 @@ def test_200_partners_are_invited_and_one_submits_a_key(page, browser, cluster, 
     cluster.sftp("n1", "mkdir in", user="p7", key=str(key))
 
 
-@ONE_NODE
 def test_selected_users_get_links_and_one_chooses_a_password_and_enrolls(page, browser, cluster):
     cluster.run("group", "add", "strict", "--totp-required")
     cluster.run("user", "add", "acme", "--group", "strict", "--protocols", "sftp,ftps")
