@@ -14,7 +14,7 @@ from tests.support.cluster.released import RELEASED, RELEASED_0_2
 from tests.support.cluster.rule_events import events, push_to_itself
 from tests.support.cluster.small_files import entries_of_upload
 from tests.support.cluster.stored_files import MIB, PROMISED_S, on_disk
-from tests.support.cluster.upgrades import ENDS, needs_release, old, restart
+from tests.support.cluster.upgrades import EARLIER_RELEASE_NODES, ENDS, needs_release, old, restart
 
 __all__ = ["old"]
 
@@ -22,8 +22,6 @@ OLD_VERSION = "0.1.0"
 """What both releases report."""
 FILES = {"empty": b"", "small": b"an order\n", "large": os.urandom(tiers.scaled(1, 3) * MIB + 1)}
 REFUSE_BYTES = 24 * MIB
-NODES = tiers.scaled(2, 3)
-"""Two are enough for a mixed cluster. The latest release is always tested with three (test_from_0_4.py)."""
 
 
 def fetched(cluster, node, tmp_path, directory="d"):
@@ -73,7 +71,7 @@ def assert_inline_uploads_are_opt_in(cluster, tmp_path):
 
 @needs_release(RELEASED_0_2)
 def test_a_cluster_of_0_2_0_is_upgraded_with_its_rules_and_shows_each_members_version(old, gpg, tmp_path):
-    old.start_release(RELEASED_0_2, NODES)
+    old.start_release(RELEASED_0_2, EARLIER_RELEASE_NODES)
     old.settle()
     for name, data in FILES.items():
         (tmp_path / name).write_bytes(data)
@@ -100,7 +98,7 @@ def test_a_cluster_of_0_2_0_is_upgraded_with_its_rules_and_shows_each_members_ve
     wanted = dict(FILES)
     assert old.status()["feature_level"] == 5
     assert_versions(old, upgraded=[])
-    for name, end in zip(old.names, ENDS[:NODES], strict=True):
+    for name, end in zip(old.names, ENDS, strict=False):
         upgrade(old, name, end, wanted, tmp_path)
     old.wait_upgraded()
     assert_inline_uploads_are_opt_in(old, tmp_path)
@@ -117,7 +115,7 @@ def test_a_cluster_of_0_2_0_is_upgraded_with_its_rules_and_shows_each_members_ve
 @pytest.mark.timed
 @pytest.mark.timings(FAST_SWEEP, {"node.chunks.sweep.LOOK_EVERY_S": 1.0})
 def test_data_of_the_first_release_stays_intact_during_and_after_the_upgrade(old, tmp_path):
-    old.start_release(RELEASED, NODES)
+    old.start_release(RELEASED, EARLIER_RELEASE_NODES)
     for name, data in (FILES | {"refuse": os.urandom(REFUSE_BYTES)}).items():
         (tmp_path / name).write_bytes(data)
     old.sftp(
@@ -131,7 +129,7 @@ def test_data_of_the_first_release_stays_intact_during_and_after_the_upgrade(old
     wait_for("all copies of the refuse", lambda: min(on_disk(old)) > REFUSE_BYTES)
     old.sftp("n2", "rm refuse\n")
 
-    for name, end in zip(old.names, ENDS[:NODES], strict=True):
+    for name, end in zip(old.names, ENDS, strict=False):
         assert old.status()["feature_level"] == 1
         assert min(on_disk(old)) > REFUSE_BYTES, "nothing is swept beside a member that does not know the rule"
         upgrade(old, name, end, wanted, tmp_path)

@@ -10,7 +10,7 @@ from tests.support.cluster.harness import wait_for
 from tests.support.cluster.pull_jobs import Jobs, digests
 from tests.support.cluster.released import RELEASED_0_3, released_commands
 from tests.support.cluster.share_links import create, listed
-from tests.support.cluster.upgrades import ENDS, needs_release, old, restart
+from tests.support.cluster.upgrades import EARLIER_RELEASE_NODES, ENDS, needs_release, old, restart
 
 __all__ = ["old"]
 
@@ -18,7 +18,7 @@ pytestmark = needs_release(RELEASED_0_3)
 CONTENT = os.urandom(300_000)
 PASSWORD = ("", "sesame")
 MAX_DOWNLOADS = 4
-"""One before the upgrade, and one after each host."""
+"""One before the upgrade, one through a new and an old member during it, and one afterward."""
 
 
 class Installation:
@@ -111,7 +111,7 @@ def assert_backups_continue(site, snapshot):
 
 @pytest.mark.timings({"features.pulls.scheduler.LOOK_EVERY_S": 0.2})
 def test_a_cluster_of_0_3_0_keeps_its_links_keys_jobs_and_backups(old, sftp_partner, tmp_path):
-    old.start_release(RELEASED_0_3, nodes=3)
+    old.start_release(RELEASED_0_3, EARLIER_RELEASE_NODES)
     old.settle()
     with released_commands(old, RELEASED_0_3):
         site = Installation(old, sftp_partner, tmp_path)
@@ -121,17 +121,19 @@ def test_a_cluster_of_0_3_0_keeps_its_links_keys_jobs_and_backups(old, sftp_part
         records = old.run("audit", "export").stdout
     (snapshot,) = site.backups.json("list", "t")["snapshots"]
 
-    for name, end, used in zip(old.names[:2], ENDS[:2], ("n1", "n3"), strict=True):  # a new member, then an old one
+    *others, last = old.names
+    for name, end in zip(others, ENDS, strict=False):
         restart(old, name, end)
-        status = old.status()
-        assert (status["feature_level"], status["members"][-1]["version"]) == (12, "0.3.0")
+    status = old.status()
+    assert (status["feature_level"], status["members"][-1]["version"]) == (12, "0.3.0")
+    for used in ("n1", last):  # a new member, then an old one
         site.use(used)
         assert site.file("GET", "partners/acme/outside", used).content == CONTENT
     assert site.backups.json("run", "t")["result"]["sent_chunks"] == 2, "only two pulled files are new"
 
-    restart(old, "n3", ENDS[2])
+    restart(old, last, ENDS[len(others)])
     old.wait_upgraded()
-    site.use("n3")
+    site.use(last)
     assert site.http("GET", f"{site.share}/files", "n2", PASSWORD).status_code == 410
     assert site.file("GET", "partners/acme/outside").status_code == 403
     wait_for(

@@ -1,8 +1,9 @@
-"""The mail, invitations, links, gateways, ACME certificate, imports and backups of 0.4.0 survive a rolling upgrade."""
+"""The mail, invitations, links, events, gateways, ACME certificate, imports and backups of 0.4.0 survive an upgrade."""
 
 import ftplib
 import json
 import os
+import shlex
 import signal
 from base64 import b64encode
 from collections import Counter
@@ -24,10 +25,12 @@ from tests.support.cluster.gateways import gateway
 from tests.support.cluster.harness import wait_for
 from tests.support.cluster.hosts import port_options
 from tests.support.cluster.released import RELEASED_0_4, released_commands
+from tests.support.cluster.rule_events import events
 from tests.support.cluster.share_links import create, listed
-from tests.support.cluster.upgrades import Load, agree, needs_release, old, restart
+from tests.support.cluster.upgrades import EARLIER_RELEASE_NODES, agree, needs_release, old, restart, uploading
 from tests.support.https.pebble import NAME, Pebble, serial
 from tests.support.mailbox import Mailbox
+from tests.support.rules.recording_partner import recording_partner
 
 __all__ = ["old"]
 
@@ -40,6 +43,23 @@ PASSWORD = "short one"
 """An upgrade must not begin to refuse it."""
 SENT = "/Sent/2027-01-31 09.30.00"
 RECEIVED = "/Received/2027-01-31 09.31.00"
+NEW_SETTINGS = (
+    "--order sender",
+    "--results private",
+    "--batch-marker *.done",
+    "--batch-schedule 'every 1h'",
+    "--on-failure 'move to=errors/'",
+    "--do 'convert newline=lf'",
+    "--do 'copy to={{ext}}/'",
+)
+NEW_COMMANDS = (
+    "connection pause bank",
+    "connection set bank --parallel 1",
+    "rule run send /demo",
+    "event close 1",
+    "member failures ignore n2",
+    *(f"rule set prices {setting}" for setting in NEW_SETTINGS),
+)
 
 
 def address_of(user):
@@ -126,7 +146,7 @@ class Installation:
                 [True] * len(self.mailbox.replies)
                 == [
                     event["attempts"] > 0
-                    for event in client.get("/api/v1/events")["events"]
+                    for event in client.get("/api/v1/events", rule=MAIL)["events"]
                     if event["state"] != "done"
                 ]
             ),
@@ -137,7 +157,8 @@ class Installation:
         with released_commands(self.cluster, RELEASED_0_4) if version == OLD else nullcontext():
             self.gateway.start()
 
-    def assert_versions(self, *members, gateway):
+    def assert_versions(self, upgraded, gateway):
+        members = tuple(NEW if name in upgraded else OLD for name in self.cluster.names)
         status = self.cluster.status()
         assert tuple(member["version"] for member in status["members"]) == members
         assert status["feature_level"] == (RELEASE_0_4 if OLD in members else CURRENT.newest)
@@ -200,25 +221,86 @@ class Installation:
             assert status == expected, text
         assert front.sftp_with_password(node, "ls\n", PASSWORD, user).returncode == 0
 
-    def restart_under_load(self, name, end, release=None):
-        """Uploads must continue, and none that was acknowledged may be lost."""
-        (load := Load(self.cluster, self.tree / "small")).start()
-        try:
-            wait_for("an upload", lambda: load.names)
-            restart(self.cluster, name, end, release=release, copies=False)
-            count = len(load.names)
-            wait_for("a further upload", lambda: len(load.names) > count)
-        finally:
-            load.end()
-        self.cluster.settle()
-        (back := self.folder / os.urandom(4).hex()).mkdir()
-        self.cluster.sftp(name, f"get load* {back}\nrm load*\n")
-        assert {(back / file).read_bytes() for file in load.names} == {self.files["small"]}
+    def restart_node(self, name, end, release=None):
+        """Uploads can continue during the restart only in a cluster of three."""
+        with uploading(self.cluster, self.folder) if len(self.cluster.names) > 2 else nullcontext():
+            restart(self.cluster, name, end, release=release)
+
+
+class UnfinishedEvents:
+    """The failed, half-pushed and blocked events of 0.4.0, which must join the new queues."""
+
+    def __init__(self, cluster, bank, folder):
+        self.cluster = cluster
+        self.bank = bank
+        self.folder = folder
+        self.payments = {"pay1": os.urandom(3_000_000), "pay2": b"2", "pay.done": b""}
+        allowed = listed(cluster, "config", "get", "rules.allowed_hosts")["value"]
+        cluster.run("config", "set", "rules.allowed_hosts", f"{allowed},{bank.address}".lstrip(","))
+        cluster.run("connection", "add", "bank", *bank.arguments)
+        self._run("rule add prices --on upload --names *.csv --attempts 1 --do 'push connection=bank overwrite=yes'")
+        self._run("rule add send --on upload --names pay* --do 'push connection=bank' --do delete")
+        self._run(
+            "rule add local --on upload --names *.txt --do zip --do 'move file=result to={{date:%Y}}/' --do delete"
+        )
+        (obstacle := bank.root / "a.csv").mkdir()
+        cluster.sftp("n1", "mkdir lists\n")  # a failed file beside the marker would fail that too
+        self._upload("n1", {"a.csv": b"wrong"}, "lists")
+        events(cluster, "prices", "failed")
+        obstacle.rmdir()
+        bank.hooks["write"] = lambda _: setattr(bank, "is_down", bank.written_bytes > 1_000_000)
+        self._upload("n2", self.payments)
+        wait_for("the interrupted push", lambda: events(cluster, "send", *["waiting"] * 3)[0]["attempts"])
+
+    def _run(self, line, **options):
+        return self.cluster.run(*shlex.split(line), **options)
+
+    def _upload(self, node, files, directory="."):
+        for name, data in files.items():
+            (self.folder / name).write_bytes(data)
+        self.cluster.sftp(node, "".join(f"put {self.folder / name} {directory}\n" for name in files))
+
+    def use_mixed_cluster(self):
+        """Only n1 has been upgraded. It refuses new settings, and old and new members run old actions."""
+        for command in NEW_COMMANDS:
+            [line] = self._run(command, check=False).stderr.splitlines()
+            assert b"feature level 14" in line, command
+        for node in ("n1", "n2"):
+            self._upload(node, {f"{node}.txt": b"text"})
+        events(self.cluster, "local", "done", "done")
+
+    def assert_delivery_in_order(self):
+        self._run("connection pause bank")
+        self._run("rule set send --order sender --results private --on-failure 'move to=errors/'")
+        with released_commands(self.cluster, RELEASED_0_4):
+            self._run("rule set send --note edited")
+        rule = listed(self.cluster, "rule", "show", "send")
+        assert (rule["order"], rule["results"], rule["on_failure"]) == ("sender", "private", ["move to=errors/"])
+        self._upload("n2", later := {"pay3": b"3"})
+        self.bank.hooks = {}
+        self.bank.is_down = False
+        self._run("event retry --rule send --waiting")
+        self._run("connection resume bank")
+        events(self.cluster, "send", *["done"] * 4)
+        assert self.bank.collect_all() == list((self.payments | later).items())
+
+    def assert_retry_spares_a_correction(self):
+        self._upload("n2", {"a.csv": b"corrected"}, "lists")
+        events(self.cluster, "prices", "failed", "done")
+        self._run("event retry --rule prices")
+        events(self.cluster, "prices", "done", "done")
+        assert self.bank.files() == {"a.csv": b"corrected"}
+
+
+@pytest.fixture
+def unfinished(old, site, tmp_path):
+    with recording_partner(tmp_path / "bank") as bank:
+        yield UnfinishedEvents(old, bank, tmp_path)
 
 
 @pytest.fixture
 def site(old, tmp_path):
-    old.start_release(RELEASED_0_4, nodes=3)
+    old.start_release(RELEASED_0_4, EARLIER_RELEASE_NODES)
     old.settle()
     with ExitStack() as running:
         with released_commands(old, RELEASED_0_4):
@@ -269,34 +351,37 @@ def refuses_unrelated_sessions(front):
             return ftp.getline().startswith("522")
 
 
-def test_a_cluster_of_0_4_0_is_rolled_back_upgraded_and_restored_with_its_features(old, site, hosts, tmp_path):
+def test_a_cluster_of_0_4_0_is_rolled_back_upgraded_and_restored_with_its_features(
+    old, site, unfinished, hosts, tmp_path
+):
     with released_commands(old, RELEASED_0_4):
         site.backups.json("run", "t")
         (exported := tmp_path / "cluster.yaml").write_bytes(old.run("export").stdout)
         records = old.run("audit", "export").stdout
         backed_up = dict(site.files)
 
-    site.restart_under_load("n1", signal.SIGTERM)
-    site.assert_versions(NEW, OLD, OLD, gateway=OLD)
+    site.restart_node("n1", signal.SIGTERM)
+    site.assert_versions(["n1"], gateway=OLD)
+    unfinished.use_mixed_cluster()
     site.use("mixed", "n1")
 
-    site.restart_under_load("n2", signal.SIGKILL)
+    site.restart_node("n1", signal.SIGTERM, RELEASED_0_4)
+    site.restart_node("n2", signal.SIGKILL)
     site.restart_gateway(NEW)
-    site.restart_under_load("n1", signal.SIGTERM, RELEASED_0_4)
-    site.assert_versions(OLD, NEW, OLD, gateway=NEW)
+    site.assert_versions(["n2"], gateway=NEW)
     site.use("rolled-back", "n1")
 
     site.restart_gateway(OLD)
-    for name in ("n3", "n1"):
-        site.restart_under_load(name, signal.SIGTERM)
+    for name in (*old.names[2:], "n1"):
+        site.restart_node(name, signal.SIGTERM)
     old.wait_upgraded()
-    site.assert_versions(NEW, NEW, NEW, gateway=OLD)
+    site.assert_versions(old.names, gateway=OLD)
     old.run("gateway", "set", "dmz", "--require-session-reuse")
     wait_for("the requirement", lambda: refuses_unrelated_sessions(site.gateway.front))
     assert site.download_imported() == site.files
     site.restart_gateway(NEW)
-    site.assert_versions(NEW, NEW, NEW, gateway=NEW)
-    site.use("upgraded", "n3")
+    site.assert_versions(old.names, gateway=NEW)
+    site.use("upgraded", old.names[-1])
     site.sync_deletion()
     wait_for("the report", lambda: all("exposed-sendings" in kinds for kinds in old.attention()))
     assert listed(old, "link", "exposed") == [
@@ -305,6 +390,9 @@ def test_a_cluster_of_0_4_0_is_rolled_back_upgraded_and_restored_with_its_featur
 
     assert Counter(one.to for one in site.mailbox.received) == Counter(map(address_of, [*site.users, "lawyer"]))
     assert listed(old, "apply", "-f", str(exported), "--prune")["changes"] == []
+    unfinished.assert_delivery_in_order()
+    unfinished.assert_retry_spares_a_correction()
+    wait_for("equal states", lambda: agree(old))
     assert old.run("audit", "export").stdout.startswith(records) and b'"import"' in records
     old.run("audit", "verify")
     assert_backup_is_restored(site, hosts, backed_up)
