@@ -193,6 +193,7 @@ def test_a_cluster_of_0_5_0_is_rolled_back_and_upgraded_with_its_features(old, s
     restart(old, "n3", signal.SIGTERM, copies=False)
     assert_versions(old, ["n2", "n3"])
 
+    old.unpin()  # sessions are relayed between the versions, and to a member that is about to stop
     with uploading(old, tmp_path):
         restart(old, "n1", signal.SIGTERM, copies=False)
         old.wait_upgraded()

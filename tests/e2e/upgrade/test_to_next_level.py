@@ -1,6 +1,8 @@
-"""A rolling upgrade with real processes: three members of this version become three of one that knows a feature level
-more (tests/support/next_level.py), one after another, while clients upload. Until the last one is upgraded nothing of
-the new level is used; from then on it is; and the older version cannot come back.
+"""A rolling upgrade with real processes: members of this version are replaced, one after another and while
+clients upload, by a version that knows one more feature level (tests/support/next_level.py). The new level is
+used only once the last member is upgraded, and the older version then cannot come back.
+
+Outside soaks, the cluster has one member, because test_from_0_5.py upgrades three.
 """
 
 from __future__ import annotations
@@ -9,7 +11,7 @@ import json
 import os
 import signal
 import sqlite3
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
@@ -71,8 +73,9 @@ def level(cluster: Cluster, name: str) -> int:
 
 @pytest.mark.timed
 def test_members_are_upgraded_one_by_one_under_load(
-    cluster: ForkedCluster, newer: dict[str, str], hosts: Hosts, tmp_path: Path
+    clusters: Callable[[int], ForkedCluster], newer: dict[str, str], hosts: Hosts, tmp_path: Path
 ) -> None:
+    cluster = clusters(tiers.scaled(1, 3))
     cluster.unpin()  # sessions are relayed between the versions, and to members that are about to stop
     source = tmp_path / "s"
     source.write_bytes(b"x" * 5000)
@@ -106,10 +109,12 @@ def test_members_are_upgraded_one_by_one_under_load(
     for name in cluster.names:
         cluster.sftp(name, f"mkdir after_{name}\n")
     cluster.settle()
-    assert all(len(query(cluster, name, "SELECT * FROM marks")) == 3 for name in cluster.names)
+    assert all(len(query(cluster, name, "SELECT * FROM marks")) == len(cluster.names) for name in cluster.names)
     wait_for("equal states", lambda: agree(cluster, FEATURES))
     listed = cluster.sftp(cluster.names[0], "ls -1\n").stdout.decode().split()
-    assert {*load.names, "before0", "before1", "before2"} <= set(listed), "nothing acknowledged is lost"
+    assert {*load.names, *(f"before{number}" for number in range(len(cluster.names)))} <= set(listed), (
+        "nothing acknowledged is lost"
+    )
 
     # People see it.
     members = json.loads(cluster.run("member", "list", "-o", "json").stdout)
@@ -117,7 +122,7 @@ def test_members_are_upgraded_one_by_one_under_load(
     assert f"feature level {NEXT}" in cluster.run("status").stdout.decode()
 
     # The older version cannot come back, nor come in.
-    back = cluster.names[1]
+    back = cluster.names[-1]
     stop_node(cluster, back)
     older = ("node", "--data-dir", cluster.node(back)["data_dir"])
     old = run_with({}, *older)
@@ -127,13 +132,14 @@ def test_members_are_upgraded_one_by_one_under_load(
     old = run_with({}, *older)
     last = old.stderr.decode().splitlines()[-1]
     assert old.returncode == 1 and last.startswith("raftmft: ") and LINE in last, old.stderr.decode()
+    cluster.start_node(back, env=newer)
+    cluster.settle()
     token = cluster.run("token", "create").stdout.decode().split()[-1]
     assert LINE in refused(hosts.run_join("new", token, "--name", "n9"))
     assert not (tmp_path / "new").exists()
-    cluster.start_node(back, env=newer)
-    cluster.settle()
 
 
+@pytest.mark.soak
 def test_a_partial_upgrade_can_be_rolled_back(cluster: ForkedCluster, newer: dict[str, str]) -> None:
     name = max(set(cluster.names) - {cluster.leader()})
     before = {m["version"] for m in json.loads(cluster.run("member", "list", "-o", "json").stdout)}
