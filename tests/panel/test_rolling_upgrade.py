@@ -28,7 +28,6 @@ OLD = "n1"
 CURRENT = "n2"
 LATER = "n3"
 BUNDLE = "/static/bundle.js"
-BOTH_PORTS = pytest.mark.parametrize("port", ["https", "admin"])
 
 
 def write_later_version(folder):
@@ -109,7 +108,7 @@ def shown_version(page):
     return OLD if linked else LATER if mark else CURRENT
 
 
-@BOTH_PORTS
+@pytest.mark.parametrize("port", ["https", "admin"])
 def test_a_page_of_0_4_becomes_the_new_version_if_any_script_comes_from_a_new_member(browser, cluster, port):
     with routed_tab(browser, cluster, port) as (page, router):
         for script in ("main.js", "shared/preact.js", "shared/vendor/htm.umd.js"):
@@ -121,7 +120,7 @@ def test_a_page_of_0_4_becomes_the_new_version_if_any_script_comes_from_a_new_me
         assert shown_version(page) == CURRENT
 
 
-@BOTH_PORTS
+@pytest.mark.parametrize("port", ["https", pytest.param("admin", marks=pytest.mark.soak)])
 def test_a_new_page_runs_the_first_bundle_that_it_gets_and_later_only_revalidates_it(browser, cluster, port):
     with routed_tab(browser, cluster, port) as (page, router):
         members = iter([OLD, None, LATER])
