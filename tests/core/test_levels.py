@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 
 from raftmft.core import commands as c
 from raftmft.core import levels
-from raftmft.core.levels import AUTOMATION, BASELINE, ENCRYPTION, LEVELS, Features, Level
+from raftmft.core.levels import BASELINE, ENCRYPTION, LEVELS, Features, Level
 from raftmft.core.machine.state_machine import Entry, Machine
 from raftmft.core.outcome import Code, Outcome
 from raftmft.errors import ProgramTooOld
@@ -88,10 +88,12 @@ def test_an_upgrade_that_skips_releases_gives_the_same_layout_and_defaults() -> 
     direct = World(":memory:")
     direct.rise(levels.PULL_JOBS)
     direct.user()
+    for member in MEMBERS:
+        direct.ok(c.MemberBoot(member.id, b"upgraded", "1.0", levels.CURRENT.newest))
     stepwise = direct.copied(":memory:")
-    direct.rise()
+    direct.ok(c.FeatureRaise(levels.CURRENT.newest))
     for level in levels.CURRENT.between(levels.PULL_JOBS, levels.CURRENT.newest):
-        stepwise.rise(level.number)
+        stepwise.ok(c.FeatureRaise(level.number))
     for query in ("SELECT name, sql FROM sqlite_master", "SELECT * FROM settings"):
         assert set(direct.machine._db.execute(query)) == set(stepwise.machine._db.execute(query))
 
@@ -225,8 +227,8 @@ class BusyAuthor(Author):
         return super().send(command, has_id)
 
 
-@pytest.mark.parametrize("level", scaled([BASELINE, AUTOMATION, *range(NEXT - 3, NEXT + 1)], range(BASELINE, NEXT + 1)))
-@settings(max_examples=scaled(8, 25), deadline=None, suppress_health_check=list(HealthCheck))
+@pytest.mark.parametrize("level", scaled([BASELINE, BEFORE, NEXT], range(BASELINE, NEXT + 1)))
+@settings(max_examples=scaled(4, 25), deadline=None, suppress_health_check=list(HealthCheck))
 @given(steps=STEPS, cuts=st.lists(st.integers(0, 120), max_size=6))
 def test_at_one_level_two_versions_have_the_same_state(
     level: int, steps: list[tuple[str, int, int, bool]], cuts: list[int]
