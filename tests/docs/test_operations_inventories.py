@@ -217,7 +217,8 @@ def test_a_feature_level_lists_every_subject_with_new_commands(level: int) -> No
         for command in by_wire_number(vars(commands).values()).values()
         if command.feature_level == level
     }
-    rows = table(section("reference/feature-levels.md", f"Level {level}"), "Subject")
+    text = section("reference/feature-levels.md", f"Level {level}")
+    rows = table(text, "Subject") if packages else []
     assert {SUBJECTS.get(package, package) for package in packages} <= {subject.lower() for subject, _ in rows}
 
 

@@ -12,6 +12,7 @@ from pathlib import Path
 import click
 import pytest
 
+from raftmft import __version__
 from raftmft.cli.main import cli
 from raftmft.core.options import OPTIONS
 from tests.support.manual.fences import CHECKOUT, PAGES, blocks, shell_blocks
@@ -128,6 +129,8 @@ def test_the_contract_opens_with_a_link_to_each_promise() -> None:
 
 def test_each_release_begins_with_upgrade_steps_and_five_highlights() -> None:
     _, *releases, _first = (CHECKOUT / "CHANGELOG.md").read_text().split("\n## ")
+    if releases[0].startswith(f"{__version__} (unreleased)\n"):  # it is completed when it is released
+        del releases[0]
     assert releases
     for release in releases:
         _, steps, highlights, *_ = release.split("\n### ")
