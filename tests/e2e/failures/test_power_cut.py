@@ -1,11 +1,12 @@
 """Promise 1 of docs/contract.md in a real power cut of all hosts: what was acknowledged is on disk, not in a cache.
 
-`./scripts/soak powercut` runs as many rounds as one likes. The last test shows that these can fail: with the syncs of
-one kind of file left out, something is lost.
+`./scripts/soak powercut` runs as many rounds as one likes. The other tests show that these can fail: a cut loses what
+was not synced, and a round notices if the syncs of one kind of file are left out.
 """
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing
 from pathlib import Path
@@ -21,7 +22,7 @@ from tests.soaks.power_rounds import (
 from tests.support import tiers
 from tests.support.cluster.fixtures import Clusters
 from tests.support.cluster.injection import FAST_REPAIR
-from tests.support.cluster.power import SMALL_SNAPSHOTS, SWEEPING, ForkedPoweredCluster, forgetting, why_not
+from tests.support.cluster.power import SMALL_SNAPSHOTS, SWEEPING, ForkedPoweredCluster, PowerDisk, forgetting, why_not
 
 pytestmark = [pytest.mark.skipif(bool(why_not()), reason=why_not()), pytest.mark.timings(FAST_REPAIR)]
 Begin = Callable[[str], Rounds]
@@ -48,7 +49,8 @@ def test_a_power_cut_of_all_hosts_loses_nothing_acknowledged(begin: Begin) -> No
 
 def test_nothing_is_lost_while_snapshots_are_made_or_installed_and_the_log_is_dropped(begin: Begin) -> None:
     rounds = begin(SMALL_SNAPSHOTS)
-    for seed, when in enumerate((while_a_snapshot_is_made, while_one_is_installed)):
+    moments = tiers.scaled([while_one_is_installed], [while_a_snapshot_is_made, while_one_is_installed])
+    for seed, when in enumerate(moments):
         found = rounds.run(seed, when)
         assert not found.lost
         assert found.acknowledged >= 20
@@ -85,14 +87,25 @@ def test_a_node_that_counts_references_wrongly_is_caught(begin: Begin, mutant: s
     assert any(rounds.run(seed, while_space_is_reclaimed).lost for seed in range(5))
 
 
-@pytest.mark.parametrize(
-    "part",
-    [
-        "/raft/journal",
-        pytest.param("/chunks/", marks=pytest.mark.soak),
-        pytest.param("/raft/checkpoint", marks=pytest.mark.soak),
-    ],
-)
+def test_a_cut_loses_the_writes_that_were_not_synced(tmp_path: Path) -> None:
+    disk = PowerDisk(tmp_path / "disk.img", tmp_path / "disk")
+    disk.mount()
+    try:
+        with open(disk.folder / "file", "wb", buffering=0) as file:
+            file.write(b"synced")
+            os.fsync(file.fileno())
+            file.write(b", and only cached")
+        disk.cut()
+        disk.unmount()
+        disk.mount()
+        assert (disk.folder / "file").read_bytes() == b"synced"
+    finally:
+        disk.unmount()
+        disk.remove()
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("part", ["/raft/journal", "/chunks/", "/raft/checkpoint"])
 def test_a_node_that_forgets_to_sync_one_kind_of_file_is_caught(begin: Begin, part: str) -> None:
     rounds = begin(forgetting(part) + (SMALL_SNAPSHOTS if "checkpoint" in part else ""))
     for _ in range(5):  # what was written a moment ago may have reached the disk by itself
