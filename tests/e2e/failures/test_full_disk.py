@@ -146,7 +146,7 @@ def test_a_member_recovers_after_another_program_fills_its_disk(
     wait_for_uploads(uploads, 3)
 
     wait_for("a disk without any room to be told", lambda: disk.exhaust() or state_of(cluster, three, one) == "stuck")
-    wait_for_uploads(uploads[:2], 8)
+    wait_for_uploads(uploads[:2], tiers.scaled(4, 8))
     assert cluster.nodes[three].poll() is None, cluster.log(three)[-2000:]
 
     disk.free()
@@ -229,7 +229,7 @@ def test_a_node_that_is_started_on_a_full_disk_waits_for_space(cluster: PoweredC
     assert "Traceback" not in cluster.log(three)
 
 
-@pytest.mark.timings(FAST_SWEEP)
+@pytest.mark.timings(FAST_SWEEP, {"node.runtime.reserve_keeper.SHRINK_EVERY_S": 2.0})
 def test_files_can_be_deleted_after_audit_records_and_other_programs_fill_the_disks(
     cluster: PoweredCluster, tmp_path: Path
 ) -> None:
