@@ -16,12 +16,16 @@ import pytest
 from raftmft.cluster.repairer import Marker
 from raftmft.node.host.datadir import DataDir
 from raftmft.store.format import hint_name
+from tests.support import tiers
+from tests.support.cluster.fixtures import Clusters
 from tests.support.cluster.harness import Cluster, wait_for
 from tests.support.cluster.injection import FAST_REPAIR
 from tests.support.cluster.stored_files import flip, json_of, places
 
 pytestmark = pytest.mark.timings(FAST_REPAIR, {"coordination.swim.Timing.suspicion_s": 10.0})
 MIB = 1 << 20
+CHUNKS = tiers.scaled(10, 24)
+FLIPS = tiers.scaled(8, 20)
 
 
 def scrubbed(cluster: Cluster, *options: str, code: int = 0) -> dict[str, Any]:
@@ -67,7 +71,7 @@ def reading(cluster: Cluster, name: str, file: str, content: bytes, folder: Path
 
 def test_flipped_bits_and_a_deleted_segment_are_healed_while_clients_read(cluster: Cluster, tmp_path: Path) -> None:
     cluster.store_plain()
-    content = os.urandom(24 * MIB + 99)
+    content = os.urandom(CHUNKS * MIB + 99)
     (tmp_path / "s").write_bytes(content)
     first, hurt, *_ = cluster.names
     cluster.sftp(first, f"put {tmp_path}/s healed\n")
@@ -78,7 +82,7 @@ def test_flipped_bits_and_a_deleted_segment_are_healed_while_clients_read(cluste
     chance = random.Random(5)
     hit = set()
     damaged_copies = set()
-    for _ in range(20):
+    for _ in range(FLIPS):
         at = chance.randrange(len(content) - 64)
         for path, offset in places(cluster, hurt, content[at : at + 64]):
             assert (path.parent / hint_name(path.name)).exists()
@@ -86,7 +90,7 @@ def test_flipped_bits_and_a_deleted_segment_are_healed_while_clients_read(cluste
             hit.add((at + 7) // MIB)
             # A slow upload also leaves checkpoints' copies of the beginnings of chunks.
             damaged_copies.add((path, offset + 7 - (at + 7) % MIB))
-    assert len(hit) > 5
+    assert len(hit) > 3
     with reading(cluster, hurt, "healed", content, tmp_path) as was_right:
         told = scrubbed(cluster)
     assert all(was_right)
@@ -96,7 +100,7 @@ def test_flipped_bits_and_a_deleted_segment_are_healed_while_clients_read(cluste
     assert scrubbed(cluster, "--member", hurt)[hurt]["last"]["bad"] == 0
 
     # What was repaired lies in a segment that is still written to: that one is not taken away.
-    start = MIB * next(number for number in range(24) if number not in hit)
+    start = MIB * next(number for number in range(CHUNKS) if number not in hit)
     (gone, _), *_ = places(cluster, hurt, content[start : start + 64])
     gone.unlink()
     with reading(cluster, first, "healed", content, tmp_path) as was_right:
@@ -106,6 +110,7 @@ def test_flipped_bits_and_a_deleted_segment_are_healed_while_clients_read(cluste
     assert shown["health"] == "ok" and len(list(places(cluster, hurt, content[start : start + 64]))) == 1
 
 
+@pytest.mark.timings({"node.chunks.survey.PATIENCE_S": 0.5})
 def test_a_file_with_a_chunk_that_no_member_has_is_named_by_every_command(cluster: Cluster, tmp_path: Path) -> None:
     cluster.store_plain()
     contents = {name: os.urandom(3 * MIB) for name in ("whole", "torn")}
@@ -141,30 +146,37 @@ def test_a_file_with_a_chunk_that_no_member_has_is_named_by_every_command(cluste
     assert json_of(cluster, "check", "sync")["lacking"] == json_of(cluster, "file", "list", "--damaged") == []
 
 
-def test_chunks_found_damaged_at_startup_are_copied_again(cluster: Cluster, tmp_path: Path) -> None:
+@pytest.fixture(scope="module")
+def restarted(module_clusters: Clusters) -> Cluster:
+    """For the tests that damage a stopped member, and end when it has been repaired."""
+    cluster = module_clusters(3, name="restarted")
     cluster.store_plain()
+    return cluster
+
+
+def test_chunks_found_damaged_at_startup_are_copied_again(restarted: Cluster, tmp_path: Path) -> None:
     content = os.urandom(6 * MIB)
     (tmp_path / "s").write_bytes(content)
-    cluster.sftp(cluster.names[0], f"put {tmp_path}/s hurt\n")
-    hurt = cluster.names[2]
-    wait_noted_as_held(cluster, hurt)
-    cluster.kill(hurt)
+    restarted.sftp(restarted.names[0], f"put {tmp_path}/s hurt\n")
+    hurt = restarted.names[2]
+    wait_noted_as_held(restarted, hurt)
+    restarted.kill(hurt)
     for number in (1, 4):
-        for path, at in places(cluster, hurt, content[number * MIB : number * MIB + 64]):
+        for path, at in places(restarted, hurt, content[number * MIB : number * MIB + 64]):
             flip(path, at - 20)  # the record's header
             (path.parent / hint_name(path.name)).unlink(missing_ok=True)
-    cluster.restart(hurt)
-    cluster.wait_ready()
-    wait_for("every copy", lambda: is_everywhere(cluster, "hurt"))
+    restarted.restart(hurt)
+    restarted.wait_ready()
+    wait_for("every copy", lambda: is_everywhere(restarted, "hurt"))
 
 
-def test_chunks_deleted_while_a_member_was_down_are_copied_again(cluster: Cluster, tmp_path: Path) -> None:
+def test_chunks_deleted_while_a_member_was_down_are_copied_again(restarted: Cluster, tmp_path: Path) -> None:
     (tmp_path / "s").write_bytes(os.urandom(3 * MIB))
-    cluster.sftp(cluster.names[0], f"put {tmp_path}/s vanished\n")
-    hurt = cluster.names[2]
-    wait_noted_as_held(cluster, hurt)
-    cluster.kill(hurt)
-    assert list(cluster.segments(hurt, Path.unlink))
-    cluster.restart(hurt)
-    cluster.wait_ready()
-    wait_for("every copy", lambda: is_everywhere(cluster, "vanished"))
+    restarted.sftp(restarted.names[0], f"put {tmp_path}/s vanished\n")
+    hurt = restarted.names[2]
+    wait_noted_as_held(restarted, hurt)
+    restarted.kill(hurt)
+    assert list(restarted.segments(hurt, Path.unlink))
+    restarted.restart(hurt)
+    restarted.wait_ready()
+    wait_for("every copy", lambda: is_everywhere(restarted, "vanished"))

@@ -10,8 +10,8 @@ from bench.transfer.memory import measure
 from tests.support import tiers
 
 MAX_MIB = 150
-FILE_MIB = tiers.scaled(48, 96)
-"""Eight of them are more than twice the limit."""
+FILE_MIB = tiers.scaled(32, 96)
+"""Eight of them exceed the limit by more than 100 MiB."""
 
 
 @pytest.mark.e2e

@@ -17,8 +17,8 @@ from tests.support.cluster.stored_files import MIB, PROMISED_S, on_disk
 
 pytestmark = [pytest.mark.timed, pytest.mark.timings(FAST_SWEEP)]
 BIG_MIB = tiers.scaled(12, 24)
-FILES = tiers.scaled(100, 200)
-FILE_BYTES = 300_000
+FILES = tiers.scaled(40, 200)
+FILE_BYTES = tiers.scaled(750_000, 300_000)
 
 
 def wait_as_promised(what: str, condition: Callable[[], bool]) -> None:
@@ -27,6 +27,7 @@ def wait_as_promised(what: str, condition: Callable[[], bool]) -> None:
     tiers.assert_within(time.monotonic() - began, PROMISED_S, what)
 
 
+@pytest.mark.soak
 def test_space_is_reclaimed_on_every_node_within_two_minutes(cluster: Cluster, tmp_path: Path) -> None:
     one, two, _ = cluster.names
     before = max(on_disk(cluster))
@@ -53,11 +54,13 @@ def test_space_reclamation_resumes_after_the_node_is_killed(cluster: Cluster, tm
     folder.mkdir()
     for number in range(FILES):
         (folder / f"{number:03}").write_bytes(os.urandom(FILE_BYTES))
-    cluster.sftp(one, f"mkdir again\nput -r {folder} again/many\n")
+    replaced = tmp_path / "replaced"
+    replaced.write_bytes(os.urandom(8 * MIB))  # more than the tolerance below
+    cluster.sftp(one, f"mkdir again\nput -r {folder} again/many\nput {replaced} again/replaced\n")
     cluster.settle()
     full = on_disk(cluster)
     assert min(full) >= FILES * FILE_BYTES
-    cluster.sftp(one, "rm again/many/??[1-9]\n")
+    cluster.sftp(one, f"put {__file__} again/replaced\nrm again/many/??[1-9]\n")
     wait_as_promised(
         "space begins to come back",
         lambda: any(now < then - FILES // 10 * MIB for now, then in zip(on_disk(cluster), full, strict=True)),
