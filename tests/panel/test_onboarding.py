@@ -11,9 +11,11 @@ from pathlib import Path
 
 from playwright.sync_api import expect
 
-from tests.support.browser.accessibility import faults
-from tests.support.browser.steps import ONE_NODE, begin, do, enter, picture, row, visit
+from tests.support.browser.accessibility import faults, faults_in_soak
+from tests.support.browser.steps import SHARED_TAB, begin, do, enter, picture, row, visit
 from tests.support.clients.https import Session
+
+pytestmark = SHARED_TAB
 
 
 def connect_as_told(sheet: str, directory: Path, key: Path, batch: str) -> subprocess.CompletedProcess:
@@ -31,7 +33,6 @@ def connect_as_told(sheet: str, directory: Path, key: Path, batch: str) -> subpr
     )
 
 
-@ONE_NODE
 def test_a_partner_is_onboarded_and_uploads_with_only_the_sheet(page, cluster, tmp_path):
     key = tmp_path / "key"
     subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", key], check=True)
@@ -39,8 +40,8 @@ def test_a_partner_is_onboarded_and_uploads_with_only_the_sheet(page, cluster, t
     (tmp_path / "acme.pub").write_bytes(as_putty_saves_it.encode("utf-16"))
     step = page.locator(".step:not([hidden])")
 
-    def proceed(to: str, button: str = "Next") -> None:
-        assert not faults(page)
+    def proceed(to: str, button: str = "Next", *, is_repeated: bool = False) -> None:
+        assert is_repeated or not faults(page)
         step.get_by_role("button", name=button).click()
         expect(step.get_by_role("heading", name=to, level=2)).to_be_focused()
 
@@ -63,11 +64,12 @@ def test_a_partner_is_onboarded_and_uploads_with_only_the_sheet(page, cluster, t
         dialog.get_by_role("button", name="Preview changes").click()
         expect(dialog).to_contain_text(answer)
     dialog.get_by_role("button", name="Import users").click()
+    expect(dialog.locator("form")).to_have_count(0)  # the form has a Close button too while it is busy
     dialog.get_by_role("button", name="Close").click()
     expect(row(page, "müller")).to_contain_text("suppliers")
 
     page.locator(".page-actions").get_by_role("link", name="Onboard a partner").click()
-    assert not faults(page)
+    assert not faults_in_soak(page)
     page.get_by_role("link", name="Program").click()
     enter(step, "Name", "demo")
     refused("the user demo already exists")
@@ -101,8 +103,8 @@ def test_a_partner_is_onboarded_and_uploads_with_only_the_sheet(page, cluster, t
     proceed("Limits")
     enter(step, "File name patterns", "*.csv")
     proceed("Access", "Back")
-    proceed("Limits")
-    proceed("Review")
+    proceed("Limits", is_repeated=True)
+    proceed("Review", is_repeated=True)
     expect(step).to_contain_text(re.compile(r"acme.*suppliers.*SHA256:.*orders \(new\).*\*\.csv"))
     assert password not in step.text_content() and cluster.run("user", "show", "acme", check=False).returncode
     proceed("Connection sheet", "Create user")
@@ -155,7 +157,6 @@ def test_a_partner_is_onboarded_and_uploads_with_only_the_sheet(page, cluster, t
     assert Session(cluster, auth=("zoe@example.org", "sesame")).get("/api/me").json()["email"] == "Zoe@example.org"
 
 
-@ONE_NODE
 def test_a_repeated_import_warns_of_a_removed_user_and_a_sync_disables_it(page):
     def import_users(names: str, expected: str, *, sync: bool = False) -> None:
         dialog = begin(page, "Import users", {"Apply the differences from earlier imports": sync})

@@ -10,9 +10,9 @@ import pytest
 from playwright.sync_api import expect
 
 from raftmft.features.transfers.timeline import MAX_LOCATIONS
-from tests.support.browser.accessibility import faults
+from tests.support.browser.accessibility import faults_in_soak
 from tests.support.browser.pictures import picture_timeline, picture_transfers
-from tests.support.browser.steps import FAST_STATUS, MAKES_PICTURES, ONE_NODE, do, row, visit
+from tests.support.browser.steps import FAST_STATUS, MAKES_PICTURES, ONE_NODE, SHARED_TAB, do, row, visit
 from tests.support.cluster.harness import wait_for
 from tests.support.cluster.rule_events import events
 
@@ -72,8 +72,8 @@ def receiver(cluster):
 
 
 def check_layout(page, *state_badges):
-    """Asserts that axe-core finds nothing, and that a phone shows these badges without scrolling sideways."""
-    assert not faults(page)
+    """Asserts that a phone shows these badges without scrolling sideways. A soak also runs axe-core."""
+    assert not faults_in_soak(page)
     page.set_viewport_size(PHONE)
     assert page.evaluate("document.documentElement.scrollWidth") <= PHONE["width"], page.url
     for badge in state_badges:
@@ -168,7 +168,7 @@ def test_the_panel_shows_a_refused_upload_a_failed_delivery_and_a_missed_file(pa
     check_layout(page, row(page, "contract.doc").locator("[data-is=stuck]"))
     page.get_by_role("link", name="/demo/contract.doc").click()
     expect(page.get_by_role("heading", name="contract.doc")).to_be_visible()
-    assert not faults(page)
+    assert not faults_in_soak(page)
     do(page, "Release: /demo/contract.doc")
     page.get_by_role("link", name="Show the file's timeline").click()
     expect(timeline).to_contain_text([re.compile("Waiting for inspection"), "released"])
@@ -181,7 +181,7 @@ def test_the_panel_shows_a_refused_upload_a_failed_delivery_and_a_missed_file(pa
     expect(page.locator("#verdict")).to_have_text("ok")
 
 
-@ONE_NODE
+@SHARED_TAB
 def test_an_entry_of_a_nested_archive_leads_to_its_upload(page, cluster, tmp_path):
     with zipfile.ZipFile(tmp_path / "inner.zip", "w") as archive:
         for number in range(MAX_LOCATIONS + 1):
@@ -196,7 +196,6 @@ def test_an_entry_of_a_nested_archive_leads_to_its_upload(page, cluster, tmp_pat
         lambda: "outer.zip" in str(cluster.run("transfer", "list", "--name", f"invoice-{MAX_LOCATIONS}.csv").stdout),
     )
 
-    page.goto("/")
     visit(page, "transfers?name=invoice-47")
     expect(row(page, "outer.zip")).to_contain_text("became /demo/inner/invoice-47.csv")
     check_layout(page)
@@ -207,13 +206,13 @@ def test_an_entry_of_a_nested_archive_leads_to_its_upload(page, cluster, tmp_pat
     expect(page.get_by_text("Unpacked to")).to_have_count(MAX_LOCATIONS + 2)
 
 
-@ONE_NODE
+@SHARED_TAB
 def test_a_double_click_sends_a_transfer_again_once(page, cluster, receiver, tmp_path):
     receiver.status = 200
     (tmp_path / "orders-1.csv").write_text("1")
     cluster.sftp("n1", f"put {tmp_path}/orders-1.csv\n")
     events(cluster, "erp", "done")
-    page.goto("/")
+    visit(page, "transfers")
     page.get_by_role("link", name="orders-1.csv").click()
     page.get_by_role("button", name="Send again").click()
     page.get_by_label("even if a correction").check()
