@@ -31,8 +31,6 @@ from tests.support.command_line import LEAVES
 from tests.support.core.machine_world import key_line
 from tests.support.one_time_codes import code
 
-pytestmark = pytest.mark.timings(FAST_STATUS)
-
 
 def told(cluster, *words):
     return json.loads(cluster.run(*words, "-o", "json").stdout)
@@ -43,6 +41,7 @@ def deeds(cluster, name="ann"):
 
 
 @ONE_NODE
+@pytest.mark.timings(FAST_STATUS)
 def test_an_administrator_accepts_an_invitation_and_signs_in_again_by_keyboard(stranger, cluster):
     page = stranger
     page.goto(invite(cluster, "zoë", "operator"))
@@ -81,6 +80,7 @@ def test_an_administrator_accepts_an_invitation_and_signs_in_again_by_keyboard(s
     expect(page.get_by_text("You have been signed out.")).to_be_visible()
 
 
+@pytest.mark.timings(FAST_STATUS)
 def test_the_panel_shows_files_copies_uploads_and_charts_and_drains_a_member(page, cluster, ann, tmp_path):
     (tmp_path / "may.csv").write_bytes(os.urandom(2_500_000))
     with open(tmp_path / "big.iso", "wb") as file:

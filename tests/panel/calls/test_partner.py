@@ -5,7 +5,7 @@ import json
 import pytest
 from playwright.sync_api import expect
 
-from tests.support.browser.accessibility import faults, too_wide
+from tests.support.browser.accessibility import faults, faults_in_soak, too_wide
 from tests.support.browser.inputs import Inputs
 from tests.support.browser.steps import SHARED_TAB, row, visit
 from tests.support.cluster.harness import wait_for
@@ -73,4 +73,4 @@ def test_a_long_list_loads_one_page_and_is_searched_by_the_node(page, name):
     search.press("Enter")
     expect(row(page, "").last).to_contain_text("p00005")
     expect(search).to_be_focused()
-    assert not faults(page)
+    assert not (faults if name == "folders" else faults_in_soak)(page)  # the lists share their search and pager
