@@ -14,9 +14,12 @@ from pathlib import Path
 import pytest
 
 from raftmft.cli.server.dev import free_ports
+from tests.support import tiers
 from tests.support.cluster.fixtures import Clusters
-from tests.support.cluster.harness import Cluster, wait_for
+from tests.support.cluster.harness import wait_for
 from tests.support.cluster.templates import ForkedCluster
+
+pytestmark = pytest.mark.timings({"node.auth.logins.REFUSALS_DELAY_S": 0.1})
 
 ME = pwd.getpwuid(os.getuid()).pw_name
 """sshd lets in whom the host knows; the cluster's user has the same name."""
@@ -71,7 +74,7 @@ Subsystem sftp internal-sftp
 class Bank:
     """A cluster and an sshd with the same authorities, and keys that neither knows."""
 
-    def __init__(self, cluster: Cluster, folder: Path) -> None:
+    def __init__(self, cluster: ForkedCluster, folder: Path) -> None:
         self.cluster = cluster
         self.folder = folder
         self.authority = make_key(folder / "staff")
@@ -139,9 +142,11 @@ CERTIFICATES: dict[str, tuple[list[str], str]] = {
         "a certificate with the option x@example.com",
     ),
 }
+IN_SUITE = ("valid", "expired", "from here", "from elsewhere", "for SFTP alone", "with an unknown option")
+"""tests/core/identity/test_user_cas.py has the verdicts of the others."""
 
 
-@pytest.mark.parametrize("name", CERTIFICATES)
+@pytest.mark.parametrize("name", tiers.scaled(IN_SUITE, CERTIFICATES))
 def test_a_certificate_is_accepted_or_refused_as_by_sshd(bank: Bank, name: str) -> None:
     options, reason = CERTIFICATES[name]
     bank.certify(*options)
@@ -190,9 +195,9 @@ def test_a_revoked_certificate_is_refused_on_every_node_at_once(bank: Bank) -> N
     ("source", "is_first", "is_second"),
     [
         ("127.0.0.2", False, True),
-        ("127.0.0.0/8,!127.0.0.1", False, True),
-        ("127.0.0.?", True, True),
-        ("192.0.2.0/24", False, False),
+        pytest.param("127.0.0.0/8,!127.0.0.1", False, True, marks=pytest.mark.soak),
+        pytest.param("127.0.0.?", True, True, marks=pytest.mark.soak),
+        pytest.param("192.0.2.0/24", False, False, marks=pytest.mark.soak),
     ],
 )
 def test_a_key_is_accepted_only_from_the_addresses_in_its_from_option(
@@ -208,12 +213,14 @@ def test_a_key_is_accepted_only_from_the_addresses_in_its_from_option(
 
 
 def test_key_restrictions_use_the_client_address_of_a_relayed_connection(
-    cluster: ForkedCluster, tmp_path: Path
+    bank: Bank, tmp_path: Path, request: pytest.FixtureRequest
 ) -> None:
+    cluster = bank.cluster
     key = make_key(tmp_path / "key")
     cluster.run("user", "key", "add", "demo", str(public(key)), "--from", "127.0.0.2,2001:db8::/32")
     one, _, three = cluster.names
     cluster.pin(one, three)
+    request.addfinalizer(lambda: cluster.pin(one))
     cluster.sftp(one, "pwd\n", "-o", "BindAddress=127.0.0.2", key=str(key))
     login = cluster.audit("--kind", "login", "--user", "demo")[-1]
     assert login["address"].startswith("127.0.0.2:") and login["member"] == three
