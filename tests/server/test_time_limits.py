@@ -48,6 +48,13 @@ IDS = [member.id for member in MEMBERS]
 SEEDS = range(scaled(3, 20))
 LATENCY_S = 0.002
 MIB = 1 << 20
+START_MS = 1_700_000_000_000
+
+
+@pytest.fixture(autouse=True)
+def seeded_boot_nonces(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A seed then gives the same state in each test, which first_raise.py needs."""
+    monkeypatch.setattr("raftmft.node.runtime.epoch.secrets", SimpleNamespace(token_bytes=Random(0).randbytes))
 
 
 class Links:
@@ -87,7 +94,13 @@ class Node:
         self.machine = share_raises(open_machine(":memory:"))
         state = ReplicatedState(self.machine)
         replica = Replica(
-            me, IDS, Journal("journal", disk=SimDisk()), state, timing=Timing(), rng=Random(cluster.rng.random())
+            me,
+            IDS,
+            Journal("journal", disk=SimDisk()),
+            state,
+            timing=Timing(),
+            rng=Random(cluster.rng.random()),
+            wall_ms=lambda: START_MS + int(1000 * trio.current_time()),
         )
         self.driver = RaftDriver(replica, self._send_raft)
         self.membership = Membership(me, incarnation=1, chance=Random(cluster.rng.random()))

@@ -7,6 +7,7 @@ from raftmft.core.identity.admins.sign_ins import MAX_SIGN_INS
 from raftmft.core.identity.credentials.totp import MAX_TRIES, STEP_MS
 from raftmft.core.outcome import Code
 from tests.support.core.machine_world import HOUR_MS, World
+from tests.support.suite.first_raise import share_raises
 
 pytestmark = pytest.mark.slow
 
@@ -14,6 +15,7 @@ pytestmark = pytest.mark.slow
 @pytest.fixture
 def invited(tmp_path):
     world = World(tmp_path / "state.db")
+    share_raises(world.machine)
     assert world.refused(c.AdminAdd("ann", "admin")) == Code.CONFLICT
     assert not (world.machine.admins.list() or world.machine.admins.provider() or world.machine.sign_ins.find("t", 0))
     world.rise()

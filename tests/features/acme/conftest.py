@@ -22,5 +22,6 @@ def ca(tmp_path_factory, port):
 
 
 @pytest.fixture
-def member(tmp_path, ca, port):
+def member(tmp_path, ca, port, monkeypatch):
+    monkeypatch.setattr("raftmft.features.acme.client.FIRST_POLL_S", 0.02)
     return Member(tmp_path, ca, port)

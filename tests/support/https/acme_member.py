@@ -43,8 +43,8 @@ class Member(Cluster):
     """Also stands in for the node of an attempt."""
 
     def __init__(self, folder, ca, port, level=CURRENT.newest):
-        self.now_ms = now_ms()
         super().__init__(folder, level)
+        self.now_ms = now_ms()  # only now, so that first_raise.py sees the same state in each test
         self.ok(c.ConfigSet("rules.allowed_hosts", ca.server))
         self.ca, self.port, self.epoch, self.ports = ca, port, self, SimpleNamespace(urls=dict)
         self.settings = Settings(

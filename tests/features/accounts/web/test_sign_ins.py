@@ -30,8 +30,9 @@ from raftmft.wire.worker.routing import Routes
 from tests.support.accounts.slapd import SECRET as BIND_PASSWORD
 from tests.support.accounts.slapd import Slapd
 from tests.support.browser.provider import CLIENT, SECRET, Provider
-from tests.support.node.api_world import MEMBERS, Client, World
+from tests.support.node.api_world import MEMBERS, NOW_MS, Client, World
 from tests.support.one_time_codes import code
+from tests.support.suite.first_raise import share_raises
 
 pytestmark = pytest.mark.slow
 
@@ -43,11 +44,13 @@ class Node(World):
     """ann has the password "right", and everyone may use HTTPS. The cluster's clock is `clock`."""
 
     def __init__(self, folder: Path, level: int = WEB_ACCESS) -> None:
-        self.clock = now_ms
+        self.clock = lambda: NOW_MS
         super().__init__(folder)
+        share_raises(self.machine)
         for member in MEMBERS:
             self.ok(c.MemberBoot(member.id, b"n", "1", level))
         self.ok(c.FeatureRaise(level))
+        self.clock = now_ms  # only now, so that first_raise.py sees the same state in each test
         self.apply(c.ConfigSet("login.protocols", "all"))
         self.ok(c.UserAdd("ann", HASH))
         self.logins, self.vault = Logins(self.state, self, "id-n1", self.key), Vault(self.state, self, self.key)
