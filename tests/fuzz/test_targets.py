@@ -21,6 +21,7 @@ from tests.fuzz.soak import usage
 from tests.fuzz.target import MAX_CPU_S, Target, for_choice
 from tests.fuzz.targets import TARGETS
 from tests.support.node.serving import served
+from tests.support.tiers import scaled
 
 COUNTS = {
     "cms": 800,
@@ -34,7 +35,10 @@ COUNTS = {
     "as2": 500,
     "mdn": 1000,
 }
-"""These do more for each input than the others, which get 4000."""
+"""These do more for each input than the others, which get DEFAULT_COUNT."""
+DEFAULT_COUNT = 4000
+SHARE = scaled(0.5, 1.0)
+"""The part of each count that is run."""
 MAX_GROWTH_MIB = 30
 
 
@@ -49,7 +53,7 @@ def house() -> Iterator[None]:
 def test_mutated_inputs_cause_no_unexpected_error_slowdown_or_leak(target: Target) -> None:
     before = {}
     slowest_s = 0.0
-    count = COUNTS.get(target.name, 4000)
+    count = int(SHARE * COUNTS.get(target.name, DEFAULT_COUNT))
     for number, data in enumerate(mutants(target.seeds(), count, 6)):
         if number == count // 4:
             before = usage()
