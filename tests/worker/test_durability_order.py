@@ -17,6 +17,7 @@ import pytest
 from raftmft.core.manifest import CHUNK_SIZE, Manifest
 from raftmft.errors import RaftmftError
 from raftmft.files.write.chunk_writer import ChunkWriter
+from tests.support.tiers import scaled
 from tests.support.worker.chunk_writer import Account, make
 
 pytestmark = pytest.mark.slow
@@ -24,7 +25,7 @@ pytestmark = pytest.mark.slow
 MIB = CHUNK_SIZE
 
 
-@pytest.mark.parametrize("seed", range(10))
+@pytest.mark.parametrize("seed", range(scaled(6, 10)))
 def test_nothing_is_committed_before_it_is_durable_and_replicated(tmp_path: Path, seed: int) -> None:
     rng = random.Random(seed)
 

@@ -25,6 +25,7 @@ from raftmft.files.read.content import ChunkCache, Content
 from raftmft.files.write.buffers import SMALL_SLOT_BYTES, Prefix, Slot
 from raftmft.files.write.slots import SlotTable
 from raftmft.store.chunk_memory import CHUNK_MEMORY
+from tests.support.tiers import scaled
 
 pytestmark = pytest.mark.slow
 
@@ -81,7 +82,7 @@ def test_an_index_chunk_of_holes_is_stored_once() -> None:
     asyncio.run(main())
 
 
-@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.parametrize("seed", scaled([0, 1, 3, 5, 7, 9], range(12)))  # with five different initial counts
 def test_manifests_match_the_reference_implementation(seed: int) -> None:
     rng = random.Random(seed)
 
