@@ -85,9 +85,6 @@ def run_round(site: Site) -> None:
         site.report(f"{event} {name}")
         endings.append(events.START[event](site, name))
     count = wait_for_promise(site)
-    if site.old_names and count > 1:  # an old release acknowledges a file before its third copy is stored
-        site.stop_clients()
-        count = wait_for_promise(site)
     affected = {*site.affected, *site.names[site.plan.members :]}
     status = site.status(min(site.working(), key=affected.__contains__))
     # An election can also hide a defect, because a new leader starts to replicate to each follower from scratch.

@@ -7,7 +7,7 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 
 CLUSTER_EVENTS = ("reverted-majority", "clocks-ahead", "switched-off")
-"""These stop the whole cluster. A member of an old release cannot recover from them."""
+"""These stop the whole cluster. Rounds with old members omit them, because a recovery raises the feature level."""
 MILD_EVENTS = ("clone", "join", "lossy-links")
 """These take no member out of service."""
 MEMBER_EVENTS = (

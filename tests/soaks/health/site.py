@@ -163,7 +163,7 @@ class Site(MixedCluster):
 
     def wait_until_ok(self) -> None:
         """Waits until every member says "ok", lists exactly these hosts, and tolerates as many failures as at first."""
-        tolerated = 1 if self.old_names else self.plan.members // 2
+        tolerated = self.plan.members // 2
 
         def is_ok(status: dict[str, Any]) -> bool:
             return (
