@@ -21,7 +21,7 @@ from scripts.packaging import deb, rpm, runtime, single_file
 PACKAGES = {"the .deb": ("dpkg-deb", deb.build), "the RPM": ("rpmbuild", rpm.build)}
 
 
-def build(out: Path, revision: str, formats: list[str]) -> list[Path]:
+def build(out: Path, revision: str, formats: list[str], *, compress: bool) -> list[Path]:
     """Returns the files that it has written to `out`."""
     with TemporaryDirectory(prefix="raftmft-package-") as folder:
         work = Path(folder).resolve()
@@ -31,7 +31,7 @@ def build(out: Path, revision: str, formats: list[str]) -> list[Path]:
         out.mkdir(parents=True, exist_ok=True)
         with ThreadPoolExecutor() as pool:
             jobs = [
-                pool.submit(single_file.build, root, out),
+                pool.submit(single_file.build, root, out, compress=compress),
                 *(pool.submit(PACKAGES[name][1], root, out, revision) for name in formats),
             ]
         copies = {
@@ -55,6 +55,9 @@ def main() -> None:
     parser.add_argument("directory", nargs="?", type=Path, default=CHECKOUT / "dist", help="default: dist")
     parser.add_argument("revision", nargs="?", default="1", help="the revision of the packages; default: 1")
     parser.add_argument("--no-packages", action="store_true", help="build neither the .deb nor the RPM")
+    parser.add_argument(
+        "--no-compression", action="store_true", help="for trials: the single file is larger, but is built faster"
+    )
     options = parser.parse_args()
     if not re.fullmatch(r"[0-9A-Za-z][0-9A-Za-z.+~]*", options.revision):
         parser.error("a revision consists of letters, digits and . + ~")
@@ -68,7 +71,8 @@ def main() -> None:
             print(f"{name} is not built, because {tool} is not installed", file=sys.stderr)
     os.umask(0o022)
     try:
-        print(*build(options.directory.resolve(), options.revision, formats), sep="\n")
+        files = build(options.directory.resolve(), options.revision, formats, compress=not options.no_compression)
+        print(*files, sep="\n")
     except subprocess.CalledProcessError as error:
         sys.exit(f"{Path(error.cmd[0]).name} failed with exit code {error.returncode}")
     except OSError as error:

@@ -2,7 +2,7 @@
 
     files/launcher.sh    a POSIX shell script with the checksum of everything below its third line
     parts                Python and the few modules that it needs to read the archive, uncompressed
-    archive              all other files, as .tar.xz
+    archive              all other files, as .tar.xz, or as .tar in a trial build
 
 Minimal hosts lack tar and xz, so the script uses only coreutils: it copies the parts out with dd, and lets that Python
 unpack the rest (files/unpack.py). PyInstaller and makeself unpack to /tmp at every start, which is slow and fails with
@@ -35,7 +35,7 @@ print(*(line.split(maxsplit=5)[-1] for line in open("/proc/self/maps")), sep="")
 """
 
 
-def build(runtime: Path, out: Path) -> Path:
+def build(runtime: Path, out: Path, *, compress: bool = True) -> Path:
     """Writes the file to the directory `out`, and returns its path."""
     loaded = subprocess.run(
         [runtime / "bin/python", "-I", "-S", "-B", "-X", "utf8", "-c", _LIST_LOADED_FILES],
@@ -46,16 +46,20 @@ def build(runtime: Path, out: Path) -> Path:
     parts = sorted({path for path in map(Path, loaded.splitlines()) if path.is_relative_to(runtime)})
     file = out / f"raftmft-{__version__}-linux-{platform.machine()}"
     file.unlink(missing_ok=True)
-    file.write_bytes(packed(runtime, parts))
+    file.write_bytes(packed(runtime, parts, compress=compress))
     file.chmod(0o755)
     return file
 
 
-def packed(runtime: Path, parts: Sequence[Path]) -> bytes:
+def packed(runtime: Path, parts: Sequence[Path], *, compress: bool = True) -> bytes:
     """Returns the content of the file. `parts` are the files that are needed before the archive can be read."""
     paths = sorted(runtime.rglob("*"))
     archive = io.BytesIO()
-    with tarfile.open(fileobj=archive, mode="w:xz", preset=XZ_PRESET) as tar:
+    if compress:
+        tar = tarfile.open(fileobj=archive, mode="w:xz", preset=XZ_PRESET)
+    else:
+        tar = tarfile.open(fileobj=archive, mode="w")
+    with tar:
         for path in paths:
             if path not in parts:
                 tar.add(path, path.relative_to(runtime), recursive=False, filter=_anonymous)

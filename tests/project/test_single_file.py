@@ -26,7 +26,7 @@ def name_of(number):
     return f"1.0-{number}-{number:012x}"
 
 
-def make(folder, number=1):
+def make(folder, number=1, compress=True):
     files = {
         "BUILD": name_of(number),
         "bin/python": PYTHON,
@@ -39,7 +39,7 @@ def make(folder, number=1):
         (root / name).parent.mkdir(parents=True, exist_ok=True)
         (root / name).write_text(text)
     (file := folder / f"raftmft {number}").write_bytes(
-        single_file.packed(root, [root / "bin/python", root / "lib/raftmft_unpack.py"])
+        single_file.packed(root, [root / "bin/python", root / "lib/raftmft_unpack.py"], compress=compress)
     )
     file.chmod(0o755)
     return file
@@ -70,6 +70,15 @@ def test_the_first_start_unpacks_for_everyone_and_later_starts_change_nothing(tm
         inodes.add((builds / name_of(1)).stat().st_ino)
     assert len(inodes) == 1 and os.listdir(builds) == [name_of(1)]
     assert all(path.stat().st_mode & 0o004 for path in (builds, *builds.glob("*"), *builds.glob("*/bin/*")))
+
+
+def test_a_compressed_and_an_uncompressed_archive_unpack_to_the_same_files(tmp_path):
+    compressed = make(tmp_path, 1)
+    plain = make(tmp_path, 2, compress=False)
+    assert compressed.stat().st_size < 300_000 < plain.stat().st_size
+    for number, file in enumerate((compressed, plain)):
+        assert run(file, "--unpack", tmp_path / f"new-{number}").returncode == 0
+        assert (tmp_path / f"new-{number}/lib/large").read_text() == "x" * 300_000
 
 
 def test_simultaneous_first_starts_all_succeed(tmp_path, builds):

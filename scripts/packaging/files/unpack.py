@@ -15,6 +15,7 @@ import time
 BUILD_NAME = re.compile(r"\d.*-[0-9a-f]{12}")
 STAGE_PREFIX = ".raftmft-unpack."
 ABANDONED_AFTER_S = 3600
+XZ_MAGIC = b"\xfd7zXZ\0"
 
 
 def prune(directory: str) -> None:
@@ -64,7 +65,9 @@ def main(file: str, offset: str, stage: str, oldest_glibc: str, option: str) -> 
     try:
         with open(file, "rb") as source:
             source.seek(int(offset))
-            with tarfile.open(fileobj=lzma.open(source), mode="r|") as archive:
+            is_compressed = source.read(len(XZ_MAGIC)) == XZ_MAGIC
+            source.seek(int(offset))
+            with tarfile.open(fileobj=lzma.open(source) if is_compressed else source, mode="r|") as archive:
                 archive.extraction_filter = lambda member, _: member  # the archive is part of this program
                 archive.extractall(stage)
     except (OSError, EOFError, lzma.LZMAError, tarfile.TarError) as error:

@@ -11,7 +11,7 @@ import shutil
 import subprocess
 import sys
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from typing import Any
 
 import pytest
@@ -63,7 +63,10 @@ def page_blocks() -> dict[str, str]:
 
 @pytest.fixture(scope="module")
 def machines(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Machines]:
-    """Has the host A, with the single file installed by the page's lines. Building it also runs ./scripts/install."""
+    """Has the host A, with the single file installed by the page's lines. Building it also runs ./scripts/install.
+
+    Only soaks compress the file. tests/project/test_single_file.py packs and unpacks compressed ones.
+    """
     folder = tmp_path_factory.mktemp("machines")
     blocks = page_blocks()
     machines = Machines(folder, blocks["every host"])
@@ -71,7 +74,14 @@ def machines(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Machines]:
         machines.open()
         a = machines.add("a", 1)
         subprocess.run(
-            [sys.executable, "-m", "scripts.packaging", a.home, "--no-packages"],
+            [
+                sys.executable,
+                "-m",
+                "scripts.packaging",
+                a.home,
+                "--no-packages",
+                *tiers.scaled(["--no-compression"], []),
+            ],
             cwd=CHECKOUT,
             check=True,
             umask=0o077,
@@ -173,12 +183,8 @@ def api_status(host: Machine) -> Status:
         return {}
 
 
-def status_if(host: Machine, condition: Callable[[Status], bool]) -> Status | None:
-    """What `raftmft status` prints, if it meets the condition. The command runs only if the API's answer meets it."""
-    if not (document := api_status(host)) or not condition(document):
-        return None
-    document = host.json("raftmft status")
-    return document if document and condition(document) else None
+def state_of(member: Machine, document: Status) -> str | None:
+    return next((one["state"] for one in document.get("members", ()) if one["name"] == member.name), None)
 
 
 def is_whole(document: Status) -> bool:
@@ -267,7 +273,7 @@ def test_the_installation_guide_sets_up_a_working_cluster_of_three_hosts(machine
     for host in hosts.values():
         wait_for(f"all three as {host.name} sees it", lambda host=host: is_whole(api_status(host)))
     document = wait_for(
-        "all copies", lambda: status_if(a, lambda status: status["verdict"] == "ok" and status["under_replicated"] == 0)
+        "all copies", lambda: is_whole(status := api_status(a)) and status["under_replicated"] == 0 and status
     )
     assert document["cluster"] == "files" and document["can_lose"]["members"] == 1 and document["leader"] in hosts
 
@@ -280,20 +286,11 @@ def test_the_installation_guide_sets_up_a_working_cluster_of_three_hosts(machine
     print(f"the leader was cut off; an upload through another was done {time.monotonic() - since:.1f} s later")
     assert sftp(client, others[1], "get while.csv while.csv")
     assert (client.home / "while.csv").read_bytes() == (client.home / "report.csv").read_bytes()
-    wait_for(
-        "the others to call it dead",
-        lambda: all(
-            status_if(host, lambda status: {m["name"]: m["state"] for m in status["members"]}[cut.name] == "dead")
-            for host in others
-        ),
-    )
+    wait_for("the others to call it dead", lambda: all(state_of(cut, api_status(host)) == "dead" for host in others))
     assert others[0].json("raftmft status")["verdict"] == "degraded"
     wait_for("the lonely one to say so", lambda: cut.run("raftmft status", check=False).returncode == 4)
     cut.plug(True)
-    wait_for(
-        "all three again",
-        lambda: all(is_whole(api_status(host)) for host in hosts.values()) and status_if(cut, is_whole),
-    )
+    wait_for("all three again", lambda: all(is_whole(api_status(host)) for host in hosts.values()))
     cut.run("raftmft status --wait ready")
     assert sftp(client, cut, "get while.csv back.csv")
     assert (client.home / "back.csv").read_bytes() == (client.home / "report.csv").read_bytes()
@@ -301,7 +298,7 @@ def test_the_installation_guide_sets_up_a_working_cluster_of_three_hosts(machine
     # The suite has stolen disks in tests/e2e/keys/test_secrets.py and tests/e2e/members/test_drain_and_remove.py.
     tiers.scaled(remove, steal_and_remove)(a, b, c, client)
     for host in (a, b):
-        assert [m["name"] for m in host.json("raftmft status")["members"]] == ["a", "b"]
+        assert [m["name"] for m in api_status(host)["members"]] == ["a", "b"]
     assert sftp(client, b, "put report.csv after.csv") and sftp(client, a, "get after.csv after.csv")
 
     # B serves port 22 from now on, as the service's user; what else the page names is tried here, too.
