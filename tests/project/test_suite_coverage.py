@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 
 from tests.support import tiers
+from tests.support.suite.collection import Collection, is_whole_part, of_session
 
 pytestmark = pytest.mark.slow
 
@@ -20,26 +21,21 @@ PROMISES = re.findall(
     r"^### (\d+)\. .*?\*Tests:\*(.*?)(?=^##)", (CHECKOUT / "docs/contract.md").read_text(), re.DOTALL | re.MULTILINE
 )
 COLLECTOR = """
-import json, pathlib, sys, pytest
+import json, os, pathlib, sys, pytest
+from tests.support.suite import collection
 
 class Collector:
-    found = []
-
-    def pytest_itemcollected(self, item):
-        self.found.append(item)
-
     def pytest_collection_finish(self, session):
-        # Without a part, take what was found, so that a test that is always deselected is noticed.
-        items = session.items if sys.argv[2:] else [item for item in self.found if not item.get_closest_marker("soak")]
-        pathlib.Path(sys.argv[1]).write_text(json.dumps(
-            {item.nodeid: [number for mark in item.iter_markers("promise") for number in mark.args] for item in items}))
+        pathlib.Path(sys.argv[1]).write_text(json.dumps(collection.of_session(session)))
 
-sys.exit(pytest.main(["--collect-only", "-qq", *sys.argv[2:]], [Collector()]))
+code = pytest.main(["--collect-only", "-qq", *sys.argv[2:]], [Collector()])
+sys.stdout.flush()
+os._exit(code)  # without freeing thousands of tests
 """
 
 
-def collected(directory: Path, *options: str) -> dict[str, list[int]]:
-    """Maps the tests that pytest would run to the promises that they show."""
+def collected(directory: Path, *options: str) -> Collection:
+    """Collects the suite in a new process."""
     env = {name: value for name, value in os.environ.items() if not name.startswith((tiers.SOAK_VARIABLE, "PYTEST_"))}
     done = subprocess.run(
         [sys.executable, "-c", COLLECTOR, directory / "tests.json", *options],
@@ -49,7 +45,7 @@ def collected(directory: Path, *options: str) -> dict[str, list[int]]:
         text=True,
     )
     assert done.returncode == 0, done.stdout + done.stderr
-    return json.loads((directory / "tests.json").read_text())
+    return Collection(*json.loads((directory / "tests.json").read_text()))
 
 
 def file_of(test: str) -> Path:
@@ -57,26 +53,31 @@ def file_of(test: str) -> Path:
 
 
 @pytest.fixture(scope="module")
-def quick(tmp_path_factory) -> dict[str, list[int]]:
+def quick(tmp_path_factory) -> Collection:
     return collected(tmp_path_factory.mktemp("quick"), "--quick")
 
 
-def test_each_test_is_in_exactly_one_part(quick, tmp_path) -> None:
+def test_each_test_is_in_exactly_one_part(quick, request, tmp_path) -> None:
     pytest.importorskip("playwright", reason="the libraries of test-all are missing")
-    remaining = collected(tmp_path, "--remaining")
-    whole = collected(tmp_path)
-    assert not quick.keys() & remaining.keys()
-    assert quick.keys() | remaining.keys() == whole.keys()
+    if is_whole_part(request.config, tiers.REMAINING):
+        remaining = of_session(request.session)
+    else:
+        remaining = collected(tmp_path, "--remaining")
+    found = quick.found | remaining.found
+    # Together the parts have imported every file, so the whole suite need not be collected for comparison.
+    assert set(map(file_of, found)) == {*tiers.files_of(None, CHECKOUT), *CHECKOUT.glob("tests/**/*_test.py")}
+    assert not quick.selected.keys() & remaining.selected.keys()
+    assert quick.selected.keys() | remaining.selected.keys() == {test for test, is_soak in found.items() if not is_soak}
 
 
 def test_the_quick_tier_imports_only_files_with_quick_tests(quick) -> None:
-    assert set(tiers.files_of(tiers.QUICK, CHECKOUT)) == set(map(file_of, quick)), "mark the whole file `slow`"
+    assert set(tiers.files_of(tiers.QUICK, CHECKOUT)) == set(map(file_of, quick.selected)), "mark the whole file `slow`"
 
 
 def test_the_quick_tier_has_tests_of_every_package(quick) -> None:
     tested = {file.parent for file in tiers.files_of(None, CHECKOUT)}
     packages = {path for path in tested if (CHECKOUT / "raftmft" / path.relative_to(CHECKOUT / "tests")).is_dir()}
-    without_quick_tests = packages - {file_of(test).parent for test in quick}
+    without_quick_tests = packages - {file_of(test).parent for test in quick.selected}
     assert packages
     assert not without_quick_tests
 
@@ -88,4 +89,4 @@ def test_the_contract_has_fourteen_promises() -> None:
 @pytest.mark.parametrize(("number", "text"), PROMISES, ids=[number for number, _ in PROMISES])
 def test_the_quick_tier_shows_a_promise_with_real_processes(quick, number: str, text: str) -> None:
     named = {CHECKOUT / path for path in re.findall(r"tests/e2e/[\w/]+\.py", text)}
-    assert named & {file_of(test) for test, promises in quick.items() if int(number) in promises}
+    assert named & {file_of(test) for test, promises in quick.selected.items() if int(number) in promises}
