@@ -124,6 +124,13 @@ def import_statements(path: Path) -> list[ast.Import | ast.ImportFrom]:
     return list(below(ast.parse(path.read_text())))
 
 
+@pytest.fixture(scope="module", autouse=True)
+def parsed_once() -> Iterator[None]:
+    """Keeps these tests in one process (tests/support/suite/durations.py), so that they share the parsed source."""
+    yield
+    import_statements.cache_clear()
+
+
 def imports(path: Path) -> Iterator[tuple[int, str]]:
     """The line and full name of everything that a file imports. The name of a relative import begins with a dot."""
     for node in import_statements(path):
