@@ -13,10 +13,19 @@ from typing import Any
 
 import pytest
 
+from tests.support.cluster.fixtures import Clusters
 from tests.support.cluster.harness import RAFTMFT, Cluster, wait_for
 from tests.support.cluster.injection import FAST_REPAIR
 from tests.support.cluster.templates import ForkedCluster
 from tests.support.suite import forked
+
+pytestmark = pytest.mark.timings(FAST_REPAIR)
+
+
+@pytest.fixture(scope="module")
+def cluster(module_clusters: Clusters) -> ForkedCluster:
+    """Three nodes for all tests. A test must undo its changes of options and pins."""
+    return module_clusters(3)
 
 
 def test_config_is_set_everywhere_and_audited(cluster: Cluster) -> None:
@@ -25,15 +34,14 @@ def test_config_is_set_everywhere_and_audited(cluster: Cluster) -> None:
     assert b"login.limit_s is 31" in cluster.run("config", "set", "login.limit_s", "31", node=one).stdout
     assert json.loads(cluster.run("config", "get", "login.limit_s", "-o", "json", node=two).stdout)["value"] == "31"
     records = cluster.audit("--kind", "admin", node=two)
-    assert [r["target"] for r in records if "login.limit_s" in r["target"]] == ["config set login.limit_s=31"]
+    assert [r["target"] for r in records if "login.limit_s=31" in r["target"]] == ["config set login.limit_s=31"]
     cluster.run("config", "set", "login.limit_s", "")
     rows = {o["key"]: o for o in json.loads(cluster.run("config", "list", "-o", "json", node=two).stdout)}
     assert rows["login.limit_s"]["value"] == "30" and not rows["login.limit_s"]["is_set"]
     assert b"replicas" in cluster.run("config", "list").stdout
 
 
-def test_a_file_is_shown_with_its_chunks_and_their_holders(shared_cluster: Cluster, tmp_path: Path) -> None:
-    cluster = shared_cluster
+def test_a_file_is_shown_with_its_chunks_and_their_holders(cluster: Cluster, tmp_path: Path) -> None:
     one, two, *_ = cluster.names
     source = tmp_path / "f"
     source.write_bytes(os.urandom(2_500_000))
@@ -54,7 +62,6 @@ def test_a_file_is_shown_with_its_chunks_and_their_holders(shared_cluster: Clust
     assert done.returncode == 1 and done.stderr.count(b"\n") == 1
 
 
-@pytest.mark.timings(FAST_REPAIR)
 def test_the_number_of_copies_is_configured_for_the_whole_cluster(cluster: Cluster, tmp_path: Path) -> None:
     one, two, *_ = cluster.names
     source = tmp_path / "f"
@@ -80,6 +87,11 @@ def test_the_number_of_copies_is_configured_for_the_whole_cluster(cluster: Clust
 
 def test_a_session_is_killed_wherever_it_is(cluster: ForkedCluster) -> None:
     one, two, three = cluster.names
+
+    def sessions() -> list[dict[str, Any]]:
+        return json.loads(cluster.run("sessions", "list", "--user", "demo", "-o", "json", node=two).stdout)
+
+    wait_for("the end of earlier sessions", lambda: not sessions())
     cluster.pin(one, three)
     words = cluster.sftp_command(one)
     # ssh itself, as sftp does not look at its connection while it waits for a command
@@ -90,10 +102,6 @@ def test_a_session_is_killed_wherever_it_is(cluster: ForkedCluster) -> None:
         stderr=subprocess.PIPE,
     )
     try:
-
-        def sessions() -> list[dict[str, Any]]:
-            return json.loads(cluster.run("sessions", "list", "--user", "demo", "-o", "json", node=two).stdout)
-
         (session,) = wait_for("one session", lambda: len(s := sessions()) == 1 and s)
         assert session["member"] == three and session["method"] == "publickey"
         said = cluster.run("sessions", "kill", str(session["id"]), node=two).stdout.decode()
@@ -102,6 +110,7 @@ def test_a_session_is_killed_wherever_it_is(cluster: ForkedCluster) -> None:
         client.wait(60)
         assert client.returncode == 255, "ssh's word for a connection that was closed"
     finally:
+        cluster.pin(one)
         client.kill()
         client.communicate()
     record = cluster.audit("--kind", "session_killed")[-1]
@@ -133,11 +142,11 @@ def test_admin_tokens_their_roles_and_revocations_apply_on_every_node_immediatel
         for node in cluster.names:
             done = ask(node, "user", "list")
             assert done.returncode == 1 and b"token" in done.stderr, (role, node)
+    cluster.run("config", "set", "login.limit_s", "")
     assert "admin token t-operator" in {record["user"] for record in cluster.audit("--kind", "admin")}
 
 
-def test_the_audit_log_is_exported_verified_and_followed(shared_cluster: Cluster, tmp_path: Path) -> None:
-    cluster = shared_cluster
+def test_the_audit_log_is_exported_verified_and_followed(cluster: Cluster, tmp_path: Path) -> None:
     file = tmp_path / "audit.jsonl"
     cluster.run("user", "add", "exported")
     assert b"records in" in cluster.run("audit", "export", "--file", str(file)).stdout
@@ -192,10 +201,9 @@ def test_the_audit_log_is_exported_verified_and_followed(shared_cluster: Cluster
     assert last.count("\n") == 1 and "admin" in last
 
 
-def test_metrics_and_the_api_document_are_served(shared_cluster: Cluster) -> None:
+def test_metrics_and_the_api_document_are_served(cluster: Cluster) -> None:
     import urllib.request
 
-    cluster = shared_cluster
     admin = cluster.node(cluster.names[0])["admin"]
     with urllib.request.urlopen(f"{admin}/metrics", timeout=60) as answer:
         text = answer.read().decode()
@@ -209,8 +217,7 @@ def test_metrics_and_the_api_document_are_served(shared_cluster: Cluster) -> Non
         assert "/api/v1/file" in json.loads(answer.read())["paths"]
 
 
-def test_user_commands_take_effect_on_every_node_immediately(shared_cluster: Cluster, tmp_path: Path) -> None:
-    cluster = shared_cluster
+def test_user_commands_take_effect_on_every_node_immediately(cluster: Cluster, tmp_path: Path) -> None:
     one, two, *_ = cluster.names
 
     def may(password: str, user: str = "verbs") -> set[bool]:
@@ -261,20 +268,21 @@ def test_user_commands_take_effect_on_every_node_immediately(shared_cluster: Clu
         assert done.returncode == 1 and done.stderr.count(b"\n") == 1 and b"verbs" in done.stderr, words
 
 
-def test_an_interrupted_or_impossible_export_leaves_no_file(shared_cluster: Cluster, tmp_path: Path) -> None:
-    done = shared_cluster.run("audit", "export", "--file", str(tmp_path / "no" / "f"), check=False)
+def test_an_interrupted_or_impossible_export_leaves_no_file(cluster: Cluster, tmp_path: Path) -> None:
+    done = cluster.run("audit", "export", "--file", str(tmp_path / "no" / "f"), check=False)
     assert done.returncode == 1 and done.stderr.count(b"\n") == 1
     (tmp_path / "d").mkdir()
-    assert shared_cluster.run("audit", "export", "--file", str(tmp_path / "d"), check=False).returncode == 2
+    assert cluster.run("audit", "export", "--file", str(tmp_path / "d"), check=False).returncode == 2
     assert list(tmp_path.rglob("*")) == [tmp_path / "d"]
     for text in (b"{}\n", b"nonsense\n", b"\xff\n", b"[1]\n", b"9" * 5000):
         file = tmp_path / "bad"
         file.write_bytes(text)
-        done = shared_cluster.run("audit", "verify", "--file", str(file), check=False)
+        done = cluster.run("audit", "verify", "--file", str(file), check=False)
         assert done.returncode == 1 and b"line 1" in done.stderr and done.stderr.count(b"\n") == 1
 
 
-def test_no_quorum_is_exit_code_4(cluster: Cluster) -> None:
+def test_no_quorum_is_exit_code_4(clusters: Clusters) -> None:
+    cluster = clusters(3)
     cluster.kill("n2", "n3")
     for words in (("user", "list"), ("config", "set", "login.limit_s", "9"), ("file", "show", "/demo/x")):
         done = cluster.run(*words, check=False)
