@@ -16,6 +16,7 @@ from raftmft.cli.server.dev import EXAMPLE_STEPS, PLAN
 from tests.support.browser.people import Person
 from tests.support.cluster.harness import RAFTMFT, Cluster, wait_for
 from tests.support.cluster.released import CHECKOUT
+from tests.support.cluster.templates import ForkedCluster
 
 pytestmark = pytest.mark.slow
 
@@ -43,9 +44,8 @@ def get(site: Cluster, resource: str) -> Any:
     return Client(site.node("n1")["data_dir"], None).get(f"/api/v1/{resource}")
 
 
-def panel_link(site: Cluster, start: int) -> str:
-    log = site.folder.with_suffix(".log")
-    return wait_for("the link", lambda: re.findall(r"open the control panel.* (\S+)\n", log.read_text())[start:])[0]
+def panel_links(output: str) -> list[str]:
+    return re.findall(r"open the control panel.* (\S+)\n", output)
 
 
 def test_the_whole_file_is_valid(site: Cluster) -> None:
@@ -57,8 +57,12 @@ def test_the_whole_file_is_valid(site: Cluster) -> None:
     assert not [line for line in result["warnings"] if "lacks its secrets" not in line]
 
 
-def test_the_site_is_set_up_once_and_a_restart_keeps_changes(site: Cluster) -> None:
-    assert Person(site).accept(panel_link(site, 0)).status == 200
+def test_the_site_is_set_up_once_and_a_restart_keeps_changes(
+    site: Cluster, request: pytest.FixtureRequest, capsys: pytest.CaptureFixture[str]
+) -> None:
+    log = site.folder.with_suffix(".log")
+    (invitation,) = wait_for("the link", lambda: panel_links(log.read_text()))
+    assert Person(site).accept(invitation).status == 200
     wait_for("the rules", lambda: [event["state"] for event in get(site, "events")["events"]] == ["done"] * 3)
     wait_for("the backup", lambda: get(site, "backup-targets/local/jobs")["jobs"][-1]["state"] == "done")
     assert len(get(site, "status")["attention"]) == len(get(site, "misses")["misses"]) == 1
@@ -66,10 +70,12 @@ def test_the_site_is_set_up_once_and_a_restart_keeps_changes(site: Cluster) -> N
     site.run("rule", "remove", "unpack-sales", "--yes")
     configuration = get(site, "export")
     site.stop()
-    site.start()
-    assert panel_link(site, 1) == site.node("n1")["admin"]
+    restarted = ForkedCluster(site.folder, {})  # runs the start-up of `raftmft dev` in this process
+    request.addfinalizer(restarted.destroy)
+    restarted.start()
+    assert panel_links(capsys.readouterr().out) == [site.node("n1")["admin"]]
     assert get(site, "export") == configuration
     transfers = get(site, "transfers")["transfers"]
     assert {one["protocol"] for one in transfers if one["result"] == "ok"} == {"sftp", "ftps", "https", "as2"}
     assert [one["name"] for one in transfers if one["result"] != "ok"] == ["stock.exe"]
-    assert "Warning" not in site.folder.with_suffix(".log").read_text()
+    assert "Warning" not in log.read_text()
