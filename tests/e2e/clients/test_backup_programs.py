@@ -61,7 +61,7 @@ def test_restic_backs_up_checks_restores_and_prunes(shared_cluster: Cluster, sou
 
 
 @needs_duplicity
-def test_duplicity_backs_up_verifies_and_restores(shared_cluster: Cluster, source: Path, tmp_path: Path) -> None:
+def test_duplicity_backs_up_and_restores(shared_cluster: Cluster, source: Path, tmp_path: Path) -> None:
     one, two, three = doors(shared_cluster, tmp_path)
     (tmp_path / ".ssh").mkdir()
     shutil.copy(one.known_hosts, tmp_path / ".ssh" / "known_hosts")
@@ -86,6 +86,7 @@ def test_duplicity_backs_up_verifies_and_restores(shared_cluster: Cluster, sourc
     (source / "large").write_bytes(os.urandom(LARGE_BYTES - 1))
     duplicity(two, "incremental", before=(source,))
     shutil.rmtree(tmp_path / "archive")  # what it knows of its store comes from there
-    assert "0 differences found" in duplicity(three, "verify", "--compare-data", after=(source,))
+    if tiers.IN_SOAK:  # it reads the same files as the restore
+        assert "0 differences found" in duplicity(three, "verify", "--compare-data", after=(source,))
     duplicity(one, "restore", after=(tmp_path / "back",))
     assert contents(tmp_path / "back") == contents(source)

@@ -32,8 +32,10 @@ from tests.support.clients.scenarios import (
     judge,
     names,
     old_keys,
+    overwrite,
     password,
     patterns,
+    resume_download,
     resume_upload,
     round_trip,
     shared_cluster,
@@ -45,7 +47,7 @@ __all__ = ["shared_cluster", "old_keys"]
 
 
 FURTHER_IN_SUITE = {
-    "sftp": tuple(SCENARIOS),
+    "sftp": (overwrite, names, patterns, resume_download),
     "scp -O": (tree, patterns),
     "pscp -scp": (tree,),
     "dropbear": (password,),
@@ -54,7 +56,9 @@ FURTHER_IN_SUITE = {
     "psftp": (names,),
     "libssh": (names,),
 }
-"""The scenarios that the suite runs besides the round trip: all with OpenSSH, and where a client is peculiar."""
+"""The scenarios that the suite runs besides the round trip, which stands in for `upload` and `download`: each with
+the clients that are peculiar in it, or else with OpenSSH.
+"""
 
 
 def matrix() -> Iterator[object]:
