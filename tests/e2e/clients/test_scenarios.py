@@ -2,7 +2,8 @@
 works at one node, and another client sees the outcome at another. The two are different users, and meet in a shared
 folder. tests/e2e/clients holds the clients.
 
-The suite runs each client and each scenario at least once. `./scripts/soak clients` runs and prints the whole matrix.
+The suite runs a round trip with each client, and each further scenario at least once. `./scripts/soak clients` runs and
+prints the whole matrix.
 """
 
 from __future__ import annotations
