@@ -11,6 +11,7 @@ import pytest
 
 from raftmft.cli.common.client import Client, Conflict
 from raftmft.errors import RaftmftError
+from tests.support import tiers
 from tests.support.cluster.harness import process_is_alive, wait_for
 from tests.support.cluster.hosts import refused
 
@@ -117,10 +118,11 @@ def test_standbys_serve_while_the_active_member_stops_and_a_second_signal_forces
     assert b"warning  last stop: killed" in cluster.run("doctor", check=False).stdout
 
 
-def test_every_drill_injects_a_real_fault_and_passes(cluster, tmp_path):
+def test_drills_inject_real_faults_and_pass(cluster, tmp_path):
     cluster.unpin()
     drills = []
-    for kinds in (["rolling-restart"], ["disk-full", "restore-backup"], ["kill-leader", "pause", "partition"]):
+    of_leader = tiers.scaled(["kill-leader", "pause"], ["kill-leader", "pause", "partition"])  # see test_read_leases.py
+    for kinds in (["rolling-restart"], ["disk-full", "restore-backup"], of_leader):
         term = cluster.status()["term"]
         done = cluster.run(
             "drill",
@@ -134,7 +136,7 @@ def test_every_drill_injects_a_real_fault_and_passes(cluster, tmp_path):
         )
         assert done.returncode == 0, (done.stdout, done.stderr)
         drills += json.loads(done.stdout)["drills"]
-    assert cluster.status()["term"] >= term + 3, "each time the leader was hit"
+    assert cluster.status()["term"] >= term + len(of_leader), "each time the leader was hit"
     assert [drill["failed"] for drill in drills[:3]] == [0, 0, 0] and all(drill["uploads"] for drill in drills)
     logs = "".join(log.read_text() for log in cluster.folder.glob("*.log"))
     assert (logs.count("stopped cleanly"), logs.count("last stop was not clean")) == (3, 1) and "disk full" in logs

@@ -25,12 +25,14 @@ def test_leased_reads_are_linearizable_while_the_leader_fails(cluster, tmp_path)
     assert gauges(cluster, "reads_leased") == {1}
 
     cluster.unpin()
+    term = cluster.status()["term"]
     kinds = scaled(["partition"], ["partition", "pause", "kill-leader", "rolling-restart"])
     done = cluster.run(
         "drill", *kinds, "--seconds=2", "--max-gap=30", f"--report-dir={tmp_path}", "-ojson", "--rate=2", check=False
     )
     assert done.returncode == 0, (done.stdout, done.stderr)
     assert all(drill["linearizable"] and drill["uploads"] for drill in json.loads(done.stdout)["drills"])
+    assert cluster.status()["term"] > term, "the leader was cut off"
 
     wait_for("all nodes to hold a lease again", lambda: gauges(cluster, "has_read_lease") == {1})
     cluster.run("config", "set", "reads.mode", "strict")
