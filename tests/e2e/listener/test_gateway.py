@@ -210,7 +210,7 @@ def test_the_session_of_a_gateway_that_has_gone_silent_does_not_count_toward_a_l
 
 
 def test_new_clients_avoid_a_hung_member_and_its_clients_are_disconnected(cluster):
-    timings = FAST | {"wire.gateway.LOST_S": 0.1, "gateway.clients.FIRST_WORD_S": 1.0}
+    timings = FAST | {"gateway.members.Members.lost_s": 0.1, "gateway.clients.FIRST_WORD_S": 1.0}
     with gateway(cluster, "last", timings=timings) as last, ExitStack() as stack:
         held = stack.enter_context(ftplib_client(last.front, "n1"))
         (member,) = {
