@@ -55,7 +55,7 @@ def peers(tmp_path_factory) -> Iterator[dict[str, Peer]]:
 
 @pytest.fixture(scope="module")
 def site(module_clusters, peers: dict[str, Peer]) -> Cluster:
-    cluster = module_clusters(3)
+    cluster = module_clusters(scaled(1, 3))
     enable_as2(cluster)
     cluster.run("config", "set", "rules.allowed_hosts", "127.0.0.1")
     for name, peer in peers.items():
@@ -83,11 +83,15 @@ def peer(peers: dict[str, Peer], implementation: str, terms: Terms) -> Peer:
     return peers[implementation]
 
 
+def node_of(site: Cluster, number: int) -> str:
+    return site.names[number % len(site.names)]
+
+
 def test_we_receive_a_file(site: Cluster, peer: Peer, implementation: str, terms: Terms, tmp_path: Path) -> None:
     number = next(NUMBERS)
     name = f"order {number}.edi"
     content = os.urandom((900, 90_000, 1_200_000, 3)[number % 4]) + b"\r\n\n\r~"
-    reply = post(as2_url(site, site.names[number % 3]), peer.build(name, content), site.ca)
+    reply = post(as2_url(site, node_of(site, number)), peer.build(name, content), site.ca)
     assert reply.status == 200, reply.body
     assert bool(reply.body) == (terms.mdn == "sync")
     if terms.mdn == "async":
@@ -97,7 +101,7 @@ def test_we_receive_a_file(site: Cluster, peer: Peer, implementation: str, terms
         assert peer.judge(reply) == "processed", reply.body
     if terms.mdn and terms.signed_mdn:
         assert b"; processed\r\n" in verified(mime_of(reply), peer, tmp_path)
-    site.sftp(site.names[number % 3 - 1], f'get "{name}" {tmp_path}/stored\n', user=implementation)
+    site.sftp(node_of(site, number - 1), f'get "{name}" {tmp_path}/stored\n', user=implementation)
     assert (tmp_path / "stored").read_bytes() == content
 
 
@@ -106,14 +110,14 @@ def test_we_send_a_file(site: Cluster, peer: Peer, implementation: str, terms: T
     content = os.urandom(40_000) + b"\r\n\n\r~"
     (file := tmp_path / f"for-{implementation}-{number}.edi").write_bytes(content)
     site.run("connection", "set", implementation, *options_of(implementation, terms))
-    site.sftp(site.names[number % 3], f"put {file}\n")
+    site.sftp(node_of(site, number), f"put {file}\n")
 
     wait_for("our message", peer.received.qsize)
     received = peer.received.get()
     assert (received.error, received.name, received.content) == ("", file.name, content)
     assert opened_by_openssl(received.message, peer, tmp_path) == content
     if terms.mdn == "async":
-        assert post(as2_url(site, site.names[number % 3 - 1]), received.mdn, site.ca).status == 200
+        assert post(as2_url(site, node_of(site, number - 1)), received.mdn, site.ca).status == 200
 
     def ended():
         events = json.loads(site.run("event", "list", "--rule", implementation, "--limit", "1", "-o", "json").stdout)
