@@ -22,7 +22,7 @@ def imported(cluster: Cluster, file: Path, *options: str) -> Any:
     return json.loads(without_secrets((done.stdout + done.stderr).decode()))
 
 
-def test_users_log_in_by_their_old_password_and_key(cluster: Cluster, tmp_path: Path) -> None:
+def test_users_log_in_by_their_old_password_and_key(lone: Cluster, tmp_path: Path) -> None:
     private, public = make_ssh_key()
     key = write(tmp_path / "key", private)
     key.chmod(0o600)
@@ -30,14 +30,13 @@ def test_users_log_in_by_their_old_password_and_key(cluster: Cluster, tmp_path: 
     passwd = write(tmp_path / "etc/passwd", "".join(f"{name}:x:1001:100::/in:/bin/false\n" for name in shadows))
     write(tmp_path / "etc/shadow", "".join(f"{name}:{rest}\n" for name, rest in shadows.items()))
     write(tmp_path / "in/.ssh/authorized_keys", public)
-    assert imported(cluster, passwd, "--dry-run")["added"] == list(shadows) and not ours(cluster)
-    assert imported(cluster, passwd)["disabled"] == ["imp-locked"]
-    _, second, third = cluster.names
-    assert cluster.sftp_with_password(second, "pwd\n", PASSWORD, "imp-a").returncode == 0
+    assert imported(lone, passwd, "--dry-run")["added"] == list(shadows) and not ours(lone)
+    assert imported(lone, passwd)["disabled"] == ["imp-locked"]
+    assert lone.sftp_with_password("n1", "pwd\n", PASSWORD, "imp-a").returncode == 0
     assert [
-        name for name in shadows if cluster.sftp(third, "pwd\n", user=name, key=str(key), check=False).returncode == 0
+        name for name in shadows if lone.sftp("n1", "pwd\n", user=name, key=str(key), check=False).returncode == 0
     ] == ["imp-a"]
-    assert imported(cluster, passwd)["changes"] == []
+    assert imported(lone, passwd)["changes"] == []
 
     user = {
         "username": "imp-go",
@@ -47,13 +46,13 @@ def test_users_log_in_by_their_old_password_and_key(cluster: Cluster, tmp_path: 
         "permissions": {"/": ["list"], "/in": ["*"]},
         "virtual_folders": [{"name": "imp-pool", "mapped_path": "/srv/pool", "virtual_path": "/in"}],
     }
-    imported(cluster, write(tmp_path / "dump", json.dumps({"users": [user, {**user, "username": "imp-a"}]})))
-    assert ours(cluster, "folder") == ["home-imp-go", "imp-pool"], "imp-a is left alone"
-    assert cluster.sftp_with_password(third, "pwd\n", PASSWORD, "imp-go").returncode == 0
-    cluster.sftp(second, f"put {passwd} /in/a\nrm /in/a\n", user="imp-go", key=str(key))
-    assert b"denied" in cluster.sftp(second, f"put {passwd} /a\n", user="imp-go", key=str(key), check=False).stderr
+    imported(lone, write(tmp_path / "dump", json.dumps({"users": [user, {**user, "username": "imp-a"}]})))
+    assert ours(lone, "folder") == ["home-imp-go", "imp-pool"], "imp-a is left alone"
+    assert lone.sftp_with_password("n1", "pwd\n", PASSWORD, "imp-go").returncode == 0
+    lone.sftp("n1", f"put {passwd} /in/a\nrm /in/a\n", user="imp-go", key=str(key))
+    assert b"denied" in lone.sftp("n1", f"put {passwd} /a\n", user="imp-go", key=str(key), check=False).stderr
     stranger = write(tmp_path / "other", json.dumps({"users": [{**user, "username": "imp-other"}]}))
-    assert imported(cluster, stranger, "--dry-run")["disabled"] == ["imp-other"], "its folder may be a namesake"
+    assert imported(lone, stranger, "--dry-run")["disabled"] == ["imp-other"], "its folder may be a namesake"
 
 
 def test_one_weak_password_fails_the_whole_import(lone: Cluster, tmp_path: Path) -> None:

@@ -16,16 +16,20 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import asyncssh
+import pytest
 from cryptography.hazmat.primitives.hashes import SHA1
 from cryptography.hazmat.primitives.twofactor.totp import TOTP
 
 from raftmft.cluster.keyring import KeyRing
 from raftmft.node.auth.totp import seed_of
+from tests.support import tiers
 from tests.support.cluster.harness import Cluster, wait_for
 from tests.support.cluster.host_steps import recover, sftp_port
 from tests.support.cluster.hosts import Host, Hosts, port_options
 from tests.support.readiness import readable
 from tests.support.secret_search import where
+
+pytestmark = pytest.mark.timings({"node.auth.logins.REFUSALS_DELAY_S": 0.1})
 
 PASSWORD = "a password for this test only"
 ONE_TRY = ("-o", "NumberOfPasswordPrompts=1", "-o", "PreferredAuthentications=keyboard-interactive")
@@ -166,7 +170,7 @@ def test_logins_prompt_for_a_one_time_code_that_cannot_be_reused(shared_cluster:
 def test_one_code_at_two_nodes_at_the_same_moment_admits_one_client(shared_cluster: Cluster) -> None:
     cluster = shared_cluster
     names = shared_cluster.names
-    for turn in range(3):
+    for turn in range(tiers.scaled(1, 3)):
         user = f"totp-two{turn}"
         secret = user_with_codes(cluster, user)
         with at(cluster, names[turn], user, *ONE_TRY) as one, at(cluster, names[turn - 1], user, *ONE_TRY) as other:
