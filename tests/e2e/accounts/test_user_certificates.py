@@ -142,7 +142,7 @@ CERTIFICATES: dict[str, tuple[list[str], str]] = {
         "a certificate with the option x@example.com",
     ),
 }
-IN_SUITE = ("valid", "expired", "from here", "from elsewhere", "for SFTP alone", "with an unknown option")
+IN_SUITE = ("valid", "for ever", "expired", "from here", "from elsewhere", "for SFTP alone", "with an unknown option")
 """tests/core/identity/test_user_cas.py has the verdicts of the others."""
 
 
