@@ -1,4 +1,4 @@
-"""The rule editor and the pages of rules, on one node."""
+"""The rule editor and the pages of rules, on one node. Only the first test leaves rules behind."""
 
 import random
 import re
@@ -13,11 +13,14 @@ from standardwebhooks import Webhook
 from raftmft.features.rules import specs
 from raftmft.features.rules.actions.webhook import new_secret
 from raftmft.features.rules.model import Action
-from tests.support.browser.accessibility import faults
-from tests.support.browser.steps import ONE_NODE, picture, row, visit
+from tests.support import tiers
+from tests.support.browser.accessibility import faults, faults_in_soak
+from tests.support.browser.steps import SHARED_TAB, picture, row, visit
 from tests.support.cluster.harness import wait_for
 from tests.support.rules.action_samples import LINES
 from tests.support.rules.recording_partner import recording_partner
+
+pytestmark = SHARED_TAB
 
 
 class Receiver(BaseHTTPRequestHandler):
@@ -50,7 +53,6 @@ def save(page):
     expect(page.get_by_role("heading", name="Conditions")).to_be_visible()
 
 
-@ONE_NODE
 def test_a_rule_with_a_webhook_is_built_tested_and_edited_with_only_the_panel(page, cluster, ann, hook):
     secret = new_secret()
     responses = []
@@ -113,7 +115,7 @@ def build_a_rule(page, ann, hook, secret):
     page.get_by_role("link", name="Cluster", exact=True).click()  # asks before it discards the draft
     save(page)
     expect(card(page, "1. Call a webhook")).to_contain_text("stored, not shown")
-    assert not faults(page)
+    assert not faults_in_soak(page)
 
 
 def edit_the_rule(page, ann, hook, secret):
@@ -145,11 +147,12 @@ def open_and_save_every_kind(page, ann):
         body = {"name": name, "on": ["upload"], "actions": lines, **fields}
         assert ann.ask("POST", "/api/v1/rules", body).status == 200
         before = ann.ask("GET", path).json
+        if name in tiers.scaled(["scans"], rules):
+            visit(page, f"rule-editor?name={name}")
+            save(page)
+            assert ann.ask("GET", path).json == before
         visit(page, f"rule-editor?name={name}")
         assert name != "others" or not faults(page)
-        save(page)
-        assert ann.ask("GET", path).json == before
-        visit(page, f"rule-editor?name={name}")
         press(page, "Move down: 1.")
         save(page)
         after, (first, second, *rest) = ann.ask("GET", path).json, before["actions"]
@@ -170,7 +173,6 @@ def disable_a_selection(page, ann):
     assert [rule["name"] for rule in ann.ask("GET", "/api/v1/rules").json["rules"] if rule["enabled"]] == ["orders"]
 
 
-@ONE_NODE
 def test_the_editor_sets_a_directory_and_exclusions(page, ann):
     ann.ask("POST", "/api/v1/rules", {"name": "staged", "on": ["upload"], "exclude": ["a", "b"], "actions": ["delete"]})
     visit(page, "rule-editor?name=staged")
@@ -184,7 +186,6 @@ def test_the_editor_sets_a_directory_and_exclusions(page, ann):
     ann.ask("DELETE", "/api/v1/rules/staged")
 
 
-@ONE_NODE
 def test_a_payment_batch_with_an_error_folder_is_built_in_the_panel(page, cluster, ann, tmp_path):
     with recording_partner(tmp_path / "bank") as bank:
         cluster.run("config", "set", "rules.allowed_hosts", bank.address)
@@ -222,7 +223,6 @@ def test_a_payment_batch_with_an_error_folder_is_built_in_the_panel(page, cluste
         ann.ask("DELETE", "/api/v1/rules/payments")
 
 
-@ONE_NODE
 def test_the_editor_and_the_node_agree_on_the_file_that_each_action_gets(page, ann):
     lines = [
         "zip",
@@ -244,7 +244,7 @@ def test_the_editor_and_the_node_agree_on_the_file_that_each_action_gets(page, a
     choose = random.Random(0).choice
     rules = []
     expected = []
-    while len(rules) < 1000:
+    while len(rules) < tiers.scaled(300, 1000):
         chosen = [choose(lines) + choose(["", "", "", " file=source", " file=result"]) for _ in range(4)]
         results = choose(["private", "visible"])
         with suppress(ValueError):
