@@ -1,14 +1,16 @@
-"""A cluster that is set up only in the panel serves a person from the invitation to a forgotten password."""
+"""A person is invited in the panel, sends files, and resets a forgotten password. In a soak, a node dies meanwhile."""
 
 import pytest
 from playwright.sync_api import expect
 
 from tests.support.browser.balancer import Balancer
 from tests.support.browser.client_steps import act, button, check_accessibility, choose, client_tab, confirm, names
-from tests.support.browser.steps import do, enter, visit
+from tests.support.browser.steps import enter, visit
 from tests.support.cluster.harness import wait_for
-from tests.support.mailbox import SENDER, Mailbox
+from tests.support.mailbox import Mailbox
 from tests.support.one_time_codes import code
+
+pytestmark = pytest.mark.timings({"core.links.notices.FIRST_AFTER_MS": 500})
 
 NAME = 'Zoë <b>"Example"</b>'
 ADDRESS = "zoe@example.com"
@@ -26,20 +28,16 @@ def mailbox():
 
 @pytest.fixture
 def site(cluster):
-    """The browser uses n3 while it is alive, and the panel is on n1."""
-    with Balancer({name: cluster.https_url(name) for name in ("n3", "n2", "n1")}) as balancer:
+    """The browser uses the last node while it is alive, and the panel is on n1."""
+    with Balancer({name: cluster.https_url(name) for name in reversed(cluster.names)}) as balancer:
         yield balancer.url
 
 
-def set_up(panel, site, mailbox):
-    visit(panel, "mail")
-    do(panel, "Set public URL", {"Public URL": site})
-    do(panel, "Set mail server", {"SMTP server": mailbox.server, "Encryption": "no", "Sender address": SENDER})
-    do(panel, "Allow this address")
-    visit(panel, "options")
-    do(panel, "Edit: Password reset by mail", {"Enabled": True})
-    visit(panel, "groups")
-    do(panel, "Add group", {"Name": "staff", "Members need a second factor": True})
+def set_up(cluster, site, mailbox):
+    mailbox.set_up(cluster)
+    cluster.run("config", "set", "https.public_url", site)
+    cluster.run("config", "set", "https.password_reset", "on")
+    cluster.run("group", "add", "staff", "--totp-required")
 
 
 def invite(panel):
@@ -75,14 +73,17 @@ def send(page, paths):
     choose(page, *paths, label="Choose files")
     page.get_by_label("To", exact=True).fill(f"{FIRST}, {SECOND}")
     page.get_by_label("Message").fill(MESSAGE)
-    check_accessibility(page, "send")
+    check_accessibility(page, "send", "desktop")
     button(page, "Send").click()
 
 
-def test_an_invited_person_sends_files_and_resets_the_password_while_a_node_dies(
-    page, browser, cluster, site, mailbox, tmp_path
-):
-    set_up(page, site, mailbox)
+@pytest.mark.parametrize(
+    "cluster",
+    [pytest.param(1, id="one node"), pytest.param(3, id="a node dies", marks=pytest.mark.soak)],
+    indirect=True,
+)
+def test_an_invited_person_sends_files_and_resets_the_password(page, browser, cluster, site, mailbox, tmp_path):
+    set_up(cluster, site, mailbox)
     invite(page)
     page.goto("about:blank")  # the panel's live updates would use a part of the CPU
     for name in FILES:
@@ -96,13 +97,17 @@ def test_an_invited_person_sends_files_and_resets_the_password_while_a_node_dies
         choose_password(person, "the first password")
         recovery_code = enroll(person)
 
-        mailbox.replies["RCPT"] = "451 try again later"
+        node_dies = "n3" in cluster.names
+        if node_dies:
+            mailbox.replies["RCPT"] = "451 try again later"
         send(person, [tmp_path / name for name in FILES])
         recipients = person.get_by_role("table", name="Recipients").locator("tbody tr")
-        expect(recipients).to_contain_text(["Sending…"] * 2)
-        wait_for("n3 to attempt both messages", lambda: {FIRST, SECOND} <= set(mailbox.asked))
-        cluster.kill("n3")
-        mailbox.replies.clear()
+        expect(recipients).to_have_count(2)
+        if node_dies:
+            expect(recipients).to_contain_text(["Sending…"] * 2)
+            wait_for("n3 to attempt both messages", lambda: {FIRST, SECOND} <= set(mailbox.asked))
+            cluster.kill("n3")
+            mailbox.replies.clear()
 
         first = mailbox.next_to(FIRST)
         second = mailbox.next_to(SECOND)
