@@ -1,5 +1,6 @@
 """Files that were sent from a shared folder are reported until they are gone."""
 
+import pytest
 from playwright.sync_api import expect
 
 from tests.support.browser.steps import ONE_NODE, row, visit
@@ -11,6 +12,7 @@ SENT = "/Sent/2027-01-31 09.30.00"
 
 
 @ONE_NODE
+@pytest.mark.timings({"features.share_links.exposed.MIN_PAUSE_S": 0.2})
 def test_a_sent_directory_in_a_shared_folder_needs_attention(page, cluster):
     cluster.run("user", "add", "partner")
     cluster.run("folder", "add", "prices")

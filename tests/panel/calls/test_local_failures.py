@@ -13,13 +13,17 @@ from tests.support.cluster.harness import wait_for
 pytestmark = pytest.mark.timings(FAST_STATUS)
 
 
-def test_a_local_failure_is_listed_and_ignored(page, cluster):
+@pytest.fixture
+def cluster(clusters):
+    """Only n3 allows the program."""
+    cluster = clusters(3, start=False)
     add_settings(cluster, "n3", commands=["/bin/true"], command_user=pwd.getpwuid(os.getuid()).pw_name)
+    return cluster.start()
+
+
+def test_a_local_failure_is_listed_and_ignored(page, cluster):
     for name in ("n1", "n3"):  # so that n2 serves the session
         cluster.run("member", "set-mode", name, "standby")
-    cluster.kill("n3")
-    cluster.restart("n3")
-    cluster.wait_ready("n3")
     cluster.settle()
     cluster.run("rule", "add", "import", "--on", "login", "--do", "command run=/bin/true")
     cluster.sftp("n2", "ls\n")

@@ -42,6 +42,16 @@ CONFIGURATION = {
         }
     },
 }
+# The next read of this many bytes returns only after `finishRead()`, as from a slow disk.
+HOLD_NEXT_READ = """(size) => {
+  const read = Blob.prototype.arrayBuffer;
+  Blob.prototype.arrayBuffer = async function () {
+    const bytes = await read.call(this);
+    if (this.size !== size) return bytes;
+    Blob.prototype.arrayBuffer = read;
+    return new Promise((resolve) => (window.finishRead = () => resolve(bytes)));
+  };
+}"""
 
 
 @pytest.fixture(scope="module")
@@ -170,7 +180,7 @@ def test_a_search_finds_files_in_subfolders_and_survives_reloading(tab, api):
     field.fill("2026 ÜBER")
     button(page, "Search subfolders").click()
     expect(page.get_by_text("2 results", exact=True)).to_be_visible()
-    check_accessibility(page, "search")
+    check_accessibility(page, "search", "desktop")
     assert downloaded(page, results.first.click) == b"deep"
     page.get_by_role("link", name="Files/Projects/caf\ufffd").click()
     expect(names(page)).to_have_text(["2026 u\u0308bersicht.pdf"])
@@ -303,6 +313,25 @@ def test_similar_files_are_neither_skipped_nor_confused_when_uploads_resume(tab,
         "scan.bin": b.read_bytes(),
         "scan (2).bin": c.read_bytes(),
     }
+
+
+def test_an_upload_that_is_paused_while_its_file_is_read_stays_paused_until_it_is_resumed(tab, api, tmp_path):
+    (source := tmp_path / "film.mp4").write_bytes(os.urandom(2_000_000))
+    (other := tmp_path / "notes.txt").write_text("notes")
+    page = open_folder(tab, api, "/Paused", {})
+    page.evaluate(HOLD_NEXT_READ, source.stat().st_size)
+    choose(page, source)
+    wait_for("the file to be read", lambda: page.evaluate("'finishRead' in window"))
+    button(page, "Pause film.mp4").click()
+    page.evaluate("finishRead()")
+
+    choose(page, other)  # its row shows that the queue has been rendered since the read
+    expect(upload_rows(page, "done")).to_contain_text("notes.txt")
+    assert upload_rows(page, "paused").count() == 1
+    button(page, "Resume film.mp4").click()
+    expect(upload_rows(page, "done")).to_have_count(2)
+    button(page, "Close the uploads").click()
+    assert api.get("/files/Paused/film.mp4").content == source.read_bytes()
 
 
 def test_unusual_file_names_are_escaped_and_keep_their_bytes(tab, api, tmp_path):
@@ -452,7 +481,7 @@ def test_a_visitor_uses_a_share_link_and_a_request_link(browser, tab, api, tmp_p
         expect(names(visitor)).to_have_text(["offer (2).txt", "offer.txt"])
         owner.get_by_role("link", name="Links", exact=True).click()
         expect(owner.locator("tbody tr")).to_contain_text(["0 downloads", "1 upload", "1 of 1 download"])
-        check_accessibility(owner, "links")
+        check_accessibility(owner, "links", "phone")
         owner.locator("tbody tr", has_text="1 upload").get_by_role("link").click()
         expect(owner.get_by_role("table", name="Uploads")).to_contain_text(f"offer (2).txtZoë; {MARKUP}")
         owner.go_back()
@@ -462,10 +491,11 @@ def test_a_visitor_uses_a_share_link_and_a_request_link(browser, tab, api, tmp_p
         expect(visitor.get_by_role("heading")).to_have_text("This link is not available")
 
 
-def test_the_start_directory_is_opened_first(browser, lone):
-    lone.run("user", "set", "demo", "--start-directory", "/Zürich 100%")
-    with client_tab(browser, lone.https_url()) as page:
-        sign_in(page, *demo_login(lone))
+def test_the_start_directory_is_opened_first(browser, node):
+    options = ("--protocols", "https", "--start-directory", "/Zürich 100%", "--password-stdin")
+    node.run("user", "add", "branch", *options, input=b"sesame\n")
+    with client_tab(browser, node.https_url()) as page:
+        sign_in(page, "branch", "sesame")
         expect(page).to_have_title(re.compile("^Zürich 100% "))
         expect(button(page, "Upload files")).to_be_visible()
         page.goto("/#/files")

@@ -15,16 +15,6 @@ from tests.support.clients.https import Session, demo_login
 from tests.support.cluster.harness import wait_for
 
 MB = 1_000_000
-# The next read of this many bytes returns only after `finishRead()`, as from a slow disk.
-HOLD_NEXT_READ = """(size) => {
-  const read = Blob.prototype.arrayBuffer;
-  Blob.prototype.arrayBuffer = async function () {
-    const bytes = await read.call(this);
-    if (this.size !== size) return bytes;
-    Blob.prototype.arrayBuffer = read;
-    return new Promise((resolve) => (window.finishRead = () => resolve(bytes)));
-  };
-}"""
 
 
 def digest_of(path):
@@ -139,23 +129,3 @@ def test_an_upload_continues_after_a_pause_a_reload_and_a_new_sign_in_but_never_
         expect(button(page, "Sign in")).to_be_visible()
         assert page.evaluate("localStorage.length") == 0
     assert not Session(cluster, auth=("other", "sesame")).get("/files/").json()["entries"]
-
-
-@ONE_NODE
-def test_an_upload_that_is_paused_while_its_file_is_read_stays_paused_until_it_is_resumed(browser, cluster, tmp_path):
-    (source := tmp_path / "film.mp4").write_bytes(random.Random(2).randbytes(2 * MB))
-    (other := tmp_path / "notes.txt").write_text("notes")
-    with client_tab(browser, cluster.https_url()) as page:
-        sign_in(page, *demo_login(cluster))
-        page.evaluate(HOLD_NEXT_READ, 2 * MB)
-        choose(page, source)
-        wait_for("the file to be read", lambda: page.evaluate("'finishRead' in window"))
-        button(page, "Pause film.mp4").click()
-        page.evaluate("finishRead()")
-
-        choose(page, other)  # its row shows that the queue has been rendered since the read
-        expect(upload_rows(page, "done")).to_contain_text("notes.txt")
-        assert upload_rows(page, "paused").count() == 1
-        button(page, "Resume film.mp4").click()
-        expect(upload_rows(page, "done")).to_have_count(2)
-    assert Session(cluster).get("/files/film.mp4").content == source.read_bytes()
