@@ -5,20 +5,13 @@ import random
 import pytest
 
 from raftmft.core import commands as c
-from raftmft.core.command import RELEASE_0_5, Verdict
+from raftmft.core.command import Verdict
 from raftmft.core.inspection.commands import HeldVerdict, ScreenedPublish
 from raftmft.core.rules.commands import EventRetry, EventStep
 from tests.support.core import ftp_sessions
 from tests.support.core.machine_world import content
 
 pytestmark = pytest.mark.slow
-
-
-@pytest.fixture(autouse=True)
-def _level(r):
-    for member in r.machine.members.list():
-        r.ok(c.MemberBoot(member.id, b"upgraded", "1", RELEASE_0_5))
-    r.ok(c.FeatureRaise(RELEASE_0_5))
 
 
 def rule(r, name="r", do="push", on_failure="", order="sender", **fields):
