@@ -397,7 +397,7 @@ async def test_rekeying_loses_and_reorders_nothing_and_reports_no_link_change(tm
 
 
 async def test_a_superseded_link_closes_without_a_link_down_event(tmp_path, monkeypatch):
-    async with cluster_of(tmp_path, "n1", "n2", links={"linger_s": 0.1}) as cluster:
+    async with cluster_of(tmp_path, "n1", "n2", links={"linger_s": 0.1, "look_at_keys_s": 0.01}) as cluster:
         n1, n2 = cluster.nodes.values()
         first = n2.links._links["n1"]
         monkeypatch.setattr(links, "RETIRE_BYTES", first.stream.moved_bytes)
@@ -409,7 +409,7 @@ async def test_a_superseded_link_closes_without_a_link_down_event(tmp_path, monk
 
 
 async def test_a_request_that_is_pending_when_its_superseded_link_closes_is_lost(tmp_path, monkeypatch):
-    async with cluster_of(tmp_path, "n1", "n2", links={"linger_s": 0.1}) as cluster:
+    async with cluster_of(tmp_path, "n1", "n2", links={"linger_s": 0.1, "look_at_keys_s": 0.01}) as cluster:
         n1, n2 = cluster.nodes.values()
         first = n2.links._links["n1"]
 
@@ -474,11 +474,10 @@ async def test_a_loss_on_the_old_link_is_reported_as_a_link_that_went_down(tmp_p
 
 
 async def test_a_peer_without_successor_support_is_reconnected_instead(tmp_path, monkeypatch):
-    async with cluster_of(tmp_path, "n1", "n2") as cluster:
+    async with cluster_of(tmp_path, "n1", "n2", links={"look_at_keys_s": 0.01}) as cluster:
         n1, n2 = cluster.nodes.values()
         del n1.links._handlers[links.SUCCEED]
         first = n2.links._links["n1"]
-        n1.links.look_at_keys_s = n2.links.look_at_keys_s = 0.01
         monkeypatch.setattr(links, "RETIRE_BYTES", first.stream.moved_bytes)
         await until(lambda: first.down)
         monkeypatch.setattr(links, "RETIRE_BYTES", 1 << 40)

@@ -9,9 +9,13 @@ import pytest
 from tests.support.openssh.cases import PATHS, REQUESTS, SEQUENCES
 from tests.support.openssh.comparing import compare, run
 from tests.support.openssh.intended_differences import difference
+from tests.support.openssh.requests import READ, flags_text
 from tests.support.openssh.server_pair import Pair
 
 pytestmark = pytest.mark.slow  # OpenSSH's server runs in a chroot, which needs root
+
+READ_ONLY = {"opendir", "statvfs", f"open {flags_text(0)}", f"open {flags_text(READ)}"}
+"""These requests need no new homes after they have succeeded."""
 
 
 @pytest.mark.parametrize("request_name", REQUESTS)
@@ -27,6 +31,8 @@ def test_each_request_behaves_as_in_openssh_for_every_kind_of_path(request_name:
                 line = "; ".join(await pair.changes())
             if line:
                 found.append(f"{ask}: {line}")
+            if request_name in READ_ONLY:
+                continue
             if theirs.code in (0, -1) and theirs.kind not in ("attrs", "names") or ours.code == 0:
                 await pair.renew()
         return found
