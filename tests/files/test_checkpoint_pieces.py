@@ -16,6 +16,7 @@ from raftmft.files.write.pieces import MAGIC, Pieces, next_start
 from raftmft.protocols.ssh.sftp import packets as p
 from raftmft.worker.connections import WorkerTimings
 from tests.support.session_model.world import TwoNodes
+from tests.support.tiers import scaled
 from tests.support.worker.raw_client import PUT, RESUME, Status
 from tests.support.worker.worker_changes import HANG_LIMIT_S
 
@@ -151,7 +152,7 @@ def test_pieces_in_the_wrong_order_are_never_published(play):
     play(scenario)
 
 
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize("seed", scaled([0, 1, 5], range(6)))  # each initial size
 def test_rewrites_truncations_evictions_and_resumes_keep_the_content(play, seed):
     rng = random.Random(seed)
 

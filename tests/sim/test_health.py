@@ -118,7 +118,7 @@ def test_a_slow_voter_is_replaced_by_a_member_that_joins() -> None:
         assert {slow.name, spare.name} & {*voters(cluster.leading_host())} == {spare.name}
 
 
-@pytest.mark.parametrize("seeds", [[*range(8), 79, 149], pytest.param(range(200), marks=pytest.mark.soak)])
+@pytest.mark.parametrize("seeds", [[*range(5), 79, 149], pytest.param(range(200), marks=pytest.mark.soak)])
 def test_any_majority_that_was_judged_as_working_for_15_s_commits_without_the_others(seeds: Sequence[int]) -> None:
     for seed in seeds:
         with judged_cluster(seed, 5 if seed % 3 == 0 else 3, is_idle=seed % 2 == 0) as cluster:

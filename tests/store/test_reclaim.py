@@ -15,12 +15,15 @@ from raftmft.store.errors import ChunkCorrupt, StoreFull
 from raftmft.store.index import ChunkIndex
 from raftmft.store.writer import SegmentWriter
 from tests.support.store.chunks import SEGMENT, check_held, chunk, filled, opened, reclaimed
+from tests.support.tiers import scaled
 
 pytestmark = pytest.mark.slow
 
 
 @pytest.mark.parametrize("punches", [True, False])
-@pytest.mark.parametrize(("size", "count"), [(4096, 1500), (100_000, 60), (1 << 20, 8), (700, 3000)])
+@pytest.mark.parametrize(
+    ("size", "count"), [(4096, scaled(600, 1500)), (100_000, scaled(30, 60)), (1 << 20, 8), (700, scaled(1600, 3000))]
+)
 @pytest.mark.parametrize("kept", [2, 20, 10_000])
 def test_disk_use_after_reclaiming_is_close_to_the_live_data(tmp_path, size, count, kept, punches):
     store = opened(tmp_path, punches=punches)

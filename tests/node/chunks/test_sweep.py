@@ -49,10 +49,13 @@ __all__ = ["without_threads"]
 
 SEEDS = scaled(3, 9)
 """Three in a row cover one, two and three copies."""
+CLIENTS = scaled(40, 60)
 MUTANT_SEEDS = 200
 
 
-def play(folder: Path, seed: int, replicas: int, *, clients: int = 60, crashes: int = 4, level: int = 2) -> Cluster:
+def play(
+    folder: Path, seed: int, replicas: int, *, clients: int = CLIENTS, crashes: int = 4, level: int = 2
+) -> Cluster:
     """A storm, and then quiet until all is settled."""
     trio._core._run._r = random.Random(seed)  # trio shuffles tasks that are ready at once
     folder.mkdir()
