@@ -71,15 +71,12 @@ class Run:
         company = self._company
         if self._hosts.is_released:
             self._ledger.reached("released")
-            company.configure(released=True)
-            company.start_days()
-            company.wait_for_days(WARM_UP_DAYS)
-            self._events.upgrade()
-        self._hosts.report("--- the whole example")
-        company.configure(released=False)
-        self._ledger.reached("upgraded")
+        company.configure()
         company.start_days()
         company.wait_for_days(WARM_UP_DAYS)
+        if self._hosts.is_released:
+            self._events.upgrade()
+        self._ledger.reached("upgraded")
 
     def _interrupt(self, events: Collection[str], rng: random.Random, until: float) -> None:
         """Each event takes place at least once, however long that takes."""

@@ -21,7 +21,7 @@ import yaml
 
 from raftmft.errors import RaftmftError
 from tests.soaks.site.clients import Access, Sftp
-from tests.soaks.site.configuration import adapted_example, reduce_to_released
+from tests.soaks.site.configuration import adapted_example
 from tests.soaks.site.hosts import Hosts
 from tests.soaks.site.ledger import REFUSED, Ledger
 from tests.soaks.site.roles import DAYS_WITHOUT_STOCK, ROLES, Role
@@ -68,27 +68,17 @@ class Company:
         with self._stack:
             self._end_threads()
 
-    def configure(self, released: bool) -> None:
-        """Follows the steps at the top of the example. With `released`, it omits what version 0.4.0 lacks."""
+    def configure(self) -> None:
+        """Follows the steps at the top of the example."""
         admin = self.hosts.admin
-        is_first = not self.access.secrets
         site = adapted_example(self.servers, self.hosts.front.https_url(), self._keys)
-        if released:
-            reduce_to_released(site)
         (file := self.folder / "site.yaml").write_text(yaml.safe_dump(site))
-        if is_first:
-            for name, role in (("helpdesk", "manager"), ("operations", "admin"), ("compliance", "admin")):
-                admin("admin-token", "create", name, "--role", role)
-            admin("retention", "keepers", "token:operations", "token:compliance")
-        with self.roles["finance"].busy:  # the rule for payments changes between two batches
-            self._finish_sending(self.roles["finance"])
-            admin("apply", "-f", str(file), "--yes")
-            if is_first:
-                self._add_credentials_and_backups()
-            if not released:
-                self._exchange_certificates(site)
-            for role in self.roles.values():
-                role.has_whole_example = not released
+        for name, role in (("helpdesk", "manager"), ("operations", "admin"), ("compliance", "admin")):
+            admin("admin-token", "create", name, "--role", role)
+        admin("retention", "keepers", "token:operations", "token:compliance")
+        admin("apply", "-f", str(file), "--yes")
+        self._add_credentials_and_backups()
+        self._exchange_certificates(site)
 
     def _add_credentials_and_backups(self) -> None:
         for account in ("warehouse", *API_ACCOUNTS):

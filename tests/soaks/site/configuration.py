@@ -64,22 +64,6 @@ def _shorten_periods(site: Document) -> None:
             expectation["schedule"] = "every 20s"
 
 
-def reduce_to_released(site: Document) -> None:
-    """Removes what version 0.4.0 lacks. Payment files and markers are then pushed one by one."""
-    _remove(site, "as2_identities", "as2_partners")
-    _remove(site["options"], "as2.enabled", "trash.default_s")
-    del site["users"]["retailer"], site["connections"]["retailer"], site["rules"]["invoices"], site["rules"]["payees"]
-    site["rules"]["alerts"]["on"].remove("action-failed")
-    for rule in site["rules"].values():
-        if marker := rule.pop("batch_marker", None):
-            rule["names"] += f",{marker}"
-        _remove(rule, "order", "results", "on_failure")
-        rule["actions"] = [action for action in rule["actions"] if not action.startswith("convert")]
-    for expectation in site["expectations"].values():
-        if "path" in expectation:
-            expectation["folder"] = expectation.pop("path")
-
-
 def _remove(entry: Document, *fields: str) -> None:
     for field in fields:
         entry.pop(field, None)

@@ -20,10 +20,10 @@ from typing import Any, TypeVar
 
 from blake3 import blake3
 
+# REFUSED means that the server gave a definite refusal. A lost connection or any other error is UNKNOWN.
 ACKNOWLEDGED = "acknowledged"
 REFUSED = "refused"
 UNKNOWN = "unknown"
-"""REFUSED means that the server gave a definite refusal. A lost connection or any other error is UNKNOWN."""
 
 
 def digest_of(content: bytes) -> str:
@@ -125,7 +125,7 @@ class Revocation(Record):
 
 @dataclass(kw_only=True, eq=False)
 class Milestone(Record):
-    """`name` is `released` (0.4.0 starts), `upgraded` (the whole example is applied) or `restored`."""
+    """`name` is `released` (the latest release starts), `upgraded` (all hosts run this version) or `restored`."""
 
     name: str
 

@@ -48,7 +48,6 @@ class Role:
         self.ledger = access.ledger
         self.random = random.Random(f"{seed} {self.account}")
         self.day = 0
-        self.has_whole_example = False
         self.busy = threading.Lock()
         self.unsent: deque[tuple[str, bytes, dict[str, Any]]] = deque()
         self._known: set[str] = set()
@@ -178,7 +177,7 @@ class Shop(Partner):
     def prepare(self, client: Client) -> None:
         self.sometimes_send_virus(client, "returns.csv")
         self.queue(self.own_file, self.content(), **self.for_office("returns.csv"))
-        if self.has_whole_example and self.day % 2:
+        if self.day % 2:
             self.queue(
                 "/in/sales.zip", self.content(INLINE), is_unprocessable=True, **self.for_office("sales/sales.csv")
             )
@@ -204,9 +203,8 @@ class Retailer(Role):
         return self._client
 
     def prepare(self, client: Client) -> None:
-        if self.has_whole_example:
-            self.sometimes_send_virus(client, "order.edi")
-            self.queue("/in/order.edi", self.content(), **self.for_office("order.edi"))
+        self.sometimes_send_virus(client, "order.edi")
+        self.queue("/in/order.edi", self.content(), **self.for_office("order.edi"))
 
     def ask_for_foreign_file(self, client: Client) -> None:
         """AS2 has no downloads."""
@@ -218,20 +216,19 @@ class Finance(Role):
 
     def client(self) -> Client:
         """With HTTPS, each file of a batch has a session of its own."""
-        return (Https if self.has_whole_example and self.day % 2 else Sftp)(self.access, self.account)
+        return (Https if self.day % 2 else Sftp)(self.access, self.account)
 
     def prepare(self, client: Client) -> None:
-        self._queue_batch(is_bad=self.has_whole_example and self.day % 7 == 2)
-        if self.has_whole_example:
-            for _ in range(self.random.randint(1, 2)):
-                is_bad = self.random.random() < 0.15
-                self.queue(
-                    "/payments/payees.csv",
-                    self.content() + NOT_ASCII * is_bad,
-                    is_unprocessable=is_bad,
-                    destinations=(("bank", "lists/payees.csv"),),
-                    sequence="payees",
-                )
+        self._queue_batch(is_bad=self.day % 7 == 2)
+        for _ in range(self.random.randint(1, 2)):
+            is_bad = self.random.random() < 0.15
+            self.queue(
+                "/payments/payees.csv",
+                self.content() + NOT_ASCII * is_bad,
+                is_unprocessable=is_bad,
+                destinations=(("bank", "lists/payees.csv"),),
+                sequence="payees",
+            )
 
     def _queue_batch(self, *, is_bad: bool) -> None:
         files = {f"payment-{letter}.xml": self.content() for letter in "abc"[: self.random.randint(2, 3)]}
@@ -246,7 +243,7 @@ class Finance(Role):
                 destinations=(("bank", f"in/{name}"),),
                 is_archived=not is_bad,
                 is_unprocessable=is_bad,
-                **(order if self.has_whole_example else {}),
+                **order,
             )
 
     def collect(self, client: Client) -> None:
@@ -266,15 +263,14 @@ class Office(Role):
         partner, name = self.random.choice([("warehouse", "shipments.csv"), ("shop", "prices.csv")])
         self._leave(client, partner, name)
         self._leave(client, "supplier", "purchase.csv")
-        if self.has_whole_example:
-            for name in ("invoice-a.edi", "invoice-b.edi"):
-                self.queue(
-                    f"/outbox/retailer/{name}",
-                    self.content(),
-                    readers=("retailer",),
-                    sequence="invoices",
-                    destinations=(("retailer", name),),
-                )
+        for name in ("invoice-a.edi", "invoice-b.edi"):
+            self.queue(
+                f"/outbox/retailer/{name}",
+                self.content(),
+                readers=("retailer",),
+                sequence="invoices",
+                destinations=(("retailer", name),),
+            )
 
     def _leave(self, client: Client, partner: str, name: str) -> None:
         """Is not repeated, because the path may belong to someone else after a rename."""
@@ -286,7 +282,7 @@ class Office(Role):
         )
 
     def collect(self, client: Client) -> None:
-        for partner in ("supplier", "warehouse", *["retailer"] * self.has_whole_example):
+        for partner in ("supplier", "warehouse", "retailer"):
             self.take_files(client, f"/inbox/{self.ledger.user_of(partner)}", keep=("stock.csv", "terms.txt"))
         client.get(f"/inbox/{self.ledger.user_of('shop')}/returns.csv")
         self.take_files(client, f"/inbox/{self.ledger.user_of('shop')}/sales")
