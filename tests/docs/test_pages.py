@@ -30,7 +30,7 @@ from tests.support.as2.peers import PYAS2LIB, running_peer
 from tests.support.cluster import settling
 from tests.support.cluster.harness import kill_node, wait_for
 from tests.support.manual.fences import CHECKOUT, Block, Terminal, labelled_blocks, shell_blocks
-from tests.support.manual.forking import command_server
+from tests.support.manual.forking import FORK_CLIENT, command_server
 from tests.support.manual.pages import ABSENT, LASTING, ROUTINE_OPERATIONS
 from tests.support.partners.directories import Partner
 from tests.support.suite import forked
@@ -50,6 +50,9 @@ case "$1 $2" in "node "* | "audit tail") [ -n "$NOTIFY_SOCKET" ] || FORK_SOCKET=
 [ -z "$FORK_SOCKET" ] || exec "$INTERPRETER" -IS "$FORK_CLIENT" "$@"
 exec "$INTERPRETER" -m raftmft "$@"
 """
+SYSTEMCTL = f"""#!/bin/sh
+exec "$INTERPRETER" -IS "{CHECKOUT}/tests/support/manual/stand_in_systemctl.py" "$@"
+"""
 
 
 class Hosts:
@@ -68,7 +71,8 @@ class Hosts:
         programs.mkdir()
         (programs / "raftmft").write_text(WRAPPER)
         (programs / "raftmft").chmod(0o755)
-        (programs / "systemctl").symlink_to(CHECKOUT / "tests/support/manual/stand_in_systemctl.py")
+        (programs / "systemctl").write_text(SYSTEMCTL)
+        (programs / "systemctl").chmod(0o755)
         self.home = folder / "home"
         self.home.mkdir()
 
@@ -83,7 +87,7 @@ class Hosts:
             "INTERPRETER": sys.executable,
             "LISTEN": HOSTS[name],
             "FORK_SOCKET": self._fork_socket,
-            "FORK_CLIENT": str(CHECKOUT / "tests/support/manual/fork_client.py"),
+            "FORK_CLIENT": str(FORK_CLIENT),
             "SFTP_PORT": str(self.sftp),
             "PORTS": f"--sftp-port {self.sftp} --peer-port {self.peer} --gossip-port {self.peer} "
             f"--admin-port {self.admin[name]}",
@@ -171,7 +175,7 @@ def members(tmp_path: Path) -> Iterator[Members]:
             hosts.run(
                 "a",
                 f"{make_key} acme.key; {make_key} laptop.key; {make_key} users_ca; {make_key} id_ed25519\n"
-                f"{make_key} old_host_key; head -c 3000000 /dev/urandom > report.csv",
+                f"{make_key} old_host_key; head -c 1200000 /dev/urandom > report.csv",
             )
             return hosts
 
@@ -213,6 +217,10 @@ def test_readme(tmp_path: Path) -> None:
     (folder / ".venv").symlink_to(sys.prefix)
     terminal = Terminal(folder, {"PYTHONPATH": str(CHECKOUT)}, absent=ABSENT, lasting=LASTING)
     run_all(terminal, "README.md")
+    data_dirs = sorted((folder / "raftmft-dev").glob("n?"))
+    assert [path.name for path in data_dirs] == ["n1", "n2", "n3"]
+    for path in data_dirs:
+        assert subprocess.call(["flock", "--nonblock", path / "lock", "true"]) == 0, f"{path.name} outlives dev"
     assert (folder / "raftmft-dev/copy.md").read_bytes() == (CHECKOUT / "README.md").read_bytes()
 
 

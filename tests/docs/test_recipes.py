@@ -2,6 +2,7 @@
 
 import io
 import json
+import os
 import subprocess
 import sys
 import zipfile
@@ -13,9 +14,11 @@ from tempfile import TemporaryDirectory
 import pytest
 
 from raftmft.cli.common.client import Client
+from tests.support import tiers
 from tests.support.cluster.harness import wait_for
 from tests.support.mailbox import Mailbox
 from tests.support.manual.fences import Block, Terminal, labelled_blocks
+from tests.support.manual.forking import forking_program
 from tests.support.rules.recording_partner import recording_partner
 
 pytestmark = pytest.mark.slow
@@ -36,6 +39,14 @@ def gpg():
         for name in ("ours", "bank"):
             run(f"--quick-generate-key {name} future-default default never")
         yield run
+
+
+@pytest.fixture
+def commands(monkeypatch):
+    """Puts `raftmft` on the PATH. Only in soaks does it start a new interpreter for each command."""
+    with forking_program() as folder:
+        monkeypatch.setenv("PATH", f"{tiers.scaled(folder, Path(sys.executable).parent)}:{os.environ['PATH']}")
+        yield
 
 
 def packed(files):
@@ -75,7 +86,7 @@ class Reader:
                 "0 23 *": f"0 {(datetime.now(UTC).hour + 12) % 24} *",
             },
         )  # so that only the test closes the batch
-        self.shell(f"PATH={Path(sys.executable).parent}:$PATH; ssh-keygen -q -t ed25519 -N '' -f acme.key")
+        self.shell("ssh-keygen -q -t ed25519 -N '' -f acme.key")
 
     def shell(self, script):
         return self.terminal.run(Block("this test", 0, "sh", "", script))
@@ -106,7 +117,8 @@ class Reader:
             return sorted(file.read_bytes() for file in Path(copy).rglob("*") if file.is_file())
 
 
-def test_each_recipe_works_twice_with_the_same_file_names(cluster, gpg, tmp_path):
+def test_each_recipe_works_twice_with_the_same_file_names(clusters, commands, gpg, tmp_path):
+    cluster = clusters(tiers.scaled(1, 3))
     with recording_partner(tmp_path / "bank") as bank, recording_partner(tmp_path / "erp") as erp, Mailbox() as mailbox:
         mailbox.set_up(cluster)
         reader = Reader(cluster, tmp_path, bank, erp)

@@ -1,12 +1,16 @@
-"""Stands in for `raftmft` in a shell: hands the command to the server of forking.py, and exits with its code."""
+"""Stands in for `raftmft` in a shell: hands the command to the server of forking.py, and exits with its code.
 
-import json
-import os
-import socket
+It uses only built-in modules, because importing `json`, `os` and `socket` would more than double its run time.
+"""
+
+import _socket
+import marshal
+import posix
 import sys
 
-with socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as connection:
-    connection.connect(os.environ["FORK_SOCKET"])
-    request = (sys.argv[1:], dict(os.environ), os.getcwd(), os.umask(0))
-    socket.send_fds(connection, [json.dumps(request).encode()], [0, 1, 2])
-    sys.exit(int(connection.recv(16)))
+connection = _socket.socket(_socket.AF_UNIX, _socket.SOCK_SEQPACKET)
+connection.connect(posix.environ[b"FORK_SOCKET"])
+request = (sys.argv[1:], posix.environ, posix.getcwd(), posix.umask(0))
+streams = b"".join(fd.to_bytes(4, sys.byteorder) for fd in (0, 1, 2))
+connection.sendmsg([marshal.dumps(request)], [(_socket.SOL_SOCKET, _socket.SCM_RIGHTS, streams)])
+sys.exit(int(connection.recv(16)))

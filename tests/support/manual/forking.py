@@ -5,18 +5,21 @@ A fork gets the shell's streams, environment, directory and umask. Signals to th
 
 from __future__ import annotations
 
-import json
+import marshal
 import os
 import socket
 import socketserver
 import subprocess
+import sys
 import tempfile
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
+from pathlib import Path
 
 from tests.support.suite import forked
 
+FORK_CLIENT = Path(__file__).with_name("fork_client.py")
 _RUN_AND_EXIT = """
 import os, sys
 os.umask({umask})
@@ -41,7 +44,8 @@ class _Server(socketserver.ThreadingUnixStreamServer):
 class _Command(socketserver.BaseRequestHandler):
     def handle(self) -> None:
         request, (stdin, stdout, stderr), _, _ = socket.recv_fds(self.request, forked.MAX_REQUEST_BYTES, 3)
-        words, env, cwd, umask = json.loads(request)
+        words, variables, cwd, umask = marshal.loads(request)
+        env = {os.fsdecode(name): os.fsdecode(value) for name, value in variables.items()}
         is_node = words[:1] == ["node"]
         prelude = f"import os; os.umask({umask})" if is_node else _RUN_AND_EXIT.format(umask=umask)
         try:
@@ -73,3 +77,13 @@ def command_server() -> Iterator[str]:
             server.shutdown()
             for process in server.processes:
                 process.kill()
+
+
+@contextmanager
+def forking_program() -> Iterator[Path]:
+    """Gives a directory for PATH, with a `raftmft` that runs short commands as forks."""
+    with tempfile.TemporaryDirectory() as folder, command_server() as fork_socket:
+        program = Path(folder, "raftmft")
+        program.write_text(f'#!/bin/sh\nFORK_SOCKET="{fork_socket}" exec "{sys.executable}" -IS "{FORK_CLIENT}" "$@"\n')
+        program.chmod(0o755)
+        yield program.parent

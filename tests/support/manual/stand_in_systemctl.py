@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Replaces `systemctl start|stop|restart raftmft` in the tests of the manual, which run without systemd.
 
 It controls the node in the terminal's RAFTMFT_DATA_DIR. As with Type=notify, a start returns when the node is ready.
