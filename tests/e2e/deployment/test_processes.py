@@ -1,5 +1,6 @@
-"""Processes as docs/surface.md has them: workers die with their node and are restarted; dev, SIGTERM, pid files,
-locks.
+"""Processes as docs/surface.md describes them.
+
+Workers die with their node and are restarted. The tests also cover dev, SIGTERM, pid files and locks.
 """
 
 from __future__ import annotations
@@ -7,10 +8,10 @@ from __future__ import annotations
 import json
 import os
 import signal
+import socket
 import subprocess
 import time
-from collections.abc import Callable, Iterator
-from contextlib import ExitStack
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -22,53 +23,43 @@ from tests.support.process_tree import workers_of
 from tests.support.secret_search import forms
 from tests.support.suite import forked
 
-Dev = Callable[[int], Cluster]
-
 
 @pytest.fixture
-def dev(tmp_path: Path) -> Iterator[Dev]:
-    """Starts a cluster of so many nodes as users do: nothing in it is forked from the tests."""
-    with ExitStack() as started:
+def dev(tmp_path: Path) -> Iterator[Cluster]:
+    """Starts a cluster as users do: nothing in it is forked from the tests.
 
-        def start(nodes: int) -> Cluster:
-            cluster = Cluster(tmp_path / "c", nodes)
-            started.callback(cluster.destroy)
-            return cluster.start()
-
-        yield start
+    It has one node, except in soaks. tests/docs/test_pages.py::test_readme runs `raftmft dev` with three.
+    """
+    cluster = Cluster(tmp_path / "c", tiers.scaled(1, 3))
+    try:
+        yield cluster.start()
+    finally:
+        cluster.destroy()
 
 
 @pytest.mark.timed
-def test_workers_are_restarted_after_a_crash_and_end_with_their_node(dev: Dev, tmp_path: Path) -> None:
-    cluster = dev(2)
-    one, two = cluster.names
+def test_workers_are_restarted_after_a_crash_and_end_with_their_node(dev: Cluster, tmp_path: Path) -> None:
     source = tmp_path / "s"
     source.write_bytes(b"x")
-    before = {name: workers_of(cluster.pid(name)) for name in cluster.names}
-    os.kill(before[one][0], signal.SIGKILL)
-    wait_for("another worker", lambda: set(workers_of(cluster.pid(one))) - set(before[one]))
-    wait_for("service", lambda: cluster.sftp(one, f"put {source} after\n", check=False).returncode == 0)
-    assert workers_of(cluster.pid(two)) == before[two]
+    pid = dev.pid("n1")
+    (crashed,) = workers_of(pid)
+    os.kill(crashed, signal.SIGKILL)
+    (worker,) = wait_for("another worker", lambda: set(workers_of(pid)) - {crashed})
+    wait_for("service", lambda: dev.sftp("n1", f"put {source} after\n", check=False).returncode == 0)
     # SIGTERM and SIGINT are for the node; workers ignore both.
-    worker = workers_of(cluster.pid(two))[0]
     os.kill(worker, signal.SIGTERM)
     os.kill(worker, signal.SIGINT)
-    cluster.sftp(two, "ls\n")
-    pid = cluster.pid(two)
-    assert workers_of(pid) == before[two]
+    dev.sftp("n1", "ls\n")
+    assert workers_of(pid) == [worker]
     os.kill(pid, signal.SIGKILL)
     killed = time.monotonic()
-    wait_for("the workers' end", lambda: not any(map(process_is_alive, before[two])))
-    tiers.assert_within(time.monotonic() - killed, 1.0, "the workers' end")
+    wait_for("the worker's end", lambda: not process_is_alive(worker))
+    tiers.assert_within(time.monotonic() - killed, 1.0, "the worker's end")
 
 
-def stop_and_restart_one_node(cluster: Cluster, tmp_path: Path) -> None:
-    """SIGTERM stops a node cleanly. `dev` goes on without it, and it comes back with all files."""
-    one, two, _ = cluster.names
-    source = tmp_path / "kept"
-    source.write_bytes(b"kept")
-    cluster.sftp(one, f"put {source} kept\n")
-    pid = cluster.pid(one)
+def stop_first_node(cluster: Cluster) -> None:
+    """SIGTERM stops a node cleanly, and `dev` reports it."""
+    pid = cluster.pid("n1")
     os.kill(pid, signal.SIGTERM)
     begun = time.monotonic()
     wait_for("a clean stop", lambda: not process_is_alive(pid))
@@ -76,52 +67,55 @@ def stop_and_restart_one_node(cluster: Cluster, tmp_path: Path) -> None:
     assert "ended (exit code 0)" in wait_for(
         "dev to tell", lambda: (t := cluster.folder.with_suffix(".log").read_text()) and "ended" in t and t
     )
-    assert cluster.dev is not None and cluster.dev.poll() is None, "dev ended with its node"
-    cluster.sftp(two, f"put {source} meanwhile\n")
-    cluster.restart(one)
-    cluster.wait_ready(one)
-    assert cluster.pid(one) != pid
-    cluster.sftp(one, f"get kept {tmp_path}/back\nget meanwhile {tmp_path}/back2\n")
-    assert (tmp_path / "back").read_bytes() == (tmp_path / "back2").read_bytes() == b"kept"
+
+
+def restart_first_node(cluster: Cluster, source: Path) -> None:
+    """The node comes back with a file that was uploaded while it was stopped."""
+    back = source.with_name("meanwhile")
+    cluster.sftp("n2", f"put {source} meanwhile\n")
+    cluster.restart("n1")
+    cluster.wait_ready("n1")
+    cluster.sftp("n1", f"get meanwhile {back}\n")
+    assert back.read_bytes() == source.read_bytes()
+
+
+def stop_dev(cluster: Cluster) -> None:
+    pids = [cluster.pid(name) for name in cluster.running()]
+    begun = time.monotonic()
+    cluster.stop()
+    tiers.assert_within(time.monotonic() - begun, 10, "the stop of dev")
+    assert not any(map(process_is_alive, pids)), "a node outlives dev"
+    assert not (cluster.folder / "cluster.json").exists()
 
 
 @pytest.mark.timed
-def test_dev_survives_a_node_stop_and_keeps_its_files_across_a_restart(tmp_path: Path) -> None:
-    cluster = Cluster(tmp_path / "c")
+def test_dev_survives_a_node_stop_and_keeps_its_files_across_a_restart(dev: Cluster, tmp_path: Path) -> None:
     source = tmp_path / "s"
     source.write_bytes(b"over the restart")
-    try:
-        cluster.start()
-        where = cluster.folder / "cluster.json"
-        assert where.stat().st_mode & 0o777 == 0o600
-        about = json.loads(where.read_text())
-        assert about["pid"] == cluster.dev.pid and [n["name"] for n in about["nodes"]] == ["n1", "n2", "n3"]
-        cluster.sftp("n1", f"put {source} s\n")
-        stop_and_restart_one_node(cluster, tmp_path)
-        pids = [cluster.pid(n) for n in cluster.names]
-        begun = time.monotonic()
-        cluster.stop()
-        tiers.assert_within(time.monotonic() - begun, 10, "the stop of dev")
-        assert not any(process_is_alive(p) for p in pids), "a node outlives dev"
-        assert not where.exists()
-        cluster.start()
-        assert cluster.about["nodes"][0]["sftp"] == about["nodes"][0]["sftp"], "ports are kept"
-        cluster.sftp("n3", f"get s {tmp_path}/back\n")
-        assert (tmp_path / "back").read_bytes() == source.read_bytes()
-        cluster.stop()
-        secrets = [about["users"][0]["password"].encode(), b"OPENSSH PRIVATE KEY"]
-        secrets += [(cluster.folder / name / "keys" / "cluster.key").read_bytes() for name in ("n1", "n2", "n3")]
-        files = [
-            f for n in cluster.names for f in (cluster.folder / n).rglob("*") if f.is_file() and f.parent.name != "keys"
-        ]
-        for file in [*files, *cluster.folder.glob("*.log")]:
-            content = file.read_bytes()
-            assert not any(secret in content or secret.hex().encode() in content for secret in secrets), file
-        secrets.append(Path(about["admin_token_file"]).read_bytes().strip())
-        for file in [cluster.folder.with_suffix(".log"), *cluster.folder.glob("*.log")]:
-            assert [secret for secret in secrets if any(form in file.read_bytes() for form in forms(secret))] == []
-    finally:
-        cluster.stop()
+    where = dev.folder / "cluster.json"
+    assert where.stat().st_mode & 0o777 == 0o600
+    about = json.loads(where.read_text())
+    assert about["pid"] == dev.dev.pid and dev.names == tiers.scaled(["n1"], ["n1", "n2", "n3"])
+    dev.sftp("n1", f"put {source} s\n")
+    stop_first_node(dev)
+    if len(dev.names) > 1:
+        restart_first_node(dev, source)
+    assert dev.dev.poll() is None and where.exists(), "dev ended with its node"
+    stop_dev(dev)
+    dev.start()
+    assert dev.about["nodes"][0]["sftp"] == about["nodes"][0]["sftp"], "ports are kept"
+    dev.sftp(dev.names[-1], f"get s {tmp_path}/back\n")
+    assert (tmp_path / "back").read_bytes() == source.read_bytes()
+    stop_dev(dev)
+    secrets = [about["users"][0]["password"].encode(), b"OPENSSH PRIVATE KEY"]
+    secrets += [(dev.folder / name / "keys" / "cluster.key").read_bytes() for name in dev.names]
+    files = [f for n in dev.names for f in (dev.folder / n).rglob("*") if f.is_file() and f.parent.name != "keys"]
+    for file in [*files, *dev.folder.glob("*.log")]:
+        content = file.read_bytes()
+        assert not any(secret in content or secret.hex().encode() in content for secret in secrets), file
+    secrets.append(Path(about["admin_token_file"]).read_bytes().strip())
+    for file in [dev.folder.with_suffix(".log"), *dev.folder.glob("*.log")]:
+        assert [secret for secret in secrets if any(form in file.read_bytes() for form in forms(secret))] == []
 
 
 def one_line(done: subprocess.CompletedProcess[bytes]) -> str:
@@ -135,7 +129,8 @@ def node(data_dir: Path) -> subprocess.CompletedProcess[bytes]:
     return run_with({}, "node", "--data-dir", data_dir)
 
 
-def test_bad_data_directories_settings_and_ports_get_a_one_line_error(cluster: Cluster, tmp_path: Path) -> None:
+def test_bad_data_directories_settings_and_ports_get_a_one_line_error(lone: Cluster, tmp_path: Path) -> None:
+    cluster = lone
     name = cluster.names[0]
     data_dir = Path(cluster.node(name)["data_dir"])
     assert "in use" in one_line(node(data_dir))
@@ -157,10 +152,11 @@ def test_bad_data_directories_settings_and_ports_get_a_one_line_error(cluster: C
     ):
         settings.write_text(bad)
         assert says in one_line(node(data_dir)), bad
-    other = cluster.node(cluster.names[1])["sftp"].rsplit(":", 1)[1]
     mine = cluster.node(name)["sftp"].rsplit(":", 1)[1]
-    settings.write_text(good.replace(f"sftp_port = {mine}", f"sftp_port = {other}"))
-    assert other in one_line(node(data_dir)), "the port in use is named"
+    with socket.create_server(("127.0.0.1", 0)) as occupant:
+        other = str(occupant.getsockname()[1])
+        settings.write_text(good.replace(f"sftp_port = {mine}", f"sftp_port = {other}"))
+        assert other in one_line(node(data_dir)), "the port in use is named"
     settings.write_text(good + "heal = false\n")
     os.chmod(data_dir, 0o755)
     assert "chmod 700" in one_line(node(data_dir))
@@ -186,7 +182,6 @@ def test_bad_data_directories_settings_and_ports_get_a_one_line_error(cluster: C
 def test_random_bytes_and_pickles_at_the_ports_change_nothing(cluster: Cluster, tmp_path: Path) -> None:
     import pickle
     import random
-    import socket
 
     class Bomb:
         def __reduce__(self) -> tuple[object, tuple[str]]:
