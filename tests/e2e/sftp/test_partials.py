@@ -116,7 +116,7 @@ def test_a_paused_session_cannot_publish_an_upload_that_another_has_resumed(
             assert has_expired(address), "a session that was never held for dead was cut off"
         for sftp in (old, other):
             sftp.connection.abort()
-        cluster.settle()
+        cluster.settle(copies=False)
         for node in cluster.names:
             assert await content(cluster, node, name) == data
 
