@@ -34,8 +34,8 @@ class Member:
         self.data = os.urandom(size)
         self.sent = list[bytes]()
         self.id = blake3(self.data).digest()
+        self.store = SegmentStore(folder)  # first, or it would wait for the writer of the segment to end
         self.place = SegmentWriter(folder, "w").append(self.id, self.data)
-        self.store = SegmentStore(folder)
         self.request = PutChunk(1, self.id, *self.place)
         other: Any = self
         self.chunks = Chunks(

@@ -164,4 +164,6 @@ class _Guest:
 
 def _pattern(offset: int, count: int) -> bytes:
     start = offset % N
+    if start + count <= N:
+        return PATTERN[start : start + count]
     return (PATTERN * (count // N + 2))[start : start + count]
