@@ -5,7 +5,7 @@ import socket
 from playwright.sync_api import expect
 
 from raftmft.wire import gateway_token
-from tests.support.browser.accessibility import faults, too_wide
+from tests.support.browser.accessibility import faults_in_soak, too_wide
 from tests.support.browser.steps import ONE_NODE, begin, do, visit
 
 
@@ -21,7 +21,7 @@ def test_the_token_is_shown_once_and_the_gateway_awaits_its_enrollment(page, clu
         assert gateway_token.decode(token).name == "dmz1"
         dialog.get_by_role("button", name="Close").click()
         expect(main).to_contain_text("Not enrolled yet")
-        assert token not in page.content() and not faults(page) and not too_wide(page)
+        assert token not in page.content() and not faults_in_soak(page) and not too_wide(page)
         assert f"gateway dmz1 ({address}): pending".encode() in cluster.run("status").stdout
         dialog = begin(page, "Edit: dmz1", {})
         dialog.get_by_label("Require TLS session reuse for FTPS").check()

@@ -3,7 +3,7 @@
 import pytest
 from playwright.sync_api import expect
 
-from tests.support.browser.accessibility import faults, too_wide
+from tests.support.browser.accessibility import faults_in_soak, too_wide
 from tests.support.browser.steps import FAST_STATUS, ONE_NODE, begin, do, picture, row, visit
 
 MARKUP = "<img src=x onerror=alert(1)>.xml"
@@ -44,7 +44,7 @@ def test_a_job_is_tried_and_run_and_its_page_follows_the_run(page, ann, cluster,
     expect(row(page, "took 2 files")).to_contain_text("done")  # without a reload
     page.locator(".notice").get_by_role("button", name="Refresh").click()
     expect(row(page, MARKUP)).to_contain_text("taken")
-    assert not faults(page, without=[".sidebar"])
+    assert not faults_in_soak(page)
     page.set_viewport_size({"width": 320, "height": 700})
     assert not too_wide(page)
     page.set_viewport_size({"width": 1280, "height": 800})

@@ -4,7 +4,7 @@ import re
 
 from playwright.sync_api import expect
 
-from tests.support.browser.accessibility import faults
+from tests.support.browser.accessibility import faults, faults_in_soak
 from tests.support.browser.steps import SHARED_TAB, do, row, visit
 from tests.support.cluster.harness import wait_for
 
@@ -19,7 +19,7 @@ def test_a_failed_event_is_seen_and_dropped(page, cluster):
     visit(page, "rules")
     page.get_by_role("link", name="r", exact=True).click()
     expect(page.locator(".action-card")).to_contain_text(re.compile("Copy the file.*the source file.*/:nowhere/"))
-    assert not faults(page)
+    assert not faults_in_soak(page)
     visit(page, "events?state=failed")
     expect(row(page, "<b>ruled")).to_contain_text("no folder nowhere")
     do(page, "Drop all failed", {"Rule": "r"})

@@ -21,7 +21,7 @@ def test_the_defaults_page_requires_a_second_factor_and_enables_the_trash_for_ev
     inputs.fill(dialog.get_by_label("Keep deleted files for"), "30d")
     expect(dialog).to_contain_text("keep deleted and replaced files for 30 days")
     expect(dialog).to_contain_text("cannot enter codes: demo;")
-    check_accessibility(page, "the dialog")
+    check_accessibility(page, "the dialog", "desktop")
     inputs.click(dialog.get_by_role("button", name="Save"))
     expect(dialog).to_have_count(0)
     assert cluster.sftp("n1", "pwd", check=False).returncode != 0
@@ -29,7 +29,7 @@ def test_the_defaults_page_requires_a_second_factor_and_enables_the_trash_for_ev
     do(page, "Exempt a user", {"User": "demo"})
     do(page, "Set for a group", {"Group": "staff", "Keep deleted files for": "90d"})
     expect(row(page, "staff")).to_contain_text("90d")
-    check_accessibility(page, "the page")
+    check_accessibility(page, "the page", "phone")
     (tmp_path / "orders.csv").write_text("1")
     cluster.sftp("n1", f"put {tmp_path}/orders.csv\nrm orders.csv")
 

@@ -2,7 +2,7 @@
 
 from playwright.sync_api import expect
 
-from tests.support.browser.accessibility import faults
+from tests.support.browser.accessibility import faults_in_soak
 from tests.support.browser.inputs import Inputs
 from tests.support.browser.people import Person
 from tests.support.browser.steps import ONE_NODE, row
@@ -30,14 +30,14 @@ def test_a_manager_finds_a_receipt_and_a_refused_login(stranger, cluster, tmp_pa
     inputs.menu("Transfers")
     expect(row(page, "")).to_have_count(1)
     expect(row(page, "")).to_contain_text("courier-express (as courier)")
-    assert not faults(page)
+    assert not faults_in_soak(page)
     inputs.click(page.get_by_role("link", name="courier.csv"))
     expect(page.get_by_text("Uploaded to /courier/courier.csv")).to_be_visible()
-    assert not faults(page)
+    assert not faults_in_soak(page)
     with page.expect_download() as receipt:
         inputs.click(page.get_by_role("button", name="receipt"))
     assert "Upload receipt" in receipt.value.path().read_text()
     inputs.menu("Logins")
     expect(row(page, "courier-express").first).to_contain_text("disabled")
     expect(page.get_by_role("main")).not_to_contain_text("payroll")
-    assert not faults(page) and not forbidden
+    assert not faults_in_soak(page) and not forbidden

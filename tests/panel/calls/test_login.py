@@ -5,7 +5,7 @@ import subprocess
 import pytest
 from playwright.sync_api import expect
 
-from tests.support.browser.accessibility import faults, too_wide
+from tests.support.browser.accessibility import faults, faults_in_soak, too_wide
 from tests.support.browser.inputs import Inputs
 from tests.support.browser.steps import picture, row, visit
 from tests.support.cluster.harness import wait_for
@@ -28,7 +28,7 @@ def test_an_expired_key_is_found_and_replaced(page, cluster, tmp_path):
     dialog = page.get_by_role("dialog")
     inputs.menu("Logins")
     expect(row(page, "acme")).to_contain_text("expired SSH key")
-    assert not faults(page)
+    assert not faults_in_soak(page)
     inputs.click(row(page, "acme").get_by_role("link"))
     expect(check.locator(".login-verdicts li", has_text="SFTP")).to_contain_text("refused")
     assert not faults(page) and not too_wide(page)

@@ -6,7 +6,7 @@ from datetime import UTC, datetime
 import pytest
 from playwright.sync_api import expect
 
-from tests.support.browser.accessibility import faults
+from tests.support.browser.accessibility import faults, faults_in_soak
 from tests.support.browser.inputs import Inputs
 from tests.support.browser.steps import SHARED_TAB, begin, client, visit
 from tests.support.cluster.harness import wait_for
@@ -32,7 +32,7 @@ def test_a_file_is_moved_to_the_right_partner(page, cluster, local, tmp_path):
     dialog = page.get_by_role("dialog")
     inputs.click(page.get_by_role("link", name="payroll.csv").first)
     expect(move := page.get_by_role("button", name="Move: /demo/payroll.csv", exact=True)).to_be_visible()
-    assert faults(page) == []
+    assert faults_in_soak(page) == []
     inputs.click(move)
     inputs.fill(dialog.get_by_role("combobox", name="Destination"), "/globex/out/")
     inputs.fill(dialog.get_by_label("Reason"), "wrong partner")

@@ -98,7 +98,7 @@ def test_a_user_signs_in_and_manages_all_credentials(browser, lone):
         confirm(page, "Done")
         assert program.get("/api/me").ok
         expect(button(page, "Revoke nightly")).to_be_visible()
-        check_accessibility(page, "account")
+        check_accessibility(page, "account", "phone")
         button(page, "Revoke nightly").click()
         confirm(page, "Revoke")
         assert program.get("/api/me").status_code == 401
