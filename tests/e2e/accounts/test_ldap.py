@@ -14,6 +14,8 @@ import pytest
 from tests.support.accounts.slapd import PEOPLE, SECRET, Slapd, stamp
 from tests.support.cluster.harness import Cluster, wait_for
 
+pytestmark = pytest.mark.timings({"node.auth.logins.REFUSALS_DELAY_S": 0.1})
+
 
 @pytest.fixture
 def slapd(cluster: Cluster, tmp_path: Path) -> Iterator[Slapd]:

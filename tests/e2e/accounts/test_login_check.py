@@ -9,6 +9,8 @@ from datetime import UTC, datetime, timedelta
 import pytest
 import requests
 
+from raftmft.cli.accounts.login_check import get_login_check
+from raftmft.cli.common.client import Client
 from tests.support.accounts.slapd import Slapd
 from tests.support.browser.provider import CLIENT, SECRET, Provider
 from tests.support.browser.steps import client
@@ -18,7 +20,7 @@ from tests.support.cluster.host_faults import HostFaults
 from tests.support.ftp.client import dial
 from tests.support.one_time_codes import code
 
-pytestmark = pytest.mark.usefixtures("faulty_hosts")
+pytestmark = [pytest.mark.usefixtures("faulty_hosts"), pytest.mark.timings({"node.auth.logins.REFUSALS_DELAY_S": 0.1})]
 
 PASSWORD = "correct horse 7 battery"
 HERE = "127.0.0.1"
@@ -43,8 +45,10 @@ class Partner:
         words = shlex.split(line.replace("NAME", self.name).removeprefix("raftmft"))
         return self.cluster.run(*words, input=PASSWORD.encode()).stdout.decode()
 
-    def check(self, options=f"--address {HERE}"):
-        return json.loads(self.run(f"user show NAME -o json {options}"))["login_check"]
+    def check(self, address=HERE):
+        """Returns what `user show` shows, without the cost of a process."""
+        (name,) = shlex.split(self.name)
+        return get_login_check(Client(self.cluster.node("n1")["data_dir"], None), name, address)
 
     def reason(self, code):
         return next((reason for reason in self.check()["reasons"] if reason["code"] == code), None)
@@ -148,7 +152,8 @@ def test_the_check_reports_a_key_for_another_network_and_a_missing_client_ca(sit
     partner = Partner(site, "elsewhere", key=f"--from {ELSEWHERE}")
     partner.run("user set NAME --ftp-certificate-required")
     partner.assert_agrees()
-    assert [(one["code"], one["verdict"]) for one in partner.check("")["reasons"]] == [
+    check = json.loads(partner.run("user show NAME -o json"))["login_check"]
+    assert [(one["code"], one["verdict"]) for one in check["reasons"]] == [
         ("no-client-ca", "refused"),
         ("key-network", "depends"),
     ]
@@ -180,7 +185,7 @@ def test_an_automatic_ban_spares_api_keys_and_a_manual_one_does_not(lone):
     partner.assert_agrees()
     assert not any(partner.by_ftps(f"wrong {number}") for number in range(4))
     wait_for("the ban", lambda: partner.reason("banned"))
-    assert partner.reason("delayed") and partner.check("")["bans"][0]["has_logged_in"]
+    assert partner.reason("delayed") and partner.check(None)["bans"][0]["has_logged_in"]
     partner.assert_agrees()
     partner.run(f"ban add {HERE} --force --yes")
     partner.assert_agrees()
