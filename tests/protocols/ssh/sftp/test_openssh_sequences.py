@@ -66,7 +66,12 @@ TARGETS = st.sampled_from(("file", "dir", "../file", "/full", "/full/inner", "ne
 @st.composite
 def edits(draw: Any) -> list[Ask]:
     """A file is opened, changed, read and closed."""
-    steps = [a.open_(draw(PATHS), draw(FLAGS))]
+    path = draw(PATHS)
+    flags = draw(FLAGS)
+    steps = [a.open_(path, flags)]
+    if flags & APPEND and flags & CREAT:
+        # A new file is a partial upload, which honors offsets despite APPEND. The servers agree only at its end.
+        return [*steps, a.write("f", 0, b"written"), by_handle(p.CLOSE, "f")]
     for _ in range(draw(st.integers(0, 3))):
         offset = draw(SIZES)
         steps.append(
