@@ -1,0 +1,182 @@
+"""The frozen data directory and backups of each release open whole in this version (tests/support/frozen/README.md)."""
+
+import json
+import tarfile
+from dataclasses import replace
+
+import pytest
+
+from raftmft.cli.server.dev import free_ports
+from raftmft.core.levels import CURRENT
+from raftmft.node.host.settings import FILE_NAME, load, render
+from tests.support.cluster.harness import wait_for
+from tests.support.cluster.hosts import Host, port_options
+from tests.support.cluster.released import VERSIONS
+from tests.support.frozen.reading import FROZEN, PASSWORD, Node, digest, read_digest
+
+CONTENTS = {path.stem: json.loads(path.read_text()) for path in sorted(FROZEN.glob("*.json"))}
+MAX_BYTES = 1_000_000
+CHANGING = {"sessions", "last_login", "last_address", "last_used", "member", "attempts", "due"}
+"""Fields of the admin API that change with use. The backups were made later than the list."""
+WORDING = {"error", "problems", "warnings"}
+"""Fields with sentences, which a later version may improve."""
+CENTURY_MS = 36_500 * 86_400_000
+
+# Otherwise the partial upload would be deleted, because it is more than a day old.
+pytestmark = pytest.mark.timings({"core.fs.partials.EXPIRE_AFTER_MS": CENTURY_MS})
+
+
+def having(backup):
+    return [version for version, contents in CONTENTS.items() if backup in contents["backups"]]
+
+
+def unpack(version, folder):
+    with tarfile.open(FROZEN / f"{version}.tar.xz") as archive:
+        archive.extraction_filter = getattr(tarfile, "tar_filter", None)  # Python 3.11.2 has no filters
+        archive.extractall(folder)
+
+
+def start(hosts, host, contents, copies=True):
+    hosts.start(host)
+    if copies:
+        hosts.wait_ready(host)
+    else:
+        hosts.settle(host, copies=False)
+    node = Node(hosts, host, contents["host_key"])
+    wait_for("the feature level", lambda: node.get("status")["feature_level"] == CURRENT.newest)
+    return node
+
+
+def restore(hosts, contents, *source, copies=True):
+    where = ["--data-dir", str(hosts.folder / "restored"), "--advertise", "127.0.0.1", "--listen", "127.0.0.1"]
+    where += ["--name", "restored", *port_options("--https-port")]
+    done = hosts.run("restore", *map(str, source), "--passphrase-file", str(hosts.folder / "pass"), *where)
+    assert done.returncode == 0, done.stderr.decode()
+    node = start(hosts, Host("restored", hosts.folder / "restored"), contents, copies)
+    node.run("resume", "--yes")
+    return node
+
+
+def stable(value):
+    if isinstance(value, dict):
+        return {key: stable(inner) for key, inner in value.items() if key not in CHANGING | WORDING}
+    return list(map(stable, value)) if isinstance(value, list) else value
+
+
+def only_fields_of(old, new):
+    """Returns `new` without the fields that later versions have added."""
+    if isinstance(old, dict) and isinstance(new, dict):
+        return {key: only_fields_of(old[key], new[key]) for key in old if key in new}
+    if isinstance(old, list) and isinstance(new, list) and len(old) == len(new):
+        return list(map(only_fields_of, old, new))
+    return new
+
+
+def assert_same_objects(node, contents):
+    assert {key: node.get(f"config/{key}")["value"] for key in contents["options"]} == contents["options"]
+    for route, old in stable(contents["objects"]).items():
+        assert only_fields_of(old, node.get(route)) == old, route
+    assert digest(node.run("audit", "export")[: contents["audit"]["bytes"]]) == contents["audit"]["sha256"]
+    node.run("audit", "verify")
+
+
+def assert_same_content(node, contents):
+    assert {user: node.files(user) for user in contents["files"]} == contents["files"]
+    for path, download in contents["downloads"].items():
+        assert digest(node.https("GET", path, *download["login"]).content) == download["sha256"], path
+
+
+def assert_work_continues(node, contents):
+    """Uses the content that no listing shows: a partial upload, versions, the trash and an event."""
+    partial = contents["partial"]
+    begun = partial["text"].encode()
+
+    async def resume(client):
+        async with client.open(partial["path"], "r+b") as file:
+            await file.write(b"finished", len(begun))
+
+    node.sftp("ann", resume)
+    expected = {partial["path"]: digest(begun + b"finished")}
+    for number, (route, sha256) in enumerate(contents["restorable"].items()):
+        ((kept,),) = (value for value in node.get(route).values() if isinstance(value, list))
+        node.run("file", "restore", kept["path"], "--version", str(kept["version"]), "--to", f"/ann/restored{number}")
+        expected[f"/restored{number}"] = sha256
+    if event := contents.get("waiting_event"):
+        node.run("user", "add", user := event["needs_user"], "--password-stdin", input=PASSWORD.encode())
+        node.run("event", "retry", "--rule", event["rule"], "--waiting")
+        copied = wait_for("the event's copy", lambda: node.files(user).get(event["file"]))
+        assert copied["sha256"] == contents["files"]["ann"][event["file"]]["sha256"]
+    assert_arrive(node, expected)
+    assert_accepts_uploads(node, contents)
+
+
+def assert_accepts_uploads(node, contents):
+    """A rule decrypts one upload with its sealed key."""
+    node.put("ann", {"/new": b"new content"})
+    expected = {"/new": digest(b"new content")}
+    if "pgp_sha256" in contents:
+        node.put("ann", {"/message.pgp": (node.hosts.folder / "message.pgp").read_bytes()})
+        expected["/message"] = contents["pgp_sha256"]
+    assert_arrive(node, expected)
+    assert "Traceback" not in node.host.log.read_text()
+
+
+def assert_arrive(node, expected):
+    """Waits until ann has files with these paths and digests."""
+
+    async def digests(client):
+        return {path: await read_digest(client, path) for path in expected if await client.exists(path)}
+
+    wait_for(f"the files {expected}", lambda: node.sftp("ann", digests) == expected)
+
+
+def without_large_files(contents):
+    return contents | {"files": contents["files"] | {"bulk": {}}}
+
+
+@pytest.mark.parametrize("version", VERSIONS.values())
+def test_each_release_is_frozen_and_small(version):
+    assert version in CONTENTS, f"run ./scripts/freeze {version}"
+    assert sum((FROZEN / f"{version}.{suffix}").stat().st_size for suffix in ("json", "tar.xz")) < MAX_BYTES
+
+
+@pytest.mark.parametrize("version", CONTENTS)
+def test_a_data_directory_opens_whole(hosts, version):
+    contents = CONTENTS[version]
+    unpack(version, hosts.folder)
+    host = Host("n1", hosts.folder / "data")
+    names = ("sftp_port", "peer_port", "gossip_port", "admin_port", "https_port")
+    settings = replace(load(host.data_dir), workers=1, **dict(zip(names, free_ports(len(names)), strict=True)))
+    (host.data_dir / FILE_NAME).write_text(render(settings))
+    node = start(hosts, host, contents)
+    assert_same_objects(node, contents)
+    assert_same_content(node, contents)
+    assert_work_continues(node, contents)
+    if batch := contents.get("open_batch"):  # after a restore, it would fail as incomplete
+        node.put("ann", {batch["marker"]: b"1 file"})
+        assert_arrive(node, {f"/packed{batch['file']}": contents["files"]["ann"][batch["file"]]["sha256"]})
+
+
+@pytest.mark.parametrize("version", having("repository"))
+def test_a_repository_is_restored_whole(hosts, version):
+    contents = without_large_files(CONTENTS[version])
+    unpack(version, hosts.folder)
+    node = restore(hosts, contents, "--from", hosts.folder / "repository")
+    assert_same_objects(node, contents)
+    assert_same_content(node, contents)
+    assert_work_continues(node, contents)
+
+
+@pytest.mark.parametrize("version", having("state.backup"))
+def test_a_backup_file_restores_everything_but_the_content_of_files(hosts, version):
+    contents = without_large_files(CONTENTS[version])
+    unpack(version, hosts.folder)
+    source = (hosts.folder / "state.backup", "--key-export", hosts.folder / "key.export")
+    node = restore(hosts, contents, *source, copies=False)
+    # The waiting event of this rule fails, because its file has no content.
+    objects = {route: old for route, old in contents["objects"].items() if not route.endswith("forward")}
+    assert_same_objects(node, contents | {"objects": objects})
+    for user, files in contents["files"].items():
+        listed = {path: {key: value for key, value in file.items() if key != "sha256"} for path, file in files.items()}
+        assert node.files(user, content=False) == listed
+    assert_accepts_uploads(node, contents)

@@ -1,0 +1,1 @@
+"""Frozen data directories and backups of each release. README.md describes them."""
