@@ -22,6 +22,5 @@ def ca(tmp_path_factory, port):
 
 
 @pytest.fixture
-def member(tmp_path, ca, port, monkeypatch):
-    monkeypatch.setattr("raftmft.features.acme.client.FIRST_POLL_S", 0.02)
+def member(tmp_path, ca, port):
     return Member(tmp_path, ca, port)

@@ -167,10 +167,7 @@ async def test_good_snapshots_restore_after_any_one_object_is_damaged(member: Me
 
 
 @pytest.mark.parametrize("kind", ["state", "list", "audit"])
-async def test_a_run_and_a_plain_verification_detect_damage_to_essential_objects(
-    member: Member, kind: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr("raftmft.features.backup.run.ROUND_PAUSE_S", 0)
+async def test_a_run_and_a_plain_verification_detect_damage_to_essential_objects(member: Member, kind: str) -> None:
     previous = snapshots(member)[-1]
     flip(member, place := places(member, kind)[0])
     with closing(repository_in(member.storage)) as repository:
