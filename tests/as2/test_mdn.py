@@ -13,6 +13,8 @@ from raftmft.as2.mime import split_entity
 from tests.support.as2.cms import key_pair
 from tests.support.as2.messages import ADDRESS, mic_of, multipart, part, signature_part, signed
 
+pytestmark = pytest.mark.slow
+
 MIC = mic_of(b"order")
 
 

@@ -15,6 +15,8 @@ from raftmft.wire.preface import HEAD_SIZE, LIMIT_MOST_MS, MAGIC
 from tests.support.peers.peer_nodes import until
 from tests.support.steady_clock import GUARD_S, steady_clock  # noqa: F401
 
+pytestmark = pytest.mark.slow
+
 KEY = b"k" * 32
 
 

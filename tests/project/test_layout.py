@@ -10,6 +10,8 @@ from pathlib import Path
 
 import pytest
 
+pytestmark = pytest.mark.slow
+
 CHECKOUT = Path(__file__).parents[2]
 TESTS = CHECKOUT / "tests"
 MAX_MODULES_PER_DIRECTORY = 40

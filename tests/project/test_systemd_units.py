@@ -26,6 +26,8 @@ from raftmft.node.host.settings import COMMAND_USER
 from raftmft.node.host.systemd import STOP_EXTRA_S
 from raftmft.wire import gateway_token
 
+pytestmark = pytest.mark.slow
+
 UNIT = Path(__file__).parents[2] / "deploy" / "raftmft.service"
 
 
@@ -44,7 +46,6 @@ def test_the_stop_timeout_covers_the_default_drain() -> None:
     assert int(service()["TimeoutStopSec"]) >= 20 + STOP_EXTRA_S
 
 
-@pytest.mark.slow
 @pytest.mark.skipif(shutil.which("systemd-analyze") is None, reason="systemd-analyze is missing")
 def test_systemd_accepts_the_unit(tmp_path: Path) -> None:
     text = UNIT.read_text()
@@ -110,7 +111,6 @@ def test_all_units_run_the_build_that_installed_them_last(tmp_path: Path, single
     assert f"ExecStart={current}/bin/python -I " in (tmp_path / "units" / COMMAND).read_text()
 
 
-@pytest.mark.slow
 @pytest.mark.skipif(os.geteuid() != 0, reason="needs root to own the directory")
 @pytest.mark.parametrize(("content", "is_handed_over"), [("seed.json", True), ("lost+found", True), ("other", False)])
 def test_only_an_empty_or_a_members_directory_changes_its_owner(
@@ -204,7 +204,6 @@ def test_manual_changes_of_a_unit_are_kept_or_reported(gateway_unit: Path) -> No
     assert " --https-port=443 " in gateway_unit.read_text()
 
 
-@pytest.mark.slow
 @pytest.mark.skipif(os.geteuid() != 0, reason="needs root to change the owner")
 def test_the_service_can_read_a_token_that_root_has_stored(tmp_path: Path) -> None:
     identity.store(tmp_path, new_token())

@@ -11,6 +11,8 @@ from raftmft.raft.messages import AppendEntries, encode
 from tests.sim.machine import MemoryMachine
 from tests.support.raft.single_replica import ROUTINE, Bench
 
+pytestmark = pytest.mark.slow
+
 LAST = 2001
 STEPS = 64
 

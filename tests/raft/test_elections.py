@@ -21,6 +21,8 @@ from raftmft.raft.messages import (
 )
 from tests.support.raft.single_replica import NO_OPS, Bench
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def bench() -> Iterator[Bench]:

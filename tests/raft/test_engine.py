@@ -43,6 +43,8 @@ from tests.sim.machine import MemoryMachine
 from tests.support.raft.single_replica import NO_OPS, Bench
 from tests.support.raft.stock_library import stock
 
+pytestmark = pytest.mark.slow
+
 __all__ = ["stock"]
 
 

@@ -39,6 +39,8 @@ from tests.sim.disk import SimDisk
 from tests.sim.machine import MemoryMachine
 from tests.support.tiers import scaled
 
+pytestmark = pytest.mark.slow
+
 GOOD: list[Message] = [
     AppendEntries(3, 4, 1, 0, [(b"\x01", 2, 1), (b"\x00abc", 3, 1), (b"\x01", 4, 3)]),
     AppendEntries(3, 4, 9, 3, []),

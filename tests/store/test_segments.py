@@ -18,6 +18,8 @@ from raftmft.store.reader import SegmentReader
 from raftmft.store.writer import SegmentWriter
 from tests.support.store.chunks import chunk, make
 
+pytestmark = pytest.mark.slow
+
 
 def test_the_first_sync_makes_the_directory_entry_durable_too(tmp_path, disk):
     writer = make(tmp_path)

@@ -22,6 +22,8 @@ from raftmft.store.contentkeys import ContentKeys
 from raftmft.wire.worker.chunks import OfferChunk, PutChunk
 from tests.support.steady_clock import GUARD_S
 
+pytestmark = pytest.mark.slow
+
 WINDOW = 4
 
 

@@ -11,6 +11,8 @@ from raftmft.core.acme.state import HOUR_MS, REFUSED, UNUSABLE, WEEK_MS, AcmeSta
 from raftmft.core.levels import RELEASE_0_4, RELEASE_0_5
 from tests.support.node.api_world import MEMBERS, World
 
+pytestmark = pytest.mark.slow
+
 DAY_MS = 24 * HOUR_MS
 PRIVATE = "https://ca.example/dir"
 PUBLIC = "https://public.example/dir"
@@ -78,6 +80,7 @@ def upgraded(w):
     return w
 
 
+@pytest.mark.quick
 def test_a_certificate_is_renewed_after_two_thirds_of_its_lifetime_or_for_other_names(w):
     w.issue()
     w.enable()

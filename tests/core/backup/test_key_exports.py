@@ -13,6 +13,8 @@ from raftmft.core.outcome import Code
 from raftmft.features.backup.key_export import backup_file_warning, key_export_finding, key_export_status
 from tests.support.core.machine_world import MEMBERS, World
 
+pytestmark = pytest.mark.slow
+
 ME = MEMBERS[0].id
 
 
@@ -32,6 +34,7 @@ def warning(world: World, has_good_backup: bool = False) -> str:
     return str(key_export_status(world.machine.settings, has_good_backup)["warning"])
 
 
+@pytest.mark.quick
 def test_a_rotation_outdates_the_export_until_the_new_key_is_exported(world: World) -> None:
     settings = world.machine.settings
     world.ok(c.KeyExported(ME, ("first",), 1000))

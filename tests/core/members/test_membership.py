@@ -14,6 +14,8 @@ from raftmft.core.members.registry import STORELESS
 from raftmft.core.outcome import Code
 from tests.support.core.machine_world import BOOTSTRAP, HOUR_MS, MEMBERS, World
 
+pytestmark = pytest.mark.slow
+
 TOKEN = "ab" * 32
 NEW = c.MemberSpec("id-n4", "n4", "10.0.0.4", 7400, 7400, 2222, "4" * 64)
 

@@ -13,6 +13,8 @@ from raftmft.core.members import placement
 from raftmft.core.outcome import Code
 from tests.support.core.machine_world import MEMBERS, World
 
+pytestmark = pytest.mark.slow
+
 OLD = MEMBERS[1]
 NEW = c.MemberSpec("id-n2~new", "", "10.0.0.9", 7401, 7402, 2223, "9" * 64)
 BACK = c.MemberReturn(OLD.id, OLD.fingerprint, NEW, 5, "1", 2)
@@ -29,6 +31,7 @@ def boot(world: World, member: str) -> int:
     return int(world.ok(c.MemberBoot(member, b"again", "1", 2))["epoch"])
 
 
+@pytest.mark.quick
 def test_a_rejoin_replaces_the_old_identity_in_one_entry(world: World) -> None:
     world.ok(c.MemberSet(OLD.id, weight=250, mode="draining"))
     world.ok(c.MemberZone(OLD.id, "rack-1"))

@@ -2,9 +2,13 @@
 
 from pathlib import Path
 
+import pytest
+
 from raftmft.core import commands as c
 from tests.support.core.machine_world import key_line
 from tests.support.node.document_world import Cluster
+
+pytestmark = pytest.mark.slow
 
 
 async def test_apply_keeps_passwords_replaces_keys_and_can_require_a_self_enrolled_second_factor(

@@ -23,6 +23,8 @@ from tests.support.clients.mounts import needs_fuse, needs_sshfs
 from tests.support.node.document_world import Cluster
 from tests.support.partners.mounts import marked, mounted
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def cluster(tmp_path: Path) -> Iterator[Cluster]:
@@ -35,6 +37,7 @@ def allowing(*roots: Path) -> Settings:
     return Settings("n1", "n1", directories=tuple(map(str, roots)))
 
 
+@pytest.mark.quick
 def test_a_directory_belongs_to_the_innermost_root() -> None:
     settings = parse('name = "a"\nadvertise = "a"\ndirectories = ["/mnt//nas/", "/mnt/nas/b"]', "file")
     assert [mounts.root_of(path, settings) for path in ("/mnt/nas", "/mnt/nas/b/c", "/mnt/nas2", "/mnt")] == [
@@ -99,7 +102,6 @@ async def test_an_event_is_handed_over_only_by_its_owner_and_without_an_attempt(
     assert before and cluster.machine.events.get(number) == before._replace(member=heir)
 
 
-@pytest.mark.slow
 @needs_sshfs
 @needs_fuse
 async def test_a_hung_mount_gets_one_process_and_holds_up_no_other(tmp_path: Path) -> None:

@@ -1,10 +1,14 @@
 """The requirement of session reuse is stored for each gateway, and the doctor says what it protects."""
 
+import pytest
+
 from raftmft.core.levels import RELEASE_0_4
 from raftmft.features.gateways import protection
 from raftmft.node.host.settings import Settings
 from raftmft.node.listener.ftp_config import ftp_config
 from tests.support.node.gateways_world import GATEWAYS, GatewaysWorld
+
+pytestmark = pytest.mark.slow
 
 REQUIRE = {"require_session_reuse": True}
 

@@ -21,6 +21,8 @@ from raftmft.node.egress.http import Answer
 from raftmft.node.keys.vault import Vault
 from tests.support.node.api_world import MEMBERS, Client, World
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def w(tmp_path, monkeypatch, request):

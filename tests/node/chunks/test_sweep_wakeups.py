@@ -16,6 +16,8 @@ from raftmft.node.chunks.sweep import Sweeper
 from raftmft.node.runtime.state import ReplicatedState
 from tests.support.core.machine_world import World, content, path
 
+pytestmark = pytest.mark.slow
+
 
 class Watched:
     """A state with a sweeper that does not run."""

@@ -150,7 +150,6 @@ async def test_the_same_expectations_select_a_file_as_in_a_scan(site):
             ]
 
 
-@pytest.mark.quick
 async def test_references_managers_and_totals_survive_the_upgrade(site):
     machine = site.machine
     site.ok(c.AdminTokenAdd(A, "manager", "3" * 64))
@@ -204,6 +203,7 @@ async def test_due_jobs_wait_for_their_turn_and_each_runs_once(site, monkeypatch
         await leader.begin_due(NOW_MS + DAY_MS + 1000 * second)
 
 
+@pytest.mark.quick
 async def test_a_timetable_visits_due_and_changed_items_and_all_after_the_clock_goes_back():
     changes = [(1, "a"), (1, "b")]
     visited = []

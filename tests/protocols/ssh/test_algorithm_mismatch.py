@@ -39,6 +39,7 @@ def test_the_hint_names_the_change_that_would_admit_the_client(
     assert next(ways(**offered, kinds=kinds, present=present), "") == way
 
 
+@pytest.mark.slow
 def test_repeated_mismatches_are_logged_once(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
     node = FakeNode(tmp_path)
     lines = list[str]()

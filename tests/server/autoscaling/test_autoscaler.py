@@ -25,6 +25,8 @@ from raftmft.server.autoscaling.startup import VARIABLE, start_other_pods
 from raftmft.server.autoscaling.stateful_set import ANNOTATION, ScaledSet
 from tests.support.core.machine_world import World
 
+pytestmark = pytest.mark.slow
+
 POLICY = Policy(min_replicas=3, max_replicas=7, sessions_per_member=10, up_after_s=30, down_after_s=600)
 HEALTHY = Load(disk_free=60 << 30, disk_mib=100_000, room_mib=60_000, live_mib=30_000, has_quorum=True)
 ROWS: list[MemberRow] = []
@@ -83,6 +85,7 @@ def sizes(replicas: int, *samples: tuple[int, int], members: int = 0) -> list[in
     return found
 
 
+@pytest.mark.quick
 def test_a_lasting_spike_adds_all_missing_pods_up_to_the_maximum() -> None:
     assert sizes(3, (0, 31), (29, 45), (30, 45), (35, 900), (65, 900), (999, 900)) == [3, 3, 5, 5, 7, 7]
 

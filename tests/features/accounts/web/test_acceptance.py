@@ -17,6 +17,8 @@ from tests.support.accounts.password_links import Site
 from tests.support.core.machine_world import key_line
 from tests.support.one_time_codes import code
 
+pytestmark = pytest.mark.slow
+
 ADDRESS = "192.0.2.7:1"
 PASSWORD = "a long enough password"
 
@@ -38,6 +40,7 @@ async def accept(site: Site, token: str, **given: str) -> Any:
     return await site.ask(m.AcceptInvitation(token, ADDRESS, **given))
 
 
+@pytest.mark.quick
 async def test_submitting_a_key_uses_up_the_invitation_and_gives_no_web_access(site: Site) -> None:
     token, link = await invited(site)
     assert link.choices == ["key", "password"] and "by SFTP" in site.letter(site.waiting()[0]).paragraphs[0]
