@@ -28,6 +28,8 @@ from tests.support.cluster.injection import FAST_REPAIR
 from tests.support.cluster.stored_files import partial_size
 
 pytestmark = pytest.mark.timings(FAST_REPAIR)
+LASTING_SESSIONS = {"node.members.quorum.WITHOUT_QUORUM_S": 60.0}
+"""With these timings, a late request still finds its session."""
 
 
 class TimedUploader(Uploader):
@@ -70,14 +72,10 @@ def test_writes_pause_at_most_three_seconds_when_the_leader_dies(cluster: Cluste
     tiers.assert_within(gap_s, 3.0, "the longest wait of a write")
 
 
-@pytest.mark.promise(7)
-@pytest.mark.timed
-@pytest.mark.timings({"node.members.quorum.WITHOUT_QUORUM_S": 60.0})  # so a late request still finds its session
-def test_writes_and_new_connections_are_refused_without_a_quorum(cluster: Cluster, tmp_path: Path) -> None:
-    source = tmp_path / "s"
-    source.write_bytes(b"x")
+@contextmanager
+def refused_write(cluster: Cluster) -> Iterator[float]:
+    """Pauses all nodes but the first during a session there, whose next write must fail. Yields how long that took."""
     left, *gone = cluster.names
-    cluster.sftp(left, f"put {source} before\n")
     pids = [cluster.pid(name) for name in gone]
     client = subprocess.Popen(
         [word for word in cluster.sftp_command(left) if word != "-q"],
@@ -96,31 +94,49 @@ def test_writes_and_new_connections_are_refused_without_a_quorum(cluster: Cluste
         client.stdin.write(b"mkdir never\n")
         client.stdin.flush()
         client.wait(60)
-        took = time.monotonic() - stopped
+        took_s = time.monotonic() - stopped
         text = client.stderr.read().decode()
         assert client.returncode != 0 and "Failure" in text, text  # the client does not print the server's own text
-        tiers.assert_within(took, 5.5, "the refusal of a request without a quorum")
-        host, port = cluster.node(left)["sftp"].rsplit(":", 1)
-
-        def refused() -> bool:
-            with socket.create_connection((host, int(port)), 60) as connection:
-                connection.sendall(b"SSH-2.0-test\r\n")
-                data = b""
-                while part := connection.recv(4096):
-                    data += part
-                return b"no quorum" in data
-
-        wait_for("new connections to be refused before authentication", refused)
-        status = cluster.run("status", "-o", "json", node=left, check=False)
-        assert status.returncode == 4 and b'"no-quorum"' in status.stdout
-        assert cluster.run("user", "add", "nobody", node=left, check=False).returncode == 4
-        log = cluster.folder / f"{left}.log"
-        wait_for("the logout to fail", lambda: "could not commit the end of session" in log.read_text())
+        yield took_s
     finally:
         for pid in pids:
             os.kill(pid, signal.SIGCONT)
         client.kill()
         client.wait()
+
+
+@pytest.mark.promise(7)
+@pytest.mark.timed
+@pytest.mark.timings(LASTING_SESSIONS)
+def test_writes_and_new_connections_are_refused_without_a_quorum(cluster: Cluster) -> None:
+    left = cluster.names[0]
+    host, port = cluster.node(left)["sftp"].rsplit(":", 1)
+
+    def refused() -> bool:
+        with socket.create_connection((host, int(port)), 60) as connection:
+            connection.sendall(b"SSH-2.0-test\r\n")
+            data = b""
+            while part := connection.recv(4096):
+                data += part
+            return b"no quorum" in data
+
+    with refused_write(cluster) as took_s:
+        tiers.assert_within(took_s, 5.5, "the refusal of a request without a quorum")
+        wait_for("new connections to be refused before authentication", refused)
+        status = cluster.run("status", "-o", "json", node=left, check=False)
+        assert status.returncode == 4 and b'"no-quorum"' in status.stdout
+
+
+@pytest.mark.timings(LASTING_SESSIONS)
+def test_commands_fail_without_a_quorum_and_a_logout_is_committed_later(cluster: Cluster, tmp_path: Path) -> None:
+    source = tmp_path / "s"
+    source.write_bytes(b"x")
+    left = cluster.names[0]
+    cluster.sftp(left, f"put {source} before\n")
+    with refused_write(cluster):
+        assert cluster.run("user", "add", "nobody", node=left, check=False).returncode == 4
+        log = cluster.folder / f"{left}.log"
+        wait_for("the logout to fail", lambda: "could not commit the end of session" in log.read_text())
     cluster.settle()
     wait_for("the session to end", lambda: cluster.run("sessions", "list", "-o", "json").stdout.strip() == b"[]")
     listing = cluster.sftp(left, "ls -1\n").stdout
