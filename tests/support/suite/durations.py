@@ -114,7 +114,9 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
         is_alone = recorded_s.get(key, 0) > SPLIT_ABOVE_S and not _shares_a_fixture(item)
         group_of[item] = f"{file}-{number}" if is_alone else file
         if config.option.part == part == tiers.QUICK and item.get_closest_marker("promise"):
-            group_of[item] = f"clusters-{cluster_files.setdefault(file, len(cluster_files)) % QUICK_CLUSTER_GROUPS}"
+            turn = cluster_files.setdefault(file, len(cluster_files))
+            needs_other_template = {"lone", "module_clusters"} & set(item.fixturenames)
+            group_of[item] = f"clusters-{0 if needs_other_template else turn % QUICK_CLUSTER_GROUPS}"
         if config.option.part in (None, part):
             group_s[group_of[item]] += recorded_s.get(key, math.inf) / counts[key]
         item.add_marker(pytest.mark.xdist_group(group_of[item]))
