@@ -11,6 +11,8 @@ from raftmft.cli.common import exit_codes
 from scripts.manual import contents, markup, reference
 from tests.support.command_line import LEAVES
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture(scope="module")
 def pages() -> dict[str, str]:

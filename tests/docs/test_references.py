@@ -15,6 +15,10 @@ from collections.abc import Iterator
 from fnmatch import fnmatch
 from pathlib import Path
 
+import pytest
+
+pytestmark = pytest.mark.slow
+
 ROOT = Path(__file__).parents[2]
 FOLDERS = ("raftmft", "tests", "bench", "scripts", "docs", "deploy")
 FILES = [

@@ -13,6 +13,8 @@ from raftmft.wire.leases import DOWN, UP
 from tests.support.files.file_sessions import run, written
 from tests.support.session_model.world import Node
 
+pytestmark = pytest.mark.slow
+
 
 async def content(files: FileSession, path: bytes) -> bytes:
     handle = await files.open_read(path)

@@ -5,7 +5,11 @@ from __future__ import annotations
 import re
 from pathlib import Path
 
+import pytest
+
 import raftmft
+
+pytestmark = pytest.mark.slow
 
 ROOT = Path(raftmft.__file__).parent
 DIALS = re.compile(

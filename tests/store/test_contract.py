@@ -16,6 +16,8 @@ from raftmft.store.errors import ChunkCorrupt, StoreBroken, StoreFull
 from raftmft.store.format import MAX_CHUNK
 from tests.support.store.chunks import chunk
 
+pytestmark = pytest.mark.slow
+
 
 class TestStore:
     SEGMENT_SIZE = 64 << 10

@@ -11,6 +11,8 @@ import pytest
 
 from raftmft.store.descriptors import KEPT, are_few, share
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def few() -> Iterator[int]:

@@ -13,6 +13,8 @@ from raftmft.errors import ConfigError, RaftmftError
 from raftmft.node.host import jsonfile
 from raftmft.node.host.settings import load
 
+pytestmark = pytest.mark.slow
+
 
 class ReadyNode:
     """An admin API on which every request succeeds. The members are healthy, but a backup is overdue."""
@@ -57,6 +59,7 @@ def test_a_problem_of_the_configuration_does_not_prevent_a_restart() -> None:
     assert dev._all_alive(ReadyNode())
 
 
+@pytest.mark.quick
 def test_a_refused_directory_keeps_its_own_cluster_json(tmp_path: Path) -> None:
     for name in ("cluster.json", "notes.txt"):
         (tmp_path / name).touch()

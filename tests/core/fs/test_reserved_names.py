@@ -9,6 +9,8 @@ from raftmft.core.levels import BASELINE, ENCRYPTION
 from raftmft.core.outcome import Code
 from tests.support.core.machine_world import MEMBERS, World, path
 
+pytestmark = pytest.mark.slow
+
 LOCK = path("lock")
 
 

@@ -11,6 +11,8 @@ from raftmft.node.members.status import describe
 from raftmft.server.admin.members import MembersApi
 from tests.support.node.api_world import MEMBERS, Client, World, bearer
 
+pytestmark = pytest.mark.slow
+
 MODES = {"a": "active", "s": "standby", "d": "draining", "w": "witness", "l": "leaving", "j": "active"}
 N2 = "/api/v1/members/n2"
 N3 = "/api/v1/members/n3"

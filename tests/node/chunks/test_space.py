@@ -16,6 +16,8 @@ from raftmft.node.chunks.space import DiskSpace, DiskUsage, GrowthRate, cluster_
 from raftmft.store.reserve import floor_bytes, reserve_bytes
 from raftmft.store.space import Usage
 
+pytestmark = pytest.mark.slow
+
 GIB = 1 << 30
 
 

@@ -34,6 +34,8 @@ from tests.support.partners.pushing import Event
 from tests.support.partners.temporary_keys import KeyProgram, assume_role
 from tests.support.repository.proxy import FaultyProxy, s3_error
 
+pytestmark = pytest.mark.slow
+
 KEYS = {"Version": 1, "AccessKeyId": "id", "SecretAccessKey": "sesame", "SessionToken": "sesame-token"}
 
 
@@ -81,6 +83,7 @@ async def test_all_jobs_share_one_run_until_shortly_before_the_expiry(
     assert (await program.get()).access_key == "2"
 
 
+@pytest.mark.quick
 async def test_valid_credentials_outlast_a_failing_program_which_is_not_run_for_each_job(clock: Clock) -> None:
     program, state = issuer(clock, 900)
     await program.get()
@@ -183,7 +186,6 @@ def tokens_of(proxy: FaultyProxy, method: str) -> list[str]:
     return [request.headers["X-Amz-Security-Token"] for request in proxy.requests if request.method == method]
 
 
-@pytest.mark.slow
 def test_credentials_are_renewed_in_the_middle_of_a_multipart_upload(
     s3_proxy: FaultyProxy, tmp_path: Path, clock: Clock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -207,7 +209,6 @@ def test_credentials_are_renewed_in_the_middle_of_a_multipart_upload(
     assert bucket.files() == {"large": content}
 
 
-@pytest.mark.slow
 def test_a_backup_continues_with_new_credentials_after_a_refusal(
     s3_proxy: FaultyProxy, tmp_path: Path, clock: Clock
 ) -> None:

@@ -4,11 +4,15 @@ from __future__ import annotations
 
 from types import SimpleNamespace
 
+import pytest
+
 from raftmft.coordination.shortage import Shortage, of_cluster
 from raftmft.core import commands as c
 from raftmft.node.runtime.reserve_keeper import ReserveKeeper, judge
 from raftmft.node.runtime.space_gate import LOGIN_BURST, LOGIN_EVERY_S, NO_SPACE, SpaceGate
 from raftmft.node.services.failure_limits import COUNT_S, Failed, FailureLimiter
+
+pytestmark = pytest.mark.slow
 
 
 def test_the_shortage_thresholds_have_hysteresis():

@@ -26,6 +26,8 @@ from raftmft.wire.worker.names import Stat
 from raftmft.wire.worker.reads import ReadEnded
 from tests.support.steady_clock import GUARD_S, steady_clock  # noqa: F401
 
+pytestmark = pytest.mark.slow
+
 
 def pair() -> tuple[Link, trio.SocketStream]:
     here, there = socket.socketpair()

@@ -11,6 +11,8 @@ import pytest
 from raftmft.cli.accounts.importing.unix import Tree
 from tests.support.accounts.import_samples import HASH, KEY, OTHER_KEY, SECRET, TODAY, found_in, mistake_in, said, write
 
+pytestmark = pytest.mark.slow
+
 PASSWD = (
     "root:x:0:0:root:/root:/bin/bash\nnobody:x:65534:65534::/nonexistent:/usr/sbin/nologin\n"
     "acme:x:1001:1001:Acme Ltd,,,:/home/acme:/usr/sbin/nologin\n"
