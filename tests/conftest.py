@@ -28,7 +28,6 @@ pytest_plugins = [
 IN_CI = bool(os.environ.get("RAFTMFT_CI"))
 MARKERS = (
     "slow: takes over a third of a second, or needs more than Python and the OpenSSH client; not in the quick tier",
-    "quick: in the quick tier although its file is slow, because its package has no fast file",
     "promise(*numbers): shows these promises of docs/contract.md with real processes; in the quick tier",
     "soak: a further round, seed or combination of something that the suite tests; only in soaks",
     "timed: calls tiers.assert_within; the timing soak runs it",

@@ -58,7 +58,6 @@ def w(tmp_path):
     return Mixed(tmp_path / "state.db")
 
 
-@pytest.mark.quick
 def test_the_user_and_all_groups_must_allow_a_protocol_and_otherwise_the_option_decides(w):
     w.do("add group other")
     w.do("join user ann", group="other")

@@ -20,8 +20,6 @@ from raftmft.outbound.as2 import sender
 from raftmft.outbound.as2.result import Result
 from tests.support.as2.cms import key_pair
 
-pytestmark = pytest.mark.slow
-
 Reply = Callable[[str], bytes]
 
 
@@ -133,7 +131,6 @@ def test_a_reply_before_the_end_of_the_request_fails_the_delivery(code: int, cau
     assert result.state == "failed" and cause in result.detail
 
 
-@pytest.mark.quick
 def test_the_request_has_the_query_and_the_login() -> None:
     exchange = Exchange(mdn())
     assert (exchange.line, exchange.headers["Authorization"]) == (b"POST /in%20box?a=1 HTTP/1.1\r\n", "Basic dTpw")

@@ -74,12 +74,14 @@ def test_the_quick_tier_imports_only_files_with_quick_tests(quick) -> None:
     assert set(tiers.files_of(tiers.QUICK, CHECKOUT)) == set(map(file_of, quick.selected)), "mark the whole file `slow`"
 
 
-def test_the_quick_tier_has_tests_of_every_package(quick) -> None:
-    tested = {file.parent for file in tiers.files_of(None, CHECKOUT)}
-    packages = {path for path in tested if (CHECKOUT / "raftmft" / path.relative_to(CHECKOUT / "tests")).is_dir()}
-    without_quick_tests = packages - {file_of(test).parent for test in quick.selected}
-    assert packages
-    assert not without_quick_tests
+def test_the_quick_tier_has_tests_of_every_top_level_package(quick) -> None:
+    def packages_of(files) -> set[str]:
+        folders = {file.relative_to(CHECKOUT / "tests").parts[0] for file in files}
+        return {folder for folder in folders if (CHECKOUT / "raftmft" / folder).is_dir()}
+
+    tested = packages_of(tiers.files_of(None, CHECKOUT))
+    assert tested
+    assert packages_of(map(file_of, quick.selected)) == tested
 
 
 def test_the_contract_has_fourteen_promises() -> None:

@@ -92,13 +92,6 @@ def test_the_quick_tier_does_not_import_slow_files(tmp_path) -> None:
     assert done.returncode == 0, done.stdout
 
 
-def test_a_slow_file_can_have_a_quick_test(tmp_path) -> None:
-    text = "import pytest\npytestmark = pytest.mark.slow\n@pytest.mark.quick\ndef test_a(): pass\ndef test_b(): pass"
-    for part, name in (("--quick", "test_a"), ("--remaining", "test_b")):
-        done = run_pytest(tmp_path, {"test_mixed.py": text}, part)
-        assert re.findall(r"^PASSED \S+::(\w+)", done.stdout, re.MULTILINE) == [name]
-
-
 def test_only_files_that_ran_completely_are_recorded(tmp_path) -> None:
     files = {
         "test_unit.py": UNIT,

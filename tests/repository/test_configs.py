@@ -17,8 +17,6 @@ from raftmft.repository.storage.base import ObjectExists, StorageError
 from raftmft.repository.verify import verify
 from tests.support.repository.memory import CLUSTER_KEY, MemoryStorage, back_up, blobs, flipped, names, restored
 
-pytestmark = pytest.mark.slow
-
 OLD = "the old passphrase"
 NEW = "the new passphrase"
 THIRD = "a third passphrase"
@@ -49,7 +47,6 @@ def opening(storage):
     return {each for each in (OLD, NEW, THIRD) if any(keys.decrypted(config, each) for config in configs)}
 
 
-@pytest.mark.quick
 def test_every_snapshot_needs_the_new_passphrase_and_a_running_backup_continues(tmp_path: Path) -> None:
     storage, in_cluster = created()
     running = Repository(storage, in_cluster)

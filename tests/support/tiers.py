@@ -1,6 +1,6 @@
 """The three tiers of the test suite, and what a test does differently in a soak. See CONTRIBUTING.md.
 
-quick   ./scripts/test         tests marked `quick` or not `slow`; in END_TO_END_FOLDERS, only those marked `promise`
+quick   ./scripts/test         tests that are not marked `slow`; in END_TO_END_FOLDERS, only those marked `promise`
 all     ./scripts/test --all   all tests but those marked `soak`; --remaining omits the quick ones
 soak    ./scripts/soak full    all tests, at their full size
         ./scripts/soak timing  tests marked `timed`, one at a time, with production timings and limits on elapsed time
@@ -40,8 +40,6 @@ def _is_end_to_end(file: Path, checkout: Path) -> bool:
 
 def part_of(marks: Collection[str], file: Path, checkout: Path) -> str:
     """Returns the part of the suite to which a test with these marks belongs."""
-    if "quick" in marks:
-        return QUICK
     is_quick = "slow" not in marks and ("promise" in marks or not _is_end_to_end(file, checkout))
     return QUICK if is_quick else REMAINING
 
@@ -52,8 +50,6 @@ def parts_in(file: Path, checkout: Path) -> set[str]:
     and may need libraries that the quick tier does not install.
     """
     text = file.read_text(encoding="utf-8")
-    if re.search(r"^@pytest\.mark\.quick$", text, re.MULTILINE):
-        return {QUICK, REMAINING}
     if re.search(r"^pytestmark = \[?\s*pytest\.mark\.slow\b", text, re.MULTILINE):
         return {REMAINING}
     if _is_end_to_end(file, checkout):

@@ -59,7 +59,6 @@ def test_a_problem_of_the_configuration_does_not_prevent_a_restart() -> None:
     assert dev._all_alive(ReadyNode())
 
 
-@pytest.mark.quick
 def test_a_refused_directory_keeps_its_own_cluster_json(tmp_path: Path) -> None:
     for name in ("cluster.json", "notes.txt"):
         (tmp_path / name).touch()

@@ -80,7 +80,6 @@ def upgraded(w):
     return w
 
 
-@pytest.mark.quick
 def test_a_certificate_is_renewed_after_two_thirds_of_its_lifetime_or_for_other_names(w):
     w.issue()
     w.enable()

@@ -35,7 +35,6 @@ def expire_after(world, days):
     return world.ok(c.As2Expire())["more"]
 
 
-@pytest.mark.quick
 def test_content_outlives_its_file_and_the_record_outlives_the_content(world, scenes, store):
     scenes.as2_evidence("a")
     (message,) = store.select("1")

@@ -2,9 +2,13 @@
 
 from itertools import product
 
+import pytest
+
 from raftmft.core import commands as c
 from raftmft.core.audit import log as audit
 from tests.support.core.machine_world import World
+
+pytestmark = pytest.mark.slow
 
 
 def test_a_paged_search_returns_each_match_exactly_once(tmp_path, monkeypatch):

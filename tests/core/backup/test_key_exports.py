@@ -34,7 +34,6 @@ def warning(world: World, has_good_backup: bool = False) -> str:
     return str(key_export_status(world.machine.settings, has_good_backup)["warning"])
 
 
-@pytest.mark.quick
 def test_a_rotation_outdates_the_export_until_the_new_key_is_exported(world: World) -> None:
     settings = world.machine.settings
     world.ok(c.KeyExported(ME, ("first",), 1000))

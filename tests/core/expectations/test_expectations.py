@@ -24,7 +24,6 @@ def x():
 
 
 # --- deadlines -------------------------------------------------------------------------------------------------------
-@pytest.mark.quick
 async def test_a_miss_is_recorded_triggers_matching_rules_and_is_resolved_by_a_late_file(x):
     x.rule("all", on=["file-missed", "file-late"], users=["ann"], folders=["f"], groups=["all"])
     x.rule("of-bob", on=["file-missed"], users=["bob"])

@@ -58,7 +58,6 @@ def run(w, command):
     return predicted
 
 
-@pytest.mark.quick
 def test_entries_keep_their_times_and_modes_in_any_order_and_are_audited_once(r):
     r.rule(on=("upload", "mkdir"))
     commands = [

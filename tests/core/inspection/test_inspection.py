@@ -40,7 +40,6 @@ def test_a_refused_file_is_audited_and_kept_only_in_quarantine(w, verdict, heard
     assert (w.stat("a"), w.stored("user ann"), w.stored("folder g")) == (Code.NOT_FOUND, (0, 0), (kept, kept * 20))
 
 
-@pytest.mark.quick
 def test_renames_and_links_do_not_bypass_inspection(w):
     w.ok(c.Mkdir(w.ann, path("d")))
     first = w.put(w.ann, "f/a.tmp")["version"]

@@ -29,7 +29,6 @@ def w(template):
 
 
 # --- downloads -----------------------------------------------------------------------------------------------------
-@pytest.mark.quick
 def test_ranges_of_different_people_never_add_up_to_a_download(w):
     w.rule(on=("download",))
     link = w.link("out")

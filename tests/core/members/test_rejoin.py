@@ -31,7 +31,6 @@ def boot(world: World, member: str) -> int:
     return int(world.ok(c.MemberBoot(member, b"again", "1", 2))["epoch"])
 
 
-@pytest.mark.quick
 def test_a_rejoin_replaces_the_old_identity_in_one_entry(world: World) -> None:
     world.ok(c.MemberSet(OLD.id, weight=250, mode="draining"))
     world.ok(c.MemberZone(OLD.id, "rack-1"))

@@ -59,7 +59,6 @@ def test_a_job_that_keeps_losing_files_leaves_the_others_in_the_mailbox(w, cause
     assert w.stored_names() == list("xyz")
 
 
-@pytest.mark.quick
 def test_downloads_that_are_refused_do_not_stop_a_job_whose_server_keeps_them(w):
     w.do("set folder f", quota_bytes=5)
     w.server.size_of = lambda data: 0

@@ -1,9 +1,13 @@
 """The work of retention in one log entry does not depend on the number of policies."""
 
+import pytest
+
 from raftmft.core import commands as c
 from raftmft.core.machine.state_machine import SWEEP_EVERY_MS
 from raftmft.features.retention import expiry as retention
 from tests.support.core.retention_world import HOUR, Keeps
+
+pytestmark = pytest.mark.slow
 
 
 def add_policies(world, numbers):

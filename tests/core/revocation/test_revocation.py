@@ -61,7 +61,6 @@ def w(template):
     return template.copied(":memory:")
 
 
-@pytest.mark.quick
 def test_the_inventory_counts_what_is_valid_and_belongs_to_the_user(w):
     assert w.access() == Access(sessions=3, sign_ins=1, ssh_keys=1, api_keys=1, links=1, has_password=True)
     assert w.access(after_ms=DAY_MS).own() == {"sessions": 3, "ssh_keys": 1} and not w.access(after_ms=DAY_MS).sign_ins

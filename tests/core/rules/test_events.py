@@ -37,7 +37,6 @@ def act(w, number, *what):
         pass
 
 
-@pytest.mark.quick
 def test_each_operation_triggers_one_event(w):
     rule(w, on=[one for one in TRIGGERS if one != INSPECT])
     w.put(w.login(), "in/x", 0)

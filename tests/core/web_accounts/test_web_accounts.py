@@ -89,7 +89,6 @@ def test_a_sign_in_ends_with_its_sessions_and_does_not_return(w, command):
     assert not w.is_in() and w.refused(w.logging_in(source)) == Code.PERMISSION
 
 
-@pytest.mark.quick
 def test_a_sign_in_outlives_other_changes_and_serves_only_its_user(w):
     source = w.machine.user_sign_ins.of_session(w.browser()).source
     w.ok(c.UserKeyAdd("ann", key_line()))

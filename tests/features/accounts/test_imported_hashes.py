@@ -9,6 +9,8 @@ from raftmft.node.keys import hashes
 from raftmft.node.keys.hashes import password_matches, problem_of
 from tests.support.accounts.password_hashes import HASHES, PASSWORD
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.mark.parametrize("scheme", HASHES)
 def test_only_the_correct_password_matches(scheme: str) -> None:

@@ -90,7 +90,6 @@ async def test_requests_follow_retry_after_and_an_unchanged_answer_costs_no_entr
     assert w.entries == 1 and w.acme.window.start_ms <= w.acme.renew_ms <= w.acme.window.end_ms
 
 
-@pytest.mark.quick
 async def test_a_revoked_certificate_is_due_at_once_and_its_explanation_is_shown(w):
     w.suggest(58, 60)
     await w.poll()

@@ -97,7 +97,6 @@ def test_query_prints_the_options_for_the_next_page_until_the_last(world, begin)
     assert "".join(page.stdout for page in (pages if begin else pages[::-1])) == run("query -o json").stdout
 
 
-@pytest.mark.quick
 def test_the_word_yesterday_is_parsed_as_a_date():
     assert moment_of("Yesterday", datetime(2027, 3, 1, 8, tzinfo=UTC), back=True) == datetime(2027, 2, 28, tzinfo=UTC)
 

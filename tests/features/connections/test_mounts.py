@@ -37,7 +37,6 @@ def allowing(*roots: Path) -> Settings:
     return Settings("n1", "n1", directories=tuple(map(str, roots)))
 
 
-@pytest.mark.quick
 def test_a_directory_belongs_to_the_innermost_root() -> None:
     settings = parse('name = "a"\nadvertise = "a"\ndirectories = ["/mnt//nas/", "/mnt/nas/b"]', "file")
     assert [mounts.root_of(path, settings) for path in ("/mnt/nas", "/mnt/nas/b/c", "/mnt/nas2", "/mnt")] == [

@@ -13,6 +13,8 @@ from raftmft.text import holiday_files, icalendar
 from raftmft.text.holiday_files import read_holiday_file
 from tests.support.core.expectations_world import Expecting, moment
 
+pytestmark = pytest.mark.slow
+
 TODAY = date(2027, 1, 1)
 HEAD = [
     "\ufeffBEGIN:VCALENDAR",

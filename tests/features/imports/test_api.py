@@ -9,6 +9,8 @@ from raftmft.features.imports.api import ImportsApi
 from tests.support.core.tenant_world import change
 from tests.support.node.api_world import MEMBERS, Client, World
 
+pytestmark = pytest.mark.slow
+
 
 def grant(who="user ann", **fields):
     return change(f"grant {who}", **{"folder": "f", "at": "/in", "path": "/", "rights": "all", **fields})

@@ -84,7 +84,6 @@ def test_settings_are_read_as_people_write_them(given, field, value):
     assert fields_in(changed(None, BASE | given, PULL_JOBS))[field] == value
 
 
-@pytest.mark.quick
 def test_a_job_that_stops_moving_files_loses_its_destination():
     moving = changed(None, BASE | {"after": "move", "move_to": "done"}, PULL_JOBS)
     assert changed(moving, {"names": "*.xml"}, PULL_JOBS).move_to == "done"

@@ -6,6 +6,8 @@ from raftmft.core import commands as c
 from raftmft.core.outcome import Code
 from tests.support.core.machine_world import content, path
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.mark.parametrize("terms", [{}, {"versions": 1, "trash_s": 60, "max_kept_bytes": 1}])
 async def test_a_user_can_neither_see_nor_restore_a_removed_file_or_its_versions(w, terms):

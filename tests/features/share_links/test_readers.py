@@ -74,7 +74,6 @@ def test_only_users_with_the_right_to_read_are_named_and_reported(office, grants
     assert office.exposed() == ([("/:t/Sent", ["clerk"], readers)] if readers else [])
 
 
-@pytest.mark.quick
 def test_a_subdirectory_is_exposed_only_to_a_reader_of_the_whole_folder_also_after_its_user_is_removed(office):
     office.grant("group staff", subdirectory="/{user}")
     office.fill("Received")

@@ -35,7 +35,6 @@ def records(answer):
     return [(one["record"]["kind"], one["record"]["user"]) for one in answer["receipt"]["proofs"]]
 
 
-@pytest.mark.quick
 async def test_a_partner_verifies_the_page_and_its_own_file_offline(w, tmp_path, monkeypatch):
     answer, page, key = await issued(w, w.upload(w.acme, b"orders.csv"))
     assert all(text in page for text in ("orders.csv", "7 bytes", blake3(b"content").hexdigest(), "BLAKE3", "acme"))

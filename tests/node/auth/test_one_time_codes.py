@@ -94,7 +94,6 @@ def test_codes_match_the_rfc_test_vectors(time_s: int, code: str) -> None:
     assert step_of(RFC_SEED, code[:5] + str((int(code[5]) + 1) % 10), step) == 0
 
 
-@pytest.mark.quick
 def test_seeds_are_accepted_in_common_notations() -> None:
     assert seed_of(RFC_SECRET) == seed_of("GEZDGNBV-GY3TQOJQ-GEZDGNBV-GY3TQOJQ") == RFC_SEED
     assert seed_of(base64.b32encode(b"x" * 16).decode()) == seed_of(base64.b32encode(b"x" * 16).decode()[:26])

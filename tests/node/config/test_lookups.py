@@ -203,7 +203,6 @@ async def test_due_jobs_wait_for_their_turn_and_each_runs_once(site, monkeypatch
         await leader.begin_due(NOW_MS + DAY_MS + 1000 * second)
 
 
-@pytest.mark.quick
 async def test_a_timetable_visits_due_and_changed_items_and_all_after_the_clock_goes_back():
     changes = [(1, "a"), (1, "b")]
     visited = []

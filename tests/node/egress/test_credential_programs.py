@@ -83,7 +83,6 @@ async def test_all_jobs_share_one_run_until_shortly_before_the_expiry(
     assert (await program.get()).access_key == "2"
 
 
-@pytest.mark.quick
 async def test_valid_credentials_outlast_a_failing_program_which_is_not_run_for_each_job(clock: Clock) -> None:
     program, state = issuer(clock, 900)
     await program.get()

@@ -41,7 +41,6 @@ def fail(r, number, delay_ms=0):
     r.ok(EventStep(number, r.machine.events.get(number).turn, "HTTP 503", delay_ms))
 
 
-@pytest.mark.quick
 def test_an_event_needs_attention_once_it_keeps_failing_and_until_it_is_retried(r, entries):
     r.rule()
     r.put(r.ann, "a")

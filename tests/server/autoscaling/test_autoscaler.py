@@ -85,7 +85,6 @@ def sizes(replicas: int, *samples: tuple[int, int], members: int = 0) -> list[in
     return found
 
 
-@pytest.mark.quick
 def test_a_lasting_spike_adds_all_missing_pods_up_to_the_maximum() -> None:
     assert sizes(3, (0, 31), (29, 45), (30, 45), (35, 900), (65, 900), (999, 900)) == [3, 3, 5, 5, 7, 7]
 

@@ -54,7 +54,6 @@ def secrets_of(cluster: Cluster, rule: str, option: str = "secret") -> list[str]
     return [specs.opened(action, cluster.vault)[2][option] for action in actions]
 
 
-@pytest.mark.quick
 def test_every_configuration_table_is_exported_or_listed_as_omitted(cluster: Cluster) -> None:
     tables = {name for (name,) in cluster.machine.catalog.rows("SELECT name FROM sqlite_master WHERE type = 'table'")}
     assert tables == {table.name for table in TABLES}

@@ -98,7 +98,6 @@ def w(tmp_path):
     world.machine.close()
 
 
-@pytest.mark.quick
 async def test_removing_a_folder_counts_each_kind_of_data_and_names_users_and_rules(w):
     w.policy(versions=1, trash_s=HOUR)
     w.put(w.ann, "g/elsewhere", 100)

@@ -12,6 +12,8 @@ from raftmft.node.host.settings import FILE_NAME, Settings
 from raftmft.server.offline.in_place import Replacement
 from raftmft.store.disk import SegmentStore
 
+pytestmark = pytest.mark.slow
+
 SETTINGS = Settings("a", "127.0.0.1", "127.0.0.1", segment_mib=8)
 
 

@@ -47,7 +47,6 @@ async def world(tmp_path: Path) -> Searched:
     return await Searched(tmp_path).set_up()
 
 
-@pytest.mark.quick
 async def test_each_role_finds_only_what_it_can_list(world: Searched) -> None:
     world.make("for-acme")
     of_viewers = ["acme", "a-acme", "/acme/for-acme", "acme-desk", "acme-others", "acme-inbox"]

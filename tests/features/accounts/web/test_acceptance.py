@@ -40,7 +40,6 @@ async def accept(site: Site, token: str, **given: str) -> Any:
     return await site.ask(m.AcceptInvitation(token, ADDRESS, **given))
 
 
-@pytest.mark.quick
 async def test_submitting_a_key_uses_up_the_invitation_and_gives_no_web_access(site: Site) -> None:
     token, link = await invited(site)
     assert link.choices == ["key", "password"] and "by SFTP" in site.letter(site.waiting()[0]).paragraphs[0]
