@@ -93,7 +93,7 @@ def rclone(cluster: Cluster, node: str, *words: str | Path) -> bytes:
 
 @cache
 def _obscured(password: str) -> str:
-    return _run(["rclone", "--config", os.devnull, "obscure", password]).decode().strip()
+    return _run(["rclone", "--config", os.devnull, "obscure", "--", password]).decode().strip()
 
 
 def _run(command: list[str], **variables: str) -> bytes:
