@@ -343,7 +343,8 @@ class DevCluster:
         private, public = make_ssh_key()
         write_file(self.folder / f"{USER}.key", private)
         write_file(self.folder / f"{USER}.key.pub", f"{public} {USER}\n".encode())
-        plan = {"nodes": names, "password": secrets.token_urlsafe(12), **({EXAMPLE_STEPS: 0} if example else {})}
+        password = secrets.token_hex(12)  # clients would read a leading hyphen as an option
+        plan = {"nodes": names, "password": password, **({EXAMPLE_STEPS: 0} if example else {})}
         # Written last: without it, the directory does not count as a cluster.
         write_file(self.folder / PLAN, jsonfile.render(PLAN_KIND, PLAN_FORMAT, plan))
 

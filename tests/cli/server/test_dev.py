@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import subprocess
 from pathlib import Path
 
@@ -57,6 +58,15 @@ def test_settings_may_be_edited_once_cluster_json_exists(
 
 def test_a_problem_of_the_configuration_does_not_prevent_a_restart() -> None:
     assert dev._all_alive(ReadyNode())
+
+
+def test_the_password_cannot_be_mistaken_for_an_option(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    hyphen = b"\xf8"  # in URL-safe Base64
+    monkeypatch.setattr(dev.secrets, "token_bytes", lambda size: hyphen + os.urandom(size - 1))
+    cluster = DevCluster(tmp_path)
+    cluster.prepare(1, 1, 1)
+    cluster.stop()
+    assert jsonfile.read(tmp_path / dev.PLAN, dev.PLAN_KIND, dev.PLAN_FORMAT)["password"].isalnum()
 
 
 def test_a_refused_directory_keeps_its_own_cluster_json(tmp_path: Path) -> None:
