@@ -30,6 +30,7 @@ pytestmark = [
     pytest.mark.skipif(not shutil.which("micromamba"), reason="micromamba is missing"),
 ]
 SYSTEM_MODULES = ("errno", "fcntl", "mmap", "os", "resource", "select", "signal", "socket", "ssl", "termios", "time")
+BUNDLED_PYTHON = "/usr/local/lib/raftmft/*-*/bin/python -I"
 Status = dict[str, Any]
 CUT_OFF_LIMIT_S = 2.0
 """What was removed is shut out everywhere within this time."""
@@ -110,7 +111,7 @@ def test_the_build_trusts_the_cas_of_its_host_and_is_marked_as_in_use(machines) 
         "import subprocess, sys; from raftmft.outbound.tls import system_context as made; "
         "print(len(made().get_ca_certs()), subprocess.call(['flock', '-n', sys.prefix, 'true']))"
     )
-    printed = a.run(f'unset SSL_CERT_FILE SSL_CERT_DIR; /usr/local/lib/raftmft/*-*/bin/python -I -c "{program}"').stdout
+    printed = a.run(f'unset SSL_CERT_FILE SSL_CERT_DIR; {BUNDLED_PYTHON} -c "{program}"').stdout
     assert printed == b"1 1\n"
 
 
@@ -125,7 +126,7 @@ def test_the_builds_python_has_every_system_call_and_constant_that_raftmft_uses(
     }
     assert "socket.TCP_NODELAY" in used
     program = f"import {', '.join(SYSTEM_MODULES)}; {'; '.join(sorted(used))}"
-    machines.all[0].run(f"/usr/local/lib/raftmft/*-*/bin/python -I -c '{program}'")
+    machines.all[0].run(f"{BUNDLED_PYTHON} -c '{program}'")
 
 
 def follow_the_page(machines: Machines) -> tuple[Machine, Machine, Machine, Machine]:
@@ -228,7 +229,7 @@ def remove(a: Machine, b: Machine, c: Machine, client: Machine) -> None:
 def steal_and_remove(a: Machine, b: Machine, c: Machine, client: Machine) -> None:
     """As `remove`, but the disk of C was copied before."""
     c.run("cp -a /var/lib/raftmft /var/lib/stolen")
-    steal = f"python - /var/lib/stolen a $A b $B <<'END'\n{THIEF}\nEND"
+    steal = f"{BUNDLED_PYTHON} - /var/lib/stolen a $A b $B <<'END'\n{THIEF}\nEND"
     since = time.monotonic()
     assert c.run(steal).stdout == b"a LINKED\nb LINKED\n", "until it is removed, its certificate is good"
     dialling_s = time.monotonic() - since  # what the thief's program takes on this machine, now
