@@ -1,7 +1,7 @@
 // Requests to the server, and hooks for data and events.
 
 import { messageOf } from "./messages.js";
-import { useEffect, useState } from "./shared/preact.js";
+import { useLayoutEffect, useState } from "./shared/preact.js";
 import { request, useLoaded } from "./shared/requests.js";
 
 const READ_LIMIT_MS = 30_000;
@@ -40,7 +40,7 @@ export const useAnswer = (url) => useLoaded(url, () => api("GET", url));
 export function useEvent(name, handler) {
   const [latest] = useState({});
   latest.handler = handler;
-  useEffect(() => {
+  useLayoutEffect(() => { // useEffect would miss the events between the render and the next paint
     const listener = (event) => latest.handler(event);
     addEventListener(name, listener);
     return () => removeEventListener(name, listener);

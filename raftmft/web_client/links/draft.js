@@ -12,7 +12,7 @@ import {
   child, encoded, encodedPath, isWithin, lastSegment, parentOf, pathOfHref, segmentsOf, shownPath, withSuffix,
 } from "../paths.js";
 import { localTime, number } from "../shared/format.js";
-import { useEffect, useState } from "../shared/preact.js";
+import { useLayoutEffect, useState } from "../shared/preact.js";
 import { uploads } from "../uploads/queue.js";
 import { createFolder } from "../uploads/transfer.js";
 import { toast } from "../widgets.js";
@@ -267,7 +267,7 @@ export function useDraft(kind) {
   const [, update] = useState();
   if (!drafts.has(kind)) drafts.set(kind, new Draft(kind));
   const draft = drafts.get(kind);
-  useEffect(() => {
+  useLayoutEffect(() => {
     draft.listeners.add(update);
     return () => draft.listeners.delete(update);
   }, [draft]);

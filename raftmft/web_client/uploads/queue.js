@@ -13,7 +13,7 @@
 
 import { child, encodedPath, parentOf, pathFrom, segmentsOf, withSuffix } from "../paths.js";
 import { counted } from "../shared/phrases.js";
-import { useEffect, useState } from "../shared/preact.js";
+import { useLayoutEffect, useState } from "../shared/preact.js";
 import { toast } from "../widgets.js";
 import { checkReadable, EMPTY_PREFIX, extended, haveSameContent } from "./content.js";
 import { claim, forget, forgetAll, keyOf, recall, recallUnsent, remember, rememberUnsent } from "./resume.js";
@@ -356,7 +356,7 @@ export const uploads = {
 /** Returns the items of the queue, and renders again when they change. */
 export function useUploads() {
   const [, update] = useState();
-  useEffect(() => {
+  useLayoutEffect(() => {
     listeners.add(update);
     return () => listeners.delete(update);
   }, []);

@@ -57,3 +57,13 @@ def test_a_person_accepts_an_invitation_and_resets_a_forgotten_password(browser,
             page.get_by_role("link", name="Review your API keys").click()
             expect(button(page, "Revoke nightly")).to_be_visible()
         assert mailbox.next_to("ann@example.org").subject.endswith("was changed")
+
+
+def test_a_link_that_is_opened_before_the_first_paint_is_followed(browser, lone):
+    with client_tab(browser, lone.https_url()) as page:
+        page.add_init_script("""addEventListener("DOMContentLoaded", () => {
+            history.pushState(null, "", "#/forgot-password");
+            dispatchEvent(new HashChangeEvent("hashchange"));
+        })""")
+        page.reload()
+        assert page.get_by_role("heading", level=1).inner_text() == "Forgot your password?"
