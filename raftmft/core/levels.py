@@ -165,7 +165,7 @@ LEVELS: tuple[Level, ...] = (
         "a minimum length for chosen passwords, recovery from wrong clocks and forks, faster "
         "logins and uploads, selection by path, reconciling imports, and AS2",
     ),
-    _collect(RELEASE_0_6, "no new features"),
+    _collect(RELEASE_0_6, "witnesses stay witnesses, checked removals"),
 )
 CURRENT = Features(LEVELS)
 """The levels that this program supports."""

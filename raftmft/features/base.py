@@ -102,8 +102,8 @@ class Node(Protocol):
     def is_leader(self) -> bool:
         """Returns whether this member is the Raft leader."""
 
-    def mode(self) -> str:
-        """Returns this member's mode, such as "witness"."""
+    def is_witness(self) -> bool:
+        """Returns whether this member is a witness, even a drained or leaving one."""
 
     def certificate_expiries(self) -> dict[str, Validity]:
         """Returns the validity of the certificates of this node's ports and of the CA, by description."""

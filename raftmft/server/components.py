@@ -370,7 +370,7 @@ class Components(MemberComponents):
         """A node that is stopping lets its read lease expire first, so that its absence delays no commit."""
         if self.reads.must_commit:
             return False
-        return self.epoch.is_valid and not self.stop.is_set() and self.measured.mode != WITNESS
+        return self.epoch.is_valid and not self.stop.is_set() and not self.is_witness()
 
     def _greet(self, worker: Worker) -> Greeting:
         self.worker_peers.greet(worker)
@@ -412,6 +412,11 @@ class Components(MemberComponents):
         """Returns this member's mode, such as "witness"."""
         mine = self.roster.mine()
         return mine.mode if mine is not None else self.seed.member(self.me).mode
+
+    def is_witness(self) -> bool:
+        """Returns whether this member is a witness, even a drained or leaving one."""
+        mine = self.roster.mine()
+        return mine.is_witness if mine is not None else self.mode() == WITNESS
 
     def placing(self) -> Placing:
         """Returns the inputs that currently determine the owners of chunks."""

@@ -174,6 +174,8 @@ def _tell(member: Stopped) -> None:
     about = me.mode if me.joined else f"{me.mode}, still a learner: it may be far behind other members"
     if me.joined and me.id not in at.configuration.voters:
         about += ", a non-voter: changes were acknowledged without it, so compare it with any surviving voter"
+    if me.is_witness:
+        about += "; a witness has no file content and would become active, so prefer any survivor that stores files"
     for name, text in (
         ("cluster", f"{survivor.cluster} (id {survivor.cluster_id})"),
         ("survivor", f"{me.name} ({about})"),

@@ -91,6 +91,7 @@ class Admission:
             if old.name != spec.name:
                 raise Refuse(Code.CONFLICT, f"{clipped(old.name, 64)} is called otherwise and cannot be replaced so")
             self._members.remove(MemberRemove(old.id))
+        mode = self._members.inherit_mode(old, spec.name, mode)
         weight = spec.weight if old is None else old.weight
         self._members.add(
             replace(spec, mode=mode, weight=weight), command.not_after_ms, command.version, command.supports

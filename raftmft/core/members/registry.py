@@ -13,7 +13,7 @@ from typing import Any
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import Handlers, MemberSpec
 from raftmft.core.identity.sessions import Sessions
-from raftmft.core.levels import ENCRYPTION, RELEASE_0_5, too_old
+from raftmft.core.levels import ENCRYPTION, RELEASE_0_5, RELEASE_0_6, too_old
 from raftmft.core.members.certificates import Certificates
 from raftmft.core.members.commands import (
     Bootstrap,
@@ -34,7 +34,11 @@ from raftmft.text.display import clipped
 MODES = ("active", "standby", "witness", "draining", "leaving")
 STORELESS = ("witness", "leaving")
 """The modes in which a member owns no chunks."""
+OUT_OF_SERVICE = ("draining", "leaving")
+"""The temporary modes, from which UNDRAIN returns a member to its home mode."""
 UNDRAIN = "undrain"
+FORMER_WITNESS = "former_witness."
+"""With a member's name, the key in `settings` of a witness that a recovery gave up, until that name joins again."""
 MAX_WEIGHT = 10_000
 MAX_HOST_CHARS = 253
 MAX_MEMBERS = 64
@@ -50,7 +54,8 @@ class MemberRow(MemberSpec):
     `epoch` is its boot epoch, or 0 if it has never booted. `version` is the version that it last ran, and `supports` is
     the highest feature level of that version, or 0 if it has not reported one. `joined` is 0 for a learner. `zone` is
     its failure domain, such as a rack or site, or "" for none. `has_said_zone` is true if the zone has ever been set,
-    even to "".
+    even to "". `home_mode` is the mode to which a drained or leaving member returns. `always_stores_drained` is true
+    below feature level 15, where even a witness owns chunks while it is drained.
     """
 
     epoch: int = 0
@@ -59,11 +64,26 @@ class MemberRow(MemberSpec):
     supports: int = 0
     zone: str = ""
     has_said_zone: int = 0
+    home_mode: str = "active"
+    always_stores_drained: int = 0
+
+    @property
+    def is_witness(self) -> bool:
+        """Whether the member is a witness, which it remains while it is drained or leaving."""
+        return (self.home_mode if self.mode in OUT_OF_SERVICE else self.mode) == "witness"
 
     @property
     def stores(self) -> bool:
         """Whether the member can own chunks."""
+        if self.mode == "draining" and self.is_witness and not self.always_stores_drained:
+            return False
         return bool(self.joined) and self.mode not in STORELESS
+
+    def with_mode(self, mode: str) -> MemberRow:
+        """Returns the row after a change to `mode`, which may be UNDRAIN."""
+        if mode == UNDRAIN:
+            return replace(self, mode=self.home_mode) if self.mode in OUT_OF_SERVICE else self
+        return replace(self, mode=mode, home_mode=self.home_mode if mode in OUT_OF_SERVICE else mode)
 
 
 MemberRows = list[MemberRow]
@@ -191,11 +211,11 @@ class Members:
         for column in ("host", "peer_port", "gossip_port", "sftp_port", "weight"):
             if (value := getattr(command, column)) is not None and value != getattr(member, column):
                 columns[column] = value
-        if command.mode is not None:
-            columns |= self._mode_columns(member, command.mode)
+        if command.mode is not None and (moved := member.with_mode(command.mode)).mode != member.mode:
+            columns |= {"mode": moved.mode, "home_mode": moved.home_mode}
         if not columns:
             return {}
-        changed = replace(member, **{key: value for key, value in columns.items() if key != "home_mode"})
+        changed = replace(member, **columns)
         check_spec(changed)
         if member.stores and not changed.stores:
             self._check_others_store(member)
@@ -278,7 +298,34 @@ class Members:
             self._sessions.expire(row.id, row.epoch + 1, why)
             self._certificates.drop_all_of(row.id)
             self._state.db.execute("DELETE FROM members WHERE id = ?", (row.id,))
+            if row.is_witness and self._settings.level >= RELEASE_0_6:
+                self._settings.put(FORMER_WITNESS + row.name, 1)
         return gone
+
+    def inherit_mode(self, old: MemberRow | None, name: str, mode: str) -> str:
+        """Returns the mode of a host that joins with a token for `mode`. The successor of a witness is a witness."""
+        if self._settings.level < RELEASE_0_6:
+            return mode
+        was_given_up = self._state.db.execute("DELETE FROM settings WHERE key = ?", (FORMER_WITNESS + name,)).rowcount
+        is_witness = was_given_up if old is None else old.is_witness
+        return "witness" if is_witness else mode
+
+    def release_drained_witnesses(self) -> None:
+        """Takes drained witnesses out of the placement when the level reaches 15, unless no other member stores.
+
+        Like any former owner, they keep each copy until its new owners have theirs.
+        """
+        rows = self.list()
+        for row in rows:
+            if not (row.joined and row.is_witness and row.mode == "draining"):
+                continue
+            if any(other.stores for other in rows):
+                self._settings.move_placement()
+                result = "a drained witness no longer stores files"
+            else:
+                self._state.db.execute("UPDATE members SET home_mode = 'active' WHERE id = ?", (row.id,))
+                result = "no longer a witness, because only drained witnesses store files"
+            self._audit.admin(f"member set {row.name}: {result}", member=row.id)
 
     def make_sole_member(self, spec: MemberSpec, not_after_ms: int) -> None:
         """Sets up `spec` as the only member. An existing member starts a new epoch and becomes a storing voter."""
@@ -297,7 +344,8 @@ class Members:
     def _select(self) -> str:
         """Returns the SELECT statement for a MemberRow. At feature level 1, the table has no zone column."""
         zone = "ifnull(zone, ''), zone IS NOT NULL" if self._settings.level >= ENCRYPTION else "'', 0"
-        return f"SELECT {_COLUMNS}, epoch, version, joined, supports, {zone} FROM members"
+        is_old = int(self._settings.level < RELEASE_0_6)
+        return f"SELECT {_COLUMNS}, epoch, version, joined, supports, {zone}, home_mode, {is_old} FROM members"
 
     def _known(self, member: str) -> MemberRow:
         row = self.get(member)
@@ -333,14 +381,6 @@ class Members:
             ),
         )
         self._certificates.add(spec.id, spec.name, spec.fingerprint, not_after_ms)
-
-    def _mode_columns(self, member: MemberRow, mode: str) -> dict[str, str]:
-        if mode == UNDRAIN:
-            (home_mode,) = self._state.db.execute("SELECT home_mode FROM members WHERE id = ?", (member.id,)).fetchone()
-            return {"mode": home_mode} if member.mode in ("draining", "leaving") else {}
-        if mode in ("draining", "leaving"):
-            return {"mode": mode} if member.mode != mode else {}
-        return {"mode": mode, "home_mode": mode} if member.mode != mode else {}
 
     def _check_others_store(self, member: MemberRow) -> None:
         if not any(row.stores for row in self.list() if row.id != member.id):

@@ -51,7 +51,6 @@ class MemberRejoin:
             raise Refuse(Code.PERMISSION, NOT_LISTED)
         if old.mode == "leaving":
             raise Refuse(Code.CONFLICT, f"{old.name} is being removed from this cluster")
-        (home_mode,) = self._state.db.execute("SELECT home_mode FROM members WHERE id = ?", (old.id,)).fetchone()
         kept = {field.name: getattr(old, field.name) for field in fields(MemberSpec)}
         owed = self._settings.owes_rotation
         self._members.remove(MemberRemove(old.id))
@@ -66,7 +65,7 @@ class MemberRejoin:
                 gossip_port=spec.gossip_port,
                 sftp_port=spec.sftp_port,
                 fingerprint=spec.fingerprint,
-                mode=home_mode,
+                mode=old.home_mode,
             ),
             command.not_after_ms,
             command.version,

@@ -68,6 +68,8 @@ class FeatureUpgrade:
         self._settings.raise_level(wanted)
         if levels.BASELINE < present < levels.RELEASE_0_5 <= wanted:  # A new cluster begins at BASELINE.
             self._settings.put(RSA_MIGRATED_MS, self._state.stamp_ms)
+        if present < levels.RELEASE_0_6 <= wanted:
+            self._members.release_drained_witnesses()
         self._options.forget()  # a new level may change the defaults
         for lookup in self.lookups:
             lookup.forget()

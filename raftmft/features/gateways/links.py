@@ -11,7 +11,6 @@ from raftmft.core.gateways.commands import GatewayAdd
 from raftmft.core.gateways.registry import Gateway
 from raftmft.features.base import Node
 from raftmft.features.gateways.link import GatewayLink, LinkState
-from raftmft.node.members.copies import WITNESS
 from raftmft.node.runtime.tasks import Task, note_run
 from raftmft.wakeups import next_beat
 from raftmft.wire.gateway import HEARTBEAT_S
@@ -58,7 +57,7 @@ class GatewayLinks:
                 self._links.pop(name).revoke("its token was replaced; start it with the new token")
             else:
                 link.update(gateways[name])
-        if self._node.state.machine.settings.is_paused or self._node.mode() == WITNESS:
+        if self._node.state.machine.settings.is_paused or self._node.is_witness():
             return
         for name in gateways.keys() - self._links.keys():
             self._links[name] = GatewayLink(self._node, gateways[name])

@@ -10,7 +10,6 @@ from raftmft.features.transfers.events_api import EventTransfersApi
 from raftmft.features.transfers.reports.api import ReportsApi
 from raftmft.features.transfers.service import Transfers
 from raftmft.node.api.operations import Operation
-from raftmft.node.members.copies import WITNESS
 from raftmft.node.runtime.tasks import Task
 
 
@@ -25,7 +24,7 @@ class TransfersFeature(Feature):
             node.epoch.barrier,
             AuditReader(self._machine.path, node.fetcher.read),
             lambda: node.space.disk,
-            lambda: node.mode() == WITNESS,
+            node.is_witness,
             node.had_crashed,
         )
         self._audit = node.features.get(AuditFeature)

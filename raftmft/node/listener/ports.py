@@ -39,7 +39,6 @@ from raftmft.node.listener.known_gateways import KnownGateway, known_gateways
 from raftmft.node.listener.policy import ReplicatedPolicy
 from raftmft.node.listener.relays import Relays
 from raftmft.node.listener.rsa_certificate import RsaCertificates
-from raftmft.node.members.copies import WITNESS
 from raftmft.node.runtime.login_queue import PendingLogins
 from raftmft.node.workers.settings import WorkerSettings
 from raftmft.text.addresses import https_url, with_port
@@ -282,7 +281,7 @@ class ClientPorts:
         """A drained member or a witness must not begin to serve merely because no other member can."""
         node = self._node
         mine = node.roster.mine()
-        is_witness = mine is not None and mine.mode == WITNESS
+        is_witness = mine is not None and mine.is_witness
         return self.certificate is not None and not is_witness and not (node.view.has_quorum() and node.epoch.is_valid)
 
     # --- the certificate --------------------------------------------------------------------------

@@ -50,5 +50,5 @@ def count_copies(members: Sequence[MemberRow], replicas: int, is_set: bool) -> C
     kept = max(1, min(replicas, sum(member.stores for member in joined)))
     if is_set:
         return Copies(kept, replicas)
-    meant_to_store = max(sum(member.mode != WITNESS for member in joined), min(len(joined), MIN_DEFAULT_COPIES))
+    meant_to_store = max(sum(not member.is_witness for member in joined), min(len(joined), MIN_DEFAULT_COPIES))
     return Copies(kept, min(replicas, meant_to_store))

@@ -131,7 +131,7 @@ class LeaderDuties:
                 row.id,
                 row.zone,
                 is_retiring=row.mode in ("draining", "leaving"),
-                is_witness=row.mode == "witness",
+                is_witness=row.is_witness,
                 has_booted=row.epoch > 0,
                 is_avoided=row.id in self._avoided(),
                 is_outlying=row.id in self._outlying(),

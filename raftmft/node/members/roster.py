@@ -54,6 +54,7 @@ _CHANGES = (
     c.CertRevoke,
     c.ConfigSet,
     c.Refound,
+    c.FeatureRaise,
     Arrange,
     PlanStep,
 )

@@ -334,7 +334,7 @@ def _member(facts: Facts, member: MemberRow) -> dict[str, Any]:
     elif member.id not in facts.voters:
         role = "non-voter" if member.joined else "learner"
     else:
-        role = "witness" if member.mode == "witness" else "follower"
+        role = "witness" if member.is_witness else "follower"
     sessions = load.get("sessions")
     return {
         "name": member.name,

@@ -136,7 +136,7 @@ class ClusterView:
 
     def has_witness(self) -> bool:
         """Returns whether any member is a witness."""
-        return any(member.mode == "witness" for member in self.members())
+        return any(member.is_witness for member in self.members())
 
     def is_here(self, member_id: str) -> bool:
         """Returns whether either gossip or its link indicates that the member is alive."""

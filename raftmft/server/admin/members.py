@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from dataclasses import asdict, replace
+from dataclasses import asdict
 from typing import Any
 
 from raftmft.core import commands as c
@@ -144,15 +144,12 @@ class MembersApi:
                 f"the mode {mode} can reduce the copies of all files, so it needs the role "
                 f"admin; for maintenance use raftmft member drain {member.name}",
             )
-        if mode != UNDRAIN or member.mode != "draining":
+        if mode != UNDRAIN or not (member.is_witness and member.stores):
             return
-        # A witness stores while it is drained, and an admin may have relied on its copies since.
-        machine = self._state.machine
-        witnesses = {one for (one,) in machine.catalog.rows("SELECT id FROM members WHERE home_mode = ?", WITNESS)}
-        after = self._count(
-            [replace(row, mode=WITNESS) if row.id in witnesses else row for row in machine.members.list()]
-        )
-        if member.id in witnesses and after.are_too_few:
+        # Below feature level 15, a witness stores while it is drained, and an admin may have relied on its copies.
+        rows = self._state.machine.members.list()
+        after = self._count([row.with_mode(UNDRAIN) if row.is_witness else row for row in rows])
+        if after.are_too_few:
             raise Rejected(
                 Code.PERMISSION,
                 f"undraining makes {member.name} a witness again, and then {after.text}; this needs the role admin",

@@ -222,20 +222,20 @@ def _addresses(machine: Machine, given: str) -> tuple[list[Address], str]:
     if texts := typed or machine.options.get(PUBLIC_ADDRESS_KEY):
         return [with_port(text, SSH_PORT) for text in texts], "given" if typed else "option"
     members = sorted(machine.members.list(), key=lambda member: (member.mode != "active", member.name))
-    return [(member.host, member.sftp_port) for member in members if member.mode != "witness"], "members"
+    return [(member.host, member.sftp_port) for member in members if not member.is_witness], "members"
 
 
 def _https_urls(machine: Machine, of_members: Mapping[str, str]) -> list[str]:
     """Returns the public URL, or else the members' URLs. There is none if no member has the port open."""
     members = sorted(machine.members.list(), key=lambda member: (member.mode != "active", member.name))
-    urls = [of_members[member.id] for member in members if member.id in of_members and member.mode != "witness"]
+    urls = [of_members[member.id] for member in members if member.id in of_members and not member.is_witness]
     public = machine.options.get(PUBLIC_URL_KEY)
     return [public] if public and urls else urls
 
 
 def _ftps(machine: Machine, user: str, of_members: FtpPorts, gateways: Sequence[KnownGateway]) -> Fields:
     """A public address replaces the members' own. Its port for implicit TLS is that of the gateways or members."""
-    serving = [(member.host, ftp) for member, ftp in of_members if ftp is not None and member.mode != "witness"]
+    serving = [(member.host, ftp) for member, ftp in of_members if ftp is not None and not member.is_witness]
     explicit = [(host, ftp.port) for host, ftp in serving if ftp.port]
     implicit = [(host, ftp.implicit_port) for host, ftp in serving if ftp.implicit_port]
     if public := [with_port(text, FTP_PORT) for text in machine.options.get(FTP_ADDRESS_KEY)]:
