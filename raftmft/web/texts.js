@@ -121,8 +121,16 @@ const COMMON = {
   },
   voting: ({ voters, non_voters, quorum }) =>
     `A quorum needs ${quorum} of the voters ${listed(voters)}. Not voting: ${listed(non_voters)}.`,
-  zone: ({ name, can_lose, reason }) =>
-    (can_lose ? `Tolerates the loss of zone ${name}.` : `Does not tolerate the loss of zone ${name}: ${reason}.`),
+  zones: {
+    summary: (zones) => {
+      const needed = zones.filter(({ can_lose }) => !can_lose).map(({ name }) => name).join(" or ");
+      if (needed) return `Does not tolerate the loss of zone ${needed}.`;
+      return `Tolerates the loss of ${zones.length > 1 ? "any one zone" : `zone ${zones[0].name}`}.`;
+    },
+    title: (name) => `Zone ${name}`,
+    canLose: "loss tolerated", cannotLose: "loss not tolerated", down: "not responding",
+    none: "No zone", noneNote: "Each of these members is assumed to fail independently.",
+  },
   distant: ({ name, distance_reason }) => `${name} is distant, so other members are preferred: ${distance_reason}.`,
   serving: (members) => `New sessions are routed to ${
     members.filter(({ serves }) => serves).map(({ name, why }) => `${name} (${why})`).join(", ") || "no member"}.`,

@@ -7,7 +7,7 @@ import { html, Panel, useContext } from "../preact.js";
 import { number, size, time } from "../shared/format.js";
 import { sentence, T } from "../texts.js";
 import {
-  badge, buttons, command, errorNotice, facts, link, Loaded, pageActions, Table, text, when, word,
+  badge, buttons, command, errorNotice, facts, link, Loaded, pageActions, Table, text, tonedBadge, when, word,
 } from "../widgets.js";
 import { backupWarnings, lastGood } from "./backups.js";
 
@@ -28,6 +28,7 @@ export function Cluster() {
   if (!live.status) return html`<p class="empty" aria-busy="true">${T.loading}</p>`;
   const { status } = live;
   const { verdict, title, tone } = healthOf(live);
+  const isServing = verdict === "ok" || verdict === "degraded";
   const hasNonVoters = status.voting?.non_voters.length > 0;
   const lines = live.blindSince ? [] : advice(live);
   const newest = Math.max(...status.members.map((member) => member.applied_index));
@@ -36,12 +37,12 @@ export function Cluster() {
     <section class="verdict" data-is=${tone}>
       <h2>${title}</h2>
       ${lines.length > 0 && html`<ul>${lines.map((line) => html`<li>${text(line)}</li>`)}</ul>`}
-      ${(verdict === "ok" || verdict === "degraded") && html`
+      ${isServing && html`
         <p>${T.canLose(status.can_lose, hasNonVoters, status.can_lose_note)}</p>
         ${status.can_lose_note && html`<p>${text(sentence(status.can_lose_note))}</p>`}
+        ${status.zones.length > 0 && html`<p>${text(T.zones.summary(status.zones))}</p>`}
         <p>${text(T.serving(status.members))}</p>
-        ${status.members.filter((one) => one.is_distant).map((one) => html`<p>${text(T.distant(one))}</p>`)}
-        ${status.zones.map((zone) => html`<p>${text(T.zone(zone))}</p>`)}`}
+        ${status.members.filter((one) => one.is_distant).map((one) => html`<p>${text(T.distant(one))}</p>`)}`}
       ${!live.blindSince && hasNonVoters && html`<p>${text(T.voting(status.voting))}</p>`}
     </section>
     <${Problems} />
@@ -53,7 +54,7 @@ export function Cluster() {
       last_good: lastGood(status), here: live.here,
     })}
     <h2>${T.members}</h2>
-    <${Table} label=${T.members} rows=${membersOf(live)} columns=${{
+    <${Table} label=${T.members} rows=${membersOf(live)} groups=${zoneGroups(status, isServing)} columns=${{
       name: (name) => link(name, "member", { name }),
       state: (_, member) => stateOf(live, member),
       mode: word,
@@ -71,6 +72,22 @@ export function Cluster() {
     ${pageActions(buttons(["join", "doctor", "drill"]))}
     <h2>${T.lastHour}</h2>
     <${Charts} live=${live} />`;
+}
+
+/** Returns the groups of the members' table, or null without zones. Only a serving cluster can tolerate a loss. */
+function zoneGroups({ zones, members }, isServing) {
+  if (!zones.length) return null;
+  const tolerance = ({ name, can_lose }) => {
+    if (members.every(({ zone, state }) => zone !== name || state === "dead")) return tonedBadge("bad", T.zones.down);
+    return can_lose ? tonedBadge("good", T.zones.canLose) : tonedBadge("warn", T.zones.cannotLose);
+  };
+  const group = (name, title, note) => ({
+    heading: html`<strong>${text(title)}</strong> ${note}`, has: (member) => member.zone === name });
+  return [
+    ...zones.map((zone) => group(zone.name, T.zones.title(zone.name),
+      isServing && html`${tolerance(zone)} ${text(zone.reason)}`)),
+    group("", T.zones.none, text(T.zones.noneNote)),
+  ];
 }
 
 function scoreOf({ score, score_cause }) {

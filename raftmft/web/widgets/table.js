@@ -28,11 +28,12 @@ const STATE_COLUMNS = ["state", "health", "result"];
  *   sortBy    maps a key to `(row) => value`, for a column that shows a number that is not `row[key]`
  *   filter    whether there is a quick filter. Default: if the table sorts its own rows
  *   tone      `(row) => "bad"` or "warn" marks a row
+ *   groups    a list of `{heading, has}`. Each row is shown below the heading for which `has(row)` is true
  *   pageBy    paginates in the browser. `query[pageBy]` is the index of the first row shown
  */
 export function Table({
   label, columns, rows, open, select, empty, searched, primary, sort = true, sortBy = {}, filter = sort === true, tone,
-  order: firstOrder = "", pageBy,
+  order: firstOrder = "", groups, pageBy,
 }) {
   const [ownOrder, setOrder] = useState(firstOrder);
   const [wanted, setWanted] = useState("");
@@ -95,6 +96,11 @@ export function Table({
           </td>`)}
       </tr>`;
   };
+  const body = (group) => visible.some(group.has) && html`
+    <tbody>
+      <tr class="row-group"><th scope="rowgroup" colspan=${keys.length + (select ? 1 : 0)}>${group.heading}</th></tr>
+      ${visible.filter(group.has).map(line)}
+    </tbody>`;
 
   const hasFilter = filter && (rows.length >= MIN_ROWS_TO_FILTER || wanted !== "");
   const nothing = searched || rows.length ? emptyState(T.lists.noMatches, T.lists.changeSearch) : empty ?? T.nothing;
@@ -111,7 +117,7 @@ export function Table({
         <div class="table" role="group" aria-label=${label} tabindex="0">
           <table>
             <thead><tr>${selection.heading}${keys.map(heading)}</tr></thead>
-            <tbody>${visible.map(line)}</tbody>
+            ${groups ? groups.map(body) : html`<tbody>${visible.map(line)}</tbody>`}
           </table>
         </div>` : html`<div class="empty">${icon(searched || rows.length ? "search" : "empty")}${nothing}</div>`}
       ${selection.bar}
