@@ -12,6 +12,7 @@ from raftmft.cluster.local_chunks import LocalChunks, Place
 from raftmft.core.manifest import CHUNK_SIZE, ENCRYPTION_BYTES
 from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields
+from raftmft.store.errors import StoreFull
 from raftmft.wire import peer
 
 log = logging.getLogger(__name__)
@@ -86,6 +87,8 @@ class RepairPipeline:
         """For each segment, the last chunk in it that has to be synced."""
         self._working_since = 0.0
         self.fetched = self.fetched_bytes = 0
+        self.lacked_space = False
+        """Whether a chunk could not be stored for lack of space since the caller last reset this."""
 
     def begin(self) -> None:
         """Records the end of an idle period."""
@@ -161,6 +164,7 @@ class RepairPipeline:
         try:
             places, singles = await self._fetcher.fetch_many(ids)
         except (RaftmftError, OSError) as error:
+            self.lacked_space |= isinstance(error, StoreFull)
             log.debug("%d chunks cannot be stored: %s", len(ids), error, extra=fields(count=len(ids)))
             return {}
 
@@ -171,6 +175,7 @@ class RepairPipeline:
                     try:
                         places[chunk_id] = await self._fetcher.fetch(chunk_id)
                     except (RaftmftError, OSError) as error:
+                        self.lacked_space |= isinstance(error, StoreFull)
                         log.debug("chunk %s is missing: %s", chunk_id.hex()[:16], error, extra=fields(chunk=chunk_id))
 
         async with trio.open_nursery() as nursery:

@@ -166,6 +166,8 @@ class Repairer:
         self._losses = marker.losses
         self._wake = trio.Event()
         self._stayed = 0
+        self.lacks_space = False
+        """Whether the last pass could not store a chunk. `missing` then says nothing about other members' copies."""
         self._walk = Walk()
         self._checked: tuple[int, int] | None = None
         self._found_losses = 0
@@ -226,9 +228,14 @@ class Repairer:
         return max(self._queue.age_s(), time.time() - self._owed_since_s if self._owed else 0.0)
 
     @property
-    def given_up(self) -> int:
-        """The number of `missing` chunks that no member could supply in two or more passes."""
+    def overdue(self) -> int:
+        """The number of chunks that stayed `missing` in two or more passes, for any reason."""
         return min(self._stayed, self.missing)
+
+    @property
+    def given_up(self) -> int:
+        """The number of `overdue` chunks for which there was space, but which no member could supply."""
+        return 0 if self.lacks_space else self.overdue
 
     @property
     def is_checked(self) -> bool:
@@ -331,6 +338,7 @@ class Repairer:
         placement = self._placement()
         losses = self._marker.losses
         before = self.missing
+        self._pipeline.lacked_space = False
         asked = list(self._asked)
         if placement != self._walked or losses != self._losses:
             self._walked = placement
@@ -381,6 +389,7 @@ class Repairer:
         elif is_valid:
             await self._queue.delete()
         self._stayed = min(before, self.missing)
+        self.lacks_space = self._pipeline.lacked_space
         self.caught_up = self.caught_up or is_complete
         if is_complete and is_valid and not self._is_from_start:
             self._checked = placement, losses + self._found_losses
@@ -471,9 +480,13 @@ class Repairer:
         new = [chunk_id for chunk_id in nowhere if chunk_id not in self._nowhere]
         if new:
             self._nowhere.update(dict.fromkeys(new[: MAX_DAMAGED - len(self._nowhere)]))
+            cause = "currently not available from any member; see raftmft file list --damaged"
+            if self._pipeline.lacked_space:
+                cause = "cannot be copied because the disk is full; free space or add a member"
             log.error(
-                "%s missing here and currently not available from any member; see raftmft file list --damaged",
+                "%s missing here and %s",
                 counted(len(new), "chunk is", "chunks are"),
+                cause,
                 extra=fields(count=len(new)),
             )
         return nowhere

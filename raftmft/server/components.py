@@ -330,6 +330,7 @@ class Components(MemberComponents):
             self.features.get(BackupFeature).lacks_share,
             self.duties.nominate,
             self.distance_monitor.keep_leader,
+            self.space.takes,
         )
         self.confirmation = Confirmation(
             self.me,
@@ -456,9 +457,9 @@ class Components(MemberComponents):
             return "this node was declared dead and is rejoining its cluster"
         if not self.workers.live:
             return "no worker is running yet"
-        # If all members are alive, do not wait for chunks that none of them stores. `status` reports those.
-        lost = self.repairer.given_up if set(self.view.states().values()) <= {"alive"} else 0
-        if self.replica.can_apply() or self.repairer.missing > lost or not self.repairer.caught_up:
+        # If all members are alive, do not wait for chunks that none stores or that do not fit. `status` reports those.
+        overdue = self.repairer.overdue if set(self.view.states().values()) <= {"alive"} else 0
+        if self.replica.can_apply() or self.repairer.missing > overdue or not self.repairer.caught_up:
             return "this node is still catching up"
         # Only until it is first ready, so that finishing an upgrade does not take all members out of rotation.
         if not self._was_ready and (self.duties.level_due() or self.keys.needs_vault()):

@@ -163,6 +163,7 @@ const COMMON = {
     const progress = lacking.map(({ name, state, chunks }) => ({
       dead: `${name} is dead. Start it, or remove it first.`,
       silent: `${name} is not responding.`,
+      full: `${name} has no space for its share. Free space there, or add a member.`,
       stuck: `${name} needs content that no member can provide. See Storage health.`,
     })[state] ?? `${name} is copying${chunks ? ` ${counted(chunks, "chunk")}` : ""}.`);
     return `${progress.join(" ")} Copying continues if you close this dialog. `

@@ -254,6 +254,17 @@ async def test_a_missing_chunk_is_retried_automatically(tmp_path, nursery):
     await until(lambda: world.repairer.missing == 0)
 
 
+async def test_a_chunk_that_does_not_fit_is_not_given_up(world):
+    world.publish_small()
+    world.fetcher.has_space = lambda: False
+    for _ in range(2):
+        await world.repairer.look(world.applied)
+    assert (world.repairer.overdue, world.repairer.given_up, world.repairer.lacks_space) == (1, 0, True)
+    world.fetcher.has_space = lambda: True
+    await world.repairer.look(world.applied)
+    assert not world.repairer.missing and not world.repairer.lacks_space
+
+
 async def test_a_chunk_counts_as_given_up_after_two_failed_passes_until_it_reappears(world):
     [lost] = world.publish_small()
     data = world.remote.pop(lost)

@@ -56,8 +56,7 @@ def wait_until_copied(client: Client, name: str, path: str, timeout_s: float, dr
                     if now >= begun + timeout_s:
                         raise RaftmftError(
                             f"after {timeout_s:g} s still waiting for {', '.join(waiting)}; {name} is leaving and "
-                            f"still a member: repeat the command, cancel the removal (raftmft member undrain {name}), "
-                            "or use --force"
+                            f"still a member: repeat the command, or cancel the removal (raftmft member undrain {name})"
                         )
                 time.sleep(POLL_S)
     except KeyboardInterrupt:
@@ -116,8 +115,13 @@ def what_stops(name: str, state: str, lacking: Sequence[Mapping[str, Any]]) -> s
         who = " and ".join(dead)
         return (
             f"{who} {'is' if len(dead) == 1 else 'are'} dead, and {name} can leave only when every other member "
-            f"stores its share: start {who} again, or remove it first (raftmft member remove {dead[0]} --force), "
-            f"or use --force for {name}, which loses content that is otherwise stored only on {who}"
+            f"stores its share: start {who} again, or remove it first (raftmft member remove {dead[0]} --force; "
+            "--dry-run shows what that may lose)"
+        )
+    if full := [one["name"] for one in lacking if one["state"] == "full"]:
+        return (
+            f"there is no space on {' and '.join(full)} for the content of {name}: enlarge the disk, delete files, or "
+            "add a member, and then repeat the command"
         )
     if all(one["state"] == "stuck" for one in lacking):
         chunks = max(one["chunks"] or 1 for one in lacking)  # several may lack the same ones
@@ -126,7 +130,10 @@ def what_stops(name: str, state: str, lacking: Sequence[Mapping[str, Any]]) -> s
             "on no reachable member"
         )
         if state == "alive":
-            return f"{lost} (raftmft file list --damaged lists the files): use --force, which loses nothing more"
+            return (
+                f"{lost} (raftmft file list --damaged lists the files): restore or delete those files, or use --force, "
+                "which may lose them permanently"
+            )
         return f"{lost}, and {name} is {state}: start it again, or use --force, which loses content stored only on it"
     return ""
 
@@ -139,7 +146,8 @@ def _said(one: Mapping[str, Any]) -> str:
         return f"{name} is dead" if state == "dead" else f"{name} does not answer"
     if not chunks:
         return ""  # it is still counting
-    return f"{name} lacks {chunks}" + (" that no member can supply" if state == "stuck" else "")
+    cause = {"stuck": " that no member can supply", "full": " and has no space"}.get(state, "")
+    return f"{name} lacks {chunks}{cause}"
 
 
 @contextmanager

@@ -27,6 +27,7 @@ LOOK_EVERY_S = 0.05
 ANSWER_LIMIT_S = 2.0
 COPYING = "copying"
 STUCK = "stuck"
+FULL = "full"
 SILENT = "silent"
 DEAD = "dead"
 
@@ -35,8 +36,8 @@ DEAD = "dead"
 class Lacking:
     """A member that does not store its full share yet.
 
-    `state` is "copying", "stuck" if no responding member has the chunks that it lacks, or "silent" or "dead" if it does
-    not answer. `chunks` and `bytes` are the amount that it lacks, or None if that is unknown.
+    `state` is "copying", "full" if it has no space for the chunks that it lacks, "stuck" if no responding member has
+    them, or "silent" or "dead" if it does not answer. `chunks` and `bytes` are that amount, or None if it is unknown.
     """
 
     name: str
@@ -50,7 +51,8 @@ class Handover:
 
     `states` returns each member's liveness by id: alive, suspect or dead. `is_restoring` returns whether this member
     still copies its share of a backup's content, which the repairer does not count. `nominate` makes this leader give
-    a member a vote. `keep` informs a leader that it was chosen. The constructor registers the request handlers.
+    a member a vote. `keep` informs a leader that it was chosen. `has_space` returns whether a member last reported
+    space for content. The constructor registers the request handlers.
     """
 
     def __init__(
@@ -64,6 +66,7 @@ class Handover:
         is_restoring: Callable[[], bool] = lambda: False,
         nominate: Callable[[str], None] = lambda _: None,
         keep: Callable[[str], Awaitable[None]] | None = None,
+        has_space: Callable[[str], bool] = lambda _: True,
     ) -> None:
         self._me = me
         self._links = links
@@ -74,6 +77,7 @@ class Handover:
         self._is_restoring = is_restoring
         self._nominate = nominate
         self._keep = keep
+        self._has_space = has_space
         links.handle(HAND_OVER, self._asked_to_hand_over)
         links.handle(STANDING, self._asked_for_standing)
 
@@ -125,10 +129,11 @@ class Handover:
                     lacking.append(Lacking(name, COPYING))
                 elif standing["placement"] < placement or standing["through"] < index or standing["missing"]:
                     # Version 0.1.0 reports only the three fields above.
-                    is_stuck = bool(standing.get("nowhere"))
-                    lacking.append(
-                        Lacking(name, STUCK if is_stuck else COPYING, standing.get("chunks"), standing.get("bytes"))
-                    )
+                    state = STUCK if standing.get("nowhere") else COPYING
+                    # Before version 0.6.0, a full member reports that the chunks are nowhere.
+                    if standing.get("full", state == STUCK and not self._has_space(member)):
+                        state = FULL
+                    lacking.append(Lacking(name, state, standing.get("chunks"), standing.get("bytes")))
             except (PeerUnreachable, RequestFailed, RequestLost, KeyError, TypeError):
                 lacking.append(Lacking(name, DEAD if self.states().get(member) == "dead" else SILENT))
 
@@ -186,6 +191,7 @@ class Handover:
             "through": repairer.repaired_through,
             "missing": repairer.missing,
             "nowhere": is_stuck,
+            "full": repairer.lacks_space,
             "chunks": repairer.lacking,
             "restoring": self._is_restoring(),
             "bytes": repairer.lacking_bytes,

@@ -13,7 +13,7 @@ from raftmft.node.api.fields import Field
 from raftmft.node.api.operations import ADMIN, OPERATOR, V1, Call, Operation
 from raftmft.node.members.copies import WITNESS, Copies, count_copies
 from raftmft.node.members.departure import Departure
-from raftmft.node.members.handover import COPYING, DEAD, STUCK, Handover
+from raftmft.node.members.handover import DEAD, SILENT, Handover
 from raftmft.node.members.redundancy import RedundancyCheck
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.errors import BadRequest, Rejected
@@ -176,7 +176,7 @@ class MembersApi:
         placement = machine.settings.placement
         sessions = machine.sessions.count(member.id)
         lacking = [] if member.stores else await self._handover.lacking(placement, placement)
-        waiting_for = [one.name if one.state in (COPYING, STUCK) else f"{one.name} (unreachable)" for one in lacking]
+        waiting_for = [f"{one.name} (unreachable)" if one.state in (DEAD, SILENT) else one.name for one in lacking]
         if member.stores:
             waiting_for = [f"{member.name} still stores content; set its mode to leaving"]
         return {

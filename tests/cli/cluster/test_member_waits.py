@@ -84,7 +84,7 @@ def test_a_dead_member_is_waited_for_only_while_it_may_be_starting(clock: Simple
 
 def test_the_wait_fails_if_no_reachable_member_has_the_chunks(clock: SimpleNamespace) -> None:
     stuck = one("n1", "stuck", 2)
-    with pytest.raises(RaftmftError, match="2 chunks are on no reachable member .*use --force, which loses nothing"):
+    with pytest.raises(RaftmftError, match="2 chunks are on no reachable member .*use --force, which may lose"):
         wait(answer(stuck))
     with pytest.raises(RaftmftError, match="and n4 is dead: start it again, or use --force, which loses content"):
         wait(answer(stuck, state="dead"))
@@ -92,6 +92,12 @@ def test_the_wait_fails_if_no_reachable_member_has_the_chunks(clock: SimpleNames
         wait(answer(stuck, one("n2", "stuck", 3), state="dead"))
     with pytest.raises(RaftmftError, match="after 60 s still waiting for n1, n2"):
         wait(answer(stuck, one("n2", chunks=7)), timeout_s=60)
+
+
+def test_a_full_disk_is_named_and_never_answered_with_force(clock: SimpleNamespace) -> None:
+    with pytest.raises(RaftmftError, match="no space on n1 for the content of n4") as error:
+        wait(answer(one("n1", "full", 2), one("n2", "stuck", 1)))
+    assert "--force" not in str(error.value)
 
 
 def test_ctrl_c_says_whether_the_removal_goes_on(clock: SimpleNamespace, capsys: pytest.CaptureFixture[str]) -> None:

@@ -110,7 +110,7 @@ async def test_a_node_is_not_ready_between_two_epochs() -> None:
         view=SimpleNamespace(has_quorum=lambda: True, states=dict, arrivals=tuple),
         pressure=SimpleNamespace(activity=lambda: None),
         replica=SimpleNamespace(can_apply=lambda: False),
-        repairer=SimpleNamespace(given_up=0, missing=0, caught_up=True, lacking=0),
+        repairer=SimpleNamespace(overdue=0, missing=0, caught_up=True, lacking=0),
         state=SimpleNamespace(applied=1),
         replicator=SimpleNamespace(owed=0),
         mode=lambda: "active",
