@@ -47,8 +47,8 @@ from raftmft.cluster.copy_flows import LATE_S, CopyFlows
 from raftmft.cluster.hello import PeerRefused, PeerUnreachable
 from raftmft.cluster.line_meter import LineMeter
 from raftmft.cluster.local_chunks import ChunkDamaged, is_intact
+from raftmft.coordination.survival import write_quorum
 from raftmft.core.manifest import CHUNK_SIZE
-from raftmft.core.members.placement import write_quorum
 from raftmft.errors import RaftmftError
 from raftmft.wire.peer import MAX_PASSED_ON
 

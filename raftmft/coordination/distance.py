@@ -7,11 +7,10 @@ line. Members that are all equally far apart are therefore all near.
 
 from __future__ import annotations
 
-import zlib
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
 
-from raftmft.coordination.swim import MAX_SLOW_LINES, Position
+from raftmft.coordination.swim import MAX_SLOW_LINES, Position, member_tag
 
 # A round trip is clearly longer than another if it exceeds it by MARGIN_S plus MARGIN_SHARE of it.
 MARGIN_S = 0.005
@@ -103,7 +102,7 @@ def locate(
     # If most lines are slow, the cause is at this end.
     slow = sorted(slow_lines)[:MAX_SLOW_LINES] if 2 * len(slow_lines) < len(members) else []
     return Position(
-        round(1e6 * voters_s), round(1e6 * (voters_s if members_s is None else members_s)), tuple(map(_tag, slow))
+        round(1e6 * voters_s), round(1e6 * (voters_s if members_s is None else members_s)), tuple(map(member_tag, slow))
     )
 
 
@@ -120,7 +119,7 @@ def assess(
             voters_s[member] = max(round_trips_s[member], voters_s[before.me])
             members_s[member] = max(round_trips_s[member], members_s[before.me])
     tags = {tag for position in reported.values() for tag in position.slow_lines}
-    slow = frozenset(member for member in positions if tags and _tag(member) in tags)
+    slow = frozenset(member for member in positions if tags and member_tag(member) in tags)
     if 2 * len(slow) > len(positions):
         slow = frozenset()  # the reports contradict each other
     return Distances(
@@ -146,7 +145,3 @@ def _far(figures_s: Mapping[str, float], before: frozenset[str]) -> frozenset[st
 def _to_majority_s(round_trips_s: Mapping[str, float], group: Collection[str]) -> float | None:
     known_s = sorted(round_trips_s[member] for member in group if member in round_trips_s)
     return known_s[len(group) // 2] if len(known_s) > len(group) // 2 else None
-
-
-def _tag(member: str) -> int:
-    return zlib.crc32(member.encode())

@@ -28,6 +28,7 @@ to this member. It sends the messages that they return and then calls `take_even
 
 from __future__ import annotations
 
+import zlib
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass
 from enum import IntEnum
@@ -154,7 +155,7 @@ class Position(NamedTuple):
     members_us: int = 0
     """The round trips within which it reaches a majority of the voters, and of all members."""
     slow_lines: tuple[int, ...] = ()
-    """The checksums of the ids of up to MAX_SLOW_LINES members to which its line is slow."""
+    """The tags of up to MAX_SLOW_LINES members to which its line is slow."""
 
 
 class CopyLag(NamedTuple):
@@ -165,6 +166,23 @@ class CopyLag(NamedTuple):
     size: int
     seconds: int
     is_growing: bool = False
+
+
+class Reach(NamedTuple):
+    """The part of a load report about partitions and zones (partitions.py). A member is named by its `member_tag`."""
+
+    unreachable: tuple[int, ...] = ()
+    """The live members to which it has no link, or cannot open a connection."""
+    excluded: tuple[int, ...] = ()
+    """The members that must not serve. The leader decides that, and the others repeat it."""
+    has_single_zone_copies: bool = False
+    zone_line_bytes_per_s: int = 0
+    """The rate of a slow line to the second zone, for which its uploads wait, or 0."""
+
+
+def member_tag(member: str) -> int:
+    """Returns the short form of a member's id in load reports."""
+    return zlib.crc32(member.encode())
 
 
 @dataclass(frozen=True, slots=True)
@@ -217,6 +235,8 @@ class Load:
     position: Position | None = None
     """None before version 0.5.0, and until it has measured a majority."""
     copy_lag: CopyLag | None = None
+    reach: Reach | None = None
+    """None before version 0.6.0."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -46,6 +46,7 @@ from raftmft.coordination.swim import (
     Load,
     Message,
     Position,
+    Reach,
     Rumour,
     Share,
     State,
@@ -359,6 +360,7 @@ def _load_out(load: Load) -> tuple[Any, ...]:
         int(load.has_broken_link),
         None if (position := load.position) is None else (*_small(position[:2]), position.slow_lines),
         None if load.copy_lag is None else list(map(_clamp, load.copy_lag)),
+        load.reach,
     )
 
 
@@ -410,6 +412,7 @@ def _load_in(value: Any) -> Load:
                 bool(_number_in(more[_SPACE_FIELDS + 9 :])),
                 _position_in(more[_SPACE_FIELDS + 10 :]),
                 _copy_lag_in(more[_SPACE_FIELDS + 11 :]),
+                _reach_in(more[_SPACE_FIELDS + 12 :]),
             )
     raise FrameError("a malformed load report")
 
@@ -465,6 +468,14 @@ def _copy_lag_in(more: list[Any]) -> CopyLag | None:
     match more:
         case [[size, seconds, is_growing, *_], *_] if _count(size) and _count(seconds):
             return CopyLag(size, seconds, bool(is_growing))
+    return None
+
+
+def _reach_in(more: list[Any]) -> Reach | None:
+    """Decodes the next field of a load report. Returns None if it is missing or invalid."""
+    match more:
+        case [[list(unreachable), list(excluded), is_single, rate, *_], *_] if _counts((rate, *unreachable, *excluded)):
+            return Reach(tuple(unreachable), tuple(excluded), bool(is_single), rate)
     return None
 
 

@@ -16,7 +16,6 @@ from raftmft.cli.common.member_health import condition
 from raftmft.cli.common.output import print_json, size_text, terminal_width
 from raftmft.cli.common.tables import table_lines, wrapped
 from raftmft.errors import NodeUnreachable, RaftmftError
-from raftmft.node.members import zone_tolerance
 from raftmft.text.display import counted, one_line
 
 EXIT = {"ok": SUCCESS, "degraded": DEGRADED, "no-quorum": NO_QUORUM}
@@ -181,7 +180,7 @@ def _lines(document: dict[str, Any]) -> list[str]:
         *_serving(members),
         *_scores(members),
         *_distances(members),
-        *zone_tolerance.describe_zones(document.get("zones", [])),
+        *describe_zones(document.get("zones", [])),
         *([_space(document)] if "live_bytes" in document else []),
         *map(_gateway, document.get("gateways", [])),
         *restore_lines(document),
@@ -226,6 +225,26 @@ def _lines(document: dict[str, Any]) -> list[str]:
         *(["", *disks] if disks[1:] else []),
         *_attention(document, width),
     ]
+
+
+def describe_zones(found: list[dict[str, Any]]) -> list[str]:
+    """Returns the zones of the status document as human-readable lines."""
+
+    def name(zone: dict[str, Any]) -> str:
+        return f"{zone['name']} ({', '.join(zone['members'])})"
+
+    able = [name(zone) for zone in found if zone["can_lose"]]
+    lines = [
+        f"cannot tolerate the loss of zone {name(zone)}: {zone['reason']}" for zone in found if not zone["can_lose"]
+    ]
+    if able:
+        lines.insert(
+            0,
+            f"tolerates the loss of any one zone: {', '.join(able)}"
+            if len(able) == len(found) > 1
+            else f"tolerates the loss of zone {' or '.join(able)}",
+        )
+    return lines
 
 
 def _voting(document: dict[str, Any]) -> list[str]:

@@ -108,19 +108,6 @@ def _over_zones(ranked: list[tuple[str, str, bool]]) -> tuple[str, ...]:
     return tuple([member for _, _, _, member in turns])
 
 
-def write_quorum(replicas: int) -> int:
-    """Returns how many of `replicas` copies must be fsynced before a chunk counts as stored: a majority."""
-    return replicas // 2 + 1
-
-
-def least_holders(storing: int, voters: int) -> int:
-    """Returns how many of the `storing` members are certain to survive the loss of any minority of `voters`.
-
-    The result is at least 1. If all voters store chunks, it is at least a write quorum; with witnesses, it may be less.
-    """
-    return max(1, storing - (voters - 1) // 2)
-
-
 @lru_cache(maxsize=_CACHED_MEMBERS)
 def _hasher(member: str) -> hashlib.blake2b:
     """Returns the member's keyed hash object, which callers copy because the key setup is expensive.

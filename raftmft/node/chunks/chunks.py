@@ -24,6 +24,7 @@ from raftmft.cluster.fetcher import Fetcher
 from raftmft.cluster.local_chunks import look_up
 from raftmft.cluster.repairer import Repairer
 from raftmft.cluster.replicator import NoSpaceLeft, Replicator
+from raftmft.coordination.survival import write_quorum
 from raftmft.core.manifest import EMPTY, ID_SIZE, MAX_STORED, Manifest
 from raftmft.core.members import placement
 from raftmft.errors import RaftmftError
@@ -331,7 +332,7 @@ class Chunks:
 
     def _quorum(self, upload: Upload) -> int:
         """Returns how many owners must currently store a chunk of the upload."""
-        full = placement.write_quorum(min(self._replicas(), len(self._members())))
+        full = write_quorum(min(self._replicas(), len(self._members())))
         quorum = min(full, self._write_quorum())
         if quorum < full:
             upload.oldest = 0  # absent owners may be back when it is published, and are then asked again

@@ -20,6 +20,7 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 import trio
 
 from raftmft.cluster.walks import Walk
+from raftmft.coordination.survival import write_quorum
 from raftmft.core.members import placement
 from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields
@@ -104,7 +105,7 @@ class Confirmation:
                 owners = placement.owners(chunk_id, storing, replicas)
                 stored_by = [owner for owner in owners if markers.get(owner, 0) >= index]
                 is_kept = self._me not in stored_by and len(stored_by) < len(owners) and self._take(chunk_id, replicas)
-                if not is_kept and len(stored_by) < placement.write_quorum(replicas):
+                if not is_kept and len(stored_by) < write_quorum(replicas):
                     doubtful.append(chunk_id)
         await logged.sync()
         self._forget(due, but=set(doubtful))

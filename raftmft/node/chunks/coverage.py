@@ -19,6 +19,7 @@ from raftmft.cluster.links import PeerLinks
 from raftmft.cluster.local_chunks import LocalChunks
 from raftmft.cluster.replicator import Replicator
 from raftmft.cluster.walks import Walk
+from raftmft.coordination.survival import write_quorum
 from raftmft.core.manifest import Manifest, distinct_ids
 from raftmft.core.members import placement
 from raftmft.errors import RaftmftError
@@ -112,7 +113,7 @@ class Coverage:
             chunk_id,
             lambda: data,
             owners,
-            lambda: self._extra.needed(min(self._write_quorum(), placement.write_quorum(replicas)), own, began) - own,
+            lambda: self._extra.needed(min(self._write_quorum(), write_quorum(replicas)), own, began) - own,
         )
 
     async def put_pack(self, chunk_id: bytes, data: bytes) -> None:
@@ -129,7 +130,7 @@ class Coverage:
         replicas = self._replicas()
         owners = placement.owners(chunk_id, self._storing(), replicas)
         stored = await self._reserve.put(data, owners) if self._reserve else 0
-        return stored >= max(1, min(self._write_quorum(), placement.write_quorum(replicas)))
+        return stored >= max(1, min(self._write_quorum(), write_quorum(replicas)))
 
     async def _ensure_all(self, ids: Sequence[bytes], storing: placement.Members, copies: int, replicas: int) -> None:
         owners: dict[bytes, tuple[str, ...]] = {}
@@ -143,7 +144,7 @@ class Coverage:
         async with trio.open_nursery() as nursery:
             for member, wanted in asked.items():
                 nursery.start_soon(self._ask, member, wanted, holders)
-        quorum = min(self._write_quorum(), placement.write_quorum(replicas))
+        quorum = min(self._write_quorum(), write_quorum(replicas))
         limit = trio.CapacityLimiter(MAX_COPIES)
         failures: list[RaftmftError] = []
         async with trio.open_nursery() as nursery:

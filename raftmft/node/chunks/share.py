@@ -1,4 +1,4 @@
-"""What this member reports about its share of the content, from which `status` counts copies (members/tolerance.py).
+"""What this member reports about its share of the content, from which coordination/survival.py counts copies.
 
 An empty repair queue proves nothing until the repairer has looked. A member therefore starts as UNCHECKED, and returns
 to that whenever it loses a copy. A pass that leaves nothing to fetch gives it a *baseline*: the placement under which
@@ -15,8 +15,9 @@ from collections.abc import Callable
 from typing import NamedTuple
 
 from raftmft.cluster.repairer import Repairer
+from raftmft.coordination.survival import write_quorum
 from raftmft.coordination.swim import Share
-from raftmft.core.members.placement import Members, StorageMember, write_quorum
+from raftmft.core.members.placement import Members, StorageMember
 
 MAX_PASS_S = 8.0
 """A longer pass, such as that of a scrub, delays the discovery of newly missing copies too much."""

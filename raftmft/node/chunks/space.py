@@ -19,9 +19,9 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from typing import Any
 
+from raftmft.coordination.survival import write_quorum
 from raftmft.coordination.swim import Disk, Load
 from raftmft.core.manifest import CHUNK_SIZE
-from raftmft.core.members.placement import write_quorum
 from raftmft.logs.lines import fields
 from raftmft.store.reserve import floor_bytes, reserve_bytes
 from raftmft.store.space import Usage

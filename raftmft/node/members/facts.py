@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 from raftmft.coordination.distance import Distances
 from raftmft.coordination.health import Condition, Health
-from raftmft.coordination.swim import CopyLag, Load, Share
+from raftmft.coordination.routing import SERVING
+from raftmft.coordination.survival import ClusterModel, Member
+from raftmft.coordination.swim import CopyLag, Disk, Load, Share, member_tag
 from raftmft.core.levels import BASELINE
 from raftmft.core.members.registry import MemberRow
 
@@ -69,9 +71,23 @@ class Facts:
         return self.has_quorum and self.leader is not None and not self.is_blocked
 
     @property
-    def effective_replicas(self) -> int:
-        """The number of owners of each chunk."""
-        return max(1, min(self.replicas, sum(member.stores for member in self.members)))
+    def model(self) -> ClusterModel:
+        """The model that answers which failures the cluster would survive."""
+        loads = {member.id: self.load_of(member) for member in self.members if self.is_reporting(member)}
+        members = []
+        for row in self.members:
+            load = self.load_of(row)
+            member = replace(
+                layout_of(row, self.voters),
+                serves=bool(row.joined) and row.mode in SERVING and load.mode in SERVING,
+                is_working=self.is_working(row),
+                has_space=Disk(load.disk).has_space,
+                share=self.share_of(row),
+                has_single_zone_copies=load.reach is not None and load.reach.has_single_zone_copies,
+                unreachable=_unreachable(load, loads) - {row.id},
+            )
+            members.append(member)
+        return ClusterModel(tuple(members), self.replicas, self.can_commit)
 
     def health_of(self, member: MemberRow) -> Health:
         """Returns the member's health."""
@@ -112,3 +128,15 @@ class Facts:
     def is_reporting(self, member: MemberRow) -> bool:
         """Returns whether the member's load is known and current."""
         return self.states.get(member.id) == "alive" and member.id in self.loads
+
+
+def layout_of(row: MemberRow, voters: Collection[str]) -> Member:
+    """Returns the model's description of a member, as if it were healthy."""
+    return Member(row.id, row.name, row.zone, row.weight, row.id in voters, row.stores, row.mode == "leaving")
+
+
+def _unreachable(load: Load, loads: Mapping[str, Load]) -> frozenset[str]:
+    if load.reach is None:  # version 0.5.0 does not report the other end of a broken link
+        return frozenset(member for member, other in loads.items() if load.has_broken_link and other.has_broken_link)
+    tags = load.reach.unreachable
+    return frozenset(member for member in loads if tags and member_tag(member) in tags)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import replace
 from typing import Any
 
 from raftmft.cluster.links import PeerLinks, RequestFailed
@@ -11,7 +12,6 @@ from raftmft.core.members.registry import MemberRow
 from raftmft.errors import RaftmftError
 from raftmft.node.members.facts import Facts
 from raftmft.node.members.status import hindrance
-from raftmft.node.members.tolerance import acknowledged_copies, proven_copies, with_broken_links
 from raftmft.text.display import counted
 
 RELAYS = "door.relays"
@@ -20,16 +20,11 @@ ANSWER_LIMIT_S = 2.0
 
 def why_needed(facts: Facts, member: str) -> str:
     """Returns why the cluster needs this member, or "" if it would keep serving without it."""
-    others = [m for m in facts.members if m.id != member and facts.is_working(m)]
-    voters = [m for m in others if m.id in facts.voters]
-    connected = len(voters) - len(with_broken_links(facts, voters)[1:])
-    if not facts.has_quorum or facts.is_blocked or 2 * connected <= len(facts.voters):
-        return "the others would have no quorum"
-    if all(hindrance(facts, m) for m in others):
-        return "no other member accepts sessions"
-    if sum(m.stores and facts.load_of(m).disk.has_space for m in others) < acknowledged_copies(facts):
-        return "too few other members could store uploads"
-    return "" if proven_copies(facts, without=member) else "some files may have no copy on the other members"
+    model = facts.model
+    # A member that is still starting counts for the failure tolerance, but cannot take over the sessions yet.
+    ready = {row.id for row in facts.members if not hindrance(facts, row)}
+    members = tuple(replace(one, serves=one.id in ready) for one in model.members)
+    return replace(model, members=members).obstacle([member])
 
 
 class RedundancyCheck:

@@ -19,13 +19,12 @@ from typing import Any
 
 from raftmft.coordination import routing, scores
 from raftmft.coordination.shortage import EFFECTS, of_cluster
+from raftmft.coordination.survival import ClusterModel
 from raftmft.coordination.swim import Disk, Load
 from raftmft.core.members.registry import MemberRow
 from raftmft.node.chunks.space import describe_disk, files_bytes, percent_full
-from raftmft.node.members import zone_tolerance
 from raftmft.node.members.copies import count_copies
 from raftmft.node.members.facts import BrokenRule, Facts
-from raftmft.node.members.tolerance import proven_copies, tolerance
 from raftmft.text.ages import age_text
 from raftmft.text.amounts import size_text
 from raftmft.text.display import counted
@@ -41,8 +40,8 @@ def describe(facts: Facts) -> dict[str, Any]:
     storing = [m for m in facts.members if m.stores]
     dead = [m for m in facts.members if facts.states.get(m.id) == "dead"]
     dead_storing = [m for m in dead if m.stores]
-    replicas = facts.effective_replicas
-    quorum = replicas // 2 + 1
+    model = facts.model
+    replicas = model.copies
     here = [m for m in storing if m not in dead]
     roomy = [m for m in here if _disk(facts, m).has_space]
     missing = sum(_load(facts, m, "missing_chunks") for m in (roomy if len(roomy) >= replicas else here))
@@ -93,10 +92,9 @@ def describe(facts: Facts) -> dict[str, Any]:
     lacks_protection = copies.are_too_few or any(rule.affects_inspection for rule in facts.broken_rules)
     verdict = "degraded" if availability == "ok" and lacks_protection else availability
     voting = [m for m in facts.members if m.id in facts.voters]
-    majority = len(voting) // 2 + 1
-    disks = replicas - 1 if not under_replicated else max(0, quorum - 1 - len(dead_storing))
-    disks = max(0, min(disks, proven_copies(facts) - 1))
-    tolerated = tolerance(facts)
+    disks = replicas - 1 if not under_replicated else max(0, model.usual_quorum - 1 - len(dead_storing))
+    disks = max(0, min(disks, model.proven_copies() - 1))
+    tolerated = model.tolerance()
     names = {m.id: m.name for m in facts.members}
     to_copy = _to_copy(facts, here)
     return {
@@ -119,7 +117,7 @@ def describe(facts: Facts) -> dict[str, Any]:
         "voting": {
             "voters": sorted(m.name for m in voting),
             "non_voters": non_voters,
-            "quorum": majority,
+            "quorum": model.majority,
             "limit": facts.voter_limit,
         },
         "under_replicated": under_replicated,
@@ -127,14 +125,7 @@ def describe(facts: Facts) -> dict[str, Any]:
         "under_replicated_note": (
             _dead_copies_note(facts, dead_storing, len(here), replicas) or _full_disks_note(to_copy["chunks"] - missing)
         ),
-        "zones": zone_tolerance.zones(
-            facts.members,
-            facts.voters,
-            {m.id for m in failed},
-            replicas,
-            missing,
-            {m.id for m in storing if not facts.has_share(m)},
-        ),
+        "zones": _zones(model),
         "live_bytes": sum(_load(facts, m, "live_mib") for m in here) << 20,
         "reclaimable_bytes": sum(_load(facts, m, "reclaimable_mib") for m in here) << 20,
         "room_bytes": files_bytes([_room(facts, m) for m in here], min(replicas, len(here))),
@@ -151,6 +142,15 @@ def hindrance(facts: Facts, member: MemberRow) -> str:
     if (state := facts.states.get(member.id, "dead")) != "alive":
         return state
     return routing.hindrance(member, facts.load_of(member)) if member.joined else "joining"
+
+
+def _zones(model: ClusterModel) -> list[dict[str, Any]]:
+    zones = []
+    for zone in sorted({member.zone for member in model.members} - {""}):
+        names = sorted(member.name for member in model.members if member.zone == zone)
+        reason = model.zone_obstacle(zone)
+        zones.append({"name": zone, "members": names, "can_lose": not reason, "reason": reason})
+    return zones
 
 
 def _dead_copies_note(facts: Facts, dead: Sequence[MemberRow], living: int, replicas: int) -> str:

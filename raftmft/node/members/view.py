@@ -14,13 +14,14 @@ from raftmft.coordination import routing
 from raftmft.coordination.distance import Distances
 from raftmft.coordination.health import Assessment, Condition, Health
 from raftmft.coordination.relay_lines import RelayLines
+from raftmft.coordination.survival import ClusterModel
 from raftmft.coordination.swim import Disk, Load, MemberView
 from raftmft.core.members import placement
 from raftmft.core.members.registry import MemberRow
 from raftmft.core.options import REPAIR_RATE_KEY
 from raftmft.node.chunks.health import content_totals
 from raftmft.node.host.datadir import Seed
-from raftmft.node.members.facts import Facts
+from raftmft.node.members.facts import Facts, layout_of
 from raftmft.node.members.roster import Roster
 from raftmft.node.runtime.state import ReplicatedState
 from raftmft.raft.driver import RaftDriver
@@ -44,6 +45,8 @@ class ClusterView:
         self._router = routing.Router(seed.me, self._announce)
         self._stored_in: tuple[MemberRow, ...] | None = None
         self._storing: list[placement.StorageMember] = []
+        self._layout_source: object = None
+        self._layout = ClusterModel((), 1)
         self._alive_since: dict[str, float] = {}
         self._ownership: dict[int, Callable[[bytes], bool]] = {}
         self.is_blocked: Callable[[], bool] = lambda: False
@@ -106,23 +109,24 @@ class ClusterView:
         """Returns the number of copies that a chunk should have."""
         return max(1, min(self._wanted_replicas(), len(self.storing())))
 
-    def write_quorum(self) -> int:
-        """Returns how many members must store a chunk before it is acknowledged: the write quorum of the effective R.
+    def layout(self) -> ClusterModel:
+        """Returns the model of the cluster as if all members were healthy, which has the rules of the write path."""
+        source = self._roster.rows(), self.voters(), self._wanted_replicas()
+        if source != self._layout_source:  # cached, because this is called for each chunk
+            rows, voters, replicas = self._layout_source = source
+            self._layout = ClusterModel(tuple(layout_of(row, voters) for row in rows), replicas)
+        return self._layout
 
-        It is lower only if so few members store content (two and a witness) that the failure of a minority would stop
-        all writes. The remaining members are then sufficient, while the others are down and there is a Raft quorum. The
-        failure tolerance in the status follows the same rule.
-        """
-        storing = self.storing()
-        wanted = placement.write_quorum(self.replicas())
-        if len(storing) == len(self.members()):
-            return wanted
-        status = self._driver.status()
-        floor = placement.least_holders(len(storing), len(status.configuration.voters))
-        if floor >= wanted or not self.has_quorum():
-            return wanted
-        failed = self.assessment.failed
-        return max(floor, min(wanted, sum(self.is_here(member.id) and member.id not in failed for member in storing)))
+    def is_present(self, member_id: str) -> bool:
+        """Returns whether uploads must count on the member. Only a side with a Raft quorum can give one up."""
+        return (self.is_here(member_id) and member_id not in self.assessment.failed) or not self.has_quorum()
+
+    def write_quorum(self) -> int:
+        """Returns how many members must store a chunk now before it is acknowledged."""
+        layout = self.layout()
+        if layout.lowest_quorum == layout.usual_quorum:
+            return layout.usual_quorum
+        return layout.quorum_with(sum(self.is_present(member.id) for member in layout.storing))
 
     def can_store(self, has_space: Callable[[str], bool]) -> bool:
         """Returns whether a write quorum of the storing members is alive and has space for an inline upload.
@@ -130,7 +134,7 @@ class ClusterView:
         Its entry must also be on that many disks when it is committed, which is not so while voters are missing after
         `replicas` was raised.
         """
-        if len(self.voters()) // 2 + 1 < self.write_quorum():
+        if self.layout().majority < self.write_quorum():
             return False
         return sum(self.is_here(member.id) and has_space(member.id) for member in self.storing()) >= self.write_quorum()
 

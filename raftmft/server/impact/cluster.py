@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from contextlib import suppress
 
+from raftmft.coordination.survival import Need
 from raftmft.core.identity.accepted_certificates import WITHDRAW, edited
 from raftmft.core.identity.access.fields import ACCEPTED_CERTIFICATES
 from raftmft.core.identity.credentials.host_keys import CURRENT, NEXT, HostKey
@@ -18,7 +19,6 @@ from raftmft.core.state import Refuse
 from raftmft.node.config.impact import Amount, Impact, some_of
 from raftmft.node.config.view import StateView
 from raftmft.node.members.facts import Facts
-from raftmft.node.members.tolerance import proven_copies
 from raftmft.text import certificate_lists
 from raftmft.text.amounts import size_text
 from raftmft.text.display import counted
@@ -115,7 +115,7 @@ def _why_at_risk(facts: Facts, member: MemberRow) -> str:
         return f"their other copies are on dead members ({some_of(dead)})" if dead else "each has only one copy"
     if missing := sum(facts.load_of(one).missing_chunks for one in others):
         return f"the other members still have to copy {counted(missing, 'chunk')}"
-    if member.stores and not proven_copies(facts, without=member.id):
+    if member.stores and Need.CONTENT in facts.model.obstacles([member.id]):
         return "their other copies are on members that are not healthy, or have not checked their content yet"
     return ""
 

@@ -11,7 +11,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from raftmft.core.members.placement import StorageMember, owners, ownership, ranking, write_quorum
+from raftmft.coordination.survival import write_quorum
+from raftmft.core.members.placement import StorageMember, owners, ownership, ranking
 
 pytestmark = pytest.mark.slow
 

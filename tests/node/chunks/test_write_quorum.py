@@ -7,7 +7,6 @@ from typing import Any
 
 import pytest
 
-from raftmft.core.members.placement import least_holders
 from raftmft.core.members.registry import MemberRow
 from raftmft.node.members.view import ClusterView
 
@@ -92,15 +91,6 @@ def test_an_active_link_overrides_gossip() -> None:
     made = view("ssw", "b")
     made._hears = lambda member: member == "b"
     assert made.write_quorum() == 2
-
-
-@pytest.mark.parametrize(
-    ("storing", "voters", "least"), [(3, 3, 2), (5, 5, 3), (2, 3, 1), (1, 3, 1), (2, 2, 2), (4, 5, 2)]
-)
-def test_least_holders_counts_the_storing_members_left_after_a_minority_fails(
-    storing: int, voters: int, least: int
-) -> None:
-    assert least_holders(storing, voters) == least
 
 
 @pytest.mark.parametrize(("voters", "is_inline"), [("abc", False), ("abcde", True)])

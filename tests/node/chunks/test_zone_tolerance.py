@@ -7,36 +7,33 @@ from itertools import product
 
 import pytest
 
+from raftmft.cli.cluster.status import describe_zones
+from raftmft.coordination.swim import Share
 from raftmft.core.members.placement import StorageMember, owners
 from raftmft.core.members.registry import MemberRow
-from raftmft.node.members.zone_tolerance import describe_zones, zones
+from raftmft.node.members.facts import Facts
+from raftmft.node.members.status import describe
 
 pytestmark = pytest.mark.slow
 
 
-def members(places: str) -> list[MemberRow]:
-    """One for each word, like a1: its zone is the letter ("-": none); one in upper case is a witness."""
-    return [
+def zones(places: str, replicas: int = 3, dead: Sequence[str] = (), trailing: Sequence[str] = ()) -> list[dict]:
+    """Each word, like a1, is a member: its zone is the letter ("-": none), and one in upper case is a witness."""
+    names = places.split()
+    rows = [
         MemberRow(
-            f"id-{word}",
-            word,
-            "h",
-            1,
-            1,
-            1,
-            "f",
-            "witness" if word[0].isupper() else "active",
-            zone=word[0].lower().strip("-"),
+            name, name, "h", 1, 1, 1, "f", "witness" if name.isupper() else "active", zone=name[0].lower().strip("-")
         )
-        for word in places.split()
+        for name in names
     ]
+    states = {name: "dead" if name in dead else "alive" for name in names}
+    loads = {name: {"share": Share.TRAILING if name in trailing else Share.COMPLETE} for name in names}
+    return describe(Facts("c", rows, states, loads, {}, names[0], 1, 1, True, replicas, 50, names))["zones"]
 
 
-def lost(places: str, replicas: int = 3, dead: Sequence[str] = (), to_copy: int = 0) -> dict[str, str]:
+def lost(places: str, replicas: int = 3, **conditions: Sequence[str]) -> dict[str, str]:
     """Zone -> why it cannot be lost; "" if it can."""
-    rows = members(places)
-    storing = sum(row.stores for row in rows)
-    found = zones(rows, [row.id for row in rows], [f"id-{name}" for name in dead], min(replicas, storing), to_copy)
+    found = zones(places, replicas, **conditions)
     assert all(zone["can_lose"] == (not zone["reason"]) for zone in found)
     return {zone["name"]: zone["reason"] for zone in found}
 
@@ -63,8 +60,9 @@ def test_a_zone_loss_is_tolerated_only_if_a_majority_of_voters_remains() -> None
 def test_each_chunk_must_have_a_copy_elsewhere() -> None:
     copies = "it may contain all copies of a chunk"
     assert lost("a1 b1 c1", 1) == {"a": copies, "b": copies, "c": copies}
-    assert lost("a1 b1 c1", to_copy=1)["a"] == "1 chunk still needs to be copied"
-    assert lost("A1 b1 c1", to_copy=7) == {"a": "", **dict.fromkeys("bc", "7 chunks still need to be copied")}
+    assert lost("a1 b1 c1", trailing=["c1"])["a"] == "", "each chunk was acknowledged in two zones"
+    copying = "content is still being checked or copied on b2"
+    assert lost("a1 a2 b1 b2 W1", trailing=["b2"]) == {"a": copying, "b": "", "w": ""}
     assert lost("a1 b1 b2 c1 c2", 2, dead=["b1"])["a"] == "the only other copies may be on b1"
 
 
@@ -84,8 +82,7 @@ def test_the_reported_zone_tolerance_matches_the_actual_placement(replicas: int)
 
 def test_zone_tolerance_is_described_in_readable_lines() -> None:
     def lines(places: str, replicas: int = 3) -> list[str]:
-        rows = members(places)
-        return describe_zones(zones(rows, [row.id for row in rows], (), replicas, 0))
+        return describe_zones(zones(places, replicas))
 
     assert lines("a1 b1 c1") == ["tolerates the loss of any one zone: a (a1), b (b1), c (c1)"]
     assert lines("a1 a2 b1") == [

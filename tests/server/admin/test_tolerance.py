@@ -153,5 +153,5 @@ def test_lagging_copies_are_reported_and_do_not_count(is_growing: bool) -> None:
     status = describe(known)
     assert status["members"][4]["copy_lag"] == {"bytes": 3 << 30, "seconds": 1200, "is_growing": is_growing}
     assert "n-4 have lagged for 20 min because of its line, now by 3.0 GiB" in status["member_problems"][0]
-    assert status["can_lose"] == {"members": 1, "disks": 1} and not any(zone["can_lose"] for zone in status["zones"])
+    assert status["can_lose"] == {"members": 1, "disks": 1}
     assert [entry.name for entry in copy_lag_attention(known)] == ["n-4"] * is_growing

@@ -22,6 +22,7 @@ from raftmft.cluster.fetcher import Fetcher
 from raftmft.cluster.hello import PeerUnreachable
 from raftmft.cluster.local_chunks import ChunkDamaged, LocalChunks
 from raftmft.cluster.repairer import Repairer
+from raftmft.coordination.survival import write_quorum
 from raftmft.core import commands as c
 from raftmft.core.fs.content_registry import all_contents
 from raftmft.core.levels import LEVELS, RELEASE_0_5
@@ -188,7 +189,7 @@ class Cluster:
         self.level = level
         self.random = random.Random(seed)
         self.replicas = replicas
-        self.quorum = placement.write_quorum(self.replicas)
+        self.quorum = write_quorum(self.replicas)
         self.log: list[Entry] = []
         self.newest = share_raises(open_machine(folder / "newest.db"))
         self.members = [Member(self, f"n{number}", folder) for number in range(MEMBERS)]

@@ -16,8 +16,8 @@ from typing import Any
 import trio
 
 from raftmft.cluster.links import PeerLinks
+from raftmft.coordination.survival import write_quorum
 from raftmft.core.commands import RestoreEnd
-from raftmft.core.members.placement import write_quorum
 from raftmft.core.restore.source import COPYING, Restore
 from raftmft.errors import RaftmftError
 from raftmft.features.backup.restore.copier import MAX_NAMED, Copier, Share
