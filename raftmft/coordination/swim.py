@@ -19,6 +19,7 @@ Differences from the paper:
 - A member that declares another dead notifies all others immediately. Rumors of deaths and recoveries take priority
   over load reports.
 - A probe of a member with a long round trip is extended by that time, so that distance causes no suspicion.
+- The helper that last reached a member is asked first. Between two sites, only a witness may be able to.
 - Dead members are still probed, so that a healed partition is noticed.
 - A pause of this process does not count against other members: the local clock advances by at most MAX_STEP_S per tick.
 
@@ -93,7 +94,7 @@ class Share(IntEnum):
     """It runs a version before 0.5.0."""
     COMPLETE = 1
     SHORT = 2
-    """It is complete, but has recently served an upload with too few copies (node/chunks/extra_copies.py)."""
+    """It is complete, but has recently served an upload with too few copies (node/chunks/write_policy.py)."""
     TRAILING = 3
     """It has every copy that it has acknowledged, but may lack others."""
     LOST = 4
@@ -176,6 +177,8 @@ class Reach(NamedTuple):
     excluded: tuple[int, ...] = ()
     """The members that must not serve. The leader decides that, and the others repeat it."""
     has_single_zone_copies: bool = False
+    is_short: bool = False
+    """Whether it has recently acknowledged chunks in one zone, or with too few copies (node/chunks/write_policy.py)."""
     zone_line_bytes_per_s: int = 0
     """The rate of a slow line to the second zone, for which its uploads wait, or 0."""
 
@@ -318,6 +321,8 @@ class _Peer:
     load_version: tuple[int, int] = (0, -1)
     load_at: float = 0.0
     behind: bool = False
+    helper: str = ""
+    """The member that forwarded its last answer, or "" if that came directly."""
 
 
 @dataclass(slots=True)
@@ -516,6 +521,8 @@ class Membership:
     def _helpers(self, target: str) -> list[str]:
         helpers = [member for member, peer in self._peers.items() if member != target and peer.state is State.ALIVE]
         self._chance.shuffle(helpers)
+        proven = self._peers[target].helper
+        helpers.sort(key=lambda member: member != proven)
         return helpers[: self._timing.helpers]
 
     def _next_target(self) -> str | None:
@@ -543,6 +550,8 @@ class Membership:
         probe = self._probe
         if probe is not None and (message.number, message.subject) == (probe.number, probe.target):
             probe.answered = True
+        if message.subject in self._peers:
+            self._peers[message.subject].helper = "" if sender == message.subject else sender
         relay = self._relays.get(message.number)
         if relay is None or sender != relay[2]:
             return []

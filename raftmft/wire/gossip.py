@@ -474,8 +474,9 @@ def _copy_lag_in(more: list[Any]) -> CopyLag | None:
 def _reach_in(more: list[Any]) -> Reach | None:
     """Decodes the next field of a load report. Returns None if it is missing or invalid."""
     match more:
-        case [[list(unreachable), list(excluded), is_single, rate, *_], *_] if _counts((rate, *unreachable, *excluded)):
-            return Reach(tuple(unreachable), tuple(excluded), bool(is_single), rate)
+        case [[list(unreachable), list(excluded), bool(is_single), bool(is_short), rate, *_], *_]:
+            if _counts((rate, *unreachable, *excluded)):
+                return Reach(tuple(unreachable), tuple(excluded), is_single, is_short, rate)
     return None
 
 
