@@ -1,4 +1,4 @@
-"""Decides when a distant leader hands over, and to whom. Pure: the caller supplies the time."""
+"""Decides when a leader that is distant or a witness hands over, and to whom. Pure: the caller supplies the time."""
 
 from __future__ import annotations
 
@@ -25,9 +25,9 @@ class LeaderPlacement:
         self._tried_s = -math.inf
         self._pause_s = 0.0
 
-    def keep(self, term: int, distances: Distances) -> None:
-        """Records that an administrator chose this member. If it is distant now, it leads for the rest of the term."""
-        if distances.me in distances.distant:
+    def keep(self, term: int, distances: Distances, *, is_witness: bool = False) -> None:
+        """Records that an administrator chose this member. If it would hand over now, it leads for the term instead."""
+        if is_witness or distances.me in distances.distant:
             self._kept_term = term
 
     def successor(
@@ -35,13 +35,16 @@ class LeaderPlacement:
     ) -> str | None:
         """Returns the member that should take over now, if any. `loads` has those of the live members."""
         is_upgrading = len({load.version for load in loads.values()}) > 1
-        is_wanted = distances.me in distances.distant and term != self._kept_term and not is_upgrading
+        witnesses = {member for member, load in loads.items() if load.mode == "witness"}
+        is_distant = distances.me in distances.distant
+        unsuitable = distances.distant if is_distant else distances.distant | witnesses
+        is_wanted = distances.me in unsuitable and term != self._kept_term and not is_upgrading
         since_s = self._suitable_since_s if term == self._term else {}
         self._term = term
         self._suitable_since_s = {
             voter: since_s.get(voter, now_s)
             for voter in working_voters
-            if is_wanted and voter not in distances.distant and _can_lead(loads.get(voter))
+            if is_wanted and voter not in unsuitable and _can_lead(loads.get(voter))
         }
         ready = [voter for voter, at_s in self._suitable_since_s.items() if now_s - at_s >= PATIENCE_S]
         waited_s = now_s - self._tried_s
@@ -49,7 +52,7 @@ class LeaderPlacement:
             return None
         self._pause_s = MIN_PAUSE_S if waited_s > 2 * MAX_PAUSE_S else min(MAX_PAUSE_S, 2 * self._pause_s)
         self._tried_s = now_s
-        return min(ready, key=lambda voter: (loads[voter].mode == "witness", distances.to_majority_s.get(voter, 0.0)))
+        return min(ready, key=lambda voter: (voter in witnesses, distances.to_majority_s.get(voter, 0.0)))
 
 
 def _can_lead(load: Load | None) -> bool:

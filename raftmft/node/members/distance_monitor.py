@@ -87,7 +87,9 @@ class DistanceMonitor:
             await self._links.request(member, KEEP_LEADING, timeout_s=ASK_LIMIT_S)
 
     async def _asked_to_keep(self, _: str, __: dict[str, Any]) -> None:
-        self._placement.keep(self._replica.engine.term(), self._view.distances)
+        mine = self._view.member(self._me)
+        is_witness = mine is not None and mine.is_witness
+        self._placement.keep(self._replica.engine.term(), self._view.distances, is_witness=is_witness)
 
     def _adopt(self, distances: Distances) -> None:
         before = self._view.distances
@@ -112,7 +114,8 @@ class DistanceMonitor:
         working = [voter for voter in engine.configuration.voters if view.health(voter).is_working]
         if successor := self._placement.successor(engine.term(), view.distances, loads, working, trio.current_time()):
             log.info(
-                "this member is distant; transferring leadership to %s, which is near a majority",
+                "this member is %s; transferring leadership to %s, which is near a majority",
+                "distant" if view.is_distant(self._me) else "a witness",
                 self._name(successor),
                 extra=fields(member=successor),
             )
