@@ -73,6 +73,10 @@ class LineMeter:
             self._due_at[member] = now
             self._wake.set()
 
+    def is_measuring(self, member: str) -> bool:
+        """Returns whether a measurement of the line to a member is in progress, or waits for its turn."""
+        return self._due_at.get(member, math.inf) <= trio.current_time()
+
     def window_bytes(self, member: str) -> int:
         """Returns Line.window_bytes for a member."""
         return self.map.line(member).window_bytes

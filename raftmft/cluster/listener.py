@@ -34,6 +34,8 @@ CONNECTIONS_PER_MEMBER = 32
 BACKLOG = 4096
 """The default of net.core.somaxconn. A client beyond the backlog may consider itself connected, and wait forever."""
 LOG_PERIOD_S = 10.0
+PROBE = b"\x8d"
+"""All that a member sends on a connection that only tests the line (node/members/partition_monitor.py)."""
 _TLS_RECORD = b"\x16"
 
 log = logging.getLogger(__name__)
@@ -148,6 +150,9 @@ class PeerListener:
         try:
             with self._deciding(sock) as scope:
                 first = await _first_byte(sock)
+                if first == PROBE:
+                    sock.recv(len(PROBE))  # unread input would turn the close into a reset
+                    return
                 if first == preface.MAGIC[:1]:
                     self.counts["relay"] += 1
                     ours = False

@@ -1,18 +1,19 @@
 """Replicates each chunk to its other owners, and to *stand-ins* (the next members in rank) for owners that do not
 answer.
 
-`put` returns as soon as `need` other members store the chunk durably. The remaining copies continue in the background,
+`put` returns as soon as the durable copies of the chunk meet its `Demand`. The others continue in the background,
 within MAX_BACKGROUND_BYTES of memory per member. At that limit, a member that is slow but makes progress delays the
 put, so a slow replica slows the client. If the member makes no progress, or the wait exceeds ROOM_WAIT_S, its copy is
 abandoned. Its repairer fetches the chunk later, as it does for content published during downtime. A stand-in's copy
-counts like an owner's, and the owner's repairer fetches the chunk in the same way.
+counts like an owner's, and the owner's repairer fetches the chunk in the same way. This member is a stand-in too, but
+only if the put needs it, because that copy passes through the node.
 
 A copy beyond the write quorum *may lag* if its line is clearly worse than those of the others (coordination/lines.py).
 It never delays the put. It is sent last, and only while its line keeps up (copy_flows.py).
 
 The replicator distinguishes two conditions. Whether a member is *worth trying* comes from gossip, which is fast but
 sometimes wrong. A bulk connection can also time out merely because a machine is busy. Whether a member is *reachable*
-depends only on its control link. A put reports no quorum only if too few members are reachable. It waits for slow ones.
+changes less readily. A put reports no quorum only if too few members are reachable. It waits for slow ones.
 
 An owner that reports a full disk is sent nothing. That can last for days, so a stand-in is used from the start and the
 number of copies stays the same. The put fails if too few members have space.
@@ -35,7 +36,7 @@ therefore grow with the time that the *fastest* copy of a chunk typically takes,
 from __future__ import annotations
 
 from collections import Counter, deque
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Collection, Sequence
 from dataclasses import dataclass
 from itertools import islice
 from typing import Protocol
@@ -140,6 +141,18 @@ class _InMemory:
 
 
 @dataclass(frozen=True, slots=True)
+class Demand:
+    """What a put waits for. The functions are called repeatedly, because less may suffice once members are down."""
+
+    copies: Callable[[], int]
+    """Returns the number of copies, apart from one that the caller has made on this member."""
+    second_zone: Callable[[Collection[str]], Collection[str]] = lambda holders: ()
+    """Returns the members of which one must store the chunk besides these holders, or nothing if none has to."""
+    may_stand_in: bool = False
+    """Whether a copy on this member would add to the count."""
+
+
+@dataclass(frozen=True, slots=True)
 class PutTimings:
     """The waits and limits of a put. Each is described at the constant that is its default."""
 
@@ -157,10 +170,11 @@ class Replicator:
 
     - `chain(members, id, data, on_result)` sends a chunk to one member or along several (BulkPool.chain).
     - `alive(member)` returns whether the member is worth trying.
-    - `reachable(member)` returns whether it was heard from recently (PeerLinks.hears).
+    - `reachable(member)` returns whether a put should keep waiting for it (ClusterView.may_answer).
     - `ranking(id)` returns all storing members in rendezvous order, owners first.
     - `has_space(member)` returns whether the member accepts new content.
     - `is_avoided(member)` returns whether it is slow or stalled. It is then sent only copies that a put has to await.
+    - `keep(id, data)` verifies a chunk and stores it durably on this member (LocalChunks.put).
     - `chains` enables chain replication.
     """
 
@@ -176,7 +190,9 @@ class Replicator:
         timings: PutTimings | None = None,
         is_avoided: Callable[[str], bool] = lambda member: False,
         lines: LineMeter | None = None,
+        keep: Callable[[bytes, Buffer], Awaitable[object]] | None = None,
     ) -> None:
+        self._keep = keep
         self.flows = CopyFlows(lines or LineMeter())
         self._me = me
         self._chain = chain
@@ -220,18 +236,17 @@ class Replicator:
         return self._background[member]
 
     async def put(
-        self, chunk_id: bytes, load: Callable[[], Buffer], owners: Sequence[str], need: int | Callable[[], int]
+        self, chunk_id: bytes, load: Callable[[], Buffer], owners: Sequence[str], need: int | Demand
     ) -> tuple[str, ...]:
         """Like `replicate`, for the data that `load` returns. It is called once, unless no copy is needed."""
-        if self._nursery is not None and set(owners) <= {self._me} and (need() if callable(need) else need) <= 0:
+        if self._nursery is not None and set(owners) <= {self._me} and _demand(need).copies() <= 0:
             return ()
         return await self.replicate(_InMemory(self._chain, chunk_id, load()), owners, need)
 
-    async def replicate(self, source: Source, owners: Sequence[str], need: int | Callable[[], int]) -> tuple[str, ...]:
-        """Waits until at least `need` other members store the chunk durably, and returns those that do so far.
+    async def replicate(self, source: Source, owners: Sequence[str], need: int | Demand) -> tuple[str, ...]:
+        """Waits until the durable copies meet `need`, and returns the members that have made them so far.
 
-        All `owners` other than this member are sent a copy. If `need` is a function, it is called repeatedly, because
-        fewer copies may suffice once other members are known to be down.
+        All `owners` other than this member are sent a copy. A number stands for that many copies on other members.
 
         Raises NotEnoughHolders, NoSpaceLeft, or ChunkDamaged if the data does not match the id. After cancellation,
         copies that are in progress may still arrive.
@@ -239,13 +254,10 @@ class Replicator:
         if self._nursery is None:
             raise NotEnoughHolders("this member is stopping; upload again through another member")
         remote = [owner for owner in owners if owner != self._me]
-        wanted = need if callable(need) else lambda: need
-        if not remote and wanted() <= 0:
-            source.release()
-            return ()
-        job = _Job(source, wanted(), self.timings.retry_s, len(owners) - write_quorum(len(owners)))
+        job = _Job(source, _demand(need), self.timings.retry_s, len(owners) - write_quorum(len(owners)))
         try:
-            await self._gather(job, remote, wanted)
+            if remote or job.need > 0:
+                await self._gather(job, remote)
             await self._find_space(job)
             for member in job.deferred:
                 if member not in job.copies:
@@ -255,7 +267,7 @@ class Replicator:
         return tuple(job.stored_by)
 
     # --- internals ----------------------------------------------------------------------------------------------------
-    async def _gather(self, job: _Job, owners: list[str], wanted: Callable[[], int]) -> None:
+    async def _gather(self, job: _Job, owners: list[str]) -> None:
         """Starts copies, to stand-ins if necessary, until enough are stored. This method makes the put's decisions."""
         started = trio.current_time()
         alone = ShortageTimer(started)
@@ -268,44 +280,26 @@ class Replicator:
         self._start_all(job, self._plan(job) if self.flows.meter.map.tiers else job.targets)
         if len(job.targets) == len(owners) >= job.need:
             await self._await_owners(job, started)
-            job.need = wanted()
-        while len(job.stored_by) < job.need:
+            job.need = job.demand.copies()
+        while not job.is_done():
             if job.is_refused and not job.is_verified:
                 if not await is_intact(job.chunk_id, await job.source.read()):
                     raise ChunkDamaged("the copy on this member does not match its hash; check its disk and memory")
                 job.is_verified = True
                 continue  # members may have answered in the meantime
             now = trio.current_time()
-            candidates = [m for m in self._ranking(job.chunk_id) if m != self._me]
-            reachable = {m for m in candidates if self._reachable(m)}
-            alone_s = alone.look(now, len(reachable | job.stored_by.keys()) < job.need)
+            candidates = [m for m in self._ranking(job.chunk_id) if m != self._me or job.demand.may_stand_in]
+            reachable = {m for m in candidates if m == self._me or self._reachable(m)}
+            alone_s = alone.look(now, not job.is_met_by(reachable | job.stored_by.keys()))
             roomy = {m for m in reachable if self._has_space(m)}
             full_s = full.look(
                 now, len(reachable | job.stored_by.keys()) >= job.need > len(roomy | job.stored_by.keys())
             )
             slowdown = self._slowdown(now)
             self._look_at_chains(job, now, self.timings.chain_patience_s * slowdown)
-            # The next member in rank stands in for an owner that is dead, has failed or has stalled.
-            stall_s = self.timings.stall_s * slowdown
-            hopeful = sum(
-                1
-                for m, copy in job.copies.items()
-                if m in job.stored_by or (copy.running and self.flows.silent_s(m, copy.started_at, now) < stall_s)
-            )
-            last_resorts = {*job.deferred, *self.flows.meter.map.slow, *filter(self._is_avoided, candidates)}
-            for member in sorted(candidates, key=lambda m: (self._is_avoided(m), m in last_resorts)):
-                if hopeful >= max(job.need, 0 if member in last_resorts else len(owners) - len(job.deferred)):
-                    break
-                if self._alive(member) and self._has_space(member) and job.may_start(member, now):
-                    if member not in owners:
-                        self.counts["stood_in"] += 1
-                    self._start(job, (member,))
-                    hopeful += 1
+            self._start_stand_ins(job, owners, candidates, self.timings.stall_s * slowdown)
             if alone_s > self.timings.unreachable_deadline_s:
-                raise NotEnoughHolders(
-                    f"no quorum: {len(job.stored_by)} of {job.need} other members stored the "
-                    f"chunk; check `raftmft status`{job.complaints()}"
-                )
+                raise NotEnoughHolders(f"no quorum: {job.progress()}; check `raftmft status`{job.complaints()}")
             if full_s > NO_ROOM_S:
                 raise NoSpaceLeft(
                     f"No space left: {len(job.stored_by)} of {job.need} other members could store a "
@@ -313,13 +307,32 @@ class Replicator:
                 )
             if now - started > self.timings.put_deadline_s * (SLOW_LINE_DEADLINES if self._trickles(job, now) else 1):
                 raise NotEnoughHolders(
-                    f"{len(job.stored_by)} of {job.need} other members stored the chunk within "
-                    f"{self.timings.put_deadline_s:g} s; check their disks{job.complaints()}"
+                    f"{job.progress()} within {self.timings.put_deadline_s:g} s; check their disks{job.complaints()}"
                 )
             if self._nursery is None:
                 raise NotEnoughHolders("this member is stopping; upload again through another member")
             await job.change()
-            job.need = wanted()
+            job.need = job.demand.copies()
+
+    def _start_stand_ins(self, job: _Job, owners: list[str], candidates: list[str], stall_s: float) -> None:
+        """Sends the chunk to the next members in rank, in place of those that are dead, have failed or have stalled."""
+        now = trio.current_time()
+        hopeful = [
+            member
+            for member, copy in job.copies.items()
+            if member in job.stored_by or (copy.running and not self._is_stalled(job, member, stall_s))
+        ]
+        delayed = {*job.deferred, *self.flows.meter.map.slow, *filter(self._is_avoided, candidates)}
+        for member in sorted(candidates, key=lambda m: (self._is_avoided(m), m in delayed, m == self._me)):
+            if not (self._alive(member) and self._has_space(member) and job.may_start(member, now)):
+                continue
+            is_last_resort = member in delayed or member == self._me
+            wanted = job.need if is_last_resort else max(job.need, len(owners) - len(job.deferred))
+            if len(hopeful) < wanted or member in job.demand.second_zone(hopeful):
+                if member not in owners:
+                    self.counts["stood_in"] += 1
+                self._start(job, (member,))
+                hopeful.append(member)
 
     async def _await_owners(self, job: _Job, started: float) -> None:
         """Waits until enough copies are stored, or one of them may need a stand-in.
@@ -329,7 +342,8 @@ class Replicator:
         patience_s = min(self.timings.chain_patience_s, self.timings.stall_s, self.timings.put_deadline_s)
         await job.change()
         while (
-            len(job.stored_by) < job.need <= len(job.copies)
+            not job.is_done()
+            and job.is_met_by(job.copies)
             and self._nursery is not None
             and all(
                 member in job.stored_by or (copy.running and self._reachable(member) and not self._is_avoided(member))
@@ -361,7 +375,24 @@ class Replicator:
             and not self._is_avoided(m)
         ]
         lagging, stand_ins = self.flows.meter.map.may_lag(job.targets, others, job.need, job.spare_owners)
-        return (lagging, stand_ins) if all(map(self.flows.catches_up, lagging)) else ([], [])
+        awaited = [member for member in job.targets if member not in lagging] + stand_ins
+        if not all(map(self.flows.catches_up, lagging)) or job.demand.second_zone(awaited):
+            return [], []
+        return lagging, stand_ins
+
+    def _elsewhere(self, job: _Job) -> Collection[str]:
+        """Returns the members in other zones, if the chunk has to leave the zone of this one."""
+        return job.demand.second_zone([self._me])
+
+    def _is_stalled(self, job: _Job, member: str, limit_s: float) -> bool:
+        """Returns whether a running copy has been silent for so long that another should be sent."""
+        if self.flows.silent_s(member, job.copies[member].started_at, trio.current_time()) < limit_s:
+            return False
+        if member not in self._elsewhere(job) or not self._alive(member) or self._is_avoided(member):
+            return True
+        # If the line between the zones is the cause, another copy would only halve its rate.
+        self.flows.meter.suspect(member, is_urgent=True)
+        return not self.flows.meter.is_measuring(member)
 
     def _trickles(self, job: _Job, now: float) -> bool:
         """Returns whether one of the copies waits for a slow line that makes progress."""
@@ -387,8 +418,9 @@ class Replicator:
 
     def _start_all(self, job: _Job, owners: Sequence[str]) -> None:
         """Starts the first copies, either along a chain or directly to each owner."""
-        # A member with a backlog goes last, so that no other member waits for it.
-        owners = sorted(owners, key=lambda owner: self._background[owner] // BEHIND_BYTES)
+        # A chain leaves this zone only once. A member with a backlog goes last, so that no other member waits for it.
+        elsewhere = self._elsewhere(job)
+        owners = sorted(owners, key=lambda owner: (owner in elsewhere, self._background[owner] // BEHIND_BYTES))
         chained = owners if job.size >= CHUNK_SIZE else []
         if (lines := self.flows.meter.map).remote:
             owners = lines.in_order(owners)
@@ -410,8 +442,8 @@ class Replicator:
             if not then or first not in route.left:
                 continue
             factor = REMOTE_PATIENCE if lines.tier(then[0]) > lines.tier(first) else 1
-            blocks_faster = first in lines.slow and not lines.slow.issuperset(then)
-            if blocks_faster or self.flows.silent_s(first, route.started_at, now) >= factor * patience_s:
+            blocks_faster = first in lines.slow and not lines.slow.union(self._elsewhere(job)).issuperset(then)
+            if blocks_faster or self._is_stalled(job, first, factor * patience_s):
                 self._slow_until[first] = now + SLOW_FIRST_S
                 for member in [m for m in then if m in route.left]:
                     self._leave(job, member)
@@ -428,9 +460,12 @@ class Replicator:
     async def _deliver(self, job: _Job, route: _Route) -> None:
         try:
             with route.scope:
-                await job.source.send(
-                    route.members, lambda member, refusal: self._on_result(job, route, member, refusal)
-                )
+                if route.members == (self._me,):
+                    self._on_result(job, route, self._me, await self._store_here(job))
+                else:
+                    await job.source.send(
+                        route.members, lambda member, refusal: self._on_result(job, route, member, refusal)
+                    )
         except (PeerUnreachable, PeerRefused) as error:
             first = route.members[0]
             for member in sorted(route.left):
@@ -441,6 +476,15 @@ class Replicator:
         finally:
             for member in sorted(route.left):
                 self._over(job, route, member, is_own=True)
+
+    async def _store_here(self, job: _Job) -> str:
+        """Makes this member's copy as a stand-in. Returns why it could not, or "" once the copy is durable."""
+        assert self._keep is not None
+        try:
+            await self._keep(job.chunk_id, await job.source.read())
+        except (RaftmftError, OSError) as error:
+            return f"the chunk cannot be stored: {error}"
+        return ""
 
     def _on_result(self, job: _Job, route: _Route, member: str, refusal: str) -> None:
         """Handles the result for one member of a route, reported by that member or by an earlier one."""
@@ -536,6 +580,10 @@ class Replicator:
                 route.scope.cancel()
 
 
+def _demand(need: int | Demand) -> Demand:
+    return need if isinstance(need, Demand) else Demand(lambda: need)
+
+
 class ShortageTimer:
     """Measures how long too few members have been available, excluding pauses of this process."""
 
@@ -575,11 +623,12 @@ class _Copy:
 class _Job:
     """The state of one put, which lasts as long as any of its copies is in progress."""
 
-    def __init__(self, source: Source, need: int, retry_s: float, spare_owners: int) -> None:
+    def __init__(self, source: Source, demand: Demand, retry_s: float, spare_owners: int) -> None:
         self.source = source
         self.chunk_id = source.id
         self.size = source.size
-        self.need = need
+        self.demand = demand
+        self.need = demand.copies()
         self._retry_s = retry_s
         self.spare_owners = spare_owners
         self.targets: list[str] = []
@@ -591,6 +640,20 @@ class _Job:
         self.refusals: dict[str, str] = {}
         self.is_refused = self.is_verified = False
         self.changed = trio.Event()
+
+    def is_met_by(self, holders: Collection[str]) -> bool:
+        """Returns whether copies on these members would be sufficient."""
+        return len(holders) >= self.need and not self.demand.second_zone(holders)
+
+    def is_done(self) -> bool:
+        """Returns whether the chunk may be acknowledged."""
+        return self.is_met_by(self.stored_by)
+
+    def progress(self) -> str:
+        """Describes which copies are missing, for an error message."""
+        if len(self.stored_by) >= self.need:
+            return "no members in a second zone stored the chunk"
+        return f"{len(self.stored_by)} of {self.need} other members stored the chunk"
 
     async def change(self) -> None:
         """Waits until a member answers or fails, or for RETRY_S."""

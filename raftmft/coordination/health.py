@@ -62,7 +62,7 @@ class Condition(StrEnum):
 
     HEALTHY = "healthy"
     BEHIND = "behind"
-    """It answers, but does not follow the leader, or has not applied what was committed some seconds ago."""
+    """It answers, but is cut off, does not follow the leader, or has not applied the commits of some seconds ago."""
     SLOW = "slow"
     """One of its disks takes much longer than those of a majority, or too long for any operation."""
     STALLED = "stalled"
@@ -146,8 +146,9 @@ class HealthJudge:
         contacts: Mapping[str, float],
         now_s: float,
         leader: str | None = None,
+        excluded: Collection[str] = (),
     ) -> Assessment:
-        """Takes gossip's view and `RaftStatus.contacts`. Call it every SAMPLE_S."""
+        """Takes gossip's view, `RaftStatus.contacts` and the losing side of a partition. Call it every SAMPLE_S."""
         step_s = min(max(0.0, now_s - self._assessed_s), MAX_STEP_S)
         self._clock_s = self._clock_s + step_s
         self._assessed_s = now_s
@@ -189,6 +190,9 @@ class HealthJudge:
                 progress = self._judge_leaders_link(member, work, gaps) if member == leader else _judge_link(work, gaps)
             is_failing = bool(progress and progress.is_severe) or bool(disk and disk.is_severe)
             record.failing_s = record.failing_s + step_s if is_failing else 0.0
+            if member in excluded:
+                progress = _Finding(Condition.BEHIND, "it is cut off from the members that serve")
+                record.failing_s = FAILED_AFTER_S
             condition, reason, _ = disk or progress or _Finding(Condition.HEALTHY, "")
             members[member] = Health(
                 condition, reason, _sync_s(work.log) if work else None, _sync_s(work.content) if work else None, lag_s

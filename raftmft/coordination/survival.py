@@ -70,6 +70,8 @@ class Member:
     is_working: bool = True
     has_space: bool = True
     share: Share = Share.COMPLETE
+    is_short: bool = False
+    """Whether it has recently acknowledged chunks with fewer than the awaited copies."""
     has_single_zone_copies: bool = False
     """Whether it has acknowledged chunks in only one zone, which the other zones may not know that they lack."""
     unreachable: frozenset[str] = frozenset()
@@ -201,7 +203,7 @@ class ClusterModel:
     def proven_copies(self) -> int:
         """Returns how many copies every settled chunk is known to have on the working members."""
         copies = self._settled_copies(self._working)
-        is_short = any(member.share is Share.SHORT for member in self._working)
+        is_short = any(member.is_short for member in self._working)
         return min(copies, self.lowest_quorum) if is_short else copies
 
     def cut_off_from(self, member: Member) -> list[str]:
@@ -230,7 +232,10 @@ class ClusterModel:
 
     def repaired(self) -> ClusterModel:
         """Returns the cluster as it would be if every member had its share."""
-        members = [replace(member, share=Share.COMPLETE, has_single_zone_copies=False) for member in self.members]
+        members = [
+            replace(member, share=Share.COMPLETE, is_short=False, has_single_zone_copies=False)
+            for member in self.members
+        ]
         return replace(self, members=tuple(members))
 
     # --- internals ------------------------------------------------------------------------------------------------
@@ -269,7 +274,7 @@ class ClusterModel:
         return max(0, self.copies - incomplete, self.lowest_quorum - doubtful)
 
     def _new_copies(self, side: Members) -> int:
-        is_short = any(member.share is Share.SHORT for member in self._working)
+        is_short = any(member.is_short for member in self._working)
         copies = self.usual_quorum if is_short else self.awaited_copies
         return copies - sum(member.stores for member in self._lost(side))
 

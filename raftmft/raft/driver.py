@@ -210,6 +210,10 @@ class RaftDriver:
             self._last_leader = status.leader
         return status
 
+    def voters(self) -> tuple[str, ...]:
+        """Returns the voters in the `status`, at a fraction of its cost."""
+        return self._replica.engine.configuration.voters
+
     @property
     def waiting_reads(self) -> int:
         """The number of callers that are waiting for a read barrier."""

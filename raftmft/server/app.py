@@ -125,6 +125,7 @@ class Node(Components):
             Task("disk-reserve", self.reserve.run),
             Task("heap-trim", partial(trio.to_thread.run_sync, trim_heap), partial(trio.sleep, TRIM_INTERVAL_S)),
             Task("spare-identity", self.spare.run),
+            Task("partitions", self.partition_monitor.run),
             Task("broken-links", self.broken_links.run),
             Task("distance", self.distance_monitor.run),
             Task("lagging-copies", self.lagging.run),

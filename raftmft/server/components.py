@@ -142,13 +142,12 @@ class Components(MemberComponents):
             self.view.storing,
             self.view.replicas,
             self.coverage,
-            self.view.write_quorum,
+            self.assurance.write_policy,
             self.deduplicator,
             in_use,
             self.outgoing,
             lambda: self.space.volume([m.id for m in self.view.storing()], self.view.replicas()),
             self.presence,
-            self.assurance.extra_copies,
         )
         surplus = Surplus(
             self.me,
@@ -213,7 +212,12 @@ class Components(MemberComponents):
         self.place_cache = PlaceCache(self.storage.index)
         self.local_opens = LocalOpens(self.state, reads, self.in_use, self.place_cache, self.open_journals)
         inline_uploads = InlineUploads(
-            self.state, self.epoch, self.chunks, lambda: self.view.can_store(self.space.takes), self.view.has_witness
+            self.state,
+            self.epoch,
+            self.chunks,
+            lambda: self.view.can_store(self.space.takes),
+            self.view.has_witness,
+            self.assurance.log_window.admit,
         )
         staged = StagedUploads(self.state, self.epoch, self.chunks, lambda: self.view.can_store(self.space.takes))
         self.inline_uploads = inline_uploads

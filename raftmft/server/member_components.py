@@ -74,6 +74,7 @@ from raftmft.node.members.health_monitor import HealthMonitor
 from raftmft.node.members.history_guard import HistoryGuard
 from raftmft.node.members.inviting import Inviting
 from raftmft.node.members.lagging_copies import LaggingCopies
+from raftmft.node.members.partition_monitor import PartitionMonitor
 from raftmft.node.members.roster import INTRODUCTION, Roster
 from raftmft.node.members.spare import SpareUpdater
 from raftmft.node.members.view import ClusterView
@@ -239,10 +240,11 @@ class MemberComponents:
             self.me,
             self.pool.chain,
             self.view.reaches,
-            self.links.hears,
+            self.view.may_answer,
             lambda chunk_id: self.view.takers(chunk_id, self.space.takes),
             self.space.takes,
             is_avoided=self.view.is_avoided,
+            keep=self.local_chunks.put,
             lines=self.view.lines,
         )
         self.restore_source = BackupSource(self.state, self.storage)
@@ -335,8 +337,7 @@ class MemberComponents:
             self.view.storing,
             self.view.replicas,
             self.placement,
-            self.view.write_quorum,
-            self.assurance.extra_copies,
+            self.assurance.write_policy,
             ReserveCopies(self.me, self.links, self.storage, self.local_chunks),
         )
         self.presence = Presence(
@@ -408,6 +409,9 @@ class MemberComponents:
         )
         self.health_monitor = HealthMonitor(
             self.data_dir, self.replica, self.local_chunks, self.gossip, self.view, self.worker_peers.refresh
+        )
+        self.partition_monitor = PartitionMonitor(
+            self.me, self.view, self.gossip, self.links.hears, self.roster.peer_addresses
         )
         self.lagging: LaggingCopies = LaggingCopies(
             self.me,
@@ -502,7 +506,8 @@ class MemberComponents:
             applied_index=self.state.applied,
             missing_chunks=max(self.repairer.lacking, self.measured.missing_chunks) + self.replicator.owed,
             share=self.assurance.share,
-            has_broken_link=self.assurance.has_broken_link,
+            has_broken_link=self.partition_monitor.has_broken_link,
+            reach=self.assurance.reach(),
             position=self.distance_monitor.position,
             activity=self.pressure.activity(*self.view.arrivals()),
             work=self.health_monitor.work,

@@ -41,17 +41,11 @@ class Storing:
             self._arrivals.check_upload(target, request.size_bytes)
             is_inline = (
                 request.size_bytes <= MAX_INLINE_BYTES
-                and self._may_log_content()
+                and options.uploads_are_inline
                 and self._arrivals.case_of(target, Manifest(request.size_bytes), "") is None
+                and self._node.inline_uploads.may_log_content(options.get(ENCRYPTION_KEY) == ON, request.size_bytes)
             )
         return StoragePlan(is_inline, bool(options.get(AS2_KEEP_CONTENT_KEY)))
-
-    def _may_log_content(self) -> bool:
-        try:
-            self._node.inline_uploads.check_content(is_encrypted=self._machine.options.get(ENCRYPTION_KEY) == ON)
-        except Rejected:
-            return False
-        return self._machine.options.uploads_are_inline
 
     @handles
     async def _store(self, worker: Worker, request: StoreMessage) -> None:

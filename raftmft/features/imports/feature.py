@@ -13,9 +13,5 @@ class ImportsFeature(Feature):
 
     def operations(self) -> list[Operation]:
         node = self._node
-
-        def may_log_content(is_encrypted: bool) -> bool:
-            return (is_encrypted or not node.view.has_witness()) and node.view.can_store(node.space.takes)
-
-        writer = Writer(self._machine, node.epoch, node.contents, node.inspector, may_log_content)
+        writer = Writer(self._machine, node.epoch, node.contents, node.inspector, node.inline_uploads.may_log_content)
         return ImportsApi(self._machine, node.epoch, writer).operations()

@@ -42,7 +42,7 @@ Result = dict[str, str]
 
 
 class Writer:
-    """`may_log_content` returns whether encrypted or unencrypted content may go into the Raft log now."""
+    """`may_log_content` is that of InlineUploads."""
 
     def __init__(
         self,
@@ -50,7 +50,7 @@ class Writer:
         epoch: Epoch,
         contents: Contents,
         inspector: Inspector,
-        may_log_content: Callable[[bool], bool],
+        may_log_content: Callable[[bool, int], bool],
     ) -> None:
         self._machine = machine
         self._epoch = epoch
@@ -76,7 +76,7 @@ class Writer:
         ends: dict[int, Result | Outcome | RaftmftError] = {}
         keys = self._contents.keys()
         room = memoryview(bytearray(MAX_INLINE_BYTES + ENCRYPTION_BYTES))
-        may_log = self._may_log_content(len(keys.encrypt(b"-", room)) > 1)
+        is_encrypted = len(keys.encrypt(b"-", room)) > 1
         all_ended = trio.Event()
         storing = trio.CapacityLimiter(MAX_STORING)
 
@@ -103,7 +103,11 @@ class Writer:
                         if (result := self.foresee(entry, is_dry=False)) is not None:
                             ended(position, result)
                             continue
-                    elif may_log and len(content) <= MAX_INLINE_BYTES and not self._case_of(entry):
+                    elif (
+                        len(content) <= MAX_INLINE_BYTES
+                        and not self._case_of(entry)
+                        and self._may_log_content(is_encrypted, len(content))
+                    ):
                         stored = bytes(keys.encrypt(content, room)) if content else b""
                         manifest = Manifest(len(content), 0, blake3(stored).digest()) if content else EMPTY
                         entry = replace(entry, has_content=True, manifest=manifest, stored=stored)

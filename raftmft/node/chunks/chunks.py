@@ -23,7 +23,7 @@ import trio
 from raftmft.cluster.fetcher import Fetcher
 from raftmft.cluster.local_chunks import look_up
 from raftmft.cluster.repairer import Repairer
-from raftmft.cluster.replicator import NoSpaceLeft, Replicator
+from raftmft.cluster.replicator import Demand, NoSpaceLeft, Replicator
 from raftmft.coordination.survival import write_quorum
 from raftmft.core.manifest import EMPTY, ID_SIZE, MAX_STORED, Manifest
 from raftmft.core.members import placement
@@ -31,10 +31,10 @@ from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields
 from raftmft.node.chunks.coverage import Coverage
 from raftmft.node.chunks.dedup import Deduplicator
-from raftmft.node.chunks.extra_copies import ExtraCopies
 from raftmft.node.chunks.inuse import InUse
 from raftmft.node.chunks.outgoing import OutgoingCopies, WorkerChunk
 from raftmft.node.chunks.presence import Presence
+from raftmft.node.chunks.write_policy import WritePolicy
 from raftmft.node.workers.responder import Responder
 from raftmft.node.workers.workers import Worker
 from raftmft.store.disk import SegmentStore
@@ -72,12 +72,16 @@ class Upload:
     source: Manifest = EMPTY
     """The file that it last copied from, which has been checked for missing chunks."""
 
+    def if_running(self) -> Upload | None:
+        """Returns this upload, or None if it has ended."""
+        return None if self.ended else self
+
 
 class Chunks:
     """Serves the workers' chunk.* requests.
 
-    `members` returns the storing members, and `replicas` the number of copies. `write_quorum` returns how many members
-    must currently store a chunk (ClusterView.write_quorum). `disk_bytes` returns the cluster's total and free capacity.
+    `members` returns the storing members, and `replicas` the number of copies. `disk_bytes` returns the cluster's total
+    and free capacity.
     """
 
     def __init__(
@@ -90,18 +94,16 @@ class Chunks:
         members: Callable[[], placement.Members],
         replicas: Callable[[], int],
         coverage: Coverage,
-        write_quorum: Callable[[], int],
+        policy: WritePolicy,
         deduplicator: Deduplicator,
         in_use: InUse,
         outgoing: OutgoingCopies,
         disk_bytes: Callable[[], tuple[int, int]] = lambda: (0, 0),
         presence: Presence | None = None,
-        extra: ExtraCopies | None = None,
     ) -> None:
-        self._extra = extra or ExtraCopies()
         self._presence = presence
         self._outgoing = outgoing
-        self._write_quorum = write_quorum
+        self._policy = policy
         self._deduplicator = deduplicator
         self.in_use = in_use
         self._me = me
@@ -127,7 +129,7 @@ class Chunks:
         """Registers an upload of this worker. `content` is the version that it continues, and `placement` is the epoch
         under which that was acknowledged, or 0 if unknown. With `has_old_rest`, it is confirmed again at the publish.
         """
-        self._extra.ended(self._uploads.get(upload))
+        self._policy.ended(self._uploads.get(upload))
         self._uploads[upload] = Upload(worker, oldest=placement, has_old_rest=has_old_rest)
         self.in_use.begun(upload, content)
 
@@ -184,7 +186,7 @@ class Chunks:
         known = self._uploads.pop(upload, None)
         if known is not None:
             known.ended = True
-            self._extra.ended(known)
+            self._policy.ended(known)
             self.in_use.ended(upload)
 
     def forget(self, worker: Worker) -> None:
@@ -226,7 +228,7 @@ class Chunks:
         owners = self._owners(chunk_id, self._members(), request.is_index)
         chunk = WorkerChunk(self._outgoing, worker, chunk_id, location, location.length)
         try:
-            with self._copying(upload, own=1 if self._me in owners else 0) as need:
+            with self._copying(upload, has_own_copy=self._me in owners) as need:
                 # A location that does not exist would later fail a sync and stop the node.
                 self._storage.check(location, chunk_id)
                 self._storage.index.add(chunk_id, location)
@@ -255,12 +257,12 @@ class Chunks:
 
     @handles
     async def put_held(self, worker: Worker, request: PutHeldChunk) -> bool:
-        """Handles chunk.put_held: like `put`, but other members store all copies."""
+        """Handles chunk.put_held: like `put`, but for a chunk that the worker has not appended."""
         chunk_id = _id(request.id)
         if not request.is_disk_full and self._me in self._owners(chunk_id, self._members(), request.is_index):
             return False  # the placement has just changed
         upload, owners = self._reported_for_others(worker, request, request.length)
-        with self._copying(upload, own=0) as need:
+        with self._copying(upload, has_own_copy=False) as need:
             await self._replicator.replicate(
                 WorkerChunk(self._outgoing, worker, chunk_id, request.number, request.length), owners, need
             )
@@ -270,7 +272,7 @@ class Chunks:
     async def pass_on(self, worker: Worker, request: PassChunk) -> None:
         """Handles chunk.pass: like `put_held`, but both the local disk and the worker's outbox are full."""
         upload, owners = self._reported_for_others(worker, request, len(request.data))
-        with self._copying(upload, own=0) as need:
+        with self._copying(upload, has_own_copy=False) as need:
             await self._replicator.put(request.id, lambda: request.data, owners, need)
 
     def _reported_for_others(
@@ -290,16 +292,18 @@ class Chunks:
         return placement.owners(chunk_id, members, len(members) if is_index else min(self._replicas(), len(members)))
 
     @contextmanager
-    def _copying(self, upload: Upload, *, own: int) -> Iterator[Callable[[], int]]:
-        """Yields a function that returns how many copies are needed besides `own`. An error fails the upload."""
+    def _copying(self, upload: Upload, *, has_own_copy: bool) -> Iterator[Demand]:
+        """Yields what a chunk of the upload must wait for. An error fails the upload."""
+        demand = self._policy.demand(has_own_copy=has_own_copy, upload=upload.if_running)
 
         def need() -> int:
-            return self._extra.needed(self._quorum(upload), own, began, None if upload.ended else upload) - own
+            copies = demand.copies()
+            self._note_copies(upload, copies + 1 if has_own_copy else copies)
+            return copies
 
-        began = trio.current_time()
         with self._under_way(upload):
             try:
-                yield need
+                yield Demand(need, demand.second_zone, demand.may_stand_in)
             except NoSpaceLeft as error:
                 upload.failed = str(error)
                 raise
@@ -321,8 +325,11 @@ class Chunks:
             upload.uid = await self._deduplicator.begin(request.upload, upload.staged_by)
         owners = placement.owners(chunk_id, members, min(self._replicas(), len(members)))
         with self._under_way(upload):
-            needed = self._extra.needed_of(owners, self._quorum(upload))
-            return await self._deduplicator.hit(upload.uid, chunk_id, owners, needed)
+            needed = self._policy.awaited_among(owners, upload.if_running())
+            self._note_copies(upload, needed)
+            return await self._deduplicator.hit(
+                upload.uid, chunk_id, owners, needed, lambda held: self._policy.second_zone(held, upload.if_running())
+            )
 
     def _live(self, worker: Worker, number: int) -> Upload:
         upload = self._uploads.get(number)
@@ -330,13 +337,10 @@ class Chunks:
             raise RaftmftError("the upload has ended")
         return upload
 
-    def _quorum(self, upload: Upload) -> int:
-        """Returns how many owners must currently store a chunk of the upload."""
-        full = write_quorum(min(self._replicas(), len(self._members())))
-        quorum = min(full, self._write_quorum())
-        if quorum < full:
+    def _note_copies(self, upload: Upload, copies: int) -> None:
+        """Records that a chunk of the upload may be acknowledged with this many copies."""
+        if copies < write_quorum(self._replicas()):
             upload.oldest = 0  # absent owners may be back when it is published, and are then asked again
-        return quorum
 
     @contextmanager
     def _under_way(self, upload: Upload) -> Iterator[None]:

@@ -98,9 +98,10 @@ class Contents:
         epoch = self._epoch.number
         if not self._machine.writers.has(self._me):
             await self._epoch.value(MemberWrites(self._me))
-        with self._in_use.making() as used:
+        with self._in_use.making() as used, self._coverage.policy.writing() as upload:
             placement = self._coverage.epoch()
-            manifest, digest = await self._put_all(content, used, self.keys() if encrypts else ContentKeys(), is_pack)
+            keys = self.keys() if encrypts else ContentKeys()
+            manifest, digest = await self._put_all(content, used, upload, keys, is_pack)
             for _ in range(MAX_PLACEMENTS):
                 if placement != self._coverage.epoch():
                     placement = await self._coverage.ensure(manifest)
@@ -122,7 +123,7 @@ class Contents:
             raise
 
     async def _put_all(
-        self, content: AsyncIterator[bytes], used: Used, keys: ContentKeys, is_pack: bool
+        self, content: AsyncIterator[bytes], used: Used, upload: object, keys: ContentKeys, is_pack: bool
     ) -> tuple[Manifest, str]:
         room = memoryview(bytearray(MAX_STORED))
         digest = blake3()
@@ -139,7 +140,7 @@ class Contents:
             if is_pack:
                 await self._coverage.put_pack(chunk_id, data)
             else:
-                await self._coverage.put(chunk_id, data, is_index=is_index)
+                await self._coverage.put(chunk_id, data, is_index=is_index, upload=upload)
             return chunk_id
 
         async with aclosing(_chunks(content)) as chunks:

@@ -8,7 +8,7 @@ Only chunks with too few copies are sent again.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import suppress
 from typing import Any
 
@@ -19,13 +19,12 @@ from raftmft.cluster.links import PeerLinks
 from raftmft.cluster.local_chunks import LocalChunks
 from raftmft.cluster.replicator import Replicator
 from raftmft.cluster.walks import Walk
-from raftmft.coordination.survival import write_quorum
 from raftmft.core.manifest import Manifest, distinct_ids
 from raftmft.core.members import placement
 from raftmft.errors import RaftmftError
-from raftmft.node.chunks.extra_copies import ExtraCopies
 from raftmft.node.chunks.locator import ids_in
 from raftmft.node.chunks.reserve_copies import ReserveCopies
+from raftmft.node.chunks.write_policy import WritePolicy
 from raftmft.store.errors import StoreFull
 
 OPERATION = "chunks.durable"
@@ -40,7 +39,7 @@ class Coverage:
     """Confirms copies with their owners, and answers the same requests from other members.
 
     `storing` returns the storing members, `replicas` the number of copies, and `epoch` the placement epoch to which
-    both belong. `write_quorum` is the same as in Chunks.
+    both belong.
     """
 
     def __init__(
@@ -53,13 +52,11 @@ class Coverage:
         storing: Callable[[], placement.Members],
         replicas: Callable[[], int],
         epoch: Callable[[], int],
-        write_quorum: Callable[[], int],
-        extra: ExtraCopies | None = None,
+        policy: WritePolicy,
         reserve: ReserveCopies | None = None,
     ) -> None:
-        self._extra = extra or ExtraCopies()
         self._reserve = reserve
-        self._write_quorum = write_quorum
+        self.policy = policy
         self._me = me
         self._links = links
         self._local_chunks = local_chunks
@@ -86,35 +83,30 @@ class Coverage:
         # A sparse file references the same few chunks many times.
         index_ids = list(dict.fromkeys(manifest.index_ids()))
         if index_ids:
-            await self._ensure_all(index_ids, storing, len(storing), replicas)
+            await self._ensure_all(index_ids, storing, len(storing))
         for index_id in index_ids:
             for some in distinct_ids(bytes(await self._fetcher.read(index_id)), MAX_IDS):
-                await self._ensure_all(some, storing, replicas, replicas)
-        await self._ensure_all(list(dict.fromkeys(manifest.data_ids())), storing, replicas, replicas)
+                await self._ensure_all(some, storing, replicas)
+        await self._ensure_all(list(dict.fromkeys(manifest.data_ids())), storing, replicas)
         return epoch
 
     async def ensure_chunks(self, ids: Sequence[bytes]) -> None:
         """Like `ensure`, for distinct data chunks."""
         replicas = self._replicas()
-        await self._ensure_all(ids, self._storing(), replicas, replicas)
+        await self._ensure_all(ids, self._storing(), replicas)
 
-    async def put(self, chunk_id: bytes, data: bytes, *, is_index: bool) -> None:
-        """Stores a new chunk durably on a write quorum of its current owners or stand-ins. Raises RaftmftError."""
+    async def put(self, chunk_id: bytes, data: bytes, *, is_index: bool, upload: object = None) -> None:
+        """Stores a new chunk on its owners or stand-ins. `upload` is from WritePolicy.writing. Raises RaftmftError."""
         storing = self._storing()
         replicas = self._replicas()
         owners = placement.owners(chunk_id, storing, len(storing) if is_index else replicas)
-        own = 0
+        has_own_copy = False
         if self._me in owners:
             with suppress(StoreFull):
                 await self._local_chunks.put(chunk_id, data)
-                own = 1
-        began = trio.current_time()
-        await self._replicator.put(
-            chunk_id,
-            lambda: data,
-            owners,
-            lambda: self._extra.needed(min(self._write_quorum(), write_quorum(replicas)), own, began) - own,
-        )
+                has_own_copy = True
+        demand = self.policy.demand(has_own_copy=has_own_copy, upload=lambda: upload)
+        await self._replicator.put(chunk_id, lambda: data, owners, demand)
 
     async def put_pack(self, chunk_id: bytes, data: bytes) -> None:
         """Like `put`, for a pack of audit records, which may use its owners' disk reserve."""
@@ -129,10 +121,12 @@ class Coverage:
     async def _put_in_reserve(self, chunk_id: bytes, data: bytes) -> bool:
         replicas = self._replicas()
         owners = placement.owners(chunk_id, self._storing(), replicas)
-        stored = await self._reserve.put(data, owners) if self._reserve else 0
-        return stored >= max(1, min(self._write_quorum(), write_quorum(replicas)))
+        return self._reserve is not None and self._are_enough(await self._reserve.put(data, owners))
 
-    async def _ensure_all(self, ids: Sequence[bytes], storing: placement.Members, copies: int, replicas: int) -> None:
+    def _are_enough(self, holders: Collection[str]) -> bool:
+        return len(holders) >= self.policy.write_quorum() and not self.policy.second_zone(holders)
+
+    async def _ensure_all(self, ids: Sequence[bytes], storing: placement.Members, copies: int) -> None:
         owners: dict[bytes, tuple[str, ...]] = {}
         asked: dict[str, list[bytes]] = {}
         holders: dict[bytes, set[str]] = {}
@@ -144,17 +138,16 @@ class Coverage:
         async with trio.open_nursery() as nursery:
             for member, wanted in asked.items():
                 nursery.start_soon(self._ask, member, wanted, holders)
-        quorum = min(self._write_quorum(), write_quorum(replicas))
         limit = trio.CapacityLimiter(MAX_COPIES)
         failures: list[RaftmftError] = []
         async with trio.open_nursery() as nursery:
             async for chunk_id, stored_by in Walk().over(holders.items()):
-                if len(stored_by) < quorum:
+                if not self._are_enough(stored_by):
                     await limit.acquire_on_behalf_of(chunk_id)
                     if failures:
                         limit.release_on_behalf_of(chunk_id)
                         break
-                    nursery.start_soon(self._copy, chunk_id, owners[chunk_id], quorum, limit, failures)
+                    nursery.start_soon(self._copy, chunk_id, owners[chunk_id], limit, failures)
         if failures:
             raise failures[0]
 
@@ -162,17 +155,15 @@ class Coverage:
         self,
         chunk_id: bytes,
         owners: tuple[str, ...],
-        quorum: int,
         limit: trio.CapacityLimiter,
         failures: list[RaftmftError],
     ) -> None:
         try:
             data = await self._fetcher.read(chunk_id)
-            need = quorum
             if (place := self._local_chunks.find(chunk_id)) is not None:  # None if this node has no space for it
                 await self._local_chunks.durable(place)
-                need -= 1 if self._me in owners else 0
-            await self._replicator.put(chunk_id, lambda: data, owners, need)
+            demand = self.policy.demand(has_own_copy=place is not None and self._me in owners)
+            await self._replicator.put(chunk_id, lambda: data, owners, demand)
         except RaftmftError as error:
             # the caller raises it; raising it here would produce an unexpected exception group
             failures.append(error)

@@ -15,7 +15,7 @@ usage reveals nothing either, because a replicated chunk is appended even if it 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from typing import Any
 
 import trio
@@ -73,10 +73,17 @@ class Deduplicator:
             await self._homes.refresh(uid)
         return uid
 
-    async def hit(self, uid: int, chunk_id: bytes, owners: Collection[str], quorum: int) -> bool:
+    async def hit(
+        self,
+        uid: int,
+        chunk_id: bytes,
+        owners: Collection[str],
+        quorum: int,
+        second_zone: Callable[[Collection[str]], Collection[str]] = lambda holders: (),
+    ) -> bool:
         """Returns whether the user may know about the chunk and `quorum` of its owners store it durably.
 
-        If cancelled, some owners may already have touched the chunk.
+        `second_zone` is that of a replicator's Demand. If cancelled, some owners may already have touched the chunk.
         """
         if self._me in owners and self._local_chunks.find(chunk_id) is None:
             return False  # a hit is unlikely, so the others are not asked
@@ -88,13 +95,14 @@ class Deduplicator:
             async def ask(member: str) -> None:
                 if await self._is_stored(member, chunk_id):
                     held.add(member)
-                    if len(held) >= quorum:
+                    if len(held) >= quorum and not second_zone(held):
                         nursery.cancel_scope.cancel()
 
             for member in owners:
                 nursery.start_soon(ask, member)
-        self.counts["hits" if len(held) >= quorum else "lacking"] += 1
-        return len(held) >= quorum
+        is_hit = len(held) >= quorum and not second_zone(held)
+        self.counts["hits" if is_hit else "lacking"] += 1
+        return is_hit
 
     async def _is_stored(self, member: str, chunk_id: bytes) -> bool:
         try:

@@ -34,8 +34,8 @@ class ReserveCopies:
         self._local_chunks = local_chunks
         links.handle(OPERATION, self._store)
 
-    async def put(self, data: bytes, owners: Sequence[str]) -> int:
-        """Returns how many of the owners have stored the pack durably."""
+    async def put(self, data: bytes, owners: Sequence[str]) -> list[str]:
+        """Returns the owners that have stored the pack durably."""
         stored_by = []
 
         async def ask(owner: str) -> None:
@@ -50,7 +50,7 @@ class ReserveCopies:
         async with trio.open_nursery() as nursery:
             for owner in owners:
                 nursery.start_soon(ask, owner)
-        return len(stored_by)
+        return stored_by
 
     async def _store(self, _: str, args: dict[str, Any]) -> bool:
         data = args.get("data")

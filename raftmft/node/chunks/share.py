@@ -45,7 +45,7 @@ class ShareTracker:
         """When an upload may last have been acknowledged without this member's copy, or one in its place."""
 
     def update(self, now: float, storing: Members, replicas: int, *, has_space: bool, is_short: bool) -> Share:
-        """Returns the share to report. `is_short` is ExtraCopies.is_short."""
+        """Returns the share to report. `is_short` is whether WritePolicy.few_copies is reported."""
         repairer = self._repairer
         ids = [member.id for member in storing]
         if self._me not in ids:

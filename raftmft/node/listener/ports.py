@@ -278,11 +278,13 @@ class ClientPorts:
         return self._node.view.states().get(member, "dead") == "dead" and not self._node.links.hears(member)
 
     def _is_last_resort(self) -> bool:
-        """A drained member or a witness must not begin to serve merely because no other member can."""
+        """A witness, or a drained or excluded member, must not begin to serve merely because no other member can."""
         node = self._node
         mine = node.roster.mine()
         is_witness = mine is not None and mine.is_witness
-        return self.certificate is not None and not is_witness and not (node.view.has_quorum() and node.epoch.is_valid)
+        if is_witness or node.me in node.view.excluded:
+            return False
+        return self.certificate is not None and not (node.view.has_quorum() and node.epoch.is_valid)
 
     # --- the certificate --------------------------------------------------------------------------
     def _configuration(self) -> object:

@@ -2,24 +2,22 @@
 
 from __future__ import annotations
 
+import math
+
 import trio
 
 from raftmft.cluster.gossip import Gossip
 from raftmft.cluster.repairer import Repairer
 from raftmft.coordination.health import Condition
+from raftmft.coordination.log_window import INITIAL_BYTES, LogWindow
 from raftmft.coordination.routing import SERVING
-from raftmft.coordination.swim import Share
-from raftmft.node.chunks.extra_copies import ExtraCopies
+from raftmft.coordination.swim import Reach, Share, member_tag
 from raftmft.node.chunks.share import ShareTracker
 from raftmft.node.chunks.space import DiskSpace
+from raftmft.node.chunks.write_policy import WritePolicy
 from raftmft.node.members.commit_watch import CommitWatch
 from raftmft.node.members.view import ClusterView
 from raftmft.raft.driver import RaftDriver
-
-BROKEN_SAMPLES = 12
-"""A link counts as broken once this many more samples have found it down than up. There are four per second."""
-MAX_BROKEN_SAMPLES = 20
-"""The limit up to which that difference is counted."""
 
 
 class Assurance:
@@ -35,35 +33,36 @@ class Assurance:
         self._space = space
         self._commits = CommitWatch(self._can_acknowledge)
         self._tracker = ShareTracker(me, repairer, self.is_working, self._reported_share)
-        self._goal = self._broken_samples = 0
-        self.extra_copies = ExtraCopies(me, lambda: self._goal, view.storing, self._can_take)
+        self.write_policy = WritePolicy(me, view, space.takes, view.announce)
+        self.log_window = LogWindow()
         self.share = Share.UNCHECKED
         view.is_blocked = lambda: self._commits.is_blocked(driver.status().commit_index)
 
-    @property
-    def has_broken_link(self) -> bool:
-        """Whether the link to some working member keeps failing. Both may be healthy as long as a third one leads."""
-        return self._broken_samples >= BROKEN_SAMPLES
+    def reach(self) -> Reach:
+        """Returns this member's report about partitions and zones."""
+        view = self._view
+        return Reach(
+            tuple(map(member_tag, view.unreachable)),
+            tuple(map(member_tag, view.excluded)),
+            self.write_policy.single_zone.is_reported,
+            self.write_policy.few_copies.is_reported,
+            self._zone_line_rate() if view.lines.map.remote else 0,
+        )
 
     def sample(self) -> None:
-        """Updates `share`, the number of copies that uploads await, and whether the cluster can commit."""
+        """Updates `share`, the window for small files, and whether the cluster can commit."""
         now = trio.current_time()
         status = self._driver.status()
         replicas = self._view.replicas()
         self._commits.observe(status, now)
-        is_broken = any(
-            member.id != self._me and self._view.is_link_broken(member.id) and self.is_working(member.id)
-            for member in self._view.members()
-        )
-        self._broken_samples = min(MAX_BROKEN_SAMPLES, max(0, self._broken_samples + (1 if is_broken else -1)))
-        tolerated_voters = (len(status.configuration.voters) - 1) // 2
-        self._goal = min(replicas, tolerated_voters + 1)
+        self.write_policy.sample()
+        self._update_log_window(status.last_index, now)
         self.share = self._tracker.update(
             now,
             self._view.storing(),
             replicas,
             has_space=self._space.takes(self._me),
-            is_short=self.extra_copies.is_short,
+            is_short=self.write_policy.few_copies.is_reported,
         )
 
     def is_working(self, member: str) -> bool:
@@ -91,8 +90,40 @@ class Assurance:
             return (health.log_sync_s or 0.0) < (health.content_sync_s or 0.0) / 2
         return health.condition is not Condition.BEHIND and self._view.is_here(voter)
 
-    def _can_take(self, member: str) -> bool:
-        return self.is_working(member) and self._view.reaches(member) and self._space.takes(member)
+    def _zone_line_rate(self) -> int:
+        """Returns the rate of the best line on which uploads can reach a second zone if it is slow, and otherwise 0."""
+        view = self._view
+        outside = filter(view.is_usable, view.layout().second_zone([self._me]))
+        lines = [view.lines.map.line(member) for member in outside]
+        if lines and all(line.chunk_s for line in lines):
+            return int(max(line.bytes_per_s for line in lines))
+        return 0
+
+    def _update_log_window(self, last_index: int, now: float) -> None:
+        lines = self._view.lines
+        applied = []
+        bytes_per_s = math.inf
+        for voter in self._remote_voters():
+            load = self._gossip.load_of(voter)
+            applied.append(load.applied_index if load else 0)
+            if (line := lines.map.line(voter)).chunk_s:
+                bytes_per_s = min(bytes_per_s, line.bytes_per_s)
+            elif self.log_window.unconfirmed_bytes >= INITIAL_BYTES / 2:
+                lines.suspect(voter)
+        self.log_window.update(last_index, min(applied, default=None), bytes_per_s, now)
+
+    def _remote_voters(self) -> list[str]:
+        """Returns the voters whose lines may be thin. A witness counts while it is down, since it must catch up."""
+        view = self._view
+        voters = view.voters()
+        mine = view.member(self._me)
+        remote = []
+        for row in view.members():
+            if mine is not None and row.id in voters and row.id != self._me:
+                is_elsewhere = row.zone != mine.zone or view.lines.map.line(row.id).chunk_s
+                if row.is_witness or (is_elsewhere and view.reaches(row.id)):
+                    remote.append(row.id)
+        return remote
 
     def _reported_share(self, member: str) -> Share:
         load = self._gossip.load_of(member)

@@ -4,6 +4,7 @@ If only the link between the leader and one member fails, the leader keeps its m
 member can then commit nothing. Its sessions, including those that healthy members relay to it, wait for the deadline of
 each request and are finally ended. The leader therefore hands over to a voter that still reaches that member. This
 takes less than the deadline of an operation, so the waiting requests succeed.
+An excluded member (partition_monitor.py) has no sessions, and is no reason to hand over.
 
 The successor must reach strictly more members than the leader, so leadership cannot circle between broken links. A
 member before version 0.4.0 does not report what it reaches, and is not chosen.
@@ -59,10 +60,12 @@ class BrokenLinks:
             await beat(LOOK_EVERY_S)
             now = trio.current_time()
             status = self._driver.status()
-            members = status.contacts if status.role == "leader" else ()
+            members = status.contacts.keys() - self._view.excluded if status.role == "leader" else ()
             lost_at = {member: lost_at.get(member, now) for member in members if self._view.is_link_broken(member)}
             lost = {
-                member for member, at in lost_at.items() if now - at >= PATIENCE_S or self._view.has_sessions(member)
+                member
+                for member, at in lost_at.items()
+                if now - at >= PATIENCE_S or self._view.has_sessions(member) or self._me in self._view.excluded
             }
             if lost and (successor := await self._successor(lost)):
                 log.warning(

@@ -10,7 +10,7 @@ from raftmft.coordination.distance import Distances
 from raftmft.coordination.health import Condition, Health
 from raftmft.coordination.routing import SERVING
 from raftmft.coordination.survival import ClusterModel, Member
-from raftmft.coordination.swim import CopyLag, Disk, Load, Share, member_tag
+from raftmft.coordination.swim import CopyLag, Disk, Load, Reach, Share, member_tag
 from raftmft.core.levels import BASELINE
 from raftmft.core.members.registry import MemberRow
 
@@ -77,13 +77,15 @@ class Facts:
         members = []
         for row in self.members:
             load = self.load_of(row)
+            reach = load.reach or Reach(is_short=load.share is Share.SHORT)
             member = replace(
                 layout_of(row, self.voters),
                 serves=bool(row.joined) and row.mode in SERVING and load.mode in SERVING,
                 is_working=self.is_working(row),
                 has_space=Disk(load.disk).has_space,
                 share=self.share_of(row),
-                has_single_zone_copies=load.reach is not None and load.reach.has_single_zone_copies,
+                has_single_zone_copies=reach.has_single_zone_copies,
+                is_short=reach.is_short,
                 unreachable=_unreachable(load, loads) - {row.id},
             )
             members.append(member)

@@ -82,7 +82,12 @@ class HealthMonitor:
                     content_probe.begin()
                 self._adopt(
                     judge.assess(
-                        self._gossip.view(), engine.configuration.voters, engine.contacts(), now_s, engine.leader()
+                        self._gossip.view(),
+                        engine.configuration.voters,
+                        engine.contacts(),
+                        now_s,
+                        engine.leader(),
+                        self._view.excluded,
                     )
                 )
                 note_run()

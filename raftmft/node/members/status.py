@@ -18,6 +18,7 @@ from dataclasses import replace
 from typing import Any
 
 from raftmft.coordination import routing, scores
+from raftmft.coordination.partitions import describe_partitions
 from raftmft.coordination.shortage import EFFECTS, of_cluster
 from raftmft.coordination.survival import ClusterModel
 from raftmft.coordination.swim import Disk, Load
@@ -50,6 +51,8 @@ def describe(facts: Facts) -> dict[str, Any]:
     reasons = [f"member {m.name} is dead" for m in dead]
     reasons += [f"member {m.name} is suspect" for m in facts.members if facts.states.get(m.id) == "suspect"]
     reasons += facts.history_problems
+    partitions = describe_partitions([m for m in model.members if facts.states.get(m.id) == "alive"])
+    reasons += partitions
     failed = [m for m in facts.members if not facts.is_working(m)]
     reasons += [
         f"member {m.name} is {facts.condition_of(m)}: {facts.health_of(m).reason}"
@@ -69,6 +72,8 @@ def describe(facts: Facts) -> dict[str, Any]:
     }
     is_well = not reasons and all(_disk(facts, m) <= Disk.FILLING for m in disk_reasons)
     reasons += filter(None, disk_reasons.values())
+    slow_lines = _slow_line_reasons(facts)
+    reasons += slow_lines
     # The panel (web/pages/cluster.js) selects these reasons by the word "UDP".
     reasons += [
         f"member {m.name} answers by TCP but not by UDP: firewall? (raftmft doctor)"
@@ -102,7 +107,7 @@ def describe(facts: Facts) -> dict[str, Any]:
         "verdict": verdict,
         "availability": availability,
         "reasons": reasons,
-        "member_problems": [*facts.history_problems, *_shortage_reasons(facts), *lags],
+        "member_problems": [*facts.history_problems, *partitions, *slow_lines, *_shortage_reasons(facts), *lags],
         "configuration_warnings": warnings,
         "copies": copies._asdict(),
         "broken_rules": [
@@ -275,6 +280,22 @@ def _shortage_reasons(facts: Facts) -> list[str]:
     if shortage := of_cluster([own for m, own in alive.items() if m.id in facts.voters], len(facts.voters)):
         return [EFFECTS[shortage]]
     return [f"{m.name}: almost no disk space for the Raft log and the metadata" for m, own in alive.items() if own]
+
+
+def _slow_line_reasons(facts: Facts) -> list[str]:
+    rates = {
+        m.zone: reach.zone_line_bytes_per_s
+        for m in facts.members
+        if facts.is_reporting(m) and (reach := facts.load_of(m).reach) and reach.zone_line_bytes_per_s
+    }
+    reasons = []
+    for zone, rate in sorted(rates.items()):
+        others = {f"zone {m.zone}" if m.zone else m.name for m in facts.members if m.stores and m.zone != zone}
+        reasons.append(
+            f"the line from zone {zone} to {' and '.join(sorted(others))} is slow ({size_text(rate)}/s), and uploads "
+            "wait for it"
+        )
+    return reasons
 
 
 def _lag_reasons(facts: Facts) -> list[str]:

@@ -42,7 +42,7 @@ class ClusterView:
         self._roster = roster
         self._gossip: Gossip | None = None
         self.history_problems: Callable[[], list[str]] = list
-        self._router = routing.Router(seed.me, self._announce)
+        self._router = routing.Router(seed.me, self.announce)
         self._stored_in: tuple[MemberRow, ...] | None = None
         self._storing: list[placement.StorageMember] = []
         self._layout_source: object = None
@@ -53,6 +53,10 @@ class ClusterView:
         """Returns whether the cluster has been unable to commit for some seconds. assurance.py sets it."""
         self.assessment = Assessment()
         """The members' health, which health_monitor.py keeps current."""
+        self.unreachable: frozenset[str] = frozenset()
+        """The live members that this one has been unable to reach for some seconds (partition_monitor.py)."""
+        self.excluded: frozenset[str] = frozenset()
+        """The members that must not serve, because they are on the losing side of a partition."""
         self.relay_lines = RelayLines()
         self.distances = Distances(seed.me)
         """The members' distances, which distance_monitor.py keeps current."""
@@ -81,7 +85,7 @@ class ClusterView:
 
     def voters(self) -> tuple[str, ...]:
         """Returns the ids of the members that vote, according to this member's log."""
-        return self._driver.status().configuration.voters
+        return self._driver.voters()
 
     def leader(self) -> str | None:
         """Returns the id of the leader, if one is known."""
@@ -207,11 +211,11 @@ class ClusterView:
 
     def is_avoided(self, member_id: str) -> bool:
         """Returns whether the member should get only work that no other can do."""
-        return member_id in self.assessment.avoided
+        return member_id in self.assessment.avoided or member_id in self.unreachable
 
     def is_usable(self, member_id: str) -> bool:
         """Returns whether the member is alive and not avoided."""
-        return member_id not in self.assessment.avoided and self.alive(member_id)
+        return not self.is_avoided(member_id) and self.alive(member_id)
 
     def round_trip_s(self, member_id: str) -> float | None:
         """Returns the network's round trip from this member to another, or None if it has not been measured yet."""
@@ -224,6 +228,10 @@ class ClusterView:
     def reaches(self, member_id: str) -> bool:
         """Returns whether the member is worth contacting. Gossip alone may know of it only through other members."""
         return self.alive(member_id) and not self.is_link_broken(member_id)
+
+    def may_answer(self, member_id: str) -> bool:
+        """Returns whether a put should wait for the member. In a partition, it waits until a side has been chosen."""
+        return self._hears(member_id) or (self.has_quorum() and self.is_present(member_id))
 
     def is_link_broken(self, member_id: str) -> bool:
         """Returns whether the member's link delivers nothing, although gossip does not report the member as dead."""
@@ -257,9 +265,9 @@ class ClusterView:
         return any(view.load is not None and view.load.bytes_per_s > BUSY_BYTES_S for view in self._seen().values())
 
     def has_quorum(self) -> bool:
-        """Returns whether this node has had recent contact with a majority and knows a leader."""
+        """Returns whether this node has had recent contact with a majority, knows a leader, and is not excluded."""
         status = self._driver.status()
-        return status.has_quorum and status.leader is not None
+        return status.has_quorum and status.leader is not None and self._seed.me not in self.excluded
 
     def choose(self, tried: Collection[str] = (), https_audience: int = 0, ftps_audience: int = 0) -> str | None:
         """Chooses the member for the next session. Returns None if no member can serve it.
@@ -275,7 +283,7 @@ class ClusterView:
             joined = [m for m in joined if m.id in loads and loads[m.id].ftps_audience == ftps_audience]
         leader = self._driver.status().leader
         delays_s = self.distances.relay_delays_s(loads, leader)
-        reached = [member for member in joined if self.reaches(member.id)]
+        reached = [member for member in joined if self.reaches(member.id) and member.id not in self.unreachable]
         # A member that this one does not hear is the last resort: a relay to it will probably wait for its timeout.
         chosen = self._router.route(reached, loads, leader, now, delays_s) or self._router.route(
             joined, loads, leader, now, delays_s
@@ -307,7 +315,8 @@ class ClusterView:
         """Returns `Activity.arrivals` and `Activity.burst` for this member."""
         return self._router.arrivals(trio.current_time())
 
-    def _announce(self) -> None:
+    def announce(self) -> None:
+        """Sends this member's load to all others immediately."""
         assert self._gossip is not None, "the view is asked before it listens to the gossip"
         self._gossip.announce(self._my_load())
 

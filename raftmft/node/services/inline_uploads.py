@@ -36,7 +36,7 @@ class InlineUploads:
     """Serves fs.prepare, fs.put, fs.publish_inline and fs.register.
 
     `can_store` returns whether a write quorum of members is available and has space for content. `has_witness` returns
-    whether some member must not receive content that it could read.
+    whether some member must not receive content that it could read. `admit` is LogWindow.admit.
     """
 
     def __init__(
@@ -46,7 +46,9 @@ class InlineUploads:
         chunks: Chunks,
         can_store: Callable[[], bool],
         has_witness: Callable[[], bool],
+        admit: Callable[[int], bool] = lambda size_bytes: True,
     ) -> None:
+        self._admit = admit
         self._machine = state.machine
         self._epoch = epoch
         self._chunks = chunks
@@ -96,7 +98,7 @@ class InlineUploads:
         stored = request.stored
         manifest = EMPTY
         if stored:
-            self.check_content(is_encrypted=len(stored) > request.size)
+            self.check_content(is_encrypted=len(stored) > request.size, size_bytes=len(stored))
             manifest = Manifest(request.size, 0, blake3(stored).digest())
 
         def synced(value: dict[str, Any]) -> None:
@@ -122,19 +124,29 @@ class InlineUploads:
 
         session = own_session(worker, request.session)
         stored = request.stored
-        self.check_content(is_encrypted=len(stored) > request.size)
+        self.check_content(is_encrypted=len(stored) > request.size, size_bytes=len(stored))
         manifest = Manifest(request.size, 0, blake3(stored).digest())
         command = c.PublishInline(session, request.upload, manifest, stored, request.digest, request.attrs)
         reply.after_commit(self._epoch, command, published)
 
-    def check_content(self, *, is_encrypted: bool) -> None:
-        """Raises Rejected unless content may go into the Raft log now."""
+    def check_content(self, *, is_encrypted: bool, size_bytes: int = 0) -> None:
+        """Raises Rejected unless content may go into the Raft log now. Give its size once, when it is about to."""
         if not is_encrypted and self._has_witness():
             raise Rejected(Code.CONFLICT, "unencrypted content must not reach the Raft log of a witness")
         if (now_s := time.monotonic()) >= self._can_store_until_s:
             if not self._can_store():
                 raise Rejected(Code.CONFLICT, "too few members can store content")
             self._can_store_until_s = now_s + RECHECK_S
+        if size_bytes and not self._admit(size_bytes):
+            raise Rejected(Code.CONFLICT, "the line to a voter cannot carry more content in the Raft log")
+
+    def may_log_content(self, is_encrypted: bool, size_bytes: int) -> bool:
+        """Like `check_content`, but returns the result."""
+        try:
+            self.check_content(is_encrypted=is_encrypted, size_bytes=size_bytes)
+        except Rejected:
+            return False
+        return True
 
     @handles
     def _register(self, worker: Worker, request: uploads.RegisterUpload, reply: Responder[uploads.Registered]) -> None:

@@ -61,7 +61,7 @@ class ResumableUploads:
             if machine.inspection.scope.may_apply(*machine.resumable.check_new(session, spec)):
                 return None
             if stored:
-                self._inline.check_content(is_encrypted=len(stored) > size)
+                self._inline.check_content(is_encrypted=len(stored) > size, size_bytes=len(stored))
             manifest = Manifest(size, 0, blake3(stored).digest()) if stored else EMPTY
             return _progress(await self._epoch.value(c.ResumablePut(session, spec, manifest, stored, request.digest)))
         except (Refuse, Rejected):

@@ -21,6 +21,7 @@ from raftmft.node.chunks.inuse import InUse
 from raftmft.store.disk import SegmentStore
 from raftmft.store.writer import SegmentWriter
 from raftmft.wire.worker.chunks import PutChunk
+from tests.support.node.layouts import fixed_policy
 
 IDS = [bytes([n]) * 32 for n in range(1, 9)]
 STORING = [placement.StorageMember(member, 100) for member in "abcd"]
@@ -53,7 +54,7 @@ class Cluster:
             lambda: STORING,
             lambda: 3,  # type: ignore[arg-type]
             lambda: self.epoch,
-            lambda: 2,
+            fixed_policy(lambda: 2),
         )
 
     async def durable(self, *places: Any) -> None:
@@ -71,8 +72,8 @@ class Cluster:
         self.held["a"].add(chunk_id)
         return b"data"
 
-    async def put(self, chunk_id: bytes, load: Any, owners: tuple[str, ...], need: int) -> None:
-        self.puts.append((chunk_id, owners, need))
+    async def put(self, chunk_id: bytes, load: Any, owners: tuple[str, ...], need: Any) -> None:
+        self.puts.append((chunk_id, owners, need.copies()))
 
     def spread(self, ids: list[bytes], count: int) -> None:
         """The first `count` owners of each chunk hold it."""
@@ -165,7 +166,7 @@ async def test_the_copies_of_an_upload_are_rechecked_only_after_a_placement_chan
         lambda: STORING,
         lambda: 3,
         cluster.coverage,
-        lambda: 2,
+        fixed_policy(lambda: 2),
         None,  # type: ignore[arg-type]
         InUse(lambda upload: True, lambda file, version: True, None),
         None,
@@ -230,7 +231,7 @@ async def test_a_put_whose_copies_were_in_progress_when_members_changed_is_ackno
         lambda: STORING,
         lambda: 3,  # type: ignore[arg-type]
         cluster.coverage,
-        lambda: 2,
+        fixed_policy(lambda: 2),
         None,  # type: ignore[arg-type]
         InUse(lambda upload: True, lambda file, version: True, None),
         None,

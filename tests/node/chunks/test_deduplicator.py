@@ -22,6 +22,7 @@ from raftmft.node.chunks.home_index import SLICE, HomeIndex
 from raftmft.node.chunks.inuse import InUse
 from raftmft.wire.worker.chunks import OfferChunk
 from tests.support.core.machine_world import World, content
+from tests.support.node.layouts import fixed_policy
 
 pytestmark = pytest.mark.slow
 
@@ -225,7 +226,7 @@ async def test_an_offer_records_its_placement_and_is_rechecked_after_a_reduced_q
         lambda: [StorageMember(o, 1) for o in OWNERS],
         lambda: 3,
         coverage,  # type: ignore[arg-type]
-        lambda: quorum,
+        fixed_policy(lambda: quorum),
         cluster.hits,
         InUse(lambda upload: True, lambda file, version: True, None),
         None,

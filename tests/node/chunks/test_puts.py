@@ -21,6 +21,7 @@ from raftmft.store.errors import ChunkCorrupt
 from raftmft.store.writer import SegmentWriter
 from raftmft.wire.worker.chunks import PutChunk
 from raftmft.wire.worker.copies import PutHeldChunk
+from tests.support.node.layouts import fixed_policy
 
 pytestmark = pytest.mark.slow
 
@@ -47,7 +48,7 @@ class Member:
             lambda: [StorageMember(m, 1) for m in members],
             lambda: 3,
             other,
-            lambda: 2,
+            fixed_policy(lambda: 2),
             other,
             InUse(lambda _: True, lambda *_: True, other),
             OutgoingCopies(other, other, self.store.read_unverified),

@@ -35,7 +35,7 @@ def view(modes: str, away: str = "", quorum: bool = True, zones: str = "") -> An
     made = ClusterView(
         SimpleNamespace(me="a", replicas=3),
         SimpleNamespace(machine=machine),  # type: ignore[arg-type]
-        SimpleNamespace(status=lambda: status),
+        SimpleNamespace(status=lambda: status, voters=lambda: status.configuration.voters),
         SimpleNamespace(rows=lambda: tuple(rows)),
     )  # type: ignore[arg-type]
     gossip: Any = SimpleNamespace(view=lambda: seen, state_of=lambda member: seen[member].state)

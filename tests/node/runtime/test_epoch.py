@@ -119,7 +119,8 @@ async def test_a_node_is_not_ready_between_two_epochs() -> None:
         settings=SimpleNamespace(https_port=0),
         health_monitor=SimpleNamespace(work=None),
         reserve=Load(),
-        assurance=SimpleNamespace(share=Load().share, has_broken_link=False, why_unfit=lambda: None),
+        assurance=SimpleNamespace(share=Load().share, reach=lambda: None, why_unfit=lambda: None),
+        partition_monitor=Load(),
         ports=SimpleNamespace(audience=Load().https_audience, ftp_routing=SimpleNamespace(audience=0)),
     )
     await epoch.execute(NoOp())

@@ -50,6 +50,7 @@ from raftmft.wire.worker import names, reads, uploads
 from raftmft.wire.worker.chunks import OfferChunk, PutChunk
 from raftmft.wire.worker.routing import Routes
 from tests.support.core.machine_world import open_machine
+from tests.support.node.layouts import fixed_policy
 from tests.support.node.serving import CallbackEpoch, served
 from tests.support.suite.first_raise import share_raises
 
@@ -281,7 +282,7 @@ class Member(CallbackEpoch):
             self._storing,
             lambda: replicas,
             lambda: self.machine.settings.placement,
-            lambda: quorum,
+            fixed_policy(lambda: quorum),
         )
         hits = Deduplicator(self.name, self, self.local_chunks, self.fetcher.read, self.state)  # type: ignore[arg-type]
         in_use = InUse(self.machine.uploads.is_live, self.machine.namespace.is_current, self.fetcher.read)
@@ -296,7 +297,7 @@ class Member(CallbackEpoch):
             self._storing,
             lambda: replicas,
             coverage,
-            lambda: quorum,
+            fixed_policy(lambda: quorum),
             hits,
             in_use,
             None,
@@ -407,14 +408,14 @@ class Member(CallbackEpoch):
         data = await peer.local_chunks.read(chunk_id)
         return None if data is None else bytearray(data)
 
-    async def replicate(self, chunk: Any, owners: Iterable[str], need: Callable[[], int]) -> tuple[str, ...]:
+    async def replicate(self, chunk: Any, owners: Iterable[str], need: Any) -> tuple[str, ...]:
         return await self.put(chunk.id, lambda: self.disk.read(chunk.source, chunk.id), owners, need)
 
     async def put(
-        self, chunk_id: bytes, load: Callable[[], bytes], owners: Iterable[str], need: int | Callable[[], int]
+        self, chunk_id: bytes, load: Callable[[], bytes], owners: Iterable[str], need: Any
     ) -> tuple[str, ...]:
         """As Replicator.put: the rest of the copies arrive later, or never."""
-        wanted = need() if callable(need) else need
+        wanted = need.copies()
         data = load()
         held = []
         enough = trio.Event()
