@@ -19,7 +19,7 @@ Differences from the paper:
 - A member that declares another dead notifies all others immediately. Rumors of deaths and recoveries take priority
   over load reports.
 - A probe of a member with a long round trip is extended by that time, so that distance causes no suspicion.
-- The helper that last reached a member is asked first. Between two sites, only a witness may be able to.
+- The helper that last reached a member is asked at once. Between two sites, only a witness may be able to.
 - Dead members are still probed, so that a healed partition is noticed.
 - A pause of this process does not count against other members: the local clock advances by at most MAX_STEP_S per tick.
 
@@ -500,6 +500,8 @@ class Membership:
         self._next_probe += extension_s
         self._probe = _Probe(target, message.number, self._clock + timeout_s + extension_s, self._next_probe)
         out.append((target, message))
+        if (helper := self._peers[target].helper) in self._peers:  # a later detour might miss the deadline
+            out.append((helper, self._say(helper, Kind.PING_REQUEST, message.number, target)))
 
     def _follow_probe(self, out: Outgoing) -> None:
         probe = self._probe
@@ -548,9 +550,11 @@ class Membership:
 
     def _answered(self, sender: str, message: Message) -> Outgoing:
         probe = self._probe
+        is_repeated = False
         if probe is not None and (message.number, message.subject) == (probe.number, probe.target):
+            is_repeated = probe.answered
             probe.answered = True
-        if message.subject in self._peers:
+        if message.subject in self._peers and (sender == message.subject or not is_repeated):
             self._peers[message.subject].helper = "" if sender == message.subject else sender
         relay = self._relays.get(message.number)
         if relay is None or sender != relay[2]:

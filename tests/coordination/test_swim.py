@@ -378,3 +378,14 @@ def test_an_announcement_costs_each_member_one_load_report_and_no_reply():
             assert members[to].receive(name, message, 0.0) == []
             assert not members[to].is_new_load(name, 1, rumor.load_seq) and members[to].is_new_load(name, 2, 0)
         assert all(other.load_of(name) == Load(sessions=7) for other in members.values())
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_two_sites_that_only_share_a_witness_stop_suspecting_each_other(seed):
+    world = World(7, seed)
+    world.settle()
+    world.partition(world.names[:3], world.names[3:6])
+    world.run(20)
+    world.events.clear()
+    world.run(20)
+    assert not [event for _, _, event in world.events if event.what in ("suspect", "dead")]
