@@ -153,7 +153,7 @@ class HealthJudge:
         self._clock_s = self._clock_s + step_s
         self._assessed_s = now_s
         self._records = {member: self._records.get(member) or _Record() for member in seen}
-        limit_s = LATE_S + GOSSIP_S_PER_MEMBER * max(0, len(seen) - SMALL_CLUSTER)
+        limit_s = LATE_S + gossip_delay_s(len(seen))
         members: dict[str, Health] = {}
         loads: dict[str, Load] = {}
         for member, view in seen.items():
@@ -285,6 +285,11 @@ class HealthJudge:
             f"its {name} disk takes {_duration(usual_s)} per sync{others}",
             is_severe=usual_s >= UNUSABLE_S,
         )
+
+
+def gossip_delay_s(members: int) -> float:
+    """Returns how much longer a report may take to spread among this many members than in a small cluster."""
+    return GOSSIP_S_PER_MEMBER * max(0, members - SMALL_CLUSTER)
 
 
 def _of_most_others(ordered: list[int], own: int) -> float:

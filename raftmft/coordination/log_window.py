@@ -7,15 +7,27 @@ from __future__ import annotations
 
 import math
 from collections import deque
+from typing import NamedTuple
 
 INITIAL_BYTES = 128 << 10
 """The window before anything is confirmed. A line of 2 Mbit/s carries it in half a second."""
-CONFIRMED_OVER_S = 1.5
-"""The window grows by what the voters have confirmed within this time, which exceeds the delay of their reports."""
+TIMELY_S = 1.5
+"""A backlog that the voters confirm within this time is *proven*. It includes the delay of their reports."""
+GROWTH = 1.5
+"""The window exceeds INITIAL_BYTES by this multiple of the proven backlog."""
 HALF_LIFE_S = 20.0
 """How quickly a window that is not used shrinks again."""
 SLOW_LINE_S = 0.1
 """On a line known to be slow, the window is the traffic of this time. That leaves most of it to other entries."""
+
+
+class _Batch(NamedTuple):
+    """The content that was admitted between two updates, and the situation at the second one."""
+
+    size_bytes: int
+    last_index: int
+    backlog_bytes: int
+    at_s: float
 
 
 class LogWindow:
@@ -25,9 +37,7 @@ class LogWindow:
         self.unconfirmed_bytes = 0
         self._limit_bytes = math.inf
         self._new_bytes = 0
-        self._sent: deque[tuple[int, int]] = deque()
-        """For each update with new content: the end of the log at that time, and the size of the content."""
-        self._confirmed: deque[tuple[float, int]] = deque()
+        self._sent: deque[_Batch] = deque()
         self._proven_bytes = 0.0
         self._updated_s = -math.inf
 
@@ -39,23 +49,26 @@ class LogWindow:
         self._new_bytes += size_bytes
         return True
 
-    def update(self, last_index: int, applied_index: int | None, bytes_per_s: float, now_s: float) -> None:
-        """Takes the progress and the rate of the slowest remote voter. `applied_index` is None if there is none."""
+    def update(
+        self, last_index: int, applied_index: int | None, bytes_per_s: float, now_s: float, gossip_s: float = 0.0
+    ) -> None:
+        """Takes the progress and the rate of the slowest remote voter. `applied_index` is None if there is none.
+
+        `gossip_s` is how much longer reports take than in a small cluster.
+        """
         if self._new_bytes:
-            self._sent.append((last_index, self._new_bytes))
+            self._sent.append(_Batch(self._new_bytes, last_index, self.unconfirmed_bytes, now_s))
             self._new_bytes = 0
         if applied_index is None:
             self._sent.clear()
             self.unconfirmed_bytes = 0
             self._limit_bytes = math.inf
             return
-        while self._sent and self._sent[0][0] <= applied_index:
-            _, size_bytes = self._sent.popleft()
-            self.unconfirmed_bytes -= size_bytes
-            self._confirmed.append((now_s, size_bytes))
-        while self._confirmed and now_s - self._confirmed[0][0] >= CONFIRMED_OVER_S:
-            self._confirmed.popleft()
-        remaining_bytes = self._proven_bytes * 0.5 ** ((now_s - self._updated_s) / HALF_LIFE_S)
-        self._proven_bytes = max(remaining_bytes, sum(size_bytes for _, size_bytes in self._confirmed))
+        self._proven_bytes *= 0.5 ** ((now_s - self._updated_s) / HALF_LIFE_S)
         self._updated_s = now_s
-        self._limit_bytes = min(INITIAL_BYTES + self._proven_bytes, SLOW_LINE_S * bytes_per_s)
+        while self._sent and self._sent[0].last_index <= applied_index:
+            batch = self._sent.popleft()
+            self.unconfirmed_bytes -= batch.size_bytes
+            if now_s - batch.at_s < TIMELY_S + gossip_s:
+                self._proven_bytes = max(self._proven_bytes, batch.backlog_bytes)
+        self._limit_bytes = min(INITIAL_BYTES + GROWTH * self._proven_bytes, SLOW_LINE_S * bytes_per_s)

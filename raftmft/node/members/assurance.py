@@ -8,7 +8,7 @@ import trio
 
 from raftmft.cluster.gossip import Gossip
 from raftmft.cluster.repairer import Repairer
-from raftmft.coordination.health import Condition
+from raftmft.coordination.health import Condition, gossip_delay_s
 from raftmft.coordination.log_window import INITIAL_BYTES, LogWindow
 from raftmft.coordination.routing import SERVING
 from raftmft.coordination.swim import Reach, Share, member_tag
@@ -110,7 +110,8 @@ class Assurance:
                 bytes_per_s = min(bytes_per_s, line.bytes_per_s)
             elif self.log_window.unconfirmed_bytes >= INITIAL_BYTES / 2:
                 lines.suspect(voter)
-        self.log_window.update(last_index, min(applied, default=None), bytes_per_s, now)
+        gossip_s = gossip_delay_s(len(self._view.members()))
+        self.log_window.update(last_index, min(applied, default=None), bytes_per_s, now, gossip_s)
 
     def _remote_voters(self) -> list[str]:
         """Returns the voters whose lines may be thin. A witness counts while it is down, since it must catch up."""
