@@ -204,3 +204,15 @@ def test_an_administrators_choice_of_a_distant_leader_lasts_for_its_term():
     assert not attempts(placement) and attempts(placement, term=2)
     chosen_while_near.keep(1, seen_by("c", "xxx"))
     assert attempts(chosen_while_near)
+
+
+@pytest.mark.parametrize(
+    ("other", "is_chosen", "successor"), [("active", False, "a"), ("witness", False, None), ("active", True, None)]
+)
+def test_a_witness_hands_over_to_a_storing_member_unless_it_was_chosen(other, is_chosen, successor):
+    placement = LeaderPlacement()
+    distances = seen_by("c", "xxx")
+    loads = {"a": replace(IDLE, mode=other), "c": replace(IDLE, mode="witness")}
+    if is_chosen:
+        placement.keep(1, distances, is_witness=True)
+    assert [placement.successor(1, distances, loads, "ac", now_s) for now_s in (0, PATIENCE_S)] == [None, successor]

@@ -123,7 +123,8 @@ class ClusterView:
 
     def is_present(self, member_id: str) -> bool:
         """Returns whether uploads must count on the member. Only a side with a Raft quorum can give one up."""
-        return (self.is_here(member_id) and member_id not in self.assessment.failed) or not self.has_quorum()
+        is_given_up = member_id in self.excluded or member_id in self.assessment.failed or not self.is_here(member_id)
+        return not (is_given_up and self.has_quorum())
 
     def write_quorum(self) -> int:
         """Returns how many members must store a chunk now before it is acknowledged."""

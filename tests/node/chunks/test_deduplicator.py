@@ -402,3 +402,12 @@ async def test_manifests_are_read_in_pages_and_small_files_left_out(
     state.put(session, "next", MIB, seed=9)
     await homes.refresh(ann)
     assert homes.refers(ann, ids_of(MIB, 9)[0])
+
+
+async def test_a_hit_needs_confirmation_from_the_second_zone(cluster: Cluster) -> None:
+    cluster.world.put(cluster.world.login("ann"), "file", MIB)
+    (chunk_id,) = ids_of(MIB, 1)
+    ann = await begun(cluster, "ann")
+    for member, is_hit in (("a", False), ("b", False), ("c", True)):
+        cluster.held[member].add(chunk_id)
+        assert await cluster.hits.hit(ann, chunk_id, OWNERS, 2, {"c"}.difference) is is_hit
