@@ -70,6 +70,10 @@ class Session:
                 raise SessionFailed(" ".join(output.decode(errors="replace").split()))
             output += more
 
+    def interrupt(self) -> None:
+        """Fails the command that another thread is waiting for."""
+        self._process.terminate()
+
     def close(self) -> None:
         with self._process:
             self._process.terminate()
