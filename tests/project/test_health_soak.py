@@ -4,7 +4,16 @@ import random
 
 import pytest
 
-from tests.soaks.health.plan import CYCLE, EVENTS, MEMBER_EVENTS, choose_victims, plan_round, promised
+from tests.soaks.health.plan import (
+    CYCLE,
+    EVENTS,
+    MEMBER_EVENTS,
+    choose_victims,
+    flaps,
+    plan_round,
+    plan_zone_rounds,
+    promised,
+)
 
 
 def test_each_cycle_of_rounds_contains_every_event():
@@ -44,6 +53,18 @@ def test_events_that_would_harm_a_majority_are_refused():
 )
 def test_the_promised_tolerance_is_the_lowest_reported_within_15_seconds(said, expected):
     assert promised([(5.0 * number, can_lose) for number, can_lose in enumerate(said)]) == expected
+
+
+def test_rounds_with_sites_cover_every_combination_and_can_be_repeated():
+    plans = plan_zone_rounds(5)
+    assert len({(plan.layout, plan.fault) for plan in plans}) == len(plans) == 26
+    for plan in plans:
+        assert plan_zone_rounds(plan.seed, layouts=[plan.layout], faults=[plan.fault]) == [plan]
+
+
+def test_a_choice_flaps_only_if_it_returns():
+    assert not flaps("aabb")
+    assert flaps("aabba") == ["a", "b", "a"]
 
 
 def test_healthy_members_are_killed_first():

@@ -55,8 +55,8 @@ KINDS: dict[str, tuple[str, Callable[[], Rounds]]] = {
         seeds("tests.soaks.kill_rounds", 10, "--rounds"),
     ),
     "health": (
-        "slow, hung, reverted and damaged hosts; then as many members are killed as `status` allows",
-        seeds("tests.soaks.health", 6, "--rounds"),
+        "faulty hosts, and faulty lines between sites; then the members or zones that `status` allows are killed",
+        lambda: (["tests.soaks.health", "--seed", str(seed)] for seed in count(0, 6)),
     ),
     "site": (
         "the example site with real partners, through an upgrade, faults and a restore; one run of --minutes",
@@ -146,13 +146,13 @@ def main() -> int:
         epilog="kinds:\n"
         + "\n".join(f"  {kind:9} {about}" for kind, (about, _) in KINDS.items())
         + "\n\nOther options, such as --old-members 1, are passed to the kind's program.\n"
-        + "With --seed or --rounds, that program runs only once."
+        + "With --seed, --rounds, --layout or --fault, that program runs only once."
         + "\n\nexample: ./scripts/soak kills resume --minutes 30",
     )
     parser.add_argument("kind", nargs="+", choices=KINDS, metavar="KIND")
     parser.add_argument("--minutes", type=float, default=10.0, help="for each kind; a round that began is finished")
     options, passed_on = parser.parse_known_args()
-    runs_once = any(word.startswith(("--seed", "--rounds")) for word in passed_on)
+    runs_once = any(word.startswith(("--seed", "--rounds", "--layout", "--fault")) for word in passed_on)
     for kind in options.kind:
         began = time.monotonic()
         for done, words in enumerate(KINDS[kind][1](), 1):

@@ -3,6 +3,8 @@
 Each round starts a new cluster with clients, applies its events, and asks every member for its status. It then kills
 the highest number that any member has promised, and expects uploads to work and every acknowledged file to be served.
 After the faults have ended, every member must say "ok" and serve every file.
+
+As root, as many rounds with several sites follow (zones.py). --layout and --fault select only such rounds.
 """
 
 from __future__ import annotations
@@ -18,11 +20,23 @@ import traceback
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from tests.soaks.health import events
-from tests.soaks.health.plan import CYCLE, EVENTS, Plan, choose_victims, plan_round, promised
+from tests.soaks.health import events, zones
+from tests.soaks.health.plan import (
+    CYCLE,
+    EVENTS,
+    ZONE_FAULTS,
+    Plan,
+    ZonePlan,
+    choose_victims,
+    plan_round,
+    plan_zone_rounds,
+    promised,
+)
 from tests.soaks.health.site import Site
 from tests.support.cluster import host_faults
 from tests.support.cluster.released import add_old_members_option
+from tests.support.cluster.site_network import why_not
+from tests.support.cluster.sites import LAYOUTS
 from tests.support.cluster.upload_load import compare
 
 ASK_EVERY_S = 0.5
@@ -130,11 +144,33 @@ def passes(plan: Plan) -> bool:
     return True
 
 
+def plan_rounds(options: argparse.Namespace) -> list[Plan | ZonePlan]:
+    """ValueError if the options contradict each other, or need root."""
+    has_one_site = options.members or options.old_members or options.events
+    if options.layout or options.fault:
+        if has_one_site:
+            raise ValueError("--layout and --fault cannot be combined with --members, --old-members or --events")
+        if why_not():
+            raise ValueError(f"a round with several sites {why_not()}")
+        layouts = () if "all" in options.layout else options.layout
+        return plan_zone_rounds(options.seed, options.rounds, layouts, options.fault)
+    seeds = range(options.seed, options.seed + (options.rounds or len(CYCLE)))
+    plans = [plan_round(seed, options.members, options.old_members, options.events) for seed in seeds]
+    if has_one_site:
+        return plans
+    if why_not():
+        print(f"omitting the rounds with several sites: each {why_not()}")
+        return plans
+    return [*plans, *plan_zone_rounds(options.seed, len(seeds))]
+
+
 def main() -> int:
     """1 if a round failed."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--seed", type=int, default=0, help="of the first round; each further one has the next")
-    parser.add_argument("--rounds", type=int, default=len(CYCLE), help="the default covers every event")
+    parser.add_argument(
+        "--rounds", type=int, default=0, help="the default covers every event, or every selected layout and fault"
+    )
     parser.add_argument("--members", type=int, choices=(3, 5), default=0, help="default: 3 and 5 in turn")
     parser.add_argument(
         "--events",
@@ -144,18 +180,19 @@ def main() -> int:
         metavar="EVENT",
         help=f"apply exactly these in each round: {', '.join(EVENTS)}",
     )
+    parser.add_argument(
+        "--layout", nargs="+", choices=[*LAYOUTS, "all"], default=(), help="only these layouts of sites"
+    )
+    parser.add_argument("--fault", nargs="+", choices=ZONE_FAULTS, default=(), help="only these faults of sites")
     parser.add_argument("--keep-going", action="store_true", help="continue after a failed round")
     add_old_members_option(parser)
     options = parser.parse_args()
     try:
-        plans = [
-            plan_round(seed, options.members, options.old_members, options.events)
-            for seed in range(options.seed, options.seed + options.rounds)
-        ]
+        plans = plan_rounds(options)
     except ValueError as error:
         parser.error(str(error))
     with host_faults.preloaded():
-        results = map(passes, plans)
+        results = (zones.passes(plan) if isinstance(plan, ZonePlan) else passes(plan) for plan in plans)
         return 0 if all(list(results) if options.keep_going else results) else 1
 
 

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import itertools
 import random
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
+
+from tests.support.cluster.sites import LAYOUTS, WITNESS
 
 CLUSTER_EVENTS = ("reverted-majority", "clocks-ahead", "switched-off")
 """These stop the whole cluster. Rounds with old members omit them, because a recovery raises the feature level."""
@@ -27,6 +30,7 @@ EVENTS = CLUSTER_EVENTS + MILD_EVENTS + MEMBER_EVENTS
 CYCLE = (3, 5, 3, 5, 3, 5)
 """The members of consecutive rounds. The rounds of one cycle contain every event."""
 PROMISE_S = 15.0
+ZONE_FAULTS = ("kill-zone", "kill-members", "cut", "one-way", "firewall", "congested", "thin-witness")
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,6 +80,45 @@ def _deal(seed: int, sizes: Sequence[int], old_members: int) -> set[str]:
         positions = rng.sample(range(len(sizes)), len(group))
         dealt |= {event for event, at in zip(group, positions, strict=True) if at == position}
     return dealt
+
+
+@dataclass(frozen=True, slots=True)
+class ZonePlan:
+    """One round with several sites. The seed decides the leader, the direction of a block, and the victims."""
+
+    seed: int
+    layout: str
+    fault: str
+
+    def __str__(self) -> str:
+        return f"seed {self.seed}, {self.layout}: {self.fault}"
+
+    @property
+    def command(self) -> str:
+        """The command that repeats this round."""
+        return f"./scripts/soak health --seed {self.seed} --layout {self.layout} --fault {self.fault}"
+
+
+def plan_zone_rounds(
+    seed: int, rounds: int = 0, layouts: Sequence[str] = (), faults: Sequence[str] = ()
+) -> list[ZonePlan]:
+    """Consecutive seeds take the combinations in turn, by default each once. ValueError if there is none."""
+    combinations = [
+        (layout, fault)
+        for fault, layout in itertools.product(faults or ZONE_FAULTS, layouts or LAYOUTS)
+        if fault != "thin-witness" or WITNESS in LAYOUTS[layout]
+    ]
+    if not combinations:
+        raise ValueError("thin-witness needs a layout with a witness")
+    random.Random(0).shuffle(combinations)  # so that a short run has different faults
+    seeds = range(seed, seed + (rounds or len(combinations)))
+    return [ZonePlan(one, *combinations[one % len(combinations)]) for one in seeds]
+
+
+def flaps(values: Sequence[object]) -> list[object]:
+    """The successive values if one of them has returned after a change, and otherwise nothing."""
+    changes = [value for value, _ in itertools.groupby(values)]
+    return changes if len(set(changes)) < len(changes) else []
 
 
 def promised(answers: Sequence[tuple[float, int | None]]) -> int | None:
