@@ -47,6 +47,7 @@ BENCHMARKS = {
         "round-trips": "Consecutive round trips between members for each operation, beside the latest release",
         "slow-disk": "Pause and rate of the other members' clients while one member's disk is slow or hung",
         "distance": "Rate of near clients while one member is 100 ms away, or on a line of 10 Mbit/s",
+        "two-sites": "Pause of uploads when one of two sites dies, and their rate with 10 ms between the sites",
         "overload": "Changes of leader and of health during ten minutes of overload without a fault",
         "rolling-upgrade": "Failed uploads during a rolling upgrade and rolling restarts",
         "repair": "How fast a member that lost its disk gets its copies back",

@@ -15,6 +15,7 @@ import pytest
 
 from bench.__main__ import main
 from bench.catalog import MODULES
+from tests.support.cluster.site_network import why_not
 
 CHECKOUT = Path(__file__).parents[2]
 pytestmark = pytest.mark.slow
@@ -461,6 +462,15 @@ def test_distance(tmp_path: Path) -> None:
     words = "distance", "--only", "far-leader", "--no-release", "--seconds", "1", "--dir", tmp_path
     printed = subprocess.run([sys.executable, "-m", "bench", *words], cwd=CHECKOUT, stdout=subprocess.PIPE).stdout
     assert [row["per_s"] > 0 for row in json.loads(printed)["rows"]] == [True] * 4
+
+
+@pytest.mark.soak
+@pytest.mark.skipif(bool(why_not()), reason=why_not())
+def test_two_sites(tmp_path: Path) -> None:
+    """Ignores the exit code, which depends on the machine's other work."""
+    words = "two-sites", "--rounds", "1", "--mib", "8", "--dir", tmp_path
+    printed = subprocess.run([sys.executable, "-m", "bench", *words], cwd=CHECKOUT, stdout=subprocess.PIPE).stdout
+    assert [bool(row.get("ratio") or row["pause_s"]) for row in json.loads(printed)["rows"]] == [True] * 4
 
 
 @pytest.mark.soak
