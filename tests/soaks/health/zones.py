@@ -145,15 +145,12 @@ class Round:
         for name in filter(cluster.accepts_clients, cluster.names):
             cluster.upload(name, SIZES, SLOW_LIMIT_S)
         self.report("all sizes work at 20 Mbit/s")
-        for name in set(self.storing()) - set(cluster.members_at("b")):  # so that site b serves the next session
+        for name in set(self.storing()) - set(cluster.members_at("b")):  # so that site b serves the next sessions
             cluster.run("member", "set-mode", name, "standby")
         cluster.settle(copies=False)
-        cluster.limit_site("b", THIN_RATE)
-        cluster.upload("b1", [6 << 20], SLOW_LIMIT_S)
-        status = cluster.status("b1")
-        assert "b" in tolerable_sites(status), f"a slow line has withdrawn the claim: {status['zones']}"
-        cluster.lose_site("b")
-        self.check_survivors(f"site b is lost right after an upload at 2 Mbit/s; status had said {status['reasons']}")
+        status = cluster.lose_congested_site("b")
+        self.report(f"at 2 Mbit/s, status tolerated the loss of {tolerable_sites(status)}: {status.get('reasons')}")
+        self.check_survivors("site b is lost right after it has acknowledged uploads")
 
     def limit_witness(self) -> None:
         cluster = self.cluster

@@ -9,7 +9,7 @@ import itertools
 import subprocess
 import time
 from collections.abc import Iterator, Sequence
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor, as_completed
 from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 from tempfile import NamedTemporaryFile
@@ -38,6 +38,9 @@ SIZES = (4 << 10, 500 << 10, 20 << 20)
 SMALL_FILE_BYTES = 60_000
 """Small enough to be stored in the Raft log."""
 THIN_RATE = 2 * MBIT
+CONGESTING_UPLOADS = 8
+CONGESTING_BYTES = 900_000
+"""One copy of all these uploads takes 30 s at THIN_RATE."""
 LIMIT_S = 60.0
 SLOW_LIMIT_S = 240.0
 """For transfers over a limited line."""
@@ -217,6 +220,27 @@ class SiteCluster(ForkedCluster):
                     self._put(session, through, size)
                 except SessionFailed as error:
                     raise AssertionError(f"an upload of {size} bytes through {through} failed: {error}") from None
+
+    def lose_congested_site(self, site: str) -> dict[str, Any]:
+        """Loses a site on a thin line as soon as it has acknowledged some of many uploads. Returns its last status.
+
+        Each file is one chunk, because a larger one would wait for those of its chunks that have most owners elsewhere.
+        """
+        through = self.members_at(site)[0]
+        with ExitStack() as stack, ThreadPoolExecutor(CONGESTING_UPLOADS) as threads, ExitStack() as interruptions:
+            sessions = [
+                stack.enter_context(closing(Session(self, through, SLOW_LIMIT_S))) for _ in range(CONGESTING_UPLOADS)
+            ]
+            for session in sessions:
+                interruptions.callback(session.interrupt)
+                session.run("pwd")
+            self.limit_site(site, THIN_RATE)
+            uploads = [threads.submit(self._put, session, through, CONGESTING_BYTES) for session in sessions]
+            for upload in itertools.islice(as_completed(uploads), CONGESTING_UPLOADS // 2):
+                assert not upload.exception(), f"an upload over a congested line failed: {upload.exception()}"
+            status = self.status(through)
+            self.lose_site(site)
+        return status
 
     def wait_for_uploads(self, through: Sequence[str], size: int = SIZES[1]) -> float:
         """Returns the `time.monotonic` at which uploads through one of these members worked again.
