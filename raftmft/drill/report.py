@@ -13,6 +13,11 @@ from raftmft.drill.verdict import KINDS
 from raftmft.text.amounts import size_text
 
 
+def title(drill: dict[str, Any]) -> str:
+    """Returns a drill's kind, and its zone if it has one."""
+    return f"{drill['kind']} {drill['outage']['zone']}" if drill.get("outage") else str(drill["kind"])
+
+
 def write(report: dict[str, Any], folder: Path) -> Path:
     """Writes both files without overwriting any, and returns the path of the HTML page."""
     templates = jinja2.Environment(
@@ -21,7 +26,10 @@ def write(report: dict[str, Any], folder: Path) -> Path:
         undefined=jinja2.StrictUndefined,
         trim_blocks=True,
     )
-    html = templates.get_template("report.html").render(report, kinds=KINDS, traffic=traffic, size=size_text)
+    templates.filters["size"] = size_text
+    html = templates.get_template("report.html").render(
+        report, kinds=KINDS, traffic=traffic, size=size_text, title=title
+    )
     page = folder / f"drill-{report['began'].replace(':', '')}.html"
     for path, text in ((page.with_suffix(".json"), json.dumps(report, indent=1)), (page, html)):
         with path.open("x", encoding="utf-8") as file:

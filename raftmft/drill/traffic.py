@@ -11,7 +11,7 @@ import asyncio
 import hashlib
 import time
 from collections import Counter
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 from itertools import count
@@ -26,6 +26,8 @@ SESSION_LIMIT_S = 30.0
 FILES_EACH = 4
 REGISTERS = 2
 SIZES = (*(4 << 10,) * 15, *(100 << 10,) * 5, 1_200_000)
+PROBE_SIZES = (4 << 10, 500 << 10, 8 << 20)
+"""A file for each way of storing content: in the Raft log, as one chunk, and as chunks with different owners."""
 NO_CONNECTION = "ssh: connect to host"
 NOBODY_WROTE = -2
 
@@ -85,15 +87,28 @@ class Traffic:
         torn = list[str]()
         async with self._session(1) as session:
             for path, size in (record.stored | record.doubtful).items():
-                try:
-                    async with asyncio.timeout(SESSION_LIMIT_S):
-                        is_right = await session.read(path) == content(path, size)
-                except Refused as refusal:
-                    is_right = path in record.doubtful and refusal.code == NO_SUCH_FILE
-                if not is_right:
+                if not await self._is_right(session, path, size):
                     (lost if path in record.stored else torn).append(path)
             await self._read_registers(session)
         return lost, torn
+
+    async def upload_each_size(self, turn: int, name: str) -> None:
+        """Uploads a new file of each of PROBE_SIZES at the address with the index `turn`. Raises the first error."""
+        async with self._session(turn) as session:
+            for size in PROBE_SIZES:
+                await self._upload(session, f"{self._folder}/{name}-{turn}-{size}", size)
+
+    async def unreadable(self, turn: int, files: Mapping[str, int]) -> list[str]:
+        """Returns those of the acknowledged files that are not served intact at the address with the index `turn`."""
+        async with self._session(turn) as session:
+            return [path for path, size in files.items() if not await self._is_right(session, path, size)]
+
+    async def _is_right(self, session: Session, path: str, size: int) -> bool:
+        try:
+            async with asyncio.timeout(SESSION_LIMIT_S):
+                return await session.read(path) == content(path, size)
+        except Refused as refusal:
+            return path in self.record.doubtful and refusal.code == NO_SUCH_FILE
 
     async def _arrive(self) -> None:
         places = asyncio.Semaphore(MAX_SESSIONS)

@@ -25,6 +25,7 @@ class Kind:
     """The shortest fault in which a cluster that did not react would fail the drill."""
 
 
+LOSE_ZONE = "lose-zone"
 KINDS = {
     "kill-leader": Kind("The leader's processes are killed without warning, and restarted later.", True),
     "kill-node": Kind("A follower's processes are killed without warning, and restarted later.", True),
@@ -44,6 +45,12 @@ KINDS = {
         False,
     ),
     "partition": Kind("A member is cut off from the others, but not from clients, for a while.", True),
+    LOSE_ZONE: Kind(
+        "All members of a zone are killed at the same moment, and restarted later. While they are down, small and "
+        "large uploads must succeed at each remaining address, and every earlier upload must be readable.",
+        True,
+        min_fault_s=20,
+    ),
 }
 
 

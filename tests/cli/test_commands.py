@@ -229,6 +229,8 @@ def test_commands_report_a_missing_or_wrong_data_directory_in_one_line(called: C
         ]
         if words in (("user", "key", "add"), ("user-ca", "add")):
             arguments = ["x", __file__][-len(arguments) :]
+        if words == ("drill",):
+            arguments = ["pause"]
         if words == ("as2", "partner", "certificate", "add"):
             required = ["--certificate-file", __file__]
         if words == ("backup", "target", "add"):

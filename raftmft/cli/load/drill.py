@@ -9,7 +9,7 @@ import socket
 import tempfile
 from collections.abc import Callable, Sequence
 from contextlib import nullcontext, suppress
-from itertools import product
+from itertools import cycle, product
 from pathlib import Path
 from typing import Any
 
@@ -25,25 +25,27 @@ from raftmft.cli.load.drill_run import Drill, DrillSettings, utc_now
 from raftmft.cli.load.drill_target import TargetDrill, summary
 from raftmft.cli.load.target import Target, found_or_started
 from raftmft.cli.server.systemd import schedule_drill
-from raftmft.core.levels import RELEASE_0_5
+from raftmft.core.levels import RELEASE_0_5, RELEASE_0_6
 from raftmft.core.sqlite_version import require_sqlite
 from raftmft.drill import report as reports
 from raftmft.drill.restored_files import SAMPLE_BYTES, SAMPLE_FILES
 from raftmft.drill.traffic import USUAL_RATE
-from raftmft.drill.verdict import KINDS
+from raftmft.drill.verdict import KINDS, LOSE_ZONE
 from raftmft.errors import ConfigError, RaftmftError
 from raftmft.node.host.owner import user_text
 from raftmft.node.members.faults import MAX_SECONDS, PARTITION, SLOW_DISK
 from raftmft.repository.storage.locations import Location
 
 RESTORE = "restore-backup"
+KIND = click.Choice([*KINDS, "all"])
+DEV_ZONES = ("a", "b", "c")
 FILE = click.Path(exists=True, dir_okay=False, resolve_path=True)
 
 
 @click.command(
-    cls=OptionalNodeCommand, epilog="Example: raftmft drill kill-leader rolling-restart --yes --report-dir reports"
+    cls=OptionalNodeCommand, epilog="Example: raftmft drill kill-leader lose-zone east --yes --report-dir reports"
 )
-@click.argument("kinds", nargs=-1, required=True, type=click.Choice([*KINDS, "all"]), metavar="KIND...")
+@click.argument("arguments", nargs=-1, required=True, metavar="KIND...", shell_complete=KIND.shell_complete)
 @click.option(
     "--yes", is_flag=True, help="Confirm a drill on a production cluster. Not needed for a 'raftmft dev' cluster."
 )
@@ -60,7 +62,7 @@ FILE = click.Path(exists=True, dir_okay=False, resolve_path=True)
     type=click.IntRange(1, MAX_SECONDS),
     default=8,
     show_default=True,
-    help="How long each fault lasts, in seconds. A slow disk lasts at least 20.",
+    help="How long each fault lasts, in seconds. A slow disk or the loss of a zone lasts at least 20.",
 )
 @click.option(
     "--rate",
@@ -112,7 +114,7 @@ FILE = click.Path(exists=True, dir_okay=False, resolve_path=True)
 def drill(
     client: Client | None,
     output: str,
-    kinds: tuple[str, ...],
+    arguments: tuple[str, ...],
     yes: bool,
     rounds: int,
     member: str | None,
@@ -134,6 +136,11 @@ def drill(
     'raftmft dev' cluster), or all. One member fails at a time, and only while the cluster can tolerate it. Client
     sessions on that member end as they would in a real failure.
 
+    KIND can also be 'lose-zone [ZONE]', which is not part of 'all'. It kills all members of ZONE at the same moment.
+    Without ZONE, it tests each zone in turn. During the outage, small and large uploads must succeed, and the drill's
+    earlier uploads must be readable. The members restart by themselves, so this host may be one of them. With --dev,
+    the zones are a, b and c.
+
     With --from, restore-backup restores a backup target into a paused scratch node under TMPDIR, downloads files from
     it, and compares them with their recorded digests. It reports the recovery point and the time until serving. It only
     reads the target, and needs neither a running cluster nor --yes.
@@ -141,6 +148,7 @@ def drill(
     The OpenSSH client must be installed on this host. The report is written to drill-TIME.html and drill-TIME.json. The
     exit code is 1 if any drill fails.
     """
+    kinds, zone = _parse(arguments)
     from_target = _target_drill(kinds, source, locate, passphrase_file, read_data, key_export)
     if from_target is None and (key_export is None) != (passphrase_file is None):
         raise click.UsageError("give --key-export and --passphrase-file together, or neither of them")
@@ -150,9 +158,9 @@ def drill(
         if schedule != "off":
             if client is None or client.data_dir is None or dev_nodes:
                 raise click.UsageError("--schedule must be run on a member's host; give its --data-dir")
-            _allowed(client, kinds, member, yes or not needs_cluster)
+            _allowed(client, kinds, member, zone, yes or not needs_cluster)
         words = [
-            *kinds,
+            *arguments,
             "--yes",
             f"--rounds={rounds}",
             f"--seconds={seconds}",
@@ -166,7 +174,7 @@ def drill(
         say(output, {"schedule": schedule}, schedule_drill(schedule, words, client.data_dir if client else None))
         return 0
     if needs_cluster and client is not None and not dev_nodes:
-        _allowed(client, kinds, member, yes)  # before anything is created
+        _allowed(client, kinds, member, zone, yes)  # before anything is created
     if RESTORE in kinds:
         require_sqlite()
     folder = report_dir or Path()
@@ -176,9 +184,11 @@ def drill(
     with found_or_started(client, dev_nodes, "drill") if needs_cluster else nullcontext() as target:
         report = _head()
         if target is not None:
-            allowed = [
-                kind for kind in _allowed(target.client, kinds, member, yes) if from_target is None or kind != RESTORE
-            ]
+            if dev_nodes and LOSE_ZONE in kinds:
+                _assign_zones(target.client)
+            allowed = _allowed(target.client, kinds, member, zone, yes)
+            if from_target is not None:
+                del allowed[RESTORE]
             report |= _rehearse(target, allowed, rounds, DrillSettings(rate, seconds, max_gap, member, restoring))
         if from_target is not None and report["passed"]:
             with progress(RESTORE) as tell:
@@ -195,6 +205,21 @@ def drill(
     if not report["drills"] and report["restore"] is None:
         raise RaftmftError(report["stopped"])
     return 0 if report["passed"] else FAILED
+
+
+def _parse(arguments: Sequence[str]) -> tuple[list[str], str | None]:
+    """Returns the kinds and the zone. The word after lose-zone is always a zone, which may be named like a kind."""
+    kinds = list(arguments)
+    zone = kinds.pop(kinds.index(LOSE_ZONE) + 1) if LOSE_ZONE in kinds[:-1] else None
+    for kind in kinds:
+        if kind not in KIND.choices:
+            raise click.UsageError(f"{kind!r} is not a kind of drill; give one of {', '.join(KIND.choices)}")
+    return kinds, zone
+
+
+def _assign_zones(client: Client) -> None:
+    for member, zone in zip(client.get("/api/v1/status")["members"], cycle(DEV_ZONES)):
+        client.call("PATCH", f"/api/v1/members/{member['name']}", {"zone": zone})
 
 
 def _target_drill(
@@ -220,12 +245,15 @@ def _target_drill(
     return TargetDrill(locate(source), options, passphrase_file, read_data)
 
 
-def _allowed(client: Client, kinds: Sequence[str], member: str | None, yes: bool) -> list[str]:
-    """Returns the kinds of drill to run. Raises RaftmftError if they are not allowed on this cluster."""
+def _allowed(
+    client: Client, kinds: Sequence[str], member: str | None, zone: str | None, yes: bool
+) -> dict[str, list[str]]:
+    """Returns the kinds of drill to run, each with its zones or [""]. Raises RaftmftError if they are not allowed."""
     status = client.get("/api/v1/status")
     states = {one["name"]: one["state"] for one in status["members"]}
     if member is not None and member not in states:
         raise ConfigError(f"there is no member {member!r}; see raftmft member list")
+    zones = _zones(status, zone) if LOSE_ZONE in kinds else []
     living = next(name for name, state in states.items() if state == "alive")
     is_dev = PARTITION in client.get(f"/api/v1/members/{living}/fault")["kinds"]
     if PARTITION in kinds and not is_dev:
@@ -238,8 +266,23 @@ def _allowed(client: Client, kinds: Sequence[str], member: str | None, yes: bool
     older = [one["name"] for one in status["members"] if one["feature_level"] < RELEASE_0_5]
     if SLOW_DISK in kinds and older:
         raise ConfigError(f"a slow-disk drill needs version 0.5.0 or later on every member; upgrade {', '.join(older)}")
-    is_possible = {PARTITION: is_dev, SLOW_DISK: not older}
-    return [kind for kind in KINDS if is_possible.get(kind, True)] if "all" in kinds else list(dict.fromkeys(kinds))
+    is_possible = {PARTITION: is_dev, SLOW_DISK: not older, LOSE_ZONE: bool(zones)}
+    if "all" in kinds:
+        kinds = [kind for kind in KINDS if is_possible.get(kind, True)]
+    return {kind: zones if kind == LOSE_ZONE else [""] for kind in kinds}
+
+
+def _zones(status: dict[str, Any], zone: str | None) -> list[str]:
+    """Returns the zones to take down. Their members decide later whether that is safe."""
+    if older := [one["name"] for one in status["members"] if one["feature_level"] < RELEASE_0_6]:
+        raise ConfigError(f"a lose-zone drill needs version 0.6.0 or later on every member; upgrade {', '.join(older)}")
+    zones = [one["name"] for one in status["zones"]]
+    if not zones:
+        raise ConfigError("no member has a zone; assign zones with raftmft member set-zone")
+    if zone is not None and zone not in zones:
+        order = f", and name other kinds before {LOSE_ZONE}" if zone in KIND.choices else ""
+        raise ConfigError(f"there is no zone {zone!r}; give one of {', '.join(zones)}{order}")
+    return [zone] if zone else zones
 
 
 def _head() -> dict[str, Any]:
@@ -260,7 +303,7 @@ def _head() -> dict[str, Any]:
     }
 
 
-def _rehearse(target: Target, kinds: Sequence[str], rounds: int, settings: DrillSettings) -> dict[str, Any]:
+def _rehearse(target: Target, kinds: dict[str, list[str]], rounds: int, settings: DrillSettings) -> dict[str, Any]:
     """Runs the drills and returns their part of the report. Stops after the first drill that fails."""
     client = target.client
     drills = list[dict[str, Any]]()
@@ -270,18 +313,19 @@ def _rehearse(target: Target, kinds: Sequence[str], rounds: int, settings: Drill
         "cluster": client.get("/api/v1/status")["cluster"],
         "user": target.user,
         "members": client.get("/api/v1/members")["members"],
-        "asked": kinds,
+        "asked": list(kinds),
         "rounds": rounds,
         "rate": settings.rate,
         "fault_s": settings.fault_s,
         "max_gap_s": settings.max_gap_s,
     }
+    planned = [(kind, zone, turn) for kind, turn in product(kinds, range(rounds)) for zone in kinds[kind]]
     try:
-        for kind, turn in product(kinds, range(rounds)):
+        for kind, zone, turn in planned:
             if drills and not drills[-1]["passed"]:
                 raise RaftmftError("the remaining drills were skipped because one failed")
-            with progress(f"{kind} ({len(drills) + 1} of {len(kinds) * rounds})") as tell:
-                drills.append(asyncio.run(Drill(target, kind, turn, settings, tell).run()))
+            with progress(f"{kind} ({len(drills) + 1} of {len(planned)})") as tell:
+                drills.append(asyncio.run(Drill(target, kind, zone, turn, settings, tell).run()))
     except (RaftmftError, KeyboardInterrupt) as error:
         stopped = str(error) or "it was interrupted"
     with suppress(RaftmftError):
@@ -310,7 +354,7 @@ def _show_drills(report: dict[str, Any]) -> None:
         ("drill", "uploads", "failed", "lost", "longest gap", "linearizable", "verdict"),
         [
             (
-                one["kind"],
+                reports.title(one),
                 one["uploads"],
                 one["failed"],
                 len(one["lost"]) if one["read_back"] else "?",
@@ -321,5 +365,10 @@ def _show_drills(report: dict[str, Any]) -> None:
             for one in report["drills"]
         ],
     )
+    for outage in (one["outage"] for one in report["drills"] if one["outage"] and one["passed"]):
+        click.echo(
+            f"without zone {outage['zone']}: read {outage['files_read']} earlier files, and uploaded files of up to "
+            f"{size_text(max(outage['upload_sizes']))} through {', '.join(outage['uploaded_through'])}"
+        )
     for line in filter(None, (*report["drills"][-1]["reasons"], report["stopped"])):
         click.echo(line)

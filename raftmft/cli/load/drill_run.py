@@ -6,16 +6,18 @@ import asyncio
 import secrets
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
+from concurrent.futures import CancelledError
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass
 from typing import Any
 
 from raftmft.cli.common.client import Conflict
 from raftmft.cli.common.member_health import condition, is_working
 from raftmft.cli.load.drill_restore import try_restore
 from raftmft.cli.load.target import Target
-from raftmft.drill.traffic import Traffic
+from raftmft.drill.outage import Outage
+from raftmft.drill.traffic import SESSION_LIMIT_S, Traffic
 from raftmft.drill.verdict import KINDS, judge
 from raftmft.errors import RaftmftError
 from raftmft.node.members.faults import SLOW_DISK
@@ -49,13 +51,16 @@ def utc_now() -> str:
 
 
 class Drill:
-    """One drill. `turn` counts the drills of this kind, and `tell` reports progress."""
+    """One drill. `turn` counts the drills of this kind, and `tell` reports progress. Only lose-zone has a `zone`."""
 
     def __init__(
-        self, target: Target, kind: str, turn: int, settings: DrillSettings, tell: Callable[[str], None]
+        self, target: Target, kind: str, zone: str, turn: int, settings: DrillSettings, tell: Callable[[str], None]
     ) -> None:
         self._target = target
         self._kind = kind
+        self._outage = Outage(zone) if zone else None
+        self._fault_s = max(settings.fault_s, KINDS[kind].min_fault_s)
+        self._errors: list[str] = []
         self._turn = turn
         self._settings = settings
         self._tell = tell
@@ -66,12 +71,12 @@ class Drill:
     async def run(self) -> dict[str, Any]:
         """Runs the drill and returns its section of the report. Raises RaftmftError if it could not start."""
         began = utc_now()
-        errors = []
+        errors = self._errors
         damage = None
         async with self._traffic.flowing():
             await asyncio.sleep(CALM_S)
             try:
-                await asyncio.to_thread(self._act)
+                await (self._lose_zone(self._outage) if self._outage else asyncio.to_thread(self._act))
             except RaftmftError as error:
                 if isinstance(error, NotBegun) and not self._events:
                     raise
@@ -89,6 +94,7 @@ class Drill:
             "kind": self._kind,
             "began": began,
             "events": self._events,
+            "outage": asdict(self._outage) if self._outage else None,
             "read_back": damage is not None,
             **judge(self._kind, self._traffic.record, lost, torn, errors, self._settings.max_gap_s),
         }
@@ -114,28 +120,71 @@ class Drill:
 
     def _fail(self, name: str, fault: str) -> None:
         """Injects a fault, and returns when the member has recovered."""
+        self._request(f"/api/v1/members/{name}/fault", kind=fault)
+        self._note(f"{fault} of {name} begins")
+        failure = self._await_reaction(name, self._fault_s) if fault == SLOW_DISK else ""
+        self._await_recovery(name, [name])
+        if failure:
+            raise RaftmftError(failure)
+
+    async def _lose_zone(self, outage: Outage) -> None:
+        try:
+            await asyncio.wait_for(self._traffic.upload_each_size(0, "before"), SESSION_LIMIT_S)
+        except (RaftmftError, TimeoutError) as error:
+            why = str(error) or "no answer in time"
+            raise NotBegun(f"an upload failed before the drill began: {why}; see raftmft status") from None
+        await asyncio.to_thread(self._fail_zone, outage, asyncio.get_running_loop())
+
+    def _fail_zone(self, outage: Outage, loop: asyncio.AbstractEventLoop) -> None:
+        """Takes a zone down, has the clients on `loop` check the cluster, and returns when the zone has recovered.
+
+        The node that this command talks to may be in the zone, so the outage is timed instead of observed.
+        """
         client = self._target.client
-        path = f"/api/v1/members/{name}/fault"
-        fault_s = max(self._settings.fault_s, KINDS[self._kind].min_fault_s)
+        members = client.get("/api/v1/members")["members"]
+        tolerated = [zone["name"] for zone in client.get("/api/v1/status")["zones"] if zone["can_lose"]]
+        names = sorted(member["name"] for member in members if member["zone"] == outage.zone)
+        others = {(m["host"], m["sftp_port"]): m["name"] for m in members if m["name"] not in names}
+        remaining = {others[address]: at for at, address in enumerate(self._target.addresses) if address in others}
+        try:
+            earliest_return = self._request(f"/api/v1/zones/{outage.zone}/fault") + self._fault_s
+        except NotBegun:
+            raise
+        except RaftmftError as error:  # Members may have failed nevertheless.
+            self._errors.append(str(error))
+        else:
+            self._note(f"loss of zone {outage.zone} ({', '.join(names)}) begins")
+            failover_s = min(max(self._settings.max_gap_s, CALM_S), self._fault_s / 2)
+            if not self._is_interrupted.wait(failover_s):
+                self._note("the checks during the outage begin")
+                checks = outage.check(self._traffic, remaining, earliest_return - time.monotonic())
+                with suppress(CancelledError):  # The drill was interrupted.
+                    self._errors += asyncio.run_coroutine_threadsafe(checks, loop).result()
+                self._note("the checks during the outage have ended")
+        self._await_recovery(f"zone {outage.zone}", names, tolerated)
+
+    def _request(self, path: str, **body: str) -> float:
+        """Requests a fault, and returns the monotonic time at which the accepted request was sent."""
         deadline = time.monotonic() + REFUSED_LIMIT_S
         while not self._is_interrupted.is_set():
+            sent = time.monotonic()
             try:
-                client.call("POST", path, {"kind": fault, "seconds": fault_s})
-                break
+                self._target.client.call("POST", path, {**body, "seconds": self._fault_s})
+                return sent
             except Conflict as refusal:
                 if time.monotonic() > deadline:
                     raise NotBegun(str(refusal)) from None
                 time.sleep(5 * POLL_S)
-        self._note(f"{fault} of {name} begins")
-        deadline = time.monotonic() + fault_s + WELL_LIMIT_S
-        failure = self._await_reaction(name, fault_s) if fault == SLOW_DISK else ""
-        while why := self._why_unwell(path):  # even if interrupted: the node may be needed for cleanup
+        raise NotBegun("it was interrupted")
+
+    def _await_recovery(self, what: str, names: Sequence[str], zones: Sequence[str] = ()) -> None:
+        """Waits until these members are ready, and each of these zones can be lost again."""
+        deadline = time.monotonic() + self._fault_s + WELL_LIMIT_S
+        while why := self._why_unwell(names, zones):  # even if interrupted: the node may be needed for cleanup
             if time.monotonic() > deadline:
-                raise RaftmftError(f"{name} has not recovered after {WELL_LIMIT_S:g} s: {why}")
+                raise RaftmftError(f"{what} has not recovered after {WELL_LIMIT_S:g} s: {why}")
             time.sleep(POLL_S)
-        self._note(f"{name} has recovered")
-        if failure:
-            raise RaftmftError(failure)
+        self._note(f"{what} has recovered")
 
     def _await_reaction(self, name: str, fault_s: int) -> str:
         """Waits until the status reports the slow member and another leader. Returns what did not happen, or ""."""
@@ -154,14 +203,16 @@ class Drill:
             time.sleep(POLL_S)
         return f"no other member took the lead from {name}" if is_reported else f"the status did not report {name}"
 
-    def _why_unwell(self, path: str) -> str:
+    def _why_unwell(self, names: Sequence[str], zones: Sequence[str]) -> str:
         try:
-            told = self._target.client.get(path)
+            answers = [self._target.client.get(f"/api/v1/members/{name}/fault") for name in names]
             status = self._target.client.get("/api/v1/status")
         except RaftmftError as error:
             return str(error)
-        away = [f"{m['name']} is {condition(m)}" for m in status["members"] if not is_working(m)]
-        return str(told["fault"] or told["not_ready"] or ", ".join(away))
+        reasons = [answer["fault"] or answer["not_ready"] for answer in answers]
+        reasons += [f"{m['name']} is {condition(m)}" for m in status["members"] if not is_working(m)]
+        reasons += [zone["reason"] for zone in status["zones"] if zone["name"] in zones]
+        return ", ".join(filter(None, reasons))
 
     def _note(self, what: str) -> None:
         self._events.append({"at_s": round(time.monotonic() - self._traffic.record.began, 1), "what": what})

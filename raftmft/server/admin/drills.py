@@ -27,6 +27,7 @@ class DrillsApi:
         """Returns the operations."""
         path = f"{V1}/members/{{name}}/fault"
         name = (Field("name", "text", "the member's name or id"),)
+        seconds = Field("seconds", "whole", "the duration of the fault", required=True, high=MAX_SECONDS)
         return [
             Operation(
                 "GET",
@@ -43,10 +44,16 @@ class DrillsApi:
                 self._begin,
                 {},
                 where=name,
-                body=(
-                    Field("kind", "text", "the kind of fault", required=True, choices=KINDS),
-                    Field("seconds", "whole", "the duration of the fault", required=True, high=MAX_SECONDS),
-                ),
+                body=(Field("kind", "text", "the kind of fault", required=True, choices=KINDS), seconds),
+            ),
+            Operation(
+                "POST",
+                f"{V1}/zones/{{name}}/fault",
+                "Kill all members of a zone at once and restart them later, if the cluster can tolerate it",
+                self._lose_zone,
+                {},
+                where=(Field("name", "text", "the zone's name"),),
+                body=(seconds,),
             ),
         ]
 
@@ -61,4 +68,13 @@ class DrillsApi:
             raise Rejected(
                 Code.CONFLICT, f"cannot inject the fault {kind} into {member.name}: {refusal}; see raftmft status"
             )
+        return {}
+
+    async def _lose_zone(self, call: Call) -> Any:
+        zone = call.path["name"]
+        if not self._faults.members_of(zone):
+            raise Rejected(Code.NOT_FOUND, f"there is no zone {zone!r}; see raftmft member list")
+        await self._epoch.value(AdminDid(f"drill: loss of zone {zone} is asked for", call.actor))
+        if refusal := await self._faults.lose_zone(zone, call.body["seconds"]):
+            raise Rejected(Code.CONFLICT, f"cannot take down zone {zone}: {refusal}; see raftmft status")
         return {}

@@ -151,6 +151,7 @@ def test_a_production_cluster_refuses_unconfirmed_drills_and_a_join_with_a_wrong
     where = f"--data-dir={a.data_dir}"
     assert "add --yes" in refused(hosts.run("drill", "pause", where))
     assert "only runs on a raftmft dev cluster" in refused(hosts.run("drill", "partition", "--yes", where))
+    assert "no member has a zone" in refused(hosts.run("drill", "lose-zone", "--yes", where))
     for kind, why in {"partition": "by raftmft dev", "kill": "no quorum"}.items():
         with pytest.raises(Conflict, match=why):
             Client(str(a.data_dir), None).call("POST", "/api/v1/members/a/fault", {"kind": kind, "seconds": 1})
