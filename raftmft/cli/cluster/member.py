@@ -12,7 +12,7 @@ from raftmft.cli.cluster.member_waits import wait_until_copied, wait_until_spare
 from raftmft.cli.common.client import Client, NodeGroup
 from raftmft.cli.common.impact import Preview, PreviewedCommand
 from raftmft.cli.common.key_rotation import may_have_export, warn_of_rotation
-from raftmft.cli.common.output import exit_if_json, print_table, say
+from raftmft.cli.common.output import exit_if_json, print_table, print_warnings, say
 from raftmft.errors import RaftmftError
 
 JOIN_MODES = ("active", "standby", "witness")
@@ -134,7 +134,7 @@ def set_mode(client: Client, output: str, preview: Preview, name: str, mode: str
     Making a member a witness requires the admin role, and first prints how many copies of each file will remain.
     """
     preview.confirm("member set-mode", f"Set the mode of {name} to {mode}?", name=name, mode=mode)
-    say(output, _set(client, name, mode=mode), f"{name} is {mode}")
+    say(output, client.call("PATCH", _path(name), {"mode": mode}), f"{name} is {mode}")
 
 
 @member.command("set-weight", epilog="Example: raftmft member set-weight n3 200")
@@ -197,13 +197,16 @@ def remove(
     """Remove a member permanently.
 
     Without --force, the chunks of the member NAME are first copied to the other members, which can take hours. The
-    command fails with exit code 1 if another member is dead, or if no member can supply a chunk.
+    command fails with exit code 1 if another member is dead or full, or if no member can supply a chunk.
+
+    Even with --force, a removal is refused if the cluster would stop working, or if the member is running and may have
+    the only copy of a file.
 
     To resume an interrupted removal, run the command again. To cancel it, run 'raftmft member undrain'.
     """
     preview.confirm("member remove", f"Remove the member {name}?", name=name, force=force)
     if not force:
-        _set(client, name, mode="leaving")
+        client.call("PATCH", _path(name), {"mode": "leaving"})  # the preview has shown its warnings
         wait_until_copied(client, name, _path(name), timeout, drain_timeout)
     has_export = may_have_export(client)  # asked first, because the node may be the one that is removed
     say(output, client.call("DELETE", _path(name)), f"{name} is removed, and its certificate is no longer accepted")
@@ -212,7 +215,9 @@ def remove(
 
 
 def _set(client: Client, name: str, **fields: Any) -> Any:
-    return client.call("PATCH", _path(name), fields)
+    answer = client.call("PATCH", _path(name), fields)
+    print_warnings(answer.get("warnings", ()))
+    return answer
 
 
 def _path(name: str) -> str:

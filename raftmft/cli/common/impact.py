@@ -23,6 +23,8 @@ LIMIT_S = 120.0
 TOO_OLD = "this node runs an older version and cannot preview the command"
 _NO_SUCH_ROUTE = (f"there is no route {ROUTE}/", f"there is no {ROUTE}/")
 """How a node reports that it lacks a preview. The wording depends on its version."""
+_JUDGED_BY_HEALTH = ("member remove", "member set-mode", "config set")
+"""Commands whose refusal can end at any moment. Sending one in spite of it could run it without the question."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,6 +61,8 @@ class Preview:
             if self.dry_run:
                 self._print_dry_run(impact)
                 raise click.exceptions.Exit(0)
+            if impact["refusal"] and may_ask and command in _JUDGED_BY_HEALTH:
+                raise RaftmftError(impact["refusal"])
             # A command that will be refused deletes nothing. It is still sent, because refusals are audited.
             has_losses = impact["needs_confirmation"] and not impact["refusal"]
             if not impact["refusal"]:

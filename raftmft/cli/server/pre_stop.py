@@ -127,13 +127,12 @@ def wait_while_needed(client: Client, pods: StatefulSet, name: str, deadline: fl
 def _why_wait(client: Client, pods: StatefulSet, name: str, status: Document) -> str:
     """Returns why the member should not stop yet, or "" if it can stop or if waiting would change nothing."""
     joined = [member for member in status["members"] if member["role"] != "learner"]
-    voters = {member["name"] for member in joined if member["role"] != "non-voter"}
     if len(joined) < MIN_MEMBERS_TO_SPARE_ONE:
         return ""
     if status["verdict"] == "no-quorum":
         return "the cluster has no quorum at the moment"
     others = [member for member in joined if member["name"] != name]
-    storing = [member for member in others if member["mode"] != "witness"]
+    storing = [member for member in others if "witness" not in (member["mode"], member["role"])]
     fetching = [
         member["name"]
         for member in storing
@@ -146,11 +145,8 @@ def _why_wait(client: Client, pods: StatefulSet, name: str, status: Document) ->
     awaited = [other for other in unavailable if numbered(other)[0] != stem or not _is_scaled_in(pods, other)]
     if not awaited:
         return ""
-    # Counted here because the node's answer includes members that are stopping: they vote until they have drained.
-    if 2 * len(voters - {name, *unavailable}) <= len(voters):
-        needed = "the others would have no quorum"
-    else:
-        needed = client.get(f"{_path(name)}/stopping")["needed"]
+    # The node would otherwise count on members that are stopping, because they vote until they have drained.
+    needed = client.get(f"{_path(name)}/stopping", without=":".join(unavailable))["needed"]
     return f"{needed}; waiting for {', '.join(awaited)}" if needed else ""
 
 

@@ -39,6 +39,7 @@ from raftmft.core.members.commands import (
     MemberAdmit,
     MemberBoot,
     MemberRemove,
+    MemberRemoveChecked,
     MemberReturn,
     Refound,
 )
@@ -52,7 +53,7 @@ log = logging.getLogger(__name__)
 
 MAX_TIME_MS = 1 << 53
 """Timestamps are capped at this value (around the year 287,000), so that they fit into the database."""
-_ENDS_EPOCH = (MemberBoot, ExpireMember, MemberRemove, MemberReturn)
+_ENDS_EPOCH = (MemberBoot, ExpireMember, MemberRemove, MemberRemoveChecked, MemberReturn)
 _MAY_END_EPOCH = frozenset({*_ENDS_EPOCH, MemberAdmit, Refound})
 SWEEP_EVERY_MS = 60_000
 """How often, in the state's time, expired rows such as partial uploads, bans and join tokens are removed."""

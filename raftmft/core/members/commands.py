@@ -9,6 +9,7 @@ from raftmft.core.command import (
     FULL_BACKUPS,
     RELEASE_0_4,
     RELEASE_0_5,
+    RELEASE_0_6,
     Command,
     Frees,
     MemberSpec,
@@ -201,6 +202,16 @@ class MemberRemove(Command):
 
     member: str
     actor: str = ""
+
+
+@command(18, RELEASE_0_6)
+class MemberRemoveChecked(MemberRemove):
+    """Like MemberRemove, but only if `members` are still the sorted ids of those that have a listed certificate.
+
+    Otherwise, two concurrent removals could each count on the other's member. Value: {}, or {"outdated": True}.
+    """
+
+    members: tuple[str, ...] = ()
 
 
 @command(140, AUTOMATION)

@@ -21,6 +21,7 @@ from raftmft.core.members.commands import (
     MemberBoot,
     MemberReady,
     MemberRemove,
+    MemberRemoveChecked,
     MemberSet,
     MemberZone,
 )
@@ -108,6 +109,7 @@ class Members:
             MemberSet: self.set,
             MemberZone: self.set_zone,
             MemberRemove: self.remove,
+            MemberRemoveChecked: self.remove_checked,
         }
 
     def list(self) -> MemberRows:
@@ -123,6 +125,10 @@ class Members:
     def names(self) -> dict[str, str]:
         """Returns the name of each member, by its id."""
         return {row.id: row.name for row in self.list()}
+
+    def certified(self) -> tuple[str, ...]:
+        """Returns the sorted ids of the members that have a listed certificate."""
+        return tuple(sorted({*self._certificates.listed().values()}))
 
     def epoch(self, member: str) -> int:
         """Returns the member's current boot epoch, or 0 if it has never booted or does not exist."""
@@ -258,6 +264,10 @@ class Members:
             self._settings.move_placement()
         self._audit.admin(f"member remove {member.name}", actor=command.actor, member=member.id)
         return {}
+
+    def remove_checked(self, command: MemberRemoveChecked) -> dict[str, Any]:
+        """Removes a member, unless the members have changed since the removal was judged."""
+        return self.remove(command) if command.members == self.certified() else {"outdated": True}
 
     # --- for other handlers --------------------------------------------------------------------------------------
     def add(self, spec: MemberSpec, not_after_ms: int, version: str, supports: int) -> None:

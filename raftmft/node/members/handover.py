@@ -161,6 +161,20 @@ class Handover:
                     nursery.start_soon(ask, row.id)
         return markers
 
+    async def silent(self, *, other_than: str) -> set[str]:
+        """Returns the ids of the members that count as alive, but do not answer a request now."""
+        silent = {member for member, state in self.states().items() if state == "alive"} - {self._me, other_than}
+
+        async def ask(member: str) -> None:
+            with suppress(PeerUnreachable, RequestFailed, RequestLost):
+                await self._standing_of(member)
+                silent.remove(member)
+
+        async with trio.open_nursery() as nursery:
+            for member in list(silent):
+                nursery.start_soon(ask, member)
+        return silent
+
     async def _standing_of(self, member: str) -> Any:
         if member == self._me:
             return self._standing()

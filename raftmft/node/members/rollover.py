@@ -34,7 +34,15 @@ STAGGER_S = 1.0
 """A renewal reopens the member's links, so members renew this far apart."""
 KEY_WAIT_S = 4.0
 KEY_POLL_S = 0.05
-_CHANGES = (c.AuthorityRotate, c.AuthorityAdopt, c.AuthorityFinish, c.MemberRemove, c.CertRevoke, c.FeatureRaise)
+_CHANGES = (
+    c.AuthorityRotate,
+    c.AuthorityAdopt,
+    c.AuthorityFinish,
+    c.MemberRemove,
+    c.MemberRemoveChecked,
+    c.CertRevoke,
+    c.FeatureRaise,
+)
 
 
 def due_ms(authority: Authority) -> int:

@@ -49,6 +49,7 @@ _CHANGES = (
     c.MemberSet,
     c.MemberZone,
     c.MemberRemove,
+    c.MemberRemoveChecked,
     c.CertAdd,
     c.CertRetire,
     c.CertRevoke,

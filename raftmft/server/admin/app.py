@@ -45,6 +45,7 @@ from raftmft.server.admin.scrub import ScrubApi
 from raftmft.server.admin.tasks import TasksApi
 from raftmft.server.admin.usage import UsageApi
 from raftmft.server.components import Components
+from raftmft.server.impact.guard import ChangeGuard
 
 START_LIMIT_S = 5.0
 
@@ -65,9 +66,10 @@ def admin_api(node: Components, faults: Faults) -> tuple[list[Operation], list[R
     )
     scrubs = Scrubs(me, links, node.scrubber)
     unreferenced = UnreferencedCounter(me, links, machine, node.storage, node.fetcher.read, node.data_dir.seed)
+    guard = ChangeGuard(node.view.facts, node.handover, machine.settings)
     about = NodeApi(node)
     members = MembersApi(
-        me, state, epoch, node.handover, redundancy, Departure(me, links, node.workers, node.relays.clients)
+        me, state, epoch, node.handover, redundancy, Departure(me, links, node.workers, node.relays.clients), guard
     )
     features = node.features.all()
     operations = [
@@ -75,15 +77,15 @@ def admin_api(node: Components, faults: Faults) -> tuple[list[Operation], list[R
         *UsageApi(node).operations(),
         *members.operations(),
         *AuthorityApi(node).operations(),
-        *CertsApi(state, epoch, node.renewal, node.handover).operations(),
-        *DocumentsApi(state, epoch, node.vault).operations(),
-        *ConfigApi(state, epoch).operations(),
+        *CertsApi(state, epoch, node.renewal, node.handover, guard).operations(),
+        *DocumentsApi(state, epoch, node.vault, guard).operations(),
+        *ConfigApi(state, epoch, guard).operations(),
         *HostKeysApi(epoch, node.host_keys, node.worker_settings.settled).operations(),
         *HttpsApi(node).operations(),
         *FtpApi(node).operations(),
         *LogoApi(state, epoch).operations(),
         *FilesApi(state, epoch, node.placing, node.locator.who_holds, node.fetcher.read).operations(),
-        *ClusterPreviews(state, epoch, node.view.facts).operations(),
+        *ClusterPreviews(state, epoch, guard).operations(),
         *CheckApi(
             epoch, survey, node.view.members, lambda: machine.namespace.all_chunk_totals()[0], node.divergence.differing
         ).operations(),

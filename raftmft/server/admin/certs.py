@@ -15,6 +15,7 @@ from raftmft.node.members.renewal import Renewal
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.errors import Rejected
 from raftmft.node.runtime.state import ReplicatedState
+from raftmft.server.impact.guard import ChangeGuard, enforce
 
 CERTIFICATE = {"fingerprint": str, "member": str, "name": str, "state": str, "not_after": (str, None), "added": str}
 
@@ -22,11 +23,14 @@ CERTIFICATE = {"fingerprint": str, "member": str, "name": str, "state": str, "no
 class CertsApi:
     """The operations behind `raftmft cert`."""
 
-    def __init__(self, state: ReplicatedState, epoch: Epoch, renewal: Renewal, handover: Handover) -> None:
+    def __init__(
+        self, state: ReplicatedState, epoch: Epoch, renewal: Renewal, handover: Handover, guard: ChangeGuard
+    ) -> None:
         self._state = state
         self._epoch = epoch
         self._renewal = renewal
         self._handover = handover
+        self._guard = guard
 
     def operations(self) -> list[Operation]:
         """Returns the operations."""
@@ -90,6 +94,8 @@ class CertsApi:
                 Code.NOT_FOUND,
                 f"no listed certificate has the fingerprint or member {which[:64]!r}; see raftmft cert list",
             )
+        if member := self._state.machine.members.get(found[0].member):
+            enforce(await self._guard.revocation(member))
         for row in found:
             if len(self._state.machine.members.list()) > 1:
                 await self._handover.lead(None, other_than=row.member)

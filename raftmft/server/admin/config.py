@@ -16,6 +16,7 @@ from raftmft.node.listener.client_cas import check_client_cas
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.errors import Rejected
 from raftmft.node.runtime.state import ReplicatedState
+from raftmft.server.impact.guard import ChangeGuard, enforce
 
 OPTION = {"key": str, "value": str, "default": str, "is_set": bool, "kind": str, "allowed": str, "help": str}
 
@@ -23,9 +24,10 @@ OPTION = {"key": str, "value": str, "default": str, "is_set": bool, "kind": str,
 class ConfigApi:
     """The operations behind `raftmft config`."""
 
-    def __init__(self, state: ReplicatedState, epoch: Epoch) -> None:
+    def __init__(self, state: ReplicatedState, epoch: Epoch, guard: ChangeGuard | None = None) -> None:
         self._state = state
         self._epoch = epoch
+        self._guard = guard
 
     def operations(self) -> list[Operation]:
         """Returns the operations."""
@@ -81,5 +83,7 @@ class ConfigApi:
                 check_client_cas(text)
             except ValueError as error:
                 raise Rejected(Code.INVALID, f"{key}: {error}") from None
+        if self._guard:
+            enforce(await self._guard.option(key, text))
         value = await self._epoch.value(c.ConfigSet(key, text, call.actor))
         return {"done": value.get("done", True), "value": value["value"]}

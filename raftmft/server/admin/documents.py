@@ -7,6 +7,7 @@ from typing import Any, TypeVar
 
 import trio
 
+from raftmft.core.identity.access.fields import OPTION, Change
 from raftmft.core.identity.admins.commands import AdminDid
 from raftmft.core.outcome import Code
 from raftmft.node.api.fields import SECRETS, Field, validating
@@ -26,6 +27,7 @@ from raftmft.node.runtime.state import ReplicatedState
 from raftmft.server.documents import planning
 from raftmft.server.documents.left_out import left_out
 from raftmft.server.documents.model import SECTIONS, export, schema
+from raftmft.server.impact.guard import ChangeGuard, enforce
 
 T = TypeVar("T")
 MAX_DOCUMENT_BYTES = 24 << 20
@@ -35,10 +37,11 @@ _HASHES = Field("hashes", "flag", "include the users' password hashes in the exp
 class DocumentsApi:
     """Exports and applies configuration documents, one at a time."""
 
-    def __init__(self, state: ReplicatedState, epoch: Epoch, vault: Vault) -> None:
+    def __init__(self, state: ReplicatedState, epoch: Epoch, vault: Vault, guard: ChangeGuard | None = None) -> None:
         self._state = state
         self._epoch = epoch
         self._vault = vault
+        self._guard = guard
         self._thread = trio.CapacityLimiter(1)
 
     def operations(self) -> list[Operation]:
@@ -131,6 +134,9 @@ class DocumentsApi:
             }
 
         steps, report = await self._read(prepare)
+        for step in steps:
+            if self._guard and isinstance(step, Change) and step.kind == OPTION:
+                report["warnings"] += enforce(await self._guard.option(step.name, str(step.fields.get("value", ""))))
         await run_plan(
             self._epoch,
             self._state,

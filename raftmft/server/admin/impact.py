@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 
@@ -17,21 +16,21 @@ from raftmft.node.api.previews import FINGERPRINT, FORCE, Previews, name_field
 from raftmft.node.config.impact import Amount, Impact
 from raftmft.node.config.options import respelt
 from raftmft.node.host.clock import now_ms
-from raftmft.node.members.facts import Facts
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.state import ReplicatedState
 from raftmft.server.admin.members import select_members
 from raftmft.server.impact import cluster
+from raftmft.server.impact.guard import ChangeGuard
 
 _CA_CLIENTS = "HTTPS, FTPS and admin port clients that trust only the old CA will refuse to connect"
 
 
 class ClusterPreviews(Previews):
-    """The previews of commands on members, keys and options. `facts` describes the members."""
+    """The previews of commands on members, keys and options."""
 
-    def __init__(self, state: ReplicatedState, epoch: Epoch, facts: Callable[[], Facts]) -> None:
+    def __init__(self, state: ReplicatedState, epoch: Epoch, guard: ChangeGuard) -> None:
         super().__init__(state, epoch)
-        self._facts = facts
+        self._guard = guard
 
     def operations(self) -> list[Operation]:
         """Returns the operations."""
@@ -99,17 +98,20 @@ class ClusterPreviews(Previews):
         return cluster.keeper_removal(self._machine, prefix + call.query["name"])
 
     async def _member_remove(self, call: Call) -> Impact:
-        facts = self._facts()
+        facts = self._guard.facts()
         member = select_members(facts.members, call.query["name"])[0]
-        return cluster.member_removal(facts, member, self._stored(), call.query.get("force", False))
+        force = call.query.get("force", False)
+        verdict = await self._guard.removal(member, copies_first=not force)
+        return cluster.member_removal(self._guard.facts(), member, self._stored(), force, verdict)
 
     async def _member_mode(self, call: Call) -> Impact:
-        facts = self._facts()
+        facts = self._guard.facts()
         member = select_members(facts.members, call.query["name"])[0]
-        return cluster.witness_change(facts, member, self._stored()) if call.query["mode"] == "witness" else Impact()
+        changed = member.with_mode(call.query["mode"])
+        return cluster.mode_change(facts, changed, self._stored(), await self._guard.member(changed))
 
     async def _cert_revoke(self, call: Call) -> Impact:
-        facts = self._facts()
+        facts = self._guard.facts()
         which = call.query["which"]
         owners = [
             row.member
@@ -117,7 +119,7 @@ class ClusterPreviews(Previews):
             if len(which) >= 16 and row.fingerprint.startswith(which)
         ]
         member = select_members(facts.members, owners[0] if owners else which)[0]
-        return cluster.member_removal(facts, member, self._stored(), True)
+        return cluster.member_removal(facts, member, self._stored(), True, await self._guard.revocation(member))
 
     async def _ca_rotate(self, call: Call) -> Impact:
         when = "immediately" if call.query.get("overlap_s") == 0 else "when the overlap ends"
@@ -145,7 +147,10 @@ class ClusterPreviews(Previews):
         if call.query["key"] == "replicas":
             with suppress(ValueError):
                 value = call.query.get("value") or str(self._machine.settings.first_replicas)
-                return cluster.replicas_change(self._facts(), OPTIONS["replicas"].parse(value), self._stored())
+                verdict = await self._guard.option(key, value)
+                return cluster.replicas_change(
+                    self._guard.facts(), OPTIONS["replicas"].parse(value), self._stored(), verdict
+                )
         if key in OPTIONS and self._machine.as2.messages.exist():
             with suppress(ValueError):
                 before = str(self._machine.options.get(key))

@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from typing import Any
 
+import trio
+
 from raftmft.core import commands as c
+from raftmft.core.levels import RELEASE_0_6
 from raftmft.core.members.registry import MAX_WEIGHT, MODES, STORELESS, UNDRAIN, MemberRow
 from raftmft.core.outcome import Code
 from raftmft.node.api.fields import Field
@@ -18,8 +21,11 @@ from raftmft.node.members.redundancy import RedundancyCheck
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.errors import BadRequest, Rejected
 from raftmft.node.runtime.state import ReplicatedState
+from raftmft.server.impact import verdicts
+from raftmft.server.impact.guard import ChangeGuard, enforce
 
 SETTABLE = (*MODES, UNDRAIN)
+MAX_REMOVAL_ATTEMPTS = 3
 LEAVING = {
     "mode": str,
     "state": str,
@@ -40,6 +46,7 @@ class MembersApi:
         handover: Handover,
         redundancy: RedundancyCheck,
         departure: Departure,
+        guard: ChangeGuard,
     ) -> None:
         self._state = state
         self._epoch = epoch
@@ -47,6 +54,8 @@ class MembersApi:
         self._redundancy = redundancy
         self._me = me
         self._departure = departure
+        self._guard = guard
+        self._removing = trio.Lock()
 
     def operations(self) -> list[Operation]:
         """Returns the operations."""
@@ -58,7 +67,7 @@ class MembersApi:
                 one,
                 "Change a member's mode, weight or zone",
                 self._set,
-                {},
+                {"warnings": [str]},
                 where=name,
                 role=OPERATOR,
                 body=(
@@ -87,6 +96,9 @@ class MembersApi:
                 self._stopping,
                 {"needed": str, "waiting_for": [str]},
                 where=name,
+                query=(
+                    Field("without", "text", "the names of other members to count as stopped, separated by colons"),
+                ),
             ),
             Operation(
                 "POST",
@@ -109,7 +121,7 @@ class MembersApi:
             Operation(
                 "DELETE",
                 one,
-                "Remove a member and invalidate its certificate immediately, without copying its content first",
+                "Remove a member and invalidate its certificate immediately, unless the cluster needs it",
                 self._remove,
                 {},
                 where=name,
@@ -123,6 +135,12 @@ class MembersApi:
         mode = call.body.get("mode")
         if call.caller.role != ADMIN:
             self._check_keeps_copies(member, mode)
+        warnings = enforce(await self._judge(member, call.body))
+        if mode == "draining" and member.mode == WITNESS and member.always_stores_drained:
+            mode = None
+            warnings = [
+                f"{member.name} stays in the mode witness until all members are upgraded. It serves no sessions."
+            ]
         copies_before = self._count(self._state.machine.members.list()).kept
         if "zone" in call.body:
             await self._epoch.value(c.MemberZone(member.id, call.body["zone"], actor=call.actor))
@@ -130,7 +148,20 @@ class MembersApi:
             await self._epoch.value(c.MemberSet(member.id, mode=mode, weight=call.body.get("weight"), actor=call.actor))
         if mode == WITNESS:
             await self._keep_configured(copies_before, call.actor)
-        return {}
+        return {"warnings": warnings}
+
+    async def _judge(self, member: MemberRow, body: dict[str, Any]) -> verdicts.Verdict:
+        mode = body.get("mode")
+        if mode == "leaving":
+            return await self._guard.removal(member, copies_first=True)
+        changed = replace(
+            member.with_mode(mode or member.mode),
+            weight=body.get("weight", member.weight),
+            zone=body.get("zone", member.zone),
+        )
+        if mode in ("draining", UNDRAIN):
+            return verdicts.of_member(self._guard.facts(), changed, is_maintenance=True)
+        return await self._guard.member(changed)
 
     def _check_keeps_copies(self, member: MemberRow, mode: str | None) -> None:
         """Refuses what only an admin may do. Weights and zones move copies, but do not change their number.
@@ -188,7 +219,13 @@ class MembersApi:
         }
 
     async def _stopping(self, call: Call) -> Any:
-        return await self._redundancy.obstacles(await self.named(call))
+        member = await self.named(call)
+        found = await self._redundancy.obstacles(member)
+        if without := call.query.get("without"):
+            facts = self._guard.facts()
+            stopped = [row.id for row in facts.members if row.name in without.split(":")]
+            found["needed"] = facts.model.obstacle([member.id, *stopped]) or found["needed"]
+        return found
 
     async def _end_idle(self, call: Call) -> Any:
         member = await self.named(call)
@@ -206,10 +243,21 @@ class MembersApi:
         return {}
 
     async def _remove(self, call: Call) -> Any:
-        member = await self.named(call)
-        if len(self._state.machine.members.list()) > 1:
-            await self._handover.lead(None, other_than=member.id)
-        return await self._epoch.value(c.MemberRemove(member.id, call.actor))
+        machine = self._state.machine
+        async with self._removing:
+            for _ in range(MAX_REMOVAL_ATTEMPTS):
+                member = await self.named(call)
+                members = machine.members.certified()
+                enforce(await self._guard.removal(member, copies_first=False))
+                if self._guard.facts().leader in (member.id, None):
+                    await self._handover.lead(None, other_than=member.id)
+                    enforce(await self._guard.removal(member, copies_first=False))  # the transfer may take seconds
+                command = c.MemberRemove(member.id, call.actor)
+                if machine.settings.level >= RELEASE_0_6:
+                    command = c.MemberRemoveChecked(member.id, call.actor, members)
+                if not (await self._epoch.value(command)).get("outdated"):
+                    return {}
+        raise Rejected(Code.CONFLICT, "other members are being added or removed; try again in a moment")
 
     async def named(self, call: Call) -> MemberRow:
         """Returns the member that the request's path names. Raises Rejected if there is none."""

@@ -17,6 +17,7 @@ from raftmft.node.chunks.space import FILLING_SHARE
 from raftmft.node.members.facts import Facts
 from raftmft.node.members.status import describe, hindrance
 from raftmft.server.auto.environment import LEAST_REPLICAS, numbered
+from raftmft.server.impact.verdicts import of_removal
 from raftmft.text.display import counted
 
 UNEVEN_SHARE = 1.25
@@ -108,7 +109,9 @@ def why_not_fewer(pods: Pods, facts: Facts) -> str:
     names = {member.name for member in facts.members}
     if absent := [name for number in range(pods.replicas) if (name := f"{pods.name}-{number}") not in names]:
         return f"{absent[0]} is not a member"
-    return _why_content_needs(last, facts) if last.stores else ""
+    if last.stores and (why := _why_content_needs(last, facts)):
+        return why
+    return of_removal(facts, last, is_copied=True).refusal
 
 
 def _why_content_needs(last: MemberRow, facts: Facts) -> str:

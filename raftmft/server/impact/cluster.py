@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from contextlib import suppress
+from dataclasses import replace
 
-from raftmft.coordination.survival import Need
 from raftmft.core.identity.accepted_certificates import WITHDRAW, edited
 from raftmft.core.identity.access.fields import ACCEPTED_CERTIFICATES
 from raftmft.core.identity.credentials.host_keys import CURRENT, NEXT, HostKey
@@ -19,17 +19,18 @@ from raftmft.core.state import Refuse
 from raftmft.node.config.impact import Amount, Impact, some_of
 from raftmft.node.config.view import StateView
 from raftmft.node.members.facts import Facts
+from raftmft.server.impact.verdicts import Verdict, may_have_only_copies
 from raftmft.text import certificate_lists
 from raftmft.text.amounts import size_text
 from raftmft.text.display import counted
 
 
-def member_removal(facts: Facts, member: MemberRow, stored: Amount, force: bool) -> Impact:
+def member_removal(facts: Facts, member: MemberRow, stored: Amount, force: bool, verdict: Verdict) -> Impact:
     """Previews the removal of a member. `stored` counts all files; with `force`, nothing is copied first.
 
     The members are not asked which chunks they have, so the number of files at risk is an upper bound.
     """
-    impact = Impact()
+    impact = Impact(refusal=verdict.refusal, warnings=list(verdict.warnings))
     impact.count("members", Amount(1))
     size = size_text(facts.load_of(member).live_mib << 20)
     if force:
@@ -37,12 +38,9 @@ def member_removal(facts: Facts, member: MemberRow, stored: Amount, force: bool)
     else:
         impact.lines.append(f"Copies the content of {member.name} (about {size}) to the other members first.")
     impact.lose("sessions", Amount(facts.recorded_sessions.get(member.id, 0)), "Ends")
-    if len(facts.members) == 1:
-        impact.refusal = f"{member.name} is the only member"
-    _add_fewer_copies(impact, stored, _copies(facts), _copies(facts, without=member))
+    _add_fewer_copies(impact, stored, facts, replace(facts, members=_others(facts, member)))
     impact.warnings += [
-        f"{one.name} is {facts.condition_of(one)}, which can delay the removal or leave the cluster "
-        f"without a working majority: {facts.health_of(one).reason}."
+        f"{one.name} is {facts.condition_of(one)}, which can delay the removal: {facts.health_of(one).reason}."
         for one in facts.members
         if one.id != member.id and facts.is_reporting(one) and not facts.is_working(one)
     ]
@@ -52,17 +50,17 @@ def member_removal(facts: Facts, member: MemberRow, stored: Amount, force: bool)
     return impact
 
 
-def witness_change(facts: Facts, member: MemberRow, stored: Amount) -> Impact:
-    """Previews making a member a witness, which stores no content."""
-    impact = Impact()
-    _add_fewer_copies(impact, stored, _copies(facts), _copies(facts, without=member))
+def mode_change(facts: Facts, changed: MemberRow, stored: Amount, verdict: Verdict) -> Impact:
+    """Previews another mode of a member. A lower tolerance alone needs no confirmation."""
+    impact = Impact(refusal=verdict.refusal, lines=list(verdict.warnings))
+    _add_fewer_copies(impact, stored, facts, replace(facts, members=[*_others(facts, changed), changed]))
     return impact
 
 
-def replicas_change(facts: Facts, replicas: int, stored: Amount) -> Impact:
+def replicas_change(facts: Facts, replicas: int, stored: Amount, verdict: Verdict) -> Impact:
     """Previews another value of the option `replicas`."""
-    impact = Impact()
-    _add_fewer_copies(impact, stored, _copies(facts), min(replicas, sum(one.stores for one in facts.members)))
+    impact = Impact(refusal=verdict.refusal, lines=list(verdict.warnings))
+    _add_fewer_copies(impact, stored, facts, replace(facts, replicas=replicas))
     return impact
 
 
@@ -94,12 +92,14 @@ def _retirement(keys: Sequence[HostKey]) -> Impact:
     return impact
 
 
-def _copies(facts: Facts, without: MemberRow | None = None) -> int:
-    return min(facts.replicas, sum(one.stores and one is not without for one in facts.members))
+def _others(facts: Facts, member: MemberRow) -> list[MemberRow]:
+    return [one for one in facts.members if one.id != member.id]
 
 
-def _add_fewer_copies(impact: Impact, stored: Amount, before: int, after: int) -> None:
-    if 0 < after < before:
+def _add_fewer_copies(impact: Impact, stored: Amount, facts: Facts, changed: Facts) -> None:
+    before = facts.model.copies
+    after = changed.model.copies
+    if after < before:
         impact.count("copies", Amount(stored.number * (before - after), stored.size * (before - after)))
         impact.warnings.append(
             f"Every file goes from {before} copies to {after}; the cluster has "
@@ -109,15 +109,16 @@ def _add_fewer_copies(impact: Impact, stored: Amount, before: int, after: int) -
 
 def _why_at_risk(facts: Facts, member: MemberRow) -> str:
     """Returns why some content may be on this member only, or ""."""
-    others = [one for one in facts.members if one.stores and one is not member]
-    dead = [one.name for one in others if facts.states.get(one.id) == "dead"]
-    if member.stores and len(dead) + 1 >= _copies(facts):
-        return f"their other copies are on dead members ({some_of(dead)})" if dead else "each has only one copy"
+    others = [one for one in _others(facts, member) if one.stores]
     if missing := sum(facts.load_of(one).missing_chunks for one in others):
         return f"the other members still have to copy {counted(missing, 'chunk')}"
-    if member.stores and Need.CONTENT in facts.model.obstacles([member.id]):
-        return "their other copies are on members that are not healthy, or have not checked their content yet"
-    return ""
+    if not may_have_only_copies(facts, member):
+        return ""
+    if dead := [one.name for one in others if facts.states.get(one.id) == "dead"]:
+        return f"their other copies are on dead members ({some_of(dead)})"
+    if facts.model.copies == 1:
+        return "each has only one copy"
+    return "their other copies are on members that are not healthy, or have not checked their content yet"
 
 
 def client_certificate_removal(machine: Machine, user: str, certificate: str) -> Impact:

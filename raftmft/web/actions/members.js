@@ -13,14 +13,14 @@ const ONE_MEMBER = field("member", "--member {}", picker("members"));
 export const MEMBERS = {
   join: admin("POST /join-tokens", "token create", {
     fields: [needed("mode", "--mode {}", { choices: MODES }), ttl], result: ["token", "expires"] }),
-  drain: operator("PATCH /members/{name}", "member drain {name}", { body: { mode: "draining" } }),
-  undrain: operator("PATCH /members/{name}", "member undrain {name}", { body: { mode: "undrain" } }),
+  drain: operator("PATCH /members/{name}", "member drain {name}", { body: { mode: "draining" }, warns: true }),
+  undrain: operator("PATCH /members/{name}", "member undrain {name}", { body: { mode: "undrain" }, warns: true }),
   mode: operator("PATCH /members/{name}", "member set-mode {name} {mode}", {
     fields: [needed("mode", "", { choices: MODES })], impact: "member-set-mode?name&mode" }),
   weight: operator("PATCH /members/{name}", "member set-weight {name} {weight}", {
-    fields: [needed("weight", "", whole)] }),
+    fields: [needed("weight", "", whole)], warns: true }),
   zone: operator("PATCH /members/{name}", "member set-zone {name} {zone}", {
-    fields: [field("zone")], body: { zone: "" } }),
+    fields: [field("zone")], body: { zone: "" }, warns: true }),
   lead: operator("POST /members/{name}/lead", "member transfer-leader {name}"),
   memberRemove: admin("DELETE /members/{name}", "member remove {name}", {
     fields: [field("at_once", "--force", flag)], confirm: "name", run: removeMember, leadsTo: "cluster",

@@ -53,7 +53,7 @@ class Pod:
         self.now_s += STEP_S
         self.meanwhile()
 
-    def get(self, path: str) -> Any:
+    def get(self, path: str, without: str = "") -> Any:
         if not self.is_running:
             raise NodeUnreachable("no node answers")
         words = {f"files-{number}": word for number, word in enumerate(["up", *self.others.split()])}
@@ -83,7 +83,8 @@ class Pod:
         if not has_quorum:
             raise NoQuorum("no quorum")
         name = path.split("/")[-2]
-        return {"needed": why_needed(facts, name), "waiting_for": ["its answer"] * (words[name] == "silent")}
+        needed = facts.model.obstacle([name, *without.split(":")]) or why_needed(facts, name)
+        return {"needed": needed, "waiting_for": ["its answer"] * (words[name] == "silent")}
 
     def run_hook(self) -> str:
         """Returns the hook's error, or "" if it succeeded."""

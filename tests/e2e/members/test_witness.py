@@ -59,6 +59,7 @@ def test_two_members_and_a_witness_accept_writes_after_one_failure(hosts: Hosts)
     wait_for("the witness to vote", lambda: roles(a).get("w") == "witness")
     add_user(hosts, a, "ann")
     hosts.settle(a, b, w)
+    hosts.json(a, "member", "drain", "w")
     data = bytes(range(256)) * 10_000
     put(w, "through the witness", data)  # it takes no session: the connection is sent on
     hosts.settle(a, b, w)
@@ -69,6 +70,7 @@ def test_two_members_and_a_witness_accept_writes_after_one_failure(hosts: Hosts)
     assert shown["replicas"] == 2 and shown["health"] == "ok"
     assert all(sorted(chunk["holders"]) == ["a", "b"] for chunk in shown["chunks"])
     assert chunk_bytes(w) < 10_000
+    hosts.json(a, "member", "undrain", "w")
     with Writer(sftp_port(a)) as writer:
         for gone, disks in ((b, 0), (w, 1)):
             since, count = time.monotonic(), len(writer.done)

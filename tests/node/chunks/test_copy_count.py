@@ -10,6 +10,7 @@ from raftmft.node.members.facts import Facts
 from raftmft.node.members.status import describe
 from raftmft.server.admin.members import MembersApi
 from tests.support.node.api_world import MEMBERS, Client, World, bearer
+from tests.support.node.change_guard import guard_of
 
 pytestmark = pytest.mark.slow
 
@@ -49,7 +50,9 @@ def world(tmp_path):
 
 
 def client(world, role):
-    made = Client(MembersApi("", world.state, world, None, None, None).operations(), bearer(role))
+    made = Client(
+        MembersApi("", world.state, world, None, None, None, guard_of(world.machine)).operations(), bearer(role)
+    )
     made.token = "secret"
     return made
 
@@ -107,8 +110,11 @@ async def test_member_changes_allowed_to_operators_never_reduce_the_copy_count(w
 async def test_an_operator_undrains_a_witness_only_if_its_copies_are_not_needed(world):
     operator = client(world, OPERATOR)
     world.ok(c.MemberSet("id-n3", mode="witness"))
-    for mode in ("draining", "undrain", "draining"):
-        await operator.do("PATCH", N3, {"mode": mode})
+    await operator.do("PATCH", N3, {"mode": "draining"})
+    assert not world.machine.members.get("id-n3").stores
+    world.ok(c.MemberSet("id-n3", mode="draining"))  # as an older version does
+    await operator.do("PATCH", N3, {"mode": "undrain"})
+    world.ok(c.MemberSet("id-n3", mode="draining"))
     world.ok(c.MemberSet("id-n2", mode="witness"))
     code, line = await operator.refused("PATCH", N3, {"mode": "undrain"})
     assert code == 403 and "1 copy instead of the configured 2" in line

@@ -1,6 +1,7 @@
 """The admin API's previews count what the state machine then really deletes, and change nothing themselves."""
 
 import json
+from dataclasses import replace
 from types import SimpleNamespace
 
 import pytest
@@ -14,12 +15,12 @@ from raftmft.core.rules.registry import READ_HERE
 from raftmft.features.accounts.api.sharing import SharingApi
 from raftmft.features.accounts.api.users import UsersApi
 from raftmft.node.api.operations import V1, Caller
-from raftmft.node.members.facts import Facts
 from raftmft.node.runtime.errors import value_of
 from raftmft.server.features import FEATURES
 from tests.support.core.machine_world import content, key_line
 from tests.support.core.retention_world import HOUR, Keeps
 from tests.support.node.api_world import Client
+from tests.support.node.change_guard import facts_of
 from tests.support.node.features import all_previews
 
 pytestmark = pytest.mark.slow
@@ -31,7 +32,6 @@ class Previewing(Keeps):
     def __init__(self, file):
         super().__init__(file)
         self.dead = set()
-        self.loads = {}
 
     @property
     def level(self):
@@ -44,11 +44,7 @@ class Previewing(Keeps):
         return value_of(self.apply(command))
 
     def facts(self):
-        members = self.machine.members.list()
-        states = {one.id: "dead" if one.name in self.dead else "alive" for one in members}
-        return Facts(
-            "test", members, states, self.loads, {"id-n1": 1}, None, 1, 1, True, self.machine.settings.replicas, 0
-        )
+        return replace(facts_of(self.machine, self.dead), recorded_sessions={"id-n1": 1})
 
     def client(self, actor="root", role="admin"):
         async def authenticate(_):
@@ -256,7 +252,7 @@ async def test_previews_count_lost_events_held_files_and_rules(w):
     assert impact.lost == {"held_files": (1, 8)} and "/:f/held" in impact.text
 
 
-async def test_previews_count_lost_copies_and_the_files_at_risk_in_a_forced_removal(w):
+async def test_previews_count_lost_copies_and_the_files_at_risk_in_a_forced_removal(w, autojump_clock):
     w.put(w.ann, "a", 10)
     assert (await w.preview("config-set", key="replicas", value="1")).lost == {"copies": (2, 20)}
     assert (await w.preview("config-set", key="replicas", value="5")).lost == {}

@@ -16,6 +16,7 @@ from raftmft.node.host.settings import Settings
 from raftmft.server.admin.impact import ClusterPreviews
 from raftmft.server.attention.entries import attention
 from raftmft.server.features import FEATURES
+from tests.support.node.change_guard import guard_of
 
 
 def features_of(state, **parts) -> FeatureSet:
@@ -35,7 +36,7 @@ def attention_of(features: FeatureSet, now_ms: int) -> list:
 def all_previews(state, epoch, facts) -> list:
     """The groups of operations below /impact."""
     return [
-        ClusterPreviews(state, epoch, facts),
+        ClusterPreviews(state, epoch, guard_of(state.machine, facts)),
         AccountPreviews(state, epoch, FEATURES),
         DefaultsApi(state, epoch),
         ProfilePreviews(state, epoch),
