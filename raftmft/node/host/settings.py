@@ -8,9 +8,11 @@ key, a wrong type or a contradiction raises a one-line ConfigError that names th
 from __future__ import annotations
 
 import os
+import re
 import tomllib
 from collections.abc import Callable, Iterable
-from dataclasses import MISSING, dataclass, field, fields
+from contextlib import suppress
+from dataclasses import MISSING, asdict, dataclass, field, fields
 from functools import cache
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal
@@ -456,6 +458,24 @@ def render(settings: Settings) -> str:
             continue
         lines.append(f"{f.name} = {_toml(value)}")
     return "\n".join(lines) + "\n"
+
+
+def render_over(data_dir: Path, settings: Settings) -> str:
+    """Like `render`, but changes only the differing values in the directory's file, so that its comments stay.
+
+    If the file is missing, invalid or cannot be edited line by line, the result is that of `render`.
+    """
+    with suppress(OSError, ValueError, ConfigError):
+        text = text_of_bytes((data_dir / FILE_NAME).read_bytes())
+        stored = parse(text, FILE_NAME)
+        for name, value in asdict(settings).items():
+            if value != getattr(stored, name):
+                line = f"{name} = {_toml(value)}"
+                old = re.search(rf"^[ \t]*{name}[ \t]*=[^#\n]*[^#\s]", text, re.MULTILINE)
+                text = text[: old.start()] + line + text[old.end() :] if old else f"{text.rstrip()}\n{line}\n"
+        if parse(text, FILE_NAME) == settings:
+            return text
+    return render(settings)
 
 
 def _toml(value: int | str | tuple[str, ...]) -> str:

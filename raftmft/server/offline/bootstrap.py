@@ -24,7 +24,7 @@ from raftmft.cluster.certificates import (
 from raftmft.cluster.keyring import FIRST, KeyRing
 from raftmft.core.commands import Bootstrap, MemberSpec
 from raftmft.node.host.datadir import DataDir, Seed
-from raftmft.node.host.settings import FILE_NAME, Settings, render
+from raftmft.node.host.settings import FILE_NAME, Settings, render_over
 from raftmft.node.keys.sshkeys import join_keys, make_host_keys
 from raftmft.node.keys.vault import AUTHORITY_KEY, HOST_KEY
 
@@ -111,7 +111,7 @@ def write_member(
     """Fills a new data directory. The seed comes last, because it marks the directory as a member's. Raises OSError."""
     write_member_files(data_dir.certificates, authority_certificate, issued)
     KeyRing.make(data_dir.cluster_key, cluster_key, key_name)
-    write_file(data_dir.path / FILE_NAME, render(settings).encode())
+    write_file(data_dir.path / FILE_NAME, render_over(data_dir.path, settings).encode())
     write_file(data_dir.admin_token, (admin_token or secrets.token_urlsafe(32)).encode() + b"\n")
     data_dir.write_seed(seed)
 
