@@ -82,6 +82,7 @@ nav:
       - recovery/restore-files.md
       - recovery/wrong-partner.md
       - recovery/recover-cluster.md
+      - recovery/old-site.md
       - recovery/containers.md
       - recovery/second-site.md
       - recovery/virtual-machines.md

@@ -11,6 +11,7 @@ from __future__ import annotations
 import socket
 import ssl
 from collections.abc import Awaitable, Callable, Mapping
+from contextlib import closing
 from dataclasses import dataclass, field
 from functools import partial
 
@@ -49,6 +50,11 @@ HistoryCheck = Callable[[str], Callable[[Exchange | None], Awaitable[None]]]
 with None if the member's release has no such check. It raises PeerRefused unless the link may be used.
 """
 
+Intercept = Callable[[bytes, peer.Hello], peer.Welcome | None]
+"""Called with the certificate and the Hello of a dialing host, before it is identified. If it returns a Welcome, the
+connection ends with that.
+"""
+
 
 def nobody_else(member: str, certificate: bytes, chain: Chain) -> str:
     """A Judge that refuses every certificate that is not in the directory."""
@@ -64,6 +70,10 @@ class PeerRemovedUs(PeerRefused):
 
     The report cannot become outdated, because member ids are never reused.
     """
+
+
+class Intercepted(PeerRefused):
+    """The peer has received its answer, and gets no link."""
 
 
 class PeerUnreachable(RaftmftError):
@@ -85,6 +95,7 @@ class LocalIdentity:
     judge: Judge = nobody_else
     full_chain: Callable[[], Chain] = field(default=tuple)
     check_history: HistoryCheck | None = None
+    intercept: Intercept | None = None
 
     @classmethod
     def load(cls, member: str, cluster_id: str, files: CertificateFiles, judge: Judge) -> LocalIdentity:
@@ -155,6 +166,25 @@ async def dial(
             stream.close()
 
 
+async def inquire(
+    me: LocalIdentity, address: tuple[str, int], cluster_id: str, note: peer.RecoveryNote
+) -> tuple[bytes, peer.Welcome]:
+    """Exchanges notes about a recovery of that cluster, and returns the host's DER certificate and its Welcome.
+
+    Only the CA's signature is verified, so the caller must identify the host. Raises PeerUnreachable.
+    """
+    try:
+        hello = peer.Hello(peer.VERSION, cluster_id, peer.LINEAGE, me.member, me.chain(), recovery=note)
+        with trio.fail_after(DIAL_TIMEOUT_S):
+            connection = await trio.open_tcp_stream(*address)
+            with closing(TlsStream(_take_socket(connection), me.client, server_side=False)) as stream:
+                await stream.handshake(DIAL_TIMEOUT_S)
+                await stream.send_all(peer.encode_hello(hello))
+                return stream.peer_certificate(), peer.decode_welcome(await _read_greeting(stream, peer.MAX_LINEAGE))
+    except (trio.TooSlowError, OSError, trio.BrokenResourceError, FrameError) as error:
+        raise PeerUnreachable(f"{address_text(*address)} did not answer the inquiry: {error}") from None
+
+
 async def answer(me: LocalIdentity, stream: TlsStream, directory: Directory) -> tuple[str, str]:
     """Completes the handshake with a peer that dialed this member, and returns (member, channel).
 
@@ -200,8 +230,9 @@ async def _say_hello(me: LocalIdentity, stream: TlsStream, channel: str, member:
     limit = peer.MAX_LINEAGE if hello.wants_full_chain else peer.MAX_HELLO
     welcome = peer.decode_welcome(await _read_greeting(stream, limit))
     if welcome.refusal:
-        # The peer is not authenticated until its chain has been evaluated.
-        believed = PeerRemovedUs if welcome.is_removed and channel != peer.LINEAGE else PeerRefused
+        # The peer is not authenticated until its chain has been evaluated. A recovery is left to the inquiries.
+        is_removed = welcome.is_removed and channel != peer.LINEAGE and welcome.recovery is None
+        believed = PeerRemovedUs if is_removed else PeerRefused
         raise believed(f"{member} refused the link: {welcome.refusal}")
     if welcome.version < peer.OLDEST:
         raise PeerRefused(
@@ -214,6 +245,9 @@ async def _say_hello(me: LocalIdentity, stream: TlsStream, channel: str, member:
 async def _identify(me: LocalIdentity, stream: TlsStream, directory: Directory) -> tuple[str, peer.Hello]:
     """Reads the Hello of a peer that dialed this member, and returns the verified member id and the Hello."""
     hello = peer.decode_hello(await _read_greeting(stream))
+    if me.intercept and (welcome := me.intercept(stream.peer_certificate(), hello)):
+        await stream.send_all(peer.encode_welcome(welcome))
+        raise Intercepted(welcome.refusal)
     member = directory().get(stream.peer_fingerprint())
     if member is None:
         objection = (

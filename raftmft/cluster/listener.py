@@ -186,6 +186,8 @@ class PeerListener:
                 await self._join_server.answer(stream, request)
             else:
                 await self._serve_member(member, channel, stream, address)
+        except hello.Intercepted:
+            self.counts["intercepted"] += 1
         except (PeerRefused, FrameError, OSError, trio.BrokenResourceError, trio.TooSlowError) as error:
             self._refused("refused", address, str(error))
         finally:

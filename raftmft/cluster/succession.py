@@ -29,7 +29,7 @@ from __future__ import annotations
 import base64
 import binascii
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from pathlib import Path
 
 import msgpack
@@ -115,8 +115,13 @@ def chain_of(certificate: bytes, limit: int = MAX_ENDORSEMENTS) -> Chain:
     return tuple(links) if len(links) <= limit else ()
 
 
-def objection(cluster_id: str, member: str, certificate: bytes, chain: Chain, standing: Standing) -> str:
-    """Returns "" if the DER `certificate` can be trusted as that of `member`, and otherwise a one-line reason."""
+def objection(
+    cluster_id: str, member: str, certificate: bytes, chain: Chain, standing: Standing, later_ids: Sequence[str] = ()
+) -> str:
+    """Returns "" if the DER `certificate` can be trusted as that of `member`, and otherwise a one-line reason.
+
+    `later_ids` are further cluster ids under which the member may have renewed it. They must never admit a link.
+    """
     if len(chain) > MAX_FULL_CHAIN:
         return f"it comes with more than {MAX_FULL_CHAIN} endorsements"
     successor = fingerprint(certificate)
@@ -129,7 +134,8 @@ def objection(cluster_id: str, member: str, certificate: bytes, chain: Chain, st
         predecessor = fingerprint(der)
         if predecessor in seen:
             return "its endorsements form a cycle"
-        if not _has_signed(der, _statement(cluster_id, member, predecessor, successor), signature):
+        statements = (_statement(one, member, predecessor, successor) for one in (cluster_id, *later_ids))
+        if not any(_has_signed(der, statement, signature) for statement in statements):
             return "one of its endorsements is forged, or belongs to another member or cluster"
         successor = predecessor
         known = standing(predecessor)

@@ -33,6 +33,7 @@ from raftmft.node.runtime.tasks import Task
 from raftmft.server.autoscaling.startup import autoscaler_tasks
 from raftmft.server.components import Components
 from raftmft.server.fault_injection import fault_injectors
+from raftmft.server.former_content import watch_former_content
 from raftmft.server.panel.port import AdminPort
 from raftmft.server.state_repair import report_repair
 from raftmft.text.addresses import address_text
@@ -69,7 +70,12 @@ class Node(Components):
         await trio.lowlevel.checkpoint()  # creating the other components has taken a whole step
         async with trio.open_nursery() as nursery:
             self.tasks.start(nursery, self._member_tasks())
-            nursery.start_soon(self._serve_clients)
+            if self.recovery_guard.is_given_up:
+                self.ports.opened.set()  # They stay closed, but systemd must not wait for them.
+            else:
+                # Until this node serves clients, the listener relays them or reports that there is no quorum.
+                self.tasks.start(nursery, [essential("client-listeners", self.ports.run)])
+                nursery.start_soon(self._serve_clients)
             nursery.start_soon(self._watch_removal)
             nursery.start_soon(watch_content, self.data_dir, self.label_identity, self.repair_mark.reset)
             nursery.start_soon(self._abandon_disk_wait)
@@ -86,6 +92,7 @@ class Node(Components):
                 nursery,
                 [essential("workers", self.workers.run), essential("worker-settings", self.worker_settings.run)],
             )
+            await self.recovery_guard.may_serve.wait()
             await self.epoch.begin()
             # Again, because the settings may have changed while this member was down.
             await self.worker_settings.settled()
@@ -103,6 +110,7 @@ class Node(Components):
             essential("chunk-index", partial(keep_index, self.storage.index)),
             essential("peer-links", self.links.run),
             essential("member-history", self.history.run),
+            essential("recovery-guard", self.recovery_guard.run),
             essential("peer-listener", partial(self.listener.serve, self.listeners.peer)),
             essential("bulk-connections", self.pool.run),
             essential("replication", self.replicator.run),
@@ -114,8 +122,6 @@ class Node(Components):
             essential("retired-keys", self.retired_keys.run),
             essential("state-comparison", self.divergence.run),
             essential("admin-api", AdminPort(self, faults).run),
-            # Until this node serves clients, the listener relays them or reports that there is no quorum.
-            essential("client-listeners", self.ports.run),
             essential("bandwidth-limits", self.bandwidth.run),
             essential("load-report", self._report_load),
             essential("member-health", self.health_monitor.run),
@@ -157,6 +163,7 @@ class Node(Components):
             essential("gc-audit", self.count_audit.run),
             essential("compaction", self.reclaimer.run),
             essential("scrub", self.scrubber.run),
+            Task("former-content", partial(watch_former_content, self.data_dir, self.storage, self.outages)),
             Task("member-address", self.address.run),
             Task("certificate-renewal", self.renewal.run),
             Task("ca-rotation", self.rollover.run),

@@ -93,6 +93,7 @@ from raftmft.raft.driver import RaftDriver
 from raftmft.raft.replica import Replica
 from raftmft.raft.snapshotter import Snapshotter
 from raftmft.server.opening import NodeFiles
+from raftmft.server.recovery_guard import RecoveryGuard
 from raftmft.wire.joining import JOIN, RENEW, RETURN
 
 RAFT = "raft"
@@ -199,7 +200,7 @@ class MemberComponents:
         self.gossip.subscribe(self.view.note_gossip)
         self.links = PeerLinks(
             self._identity,
-            self.roster.peer_addresses,
+            lambda: {} if self.recovery_guard.is_given_up else self.roster.peer_addresses(),
             self.roster.directory,
             on_up=self._link_up,
             on_down=self._link_down,
@@ -215,12 +216,11 @@ class MemberComponents:
             self.state,
             self.links,
             self.roster,
-            self._restart_to_rejoin,
+            self._restart,
             lambda: self.address.is_other_host(),
         )
         self._identity.check_history = self.history.begin_check
         self.driver.on_contradicted = self.history.contradicted
-        self.view.history_problems = self.history.problems
         self.links.on_message(RAFT, self.driver.receive)
         self.links.on_message(GOSSIP, self.gossip.came_by_link)
         self.links.on_message(INTRODUCTION, self.roster.introduced)
@@ -427,6 +427,18 @@ class MemberComponents:
         self._reloads = (self._identity.reload, join_server.reload, self.worker_peers.reload)
         self.authority = Authority(self.state, files.authority, self.keys.authority_keys, now_ms)
         relay_server = RelayServer(self.prefaces, lambda sock, preface: self.ports.arrived(sock, preface))
+        self.recovery_guard: RecoveryGuard = RecoveryGuard(
+            self._identity,
+            self.data_dir,
+            self.state,
+            self.roster,
+            self.links,
+            self.outages,
+            self._restart,
+            is_container=secret is not None,
+        )
+        self._identity.intercept = self.recovery_guard.answer
+        self.view.history_problems = lambda: self.recovery_guard.problems() + self.history.problems()
         self.listener = PeerListener(
             self._identity,
             self.roster.directory,
@@ -461,7 +473,7 @@ class MemberComponents:
         self.worker_peers.refresh()
         self.history.link_up(member)
 
-    def _restart_to_rejoin(self) -> None:
+    def _restart(self) -> None:
         if not self.stop.is_set():
             self.starts_again = True
             self.drain_s = 0.0

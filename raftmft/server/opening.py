@@ -19,6 +19,7 @@ from raftmft.cluster.repair_marker import Marker
 from raftmft.errors import PromisesLost
 from raftmft.node.chunks.log_opening import LogOpener
 from raftmft.node.host.datadir import DataDir
+from raftmft.node.host.former_member import kept_segments
 from raftmft.node.host.history_file import HistoryFile
 from raftmft.node.host.settings import Settings
 from raftmft.node.host.volumes import check_disks, label_disks
@@ -51,6 +52,7 @@ class NodeFiles:
             self.storage = SegmentStore(
                 data_dir.chunks, f"node{self.run_name}", settings.segment_bytes, on_lost=self.repair_mark.reset
             )
+        self.storage.space.keep(kept_segments(data_dir))
         try:
             with _reported("reading the Raft log"):
                 opener = LogOpener(data_dir, lambda: nullcontext(self.storage))

@@ -62,6 +62,7 @@ class Space:
         self._postponed: set[str] = set()
         self._small: set[str] = set()
         self._joined: set[str] = set()
+        self.kept: frozenset[str] = frozenset()
         self._on_disk = 0
         self._lock = threading.Lock()
         for segment in index.segments.names:  # now, while no request is waiting
@@ -123,6 +124,15 @@ class Space:
         """Makes the segment a candidate for reclaiming again."""
         with self._lock:
             self._set_treated(segment, 0)
+
+    def keep(self, segments: frozenset[str]) -> None:
+        """Exempts exactly these segments from reclaiming, so that even their dropped chunks stay on the disk."""
+        with self._lock:
+            changed = self.kept ^ segments
+            self.kept = segments
+            self._small -= segments
+            for segment in changed:
+                self._consider(segment)
 
     def is_small(self, segment: str) -> bool:
         """Whether the finished segment should be merged with others."""
@@ -192,6 +202,8 @@ class Space:
             live_then = segments.treated[row] - 1
             copies = segments.copies[row]
             garbage = segments.garbage_bytes[row]
+        if segment in self.kept:
+            return True
         if taken < self._small_bytes and copies < MAX_CHUNKS * SMALL:
             self._small.add(segment)
         waste = taken - live

@@ -13,6 +13,9 @@ exactly one more Hello follows, for the intended channel:
   other side responds (Ack, Found) in any order, matched by `seq`. A Put that is to be forwarded gets one Ack and, in
   any order, one Passed for each further member. A GetMany gets one Found with several chunks.
 
+A Hello with a RecoveryNote is an *inquiry*, and the connection ends after its Welcome. It names the lineage channel, so
+that a release before 0.6.0 opens no link.
+
 Decoders raise FrameError on invalid input, and the connection must then be dropped. Extensions from later versions are
 not invalid: additional greeting fields and unknown control messages, requests, bulk messages and response statuses are
 ignored or refused, and the connection stays open.
@@ -22,7 +25,7 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import astuple, dataclass
 from typing import Any
 
 import msgpack
@@ -55,6 +58,7 @@ MAX_PASSED_ON = 6
 """How many further members a Put may name. Any additional copies are sent separately."""
 MAX_NAME = 128
 MAX_KIND = 16
+MAX_SUCCESSORS = 16
 MAX_TEXT = 400
 MAX_SEQ = 1 << 63
 
@@ -81,6 +85,21 @@ Chain = tuple[tuple[bytes, bytes], ...]
 
 
 @dataclass(frozen=True, slots=True)
+class RecoveryNote:
+    """What a member knows about a recovery of the cluster that the Hello names (server/recovery_guard.py).
+
+    `survivor` is the member whose recovery requires that cluster to stop, if any. `successors` are the sender's later
+    cluster ids, if it was recovered itself. `is_stopped` means that the sender was given up and serves nothing. In an
+    answer, `objects` means that the survivor in the question must not be believed.
+    """
+
+    survivor: str = ""
+    successors: tuple[str, ...] = ()
+    is_stopped: bool = False
+    objects: bool = False
+
+
+@dataclass(frozen=True, slots=True)
 class Hello:
     """The dialing side's first message: its protocol version, its cluster, the requested channel, its member id, and
     the endorsements of its certificate.
@@ -93,6 +112,7 @@ class Hello:
     chain: Chain = ()
     wants_full_chain: bool = False
     checks_history: bool = False
+    recovery: RecoveryNote | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -109,6 +129,7 @@ class Welcome:
     chain: Chain = ()
     is_removed: bool = False
     checks_history: bool = False
+    recovery: RecoveryNote | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -192,6 +213,7 @@ def encode_hello(hello: Hello) -> bytes:
             "chain": hello.chain,
             "full_chain": hello.wants_full_chain,
             "history": hello.checks_history,
+            **_encode_note(hello.recovery),
         }
     )
 
@@ -207,6 +229,7 @@ def decode_hello(value: Any) -> Hello:
         _chain(fields["chain"]),
         fields.get("full_chain") is True,
         fields.get("history") is True,
+        _decode_note(fields.get("recovery")),
     )
     if hello.channel not in (CONTROL, BULK, LINEAGE):
         raise FrameError("a hello for an unknown channel")
@@ -223,6 +246,7 @@ def encode_welcome(welcome: Welcome) -> bytes:
             "chain": welcome.chain,
             "removed": welcome.is_removed,
             "history": welcome.checks_history,
+            **_encode_note(welcome.recovery),
         }
     )
 
@@ -239,7 +263,22 @@ def decode_welcome(value: Any) -> Welcome:
         _chain(fields["chain"], MAX_FULL_CHAIN),
         fields["removed"],
         fields.get("history") is True,
+        _decode_note(fields.get("recovery")),
     )
+
+
+def _encode_note(note: RecoveryNote | None) -> dict[str, Any]:
+    return {} if note is None else {"recovery": astuple(note)}
+
+
+def _decode_note(value: Any) -> RecoveryNote | None:
+    match value:
+        case None:
+            return None
+        case [survivor, list(successors), bool(is_stopped), bool(objects), *_]:
+            ids = tuple(_text(one, MAX_NAME) for one in successors[:MAX_SUCCESSORS])
+            return RecoveryNote(_text(survivor, MAX_NAME, empty=True), ids, is_stopped, objects)
+    raise FrameError("a greeting with a malformed note about a recovery")
 
 
 def encode_control(kind: str, body: bytes | bytearray | memoryview) -> bytes:

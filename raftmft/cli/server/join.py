@@ -15,7 +15,7 @@ from raftmft.cluster.listener import open_port
 from raftmft.core.pause import NOTICE
 from raftmft.core.sqlite_version import require_sqlite
 from raftmft.node.host.datadir import DataDir
-from raftmft.node.host.former_member import cluster_id_of, kept_members
+from raftmft.node.host.former_member import belonged_elsewhere, kept_members
 from raftmft.node.host.preflight import check_host
 from raftmft.node.host.settings import Settings
 from raftmft.node.host.volumes import claim_disks
@@ -43,7 +43,8 @@ from raftmft.wire.token import JoinToken, find_token
     "--replace",
     is_flag=True,
     help="Replace the dead member with the same name, if there is one, and keep its zone. Once this host is "
-    "admitted, an existing data directory is reset, except for its chunks and settings.",
+    "admitted, an existing data directory is reset, except for its chunks and settings. The state of "
+    "another cluster is kept in former-TIME/.",
 )
 @click.option("--no-check", is_flag=True, help="Join even if the cluster cannot reach the --advertise address yet.")
 @host_options
@@ -80,11 +81,16 @@ def join(
     check_host(settings, made)
     is_used = replace and made.path.is_dir() and any(made.path.iterdir())
     kept_before = kept_members(made)
-    old_cluster_id = cluster_id_of(made) if is_used else None
     with (
         open_port(settings.listen, settings.peer_port) as port,
         made.replacing_member() if is_used else made.made() as clear,
     ):
+        if belonged_elsewhere(made, token.cluster_id):
+            click.echo(
+                f"Note: {made.path} belongs to another cluster, and may have files that this one lacks. Its content "
+                "will be kept, and its state and keys will be moved to former-TIME/.",
+                err=True,
+            )
         claim_disks(made)
         admitted = join_cluster(
             token,
@@ -95,14 +101,9 @@ def join(
             first=member,
             listening=None if no_check else port,
         )
-    if old_cluster_id not in (None, admitted.cluster_id) and not admitted.is_paused:
-        click.echo(
-            f"Warning: {made.path} belonged to another cluster. When the node starts, it deletes all content "
-            f"that this cluster does not refer to; copy {made.chunks} first if you need it.",
-            err=True,
-        )
     if replace:
         warn_of_rotation("Replacing a member")
+    former = next((str(folder) for folder in kept_members(made) if folder not in kept_before), None)
     exit_if_json(
         output,
         {
@@ -112,16 +113,22 @@ def join(
             "mode": admitted.mode,
             "data_dir": str(data_dir),
             "paused": admitted.is_paused,
+            "former": former,
         },
     )
     click.echo(f"{settings.name} is admitted to the cluster {admitted.cluster} (mode {admitted.mode}).")
     if admitted.is_paused:
         click.echo(NOTICE)
-    for folder in set(kept_members(made)).difference(kept_before):
+    if former and admitted.is_paused:
         click.echo(
             f"This disk may have files that are newer than the backup. Their content is kept until the cluster "
-            f"is resumed. The former member's state and keys are in {folder}; delete that when you do not need "
+            f"is resumed. The former member's state and keys are in {former}; delete that when you do not need "
             "them."
+        )
+    elif former:
+        click.echo(
+            f"The former member's state and keys are in {former}. Its content uses disk space until you delete that "
+            "directory. To extract its files, see docs/recovery/old-site.md."
         )
     click.echo(how_to_run(data_dir))
 

@@ -12,6 +12,7 @@ from raftmft.cli.common.container import container_of
 from raftmft.cli.common.inputs import passphrase
 from raftmft.cli.common.output import how_to_run, output_option, print_json, size_text, warn_of_unused
 from raftmft.cluster.keyring import RingKey
+from raftmft.core.members.registry import MemberRow
 from raftmft.core.sqlite_version import require_sqlite
 from raftmft.errors import ConfigError, RaftmftError
 from raftmft.server.auto import maintenance
@@ -64,8 +65,8 @@ def recover(
     This member becomes the only member of its cluster, which gets a new cluster ID. Acknowledged changes that did not
     reach this member's log are lost, and so is content that only the lost members stored.
 
-    All other members are removed permanently, and their nodes must never be started from the old data again. Use
-    'raftmft join --replace' to add such a host again; this keeps its chunks.
+    All other members are removed permanently. If they start again, they stop serving as soon as they reach this member
+    at its old address. Use 'raftmft join --replace' to add such a host again; this keeps its files.
 
     If several members survive, compare them with --dry-run. Recover the one whose last log entry has the highest term,
     and among those the highest index.
@@ -85,11 +86,19 @@ def recover(
             if output == "json":
                 print_json(_document(member, None))
             return
-        _check(member, although_others_answer)
+        answering = member.answering()
+        _check(member, [] if although_others_answer else answering)
+        is_quorum_alive = bool(answering) and member.has_quorum_with(answering)
+        if is_quorum_alive:
+            click.echo(
+                "Warning: enough members answer for a quorum, so this recovery will never stop them. Unless it is a "
+                "rehearsal, stop them yourself.",
+                err=True,
+            )
         member.check_key(exported)
         replaced_id = maintenance.require_record(container) if container else ""
         _ask(member.survivor.cluster, accepted)
-        cluster_id = member.recover()
+        cluster_id = member.recover(stops_others=not is_quorum_alive)
         if container:
             maintenance.supersede(container, member.data_dir.path, replaced_id)
         if output == "json":
@@ -118,14 +127,14 @@ def _exported(key_export: str | None, passphrase_file: str | None) -> tuple[Ring
     return read_export(Path(key_export), passphrase(passphrase_file)).keys
 
 
-def _check(member: Stopped, although_others_answer: bool) -> None:
+def _check(member: Stopped, answering: list[MemberRow]) -> None:
     is_alone = not member.survivor.others and member.survivor.standing.configuration.voters == (member.seed.me,)
     if is_alone and not member.is_state_unverified and not member.raft_log.loss:
         raise ConfigError(
             f"{member.survivor.me.name} is already the only member, so there is nothing to recover; "
             "start it with raftmft node"
         )
-    if not although_others_answer and (answering := member.answering()):
+    if answering:
         where = ", ".join(f"{row.name} at {address_text(row.host, row.peer_port)}" for row in answering)
         raise ConfigError(
             f"other members answer ({where}): if they have a quorum, there is nothing to recover; "

@@ -8,7 +8,7 @@ state/         the state machine's SQLite file, and the transfer index
 chunks/        segments, and a label that `disks` repeats (host/volumes.py)
 damaged/       damaged files that were replaced (host/damaged_files.py)
 diverged/      the last state that differed from the majority's (server/state_repair.py)
-former-TIME/   the member that was here before a restore (host/former_member.py)
+former-TIME/   the member that was here before a restore or recovery (host/former_member.py)
 admin.sock, admin.token (0600), node.pid, lock
 """
 
@@ -228,6 +228,11 @@ class DataDir:
     def rejoin_record(self) -> Path:
         """Exists while this member is rejoining the cluster after damage (server/offline/rejoin.py)."""
         return self.keys / "return"
+
+    @property
+    def recoveries(self) -> Path:
+        """Exists after `recover`, and on a member that it has given up (host/recovery_file.py)."""
+        return self.keys / "recoveries.json"
 
     @property
     def open_journals(self) -> Path:

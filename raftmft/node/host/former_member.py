@@ -1,22 +1,28 @@
-"""Keeps the identity, Raft log and state of a member that is replaced by one of a paused cluster (core/pause.py).
+"""Keeps the identity, Raft log and state of a member that is replaced by one of another cluster.
 
-The chunks on such a disk may belong to files that are newer than the restored backup. Only the former member's state
-has their names and keys, and only its log may have the content of the latest small files.
+The chunks on such a disk may belong to files that a restored or recovered cluster lacks. Only the former member's state
+has their names and keys, and only its log may have the content of the latest small files. The chunks stay in place. A
+paused cluster keeps them until it is resumed (core/pause.py), and any other while SEGMENTS lists them.
 """
 
 from __future__ import annotations
 
+import os
 import shutil
 import time
 from contextlib import suppress
 from pathlib import Path
 
+from raftmft.cluster.certificates import write_file
 from raftmft.errors import ConfigError
-from raftmft.node.host.datadir import DataDir
+from raftmft.node.host.datadir import LOST_FOUND, DataDir
 from raftmft.node.host.settings import FILE_NAME
-from raftmft.store.files import fsync_directory
+from raftmft.node.host.volumes import read_label
+from raftmft.store.files import fsync_directory, list_segments
 
 PREFIX = "former-"
+STAGING = ".former"
+SEGMENTS = "segments"
 
 
 def cluster_id_of(data_dir: DataDir) -> str | None:
@@ -32,20 +38,25 @@ def has_history(data_dir: DataDir) -> bool:
     return any(data_dir.journal.parent.glob("*")) or data_dir.state.exists()
 
 
-def belonged_elsewhere(data_dir: DataDir, cluster_id: str) -> bool:
-    """Returns whether the directory has the history of a member that is not known to be of this cluster."""
-    return cluster_id_of(data_dir) != cluster_id and has_history(data_dir)
+def belonged_elsewhere(data_dir: DataDir, cluster_id: str, *, if_unknown: bool = False) -> bool:
+    """Returns whether the directory has the history of another cluster's member."""
+    label = read_label(data_dir.disk_record)
+    known = cluster_id_of(data_dir) or (label.cluster_id if label else None)
+    return has_history(data_dir) and (known != cluster_id if known else if_unknown)
 
 
-def set_aside(data_dir: DataDir) -> Path:
-    """Moves the member's files, except its chunks, into a new subdirectory, and returns that. Raises OSError."""
-    folder = data_dir.path / f"{PREFIX}{time.strftime('%Y%m%dT%H%M%SZ', time.gmtime())}"
-    folder.mkdir(mode=0o700)
-    for path in (data_dir.path / FILE_NAME, data_dir.disk_record):
-        with suppress(FileNotFoundError):
-            shutil.copy(path, folder)
-    # The seed goes first, so that a partly moved member cannot start.
+def set_aside(data_dir: DataDir, *, keeps_content: bool = False) -> Path:
+    """Saves the member's files, except its chunks, in a new subdirectory, and returns that. Raises OSError.
+
+    The member is unchanged until the subdirectory is complete and durable. The caller must then remove the member,
+    because the files are hard links where possible.
+    """
+    staging = data_dir.path / STAGING
+    shutil.rmtree(staging, ignore_errors=True)
+    staging.mkdir(mode=0o700)
     for path in (
+        data_dir.path / FILE_NAME,
+        data_dir.disk_record,
         data_dir.seed,
         data_dir.keys,
         data_dir.journal.parent,
@@ -53,11 +64,37 @@ def set_aside(data_dir: DataDir) -> Path:
         data_dir.started_mark,
         data_dir.admin_token,
     ):
-        with suppress(FileNotFoundError):
-            shutil.move(path, folder / path.name)
-    fsync_directory(folder)
+        _save(path, staging / path.name)
+    if keeps_content and data_dir.chunks.is_dir():
+        write_file(staging / SEGMENTS, "\n".join(list_segments(str(data_dir.chunks))).encode())
+    fsync_directory(staging)
+    folder = staging.rename(data_dir.path / f"{PREFIX}{time.strftime('%Y%m%dT%H%M%SZ', time.gmtime())}")
     fsync_directory(data_dir.path)
     return folder
+
+
+def _save(source: Path, target: Path) -> None:
+    if source.is_dir() and source.name != LOST_FOUND:
+        target.mkdir(mode=0o700)
+        for path in source.iterdir():
+            _save(path, target / path.name)
+        fsync_directory(target)
+    elif source.is_file():
+        try:
+            os.link(source.resolve(), target)
+        except OSError:  # It is on another disk, or the file system has no hard links.
+            shutil.copy2(source, target)
+        with open(target, "rb") as file:
+            os.fsync(file.fileno())
+
+
+def kept_segments(data_dir: DataDir) -> frozenset[str]:
+    """Returns the names of the segments that the former members need. Raises OSError."""
+    names: list[str] = []
+    for folder in kept_members(data_dir):
+        with suppress(FileNotFoundError, NotADirectoryError):
+            names += (folder / SEGMENTS).read_text(errors="replace").split()
+    return frozenset(names)
 
 
 def kept_members(data_dir: DataDir) -> list[Path]:

@@ -176,8 +176,14 @@ class Roster:
         self._changed()
         return ""
 
+    def recognizes(self, member: str, certificate: bytes, chain: Chain, later_ids: Sequence[str]) -> bool:
+        """Returns whether a DER certificate is the member's, even if it was renewed in one of these later clusters."""
+        return not self._objection(member, certificate, chain, self._known_contacts(), later_ids)
+
     # --- internals ----------------------------------------------------------------------------------------------------
-    def _objection(self, member: str, certificate: bytes, chain: Chain, known: dict[str, Contact]) -> str:
+    def _objection(
+        self, member: str, certificate: bytes, chain: Chain, known: dict[str, Contact], later_ids: Sequence[str] = ()
+    ) -> str:
         machine = self._state.machine
         if machine.members.get(member) is None and any(row.member == member for row in machine.certificates.list()):
             return WAS_REMOVED
@@ -189,7 +195,7 @@ class Roster:
             contact = known.get(fingerprint)
             return None if contact is None else contact.member == member
 
-        return objection(self._seed.cluster_id, member, certificate, chain, standing)
+        return objection(self._seed.cluster_id, member, certificate, chain, standing, later_ids)
 
     def _is_of_this_cluster(self) -> bool:
         """False for an empty state, and for one from before a restore or recovery, whose members may still exist."""

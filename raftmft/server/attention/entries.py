@@ -9,7 +9,7 @@ from raftmft.core.identity.credentials.bans import parse_host
 from raftmft.core.machine.state_machine import Machine
 from raftmft.features.base import Feature
 from raftmft.node.api.attention import CLIENTS_FAIL, FILES_MISSING, Entry, clipped_error, named, only
-from raftmft.node.api.outages import COUNTS, PROXY, REPLACED_STATE, TASK, Outages
+from raftmft.node.api.outages import COUNTS, FORMER_CONTENT, PROXY, REPLACED_STATE, TASK, Outages
 from raftmft.server.doctor.clock import clock_problem
 from raftmft.text.display import counted
 
@@ -26,6 +26,7 @@ def attention(
         *_wrong_counts(machine, outages),
         *_clock(machine, now_ms),
         *_replaced_states(machine, outages),
+        *_former_content(machine, outages),
         *_unchecked(features),
     ]
     return sorted(entries, key=lambda entry: entry.rank)
@@ -109,6 +110,18 @@ def _replaced_states(machine: Machine, outages: Outages) -> Iterator[Entry]:
             f"The state of {named('member', names)} differed from the "
             "majority's and was replaced. Check the memory and the disk there.",
             "raftmft check sync",
+        )
+
+
+def _former_content(machine: Machine, outages: Outages) -> Iterator[Entry]:
+    reported = outages.of(FORMER_CONTENT).get("", {})
+    if reported and (names := sorted(row.name for row in machine.members.list() if row.id in reported)):
+        yield Entry(
+            "former-content",
+            len(names),
+            f"Files of a former cluster use disk space on {named('member', names)}. Extract those that you need "
+            "(docs/recovery/old-site.md), and delete former-* in the data directory.",
+            "raftmft status",
         )
 
 

@@ -41,7 +41,7 @@ def join_cluster(
     `clear` empties the directory, and is called only after the admission. The address `first` is tried before those in
     the token. If the peer port is passed as `listening`, the cluster verifies that it can reach this host.
 
-    If the cluster is paused, the files of another cluster's member are first set aside (node/host/former_member.py).
+    The files of another cluster's member are first set aside (node/host/former_member.py).
     """
     key = make_key()
     word = secrets.token_bytes(echo.WORD_BYTES) if listening else b""
@@ -75,8 +75,8 @@ def join_cluster(
     except BaseExceptionGroup as group:
         raise group.exceptions[0] from None
     try:
-        if admitted.is_paused and belonged_elsewhere(data_dir, admitted.cluster_id):
-            set_aside(data_dir)
+        if belonged_elsewhere(data_dir, admitted.cluster_id, if_unknown=admitted.is_paused):
+            set_aside(data_dir, keeps_content=not admitted.is_paused)
         clear()
         write_member(
             data_dir,

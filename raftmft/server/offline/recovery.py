@@ -27,6 +27,7 @@ from raftmft.core.members.registry import MemberRow
 from raftmft.errors import ConfigError, CorruptFile, PromisesLost
 from raftmft.node.host.datadir import DataDir, Seed
 from raftmft.node.host.owner import as_owner
+from raftmft.node.host.recovery_file import OldMember, read_recoveries, write_recoveries
 from raftmft.node.keys.vault import AUTHORITY_KEY, HOST_KEY, resealed
 from raftmft.node.runtime.state import prepare_state
 from raftmft.raft import offline
@@ -166,11 +167,16 @@ class Stopped:
         with ThreadPoolExecutor(max(1, len(others))) as threads:
             return [row for row, answers in zip(others, threads.map(_answers, others), strict=True) if answers]
 
-    def recover(self) -> str:
+    def has_quorum_with(self, others: Sequence[MemberRow]) -> bool:
+        """Returns whether this member and those others are a majority of the voters."""
+        voters = set(self.survivor.standing.configuration.voters)
+        return 2 * len(voters & {self.seed.me, *(row.id for row in others)}) > len(voters)
+
+    def recover(self, *, stops_others: bool = True) -> str:
         """Makes this member the only one from its next start, and returns the new cluster id.
 
         Call `check_key` first. A crash during this call leaves a member that connects to no other member and must be
-        recovered again.
+        recovered again. With `stops_others`, the other members stop serving when they reach this one.
         """
         survivor = self.survivor
         cluster_id = secrets.token_hex(8)
@@ -202,7 +208,8 @@ class Stopped:
             seal(key, AUTHORITY_KEY, unseal(old, AUTHORITY_KEY, survivor.sealed_ca_key)),
             sealed_vault=resealed(old, key, survivor.sealed_vault),
         )
-        # The cluster id is written first. From then on, the node has no link to a former member, whatever state it
+        self._record_given_up(stops_others)
+        # The cluster id precedes the log. From then on, the node has no link to a former member, whatever state it
         # starts from. Since it is not a founder, it has no vote until its log gives it one.
         self.data_dir.write_seed(replace(self.seed, cluster_id=cluster_id, members=(spec,), founder=False))
         offline.make_sole_voter(self._journal, row.id, command_of(Envelope(command), time.time_ns() // 1_000_000))
@@ -213,6 +220,14 @@ class Stopped:
             settle(str(self.data_dir.state))
             self.data_dir.leave_clean_mark()
         return cluster_id
+
+    def _record_given_up(self, stops_others: bool) -> None:
+        old_id = self.survivor.cluster_id
+        record = read_recoveries(self.data_dir)
+        record.clusters[old_id] = stops_others
+        given_up = [OldMember(old_id, row.id, row.name, row.host, row.peer_port) for row in self.survivor.others]
+        record.members = list(dict.fromkeys(record.members + given_up))
+        write_recoveries(self.data_dir, record)
 
 
 @contextmanager

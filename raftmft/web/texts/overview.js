@@ -47,6 +47,7 @@ export const OVERVIEW = {
     "retrying-events": ["Retrying", "Show waiting events"], "overdue-events": ["Overdue", "Show waiting events"],
     "banned-proxies": ["Reverse proxy", "Show the options"], "banned-users": ["Automatic ban", "Show bans"],
     "growing-copy-lag": ["Lagging copies", "Show storage health"],
+    "former-content": ["Files of a former cluster", "Show storage health"],
     "replaced-states": ["Replaced state", "Show storage health"],
     "gc-disagreements": ["Reference counts", "Show storage health"],
     "exposed-sendings": ["Sent files", "Show the directories"],

@@ -51,7 +51,7 @@ def test_one_survivor_continues_and_no_former_member_is_trusted(hosts: Hosts) ->
     # An old member that comes back is nobody here, and hears it.
     term = hosts.json(a, "status")["term"]
     hosts.start(c)
-    wait_for("c to hear that it is of another cluster", lambda: "refused the link" in c.log.read_text())
+    wait_for("c to hear that it is of another cluster", lambda: "has stopped serving" in c.log.read_text())
     # Two survivors that were both recovered are two clusters.
     hosts.end(c)
     recover(hosts, b, "--although-others-answer")

@@ -62,6 +62,7 @@ ELSEWHERE = {
     ),
     "docs/operations/https.md": "its commands need containers; ./scripts/soak deploy runs them",
     "docs/recovery/containers.md": "there is no container engine; tests/soaks/deploy/scenarios/recovery.py runs it",
+    "docs/recovery/old-site.md": "tests/e2e/failures/test_old_site_returns.py runs it",
     "docs/operations/autoscaling.md": "it needs Kubernetes; ./scripts/soak deploy runs it",
     "CONTRIBUTING.md": ".ci/run runs its scripts",
     "docs/develop.md": (
