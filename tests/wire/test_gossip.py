@@ -18,10 +18,12 @@ from raftmft.coordination.swim import (
     Kind,
     Load,
     Message,
+    Reach,
     Rumour,
     State,
     SyncTimes,
     Work,
+    member_tag,
 )
 from raftmft.wire import gossip
 from raftmft.wire.gossip import MAX_DATAGRAM, GossipCodec
@@ -479,3 +481,13 @@ def test_a_known_load_report_is_not_decoded_but_its_rumor_is():
     net.send("a", "b")
     ((_, _, message),) = net.send("a", "b")
     assert message.rumours == (Rumour("a", State.ALIVE, 5, 2), PING.rumours[1])
+
+
+def test_a_report_about_a_partition_of_the_largest_cluster_fits_in_a_datagram():
+    tags = tuple(member_tag(f"m{number}") for number in range(63))
+    message = Message(
+        Kind.PING, 1, "b", (Rumour("a", State.ALIVE, 1, 1, Load(reach=Reach(tags, tags, True, True, 9))),)
+    )
+    ((_, _, got),) = acquainted().send("a", "b", message)
+    assert got == message
+    assert {gossip._reach_in(more) for more in ([], [None], [[[], []]], [[["x"], [], True, True, 0]])} == {None}
