@@ -102,6 +102,7 @@ nav:
       - operations/members.md
       - operations/autoscaling.md
       - operations/availability.md
+      - operations/two-data-centers.md
       - operations/gateway.md
       - operations/storage.md
       - operations/monitoring.md
