@@ -61,6 +61,8 @@ class ShareTracker:
             )
         elif all_work and has_space and 0 < repairer.lacking <= repairer.given_up:
             return Share.LOST
+        if self._baseline is not None and replicas < self._baseline.replicas:
+            self._baseline = self._baseline._replace(replicas=replicas)  # new uploads get only this many copies
         share = self._since_baseline(frozenset(storing), replicas)
         if share is not Share.COMPLETE:
             return share

@@ -84,3 +84,11 @@ async def test_a_share_is_reassessed_after_a_placement_change(member, before, af
     member.failed = failed
     assert member.share(*after) is share
     assert await member.checked(*after) is Share.COMPLETE
+
+
+async def test_a_share_is_unchecked_after_a_brief_reduction_of_the_copies(member):
+    await member.checked("abc", 3)
+    member.placement += 1
+    assert member.share("abc", 1) is Share.COMPLETE
+    member.placement += 1
+    assert member.share("abc", 3) is Share.UNCHECKED
