@@ -35,7 +35,7 @@ BACKLOG = 4096
 """The default of net.core.somaxconn. A client beyond the backlog may consider itself connected, and wait forever."""
 LOG_PERIOD_S = 10.0
 PROBE = b"\x8d"
-"""All that a member sends on a connection that only tests the line (node/members/partition_monitor.py)."""
+"""All that a member sends on a connection that only tests the line (`can_connect`)."""
 _TLS_RECORD = b"\x16"
 
 log = logging.getLogger(__name__)
@@ -68,6 +68,20 @@ def open_port(
         opened.close()
         raise
     return opened
+
+
+async def can_connect(address: tuple[str, int]) -> bool:
+    """Returns whether a peer port accepts a connection. Its kernel does that, however busy the node is."""
+    with trio.move_on_after(hello.DIAL_TIMEOUT_S):
+        try:
+            async with await trio.open_tcp_stream(*address) as stream:
+                await stream.send_all(PROBE)
+        except (socket.gaierror, trio.BrokenResourceError):
+            pass  # neither shows that the line is blocked
+        except OSError:
+            return False
+        return True
+    return False
 
 
 class PeerListener:

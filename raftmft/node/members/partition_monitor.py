@@ -6,16 +6,14 @@ cluster/DESIGN.md, "Partial partitions", has the design.
 from __future__ import annotations
 
 import logging
-import socket
 from collections.abc import Callable
 from dataclasses import replace
 
 import trio
 
 from raftmft.cluster.gossip import Gossip
-from raftmft.cluster.hello import DIAL_TIMEOUT_S
 from raftmft.cluster.links import Addresses
-from raftmft.cluster.listener import PROBE
+from raftmft.cluster.listener import can_connect
 from raftmft.coordination.health import Condition
 from raftmft.coordination.partitions import SideChooser
 from raftmft.coordination.survival import ClusterModel
@@ -99,7 +97,7 @@ class PartitionMonitor:
 
     async def _probe(self, member: str, pause_s: float) -> None:
         try:
-            if (address := self._addresses().get(member)) is None or await _can_connect(address):
+            if (address := self._addresses().get(member)) is None or await can_connect(address):
                 self._blocked.discard(member)
                 self._probe_due_at[member] = trio.current_time() + pause_s
             elif member not in self._blocked:
@@ -141,17 +139,3 @@ class PartitionMonitor:
             names = ", ".join(sorted(row.name for row in self._view.members() if row.id in added))
             log.warning("some members cannot reach each other, so %s must stop serving; see raftmft status", names)
         self._view.excluded = excluded
-
-
-async def _can_connect(address: tuple[str, int]) -> bool:
-    """Returns whether a peer port accepts a connection. Its kernel does that, however busy the node is."""
-    with trio.move_on_after(DIAL_TIMEOUT_S):
-        try:
-            async with await trio.open_tcp_stream(*address) as stream:
-                await stream.send_all(PROBE)
-        except (socket.gaierror, trio.BrokenResourceError):
-            pass  # neither shows that the line is blocked
-        except OSError:
-            return False
-        return True
-    return False
