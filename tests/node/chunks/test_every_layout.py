@@ -157,10 +157,14 @@ async def check(members, replicas):
         nursery.cancel_scope.cancel()
 
 
-@pytest.mark.parametrize("oddity", ["plain", *ODDITIES])
-@pytest.mark.parametrize(
-    ("size", "replicas"), [(size, copies) for size in range(1, 8) for copies in range(1, size + 1)]
-)
+def cases():
+    for size, oddity in product(range(1, 8), ["plain", *ODDITIES]):
+        is_long = size == 7 and oddity != "plain"
+        for replicas in range(1, size + 1):
+            yield pytest.param(size, replicas, oddity, marks=[pytest.mark.soak] if is_long else [])
+
+
+@pytest.mark.parametrize(("size", "replicas", "oddity"), list(cases()))
 async def test_every_tolerable_failure_is_survived(size, replicas, oddity, autojump_clock):
     for members in layouts(size, oddity):
         if sum(host.mode != "witness" for host in members.values()) >= replicas:
