@@ -83,3 +83,12 @@ async def test_a_member_of_an_earlier_version_is_not_asked_to_slow_its_disk():
     links = Mock(request=AsyncMock(return_value={"fault": "", "not_ready": "", "kinds": ["kill", "pause"]}))
     assert "upgrade it" in await Faults("a", links, facts, {}, lambda: None).begin("b", "slow-disk", 5)
     links.request.assert_awaited_once()
+
+
+async def test_a_full_disk_is_refused_if_it_would_stop_uploads():
+    """With two storing members, uploads continue if one is lost, but not if it is full."""
+    links = Mock(request=AsyncMock(return_value={"fault": "", "not_ready": ""}))
+    injectors = {"disk-full": trio.sleep, "kill": trio.sleep}
+    faults = Faults("a", links, lambda: facts(("active", "active", "witness")), injectors, lambda: None)
+    assert await faults.begin("a", "disk-full", 5) == "too few other members could store uploads"
+    assert await faults.begin("a", "kill", 5) == ""

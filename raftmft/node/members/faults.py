@@ -15,7 +15,7 @@ from __future__ import annotations
 import logging
 import secrets
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 import trio
@@ -50,9 +50,14 @@ ANSWER_LEAVES_S = 0.3
 Harm = Callable[[float], Awaitable[None]]
 
 
-def why_not(facts: Facts, member: str) -> str:
-    """Returns why the cluster cannot currently tolerate the loss of this member, or "" if it can."""
-    return _why_unwell(facts) or why_needed(facts, member)
+def why_not(facts: Facts, member: str, kind: str = KILL) -> str:
+    """Returns why the cluster cannot currently tolerate this fault of this member, or "" if it can."""
+    refusal = _why_unwell(facts) or why_needed(facts, member)
+    if refusal or kind != DISK_FULL:
+        return refusal
+    # A full member can be worse than a lost one, because the write quorum is not lowered for it.
+    members = tuple(replace(one, has_space=False) if one.id == member else one for one in facts.model.members)
+    return replace(facts.model, members=members).obstacle()
 
 
 def why_not_zone(facts: Facts, zone: str) -> str:
@@ -202,7 +207,7 @@ class Faults:
         self._present = kind
         refusal = "cancelled"
         try:
-            refusal = why_not(self._facts(), self._me) or await self._objection()
+            refusal = why_not(self._facts(), self._me, kind) or await self._objection()
         finally:
             if refusal:
                 self._present = ""
