@@ -102,7 +102,7 @@ class Round:
         decided_at = time.monotonic() + SERVED_WITHIN_S
         self.wait_for_uploads(f"{self.plan.fault} from site {one} to site {other}")
         cluster.wait_for_partition_report()
-        self.report(f"status reports it:\n{cluster.summary()}")
+        self.report(f"status reports it: {cluster.status().get('reasons')}")
         time.sleep(max(0, decided_at - time.monotonic()))
         with self.forbidding_flaps():
             deadline = time.monotonic() + STEADY_S
