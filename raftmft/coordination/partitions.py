@@ -117,4 +117,4 @@ def _line(name: str, members: Collection[Member], other_name: str, others: Colle
     if fails_out and fails_in:
         return f"{name} and {other_name} cannot reach each other (raftmft doctor)"
     source, target = (name, other_name) if fails_out else (other_name, name)
-    return f"{source} cannot reach {target}, although the reverse works: firewall? (raftmft doctor)"
+    return f"{source} cannot reach {target}: one-way firewall? (raftmft doctor)"

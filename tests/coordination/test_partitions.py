@@ -89,9 +89,9 @@ def test_a_changing_preference_does_not_postpone_the_choice():
     ("blocked", "text"),
     [
         (CUT, "zone a and zone b cannot reach each other"),
-        ("b>a", "zone b cannot reach zone a, although the reverse works: firewall?"),
+        ("b>a", "zone b cannot reach zone a: one-way firewall?"),
         ("a1>b2 b2>a1", "member a1 and member b2 cannot reach each other"),
-        ("a1>a2", "member a1 cannot reach member a2, although the reverse works: firewall?"),
+        ("a1>a2", "member a1 cannot reach member a2: one-way firewall?"),
     ],
 )
 def test_a_partition_is_named_by_its_zones_or_members(blocked, text):
