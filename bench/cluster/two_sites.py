@@ -103,7 +103,7 @@ def meets_target(row: dict[str, Any]) -> bool:
 
 def add_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--only", nargs="+", choices=PARTS, default=PARTS, help="the parts to run")
-    parser.add_argument("--rounds", type=int, default=3, help="how often each rate is measured")
+    parser.add_argument("--rounds", type=int, default=9, help="how often each rate is measured")
     parser.add_argument("--mib", type=int, default=128, help="how much all clients together upload in a round")
     parser.add_argument(
         "--dir", default=None, help="directory for the data, on a real disk (default: the temporary directory)"
