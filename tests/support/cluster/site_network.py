@@ -104,6 +104,11 @@ class SiteNetwork:
     def address(self, site: str, number: int) -> str:
         return f"10.78.{list(self.hosts).index(site)}.{number}"
 
+    @property
+    def is_cut(self) -> bool:
+        """Whether some line drops all packets in at least one direction."""
+        return any(direction.is_cut for direction in self._directions.values())
+
     def sent_bytes(self, sender: str, receiver: str) -> int:
         return self._directions[sender, receiver].sent_bytes
 

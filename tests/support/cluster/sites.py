@@ -181,8 +181,14 @@ class SiteCluster(ForkedCluster):
         )
 
     def reports_partition(self, name: str) -> bool:
-        """Whether this member is degraded, and says that sites a and b cannot reach each other."""
+        """Whether this member is degraded, and says that sites a and b cannot reach each other.
+
+        If gossip has no detour through a third site, the other site is indistinguishable from a dead one.
+        """
         status = self.status(name)
+        if len(self.network.hosts) == 2 and self.network.is_cut:
+            dead = {f"member {other} is dead" for other in self.names if other[0] != name[0]}
+            return status.get("verdict") == "degraded" and dead <= set(status["reasons"])
         ends = [[ZONES[site], *self.members_at(site)] for site in "ab"]
         return status.get("verdict") == "degraded" and any(
             "cannot reach" in reason and all(any(word in reason for word in end) for end in ends)
@@ -198,7 +204,7 @@ class SiteCluster(ForkedCluster):
                 self.status(name).get("verdict") == "no-quorum" and not self.is_serving(name) for name in silent
             )
 
-        wait_for('"degraded", with a reason that names both sides and says "cannot reach"', is_reported)
+        wait_for('"degraded", with a reason that names the partition', is_reported)
 
     # Clients
 
