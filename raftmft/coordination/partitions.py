@@ -16,7 +16,7 @@ SETTLE_S = 1.5
 HEALED_S = 5.0
 """How long the links must have worked before the excluded members serve again."""
 ABANDONED_S = 15.0
-"""How long all chosen storing members must have been down. It outlasts a restart, since the others lack files."""
+"""How long the chosen side must have been unable to serve. It outlasts a restart, since the others lack files."""
 MAX_NAMED_LINKS = 5
 
 
@@ -47,7 +47,10 @@ def _next_step(model: ClusterModel, before: frozenset[str], leader: str) -> tupl
         return frozenset(), ABANDONED_S
     if more := losing_side(chosen, leader):
         return before | more, SETTLE_S
-    if _blocks_uploads(model) or losing_side(model, leader):
+    losers = losing_side(model, leader)
+    if losers and chosen.obstacles().keys() - {Need.CONTENT}:
+        return losers, ABANDONED_S
+    if losers or _blocks_uploads(model):
         return before, 0.0
     # A member that is down stays excluded, because its links are unknown until it is back.
     return before & {member.id for member in model.members if not member.is_working}, HEALED_S

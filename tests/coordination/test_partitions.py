@@ -65,8 +65,13 @@ def test_the_choice_outlasts_restarts_other_leaders_and_a_flapping_line():
     leader = Leader()
     assert not leader.after(1, model(TWO_SITES, CUT))
     assert leader.after(2, model(TWO_SITES, CUT)) == "b1 b2"
-    for conditions in ({"a1": TRAILING}, {"a1": DOWN}, {"b1": DOWN, "b2": DOWN}):
-        assert leader.after(60, model(TWO_SITES, CUT, **conditions), "b1") == "b1 b2"
+    for seconds, conditions in (
+        (60, {"a1": TRAILING}),
+        (ABANDONED_S - 1, {"a1": DOWN}),
+        (60, {"b1": DOWN, "b2": DOWN}),
+        (60, {"a1": DOWN, "b1": DOWN}),
+    ):
+        assert leader.after(seconds, model(TWO_SITES, CUT, **conditions), "b1") == "b1 b2"
         assert leader.after(HEALED_S - 1, model(TWO_SITES)) == "b1 b2"
     assert not leader.after(2, model(TWO_SITES))
 
@@ -76,6 +81,22 @@ def test_the_other_side_takes_over_if_the_chosen_one_stays_down():
     assert leader.after(3, model("a1 b1 w1", CUT)) == "b1"
     assert leader.after(ABANDONED_S - 1, model("a1 b1 w1", CUT, a1=DOWN)) == "b1"
     assert not leader.after(2, model("a1 b1 w1", CUT, a1=DOWN))
+
+
+@pytest.mark.parametrize(
+    ("conditions", "losers"),
+    [
+        pytest.param({"a2": DOWN}, "a1", id="one host is down"),
+        pytest.param({"a2": {"has_space": False}}, "a1 a2", id="one disk is full"),
+        pytest.param({"a1": {"serves": False}, "a2": {"serves": False}}, "a1 a2", id="both are drained"),
+    ],
+)
+def test_the_other_side_takes_over_for_good_if_the_chosen_one_cannot_take_uploads(conditions, losers):
+    leader = Leader()
+    assert leader.after(3, model(TWO_SITES, CUT)) == "b1 b2"
+    assert leader.after(ABANDONED_S - 1, model(TWO_SITES, CUT, **conditions)) == "b1 b2"
+    assert leader.after(2, model(TWO_SITES, CUT, **conditions)) == losers
+    assert leader.after(60, model(TWO_SITES, CUT, a1={"has_single_zone_copies": True})) == "a1 a2"
 
 
 def test_a_changing_preference_does_not_postpone_the_choice():

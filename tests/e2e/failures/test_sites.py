@@ -61,6 +61,19 @@ def test_one_side_of_a_partition_serves_and_status_names_both(start_sites, block
     assert {"a1", "b1"} <= set(cluster.check_service(SIZES[:2]))
 
 
+def test_the_other_side_takes_over_if_the_serving_side_loses_a_host(start_sites):
+    cluster = start_sites("2+2+witness")
+    cluster.network.cut("a", "b")
+    cluster.wait_for_uploads(["a1", "b1"])
+    cluster.wait_for_partition_report()
+    chosen, other = ("a", "b") if cluster.is_serving("a1") else ("b", "a")
+    cluster.upload(f"{chosen}1", SIZES[:2])
+    cluster.kill(f"{chosen}2")
+    cluster.wait_for_uploads([f"{other}1"])
+    cluster.repair()
+    cluster.check_service(SIZES[:2])
+
+
 def test_a_file_that_was_acknowledged_over_a_congested_line_survives_its_site(start_sites):
     cluster = start_sites("2+2+witness")
     cluster.make_leader("b1")
