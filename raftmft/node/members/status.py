@@ -90,7 +90,10 @@ def describe(facts: Facts) -> dict[str, Any]:
     availability = "ok" if is_well else "degraded"
     if not facts.has_quorum or facts.leader is None:
         availability = "no-quorum"
-        reasons.insert(0, f"a majority of the {'voters' if non_voters else 'members'} is unreachable")
+        if partitions and sum(facts.states.get(voter) == "alive" for voter in facts.voters) >= model.majority:
+            reasons.insert(0, "this member is cut off, but the other side may be serving (run raftmft status there)")
+        else:
+            reasons.insert(0, f"a majority of the {'voters' if non_voters else 'members'} is unreachable")
     elif facts.is_blocked:
         availability = "no-quorum"
         reasons.insert(0, "nothing can be committed, although a majority of the voters answers")

@@ -155,3 +155,10 @@ def test_lagging_copies_are_reported_and_do_not_count(is_growing: bool) -> None:
     assert "n-4 have lagged for 20 min because of its line, now by 3.0 GiB" in status["member_problems"][0]
     assert status["can_lose"] == {"members": 1, "disks": 1}
     assert [entry.name for entry in copy_lag_attention(known)] == ["n-4"] * is_growing
+
+
+def test_a_member_that_is_cut_off_points_to_the_other_side_only_while_a_majority_is_alive():
+    cut_off = facts("cut cut ok ok ok", has_quorum=False, leader=None)
+    assert "the other side may be serving" in describe(cut_off)["reasons"][0]
+    states = {**cut_off.states, "n-2": "dead", "n-3": "dead", "n-4": "dead"}
+    assert describe(replace(cut_off, states=states))["reasons"][0] == "a majority of the members is unreachable"
