@@ -439,6 +439,7 @@ class MemberComponents:
         )
         self._identity.intercept = self.recovery_guard.answer
         self.view.history_problems = lambda: self.recovery_guard.problems() + self.history.problems()
+        self.view.is_given_up = lambda: self.recovery_guard.is_given_up
         self.listener = PeerListener(
             self._identity,
             self.roster.directory,

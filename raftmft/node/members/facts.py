@@ -60,6 +60,8 @@ class Facts:
     """The number of members that should vote, or 0 for all."""
     history_problems: Sequence[str] = ()
     """A line about each reverted or forked member (history_guard.py)."""
+    is_given_up: bool = False
+    """Whether this member has stopped serving after a recovery elsewhere, which `history_problems` explains."""
     health: Mapping[str, Health] = field(default_factory=dict)
     is_blocked: bool = False
     """Whether nothing could be committed for some seconds (commit_watch.py)."""

@@ -38,6 +38,14 @@ CHUNK_OVERHEAD_BYTES = 16 << 10
 
 def describe(facts: Facts) -> dict[str, Any]:
     """Returns the status document."""
+    document = _document(facts)
+    if facts.is_given_up:  # It has cut its own links, so advice about the other members would mislead.
+        problems = facts.history_problems
+        document.update(reasons=[*problems], member_problems=[*problems], under_replicated_note="", can_lose_note="")
+    return document
+
+
+def _document(facts: Facts) -> dict[str, Any]:
     storing = [m for m in facts.members if m.stores]
     dead = [m for m in facts.members if facts.states.get(m.id) == "dead"]
     dead_storing = [m for m in dead if m.stores]

@@ -42,6 +42,7 @@ class ClusterView:
         self._roster = roster
         self._gossip: Gossip | None = None
         self.history_problems: Callable[[], list[str]] = list
+        self.is_given_up: Callable[[], bool] = lambda: False
         self._router = routing.Router(seed.me, self.announce)
         self._stored_in: tuple[MemberRow, ...] | None = None
         self._storing: list[placement.StorageMember] = []
@@ -123,8 +124,8 @@ class ClusterView:
 
     def is_present(self, member_id: str) -> bool:
         """Returns whether uploads must count on the member. Only a side with a Raft quorum can give one up."""
-        is_given_up = member_id in self.excluded or member_id in self.assessment.failed or not self.is_here(member_id)
-        return not (is_given_up and self.has_quorum())
+        is_absent = member_id in self.excluded or member_id in self.assessment.failed or not self.is_here(member_id)
+        return not (is_absent and self.has_quorum())
 
     def write_quorum(self) -> int:
         """Returns how many members must store a chunk now before it is acknowledged."""
@@ -361,6 +362,7 @@ class ClusterView:
             voter_limit=machine.options.voter_limit,
             distances=self.distances,
             history_problems=self.history_problems(),
+            is_given_up=self.is_given_up(),
             level=machine.settings.level,
             chunk_count=chunks,
             content_bytes=size,

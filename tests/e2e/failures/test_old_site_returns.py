@@ -36,6 +36,8 @@ def by_id(members: list[Host]) -> list[Host]:
 
 def await_stop(hosts: Hosts, host: Host) -> None:
     wait_for("the restart", lambda: host.log.read_text().count(STOPPED) >= 2 and STOPPED in reasons(hosts, host), 60)
+    status = json.loads(hosts.run("status", "-o", "json", "--data-dir", str(host.data_dir)).stdout)
+    assert len(status["reasons"]) == 1 and not status["under_replicated_note"], "other advice would mislead"
     with pytest.raises(ConnectionRefusedError):
         put(host, "refused", b"")
 
