@@ -85,6 +85,8 @@ def test_a_serving_old_site_stops_and_its_files_can_be_extracted(hosts: Hosts, t
 
     for host in (old, survivor):
         hosts.end(host)
+    (former,) = old.data_dir.glob("former-*")
+    (old.data_dir / "former-20260101T000000Z").mkdir()  # as after an earlier recovery
     terminal = Terminal(
         tmp_path,
         {"PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}"},
@@ -103,10 +105,10 @@ def test_a_serving_old_site_stops_and_its_files_can_be_extracted(hosts: Hosts, t
 
     hosts.start(old, survivor)
     hosts.wait_ready(old, survivor)
-    (former,) = old.data_dir.glob("former-*")
     segments = [old.data_dir / "chunks" / name for name in (former / "segments").read_text().split()]
     assert sum(path.stat().st_blocks * 512 for path in segments if path.exists()) >= 3 << 20
-    shutil.rmtree(former)
+    for folder in old.data_dir.glob("former-*"):
+        shutil.rmtree(folder)
     wait_for("the space", lambda: not any(path.exists() for path in segments), 60)
     wait_for("the reminder to end", lambda: "former-content" not in str(hosts.json(survivor, "status")["attention"]))
 
