@@ -148,9 +148,11 @@ def _space(document: dict[str, Any]) -> str:
 
 
 def _missing(document: dict[str, Any]) -> str:
-    """With a dead member, the number is an upper bound, and each of those chunks may lack several copies."""
+    """If a member cannot report, the number is an upper bound, and each of those chunks may lack several copies."""
     count = document["under_replicated"]
-    if count and any(member["state"] == "dead" for member in document["members"]):
+    has_dead = any(member["state"] == "dead" for member in document["members"])
+    is_explained = bool(document.get("under_replicated_note")) and count > document["to_copy"]["chunks"]
+    if count and (has_dead or is_explained):
         return f"up to {counted(count, 'chunk')} under-replicated"
     return f"{counted(count, 'copy', 'copies')} missing"
 

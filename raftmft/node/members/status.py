@@ -54,12 +54,14 @@ def _document(facts: Facts) -> dict[str, Any]:
     here = [m for m in storing if m not in dead]
     roomy = [m for m in here if _disk(facts, m).has_space]
     missing = sum(_load(facts, m, "missing_chunks") for m in (roomy if len(roomy) >= replicas else here))
-    # Assume the worst case: with a dead member, every chunk may have one copy fewer, although it may come back.
-    under_replicated = max(missing, facts.chunk_count if dead_storing else 0)
+    live = [m for m in model.members if facts.states.get(m.id) == "alive"]
+    cut_off = [m.name for m in live if m.stores and not m.is_working and not all(map(m.is_linked_to, live))]
+    # Assume the worst case: a member that is dead or cut off cannot report what it lacks.
+    under_replicated = max(missing, facts.chunk_count if dead_storing or cut_off else 0)
     reasons = [f"member {m.name} is dead" for m in dead]
     reasons += [f"member {m.name} is suspect" for m in facts.members if facts.states.get(m.id) == "suspect"]
     reasons += facts.history_problems
-    partitions = describe_partitions([m for m in model.members if facts.states.get(m.id) == "alive"])
+    partitions = describe_partitions(live)
     reasons += partitions
     failed = [m for m in facts.members if not facts.is_working(m)]
     reasons += [
@@ -139,7 +141,9 @@ def _document(facts: Facts) -> dict[str, Any]:
         "under_replicated": under_replicated,
         "feature_level": facts.level,
         "under_replicated_note": (
-            _dead_copies_note(facts, dead_storing, len(here), replicas) or _full_disks_note(to_copy["chunks"] - missing)
+            _dead_copies_note(facts, dead_storing, len(here), replicas)
+            or _cut_off_note(facts, cut_off)
+            or _full_disks_note(to_copy["chunks"] - missing)
         ),
         "zones": _zones(model),
         "live_bytes": sum(_load(facts, m, "live_mib") for m in here) << 20,
@@ -185,6 +189,12 @@ def _dead_copies_note(facts: Facts, dead: Sequence[MemberRow], living: int, repl
         f"{text}; other members replace them after repair.after_s, but they count as missing until {names} "
         f"{'is' if is_one else 'are'} back or removed"
     )
+
+
+def _cut_off_note(facts: Facts, names: Sequence[str]) -> str:
+    if not names or not facts.chunk_count:
+        return ""
+    return f"new files get no copy on {' and '.join(sorted(names))} until the links between the members work again"
 
 
 def _full_disks_note(chunks: int) -> str:

@@ -57,6 +57,7 @@ def test_one_side_of_a_partition_serves_and_status_names_both(start_sites, block
     tiers.assert_within(cluster.wait_for_uploads(["a1", "b1"]) - began, 15, "the return of uploads")
     cluster.wait_for_partition_report()
     cluster.check_service(SIZES)
+    assert b"chunks under-replicated" in cluster.run("status", node=WITNESS, check=False).stdout
     cluster.repair()
     assert {"a1", "b1"} <= set(cluster.check_service(SIZES[:2]))
 

@@ -162,3 +162,10 @@ def test_a_member_that_is_cut_off_points_to_the_other_side_only_while_a_majority
     assert "the other side may be serving" in describe(cut_off)["reasons"][0]
     states = {**cut_off.states, "n-2": "dead", "n-3": "dead", "n-4": "dead"}
     assert describe(replace(cut_off, states=states))["reasons"][0] == "a majority of the members is unreachable"
+
+
+def test_every_chunk_may_lack_its_copy_on_a_member_that_is_cut_off():
+    broken_link = facts("cut cut witness")
+    assert describe(broken_link)["under_replicated"] == 0
+    status = describe(replace(broken_link, health={"n-1": Health(Condition.BEHIND, "it is cut off")}))
+    assert status["under_replicated"] == 50 and "no copy on n-1" in status["under_replicated_note"]
