@@ -183,6 +183,7 @@ def _lines(document: dict[str, Any]) -> list[str]:
         *_scores(members),
         *_distances(members),
         *describe_zones(document.get("zones", [])),
+        *describe_missing_zones(document),
         *([_space(document)] if "live_bytes" in document else []),
         *map(_gateway, document.get("gateways", [])),
         *restore_lines(document),
@@ -247,6 +248,15 @@ def describe_zones(found: list[dict[str, Any]]) -> list[str]:
             else f"tolerates the loss of zone {' or '.join(able)}",
         )
     return lines
+
+
+def describe_missing_zones(document: dict[str, Any]) -> list[str]:
+    """Returns a line that names the members without a zone, if others have one."""
+    in_zones = {name for zone in document.get("zones", []) for name in zone["members"]}
+    names = [member["name"] for member in document["members"] if member["name"] not in in_zones]
+    if not in_zones or not names:
+        return []
+    return [f"without a zone, and so assumed to fail independently: {', '.join(names)} (raftmft member set-zone)"]
 
 
 def _voting(document: dict[str, Any]) -> list[str]:

@@ -7,7 +7,7 @@ from itertools import product
 
 import pytest
 
-from raftmft.cli.cluster.status import describe_zones
+from raftmft.cli.cluster.status import describe_missing_zones, describe_zones
 from raftmft.coordination.swim import Share
 from raftmft.core.members.placement import StorageMember, owners
 from raftmft.core.members.registry import MemberRow
@@ -89,3 +89,11 @@ def test_zone_tolerance_is_described_in_readable_lines() -> None:
         "tolerates the loss of zone b (b1)",
         f"cannot tolerate the loss of zone a (a1, a2): {VOTES}",
     ]
+
+
+def test_members_without_a_zone_are_named_if_others_have_one():
+    members = [{"name": name} for name in ("a1", "b1", "b2")]
+    assert describe_missing_zones({"members": members, "zones": []}) == []
+    assert describe_missing_zones({"members": members, "zones": [{"members": ["a1", "b1", "b2"]}]}) == []
+    (line,) = describe_missing_zones({"members": members, "zones": [{"members": ["b1"]}]})
+    assert "a1, b2 (raftmft member set-zone)" in line
