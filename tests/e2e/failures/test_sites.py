@@ -56,8 +56,9 @@ def test_one_side_of_a_partition_serves_and_status_names_both(start_sites, block
     block(cluster.network, "b", "a")
     tiers.assert_within(cluster.wait_for_uploads(["a1", "b1"]) - began, 15, "the return of uploads")
     cluster.wait_for_partition_report()
+    cluster.wait_for_chosen_site()
     cluster.check_service(SIZES)
-    assert b"chunks under-replicated" in cluster.run("status", node=WITNESS, check=False).stdout
+    assert b"under-replicated" in cluster.run("status", node=WITNESS).stdout
     cluster.repair()
     assert {"a1", "b1"} <= set(cluster.check_service(SIZES[:2]))
 
@@ -65,9 +66,9 @@ def test_one_side_of_a_partition_serves_and_status_names_both(start_sites, block
 def test_the_other_side_takes_over_if_the_serving_side_loses_a_host(start_sites):
     cluster = start_sites("2+2+witness")
     cluster.network.cut("a", "b")
-    cluster.wait_for_uploads(["a1", "b1"])
-    cluster.wait_for_partition_report()
-    chosen, other = ("a", "b") if cluster.is_serving("a1") else ("b", "a")
+    chosen = cluster.wait_for_chosen_site()
+    other = "b" if chosen == "a" else "a"
+    cluster.wait_for_uploads([f"{chosen}1"])
     cluster.upload(f"{chosen}1", SIZES[:2])
     cluster.kill(f"{chosen}2")
     cluster.wait_for_uploads([f"{other}1"])

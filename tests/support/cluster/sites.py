@@ -206,6 +206,20 @@ class SiteCluster(ForkedCluster):
 
         wait_for('"degraded", with a reason that names the partition', is_reported)
 
+    def wait_for_chosen_site(self) -> str:
+        """Returns the site, a or b, that serves. Until all members know it, a session may be routed to the other."""
+
+        def is_excluded(site: str) -> bool:
+            losers = self.members_at(site)
+            for name in set(self.names) - set(losers):
+                members = self.status(name).get("members", [])
+                if [member["name"] for member in members if "cut off" in member["health_reason"]] != losers:
+                    return False
+            return not any(map(self.is_serving, losers))
+
+        (chosen,) = wait_for("a choice", lambda: [site for site, other in ("ab", "ba") if is_excluded(other)])
+        return chosen
+
     # Clients
 
     def _put(self, session: Session, through: str, size: int) -> Upload:
