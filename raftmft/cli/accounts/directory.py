@@ -12,7 +12,7 @@ from raftmft.cli.common.client import Client, NodeGroup
 from raftmft.cli.common.exit_codes import FAILED
 from raftmft.cli.common.impact import Preview, PreviewedCommand
 from raftmft.cli.common.inputs import Duration, combined, new_password, read_text
-from raftmft.cli.common.output import print_list, say, warn_of_unused
+from raftmft.cli.common.output import print_list, print_warnings, say, warn_of_unused
 from raftmft.text.display import counted
 
 PATH = "/api/v1/directories"
@@ -121,6 +121,7 @@ def add(client: Client, output: str, name: str, **given: Any) -> None:
     """
     value = client.call("POST", PATH, {"name": name, **_body(**given)})
     say(output, value, f"directory {name} added; test it with: raftmft directory test {name} --user NAME")
+    print_warnings(value.get("warnings", ()))
 
 
 @directory.command("list", epilog="Example: raftmft directory list -o json")
@@ -168,7 +169,9 @@ def set_directory(client: Client, output: str, name: str, **given: Any) -> None:
     """
     if not (body := _body(**given)):
         raise click.UsageError("nothing to set: give at least one option, like --cache 5m.")
-    say(output, client.call("PATCH", _path(name), body), f"directory {name} changed")
+    value = client.call("PATCH", _path(name), body)
+    say(output, value, f"directory {name} changed")
+    print_warnings(value.get("warnings", ()))
 
 
 @directory.command(cls=PreviewedCommand, epilog="Example: raftmft directory remove corp")

@@ -9,7 +9,7 @@ import click
 
 from raftmft.cli.common.client import REMOVAL_TIMEOUT_S, Client, NodeGroup
 from raftmft.cli.common.impact import Preview, PreviewedCommand
-from raftmft.cli.common.output import exit_if_json, print_list, print_table, progress, say, usage_text
+from raftmft.cli.common.output import exit_if_json, print_list, print_table, print_warnings, progress, say, usage_text
 from raftmft.cli.common.terms import given, print_terms, route, term_options
 from raftmft.core.identity.access.fields import FOLDER, Fields, grant_text
 from raftmft.core.identity.access.rights import SETS, WORDS
@@ -132,6 +132,7 @@ def grant(client: Client, output: str, name: str, **which: Any) -> None:
     who = _who(which)
     value = client.call("POST", f"{route(FOLDER, name)}/grants", given(which))
     say(output, value, f"{who} has {grant_text(value)}")
+    print_warnings(value.get("warnings", ()))
 
 
 @folder.command(cls=PreviewedCommand, epilog="Example: raftmft folder revoke reports --user acme")

@@ -24,6 +24,7 @@ from raftmft.core.identity.config_changes import not_empty
 from raftmft.core.levels import AUTOMATION
 from raftmft.features.accounts import removals
 from raftmft.features.accounts.export import DEFAULTS, PASSWORD_FIELDS
+from raftmft.features.accounts.grant_checks import check_plan
 from raftmft.features.accounts.protocol_checks import former_address_warnings
 from raftmft.node.auth import totp
 from raftmft.node.auth.directory.model import SEALED, DirectoryInFile, sealed_as
@@ -64,6 +65,7 @@ def plan_all(plan: Plan, guarded_homes: Container[str]) -> None:
             plan.names[USER].add(name)
         else:
             _plan_removal(plan, kind, name)
+    check_plan(plan)
 
 
 def _plan_simple(kind: str, phase: Phase, plan: Plan, name: str, given: Fields) -> None:

@@ -19,6 +19,7 @@ from raftmft.text.display import clipped, one_line
 
 T = TypeVar("T")
 Step = Change | Command
+_ALWAYS_EXPORTED = {"options", "folders", "groups", "directories", "users", "user_cas", "bans", "rules"}
 
 
 class Phase(Enum):
@@ -80,6 +81,11 @@ class Plan:
     def steps(self) -> list[Step]:
         """All steps, in order."""
         return [step for phase in Phase for step in self._steps[phase]]
+
+    @property
+    def is_export(self) -> bool:
+        """Whether the document has the form of an export, which lists all sections, also the empty ones."""
+        return self.document.keys() >= _ALWAYS_EXPORTED
 
     def add(self, phase: Phase, *steps: Step) -> None:
         """Appends steps to their phase."""

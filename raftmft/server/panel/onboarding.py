@@ -18,6 +18,7 @@ from raftmft.core.names import user_name_problem
 from raftmft.core.options import LENGTH_KEY
 from raftmft.core.outcome import Code
 from raftmft.core.protocols import FTPS, HTTPS, PROTOCOLS, SFTP
+from raftmft.features.accounts.grant_checks import check_request
 from raftmft.features.accounts.protocol_checks import closed_port, restriction
 from raftmft.node.api.fields import Field, validating
 from raftmft.node.api.operations import OPERATOR, Call, Operation
@@ -106,6 +107,9 @@ class Onboarding:
         reach = {} if check == "values" else await self._reach(user.fields, call)
         if password and (problem := password_problem(self._state.machine.options, user.name, password)):
             raise BadRequest(problem)
+        of_grants = await check_request(self._state.machine, self._epoch, [user], call.actor)
+        if reach:  # otherwise, nothing has checked that the groups are a manager's own
+            reach["warnings"][:0] = of_grants
         if check == "all":
             await run_plan(self._epoch, self._state, [*folders, user], call.actor, dry_run=True)
         elif check is None:

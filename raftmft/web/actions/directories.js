@@ -7,8 +7,10 @@ const ofDirectory = fieldsOf("directory", {
   first: ["kind", "servers", "base", "bind_dn", field("bind_password", "--bind-password-stdin", secret)] });
 
 export const DIRECTORIES = {
-  directoryAdd: admin("POST /directories", "directory add {name}", { fields: [needed("name"), ...ofDirectory] }),
-  directorySet: admin("PATCH /directories/{name}", "directory set {name}", { fields: ofDirectory, edits: true }),
+  directoryAdd: admin("POST /directories", "directory add {name}", {
+    fields: [needed("name"), ...ofDirectory], warns: true }),
+  directorySet: admin("PATCH /directories/{name}", "directory set {name}", {
+    fields: ofDirectory, edits: true, warns: true }),
   directoryTest: admin("POST /directories/{name}/test", "directory test {name}", {
     fields: [field("user", "--user {}"), password], result: ["outcome"],
     reword: (answer) => ({ outcome: T.tested(answer) }) }),

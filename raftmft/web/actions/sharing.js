@@ -13,7 +13,7 @@ export const ofGrant = fieldsOf("grant", {
   first: ["folder", "rights"],
   changed: { folder: { option: "", inRoute: true }, path: { name: "inside", sentAs: "path" } } });
 const grant = (kind) => operator("POST /folders/{folder}/grants", "folder grant {folder}", {
-  fields: [needed(kind, `--${kind} {}`, picker(`${kind}s`)), ...ofGrant] });
+  fields: [needed(kind, `--${kind} {}`, picker(`${kind}s`)), ...ofGrant], warns: true });
 const revoke = (kind) => operator(`DELETE /folders/{folder}/grants?${kind}={name}&at={at}&path={path}`,
   `folder revoke {folder} --${kind} {name} --at {at} --path {path}`,
   { impact: `folder-revoke?name={folder}&${kind}={name}&at&path` });

@@ -13,6 +13,7 @@ from raftmft.core.identity.credentials.key_restrictions import parse_key_line
 from raftmft.core.names import user_name_problem
 from raftmft.core.outcome import Code
 from raftmft.errors import NotApplied
+from raftmft.features.accounts.grant_checks import check_request
 from raftmft.node.api.fields import Field, fields_of, validating
 from raftmft.node.api.operations import ADMIN, V1, Call, Operation
 from raftmft.node.api.pasted import refuse_file_reference
@@ -54,6 +55,7 @@ TESTED = {
         }
     ],
 }
+_SAVED = {"warnings?": [str]}
 
 
 class DirectoriesApi:
@@ -75,11 +77,22 @@ class DirectoriesApi:
         return [
             Operation("GET", all_, "List the LDAP directories", self._list, {"directories": [SHOWN]}, ADMIN),
             Operation(
-                "POST", all_, "Add an LDAP directory, whose users can then log in", self._add, {}, body=(NAME, *FIELDS)
+                "POST",
+                all_,
+                "Add an LDAP directory, whose users can then log in",
+                self._add,
+                _SAVED,
+                body=(NAME, *FIELDS),
             ),
             Operation("GET", one, "Show an LDAP directory", self._show, SHOWN, ADMIN, (NAME,)),
             Operation(
-                "PATCH", one, "Change the given fields of an LDAP directory", self._set, {}, where=(NAME,), body=FIELDS
+                "PATCH",
+                one,
+                "Change the given fields of an LDAP directory",
+                self._set,
+                _SAVED,
+                where=(NAME,),
+                body=FIELDS,
             ),
             Operation(
                 "DELETE",
@@ -137,8 +150,10 @@ class DirectoriesApi:
             raise BadRequest("bind_dn needs a password; give bind_password (--bind-password-stdin)")
         elif not after["bind_dn"] and before.get(SEALED):
             changed[SEALED] = ""
-        await arrange(self._epoch, [Change(verb, DIRECTORY, name, changed)], call.actor)
-        return {}
+        changes = [Change(verb, DIRECTORY, name, changed)]
+        warnings = await check_request(self._state.machine, self._epoch, changes, call.actor)
+        await arrange(self._epoch, changes, call.actor)
+        return {"warnings": warnings} if warnings else {}
 
     async def _test(self, call: Call) -> Any:
         await self._epoch.barrier()

@@ -23,6 +23,7 @@ from raftmft.core.identity.credentials.saslprep import composed
 from raftmft.core.outcome import Code
 from raftmft.features.accounts import group_policies
 from raftmft.features.accounts.api.terms import body_of, shape_of, tidied
+from raftmft.features.accounts.grant_checks import check_request
 from raftmft.features.accounts.impact import dependents_of
 from raftmft.features.base import FeatureKinds
 from raftmft.node.api.fields import Field, fields_of
@@ -99,7 +100,7 @@ class SharingApi:
                 grants,
                 "Grant a user or group rights in a folder",
                 self._grant,
-                shape_of(USER)["grants"][0],
+                shape_of(USER)["grants"][0] | group_policies.SHAPE,
                 OPERATOR,
                 body=_GRANT,
             ),
@@ -190,8 +191,9 @@ class SharingApi:
         if not call.body["users"]:
             raise BadRequest("users is empty; name at least one")
         users = [self._known_as(USER, user) for user in call.body["users"]]
-        await self._make(call, *(Change("join", USER, user, {GROUP: _name(call)}) for user in users))
-        return await group_policies.warnings_for(self._machine, users=users)
+        made = await self._make(call, *(Change("join", USER, user, {GROUP: _name(call)}) for user in users))
+        of_policies = await group_policies.warnings_for(self._machine, users=users)
+        return _with_warnings([*made.get("warnings", ()), *of_policies.get("warnings", ())])
 
     async def _leave(self, call: Call) -> Any:
         user = self._known_as(USER, call.query[USER])
@@ -211,8 +213,7 @@ class SharingApi:
             for one in self._catalog.grants(kind, name)
         ):
             raise BadRequest(f"{name} has a subdirectory at {grant['at']}; revoke it first to mount the whole folder")
-        await self._make(call, Change("grant", kind, name, grant))
-        return grant
+        return grant | await self._make(call, Change("grant", kind, name, grant))
 
     async def _revoke(self, call: Call) -> Any:
         kind, name, given = self._holder(call.query)
@@ -242,8 +243,9 @@ class SharingApi:
         return name if self._catalog.has(kind, name) else composed(name)
 
     async def _make(self, call: Call, *changes: Change) -> Fields:
+        warnings = await check_request(self._machine, self._epoch, changes, call.actor)
         await run_plan(self._epoch, self._state, changes, call.actor)
-        return {}
+        return _with_warnings(warnings)
 
     async def _shown(self, kind: str, part: set[str] | None, name: str) -> Fields | None:
         """Returns None if the caller cannot see the group or folder. All partners may be its members or grantees."""
@@ -262,6 +264,10 @@ class SharingApi:
             "partial_bytes": catalog.partial_bytes(kind, name),
             "grants": [grant async for grant in Walk().over(catalog.each_grant_of(name), 4)],
         }
+
+
+def _with_warnings(lines: list[str]) -> Fields:
+    return {"warnings": lines} if lines else {}
 
 
 def _name(call: Call) -> str:

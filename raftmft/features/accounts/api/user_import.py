@@ -12,6 +12,7 @@ from raftmft.core.identity.staging import MAX_CHANGES, MAX_PLANNED_CHANGES
 from raftmft.core.levels import RELEASE_0_4, RELEASE_0_5, not_yet
 from raftmft.core.options import PROTOCOLS_KEY
 from raftmft.core.outcome import Code
+from raftmft.features.accounts.grant_checks import check_changes
 from raftmft.features.accounts.importing.findings import MAX_FILE_BYTES, Findings
 from raftmft.features.accounts.importing.preparing import salt_of
 from raftmft.features.accounts.importing.reconciling import Choices, Reconciliation, records_of
@@ -102,6 +103,7 @@ class UserImportApi:
             done = work.plan(view.context.options.get(PROTOCOLS_KEY))
             if len(work.steps) > (limit := MAX_PLANNED_CHANGES if view.level >= RELEASE_0_4 else MAX_CHANGES):
                 raise ValueError(f"one import makes at most {limit} changes; split the file")
+            done["warnings"] += check_changes(view.catalog, work.steps)
             return work.steps, done
 
         await self._epoch.barrier()

@@ -26,6 +26,7 @@ from raftmft.features.accounts import group_policies
 from raftmft.features.accounts.api.effective import EFFECTIVE, effective
 from raftmft.features.accounts.api.invitations import PENDING, pending_invitation
 from raftmft.features.accounts.api.terms import body_of, shape_of, tidied
+from raftmft.features.accounts.grant_checks import check_request
 from raftmft.features.accounts.impact import dependents_of
 from raftmft.features.accounts.login_check.verdicts import login_problem
 from raftmft.features.accounts.protocol_checks import (
@@ -288,10 +289,11 @@ class UsersApi:
         machine = self._state.machine
         if (part := machine.managers.part_of(call.actor)) is not None and not body.get("groups"):
             body["groups"] = list(part) if len(part) == 1 else []
+        of_grants = await self._check_grants("add", name, call)
         if await self._arranged("add", name, call):
             uid = getattr(machine.users.get(name), "uid", 0)
             warnings = new_user_warnings(machine, name, has_https_port=self._has_https_port())
-            warnings += shared_address_warnings(machine, name)
+            warnings += shared_address_warnings(machine, name) + of_grants
             warnings += (await group_policies.warnings_for(machine, users=[name])).get("warnings", [])
             return {"uid": uid, "warnings": warnings} if warnings else {"uid": uid}
         added = await self._epoch.value(
@@ -314,6 +316,7 @@ class UsersApi:
                 "nothing to set; give at least one of password, quota_bytes, max_sessions, read_only, enabled"
             )
         name = await self._known_as(call)
+        warnings = await self._check_grants("set", name, call)
         value = (
             {}
             if await self._arranged("set", name, call)
@@ -332,7 +335,7 @@ class UsersApi:
         machine = self._state.machine
         if "password" in body:
             value = value | after_reset(machine, name)
-        warnings = changed_address_warnings(machine, name) if terms.EMAIL in body else []
+        warnings += changed_address_warnings(machine, name) if terms.EMAIL in body else []
         if group_policies.tightens(body):
             warnings += (await group_policies.warnings_for(machine, users=[name])).get("warnings", [])
         return value | {"warnings": [*value.get("warnings", ()), *warnings]} if warnings else value
@@ -347,6 +350,11 @@ class UsersApi:
         command = c.UserRevoke(name, "" if body.get("remove_password") else await self._hash(name, body), call.actor)
         value = await self._epoch.value(command)
         return value | after_revocation(self._state.machine, command, had_keys=bool(value["keys"]))
+
+    async def _check_grants(self, verb: str, name: str, call: Call) -> list[str]:
+        given = {key: call.body[key] for key in ("groups", terms.START_DIRECTORY) if key in call.body}
+        change = terms.Change(verb, terms.USER, name, tidied(terms.USER, given))
+        return await check_request(self._state.machine, self._epoch, [change], call.actor)
 
     async def _arranged(self, verb: str, name: str, call: Call) -> bool:
         """Applies the request as a configuration change if it has a field in _NEWER. Returns whether it did."""
