@@ -19,6 +19,7 @@ from raftmft.features.rules.actions.base import Facts, Job, Kind, Options
 from raftmft.features.rules.actions.files import destination, probe_target, target_of
 from raftmft.features.rules.actions.forms import Form, Input
 from raftmft.features.rules.actions.publishing import RESULT_INPUTS, RESULT_OPTIONS, check_result, publishing
+from raftmft.text.file_names import name_for_saving
 
 MAX_ENTRIES = 100_000
 """The highest value of `entries`. The list of an archive's entries is kept in memory."""
@@ -59,8 +60,7 @@ async def _zip(options: Options, job: Job) -> None:
 def _entry(facts: Facts, taken: Counter[str]) -> zipfile.ZipInfo:
     """Describes a file's entry. It gets a number if its name is already `taken`."""
     path = posixpath.join(facts.get(SUBDIRECTORY, ""), facts["name"])
-    # Most programs that unpack an archive take a backslash for a directory separator.
-    name = bytes_of(path).decode(errors="replace").replace("\\", "_")
+    name = "/".join(map(name_for_saving, bytes_of(path).split(b"/")))
     while number := taken[name]:
         taken[name] += 1
         name = f"-{number}".join(posixpath.splitext(name))

@@ -8,11 +8,10 @@ from functools import lru_cache
 from urllib.parse import quote
 
 from raftmft.protocols.https.http.messages import HttpError, Request
+from raftmft.text.file_names import name_for_saving
 
 LATEST_TIME_S = 253_402_300_799
 """The end of the year 9999. ISO 8601 has no standard form for a later time."""
-_UNSAFE_IN_NAME = re.compile("[\x00-\x1f\x7f-\x9f\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069\\\\/]")
-"""Control characters, separators of paths, and the characters that can make "a\\u202etxt.exe" look like a text file."""
 _UNSAFE_IN_QUOTES = re.compile(r'[^\x20-\x7e]|["%;]')
 
 
@@ -42,11 +41,6 @@ def text_of(name: bytes) -> str:
 def iso_time(seconds: int) -> str:
     """Returns a time in the format of RFC 3339, in UTC."""
     return time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(max(0, min(seconds, LATEST_TIME_S))))
-
-
-def name_for_saving(name: bytes) -> str:
-    """Returns a name that a client can store as it is: without separators, control characters or invalid bytes."""
-    return _UNSAFE_IN_NAME.sub("_", text_of(name))
 
 
 def attachment_headers(name: bytes, media_type: str = "application/octet-stream") -> dict[str, str]:

@@ -19,8 +19,8 @@ from raftmft.files.errors import FileError, Refused
 from raftmft.files.failures import message_of
 from raftmft.files.paths import BadPath, Path, path_bytes
 from raftmft.files.whole_files import MAX_CONCURRENT, WholeFiles
-from raftmft.protocols.https.files.formats import name_for_saving
 from raftmft.protocols.https.http.messages import HttpError
+from raftmft.text.file_names import name_for_saving
 from raftmft.wire.worker.whole_files import Described
 
 MAX_ENTRIES = 20_000
