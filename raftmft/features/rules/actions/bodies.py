@@ -32,6 +32,7 @@ INPUTS = {
         is_advanced=True,
     ),
 }
+_NOT_IN_XML = re.compile(r"[\ud800-\udfff\ufffe\uffff]")
 _SAMPLE: Facts = {
     **dict.fromkeys(PLACEHOLDERS, "x"),
     "index": 1,
@@ -46,6 +47,11 @@ def _in_json(text: str) -> str:
     return json.dumps(text)[1:-1]
 
 
+def _in_xml(text: str) -> str:
+    """Escapes text for an element or an attribute. Characters that XML forbids are written like control characters."""
+    return html.escape(_NOT_IN_XML.sub(lambda match: f"\\u{ord(match[0]):04x}", one_line(text)))
+
+
 def _in_csv(text: str) -> str:
     """Returns a complete CSV field that spreadsheets do not interpret as a formula."""
     return '"' + "'" * text.lstrip().startswith(tuple("=+-@")) + one_line(text).replace('"', '""') + '"'
@@ -53,7 +59,7 @@ def _in_csv(text: str) -> str:
 
 _QUOTES: dict[str, Callable[[str], str]] = {
     "json": _in_json,
-    "xml": lambda text: html.escape(one_line(text)),
+    "xml": _in_xml,
     "x-www-form-urlencoded": quote_plus,
     "csv": _in_csv,
     "plain": one_line,

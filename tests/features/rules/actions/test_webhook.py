@@ -119,6 +119,17 @@ async def test_a_file_name_is_escaped_for_urls_headers_and_each_body_format(nurs
     assert list(csv.reader([body("text/csv", "{{name}}")])) == [["'" * (text[0] in "=-") + text]]
 
 
+@pytest.mark.parametrize(
+    ("value", "text"),
+    [("a\ufffe\uffff", r"a\ufffe\uffff"), ("\udcff", r"\udcff"), ("\x00\x0b", r"\u0000\u000b"), ("]]>'\"", "]]>'\"")],
+    ids=["noncharacters", "surrogate", "controls", "markup"],
+)
+def test_an_xml_body_is_well_formed_for_any_value(value: str, text: str) -> None:
+    template = "<a b='{{name}}' c=\"{{name}}\">{{name}}<d><![CDATA[{{name}}]]></d></a>"
+    root = ElementTree.fromstring(bodies.body({"type": "text/xml", "template": template}, {"name": value}))
+    assert root.get("b") == root.get("c") == root.text == text
+
+
 async def test_a_file_name_of_dots_cannot_change_the_url_path(nursery: trio.Nursery) -> None:
     with pytest.raises(Failed, match="only of dots"):
         await do("webhook", job(b".."), url=(await receiver(nursery))[0] + "/in/{{name}}/x")
