@@ -249,6 +249,7 @@ def _document(partners: Sequence[Partner], receiver: str) -> dict[str, Any]:
             "orders": {
                 "on": ["upload"],
                 "names": "*.edi",
+                "order": "session",
                 "actions": ["move to=/:orders/", f"webhook url=http://{receiver}/"],
             }
         },

@@ -124,7 +124,7 @@ _rule_options = combined(
         "--order",
         type=click.Choice(["session", "sender"]),
         help="Whose events run one at a time, in the order of their arrival: those of one session, or all of "
-        "one sender, across sessions and members.  [default: session]",
+        "one sender, across sessions and members.  [default: sender]",
     ),
     click.option(
         "--results",
@@ -179,7 +179,7 @@ def rule() -> None:
     """
 
 
-@rule.command(epilog="Example: raftmft rule add orders --on upload --folder in --order sender --do 'move to=/:work/'")
+@rule.command(epilog="Example: raftmft rule add orders --on upload --folder in --do 'move to=/:work/'")
 @click.argument("name")
 @_rule_options
 def add(client: Client, output: str, name: str, **fields: Any) -> None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftmft.core.command import AUTOMATION, EVENT_ORDER, RELEASE_0_4, RELEASE_0_5, SAFE_TRASH
+from raftmft.core.command import AUTOMATION, EVENT_ORDER, RELEASE_0_4, RELEASE_0_5, RELEASE_0_6, SAFE_TRASH
 from raftmft.core.layout import Layout, Logged, Table, log_triggers
 
 RESULT_POSITION = "max(file_version, 1)"
@@ -215,6 +215,18 @@ _LEVEL_14 = (
     "CREATE INDEX events_of_empty_files ON events (file_version) WHERE size = 0 AND file != 0 AND state != 'done'",
 )
 
+_INTERMEDIATES = (
+    # See actions/intermediates.py.
+    """CREATE TABLE intermediates (
+        file INTEGER PRIMARY KEY, parent INTEGER NOT NULL, name BLOB NOT NULL, rule TEXT NOT NULL,
+        event INTEGER NOT NULL, is_dropped INTEGER NOT NULL)""",
+    "CREATE INDEX intermediates_by_event ON intermediates (event)",
+    "CREATE TRIGGER intermediate_removed AFTER DELETE ON inodes BEGIN "
+    "DELETE FROM intermediates WHERE file = old.id; END",
+    "CREATE TRIGGER intermediate_dropped AFTER DELETE ON events WHEN old.state != 'done' BEGIN "
+    "UPDATE intermediates SET is_dropped = 1 WHERE event = old.id; END",
+)
+
 LAYOUTS = {
     AUTOMATION: Layout(
         _LEVEL_5,
@@ -249,4 +261,5 @@ LAYOUTS = {
             Table("event_leftovers", "event", is_configuration=False, is_rehearsed=False),
         ],
     ),
+    RELEASE_0_6: Layout(_INTERMEDIATES, [Table("intermediates", "file", is_configuration=False, is_rehearsed=False)]),
 }

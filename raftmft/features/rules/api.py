@@ -220,6 +220,8 @@ class RulesApi:
         await self._epoch.value(RuleSet(rule.name, json.dumps(spec), revision, call.actor))
         problems = [f"rule {rule.name}: {line}" for line in self._checker().diagnose(spec).problems]
         problems += await self._warnings_of_others(rule.name, spec)
+        if not rule.spec and "results" not in call.body:
+            problems += specs.recommendations(spec, self._machine.settings.level)
         return {
             "warnings": [*problems, *specs.warnings_of(spec, self._vault), *self._checker().warnings(rule.name, spec)]
         }

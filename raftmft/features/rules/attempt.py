@@ -20,6 +20,7 @@ from raftmft.core.manifest import EMPTY, Manifest
 from raftmft.core.outcome import Code
 from raftmft.core.rules.actions.commands import EventAction, EventEntry, EventFile, EventFileAttempt, EventResult
 from raftmft.core.rules.actions.files import NO_FILE, source_of
+from raftmft.core.rules.actions.intermediates import INTERMEDIATE
 from raftmft.core.rules.actions.targets import NUMBER, OVERWRITE
 from raftmft.core.rules.commands import EventFilesSweep, EventProgress
 from raftmft.core.rules.corrections.commands import EventSkip
@@ -334,6 +335,8 @@ class Attempt:
         action, private = self._action("write", path), self._private(file) if self._is_private else None
         if self._redo:
             action = replace(action, verb="restore", result=self._redo)
+        elif not private and self._is_intermediate():
+            action = replace(action, exists=INTERMEDIATE)
 
         async def commit(manifest: Manifest, digest: str, placement: int) -> None:
             if private:
@@ -341,7 +344,10 @@ class Attempt:
             else:
                 await self._commit(replace(action, content=manifest, digest=digest, placement=placement))
 
-        exists = OVERWRITE if is_resent(file.facts) else action.exists  # it may replace its first result
+        may_replace = is_resent(file.facts)  # its first result
+        if action.exists == INTERMEDIATE and self._machine.file_actions.intermediates.leftover(file, path):
+            may_replace = True
+        exists = OVERWRITE if may_replace else action.exists
         limits = (
             private.limits(path)
             if private
@@ -352,6 +358,11 @@ class Attempt:
         guard = results.ResultGuard(path, limits, file.size, self._result_bytes, check_sender)
         async with aclosing(guard.admit(pieces, self._save_result_size)) as admitted:
             await self._services.contents.store(admitted, commit)
+
+    def _is_intermediate(self) -> bool:
+        if not self._machine.file_actions.intermediates.is_on or self._event.version < 0:
+            return False
+        return specs.is_intermediate(self._machine.rules.spec_of(self._event.version), self._step)
 
     async def _save_result_size(self, size: int) -> None:
         await self._save_progress(f"{self._size_label}{size}")

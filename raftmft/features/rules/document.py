@@ -47,6 +47,8 @@ def plan_all(plan: Plan) -> None:
 
 def _plan_rule(plan: Plan, name: str, given: Fields) -> specs.Spec:
     fields = Rule.complete(given)
+    if "order" not in given:  # its default has changed, and a file that has not must leave its rules as they are
+        del fields["order"]
     present = plan.stored.rules.get(name)
     before = present.spec if present else {}
     wanted = {key: [_resolved(plan, Action.parse(line)) for line in fields[key]] for key in specs.ACTION_LISTS}
@@ -68,6 +70,9 @@ def _plan_rule(plan: Plan, name: str, given: Fields) -> specs.Spec:
                 f"rule {name}: action {step} ({one.action.name}) lacks its secrets, so {effect}; provide "
                 f"{sources} and apply again{retry}"
             )
+    if present is None and "results" not in given:
+        for line in specs.recommendations(spec, plan.stored.level):
+            plan.warn(f"rule {name}: {line}")
     check_no_rename_undone(plan, before, spec)
     if spec != before:
         words = differences(_shown(before or specs.DEFAULTS), _shown(spec), is_new=present is None)
@@ -126,11 +131,14 @@ def _shown(spec: specs.Spec) -> Fields:
 
 def export_rules(export: Export) -> Fields:
     """Returns the section."""
-    defaults = Rule.defaults()
-    return {
-        name: without_defaults(rule.spec, defaults) | _action_lines(name, rule.spec)
-        for name, rule in export.stored.rules.items()
-    }
+    return {name: _exported(name, rule.spec, export.stored.level) for name, rule in export.stored.rules.items()}
+
+
+def _exported(name: str, spec: specs.Spec, level: int) -> Fields:
+    fields = without_defaults(spec, specs.DEFAULTS) | _action_lines(name, spec)
+    if specs.default_order(spec["on"], level) != specs.DEFAULTS["order"]:  # a new cluster would use that default
+        fields.setdefault("order", specs.DEFAULTS["order"])
+    return fields
 
 
 def secrets_of_rules(export: Export) -> Iterator[str]:

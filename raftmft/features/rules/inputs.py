@@ -99,6 +99,22 @@ def _used(steps: Sequence[Step], inputs: Sequence[int]) -> set[int]:
     }
 
 
+def passed_on(steps: Sequence[Step], inputs: Sequence[int]) -> set[int]:
+    """The steps whose result another step pushes, copies or converts. A program without output may only check it."""
+    return {
+        source
+        for (name, options), source in zip(steps, inputs, strict=True)
+        if source and (name in ("push", "copy", "unzip") or has_result(name, options))
+    }
+
+
+def left_behind(steps: Sequence[Step]) -> list[int]:
+    """With visible results, the steps whose result another step uses, but none moves or deletes."""
+    inputs = input_steps(steps)
+    taken = {source for (name, _), source in zip(steps, inputs, strict=True) if name in ("move", "rename", "delete")}
+    return sorted(_used(steps, inputs) - taken - {0})
+
+
 def is_unpacked(steps: Sequence[Step], inputs: Sequence[int], step: int) -> bool:
     """Whether a step has one result for each file of an archive."""
     while step and steps[step - 1][0] not in ("zip", "unzip"):

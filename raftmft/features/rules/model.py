@@ -147,9 +147,9 @@ class Rule(Resource):
         "", description=f"collect each directory's files into one event until these times: {FORMS}"
     )
     order: Annotated[Literal["session", "sender"], values.from_text(str.lower)] = Field(
-        "session",
+        "sender",
         description="whose events run in the order of their arrival: those of one session, or all of one "
-        "sender; default: session",
+        "sender; default: sender for a new rule, and an existing rule keeps its order",
     )
     results: Annotated[Literal["visible", "private"], values.from_text(str.lower)] = Field(
         "visible",
@@ -270,6 +270,11 @@ class Action(NamedTuple):
 def conditions_of(trigger: str) -> Sequence[str]:
     """Returns the conditions that can apply to a trigger."""
     return _KNOWN_TO.get(trigger, _CONDITIONS)
+
+
+def has_senders(triggers: Sequence[str]) -> bool:
+    """Returns whether any of these triggers has events that the order `sender` puts into a user's queue."""
+    return any(one not in (INSPECT, ACTION_FAILED) and "users" in conditions_of(one) for one in triggers)
 
 
 def check_rule(spec: Fields, actions: Sequence[Action]) -> None:

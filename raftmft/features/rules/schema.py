@@ -6,6 +6,7 @@ from typing import Any
 
 from raftmft.core.levels import RELEASE_0_5
 from raftmft.core.rules.triggers import INSPECT, TRIGGERS, WITH_FILE
+from raftmft.features.rules import specs
 from raftmft.features.rules.actions import forms
 from raftmft.features.rules.actions.base import Kind
 from raftmft.features.rules.actions.command import OUTPUT_OPTIONS
@@ -116,7 +117,7 @@ SHAPE = {
     "recommended": None,
 }
 RECOMMENDED = {"order": "sender", "results": "private"}
-"""What the editor suggests for a new rule. The defaults remain those with which existing scripts were written."""
+"""What the editor suggests for a new rule. Results are visible by default, because scripts rely on their names."""
 
 
 def rule_schema(level: int = RELEASE_0_5) -> dict[str, Any]:
@@ -133,7 +134,7 @@ def rule_schema(level: int = RELEASE_0_5) -> dict[str, Any]:
         ],
         "kinds": [_kind(name, KINDS[name]) for name in {**ACTIONS, **INSPECTORS}],
         "placeholders": [{"name": name, "help": text} for name, text in (PLACEHOLDER_HELP | _DERIVED_HELP).items()],
-        "defaults": Rule.defaults(),
+        "defaults": Rule.defaults() if level >= RELEASE_0_5 else specs.DEFAULTS,
         "yes": [word for word, value in FLAGS.items() if value],
         "max_actions": MAX_ACTIONS,
         "recommended": RECOMMENDED if level >= RELEASE_0_5 else {},

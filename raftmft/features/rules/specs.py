@@ -34,7 +34,7 @@ from raftmft.features.rules import inputs
 from raftmft.features.rules.actions.base import DERIVED_PLACEHOLDER, Invalid, Kind
 from raftmft.features.rules.actions.command import OUTPUT_OPTIONS
 from raftmft.features.rules.actions.formats import dates
-from raftmft.features.rules.model import MAX_ACTIONS, MAX_RULE_BYTES, Action, Rule, check_rule
+from raftmft.features.rules.model import MAX_ACTIONS, MAX_RULE_BYTES, Action, Rule, check_rule, has_senders
 from raftmft.node.config import selection
 from raftmft.node.config.common import references
 from raftmft.node.config.common.references import Reference, Values
@@ -42,7 +42,8 @@ from raftmft.node.keys.vault import Sealer
 from raftmft.node.runtime import schedules
 
 Spec = dict[str, Any]
-DEFAULTS: Spec = Rule.defaults()
+DEFAULTS: Spec = Rule.defaults() | {"order": "session"}
+"""The values of the fields that a stored rule lacks. A new rule gets its order from `default_order`."""
 _LEVEL_14_FIELDS = ("order", "results", "batch_marker", "batch_schedule", "on_failure")
 OPTIONAL: Spec = {name: DEFAULTS[name] for name in ("protocols", "restorable", "path", "exclude", *_LEVEL_14_FIELDS)}
 """These defaults are not stored, so that a rule is stored as by earlier versions, and is not seen as changed."""
@@ -105,6 +106,8 @@ async def assembled(
     spec = {**DEFAULTS, **before, **fields}
     if fields.get("schedule") and not spec["on"]:
         spec["on"] = [SCHEDULE]
+    if not before and "order" not in fields:
+        spec["order"] = default_order(spec["on"], level)
     if not 0 < len(spec["actions"]) <= MAX_ACTIONS:
         raise Invalid(
             f"a rule must have 1 to {MAX_ACTIONS} actions, like --do 'webhook url=https://example.com/in'", "steps"
@@ -146,6 +149,11 @@ async def assembled(
     if len(json.dumps(spec)) > MAX_RULE_BYTES:
         raise ValueError(f"a rule can have at most {MAX_RULE_BYTES} bytes; split it into two rules")
     return spec
+
+
+def default_order(triggers: Sequence[str], level: int) -> str:
+    """Returns the order of a new rule that names none."""
+    return "sender" if level >= RELEASE_0_5 and has_senders(triggers) else "session"
 
 
 def _check_failure_inputs(spec: Spec) -> None:
@@ -230,9 +238,7 @@ def lacks_secrets(stored: Spec) -> bool:
 
 def inputs_of(spec: Spec) -> list[int]:
     """For each action, the step whose result it works on, or 0 for the event's file. Raises ValueError."""
-    return inputs.input_steps(
-        [(name, options) for name, _, options in map(opened, spec["actions"])], private_steps(spec)
-    )
+    return inputs.input_steps(_steps_of(spec), private_steps(spec))
 
 
 def private_steps(spec: Spec) -> list[int]:
@@ -243,6 +249,32 @@ def private_steps(spec: Spec) -> list[int]:
         for step, action in enumerate(actions, 1)
         if not action.given.get("to") and (action.name == "unzip" or inputs.has_result(action.name, action.options()))
     ]
+
+
+def is_intermediate(spec: Spec, step: int) -> bool:
+    """Whether a step's result is stored beside its source for a later step, so that the next one may replace it."""
+    action = Action.parse(spec["actions"][step - 1]["line"])
+    if "/" in action.given.get("to", "") or action.given.get("exists") or action.given.get("overwrite"):
+        return False
+    return step in inputs.passed_on(_steps_of(spec), inputs_of(spec))
+
+
+def recommendations(spec: Spec, level: int) -> list[str]:
+    """Advice for a new rule: at most one line, about results that could be private."""
+    if level < RELEASE_0_5 or has_private_results(spec):
+        return []
+    could_be_private = private_steps(spec | {"results": "private"})
+    steps = _steps_of(spec)
+    return [
+        f"step {step} ({steps[step - 1][0]}) leaves its result beside the source, where users and other rules see it; "
+        "unless they need it, use --results private"
+        for step in inputs.left_behind(steps)
+        if step in could_be_private
+    ][:1]
+
+
+def _steps_of(spec: Spec) -> list[inputs.Step]:
+    return [(name, options) for name, _, options in map(opened, spec["actions"])]
 
 
 def warnings_of(spec: Spec, vault: Sealer) -> list[str]:

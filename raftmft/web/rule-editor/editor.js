@@ -61,7 +61,10 @@ async function checked({ name, rule, changes, cards }, signal) {
 
 function Editor({ schema, rule, onReload }) {
   const form = useRef();
-  const [initial] = useState(() => fieldsOf(rule, schema));
+  // A new rule always names its order, because the default depends on the triggers.
+  const [initial] = useState(() => ({
+    ...fieldsOf(rule, schema), ...(!rule && schema.recommended?.order && { order: "" }),
+  }));
   const [start] = useState(() => ({ ...initial, ...(!rule && schema.recommended) }));
   const [fields, setFields] = useState(start);
   const [name, setName] = useState(rule?.name ?? "");

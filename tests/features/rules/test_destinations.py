@@ -67,7 +67,8 @@ class Site(World):
         return [member for member in IDS if self.machine.local_failures.of_member(member, "confirmed", 1)]
 
     async def rule(self, *actions, name="r", **fields):
-        spec = await specs.changed({}, {"on": ["login"], "actions": list(actions), **fields}, self.vault, self.level)
+        rule = {"on": ["login"], "order": "session", "actions": list(actions), **fields}
+        spec = await specs.changed({}, rule, self.vault, self.level)
         self.ok(c.RuleSet(name, json.dumps(spec), getattr(self.machine.rules.all.get(name), "version", 0)))
 
     def arrive(self, count, user="ann"):

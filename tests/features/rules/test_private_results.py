@@ -2,33 +2,28 @@
 
 import gzip
 import io
-import json
 import zipfile
-from dataclasses import asdict, replace
+from dataclasses import replace
 
 import pytest
 
 from raftmft.core import commands as c
 from raftmft.core.fs.content_registry import all_contents, ordered_contents
 from raftmft.core.identity.access.fields import Change, encode
-from raftmft.core.levels import RELEASE_0_4, RELEASE_0_5
+from raftmft.core.levels import RELEASE_0_4
 from raftmft.core.outcome import Code
 from raftmft.core.rules.file_lists import CLEANED_WITH_EVENT
 from raftmft.errors import OutcomeUnknown
 from raftmft.features.rules import specs
 from raftmft.features.rules.actions.inspectors import INSPECTORS, Objection
-from raftmft.features.rules.actions.push import NO_PIN, remote_path
 from raftmft.features.rules.model import KINDS, Action
 from raftmft.features.rules.private_results import entry_progress
-from raftmft.node.egress.errors import Failed
-from raftmft.outbound.push_link import Progress
-from tests.support.rules.action_node import RULES, Node
+from tests.support.rules.action_node import PUSH, RULES, Node, PushingNode
 from tests.support.rules.archives import Item, archive
 
 pytestmark = pytest.mark.slow
 
 FILES = {"a": b"one", "d/b": b"two", "d/c": b"three"}
-PUSH = f"push server=bank.invalid user=us password=secret host_key={NO_PIN}"
 GUNZIP = "command run='/bin/gzip -d' name={{stem}}"
 
 
@@ -36,25 +31,7 @@ def zipped(files):
     return archive(*(Item(name.encode(), data) for name, data in files.items()))
 
 
-class PushingNode(Node):
-    """The receiver refuses each path in `refused` once."""
-
-    def __init__(self, folder):
-        super().__init__(folder, RELEASE_0_5)
-        self.sent = []
-        self.keys = []
-        self.refused = set()
-        self.is_final = True
-
-    async def push(self, options, job):
-        self.keys.append(job.key)
-        if (path := remote_path(options["to"], job.facts).decode()) in self.refused:
-            self.refused.remove(path)
-            raise Failed("refused", final=self.is_final)
-        assert not job.progress
-        await job.save_progress(json.dumps([path, asdict(Progress())]))
-        self.sent.append((path, b"".join([piece async for piece in job.content()])))
-
+class PrivateNode(PushingNode):
     async def run(self, data, *actions, name=b"in.zip", results="private"):
         await self.rule(*actions, results=results, names="in.*")
         self.upload(name, data)
@@ -72,7 +49,7 @@ class PushingNode(Node):
 
 @pytest.fixture
 def node(tmp_path, monkeypatch):
-    made = PushingNode(tmp_path)
+    made = PrivateNode(tmp_path)
     monkeypatch.setitem(KINDS, "push", replace(KINDS["push"], perform=made.push))
     return made
 

@@ -473,6 +473,23 @@ async def test_the_condition_protocols_is_stored_only_if_it_is_set_and_never_lim
     assert "does not apply to the trigger inspect" in (await cluster.api.refused("POST", "/api/v1/rules", scan))[1]
 
 
+async def test_a_file_without_an_order_gives_new_rules_that_of_the_sender_and_changes_no_other(
+    cluster: Cluster, tmp_path_factory: pytest.TempPathFactory
+) -> None:
+    def orders(site: Cluster) -> list[str]:
+        return [site.machine.rules.all[name].spec.get("order", "session") for name in ("old", "new")]
+
+    rule = {"on": ["upload"], "actions": ["zip", "copy to=out/ file=result"]}
+    await cluster.apply_file(yaml.safe_dump({"rules": {"old": rule | {"order": "session"}}}))
+    file = yaml.safe_dump({"rules": {"old": rule, "new": rule}})
+    (warning,) = (await cluster.apply_file(file))["warnings"]
+    assert warning.startswith("rule new: ") and "--results private" in warning
+    assert orders(cluster) == ["session", "sender"] and (await cluster.apply_file(file))["changes"] == []
+    other = Cluster(tmp_path_factory.mktemp("other"))
+    await other.apply_file(await cluster.export())
+    assert orders(other) == ["session", "sender"]
+
+
 async def test_a_rule_that_transforms_files_is_exported_as_it_was_applied(cluster: Cluster) -> None:
     actions = ["unzip to=. encoding=cp866", "command run=/bin/gzip to='{{name}}.gz'", "zip limit=1GiB"]
     await cluster.apply_file(yaml.safe_dump({"rules": {"convert": {"on": ["upload"], "actions": actions}}}))

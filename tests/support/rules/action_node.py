@@ -1,6 +1,8 @@
 """Runs the actions of rules on a real state machine, with content in memory."""
 
+import json
 import os
+from dataclasses import asdict
 from types import SimpleNamespace
 from unittest.mock import AsyncMock
 
@@ -8,17 +10,21 @@ from blake3 import blake3
 
 from raftmft.core import commands as c
 from raftmft.core.identity.access.fields import Change, encode
-from raftmft.core.levels import RELEASE_0_4
+from raftmft.core.levels import RELEASE_0_4, RELEASE_0_5
 from raftmft.core.manifest import Manifest
+from raftmft.features.rules.actions.push import NO_PIN, remote_path
 from raftmft.features.rules.api import RulesApi
 from raftmft.features.rules.attempt import Services
 from raftmft.features.rules.delivery import Delivery
 from raftmft.features.rules.inspection import InspectionRunner
+from raftmft.node.egress.errors import Failed
 from raftmft.node.host.settings import Settings
 from raftmft.node.keys.vault import Vault
+from raftmft.outbound.push_link import Progress
 from tests.support.node.api_world import MEMBERS, Client, World
 
 RULES = "/api/v1/rules"
+PUSH = f"push server=bank.invalid user=us password=secret host_key={NO_PIN}"
 
 
 class Node(World):
@@ -90,3 +96,23 @@ class Node(World):
 
     def events_of(self, rule):
         return [event.facts["file"] for event in self.machine.events.page(rule=rule)[::-1]]
+
+
+class PushingNode(Node):
+    """The receiver refuses each path in `refused` once."""
+
+    def __init__(self, folder, level=RELEASE_0_5):
+        super().__init__(folder, level)
+        self.sent = []
+        self.keys = []
+        self.refused = set()
+        self.is_final = True
+
+    async def push(self, options, job):
+        self.keys.append(job.key)
+        if (path := remote_path(options["to"], job.facts).decode()) in self.refused:
+            self.refused.remove(path)
+            raise Failed("refused", final=self.is_final)
+        assert not job.progress
+        await job.save_progress(json.dumps([path, asdict(Progress())]))
+        self.sent.append((path, b"".join([piece async for piece in job.content()])))

@@ -1,8 +1,9 @@
 """A seeded round in which rules deliver to a real SFTP server, while that server fails and members are killed.
 
 A sender uploads each file in a session of its own, through any member. Three rules deliver the files: `prices` gets
-corrections of the same names and has no order, `ordered` has the sender's order, and `batch` waits for markers. A file
-is *bad* if it cannot be converted. The seed decides the uploads and the faults, but not their timing.
+corrections of the same names and has the order `session`, `ordered` has the sender's order, and `batch` waits for
+markers. A file is *bad* if it cannot be converted.
+The seed decides the uploads and the faults, but not their timing.
 """
 
 from __future__ import annotations
@@ -17,7 +18,11 @@ from raftmft.cli.common.client import Client
 from tests.support.cluster.harness import Cluster, wait_for
 from tests.support.rules.recording_partner import RecordingPartner, recording_partner
 
-RULES = {"prices": (), "ordered": ("--order", "sender"), "batch": ("--order", "sender", "--batch-marker", "*.done")}
+RULES = {
+    "prices": ("--order", "session"),
+    "ordered": ("--order", "sender"),
+    "batch": ("--order", "sender", "--batch-marker", "*.done"),
+}
 PUSH_STEPS = ("opened", "closed", "rename", "renamed")
 GUARD_S = 300
 

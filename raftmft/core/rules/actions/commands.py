@@ -43,8 +43,8 @@ class EventAction(Command):
 
     The verbs copy, move, rename and delete work on the result of step `result` (counted from 1), or on the event's file
     if that is 0. "write" publishes `content` as this step's result. "restore" only records `content` as the result of
-    the earlier step `result`, and does not end the turn. For `exists`, see targets.py. From feature level 14, "pass"
-    makes a batch's marker a result of this step.
+    the earlier step `result`, and does not end the turn. For `exists`, see targets.py and intermediates.py. From
+    feature level 14, "pass" makes a batch's marker a result of this step.
 
     The command is rejected as UNINSPECTED if it lacks a verdict that the target requires. Value: {"again": True} if
     only a missing directory of `target` was created, in which case the command must be proposed again; otherwise {}.

@@ -30,6 +30,7 @@ from raftmft.core.names import bytes_of, path_text
 from raftmft.core.outcome import Code
 from raftmft.core.rules import file_lists
 from raftmft.core.rules.actions.commands import EventAction, EventEntry, EventFile, EventFileAttempt, EventResult
+from raftmft.core.rules.actions.intermediates import INTERMEDIATE, Intermediates
 from raftmft.core.rules.actions.targets import FAIL, NUMBER, OVERWRITE, WAIT, Targets
 from raftmft.core.rules.actions.tombstones import Tombstones
 from raftmft.core.rules.attempts import Attempts
@@ -91,6 +92,7 @@ class FileActions:
         self._audit = audit
         self._attempts = attempts
         self.admission = Admission(state, namespace)
+        self.intermediates = Intermediates(state, namespace, uploads, registry, events, skips.deliveries)
         self.handlers: Handlers = {
             EventFile: self.apply_level_5,
             EventAction: self.apply,
@@ -326,6 +328,10 @@ class FileActions:
         copy = self._written(event, command)
         if there := existing_copy(self._state.db, copy, parent, name, command.exists == NUMBER):
             return self._reuse(copy, command, self._targets.text(parent, there[0]), there[1])
+        is_intermediate = command.exists == INTERMEDIATE and self.intermediates.is_on
+        if is_intermediate:
+            self.intermediates.clear(event, command.target, parent, name, self._protect_ms(event))
+            command = replace(command, exists=WAIT)
         command = self._without_waiting(event, command)
         version = Version(
             source_of(event, self._action_of(event, command)),
@@ -340,6 +346,8 @@ class FileActions:
         file = self.admission.store(version)
         self._inspect(event, command)
         self._place(copy, parent, name, file, sent)
+        if is_intermediate:
+            self.intermediates.add(event, parent, name, file)
         self._namespace.gate.set_author(file, self._uid(event))
         facts = self._record(copy, "copy", event.facts["file"], self._targets.text(parent, name), sent, outcome)
         self._fire(_trigger_of_copy(command, facts), facts, file)
