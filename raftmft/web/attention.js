@@ -28,6 +28,7 @@ const KINDS = {
   "paused-connections": ["warn", oneOrAll("connection", "connections"), "operator"],
   "broken-rules": ["warn", oneOrAll("rule", "rules"), "operator"],
   "exposed-sendings": ["warn", page("files", { view: "exposed" })],
+  "blocked-directories": ["warn", page("files")],
   "blocked-symlinks": ["warn", page("files", { view: "symlinks" })],
   "banned-users": ["bad", page("bans")],
   "banned-proxies": ["bad", page("options")],

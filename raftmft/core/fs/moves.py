@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from raftmft.core.fs import origins
 from raftmft.core.fs.admission import Admission, check_name, check_size
+from raftmft.core.fs.granted_directories import check_file_place
 from raftmft.core.fs.namespace import DIRECTORY, FILE, LINK, Namespace, Resolved
 from raftmft.core.fs.private_paths import check_removable, check_target
 from raftmft.core.identity.access.permissions import Principal
@@ -85,6 +86,7 @@ class Moves:
             need(target.rights, DELETE if target.kind == DIRECTORY else OVERWRITE)
         if source.kind != DIRECTORY:
             check_name(profile, target.name, origins.MOVE)
+            check_file_place(self._namespace, principal.user, target)
         if source.kind is None and source.tree != target.tree:
             raise Refuse(Code.NOT_FOUND, "only a finished file can be moved to another folder")
 

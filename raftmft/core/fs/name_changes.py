@@ -17,6 +17,7 @@ from raftmft.core.command import EXPECTED_FILES, Handlers, Path
 from raftmft.core.fs.admission import check_name
 from raftmft.core.fs.attributes import check_attrs, columns_of
 from raftmft.core.fs.commands import Link, Mkdir, Remove, Rename, Rmdir, SetStat, Symlink
+from raftmft.core.fs.granted_directories import check_file_place, is_prepared, is_unused
 from raftmft.core.fs.moves import Moves
 from raftmft.core.fs.namespace import (
     DIRECTORY,
@@ -66,14 +67,20 @@ class NameChanges:
         }
 
     def mkdir(self, command: Mkdir) -> dict[str, Any]:
-        """Creates an empty directory."""
+        """Creates an empty directory. The first mkdir of one that the cluster has created for a grant also succeeds."""
         principal = writer(self._state, command.session)
         if not command.path:
             raise Refuse(Code.EXISTS, "the home exists")
         resolved = self._resolve_free(principal, command.path, MKDIR)
         mode = DIRECTORY_MODE if command.mode is None else command.mode & PERMISSION_BITS
-        inode = self._namespace.add_inode(DIRECTORY, mode, resolved.tree, principal.uid)
-        self._put_name(resolved.parent, resolved.name, inode, DIRECTORY)
+        if resolved.inode:
+            self._namespace.gate.history.changing(resolved.inode)
+            self._state.db.execute(
+                "UPDATE inodes SET gid = ?, mode = ? WHERE id = ?", (principal.uid, mode, resolved.inode)
+            )
+        else:
+            inode = self._namespace.add_inode(DIRECTORY, mode, resolved.tree, principal.uid)
+            self._put_name(resolved.parent, resolved.name, inode, DIRECTORY)
         self._record("mkdir", principal, resolved.path)
         return {}
 
@@ -187,7 +194,13 @@ class NameChanges:
         if source.kind is None:
             self._rename_partial(command, principal, source[2:4], target[2:4], target.kind is not None)
         elif not (command.replace and source.inode == target.inode):  # rename(2) does nothing for the same inode
-            if not command.replace:
+            takes_place = (
+                source.kind == DIRECTORY
+                and source.inode != target.inode
+                and is_prepared(namespace, target)
+                and is_unused(namespace, target.inode)
+            )
+            if not (command.replace or takes_place):
                 self._check_free(target)
             if source.inode in target.chain or source.inode in namespace.mount_chain(target.rule.mount):
                 raise Refuse(Code.INVALID, "a directory cannot be moved into itself")
@@ -342,12 +355,15 @@ class NameChanges:
 
     def _resolve_free(self, principal: Principal, path: Path, rights: int) -> Resolved:
         resolved = self._namespace.find(principal.user, path, follow=False)
+        if rights == MKDIR and resolved.rights & MKDIR and is_prepared(self._namespace, resolved):
+            return resolved
         is_visible = resolved.rights or is_private(resolved)
         if not (resolved.kind == DIRECTORY and is_visible):  # `mkdir -p` expects EXISTS for an existing directory
             check_target(self._namespace, principal, resolved, is_outside_content=rights != MKDIR)
             need(resolved.rights, rights)
         if rights & WRITE:
             check_name(self._namespace.profiles.of(principal.user), resolved.name)
+            check_file_place(self._namespace, principal.user, resolved)
         self._check_free(resolved)
         self._namespace.directories.check(resolved.tree)
         return resolved

@@ -28,6 +28,7 @@ from raftmft.core.fs.attempts import Attempts
 from raftmft.core.fs.blocks import Opening
 from raftmft.core.fs.clients import Clients
 from raftmft.core.fs.commands import BeginUpload, Checkpoint, EndUpload, NoteOverwrite
+from raftmft.core.fs.granted_directories import check_file_place
 from raftmft.core.fs.namespace import FILE, FILE_MODE, LINK, PERMISSION_BITS, S_IFREG, Namespace, Resolved, not_found
 from raftmft.core.fs.overwrites import Overwrites
 from raftmft.core.fs.partials import Partials
@@ -181,6 +182,7 @@ class Uploads:
             else OVERWRITE | READ,
         )
         check_name(profile, resolved.name)
+        check_file_place(self._namespace, principal.user, resolved)
         self.check_settled(resolved.parent, resolved.name)
         if resolved.kind is None and (resolved.tree != principal.uid or profile.own):
             check_space(Space(self._namespace.quota(principal, resolved.tree), 0, 1))

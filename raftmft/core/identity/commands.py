@@ -11,11 +11,13 @@ from raftmft.core.command import (
     PULL_JOBS,
     RELEASE_0_4,
     RELEASE_0_5,
+    RELEASE_0_6,
     SAFE_TRASH,
     SHARING,
     WEB_ACCESS,
     Command,
     Frees,
+    Path,
     command,
 )
 
@@ -300,6 +302,14 @@ class TreeRestored(Command):
     backup: str
     snapshot: str
     actor: str = ""
+
+
+@command(1115, RELEASE_0_6)
+class SubdirectoriesCreate(Command):
+    """Creates those of these directories of a folder that a grant needs and that are missing. Value: {}."""
+
+    folder: str
+    paths: tuple[Path, ...]
 
 
 SESSION_COMMANDS: frozenset[type[Command]] = frozenset(

@@ -80,6 +80,8 @@ class ConfigChanges:
         self._ended: list[int] = []
         self.sign_out_unenrolled: Callable[[str, str], list[int]] = lambda kind, name: []
         """Signs out a user, a group or (for OPTION) all users, if they must enroll. Returns the ended sessions."""
+        self.create_directories: Callable[[Sequence[Change]], None] = lambda changes: None
+        """Creates the subdirectories that changes have granted."""
         self.handlers: Handlers = {Arrange: self.arrange, PasswordChange: self.change_password}
 
     def arrange(self, command: Arrange) -> dict[str, Any]:
@@ -102,6 +104,7 @@ class ConfigChanges:
                 # A later change may fail, and undo this one after its profile was read again.
                 is_one_user = change.kind == USER and len(changes) == 1
                 self._namespace.profiles.forget(change.name if is_one_user else None)
+        self.create_directories(changes)
         return self._ended
 
     def names_removed(self, change: Change) -> int:

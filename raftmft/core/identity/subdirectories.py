@@ -1,33 +1,44 @@
 """Creates the directories that grants with a `subdirectory` mount, such as one per user. Requires feature level 7.
 
-A missing directory appears empty. It is created at login, or by the first command that puts something into it, so a new
-grant also works immediately in live sessions. A symbolic link in its place is never followed, because anyone who can
-write to the whole folder could otherwise redirect one partner into another partner's directory.
+From feature level 15, the entry that adds a grant or a membership creates up to MAX_CREATED_AT_ONCE directories, and a
+node proposes SubdirectoriesCreate for the others. As at login, neither a legal hold nor the folder's limit of
+directories prevents that. fs/granted_directories.py keeps files from taking their names.
+
+A missing directory appears empty. It is created at login, or by the first command that puts something into it. A
+symbolic link in its place is never followed, because anyone who can write to the whole folder could otherwise redirect
+one partner into another partner's directory.
 
 A login also creates the user's start directory, and returns it as "start" unless the session begins in "/".
 """
 
 from __future__ import annotations
 
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
+from itertools import islice
 from operator import attrgetter
-from typing import Any
+from typing import Any, NamedTuple
 
 from raftmft.core.audit.log import AuditWriter
-from raftmft.core.command import RELEASE_0_5, Handlers
+from raftmft.core.command import RELEASE_0_5, RELEASE_0_6, Handlers, Path
 from raftmft.core.fs.commands import BeginUpload, Link, Mkdir, NoteSentName, Rename, ResumableCreate, Symlink
+from raftmft.core.fs.granted_directories import is_granted, obstacle
 from raftmft.core.fs.namespace import DIRECTORY, VIRTUAL, Namespace
-from raftmft.core.identity.access.fields import path_of
+from raftmft.core.identity.access.catalog import Catalog
+from raftmft.core.identity.access.divisions import USER_PLACEHOLDER, subdirectory_of
+from raftmft.core.identity.access.fields import GROUP, SUBDIRECTORY, USER, Change, path_of
 from raftmft.core.identity.access.permissions import Principal, session_of
 from raftmft.core.identity.access.rights import MKDIR, WRITE
 from raftmft.core.identity.access.views import Mount, View
-from raftmft.core.identity.commands import ClientLogin, FtpLogin, Login, ProtocolLogin
+from raftmft.core.identity.commands import ClientLogin, FtpLogin, Login, ProtocolLogin, SubdirectoriesCreate
+from raftmft.core.identity.import_records import IMPORT
 from raftmft.core.inspection.commands import ScreenedRename
 from raftmft.core.names import path_text
 from raftmft.core.retention.trash import TrashStore
 from raftmft.core.state import Refuse, State
 
 MAX_CREATED_AT_LOGIN = 32
+MAX_CREATED_AT_ONCE = 200
 _NEW_NAME = {
     BeginUpload: "path",
     Mkdir: "path",
@@ -41,6 +52,30 @@ _NEW_NAME = {
 """The commands that create a name, and the field that contains that name."""
 
 
+class Granted(NamedTuple):
+    """A directory that a grant mounts: its folder, the folder's root, and its path there."""
+
+    folder: str
+    root: int
+    path: Path
+
+
+def granted_to(catalog: Catalog, kind: str, name: str) -> Iterator[Granted]:
+    """Yields the subdirectories of a user, including those from its groups, or those that a group gives its members."""
+    groups = catalog.groups_of(name) if kind == USER else []
+    for holder in [(kind, name), *((GROUP, group) for group in groups)]:
+        for grant in catalog.grants(*holder):
+            if template := grant.get(SUBDIRECTORY):
+                ((root,),) = catalog.rows("SELECT id FROM folders WHERE name = ?", grant["folder"])
+                users = catalog.each_member(name) if kind == GROUP and USER_PLACEHOLDER in template else [name]
+                yield from (Granted(grant["folder"], root, subdirectory_of(template, user)) for user in users)
+
+
+def not_created(directory: Granted, cause: str) -> str:
+    """Returns the warning for a directory with an `obstacle`."""
+    return f"directory /:{directory.folder}{path_text(directory.path)} cannot be created: {cause}"
+
+
 def usable_start_directory(namespace: Namespace, user: str) -> str:
     """Returns the user's start directory if the user can enter it, and otherwise "/"."""
     start = namespace.profiles.start_directory(user)
@@ -52,7 +87,7 @@ def usable_start_directory(namespace: Namespace, user: str) -> str:
 
 
 class Subdirectories:
-    """Wraps the `inner` handlers for logins and new names, so that they create missing subdirectories."""
+    """Applies SubdirectoriesCreate, and wraps the `inner` handlers for logins and new names."""
 
     def __init__(
         self, state: State, namespace: Namespace, trash_store: TrashStore, audit: AuditWriter, inner: Handlers
@@ -65,7 +100,37 @@ class Subdirectories:
         self.handlers: Handlers = {
             **dict.fromkeys(_NEW_NAME, self._before_write),
             **dict.fromkeys((Login, ClientLogin, ProtocolLogin, FtpLogin), self._login),
+            SubdirectoriesCreate: self._create_listed,
         }
+
+    def after_changes(self, changes: Sequence[Change]) -> None:
+        """Creates the first directories of the users and groups that these changes may have given a grant."""
+        catalog = self._namespace.profiles.catalog
+        if catalog.level < RELEASE_0_6:
+            return
+        directories = (
+            directory
+            for verb, kind, name, fields in changes
+            if kind in (USER, GROUP) and (verb in ("grant", "join", IMPORT) or fields.keys() & {"grants", "groups"})
+            for directory in granted_to(catalog, kind, name)
+        )
+        for directory in dict.fromkeys(islice(directories, MAX_CREATED_AT_ONCE)):
+            self._create_granted(directory)
+
+    def _create_listed(self, command: SubdirectoriesCreate) -> dict[str, Any]:
+        for (root,) in self._namespace.profiles.catalog.rows("SELECT id FROM folders WHERE name = ?", command.folder):
+            for path in command.paths[:MAX_CREATED_AT_ONCE]:
+                if is_granted(self._namespace, command.folder, path):
+                    self._create_granted(Granted(command.folder, root, path))
+        return {}
+
+    def _create_granted(self, directory: Granted) -> None:
+        folder, root, path = directory
+        if cause := obstacle(self._namespace, *directory):
+            self._audit.admin(not_created(directory, cause))
+        elif cause is not None:
+            self._trash_store.make_directories(View(root, root), path, 0)
+            self._audit.admin(f"directory /:{folder}{path_text(path)} created for a grant")
 
     def _before_write(self, command: Any) -> dict[str, Any]:
         if self._namespace.profiles.has_subdirectories():

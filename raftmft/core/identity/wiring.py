@@ -110,4 +110,6 @@ class IdentityDomain:
 
     def with_subdirectories(self, inner: Handlers, trash_store: TrashStore) -> Handlers:
         """Returns wrappers for those `inner` handlers that must create a user's missing subdirectories."""
-        return Subdirectories(self._context.state, self._namespace, trash_store, self._context.audit, inner).handlers
+        subdirectories = Subdirectories(self._context.state, self._namespace, trash_store, self._context.audit, inner)
+        self.config_changes.create_directories = subdirectories.after_changes
+        return subdirectories.handlers

@@ -8,6 +8,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from raftmft.core.command import Path
+from raftmft.core.fs.granted_directories import check_not_granted
 from raftmft.core.fs.namespace import DIRECTORY, not_a_directory
 from raftmft.core.fs.wiring import FsDomain
 from raftmft.core.identity.access.views import View
@@ -104,6 +105,8 @@ class RecallQueries:
         self.check_not_mounted(at)
         if at.inode and not (is_directory and at.kind == DIRECTORY):
             raise Refuse(Code.EXISTS, f"{clipped(at.text)} exists; choose another name, or remove that first")
+        if at.tree < 0 and not is_directory:
+            check_not_granted(self._namespace, at.tree_name[2:], at.names)
         if at.missing and self._is_written(at.chain[-1], at.names[-at.missing], 0):
             raise Refuse(
                 Code.CONFLICT,

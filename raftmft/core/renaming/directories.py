@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
+from raftmft.core.fs.granted_directories import is_unused
 from raftmft.core.fs.namespace import DIRECTORY, Namespace
 from raftmft.core.identity.access.divisions import USER_PLACEHOLDER, subdirectory_of
 from raftmft.core.identity.access.fields import GROUP, SUBDIRECTORY, USER
@@ -22,7 +23,7 @@ MAX_OTHER_TEMPLATES = 1000
 
 
 class OwnDirectory(NamedTuple):
-    """`inode` is 0 if the directory does not exist, and `is_taken` is true if its new name does."""
+    """`inode` is 0 if the directory does not exist, and `is_taken` is true if its new name is in use."""
 
     location: str
     tree: int
@@ -87,7 +88,8 @@ def of_template(namespace: Namespace, folder: str, template: str, old: str, new:
     for depth, (parent, name, new_name) in enumerate(zip(chain, before, after, strict=False), 1):
         inode, kind = namespace.lookup(parent, name) or (0, DIRECTORY)
         if name != new_name and kind == DIRECTORY:
-            is_taken = namespace.lookup(parent, new_name) or rows(
+            existing = namespace.lookup(parent, new_name)
+            is_taken = (existing and not (inode and _is_replaceable(namespace, *existing))) or rows(
                 "SELECT 1 FROM held WHERE parent = ?1 AND name = ?2 UNION ALL "
                 "SELECT 1 FROM partials WHERE parent = ?1 AND name = ?2",
                 parent,
@@ -99,6 +101,11 @@ def of_template(namespace: Namespace, folder: str, template: str, old: str, new:
                 )
             )
     return found
+
+
+def _is_replaceable(namespace: Namespace, inode: int, kind: int) -> bool:
+    """A former holder of the name leaves an empty directory behind, even one who has never logged in."""
+    return kind == DIRECTORY and is_unused(namespace, inode) and not namespace.gate.latest_hold(inode)
 
 
 def is_protected(namespace: Namespace, directory: OwnDirectory) -> bool:
@@ -115,6 +122,9 @@ def rename_directory(state: State, namespace: Namespace, directory: OwnDirectory
     _, tree, parent, name, new_name, inode, is_taken = directory
     if is_taken:
         return
+    if unused := namespace.lookup(parent, new_name):
+        namespace.drop_name(parent, new_name)
+        state.db.execute("DELETE FROM inodes WHERE id = ?", (unused[0],))
     earlier = new_name[:200].decode(errors="ignore").encode() + b" (before %d)" % state.index
     for source, target in ((new_name, earlier), (name, new_name)):
         state.db.execute(

@@ -29,6 +29,7 @@ from raftmft.features.accounts.api.user_oidc import UserOidcApi
 from raftmft.features.accounts.api.users import UsersApi
 from raftmft.features.accounts.directory_monitor import DirectoryMonitor, failing_directories
 from raftmft.features.accounts.login_check.api import LoginCheckApi
+from raftmft.features.accounts.missing_directories import MissingDirectories
 from raftmft.features.accounts.model import Ban, ProviderInFile, UserCa, UserProviderInFile
 from raftmft.features.accounts.web.password_links import PasswordLinks, unavailable_resets
 from raftmft.features.accounts.web.self_service import SelfService
@@ -97,9 +98,10 @@ class AccountsFeature(Feature):
             node.logins.directories, node.outages, lambda: self._machine.settings.is_paused
         )
         node.state.subscribe(self._monitor.configuration_changed, (Arrange, PlanStep))
+        self._missing = MissingDirectories(node.state, node.epoch, node.is_leader)
 
     def tasks(self) -> list[Task]:
-        return [Task("directory-checks", self._monitor.run)]
+        return [Task("directory-checks", self._monitor.run), self._missing.task()]
 
     async def find_expiries(self, search: ExpirySearch) -> None:
         await expiries.find_all(search)
@@ -130,7 +132,8 @@ class AccountsFeature(Feature):
         ]
 
     def attention(self, now_ms: int) -> Iterator[Entry]:
-        return failing_directories(self._machine, self._node.outages)
+        yield from failing_directories(self._machine, self._node.outages)
+        yield from self._missing.attention()
 
     def measure(self, status: Mapping[str, Any]) -> Mapping[str, float]:
         return {"directories_failing": count_of(status, "directory")}

@@ -50,6 +50,7 @@ export const OVERVIEW = {
     "former-content": ["Files of a former cluster", "Show storage health"],
     "replaced-states": ["Replaced state", "Show storage health"],
     "gc-disagreements": ["Reference counts", "Show storage health"],
+    "blocked-directories": ["Granted directories", "Show files"],
     "exposed-sendings": ["Sent files", "Show the directories"],
     "broken-rules": ["Broken rules", "Show the rule"], "blocked-symlinks": ["Symbolic links", "Show blocked links"],
     authority: ["Cluster CA", "Show certificates"], clock: ["Clock"], unchecked: ["Still checking"],

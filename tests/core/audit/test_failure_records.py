@@ -127,6 +127,8 @@ def test_failures_are_warnings_in_syslog_and_cef(w, kind):
 def test_a_login_records_its_client_and_is_the_last_login_until_the_user_is_removed(r):
     ann = r.machine.users.get("ann")
     r.do("grant user ann", folder="g", at="/own", path="/", rights="all", subdirectory="/{user}")
+    r.grant("user bob", "all", "g")
+    r.ok(c.Rmdir(r.bob, (b"g", b"ann")))
     r.now_ms += 5000
     session = r.ok(
         c.ClientLogin(

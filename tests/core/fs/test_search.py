@@ -103,7 +103,7 @@ def test_a_search_finds_what_listings_show(ruled_template, monkeypatch, seed):
             matches = step(w, after=after, query=query, has_time=lambda: rng.random() < 0.5)
             found = found + paths(matches)
             after = matches.next
-        assert found == [one for one in expected if one[-1] == query[0].lower().encode()]
+        assert found == [one for one in expected if query[0].lower().encode() in one[-1]]
 
     for made_up in before:
         following = [one for one in expected if one > made_up]

@@ -20,6 +20,10 @@ def tenants(r):
     r.clerk = r.login("clerk")
 
 
+def remove_directories(r):
+    r.ok(c.Rename(r.clerk, path("t/partners"), path("t/former"), False))
+
+
 def test_each_user_can_use_a_private_subdirectory_immediately(r):
     assert r.names("data") == [] and b"data" in r.names()
     r.rule(folders=["t"])
@@ -31,12 +35,14 @@ def test_each_user_can_use_a_private_subdirectory_immediately(r):
 
 
 def test_a_login_creates_the_subdirectory_so_that_others_can_deliver_there(r):
+    remove_directories(r)
     r.login("bob")
     r.put(r.clerk, "t/partners/bob/report")
     assert r.names("data", "bob") == [b"report"]
 
 
 def test_an_https_login_creates_the_subdirectory_so_that_a_request_link_can_use_it(r):
+    remove_directories(r)
     r.do("set user bob", protocols="https", links="request")
     session = r.ok(
         c.ProtocolLogin(
@@ -74,7 +80,10 @@ def test_no_link_leads_to_another_users_directory(r, target):
 
 def test_a_link_in_place_of_the_directory_is_not_followed_and_does_not_stop_the_login(r):
     r.put(r.bob, "data/secret")
+    r.do("leave user ann", group="all")
+    r.ok(c.Rmdir(r.clerk, path("t/partners/ann")))
     r.ok(c.Symlink(r.clerk, path("t/partners/ann"), b"bob"))
+    r.do("join user ann", group="all")
     r.login("ann")
     assert r.names("data") == [] and r.refused(c.BeginUpload(r.ann, path("data/a"))) == Code.NOT_A_DIRECTORY
 

@@ -126,6 +126,7 @@ async def test_open_and_pending_files_of_a_moved_directory_arrive_when_they_are_
 
 async def test_a_relative_path_starts_at_each_granted_subdirectory_for_every_sender(w):
     w.do("grant group all", folder="f", at="/own", path="/", rights="all", subdirectory="/p/{user}")
+    w.ok(w.move("f/p", "f/old"))
     w.rule(path="ready")
     await w.expect(path="ready")
     mkdir(w, "f/tmp/bob", "f/tmp/bob/ready")

@@ -196,6 +196,7 @@ FULL: dict[type[c.Command], c.Command] = {
         c.RetentionStep(-5),
         c.RetentionCheck((-5, 7)),
         c.DefaultTrashStep(),
+        c.SubdirectoriesCreate("f", ((b"partners", b"ann"),)),
         c.HoldAdd("h", "/:f", "why", "root"),
         c.HoldRelease("h", "root"),
         c.KeepersSet(("a", "b"), "root"),

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from raftmft.core.audit.log import AuditWriter
+from raftmft.core.fs.granted_directories import check_not_granted
 from raftmft.core.fs.namespace import DIRECTORY, DIRECTORY_MODE, Namespace
 from raftmft.core.fs.partials import Partials
 from raftmft.core.fs.uploads import Uploads
@@ -60,6 +61,8 @@ class Targets:
             if found != DIRECTORY:
                 raise Refuse(Code.NOT_A_DIRECTORY, f"{self.text(parent, name)} is not a directory")
             parent = inode
+        if kind == FOLDER and self._namespace.lookup(parent, path[-1]) is None:
+            check_not_granted(self._namespace, called, path, Code.INVALID)
         return parent, path[-1]
 
     def choose(self, parent: int, name: bytes, exists: str) -> bytes:
