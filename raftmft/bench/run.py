@@ -1,8 +1,11 @@
 """Runs sessions against a cluster. They are opened one at a time, and each uploads and downloads continuously.
 
 A lost session is reopened at the next address, as a real client would do. A run must end near the requested time even
-on a slow cluster, so the measurement does not wait for late logins, and transfers in progress at its end are aborted.
-Removing the directory also removes the partial uploads in it, and makes any late publish fail.
+on a slow cluster, so the measurement does not wait for late logins. It must also leave no failed transfers in the audit
+log, so at its end, uploads are closed at the size that they have reached, and downloads are completed.
+
+Transfers are aborted only after an interruption or FINISH_LIMIT_S. Removing the directory also removes the partial
+uploads in it, and makes any late publish fail.
 """
 
 from __future__ import annotations
@@ -35,6 +38,8 @@ MAX_WARM_UP_S = 2.0
 """The longest warm-up, whatever the duration."""
 ANSWER_LIMIT_S = 10.0
 """How long a request to create or remove something may take. A node that is running responds within 5 s."""
+FINISH_LIMIT_S = 60.0
+"""How long the transfers in progress may continue after the measurement, unless that took even longer."""
 FILES_PER_CLEANER = 32
 MAX_CLEANERS = 8
 CLEAN_ATTEMPTS = 3
@@ -52,6 +57,11 @@ class Plan:
     read_share: float
     duration_s: float
     seed: int = 0
+
+
+def file_name(session: int, upload: int) -> str:
+    """Returns the name under which a session stores its upload with this number."""
+    return f"{session}-{upload % KEPT}"
 
 
 class Observer(Protocol):
@@ -79,6 +89,7 @@ class Load:
         self._opening = asyncio.Lock()
         self._started = asyncio.Event()
         self._all_tried = asyncio.Event()
+        self._ended = asyncio.Event()
         self._tried = set[int]()
         self._paths = set[str]()
         self._open = set[Session]()
@@ -95,6 +106,9 @@ class Load:
             self._started.set()
             await asyncio.sleep(min(MAX_WARM_UP_S, WARM_UP_SHARE * plan.duration_s))
             await self._measure()
+            self._ended.set()
+            self._tell("finishing the last transfers")
+            await asyncio.wait(tasks, timeout=max(FINISH_LIMIT_S, plan.duration_s))
         finally:
             for task in tasks:
                 task.cancel()
@@ -129,7 +143,7 @@ class Load:
 
     async def _work(self, number: int) -> None:
         chance = random.Random(f"{self._plan.seed}/{number}")
-        while True:
+        while not self._ended.is_set():
             try:
                 await self._run_session(number, chance)
             except (SessionLost, Refused) as error:
@@ -144,6 +158,8 @@ class Load:
         member = ""
         async with AsyncExitStack() as stack:
             async with self._opening:  # otherwise the newest session could be another task's
+                if self._ended.is_set():
+                    return
                 session = await stack.enter_async_context(self._session(took))
                 member = await asyncio.to_thread(self._observer.member_of_newest)
             self._open.add(session)
@@ -151,7 +167,8 @@ class Load:
             self._figures.opened(member)
             self._has_tried(number)
             await self._started.wait()
-            await self._transfer(session, member, f"{self._plan.folder}/{number}", chance)
+            await self._transfer(session, member, number, chance)
+            await session.close()
 
     def _has_tried(self, number: int) -> None:
         self._tried.add(number)
@@ -160,20 +177,20 @@ class Load:
         if len(self._tried) == self._plan.sessions:
             self._all_tried.set()
 
-    async def _transfer(self, session: Session, member: str, prefix: str, chance: random.Random) -> None:
+    async def _transfer(self, session: Session, member: str, number: int, chance: random.Random) -> None:
         stored = dict[str, Stored]()
-        numbers = count()
-        while True:
+        uploads = count()
+        while not self._ended.is_set():
             if stored and chance.random() < self._plan.read_share:
                 path = chance.choice(list(stored))
                 with self._figures.transfer(member, "get"):
                     await session.get(path, stored[path])
             else:
-                path = f"{prefix}-{next(numbers) % KEPT}"
+                path = f"{self._plan.folder}/{file_name(number, next(uploads))}"
                 self._paths.add(path)
                 stored.pop(path, None)
                 with self._figures.transfer(member, "put"):
-                    stored[path] = await session.put(path, self._plan.mix.pick(chance))
+                    stored[path] = await session.put(path, self._plan.mix.pick(chance), self._ended.is_set)
 
     async def _clean(self) -> None:
         """Removes the directory. That fails, and is repeated, if an aborted session's last CLOSE was still queued."""

@@ -127,8 +127,8 @@ class Session:
         await self._process.wait()
         return said[-1] if said else "the server ended the session"
 
-    async def put(self, path: str, size: int) -> Stored:
-        """Uploads a file."""
+    async def put(self, path: str, size: int, is_enough: Callable[[], bool] = lambda: False) -> Stored:
+        """Uploads a file. Once `is_enough` returns True, the file is completed at the size that it has reached."""
         stamp = self._stamp()
         handle = await self._timed("open to write", packets.OPEN, _text(path), _TO_WRITE)
         offset = 0
@@ -150,6 +150,8 @@ class Session:
             await self._answer()
             began, length = sent.popleft()
             self._took("write", time.perf_counter() - began, length)
+            if is_enough():
+                size = offset
         await self._timed("close", packets.CLOSE, _text(handle))
         return Stored(size, stamp[:size])
 
