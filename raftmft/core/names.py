@@ -17,6 +17,8 @@ NAME_RULE = (
     "nor with a space at either end"
 )
 USER_NAME_RULE = f"a user name has {NAME_RULE}"
+TEMPORARY_PREFIX = "test:"
+TEMPORARY_NAMES_SQL = f"GLOB '{TEMPORARY_PREFIX}*'"
 _NAMES_NO_ENTRY = (b".", b"..")
 # Ranges of unprintable or misleading code points. They are listed explicitly because str.isprintable() depends on the
 # Unicode tables of the Python version, and all members must reach the same decision.
@@ -94,6 +96,11 @@ def numbered(name: bytes, number: int) -> bytes:
     while 0 < size < len(stem) and stem[size] & 0xC0 == 0x80:  # a UTF-8 sequence must not be split
         size -= 1
     return stem[:size] + ending
+
+
+def is_temporary_user(name: str) -> bool:
+    """Returns whether a name is reserved for the user of a benchmark or drill (identity/temporary_users.py)."""
+    return name.startswith(TEMPORARY_PREFIX)
 
 
 def user_name_problem(name: str) -> str | None:

@@ -14,7 +14,7 @@ from blake3 import blake3
 
 from raftmft.bench.session import Refused, Session
 from raftmft.core.manifest import CHUNK_SIZE
-from raftmft.core.names import MAX_PATH_BYTES, text_of
+from raftmft.core.names import MAX_PATH_BYTES, TEMPORARY_NAMES_SQL, text_of
 from raftmft.text.amounts import size_text
 from raftmft.text.display import clipped
 
@@ -25,7 +25,8 @@ SAMPLE_BYTES = 1 << 30
 MAX_FAILURES = 20
 """Reading stops after this many files have failed, because each may take a while to fail."""
 _FILES = (
-    "FROM inodes WHERE version > 0 AND nlink > 0 AND uid IN (SELECT uid FROM users UNION ALL SELECT id FROM folders)"
+    "FROM inodes WHERE version > 0 AND nlink > 0 AND uid IN "
+    f"(SELECT uid FROM users WHERE name NOT {TEMPORARY_NAMES_SQL} UNION ALL SELECT id FROM folders)"
 )
 
 

@@ -6,6 +6,7 @@ import asyncio
 import json
 import os
 import secrets
+import signal
 import sys
 import time
 from collections.abc import Sequence
@@ -18,10 +19,11 @@ from raftmft.bench import bottleneck
 from raftmft.bench.bottleneck import Sample, analyze
 from raftmft.bench.cpu import cpu_s
 from raftmft.bench.mix import DEFAULT, Mix
-from raftmft.bench.run import Load, Plan
+from raftmft.bench.run import KEPT, Load, Plan, file_name
 from raftmft.cli.common.client import Client, OptionalNodeCommand
 from raftmft.cli.common.inputs import Duration, Read
-from raftmft.cli.common.output import print_json, print_table, progress
+from raftmft.cli.common.output import print_json, print_table, print_warnings, progress
+from raftmft.cli.load.rules import rules_for_benchmark
 from raftmft.cli.load.target import Target, found_or_started
 from raftmft.cli.server.dev import MAX_NODES
 from raftmft.errors import ConfigError, RaftmftError
@@ -50,7 +52,9 @@ class Sizes(Read):
 
 
 @click.command(cls=OptionalNodeCommand, epilog="Example: raftmft bench --sessions 64 --duration 5m -o json > a.json")
-@click.option("--user", help="Log in as this existing user. Requires --key.  [default: a temporary user]")
+@click.option(
+    "--user", help="Log in as this existing user, whose rules will run. Requires --key.  [default: a temporary user]"
+)
 @click.option("--key", type=click.Path(exists=True, dir_okay=False), help="File with the private SSH key of --user.")
 @click.option(
     "--sessions", type=click.IntRange(1, 1000), default=32, show_default=True, help="Number of concurrent sessions."
@@ -104,25 +108,21 @@ def bench(
     like any other session. The clients run on this host, so its CPU can limit the results. The report names the
     busiest process of the cluster and the bottleneck.
 
-    Transfers that are in progress at the end are aborted, and all uploaded files are removed.
+    The temporary user starts no rules or inspections, and is left out of transfer lists and reports. All uploaded
+    files are removed at the end.
     """
     if compare is not None:
         _compare(_read_result(compare[0]), _read_result(compare[1]), output)
         return
     if (user is None) != (key is None):
         raise click.UsageError("give --user and --key together, or neither of them")
+    signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that the temporary user is removed
     with found_or_started(client, dev_nodes, "bench", user, key) as target:
-        found = _measure(
-            target,
-            Plan(
-                target.commands(cipher),
-                f"raftmft-bench-{secrets.token_hex(4)}",
-                sessions,
-                sizes,
-                read_share,
-                float(duration),
-            ),
-        )
+        directory = f"raftmft-bench-{secrets.token_hex(4)}"
+        plan = Plan(target.commands(cipher), directory, sessions, sizes, read_share, float(duration))
+        if user is not None:
+            _announce_rules(target, plan)
+        found = _measure(target, plan)
     found = {
         "version": 1,
         "cipher": cipher or "",
@@ -132,6 +132,20 @@ def bench(
         **found,
     }
     print_json(found) if output == "json" else _show(found)
+
+
+def _announce_rules(target: Target, plan: Plan) -> None:
+    """Says on standard error which rules the traffic of an existing user starts."""
+    names = [file_name(session, upload) for session in range(plan.sessions) for upload in range(KEPT)]
+    try:
+        rules = rules_for_benchmark(target.client, target.user, plan.folder, names)
+    except RaftmftError as error:  # a viewer may not list rules
+        print_warnings([f"the rules of {target.user} will run for the test files, and cannot be listed: {error}"])
+        return
+    if rules:
+        print_warnings([f"these rules will run for the test files: {', '.join(rules)}; without --user, none would"])
+    else:
+        click.echo(f"no rule will run for the test files of {target.user}", err=True)
 
 
 class _Observer:

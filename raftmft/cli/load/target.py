@@ -11,21 +11,24 @@ import subprocess
 import tempfile
 import time
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
-from dataclasses import dataclass
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 import click
 
-from raftmft.cli.common.client import Client
-from raftmft.cli.common.output import progress
+from raftmft.cli.common.client import Client, NotFound
+from raftmft.cli.common.output import print_warnings, progress
+from raftmft.cli.load.rules import rules_for_new_user
 from raftmft.cli.server.dev import start_limit_s
 from raftmft.coordination.routing import SERVING
 from raftmft.core.identity.credentials.host_keys import PREVIOUS
+from raftmft.core.levels import RELEASE_0_6
 from raftmft.errors import ConfigError, RaftmftError
 from raftmft.interpreter import python_command
 from raftmft.node.keys.sshkeys import make_ssh_key
 from raftmft.text.addresses import address_of
+from raftmft.text.display import clipped, counted
 
 DEV_GRACE_S = 30.0
 """Added to the time limit of `raftmft dev`, so that it reports its own error first."""
@@ -146,13 +149,7 @@ def _running(client: Client | None, folder: Path, purpose: str, user: str | None
     ]
     if not addresses:
         raise RaftmftError("no member accepts sessions; see raftmft status")
-    target = Target(
-        client,
-        user or f"{purpose}-{secrets.token_hex(4)}",
-        Path(key or folder / "key").absolute(),
-        folder / "known_hosts",
-        addresses,
-    )
+    target = Target(client, user or "", Path(key or folder / "key").absolute(), folder / "known_hosts", addresses)
     write_known_hosts(target)
     if key is not None:
         yield target
@@ -160,17 +157,34 @@ def _running(client: Client | None, folder: Path, purpose: str, user: str | None
     private, public = make_ssh_key()
     target.key.touch(0o600)
     target.key.write_bytes(private)
-    client.call("POST", "/api/v1/users", {"name": target.user, "keys": [public]})
-    account = f"/api/v1/users/{target.user}"
+    name = _add_user(client, purpose, public)
+    account = f"/api/v1/users/{name}"
     try:
         if client.get(account).get("must_enroll"):
             client.call("PATCH", account, {"totp_exempt": True})
-        yield target
+        yield replace(target, user=name)
     finally:
         try:
-            client.call("DELETE", account)
+            with suppress(NotFound):  # the cluster removes a temporary user who has been idle for long
+                client.call("DELETE", account)
         except RaftmftError as error:
-            raise RaftmftError(f"{error}; later run raftmft user remove {target.user}") from None
+            raise RaftmftError(f"{error}; later run raftmft user remove {name}") from None
+
+
+def _add_user(client: Client, purpose: str, public_key: str) -> str:
+    """Adds a user whose traffic starts no rules, and returns the name. Raises RaftmftError if that is impossible."""
+    if client.get("/api/v1/status")["feature_level"] >= RELEASE_0_6:
+        return str(client.call("POST", "/api/v1/temporary-users", {"purpose": purpose, "key": public_key})["name"])
+    too_old = f"below feature level {RELEASE_0_6}, test files count as real ones"
+    if rules := rules_for_new_user(client):
+        raise ConfigError(
+            f"{too_old}, and could start {counted(len(rules), 'rule')} ({clipped(', '.join(rules))}); upgrade all "
+            "members first, or use a temporary cluster with --dev 3"
+        )
+    print_warnings([f"{too_old} in transfer lists and reports"])
+    name = f"{purpose}-{secrets.token_hex(4)}"
+    client.call("POST", "/api/v1/users", {"name": name, "keys": [public_key]})
+    return name
 
 
 @contextmanager

@@ -13,6 +13,7 @@ from raftmft.core.fs.sent_names import SentNames
 from raftmft.core.identity.access.patterns import compiled, literal_prefixes
 from raftmft.core.identity.access.profiles import Profiles
 from raftmft.core.lookups import MAX_KEYS, Key, Lookup, key_of, scope_of
+from raftmft.core.names import is_temporary_user
 from raftmft.core.outcome import Code
 from raftmft.core.paging import names_in
 from raftmft.core.rules.selection import RELATIVE, SCOPED, Directory, Selection, compiled_selection
@@ -91,7 +92,7 @@ class ExpectationStore:
         """Returns whether a file has the expectation's directory, sender and name. The size is not checked."""
         if watch.terms.user not in ("", user) or not watch.terms.covers(location):
             return False
-        if self._profiles and self._profiles.is_private(location):
+        if is_temporary_user(user) or (self._profiles and self._profiles.is_private(location)):
             return False
         directory = Directory(location.rpartition("/")[0], user, self._profiles) if watch.selection.is_scoped else None
         return not watch.selection.unmet(

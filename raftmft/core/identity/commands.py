@@ -304,6 +304,15 @@ class TreeRestored(Command):
     actor: str = ""
 
 
+@command(1110, RELEASE_0_6)
+class TemporaryUserAdd(Command):
+    """Creates the user "test:LABEL" for a benchmark or drill, with an OpenSSH public key line. Value: {"name": str}."""
+
+    label: str
+    key: str
+    actor: str = ""
+
+
 @command(1115, RELEASE_0_6)
 class SubdirectoriesCreate(Command):
     """Creates those of these directories of a folder that a grant needs and that are missing. Value: {}."""

@@ -36,6 +36,7 @@ from raftmft.core.identity.commands import Arrange, PasswordChange, UserRemove
 from raftmft.core.identity.import_records import IMPORT, apply_import
 from raftmft.core.identity.managers import Managers
 from raftmft.core.identity.staging import Staging
+from raftmft.core.identity.temporary_users import check_changeable
 from raftmft.core.identity.users import Users
 from raftmft.core.levels import PULL_JOBS, RELEASE_0_4, RELEASE_0_5, SAFE_TRASH, not_yet
 from raftmft.core.machine.commands import ConfigSet
@@ -186,6 +187,8 @@ class ConfigChanges:
             return
         if kind not in SECTIONS:
             raise Refuse(Code.INVALID, "nothing is of this kind")
+        if kind == USER and verb != "remove":
+            check_changeable(self._catalog, name)
         if verb == IMPORT and self._catalog.level >= RELEASE_0_5:
             apply_import(self._catalog, change, lambda inner: self._apply_change(inner, actor))
             if fields.keys() == {"record"}:

@@ -22,6 +22,7 @@ from raftmft.core.identity.restored_trees import RestoredTrees
 from raftmft.core.identity.sessions import Sessions
 from raftmft.core.identity.staging import Staging
 from raftmft.core.identity.subdirectories import Subdirectories
+from raftmft.core.identity.temporary_users import TemporaryUsers
 from raftmft.core.identity.users import Users
 from raftmft.core.retention.enforcement.default_trash import DefaultTrash
 from raftmft.core.retention.trash import TrashStore
@@ -86,6 +87,7 @@ class IdentityDomain:
         )
         self.plans = Plans(state, settings, self.staging, self.config_changes, dispatch, audit)
         restored_trees = RestoredTrees(state, profiles.catalog, self.config_changes, audit)
+        temporary_users = TemporaryUsers(profiles.catalog, self.users, self.managers, audit)
 
         self.handlers = combine(
             self.admin_tokens,
@@ -102,9 +104,12 @@ class IdentityDomain:
             self.config_changes,
             self.plans,
             restored_trees,
+            temporary_users,
         )
         self.handlers |= combine(self.api_keys, self.default_trash)
         self.handlers[UserAdd] = self.default_trash.with_update(self.handlers[UserAdd])
+        for change in (UserSet, UserKeyAdd):
+            self.handlers[change] = temporary_users.guarded(self.handlers[change])
         for kind in _FOR_MANAGERS:
             self.handlers[kind] = self.managers.guarded(self.handlers[kind])
 

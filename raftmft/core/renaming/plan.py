@@ -10,6 +10,7 @@ from typing import Any, NamedTuple
 from raftmft.core.command import Path
 from raftmft.core.fs.namespace import Namespace
 from raftmft.core.identity.access.fields import START_DIRECTORY, USER, path_of
+from raftmft.core.identity.temporary_users import check_changeable
 from raftmft.core.identity.users import RENAMING
 from raftmft.core.names import path_text, text_of, user_name_problem
 from raftmft.core.outcome import Code
@@ -83,6 +84,7 @@ class RenamePlan:
 
     def _check_names(self) -> None:
         self._profiles.catalog.require(USER, self.old)
+        check_changeable(self._profiles.catalog, self.old)
         if (problem := user_name_problem(self.new)) is not None:
             raise Refuse(Code.BAD_NAME, problem)
         if "{" in self.new or "}" in self.new:

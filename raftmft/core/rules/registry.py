@@ -13,7 +13,7 @@ from functools import cache, cached_property
 from typing import Any
 
 from raftmft.core.audit.log import AuditWriter
-from raftmft.core.command import RELEASE_0_4, SAFE_TRASH, WEB_ACCESS, Handlers
+from raftmft.core.command import RELEASE_0_4, RELEASE_0_6, SAFE_TRASH, WEB_ACCESS, Handlers
 from raftmft.core.fs.sent_names import SentNames
 from raftmft.core.identity.access.catalog import missing
 from raftmft.core.identity.access.patterns import compiled
@@ -22,7 +22,7 @@ from raftmft.core.identity.credentials.bans import parse_host
 from raftmft.core.identity.credentials.key_restrictions import admits, parse_sources
 from raftmft.core.identity.session_protocols import protocol_of
 from raftmft.core.lookups import Key, Lookup, key_of, scope_of
-from raftmft.core.names import NAME_RULE, bytes_of, text_of, user_name_problem
+from raftmft.core.names import NAME_RULE, bytes_of, is_temporary_user, text_of, user_name_problem
 from raftmft.core.outcome import Code
 from raftmft.core.rules.changes import audit_records
 from raftmft.core.rules.commands import RuleSet
@@ -174,7 +174,7 @@ class RuleRegistry:
 
         With `below`, the facts describe a directory, and the rules are for anything in it.
         """
-        if not self.has(trigger):
+        if not self.has(trigger) or self._is_test(facts):
             return []
         file_name = None
         with suppress(ValueError):  # a clipped name may end within an escape sequence
@@ -224,6 +224,8 @@ class RuleRegistry:
 
     def unmet(self, rule: Rule, facts: Facts) -> str:
         """Returns the name of the first condition that the facts do not match, or "" if all match."""
+        if self._is_test(facts):
+            return "users"
         spec = rule.spec
         if "batch_marker" in spec and is_marker(spec, facts):
             spec = without(rule, "names", *SIZES).spec
@@ -245,6 +247,16 @@ class RuleRegistry:
         if protocols and facts.get("protocol") not in protocols.split(","):
             return "protocols"
         return ""
+
+    def _is_test(self, facts: Facts) -> bool:
+        """Returns whether the facts concern only a temporary user and its home (identity/temporary_users.py)."""
+        user = facts["user"]
+        if not is_temporary_user(user) or self._settings.level < RELEASE_0_6:
+            return False
+        if facts["file"]:
+            return f"{facts['file']}/".startswith(f"/{user}/")
+        # A refused login can have any name, and a failure may be recorded after its user was removed.
+        return bool(self._rows("SELECT 1 FROM account_names WHERE name = ? LIMIT 1", user))
 
     def _unselected(self, spec: dict[str, Any], facts: Facts) -> str:
         directory = self.directory(facts, is_parent=True) if is_scoped(spec) else None

@@ -31,6 +31,7 @@ from raftmft.features.accounts.directory_monitor import DirectoryMonitor, failin
 from raftmft.features.accounts.login_check.api import LoginCheckApi
 from raftmft.features.accounts.missing_directories import MissingDirectories
 from raftmft.features.accounts.model import Ban, ProviderInFile, UserCa, UserProviderInFile
+from raftmft.features.accounts.temporary_users import TemporaryUsersService
 from raftmft.features.accounts.web.password_links import PasswordLinks, unavailable_resets
 from raftmft.features.accounts.web.self_service import SelfService
 from raftmft.features.accounts.web.sign_ins import SignIns
@@ -99,9 +100,10 @@ class AccountsFeature(Feature):
         )
         node.state.subscribe(self._monitor.configuration_changed, (Arrange, PlanStep))
         self._missing = MissingDirectories(node.state, node.epoch, node.is_leader)
+        self._temporary_users = TemporaryUsersService(node.state, node.epoch)
 
     def tasks(self) -> list[Task]:
-        return [Task("directory-checks", self._monitor.run), self._missing.task()]
+        return [Task("directory-checks", self._monitor.run), self._missing.task(), self._temporary_users.task()]
 
     async def find_expiries(self, search: ExpirySearch) -> None:
         await expiries.find_all(search)
@@ -115,6 +117,7 @@ class AccountsFeature(Feature):
         invitations = InvitationsApi(self._machine, epoch, node.vault, node.me, node.ports.urls)
         return [
             *UsersApi(state, epoch, kinds, lambda: bool(node.ports.urls())).operations(),
+            self._temporary_users.operation(),
             *sheet.operations(),
             *TotpApi(self._machine, node.logins.codes).operations(),
             *ApiKeysApi(state, epoch).operations(),

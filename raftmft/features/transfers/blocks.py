@@ -21,6 +21,7 @@ from itertools import compress, count, product
 from typing import TYPE_CHECKING, NamedTuple
 from zlib import crc32
 
+from raftmft.core.names import is_temporary_user
 from raftmft.features.transfers import derived
 from raftmft.features.transfers.database import start_of
 from raftmft.features.transfers.globs import NAMES, PATHS, NamePattern
@@ -32,8 +33,8 @@ if TYPE_CHECKING:  # the indexing process must not load the state machine
 BLOCK_RECORDS = 4096
 MANY_USERS = 32
 """For more users, one scan of a block's whole text is faster than a scan of each of their sections."""
-_CLASSES = {combination: number for number, combination in enumerate(product(KINDS, RESULTS, (False, True)))}
-"""The number of each (kind, result, whether the delivery has failed)."""
+_CLASSES = {one: number for number, one in enumerate(product((False, True), KINDS, RESULTS, (False, True)))}
+"""The number of each (whether the user is temporary, kind, result, whether the delivery has failed)."""
 _KEY = struct.Struct("=Q")
 _USER_BITS = 32
 _FOLDER_BITS = 24
@@ -74,14 +75,16 @@ def update(db: sqlite3.Connection, before: int, records: int, changed: Iterable[
 class BlockSearch:
     """Finds the candidates for a query.
 
-    Users and folders are compared by their hashes, so the caller must check them.
+    Users and folders are compared by their hashes, so the caller must check them. A temporary user's transfers are
+    found only by a filter for that user.
     """
 
     def __init__(self, query: TransferQuery, scope: Scope | None = None) -> None:
         self._classes = [
             number
-            for (kind, result, is_undelivered), number in _CLASSES.items()
-            if query.kind in (None, kind)
+            for (is_test, kind, result, is_undelivered), number in _CLASSES.items()
+            if is_test == is_temporary_user(query.user or "")
+            and query.kind in (None, kind)
             and query.result in (None, result)
             and (not query.failed or result == FAILED or is_undelivered)
         ]
@@ -199,7 +202,7 @@ def _folder_hash(folder: str | None) -> int:
 
 @lru_cache(maxsize=4096)
 def _section_key(kind: str, result: str, is_undelivered: bool, folder: str | None, user: str) -> int:
-    return _key(_CLASSES[kind, result, is_undelivered], _folder_hash(folder), _user_hash(user))
+    return _key(_CLASSES[is_temporary_user(user), kind, result, is_undelivered], _folder_hash(folder), _user_hash(user))
 
 
 def _entries(db: sqlite3.Connection, number: int) -> list[tuple[int, int, str, str | None, str | None]]:

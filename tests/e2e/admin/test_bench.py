@@ -74,7 +74,7 @@ def test_a_running_cluster_is_measured_and_left_as_it_was(cluster: ForkedCluster
     assert b"uploads/s" in compared(cluster, *results), "a result of version 0.2.0"
 
 
-def test_unfinished_uploads_are_aborted_and_leave_nothing(lone: Cluster) -> None:
+def test_unfinished_uploads_are_closed_early_and_leave_nothing(lone: Cluster) -> None:
     """A run that waited for these files would not end within the test's time."""
     before = names(lone)
     key = lone.about["users"][0]["key"]
@@ -85,6 +85,9 @@ def test_unfinished_uploads_are_aborted_and_leave_nothing(lone: Cluster) -> None
     assert lines[-2].startswith("Busiest process: ") and lines[-1].startswith("Bottleneck: ")
     assert names(lone) == before
     assert lone.status()["partial_bytes"] == 0
+    transfers = json.loads(lone.run("transfer", "list", "--name", "/raftmft-bench-*", "-o", "json").stdout)["transfers"]
+    assert [transfer["result"] for transfer in transfers] == ["ok", "ok"]
+    assert report.stderr == b"no rule will run for the test files of demo\n"
 
 
 def test_invalid_options_get_a_one_line_error(lone: Cluster, tmp_path: Path) -> None:

@@ -5,12 +5,13 @@ import pytest
 from raftmft.core import commands as c
 from raftmft.core.identity.access.fields import Change, encode
 from raftmft.core.identity.managers import Managers
-from raftmft.core.levels import RELEASE_0_4, RELEASE_0_5
+from raftmft.core.levels import RELEASE_0_4, RELEASE_0_5, RELEASE_0_6
 from raftmft.features.audit.api import AuditApi
 from raftmft.features.transfers import blocks, search
 from raftmft.features.transfers.api import TransfersApi
 from raftmft.features.transfers.reports.api import ReportsApi
 from raftmft.node.api.operations import V1, Caller
+from tests.support.core.machine_world import key_line
 from tests.support.core.renames import renaming
 from tests.support.node.api_world import MEMBERS, Client
 from tests.support.node.indexed_node import Node
@@ -207,3 +208,15 @@ async def test_an_audit_query_reads_only_the_packs_of_the_account(tmp_path):
     node.grow(100)
     records = (await node.without_index.get(f"{V1}/audit", user="apex"))["records"]
     assert [one["path"] for one in records] == ["/a", "/b"] and 0 < node.fetched <= 2
+
+
+@pytest.mark.parametrize("w", [RELEASE_0_6], indirect=True)
+async def test_a_temporary_user_is_listed_and_reported_only_on_request_even_if_indexed_after_its_removal(w):
+    name = w.ok(c.TemporaryUserAdd("bench-1", key_line()))["name"]
+    w.put("acme", "a")
+    for _ in range(blocks.BLOCK_RECORDS):
+        w.put(name, "t")
+    w.ok(c.UserRemove(name))
+    assert (await w.files(), await w.files(name="t"), await w.uploads()) == ("a", "", {"acme": 1})
+    assert await w.files(user=name) == "t" * blocks.BLOCK_RECORDS
+    assert await w.uploads(user=name) == {name: blocks.BLOCK_RECORDS}

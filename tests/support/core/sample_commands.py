@@ -371,6 +371,7 @@ FULL: dict[type[c.Command], c.Command] = {
         c.UserRenameStep(),
         c.LogoSet(b"\x89PNG", "a"),
         c.UserRevoke("n", "h", "a"),
+        c.TemporaryUserAdd("bench-1", "k", "a"),
         c.ConfigSet("k", "v", "a"),
         c.BanAdd("::/0", 5, "r", "a"),
         c.BanRemove("::/0", "a"),

@@ -12,6 +12,7 @@ from typing import Any
 from raftmft.core.command import RELEASE_0_4, SAFE_TRASH, SHARING
 from raftmft.core.identity.access.fields import DEFAULTS, GRANT, GROUP, SUBDIRECTORY, USER, Fields
 from raftmft.core.identity.credentials.key_restrictions import with_limits
+from raftmft.core.names import TEMPORARY_NAMES_SQL
 from raftmft.core.outcome import Code
 from raftmft.core.paging import paged
 from raftmft.core.settings import Settings
@@ -45,9 +46,10 @@ class Catalog:
         return SUBDIRECTORY if self.level >= SAFE_TRASH else "''"
 
     def names(self, kind: str) -> list[str]:
-        """Returns the sorted names of all objects of a kind."""
+        """Returns the sorted names of all objects of a kind. Temporary users are not part of the configuration."""
         if kind == USER:
-            return [name for (name,) in self._state.db.execute("SELECT name FROM users ORDER BY name")]
+            query = f"SELECT name FROM users WHERE name NOT {TEMPORARY_NAMES_SQL} ORDER BY name"
+            return [name for (name,) in self._state.db.execute(query)]
         return [name for (name,) in self.rows("SELECT name FROM terms WHERE kind = ? ORDER BY name", kind)]
 
     def has(self, kind: str, name: str) -> bool:

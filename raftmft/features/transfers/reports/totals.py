@@ -20,6 +20,7 @@ from raftmft.core.expectations.records import Miss
 from raftmft.core.identity.access.catalog import missing
 from raftmft.core.identity.access.fields import GROUP, USER
 from raftmft.core.machine.state_machine import Machine
+from raftmft.core.names import TEMPORARY_NAMES_SQL
 from raftmft.core.outcome import Code
 from raftmft.core.sqlite_errors import read_failure
 from raftmft.errors import RaftmftError
@@ -59,7 +60,7 @@ async def report_of(
     group: str | None = None,
     actor: str = "",
 ) -> Report:
-    """Returns the report on a user, on the members of a group, or else on all users who appear in the period.
+    """Returns the report on a user, on the members of a group, or else on all real users who appear in the period.
 
     If `actor` is a manager, other users and groups are treated as if they did not exist.
     Raises Rejected for a request that cannot succeed, and another RaftmftError if the numbers would be incomplete.
@@ -137,8 +138,8 @@ def _totals(db: sqlite3.Connection, accounts: Accounts, period: Period, user: st
     _check_gaps(db, keys[0], keys[-1])
     totals: dict[str, list[_Total]] = {}
     names = [] if user is None else list({one.name for one in accounts.names.selected(user)})
-    of_user = "" if user is None else f"AND user IN ({','.join('?' * len(names))})"
-    # A colon, which no user name has, marks a user who was removed or is not visible.
+    of_user = f"AND user NOT {TEMPORARY_NAMES_SQL}" if user is None else f"AND user IN ({','.join('?' * len(names))})"
+    # A leading colon, which no user name has, marks a user who was removed or is not visible.
     db.create_function("owner", 2, lambda *record: accounts.owner(*record) or f":{accounts.listed_under(*record)}")
     for day, (low, high) in enumerate(zip(keys, keys[1:], strict=False)):
         # Only the names that were ever given up need to be looked up for each transfer.
