@@ -76,7 +76,7 @@ def test_a_grant_or_membership_creates_the_directory(office, changes):
 def test_neither_a_legal_hold_nor_the_limit_of_directories_prevents_the_directory(office):
     office.do("set folder t", max_directories=1)
     for name in ("a", "b"):
-        office.token(name)
+        office.ok(c.AdminTokenAdd(name=name, token_hash=name * 64, role="admin"))
     office.ok(c.KeepersSet(("token:a", "token:b")))
     office.ok(c.HoldAdd("case", "/:t", "why", "root"))
     office.do("add user acme", groups=["partners"])
