@@ -165,21 +165,22 @@ class ShareLinksApi:
                 page.append(link.id)
             if len(page) >= call.query.get("limit", MAX_LISTED):
                 break
-        return await listing("links", page, lambda number: records.get(number) and self._listed(number))
+        return await listing("links", page, lambda number: records.get(number) and self._listed(number, part))
 
     async def _history(self, call: Call) -> Any:
         await self._epoch.barrier()
         machine = self._machine
         query = call.query
+        part = machine.managers.part_of(call.actor)
         found, following = await search(
             machine,
-            partial(_is_visible, machine, machine.managers.part_of(call.actor)),
+            partial(_is_visible, machine, part),
             self._user(call),
             query.get("search", ""),
             query.get("before", 0),
             query.get("limit", PAGE_LINKS),
         )
-        links = [self._listed(record.link.id) async for record in Walk().over(found, QUERY_COST)]
+        links = [self._listed(record.link.id, part) async for record in Walk().over(found, QUERY_COST)]
         return {"links": list(filter(None, links)), "next": following}
 
     async def _show(self, call: Call) -> Any:
@@ -187,7 +188,7 @@ class ShareLinksApi:
         record = _visible_record(self._machine, call.path["id"], call.actor)
         files, uses, has_more = self._machine.share_links.uses.activity(record.link, call.query.get("page", 1))
         return {
-            **self._shown(record),
+            **self._shown(record, self._machine.managers.part_of(call.actor)),
             "files": [{"path": path, "size": size} for path, size in files.listed],
             "file_count": files.total,
             "files_truncated": files.is_truncated,
@@ -213,11 +214,11 @@ class ShareLinksApi:
         user: str | None = call.query.get("user")
         return user if user is None or self._machine.users.get(user) else composed(user)
 
-    def _listed(self, number: int) -> dict[str, Any] | None:
+    def _listed(self, number: int, part: set[str] | None) -> dict[str, Any] | None:
         record = self._machine.share_links.history.get(number, now_ms())
-        return self._shown(record) if record else None
+        return self._shown(record, part) if record else None
 
-    def _shown(self, record: LinkRecord) -> dict[str, Any]:
+    def _shown(self, record: LinkRecord, part: set[str] | None) -> dict[str, Any]:
         link = record.link
         selected, names = self._machine.share_links.history.names(link, MAX_NAMES)
         return {
@@ -240,7 +241,9 @@ class ShareLinksApi:
             "max_downloads_per_recipient": link.details.max_per_recipient or None,
             "last_used": iso_or_none(link.used_ms),
             "problem": record.problem or self._machine.share_links.records.status(link, now_ms()) or None,
-            "warnings": [] if record.reason else warnings_of(self._machine, self._settings, self._mailer, link),
+            "warnings": []
+            if record.reason
+            else warnings_of(self._machine, self._settings, self._mailer, link, part=part),
             "selected": selected,
             "names": list(map(text_of, names)),
             "max_bytes": link.details.max_bytes or None,

@@ -37,13 +37,14 @@ class Readers(NamedTuple):
     users: list[str]
     has_more: bool
     is_linked: bool
+    has_unnamed: bool = False
 
     @property
     def text(self) -> str:
         """A phrase like "ann, bob and the visitors of a share link", or "" if there is nobody."""
         parts = [
             *self.users,
-            *["possibly other users"] * self.has_more,
+            *(["other users"] if self.has_unnamed else ["possibly other users"] * self.has_more),
             *["the visitors of a share link"] * self.is_linked,
         ]
         return " and ".join(filter(None, [", ".join(parts[:-1]), *parts[-1:]]))
@@ -84,8 +85,11 @@ def _grantees(catalog: Catalog, folder: str, place: Path) -> Iterator[str]:
             yield from [name] if kind == USER else catalog.each_member(name)
 
 
-def readers_warning(machine: Machine, user: str, path: Path) -> str:
-    """Returns who else can read the files that arrive in a user's directory, as a sentence, or "". Raises Refuse."""
+def readers_warning(machine: Machine, user: str, path: Path, part: set[str] | None = None) -> str:
+    """Returns who else can read the files that arrive in a user's directory, as a sentence, or "". Raises Refuse.
+
+    `part` has the groups of a manager who asks. Users outside it are not named.
+    """
     namespace = machine.namespace
     found = namespace.find(user, path)
     if namespace.view(user).is_private(found.path):
@@ -100,6 +104,8 @@ def readers_warning(machine: Machine, user: str, path: Path) -> str:
         found.inode or found.parent,
         namespace.view(user).uid,
     )
+    named = [reader for reader in readers.users if machine.managers.has(part, reader)]
+    readers = readers._replace(users=named, has_unnamed=named != readers.users)
     return readers.text and f"the files in this folder can also be read by {readers.text}"
 
 

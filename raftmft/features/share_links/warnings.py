@@ -39,15 +39,26 @@ _INTERNAL_DOMAINS = (
 _EVERYWHERE = frozenset({"*", "0.0.0.0/0"})
 
 
-def warnings_of(machine: Machine, settings: Settings, mailer: Mailer, link: ShareLink, origin: str = "") -> list[str]:
-    """Returns one line for each reason. `origin` is the URL at which the owner reaches the server, if it is known."""
+def warnings_of(
+    machine: Machine,
+    settings: Settings,
+    mailer: Mailer,
+    link: ShareLink,
+    origin: str = "",
+    *,
+    part: set[str] | None = None,
+) -> list[str]:
+    """Returns one line for each reason. `origin` is the URL at which the owner reaches the server, if it is known.
+
+    `part` has the groups of a manager who asks.
+    """
     if machine.share_links.records.status(link, now_ms()):
         return []
     codes = [obstacle] if link.emails and (obstacle := code_obstacle(mailer)) else []
-    return [*_of_account(machine, link), *codes, *_of_server(machine, settings, origin)]
+    return [*_of_account(machine, link, part), *codes, *_of_server(machine, settings, origin)]
 
 
-def _of_account(machine: Machine, link: ShareLink) -> Iterator[str]:
+def _of_account(machine: Machine, link: ShareLink, part: set[str] | None) -> Iterator[str]:
     profile = machine.profiles.of(link.user)
     namespace = machine.namespace
     if networks := [text for text in profile.each("networks") if _EVERYWHERE.isdisjoint(text.split(","))]:
@@ -65,7 +76,7 @@ def _of_account(machine: Machine, link: ShareLink) -> Iterator[str]:
     if link.details.bytes_left == 0:
         yield "the link accepts no more files, because its size limit is reached"
     if link.kind == REQUEST:
-        if readers := readers_warning(machine, link.user, link.path):
+        if readers := readers_warning(machine, link.user, link.path, part):
             yield readers
         if profile.view.is_private(link.path) and _has_rule_for_received(machine, link.user):
             yield (

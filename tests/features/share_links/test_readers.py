@@ -1,14 +1,21 @@
 """Who else can read a request's folder, and which Sent directories are reported."""
 
+from types import SimpleNamespace
+
 import pytest
 
 from raftmft.core import commands as c
 from raftmft.core.state import Refuse
+from raftmft.features.mail.mailer import Mailer
+from raftmft.features.share_links import api, warnings
 from raftmft.features.share_links.exposed import find_exposed
 from raftmft.features.share_links.readers import MAX_NAMED, readers_warning
+from raftmft.node.api.operations import V1
 from raftmft.node.config.view import open_view
+from raftmft.node.runtime.state import ReplicatedState
 from tests.support.core.machine_world import World, path
 from tests.support.core.tenant_world import change
+from tests.support.node.api_world import Client, bearer
 
 pytestmark = pytest.mark.slow
 
@@ -26,6 +33,9 @@ class Office(World):
         for name in ("clerk", "partner"):
             self.ok(change(f"add user {name}", groups=["staff"]))
         self.clerk = self.login("clerk")
+
+    async def barrier(self):
+        pass
 
     def grant(self, holder, **fields):
         self.ok(change(f"grant {holder}", **{"folder": "t", "at": "/", "path": "/", "rights": "all"} | fields))
@@ -113,3 +123,24 @@ def test_a_large_group_is_named_in_part_and_only_to_a_user_who_can_write(office)
     office.grant("user clerk", rights="read,list")
     with pytest.raises(Refuse):
         office.readers()
+
+
+@pytest.mark.parametrize("route", ["links", "link-history", "links/{id}"])
+async def test_a_manager_is_told_only_the_names_of_the_readers_that_it_manages(office, route, monkeypatch):
+    office.ok(c.AdminTokenAdd(name="someone", token_hash="0" * 64, role="manager"))
+    office.ok(change("set group staff", managers=["token:someone"]))
+    office.ok(change("add user outsider"))
+    office.grant("group staff")
+    office.grant("user outsider")
+    office.fill()
+    link = office.ok(c.ShareLinkCreate(office.clerk, "request", path("Sent"), "hash", office.now_ms + 60_000))["id"]
+    for module in (api, warnings):
+        monkeypatch.setattr(module, "now_ms", lambda: office.now_ms)
+    settings = SimpleNamespace(https_port=0)
+    links = api.ShareLinksApi(ReplicatedState(office.machine), office, settings, Mailer(office.machine, None, settings))
+    url = f"{V1}/{route.format(id=link)}"
+    assert "can also be read by outsider and partner" in str(await Client(links.operations()).get(url))
+    manager = Client(links.operations(), bearer("manager"))
+    manager.token = "secret"
+    answer = str(await manager.get(url))
+    assert "can also be read by partner and other users" in answer and "outsider" not in answer
