@@ -14,7 +14,8 @@ from raftmft.core.expectations.collection import Collection
 from raftmft.core.expectations.deadlines import Deadlines
 from raftmft.core.expectations.records import Arrival, name_of
 from raftmft.core.expectations.store import ExpectationStore, Watch
-from raftmft.core.fs.namespace import DIRECTORY, FILE, Namespace
+from raftmft.core.fs.namespace import DIRECTORY, FILE
+from raftmft.core.fs.wiring import FsDomain
 from raftmft.core.identity.access.patterns import compiled
 from raftmft.core.identity.access.views import View
 from raftmft.core.imports.records import ImportRecords
@@ -41,15 +42,16 @@ class Arrivals:
     def __init__(
         self,
         state: State,
-        namespace: Namespace,
+        fs: FsDomain,
         rules: RulesDomain,
         store: ExpectationStore,
         deadlines: Deadlines,
         collection: Collection,
     ) -> None:
         self._state = state
-        self._namespace = namespace
-        self._fresh = namespace.fresh
+        self._namespace = fs.namespace
+        self._fresh = fs.namespace.fresh
+        self._downloads = fs.opens.downloads
         self._registry = rules.registry
         self._uploads = rules.triggers.uploads
         self._store = store
@@ -109,7 +111,8 @@ class Arrivals:
 
     def downloaded(self, facts: Facts, file: int) -> None:
         """Handles a complete download."""
-        self._collection.downloaded(self._arrival(facts, file))
+        by_visitor = bool(self._downloads.visitor_of(facts.get("session", 0)))
+        self._collection.downloaded(self._arrival(facts, file), by_visitor=by_visitor)
 
     def deleted(self, facts: Facts) -> None:
         """Handles a file that a client has deleted."""

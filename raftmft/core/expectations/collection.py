@@ -1,5 +1,7 @@
 """Tracks the files that must be collected, which means completely downloaded by someone other than their uploader.
 
+From feature level 15, a file in a partner's own directory must be collected by that partner (recipients.py).
+
 A file is followed through renames and moves. Overwriting it does not restart its period, or a file that is replaced
 every hour could never be overdue. Only its uploader or an administrator can withdraw it: if anyone or anything else
 deletes it, it has still not been collected.
@@ -7,10 +9,13 @@ deletes it, it has still not been collected.
 
 from __future__ import annotations
 
+from raftmft.core.command import RELEASE_0_6
 from raftmft.core.expectations.deadlines import lateness
 from raftmft.core.expectations.misses import Misses
+from raftmft.core.expectations.recipients import is_for_another
 from raftmft.core.expectations.records import Arrival
 from raftmft.core.expectations.store import ExpectationStore, Watch
+from raftmft.core.identity.access.profiles import Profiles
 from raftmft.core.state import State
 from raftmft.text.amounts import duration_text
 
@@ -23,10 +28,11 @@ MAX_REPORTED = 100
 class Collection:
     """The uncollected files of all expectations that have `collect_s`."""
 
-    def __init__(self, state: State, store: ExpectationStore, misses: Misses) -> None:
+    def __init__(self, state: State, store: ExpectationStore, misses: Misses, profiles: Profiles) -> None:
         self._state = state
         self._store = store
         self._misses = misses
+        self._profiles = profiles
 
     def has_overdue(self, now_ms: int) -> bool:
         """Returns whether an overdue file is waiting for ExpectationsTick."""
@@ -46,13 +52,13 @@ class Collection:
         db = self._state.db
         name = watch.name
         content = ("" if is_delivered else arrival.user, arrival.size, arrival.digest, arrival.inode)
-        if (
-            db.execute(
-                "UPDATE uncollected SET uploader = ?, size = ?, digest = ?, inode = ? WHERE file = ? AND +name = ?",
-                (*content, arrival.file, name),
-            ).rowcount
-            or arrival.size < watch.terms.min_bytes
-        ):
+        if db.execute(
+            "UPDATE uncollected SET uploader = ?, size = ?, digest = ?, inode = ? WHERE file = ? AND +name = ?",
+            (*content, arrival.file, name),
+        ).rowcount:
+            self._note_sender(name, arrival)
+            return
+        if arrival.size < watch.terms.min_bytes:
             return
         self._store.update(name, last_file=arrival.file, last_ms=arrival.time_ms)
         if self._store.progress(name).files >= MAX_UNCOLLECTED:
@@ -63,6 +69,7 @@ class Collection:
             "(?,?,?,?,?,?,?,0)",
             (*content, name, arrival.file, arrival.time_ms + 1000 * watch.terms.collect_s),
         )
+        self._note_sender(name, arrival)
         self._store.add_to(name, "files", 1)
 
     def file_moved(self, inode: int, after: str) -> None:
@@ -77,7 +84,7 @@ class Collection:
             (before, after, MAX_UNCOLLECTED),
         )
 
-    def downloaded(self, download: Arrival) -> None:
+    def downloaded(self, download: Arrival, *, by_visitor: bool) -> None:
         """Handles a complete download. Its inode is 0 if the file was deleted or overwritten before the download was
         reported, which is usual for a client that deletes what it has fetched.
         """
@@ -86,11 +93,15 @@ class Collection:
             if download.inode
             else ("file = ? AND digest = ?", [download.file, download.digest])
         )
-        for number, name, due_ms, missed in self._store.rows(
-            f"SELECT id, name, due_ms, miss FROM uncollected WHERE {where} AND uploader != ? ORDER BY id",
+        knows_recipients = self._profiles.catalog.level >= RELEASE_0_6
+        for number, name, due_ms, missed, uploader, sender in self._store.rows(
+            f"SELECT id, name, due_ms, miss, uploader, {'sender' if knows_recipients else 0} FROM uncollected "
+            f"WHERE {where} AND uploader != ? ORDER BY id",
             *values,
             download.user,
         ):
+            if knows_recipients and is_for_another(self._profiles, download, uploader, sender, by_visitor=by_visitor):
+                continue
             if not missed and download.time_ms <= due_ms:
                 self._drop(number, name)
                 continue
@@ -145,6 +156,14 @@ class Collection:
         if terms.collect_s:
             ((waiting,),) = self._store.rows("SELECT count(*) FROM uncollected WHERE name = ? AND miss = 0", name)
             self._store.update(name, files=waiting)
+
+    def _note_sender(self, name: str, arrival: Arrival) -> None:
+        if self._profiles.catalog.level >= RELEASE_0_6:
+            self._state.db.execute(
+                "UPDATE uncollected SET sender = coalesce((SELECT uid FROM users WHERE name = ?), 0) "
+                "WHERE file = ? AND +name = ?",
+                (arrival.user, arrival.file, name),
+            )
 
     def _drop(self, number: int, name: str) -> None:
         self._state.db.execute("DELETE FROM uncollected WHERE id = ?", (number,))

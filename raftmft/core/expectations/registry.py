@@ -13,7 +13,7 @@ from raftmft.core.expectations.deadlines import Deadlines
 from raftmft.core.expectations.misses import LAST_MISS, Misses
 from raftmft.core.expectations.records import MAX_COUNT, OPEN, Expectation, Miss, Period, Terms
 from raftmft.core.expectations.store import ExpectationStore, Watch
-from raftmft.core.fs.namespace import Namespace
+from raftmft.core.fs.wiring import FsDomain
 from raftmft.core.identity.access.fields import MAX_TEXT
 from raftmft.core.names import NAME_RULE, user_name_problem
 from raftmft.core.outcome import Code
@@ -33,16 +33,16 @@ MAX_STEP_BACK_MS = 86_400_000
 class Expectations:
     """The domain of expected files. It observes uploads only while an expectation is enabled."""
 
-    def __init__(self, context: Context, namespace: Namespace, rules: RulesDomain) -> None:
+    def __init__(self, context: Context, fs: FsDomain, rules: RulesDomain) -> None:
         self._state = context.state
         self._settings = context.settings
         self._audit = context.audit
         self._triggers = rules.triggers
-        self.store = store = ExpectationStore(context.state, context.settings, namespace.profiles)
+        self.store = store = ExpectationStore(context.state, context.settings, fs.namespace.profiles)
         self.history = Misses(context, store, rules)
         self.deadlines = Deadlines(context.state, store, self.history)
-        self.collection = Collection(context.state, store, self.history)
-        self._arrivals = Arrivals(context.state, namespace, rules, store, self.deadlines, self.collection)
+        self.collection = Collection(context.state, store, self.history, fs.namespace.profiles)
+        self._arrivals = Arrivals(context.state, fs, rules, store, self.deadlines, self.collection)
         self._triggers.find_observer = lambda: self._arrivals if store.is_any_enabled else None
         self.handlers: Handlers = {
             **combine(self.history, self.deadlines),

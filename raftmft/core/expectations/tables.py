@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftmft.core.command import EXPECTED_FILES, RELEASE_0_5
+from raftmft.core.command import EXPECTED_FILES, RELEASE_0_5, RELEASE_0_6
 from raftmft.core.layout import Layout, Table
 
 _LEVEL_10 = (
@@ -55,6 +55,8 @@ _LEVEL_14 = (
     f"CREATE INDEX expectations_by_sender ON expectations ({SENDER})",
     f"CREATE INDEX expectations_by_place ON expectations ({PLACE})",
 )
+# The uid of the user whose operation has led to the file, even if a rule delivered it, or 0.
+_LEVEL_15 = ("ALTER TABLE uncollected ADD COLUMN sender INTEGER NOT NULL DEFAULT 0",)
 
 LAYOUTS = {
     EXPECTED_FILES: Layout(
@@ -68,4 +70,5 @@ LAYOUTS = {
         ],
     ),
     RELEASE_0_5: Layout(_LEVEL_14),
+    RELEASE_0_6: Layout(_LEVEL_15),
 }
