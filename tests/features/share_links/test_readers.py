@@ -10,12 +10,12 @@ from raftmft.features.mail.mailer import Mailer
 from raftmft.features.share_links import api, warnings
 from raftmft.features.share_links.exposed import find_exposed
 from raftmft.features.share_links.readers import MAX_NAMED, readers_warning
-from raftmft.node.api.operations import V1
+from raftmft.node.api.operations import V1, Caller
 from raftmft.node.config.view import open_view
 from raftmft.node.runtime.state import ReplicatedState
 from tests.support.core.machine_world import World, path
 from tests.support.core.tenant_world import change
-from tests.support.node.api_world import Client, bearer
+from tests.support.node.api_world import Client
 
 pytestmark = pytest.mark.slow
 
@@ -140,7 +140,11 @@ async def test_a_manager_is_told_only_the_names_of_the_readers_that_it_manages(o
     links = api.ShareLinksApi(ReplicatedState(office.machine), office, settings, Mailer(office.machine, None, settings))
     url = f"{V1}/{route.format(id=link)}"
     assert "can also be read by outsider and partner" in str(await Client(links.operations()).get(url))
-    manager = Client(links.operations(), bearer("manager"))
+
+    async def authenticate(_):
+        return Caller("admin token someone", "manager")
+
+    manager = Client(links.operations(), authenticate)
     manager.token = "secret"
     answer = str(await manager.get(url))
     assert "can also be read by partner and other users" in answer and "outsider" not in answer
