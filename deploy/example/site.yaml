@@ -54,15 +54,18 @@ options:
   https.public_url: https://files.example.com  # CHANGE: links in mail and the AS2 URL begin with this
   as2.enabled: "on"
   trash.default_s: 14d  # for every home and folder whose retention policy has no period of its own
+  trash.default_max_bytes: 10GiB  # for each of them; the trash does not count toward quotas
 
+# Everything that users or partners can fill has a quota. The rule `alerts` reports when one is nearly used up.
 folders:
+  root: {note: The empty root directory of all partners}
   inbox: {note: Files from partners, quota_bytes: 50GiB}
   outbox: {note: Files for partners, quota_bytes: 50GiB}
-  payments: {note: Payment batches on their way to the bank}
-  statements: {note: Account statements from the bank}
-  archive: {note: Copies of orders and payments}
-  errors: {note: Files that a rule could not process}
-  quarantine: {note: Files that the virus scanner has refused}  # granted to nobody
+  payments: {note: Payment batches on their way to the bank, quota_bytes: 5GiB}
+  statements: {note: Account statements from the bank, quota_bytes: 20GiB}
+  archive: {note: Copies of orders and payments, quota_bytes: 200GiB}
+  errors: {note: Files that a rule could not process, quota_bytes: 10GiB}
+  quarantine: {note: Files that the virus scanner has refused, quota_bytes: 10GiB}  # granted to nobody
 
 groups:
   # Each partner sees only its own directory of the two folders. For example, the supplier's /in is /:inbox/supplier.
@@ -72,8 +75,10 @@ groups:
     names: "!*.exe,!*.bat"
     max_upload_bytes: 2GiB
     grants:
+      - {folder: root, at: /, rights: read-only}  # instead of a home, where nobody would collect an upload
       - {folder: inbox, at: /in, subdirectory: "/{user}", rights: all}
       - {folder: outbox, at: /out, subdirectory: "/{user}", rights: pick-up}
+  # Only employees belong here, because they can open the directories of all partners.
   staff:
     note: Employees who work with partners
     links: share,request
@@ -105,6 +110,7 @@ users:
     note: Sends payments and reads statements
     email: finance@example.com  # CHANGE
     protocols: sftp,https
+    quota_bytes: 5GiB
     grants:
       - {folder: payments, at: /payments, rights: all}
       - {folder: statements, at: /statements, rights: read-only}
@@ -114,6 +120,7 @@ users:
     email: office@example.com  # CHANGE
     groups: [staff]
     protocols: sftp,https
+    quota_bytes: 20GiB
   bank:
     note: Stores the files of the pull job, and never logs in
     grants:
@@ -148,9 +155,10 @@ jobs:
 
 rules:
   # Nobody sees a partner's file before the scanner has accepted it. While the scanner is down, uploads are refused.
+  # The staff's uploads include those of visitors to their request links.
   virus-scan:
     "on": inspect
-    groups: [partners]
+    groups: [partners, staff]
     quarantine: quarantine
     actions:
       - icap url=icap://scanner.example.com/avscan  # CHANGE
@@ -159,7 +167,6 @@ rules:
     "on": upload
     folders: [inbox]
     names: "order*"
-    order: sender
     actions:
       - copy to=/:archive/orders/{{date}}/{{user}}/ exists=number
 
@@ -168,7 +175,6 @@ rules:
     users: [shop]
     folders: [inbox]
     names: "*.zip"
-    order: sender
     actions:
       - unzip to=sales/ exists=number
       - delete
@@ -182,7 +188,6 @@ rules:
     folders: [payments]
     names: "*.xml"
     batch_marker: "*.done"
-    order: sender
     results: private
     actions:
       - convert charset=ascii  # if one file has a character that the bank does not accept, the whole batch fails
@@ -208,7 +213,6 @@ rules:
   invoices:
     "on": upload
     path: /:outbox/retailer
-    order: sender
     actions:
       - push connection=retailer
       - delete
@@ -241,8 +245,9 @@ expectations:
     collect_s: 3d
 
 retention:
-  "/:inbox": {versions: 5, trash_s: 30d, expire_s: 90d}  # the versions keep the previous stock lists
-  "/:outbox": {trash_s: 30d, expire_s: 30d}
+  # The versions keep the previous stock lists.
+  "/:inbox": {versions: 5, trash_s: 30d, max_kept_bytes: 50GiB, expire_s: 90d}
+  "/:outbox": {trash_s: 30d, max_kept_bytes: 50GiB, expire_s: 30d}
   "/:quarantine": {expire_s: 30d}
   # No user or administrator can change or delete an archived file during this period, and `apply` cannot shorten it.
   # CHANGE: once the site works, extend it to the period that applies to you, such as 10y.

@@ -57,6 +57,13 @@ def test_the_whole_file_is_valid(site: Cluster) -> None:
     assert not [line for line in result["warnings"] if "lacks its secrets" not in line]
 
 
+def test_every_folder_that_can_be_filled_and_every_trash_has_a_limit(site: Cluster) -> None:
+    exported = get(site, "export")
+    assert [name for name, folder in exported["folders"].items() if not folder.get("quota_bytes")] == ["root"]
+    assert all(policy.get("max_kept_bytes") for policy in exported["retention"].values() if policy.get("trash_s"))
+    assert "trash.default_max_bytes" in exported["options"]
+
+
 def test_the_site_is_set_up_once_and_a_restart_keeps_changes(
     site: Cluster, request: pytest.FixtureRequest, capsys: pytest.CaptureFixture[str]
 ) -> None:
