@@ -235,10 +235,10 @@ def test_tutorial(hosts: Hosts) -> None:
         printed[label] = terminal.run(block)
     assert printed["result"].splitlines()[-1].split()[::3] == ["file", "order-1001.csv"]
     assert [row.split()[2:6] for row in printed["audit"].splitlines()[1:]] == [
-        ["open", "northwind", "/order-1001.csv", "/:inbox/order-1001.csv"],
-        ["publish", "northwind", "/order-1001.csv", "/:inbox/order-1001.csv"],
-        ["rename", "rule:new-order", "/:inbox/order-1001.csv", "/:orders/northwind/order-1001.csv"],
-        ["action", "rule:new-order", "/:inbox/order-1001.csv", "event"],
+        ["open", "northwind", "/order-1001.csv", "/:inbox/northwind/order-1001.csv"],
+        ["publish", "northwind", "/order-1001.csv", "/:inbox/northwind/order-1001.csv"],
+        ["rename", "rule:new-order", "/:inbox/northwind/order-1001.csv", "/:orders/northwind/order-1001.csv"],
+        ["action", "rule:new-order", "/:inbox/northwind/order-1001.csv", "event"],
     ]
 
 
