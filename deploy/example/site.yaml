@@ -78,7 +78,8 @@ groups:
       - {folder: root, at: /, rights: read-only}  # instead of a home, where nobody would collect an upload
       - {folder: inbox, at: /in, subdirectory: "/{user}", rights: all}
       - {folder: outbox, at: /out, subdirectory: "/{user}", rights: pick-up}
-  # Only employees belong here, because they can open the directories of all partners.
+  # Only employees belong here, because they can open the directories of all partners. `apply` warns about that for
+  # each new member.
   staff:
     note: Employees who work with partners
     links: share,request
