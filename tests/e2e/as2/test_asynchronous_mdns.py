@@ -47,6 +47,8 @@ def cluster(module_clusters, peer):
             "upload",
             "--names",
             f"*.{name}",
+            "--order",
+            "session",
             "--do",
             f"push connection={name}",
             "--do",

@@ -57,7 +57,8 @@ def test_lost_content_is_reported_and_never_replaces_a_good_file(lone: Cluster, 
         "rm bin-1",
         "rm bin-2",
     )
-    lone.run("rule", "add", "pass", "--on", "upload", "--names", "*.csv", "--attempts", "1", "--do", "copy to=out/")
+    options = ("--names", "*.csv", "--order", "session", "--attempts", "1")
+    lone.run("rule", "add", "pass", "--on", "upload", *options, "--do", "copy to=out/")
     lone.run("config", "set", "rules.allowed_hosts", scanner)
     lone.run(
         "rule",
