@@ -35,6 +35,13 @@ class FormerName(NamedTuple):
     until_ms: int
 
 
+class Tenure(NamedTuple):
+    """The Raft indexes at which an account was added, and at which it last took a name that another one has had."""
+
+    added: int
+    succeeded: int
+
+
 class AccountNames:
     """Reads and writes the table. It caches nothing, so any number of instances can share a state."""
 
@@ -141,6 +148,30 @@ class AccountNames:
         )
         own = [Period(name, *pair) for pair in zip(bounds[::2], bounds[1::2], strict=True) if pair[0] < pair[1]]
         return own + [narrowed(Period(*row)) for row in former]
+
+    def had_other_holder(self, name: str, user: str) -> bool:
+        """Returns whether an account other than this user's has given up a name."""
+        return bool(
+            self._rows(
+                "SELECT 1 FROM account_names WHERE name = ? AND ended AND account NOT IN "
+                "(SELECT account FROM account_names WHERE name = ? AND NOT ended) LIMIT 1",
+                name,
+                user,
+            )
+        )
+
+    def tenure(self, name: str) -> Tenure:
+        """Returns the tenure of the account that has this name now. Unknown indexes are 0."""
+        rows = self._rows(
+            "SELECT since, EXISTS (SELECT 1 FROM account_names WHERE name = a.name AND since < a.since AND "
+            "account != a.account) FROM account_names a WHERE account = "
+            "(SELECT account FROM account_names WHERE name = ? AND NOT ended)",
+            name,
+        )
+        return Tenure(
+            added=min((since for since, _ in rows), default=0),
+            succeeded=max((since for since, has_predecessor in rows if has_predecessor), default=0),
+        )
 
     def search(self, text: str, limit: int = -1) -> list[tuple[str, str]]:
         """Returns (current name, former name) for the former names that contain a text."""

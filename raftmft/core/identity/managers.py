@@ -5,6 +5,7 @@ no direct grants. Otherwise, the manager could gain access to other folders by s
 
 From feature level 14, a *common* group does not count in that rule. It has `keeps_managers`, and gives its members no
 folders, links or managers. Managers cannot change who is in it, and cannot lift any group's REQUIREMENTS from a user.
+From level 15, the groups of a removed user are remembered, so that adding the name again does not lift them either.
 """
 
 from __future__ import annotations
@@ -13,7 +14,7 @@ import json
 from functools import partial
 from typing import Any
 
-from raftmft.core.command import RELEASE_0_5, WEB_ACCESS, Handler
+from raftmft.core.command import RELEASE_0_5, RELEASE_0_6, WEB_ACCESS, Handler
 from raftmft.core.identity.access.catalog import Catalog, missing
 from raftmft.core.identity.access.fields import (
     ACCEPTED_CERTIFICATES,
@@ -24,6 +25,7 @@ from raftmft.core.identity.access.fields import (
     SELF_SERVICE_OFF,
     TERMS,
     TOTP_EXEMPT,
+    TOTP_REQUIRED,
     TRASH,
     USER,
     Change,
@@ -71,6 +73,10 @@ class Managers:
             self._covers(part, self._catalog.groups_of(user)) and not self._catalog.grants(USER, user)
         )
 
+    def had(self, part: set[str], name: str) -> bool:
+        """Returns whether the last user who was removed under this name had only groups of the part."""
+        return self._covers(part, self._former_groups(name))
+
     def _covers(self, part: set[str], groups: list[str]) -> bool:
         return not part.isdisjoint(groups) and all(group in part or is_common(self._catalog, group) for group in groups)
 
@@ -111,6 +117,8 @@ class Managers:
             self.check_removal(part, name)
         if verb == "add" or "groups" in fields:
             self._check_groups(part, [] if verb == "add" else self._catalog.groups_of(name), fields.get("groups", []))
+        if verb == "add":
+            self._check_former_groups(part, name, fields["groups"])
 
     def check_removal(self, part: set[str], user: str) -> None:
         """Raises Refuse if the manager could add the user again without what an operator has imposed."""
@@ -141,6 +149,22 @@ class Managers:
         ):
             raise _needs_operator(f"exempt a user from the second factor, as the group {exempting[0]} does")
 
+    def _check_former_groups(self, part: set[str], name: str, groups: list[str]) -> None:
+        """Of another part's group, only the second factor counts, because the manager cannot choose that group."""
+        remaining = [self._catalog.terms(GROUP, group) for group in groups]
+        for group in self._former_groups(name):
+            former = self._catalog.terms(GROUP, group)
+            if group in part and _lifts_requirement(former, remaining):
+                raise _needs_operator(f"add {name} again with fewer requirements; give the group {group}")
+            if _lifts_requirement({TOTP_REQUIRED: former.get(TOTP_REQUIRED)}, remaining):
+                raise _needs_operator(f"add {name} again without a required second factor; choose another name")
+
+    def _former_groups(self, name: str) -> list[str]:
+        if self._catalog.level < RELEASE_0_6:
+            return []
+        rows = self._catalog.rows("SELECT groups FROM former_groups WHERE name = ?", name)
+        return json.loads(rows[0][0]) if rows else []
+
     def index(self, group: str) -> None:
         """Updates the index after a group was changed or removed."""
         if self.lookup.is_replicated:
@@ -158,6 +182,15 @@ class Managers:
     def _require(self, part: set[str], user: str) -> None:
         if not self.has(part, user):
             raise Refuse(Code.NO_USER, missing(USER, user))
+
+
+def remember_groups(catalog: Catalog, user: str) -> None:
+    """Stores the groups of a user who is about to be removed."""
+    if catalog.level < RELEASE_0_6:
+        return
+    catalog.rows("DELETE FROM former_groups WHERE name = ?", user)
+    if groups := catalog.groups_of(user):
+        catalog.rows("INSERT INTO former_groups VALUES (?,?)", user, json.dumps(groups))
 
 
 def is_common(catalog: Catalog, group: str) -> bool:

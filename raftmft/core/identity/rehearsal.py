@@ -30,6 +30,7 @@ _EXCERPT = {
             "expectations",
             "expectation_progress",
             "account_names",
+            "former_groups",
             "as2_partners",
         ),
         f"name IN {_NAMES}",

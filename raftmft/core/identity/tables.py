@@ -9,6 +9,7 @@ from raftmft.core.command import (
     FULL_BACKUPS,
     RELEASE_0_4,
     RELEASE_0_5,
+    RELEASE_0_6,
     SAFE_TRASH,
     SHARING,
     WEB_ACCESS,
@@ -213,6 +214,8 @@ _WRONG_SECRETS = (
         until_ms INTEGER NOT NULL, PRIMARY KEY (network, user, fingerprint)) WITHOUT ROWID""",
     "CREATE INDEX wrong_secrets_by_time ON wrong_secrets (until_ms)",
 )
+# The groups of the last user who was removed under each name, as JSON. See managers.py.
+_FORMER_GROUPS = "CREATE TABLE former_groups (name TEXT PRIMARY KEY, groups TEXT NOT NULL) WITHOUT ROWID"
 
 LAYOUTS = {
     BASELINE: Layout(
@@ -290,4 +293,5 @@ LAYOUTS = {
             Table("removed_senders", "name, at", is_configuration=False, is_rehearsed=False),
         ],
     ),
+    RELEASE_0_6: Layout([_FORMER_GROUPS], [Table("former_groups", "name", is_configuration=False, is_rehearsed=True)]),
 }

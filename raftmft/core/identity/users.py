@@ -21,6 +21,7 @@ from raftmft.core.identity.access.fields import EMAIL, USER, Fields
 from raftmft.core.identity.account_names import AccountNames
 from raftmft.core.identity.commands import UserAdd, UserKeyAdd, UserKeyRemove, UserRemove, UserSet
 from raftmft.core.identity.credentials.key_restrictions import KeyRestrictions, parse_key_line
+from raftmft.core.identity.managers import remember_groups
 from raftmft.core.identity.sessions import Ids, Sessions
 from raftmft.core.names import user_name_problem
 from raftmft.core.ordering import order_by
@@ -222,6 +223,7 @@ class Users:
         self.on_remove(user.name, user.uid)
         self.names.removed(user.uid, user.name)
         removed_senders.remember(self._state, self._namespace.profiles, user.name)
+        remember_groups(self._namespace.profiles.catalog, user.name)
         self._partials.drop_all(uid=user.uid)
         self._namespace.remove_tree(user.home)
         for table in ("user_keys", "totp", "users"):

@@ -5,6 +5,10 @@ not matter who deleted it, or which rights the user had at that time. A previous
 path that it had and at the current path of its file. Users do not see the trash of private storage, because nothing can
 be put back there, nor what an administrator has removed.
 
+From level 15, the trash of a directory that is named after its user never passes on to the next holder of the name. A
+user does not see what was deleted there before the account existed. If another account has had the name, the user does
+not see older content either, even if it is deleted only later.
+
 A restore is an ordinary upload that takes its content from CopyKept instead of from the client. Rights, quotas, name
 and size limits, legal holds, inspection and rules therefore apply as to any other upload.
 """
@@ -17,18 +21,20 @@ from itertools import islice
 from typing import Any
 
 from raftmft.core.audit.log import AuditWriter
-from raftmft.core.command import Handlers, Path
+from raftmft.core.command import RELEASE_0_6, Handlers, Path
 from raftmft.core.fs.commands import CopyKept
 from raftmft.core.fs.namespace import DIRECTORY, FILE, Namespace
 from raftmft.core.fs.uploads import Uploads
 from raftmft.core.identity.access.permissions import reader, writer
 from raftmft.core.identity.access.rights import DELETE, LIST, MKDIR, READ, WRITE, need
-from raftmft.core.identity.access.views import View
+from raftmft.core.identity.access.views import Mount, View
+from raftmft.core.identity.account_names import AccountNames
 from raftmft.core.manifest import Manifest
 from raftmft.core.names import MAX_PATH_BYTES, bytes_of, path_text
 from raftmft.core.outcome import Code
 from raftmft.core.retention.enforcement.policies import RESTORABLE_MS
 from raftmft.core.retention.kept_items import KeptContent, KeptItem, Position, RetentionTerms
+from raftmft.core.retention.tables import FIRST_SYNTHETIC_VERSION
 from raftmft.core.retention.trash import recall_of
 from raftmft.core.state import Refuse, State
 
@@ -58,6 +64,7 @@ class UserTrash:
         self._audit = audit
         self._policies = namespace.gate.policies
         self._rows = self._policies.rows
+        self._names = AccountNames(state, namespace.profiles.catalog)
         self.handlers: Handlers = {CopyKept: self._copy}
 
     def trash(self, session: int, after: Position | None, limit: int) -> tuple[list[KeptItem], Position | None]:
@@ -106,7 +113,7 @@ class UserTrash:
         rows = heapq.merge(*(self._trash_of(tree, after or _START) for tree in trees), reverse=True)
         items: list[KeptItem] = []
         for count, (gone_ms, version, tree, text) in enumerate(islice(rows, MAX_SCANNED), 1):
-            path = self._visible(view, tree, text)
+            path = self._visible(view, tree, text, version)
             if path is not None and not recall_of(self._namespace, version) and not self._is_back(view, path, version):
                 items.append(self._item(view, version, path))
             if count == MAX_SCANNED or len(items) >= min(limit, MAX_PAGE_ITEMS):
@@ -132,7 +139,7 @@ class UserTrash:
         return [
             self._item(view, version, resolved.path)
             for _, version, tree, text in rows
-            if self._visible(view, tree, text) is not None and not recall_of(self._namespace, version)
+            if self._visible(view, tree, text, version) is not None and not recall_of(self._namespace, version)
         ]
 
     def find(self, session: int, version: int) -> KeptContent:
@@ -141,9 +148,9 @@ class UserTrash:
         for tree, text, file, mode, mtime, digest, *content in self._rows(
             "SELECT tree, path, file, mode, mtime, digest, size, depth, ids FROM kept WHERE version = ?", version
         ):
-            path = self._visible(view, tree, text)
+            path = self._visible(view, tree, text, version)
             if path is not None and file:
-                path = self._visible(view, tree, path_text(self._namespace.gate.path_of(file)))
+                path = self._visible(view, tree, path_text(self._namespace.gate.path_of(file)), version)
             if path is not None and not recall_of(self._namespace, version):
                 return KeptContent(path, Manifest(*content), digest, mode, mtime)
         raise Refuse(Code.NOT_FOUND, "there is no such file in the trash, and no such version")
@@ -198,8 +205,8 @@ class UserTrash:
             after = rows[-1][:2]
             count = 2 * count
 
-    def _visible(self, view: View, tree: int, text: str) -> Path | None:
-        """Returns the first path in the view at which the user may list and read a tree's path, or None."""
+    def _visible(self, view: View, tree: int, text: str, version: int) -> Path | None:
+        """Returns the first path in the view at which the user may list and read kept content, or None."""
         root = next((mount.root for mount in view.mounts.values() if mount.tree == tree), None)
         raw = bytes_of(text)
         if root is None or len(raw) > MAX_PATH_BYTES:  # the beginning of a longer path was cut off
@@ -211,9 +218,22 @@ class UserTrash:
                 if not view.is_private(path)
                 and view.rule(path).rights & (LIST | READ) == LIST | READ
                 and path not in view.mounts
+                and not self._is_of_former_holder(view, view.rule(path).mount, version)
             ),
             None,
         )
+
+    def _is_of_former_holder(self, view: View, mount: Mount, version: int) -> bool:
+        if not mount.below or self._namespace.profiles.catalog.level < RELEASE_0_6:
+            return False
+        ((user, removed_at),) = self._rows(
+            "SELECT name, at FROM users, kept WHERE uid = ? AND version = ?", view.uid, version
+        )
+        if not any(user.encode() in name for name in mount.below):
+            return False
+        written_at = version if 0 < version < FIRST_SYNTHETIC_VERSION else removed_at
+        tenure = self._names.tenure(user)
+        return bool(removed_at < tenure.added or written_at < tenure.succeeded)
 
     def _inode_at(self, view: View, path: Path) -> int:
         try:
