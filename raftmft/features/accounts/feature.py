@@ -9,7 +9,15 @@ from typing import Any
 from raftmft.core.command import RELEASE_0_4, WEB_ACCESS
 from raftmft.core.identity.access.fields import DIRECTORY, FOLDER, GROUP, USER
 from raftmft.core.identity.commands import Arrange, PlanStep
-from raftmft.features.accounts import access_document, banned_users, expiries, export, group_policies, short_passwords
+from raftmft.features.accounts import (
+    access_document,
+    banned_users,
+    expiries,
+    export,
+    group_policies,
+    name_references,
+    short_passwords,
+)
 from raftmft.features.accounts.api.api_keys import ApiKeysApi
 from raftmft.features.accounts.api.bans import BansApi
 from raftmft.features.accounts.api.bulk_invitations import BulkInvitationsApi
@@ -206,6 +214,8 @@ class SignInFeature(Feature):
     def plan(plan: Plan) -> None:
         access_document.plan_all(plan)
         group_policies.warn_in_plan(plan)
+        for line in name_references.warnings_for_steps(plan.stored.view, plan.steps):
+            plan.warn(line)
         short_passwords.report_in_plan(plan)
 
     def tasks(self) -> list[Task]:

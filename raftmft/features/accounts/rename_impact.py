@@ -6,6 +6,7 @@ import json
 import re
 from collections.abc import Iterator
 
+from raftmft.core.command import RELEASE_0_6
 from raftmft.core.identity.access.divisions import USER_PLACEHOLDER
 from raftmft.core.identity.access.fields import CERTIFICATES, EMAIL, GROUP, USER
 from raftmft.core.options import FTP_CAS_KEY
@@ -17,6 +18,7 @@ from raftmft.core.rules.store import NOTIFICATIONS, RuleStore, all_actions, kind
 from raftmft.core.rules.triggers import INSPECT
 from raftmft.core.state import Refuse
 from raftmft.features.accounts.impact import add_ended_sessions
+from raftmft.features.accounts.name_references import references_to
 from raftmft.node.config.impact import Amount, Impact, some_of
 from raftmft.node.config.view import StateView
 from raftmft.text.display import counted
@@ -48,11 +50,15 @@ def rename_impact(view: StateView, old: str, new: str, email: str | None) -> Imp
     if email is not None:
         _add_address(view, plan, email, impact)
     impact.warnings += _login_warnings(view, plan, email)
+    impact.warnings += [one.text for one in references_to(view, [new], renamed_user=old)[new]]
+    if plan.directories and view.level >= RELEASE_0_6 and view.account_names.had_other_holder(new, old):
+        impact.warnings.append(
+            f"Another user had the name {new}, so only administrators can restore earlier files from the trash of "
+            "the renamed directories."
+        )
     _add_rules(view, plan, impact)
     for name, text in view.rows("SELECT name, spec FROM expectations ORDER BY name"):
         before = json.loads(text)
-        if Translation(new, old, {}).fields(before, "folder", "path") != before:
-            impact.warnings.append(f"Expectation {name} already names {new}, and will apply to this user.")
         impact.warnings += _selection_warnings(f"Expectation {name}", plan, before, plan.expectations.get(name, before))
     return impact
 
@@ -62,10 +68,6 @@ def _add_directories(view: StateView, plan: RenamePlan, impact: Impact) -> None:
         top = "/" + one.target.split("/", 2)[2]
         if one.inode:
             impact.lines.append(f"Renames {one.location} to {one.target}, also for the folder's other users.")
-        if one.is_taken or view.rows(
-            "SELECT 1 FROM kept WHERE tree = ? AND path >= ? AND path < ? LIMIT 1", one.tree, f"{top}/", f"{top}0"
-        ):
-            impact.warnings.append(f"The user gains access to the existing files or trash of {one.target}.")
         for kind, name in view.rows(
             "SELECT DISTINCT kind, g.name FROM grants g JOIN folders f ON f.name = folder "
             "WHERE id = ? AND instr(subdirectory || path || '/', ?) = 1",
@@ -120,7 +122,7 @@ def _login_warnings(view: StateView, plan: RenamePlan, email: str | None) -> Ite
         yield f"SSH certificates need the principal {new}. Revoke those for {old}, which would admit a later {old}."
     if view.context.options.get(FTP_CAS_KEY) and not terms.get(CERTIFICATES):
         yield f"An FTPS client certificate needs the common name {new}, unless the user lists its fingerprint."
-    for address in sorted({folded_address(new), folded_address(email or "")} - {""}):
+    for address in {folded_address(email or "")} - {"", folded_address(new)}:
         if others := {catalog.user_for_sign_in(address) or old, *catalog.users_with_email(address)} - {old}:
             yield f"{address} is also the address of {some_of(others)}, who must then sign in by user name."
     if email is None and folded_address(old) and folded_address(terms.get(EMAIL, "")) == folded_address(old):
@@ -130,12 +132,9 @@ def _login_warnings(view: StateView, plan: RenamePlan, email: str | None) -> Ite
 def _add_rules(view: StateView, plan: RenamePlan, impact: Impact) -> None:
     groups = set(view.catalog.groups_of(plan.old))
     translation = plan.translation
-    reverse = Translation(plan.new, plan.old, {one.target: one.name.decode() for one in plan.directories})
     templated = []
     for name, _, _, before in RuleStore(view.catalog).containing(""):
         after = plan.rules.get(name, before)
-        if reverse.rule(before) != before:
-            impact.warnings.append(f"Rule {name} already names {plan.new}, and will apply to this user.")
         impact.warnings += _selection_warnings(f"Rule {name}", plan, before, after)
         if INSPECT in before["on"] and before["enabled"]:
             for location, was, becomes in _coverage(translation, before, after):

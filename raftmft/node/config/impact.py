@@ -69,8 +69,8 @@ class Impact:
         """Returns the API's answer, of the form SHAPE."""
         return {
             "losses": [{"kind": kind, "count": one.number, "bytes": one.size} for kind, one in self.losses.items()],
-            "lines": _bounded(self.lines),
-            "warnings": _bounded(self.warnings),
+            "lines": bounded(self.lines),
+            "warnings": bounded(self.warnings),
             "refusal": self.refusal,
             "needs_confirmation": bool(self.losses or self.warnings),
         }
@@ -83,5 +83,6 @@ def some_of(names: Iterable[str]) -> str:
     return ", ".join(ordered[:MAX_NAMED]) + more
 
 
-def _bounded(lines: list[str]) -> list[str]:
+def bounded(lines: list[str]) -> list[str]:
+    """Returns the first MAX_LINES lines, and a line that counts the others."""
     return lines if len(lines) <= MAX_LINES else [*lines[:MAX_LINES], f"{len(lines) - MAX_LINES} more are not shown."]

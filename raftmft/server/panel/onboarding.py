@@ -19,6 +19,7 @@ from raftmft.core.options import LENGTH_KEY
 from raftmft.core.outcome import Code
 from raftmft.core.protocols import FTPS, HTTPS, PROTOCOLS, SFTP
 from raftmft.features.accounts.grant_checks import check_request
+from raftmft.features.accounts.name_references import check_new_user
 from raftmft.features.accounts.protocol_checks import closed_port, restriction
 from raftmft.node.api.fields import Field, validating
 from raftmft.node.api.operations import OPERATOR, Call, Operation
@@ -105,11 +106,12 @@ class Onboarding:
         with validating():
             folders, user = self._changes(call)
         reach = {} if check == "values" else await self._reach(user.fields, call)
+        of_name = await check_new_user(self._state.machine, call.actor, user.name, user.fields)
         if password and (problem := password_problem(self._state.machine.options, user.name, password)):
             raise BadRequest(problem)
         of_grants = await check_request(self._state.machine, self._epoch, [user], call.actor)
         if reach:  # otherwise, nothing has checked that the groups are a manager's own
-            reach["warnings"][:0] = of_grants
+            reach["warnings"][:0] = of_grants + of_name
         if check == "all":
             await run_plan(self._epoch, self._state, [*folders, user], call.actor, dry_run=True)
         elif check is None:

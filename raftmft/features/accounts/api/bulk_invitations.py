@@ -10,6 +10,7 @@ from collections import Counter
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
+from functools import partial
 from typing import Any
 
 import trio
@@ -31,9 +32,12 @@ from raftmft.features.accounts.api.invitations import OPTIONS, InvitationsApi, t
 from raftmft.features.accounts.api.terms import tidied
 from raftmft.features.accounts.importing.findings import Account
 from raftmft.features.accounts.importing.invitees import read_invitees
+from raftmft.features.accounts.name_references import References, check_address, references_to, warnings_or_refusal
 from raftmft.node.api.fields import Field
 from raftmft.node.api.operations import OPERATOR, V1, Call, Operation
+from raftmft.node.config.impact import bounded
 from raftmft.node.config.proposing import arrange
+from raftmft.node.config.view import StateView, read_view
 from raftmft.node.host.clock import now_ms
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.errors import BadRequest, Rejected
@@ -141,9 +145,9 @@ class BulkInvitationsApi:
                 for _ in range(MAX_AT_ONCE):
                     nursery.start_soon(self._commit_each, due, call, origin)
 
-        warnings = []
+        warnings = bounded(forecast.warnings)
         if any(row.result == LINK for row in rows):
-            warnings = self._invitations.warnings("" if call.body.get("link") else forecast.mail_problem)
+            warnings += self._invitations.warnings("" if call.body.get("link") else forecast.mail_problem)
         if delayed := [row for row in rows if row.result == MAIL and row.delay_ms]:
             warnings.append(
                 f"the limits {MAIL_USER_KEY} and {MAIL_ADDRESS_KEY} delay "
@@ -208,6 +212,8 @@ class Forecast:
         self._defaults = tidied(USER, {"protocols": body["protocols"]}) if body.get("protocols") else {}
         self._messages: Counter[str] = Counter()
         self._accepted = 0
+        self._references: References = {}
+        self.warnings: list[str] = []
         self.mail_problem = (
             "the cluster is paused" if machine.settings.is_paused else machine.password_tokens.mail_problem()
         )
@@ -215,7 +221,10 @@ class Forecast:
     async def rows(self) -> list[Row]:
         """Returns one row for each user. Raises BadRequest if the list has mistakes."""
         rows: dict[str, Row] = {}
-        async for account in Walk().over(await self._accounts(), 8 * QUERY_COST):
+        accounts = await self._accounts()
+        if "list" in self._body:
+            self._references = await read_view(self._machine.path, partial(_references_to_new_users, accounts))
+        async for account in Walk().over(accounts, 8 * QUERY_COST):
             row = Row(self._stored_name(account.name), account.fields.get(EMAIL, ""))
             if rows.setdefault(row.user, row) is row:
                 with row.failing():
@@ -292,6 +301,10 @@ class Forecast:
         fields = row.fields = self._defaults | account.fields | {"groups": sorted(groups)}
         if part is not None:
             machine.managers.check(part, Change("add", USER, row.user, fields))
+            check_address(machine, part, row.email)
+        if row.user not in self._references:
+            raise Refuse(Code.CONFLICT, "a user of this name was removed at the same time; repeat the request")
+        self.warnings += warnings_or_refusal(machine, part, row.user, self._references[row.user])
         for group in fields["groups"]:
             machine.catalog.require(GROUP, group)
         if not fields.get("enabled", True) or (fields.get("expires") and moment_ms(fields["expires"]) <= now_ms()):
@@ -307,6 +320,11 @@ class Forecast:
             raise Refuse(Code.LIMIT, TOO_MUCH_MAIL)
         self._messages.update(limit.key for limit in limits)
         return delay_ms
+
+
+def _references_to_new_users(accounts: list[Account], view: StateView) -> References:
+    names = [name for account in accounts if not view.catalog.has(USER, name := composed(account.name))]
+    return references_to(view, names)
 
 
 def _summary(rows: list[Row], is_dry_run: bool) -> str:

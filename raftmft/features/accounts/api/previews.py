@@ -10,7 +10,7 @@ from raftmft.core.identity.credentials.bans import parse_network
 from raftmft.core.identity.credentials.saslprep import composed
 from raftmft.core.identity.users import UserRow
 from raftmft.core.outcome import Code
-from raftmft.features.accounts import impact, removals
+from raftmft.features.accounts import impact, name_references, removals
 from raftmft.features.accounts.api.api_keys import KEY_ID
 from raftmft.features.accounts.remaining_access import revocation_impact
 from raftmft.features.base import FeatureKinds
@@ -89,7 +89,9 @@ class AccountPreviews(Previews):
         name = self._user(call).name
         if (part := self._machine.managers.part_of(call.actor)) is not None:
             self._machine.managers.check_removal(part, name)
-        return await self._with_dependents(await self._scan(removals.user_removal, name), USER, name, call)
+        result = await self._scan(removals.user_removal, name)
+        result.warnings += await name_references.remaining_after_removal(self._machine, call.actor, name)
+        return await self._with_dependents(result, USER, name, call)
 
     async def _user_disable(self, call: Call) -> Impact:
         user = self._user(call)

@@ -16,6 +16,7 @@ from raftmft.features.accounts.grant_checks import check_changes
 from raftmft.features.accounts.importing.findings import MAX_FILE_BYTES, Findings
 from raftmft.features.accounts.importing.preparing import salt_of
 from raftmft.features.accounts.importing.reconciling import Choices, Reconciliation, records_of
+from raftmft.features.accounts.name_references import warnings_for_steps
 from raftmft.node.api.fields import Field, validating
 from raftmft.node.api.large_json import resume_full_collections
 from raftmft.node.api.operations import ADMIN, OPERATOR, V1, Call, Operation
@@ -104,6 +105,7 @@ class UserImportApi:
             if len(work.steps) > (limit := MAX_PLANNED_CHANGES if view.level >= RELEASE_0_4 else MAX_CHANGES):
                 raise ValueError(f"one import makes at most {limit} changes; split the file")
             done["warnings"] += check_changes(view.catalog, work.steps)
+            done["warnings"] += warnings_for_steps(view, work.steps)
             return work.steps, done
 
         await self._epoch.barrier()

@@ -22,7 +22,7 @@ from raftmft.core.identity.users import MAX_SESSIONS, ORDERS, KeyRow, UserRow, s
 from raftmft.core.levels import EXPECTED_FILES, SAFE_TRASH, not_yet
 from raftmft.core.names import user_name_problem
 from raftmft.core.outcome import Code
-from raftmft.features.accounts import group_policies
+from raftmft.features.accounts import group_policies, name_references
 from raftmft.features.accounts.api.effective import EFFECTIVE, effective
 from raftmft.features.accounts.api.invitations import PENDING, pending_invitation
 from raftmft.features.accounts.api.terms import body_of, shape_of, tidied
@@ -289,13 +289,22 @@ class UsersApi:
         machine = self._state.machine
         if (part := machine.managers.part_of(call.actor)) is not None and not body.get("groups"):
             body["groups"] = list(part) if len(part) == 1 else []
-        of_grants = await self._check_grants("add", name, call)
+        await self._epoch.barrier()
+        checked = tidied(terms.USER, {field: body[field] for field in (terms.EMAIL, "grants") if field in body})
+        warnings = await name_references.check_new_user(machine, call.actor, name, checked)
+        warnings += await self._check_grants("add", name, call)
         if await self._arranged("add", name, call):
             uid = getattr(machine.users.get(name), "uid", 0)
-            warnings = new_user_warnings(machine, name, has_https_port=self._has_https_port())
-            warnings += shared_address_warnings(machine, name) + of_grants
-            warnings += (await group_policies.warnings_for(machine, users=[name])).get("warnings", [])
-            return {"uid": uid, "warnings": warnings} if warnings else {"uid": uid}
+            warnings += new_user_warnings(machine, name, has_https_port=self._has_https_port())
+            warnings += shared_address_warnings(machine, name)
+        else:
+            uid = await self._add_with_columns(name, call)
+        warnings += (await group_policies.warnings_for(machine, users=[name])).get("warnings", [])
+        return {"uid": uid, "warnings": warnings} if warnings else {"uid": uid}
+
+    async def _add_with_columns(self, name: str, call: Call) -> int:
+        """Adds a user with the command that every feature level supports, and returns the uid."""
+        body = call.body
         added = await self._epoch.value(
             c.UserAdd(
                 name,
@@ -307,7 +316,7 @@ class UsersApi:
                 call.actor,
             )
         )
-        return added | await group_policies.warnings_for(machine, users=[name])
+        return int(added["uid"])
 
     async def _set(self, call: Call) -> Any:
         body = call.body
@@ -316,6 +325,10 @@ class UsersApi:
                 "nothing to set; give at least one of password, quota_bytes, max_sessions, read_only, enabled"
             )
         name = await self._known_as(call)
+        machine = self._state.machine
+        if terms.EMAIL in body and (part := machine.managers.part_of(call.actor)) is not None:
+            await self._show(call)  # a user outside the part does not exist for the manager
+            name_references.check_address(machine, part, tidied(terms.USER, body)[terms.EMAIL], name)
         warnings = await self._check_grants("set", name, call)
         value = (
             {}
@@ -332,7 +345,6 @@ class UsersApi:
                 )
             )
         )
-        machine = self._state.machine
         if "password" in body:
             value = value | after_reset(machine, name)
         warnings += changed_address_warnings(machine, name) if terms.EMAIL in body else []
@@ -368,15 +380,15 @@ class UsersApi:
 
     async def _remove(self, call: Call) -> Any:
         name = await self._known_as(call)
+        machine = self._state.machine
+        remaining = await name_references.remaining_after_removal(machine, call.actor, name)
         if self._epoch.level >= SAFE_TRASH:  # a large home is emptied in steps
             removal = terms.Change("remove", terms.USER, name, {"force": True})
             removed = {"sessions": await run_plan(self._epoch, self._state, [removal], call.actor)}
         else:
             removed = await self._epoch.value(c.UserRemove(name, call.actor))
-        return {
-            **removed,
-            "warnings": await dependents_of(self._state.machine, self._features, terms.USER, name, call.actor),
-        }
+        dependents = await dependents_of(machine, self._features, terms.USER, name, call.actor)
+        return {**removed, "warnings": dependents + remaining}
 
     async def _list_keys(self, call: Call) -> Any:
         return {"keys": (await self._show(call))["keys"]}
