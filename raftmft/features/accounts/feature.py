@@ -30,6 +30,7 @@ from raftmft.features.accounts.api.renaming import RenamingApi
 from raftmft.features.accounts.api.sessions import SessionsApi
 from raftmft.features.accounts.api.sharing import SharingApi
 from raftmft.features.accounts.api.sheet import SheetApi
+from raftmft.features.accounts.api.temporary_users import TemporaryUsersService
 from raftmft.features.accounts.api.totp import TotpApi
 from raftmft.features.accounts.api.user_cas import UserCasApi
 from raftmft.features.accounts.api.user_import import UserImportApi
@@ -39,7 +40,6 @@ from raftmft.features.accounts.directory_monitor import DirectoryMonitor, failin
 from raftmft.features.accounts.login_check.api import LoginCheckApi
 from raftmft.features.accounts.missing_directories import MissingDirectories
 from raftmft.features.accounts.model import Ban, ProviderInFile, UserCa, UserProviderInFile
-from raftmft.features.accounts.temporary_users import TemporaryUsersService
 from raftmft.features.accounts.web.password_links import PasswordLinks, unavailable_resets
 from raftmft.features.accounts.web.self_service import SelfService
 from raftmft.features.accounts.web.sign_ins import SignIns

@@ -4,7 +4,7 @@ import pytest
 
 from raftmft.core import commands as c
 from raftmft.core.levels import RELEASE_0_6
-from raftmft.features.accounts.temporary_users import TemporaryUsersService
+from raftmft.features.accounts.api.temporary_users import TemporaryUsersService
 from raftmft.node.api.operations import V1
 from tests.support.core.machine_world import key_line
 from tests.support.node.api_world import MEMBERS, Client, World
