@@ -164,7 +164,7 @@ class Verdict:
     """The result of inspecting an upload.
 
     `passed` lists the versions of the rules that accepted the file. Otherwise, `rule` names the rule that rejected it
-    or, if `is_doubt` is set, the rule whose scan was inconclusive.
+    or, if `is_doubt` is set, the rule whose scan was inconclusive. The `reason` of an accepted file is a caveat.
     """
 
     passed: tuple[int, ...] = ()

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from enum import Enum
 
+from raftmft.core.inspection.verdicts import IN_DOUBT
 from raftmft.core.outcome import Code
 from raftmft.errors import NoQuorum, OutcomeUnknown, RaftmftError
 from raftmft.files.paths import BadPath
@@ -108,6 +109,11 @@ def is_forbidden_name(error: Exception) -> bool:
         and str(error).startswith("the name ")
         and str(error).endswith(" is not allowed")
     )
+
+
+def is_scanner_outage(error: Exception) -> bool:
+    """Returns whether an inspection has failed for a cause that may pass, so that the client should try again."""
+    return isinstance(error, Refused) and error.code == Code.REFUSED and str(error) == IN_DOUBT
 
 
 def _containing(phrase: str, message: str) -> str:

@@ -20,7 +20,7 @@ from raftmft.core.fs.resumable import WRONG_OFFSET
 from raftmft.core.outcome import Code
 from raftmft.errors import RaftmftError
 from raftmft.files.checksums import Checksum
-from raftmft.files.errors import FILE_ERRORS, Refused
+from raftmft.files.errors import FILE_ERRORS, Refused, is_scanner_outage
 from raftmft.files.failures import LOST, reason_of
 from raftmft.files.handles import WriteHandle
 from raftmft.files.limits import MAX_DATA
@@ -46,7 +46,7 @@ _TEMPORARY = frozenset({"unavailable", "conflict", "error", "no space", LOST})
 
 def is_temporary(error: Exception) -> bool:
     """Returns whether the client may succeed by continuing the upload after this error, one of FILE_ERRORS."""
-    return reason_of(error) in _TEMPORARY
+    return reason_of(error) in _TEMPORARY or is_scanner_outage(error)
 
 
 def is_content_missing(error: Exception) -> bool:
@@ -213,10 +213,11 @@ class Writer:
         self._parts.traffic.ended(True, FAILED, self._handle.began_s)
         await self._parts.failures.send(report)
 
-    async def finish(self) -> Progress:
+    async def finish(self, *, is_known: bool = True) -> Progress:
         """Publishes the file if it has all its bytes, and otherwise makes them durable. Ends the writer in any case.
 
         If the file is refused for good, the upload is deleted. After other errors, it keeps its last checkpoint.
+        After a scanner's outage, which can fail many whole files, it is kept only if its ID `is_known` to the client.
         """
         upload = self._upload
         is_last = self.offset == self.length and not self._is_held
@@ -227,7 +228,7 @@ class Writer:
                 await upload.checkpoints.now()
                 await upload.end(keep=True)
         except RaftmftError as error:
-            await self._fail(error, is_last=is_last)
+            await self._fail(error, is_last=is_last, is_known=is_known)
             raise
         finally:
             self._release()
@@ -268,11 +269,14 @@ class Writer:
         await upload.publish()
         self._parts.traffic.ended(True, OK, self._handle.began_s)
 
-    async def _fail(self, error: RaftmftError, *, is_last: bool) -> None:
+    async def _fail(self, error: RaftmftError, *, is_last: bool, is_known: bool) -> None:
         await self._upload.end(keep=True)
-        if is_temporary(error):
+        if is_scanner_outage(error):
+            if not is_known:
+                await self._delete()
+        elif is_temporary(error):
             return
-        if is_last or reason_of(error) == "too large":
+        elif is_last or reason_of(error) == "too large":
             await self._delete()
         self._parts.traffic.ended(True, FAILED, self._handle.began_s)
         await self._parts.failures.send(self._parts.failures.of_upload(self._upload, error))

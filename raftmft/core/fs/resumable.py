@@ -18,6 +18,7 @@ missed the reply can thus learn the result, and the file is never published twic
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
 from typing import Any
@@ -81,12 +82,15 @@ class ResumableUploads:
             ResumableDelete: self._delete,
         }
 
-    def wrap(self, inner: Handlers, publishing: list[type[Any]]) -> Handlers:
-        """Returns the outermost handlers of Checkpoint and of the commands that publish an upload."""
+    def wrap(self, inner: Handlers, publishing: list[type[Any]], is_postponed: Callable[[Any], bool]) -> Handlers:
+        """Returns the outermost handlers of Checkpoint and of the commands that publish an upload.
+
+        `is_postponed` returns whether such a command will only tell the client to try again.
+        """
         self._publish = inner[Publish]
         return {
             Checkpoint: partial(self._checkpoint, inner[Checkpoint]),
-            **{kind: partial(self._finish, inner[kind]) for kind in publishing},
+            **{kind: partial(self._finish, inner[kind], is_postponed) for kind in publishing},
         }
 
     # --- queries for the node. They raise Refuse, and change nothing. ----------------------------------------------
@@ -217,7 +221,7 @@ class ResumableUploads:
             self._namespace.visitors.check_unfinished(principal)
         return {}
 
-    def _finish(self, inner: Handler, command: Any) -> Value:
+    def _finish(self, inner: Handler, is_postponed: Callable[[Any], bool], command: Any) -> Value:
         """Completes the upload if its writer publishes it, or leaves it pending inspection."""
         # A writer outlives its row only if its directory or its link is gone, and `inner` then refuses it.
         if (
@@ -230,6 +234,8 @@ class ResumableUploads:
         row = self._row_of(self._uploads.live(upload.id, command.session))
         if command.manifest.size != row.length or command.goes_on:
             raise Refuse(Code.INVALID, "a resumable upload is published only when it has reached its length")
+        if is_postponed(command):
+            return inner(command)  # only the writer ends, and the upload keeps its checkpoint
         self._store.complete(row)  # first, so that its bytes do not count twice toward the quota
         value = inner(command)
         self._end_writers(row)

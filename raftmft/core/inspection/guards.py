@@ -86,7 +86,7 @@ class Guards:
                 return self._inspection.refuse(principal, case, verdict)
             if case.without(verdict.passed).rules:
                 raise uninspected()
-            self._inspection.accept(principal, case)
+            self._inspection.accept(principal, case, verdict)
         return self._inner[Rename](command)
 
     def _rename_pending(

@@ -13,7 +13,7 @@ from typing import Any
 
 from raftmft.core.audit.kinds import UPLOAD_FAILED, Failure
 from raftmft.core.audit.log import AuditWriter
-from raftmft.core.command import EXPECTED_FILES, RELEASE_0_5, Handler, Handlers, Verdict
+from raftmft.core.command import EXPECTED_FILES, RELEASE_0_5, RELEASE_0_6, Handler, Handlers, Verdict
 from raftmft.core.fs import origins
 from raftmft.core.fs.admission import Admission, Source, Space, Version, check_space
 from raftmft.core.fs.commands import Publish
@@ -38,11 +38,19 @@ from raftmft.text.display import clipped
 Value = dict[str, Any]
 _WITHDRAWN = "removed while held"
 IN_DOUBT = "the file could not be inspected, and is not accepted; try again later"
+TOO_LARGE = "the file or its unpacked content exceeds a limit of the scanner"
+ENCRYPTED = "the file is encrypted, so the scanner cannot read it"
+"""The reason of an inconclusive verdict begins with TOO_LARGE or ENCRYPTED if every attempt would end the same way."""
 
 
 def uninspected() -> Refuse:
     """Returns the refusal for a command that lacks a required verdict. The node reacts by requesting the case again."""
     return Refuse(Code.UNINSPECTED, "the rules of inspection or the file changed meanwhile; try again")
+
+
+def _lasting_cause(verdict: Verdict) -> str:
+    """Returns the part of an inconclusive verdict that a client may see, or "" if another attempt may succeed."""
+    return next((cause for cause in (TOO_LARGE, ENCRYPTED) if verdict.reason.startswith(cause)), "")
 
 
 def _refusal_text(verdict: Verdict) -> str:
@@ -129,6 +137,16 @@ class Inspection:
         return case._replace(rules=[rule for rule in case.rules if not rule.spec.get("hold")])
 
     # --- at CLOSE ------------------------------------------------------------------------------------------------
+    def is_postponed(self, command: Publish | ScreenedPublish) -> bool:
+        """Returns whether a command reports a scanner's outage, which a resumable upload outlasts."""
+        return (
+            isinstance(command, ScreenedPublish)
+            and self._settings.level >= RELEASE_0_6
+            and command.verdict.is_doubt
+            and not _lasting_cause(command.verdict)
+            and not self.may_be_only_copy(command.session)
+        )
+
     def _plain(self, command: Publish) -> Value:
         if self.scope.is_on and self._look(command)[2].rules:
             raise uninspected()
@@ -157,7 +175,7 @@ class Inspection:
             return self.refuse(principal, case, verdict)
         left = case.without(verdict.passed)
         if not left.rules:
-            self.accept(principal, case)
+            self.accept(principal, case, verdict)
             return self._publish(command)
         if not is_kept and self.awaited(command, upload, left).rules:
             raise uninspected()
@@ -215,7 +233,7 @@ class Inspection:
                         self._quarantine(row.principal, case, verdict)
                         self._record_failure(row.principal, case, verdict)
                     else:
-                        self.accept(row.principal, case)
+                        self.accept(row.principal, case, verdict)
                         self._release(row)
             except Refuse as refusal:
                 error = refusal.rejection.text
@@ -277,18 +295,22 @@ class Inspection:
         return row
 
     # --- helpers -------------------------------------------------------------------------------------------------
-    def accept(self, principal: Principal, case: Case) -> None:
-        """Records in the audit log that all rules of the case have accepted the content."""
+    def accept(self, principal: Principal, case: Case, verdict: Verdict) -> None:
+        """Records in the audit log that all rules of the case have accepted the content, and with which caveat."""
         names = ", ".join(rule.name for rule in case.rules)
+        if names and verdict.reason and self._settings.level >= RELEASE_0_6:
+            names += f" ({verdict.reason})"
         self.record(principal, case, f"accepted by {names}" if names else "accepted: no rule fits it any more")
 
     def refuse(self, principal: Principal, case: Case, verdict: Verdict) -> Value:
         """Records a refusal or an inconclusive result, and quarantines a refused file if its rule says so. Returns the
-        value for the waiting client, which does not reveal why an inspector failed.
+        value for the waiting client, which does not reveal the details of an inspector's failure.
         """
         self.on_lost(case.facts, 0)
         if verdict.is_doubt:
             self.record(principal, case, f"not inspected by {verdict.text}")
+            if self._settings.level >= RELEASE_0_6 and (cause := _lasting_cause(verdict)):
+                return {"refused": f"{cause}; it is not accepted, so ask the administrator how to send it"}
             return {"refused": IN_DOUBT}
         try:
             self._quarantine(principal, case, verdict)

@@ -164,7 +164,7 @@ class Domains:
         handlers |= self.share_links.handlers
         self.sendings = SendingsDomain(context, fs, inspection.verdicts, self.share_links, handlers)
         handlers |= self.sendings.handlers
-        handlers |= self.resumable.wrap(handlers, [Publish, ScreenedPublish])
+        handlers |= self.resumable.wrap(handlers, [Publish, ScreenedPublish], inspection.verdicts.is_postponed)
         self._pulls = PullsDomain(
             context,
             fs,

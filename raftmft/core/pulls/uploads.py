@@ -24,7 +24,6 @@ from raftmft.core.identity.access.permissions import Principal, session_of
 from raftmft.core.identity.access.private_storage import RESERVED
 from raftmft.core.inspection.commands import ScreenedPublish
 from raftmft.core.inspection.pending import PendingFiles
-from raftmft.core.inspection.verdicts import IN_DOUBT
 from raftmft.core.names import path_text, text_of
 from raftmft.core.outcome import Code
 from raftmft.core.pulls.files import HELD, REFUSED, STORED, TAKEN, RemoteFile, name_problem
@@ -139,7 +138,8 @@ class PullUploads:
             self._resumables.touch(row, name=name, length=command.manifest.size)
         publish = partial(self._inner[type(command)], command)
         value = self._renaming.publish_as(upload, name, [file.name], publish)
-        if value.get("refused") != IN_DOUBT:
+        is_inconclusive = isinstance(command, ScreenedPublish) and command.verdict.is_doubt
+        if not (is_inconclusive and "refused" in value):
             self._record(job, who, file, (upload.parent, name), command, value.get("refused", ""))
         return value
 

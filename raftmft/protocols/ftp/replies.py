@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from raftmft.core.fs.blocks import TOO_LATE
 from raftmft.core.outcome import Code
-from raftmft.files.errors import CannotResume, Refused
+from raftmft.files.errors import CannotResume, Refused, is_scanner_outage
 from raftmft.files.failures import LOST, message_of, reason_of
 
 _WITHOUT_LINE_BREAKS = bytes.maketrans(b"\r\n\0", b"???")
@@ -72,5 +72,7 @@ def reply_for(error: Exception) -> Reply:
     """Returns the reply to one of FILE_ERRORS."""
     if isinstance(error, CannotResume) or str(error) == TOO_LATE:
         return Reply(554, str(error))
+    if is_scanner_outage(error):
+        return Reply(451, message_of(error))
     is_permanent = isinstance(error, Refused) and error.code == Code.NOT_EMPTY
     return Reply(550 if is_permanent else _CODES.get(reason_of(error), 451), message_of(error))

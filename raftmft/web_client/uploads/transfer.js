@@ -20,7 +20,7 @@ const HEAD_MESSAGES = {
   403: "You are no longer allowed to upload this file.",
   409: "The file could not be stored under its name, because that has changed in the meantime.",
   413: "The file is too large.",
-  422: "The file was rejected by a security scan.",
+  422: "The file was rejected by a security scan, or cannot be scanned.",
   423: "The server is busy.",
   507: "There is not enough space for this file.",
 };

@@ -7,6 +7,7 @@ from raftmft.core.command import Verdict
 from raftmft.core.fs import resumable, resumable_store
 from raftmft.core.links.visitors import method_of
 from raftmft.core.outcome import Code
+from tests.support.core.inspections import DOUBT, UNSCANNABLE
 from tests.support.core.machine_world import HOUR_MS, content, path
 from tests.support.core.resumable_world import Resuming, key, spec
 
@@ -133,6 +134,18 @@ def test_a_pending_file_completes_its_upload_and_a_refused_one_deletes_it(w):
         w.ok(c.ScreenedPublish(w.ann, upload, content(100), w.placement, "d", c.Attrs(), 0, False, verdict))
     assert (w.state_of("pending"), w.state_of("refused")) == ((100, True), None)
     assert w.rows() == ["upload /:f/pending pending", "upload /:f/refused failed scan result"]
+
+
+def test_an_upload_outlasts_an_outage_of_the_scanner_unless_it_can_never_be_scanned(w):
+    def publish(upload, verdict):
+        return w.ok(c.ScreenedPublish(w.ann, upload, content(100), w.placement, "d", c.Attrs(), 0, False, verdict))
+
+    passed = w.rule(on=("inspect",))
+    assert "refused" in publish(w.create("large", 100, where="f/large"), UNSCANNABLE)
+    assert "refused" in publish(w.create(size=100), DOUBT)
+    assert (w.state_of("large"), w.state_of(), w.partial_bytes()) == (None, (100, False), 100)
+    publish(w.resume(100), passed)
+    assert (w.state_of(), w.stat("f/a")["size"], w.partial_bytes()) == ((100, True), 100, 0)
 
 
 def test_an_upload_that_is_cancelled_or_expires_is_a_failed_transfer(w):

@@ -1,12 +1,14 @@
 """No client's command brings uninspected content to an inspected name, and a held file is kept as a published one."""
 
+from dataclasses import replace
+
 import pytest
 
 from raftmft.core import commands as c
 from raftmft.core.fs.content_registry import all_contents
 from raftmft.core.inspection.commands import HeldDecide, HeldVerdict, ScreenedRename
 from raftmft.core.outcome import Code
-from tests.support.core.inspections import BAD, DOUBT, NONE, close, hold, rule
+from tests.support.core.inspections import BAD, DOUBT, NONE, UNSCANNABLE, close, hold, rule
 from tests.support.core.machine_world import content, path
 
 pytestmark = pytest.mark.slow
@@ -32,12 +34,27 @@ def test_publishing_needs_a_verdict_from_the_current_version_of_the_rule(w, goes
     assert w.stat("a")["size"] == 20 and w.kinds()[-2:] == ["inspect", "publish"]
 
 
-@pytest.mark.parametrize(("verdict", "heard", "kept"), [(BAD, "a virus", 1), (DOUBT, "try again later", 0)])
+@pytest.mark.parametrize(
+    ("verdict", "heard", "kept"),
+    [
+        (BAD, "a virus", 1),
+        (DOUBT, "try again later", 0),
+        (UNSCANNABLE, "limit of the scanner; it is not accepted, so ask the administrator how to send it", 0),
+    ],
+)
 def test_a_refused_file_is_audited_and_kept_only_in_quarantine(w, verdict, heard, kept):
     rule(w, quarantine="g")
     assert w.ok(close(w, "a", verdict))["refused"].endswith(heard)
     assert verdict.reason in w.last()["outcome"]
     assert (w.stat("a"), w.stored("user ann"), w.stored("folder g")) == (Code.NOT_FOUND, (0, 0), (kept, kept * 20))
+
+
+def test_the_record_of_an_accepted_file_has_the_caveat_of_its_inspector(w):
+    verdict = replace(rule(w, hold=True), reason="scan: it read little")
+    w.ok(HeldVerdict(hold(w, "a"), verdict))
+    w.ok(close(w, "b", verdict))
+    outcomes = [record["outcome"] for record in w.machine.audit.query(limit=10_000) if record["kind"] == "inspect"]
+    assert outcomes[1:] == ["accepted by scan (scan: it read little)"] * 2
 
 
 def test_renames_and_links_do_not_bypass_inspection(w):

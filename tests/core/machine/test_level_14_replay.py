@@ -16,6 +16,7 @@ from raftmft.core.options import PUBLIC_URL_KEY
 from raftmft.core.outcome import Code
 from raftmft.core.rules.destinations.health import UNREACHABLE
 from tests.support.cluster.released import RELEASED_0_5, is_in_history
+from tests.support.core.inspections import DOUBT, UNSCANNABLE
 from tests.support.core.links_world import HERE, Linking
 from tests.support.core.machine_world import HOUR_MS, content, key_line, path
 from tests.support.core.pulls_world import Pulling, remote
@@ -29,6 +30,7 @@ from tests.support.core.replay import (
     set_every_option,
     use_newer_options,
 )
+from tests.support.core.resumable_world import spec
 from tests.support.core.sample_commands import FULL
 from tests.support.core.tenant_world import GRANT
 from tests.support.core.transfers_world import digest
@@ -299,10 +301,18 @@ def configure_listeners(w):
     w.ok(c.AcmeKeepAccount("root"))
 
 
+def fail_inspections(w):
+    with_caveat = replace(w.rule("scan", on=("inspect",)), reason="scan: it read little")
+    for name, verdict in (("outage", DOUBT), ("large", UNSCANNABLE), ("header", with_caveat)):
+        upload = w.ok(c.ResumableCreate(w.ann, spec(name, f"f/{name}"), True))["upload"]
+        w.ok(c.ScreenedPublish(w.ann, upload, content(100), w.placement, "d", c.Attrs(), 0, False, verdict))
+
+
 LOGS = (
     (collect_batches, send_privately, receive_as2_messages, send_as2_messages, rename_a_user),
     (upload_small_files, rescue_pulled_files, rerun_and_recall_files, push_to_a_destination),
     (invite_a_partner, configure_listeners, set_every_option),
+    (fail_inspections,),
 )
 
 

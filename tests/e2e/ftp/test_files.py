@@ -163,6 +163,8 @@ def test_refusals_name_their_cause_and_are_audited(cluster, ftp):
                 f"icap url=icap://{where}/scan timeout=5m",
             )
             infected = ftp.put("STOR a.doc", b"a sneeze")
+            server.finish_request = lambda *_: None
+            assert ftp.put("STOR b.doc", b"fine").startswith("451 the file could not be inspected")
         finally:
             server.shutdown()
     for keeper in ("one", "two"):  # write-once requires two

@@ -375,6 +375,13 @@ def test_the_reply_says_what_inspection_has_decided(cluster, one):
             assert [one.put("/files/a.doc", data=body).status_code for body in (b"a sneeze", b"fine")] == [422, 201]
             infected = one.get("/api/trash?limit=1").json()["items"][0]
             assert one.post(f"/api/trash/{infected['id']}/restore").status_code == 422
+            server.finish_request = lambda *_: None
+            outage = one.put("/files/b.doc", data=b"fine")
+            assert (outage.status_code, outage.json()["code"], outage.headers["retry-after"]) == (
+                503,
+                "unavailable",
+                "2",
+            )
         finally:
             server.may_answer.set()
             server.shutdown()

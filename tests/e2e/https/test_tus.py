@@ -8,17 +8,21 @@ import http.client
 import json
 import os
 import subprocess
+import threading
 from contextlib import closing
 from pathlib import Path
+from socketserver import ThreadingTCPServer
 
 import pytest
 from blake3 import blake3
 
+from raftmft.files.resumable import QUICK_PUBLISH_BYTES
 from raftmft.files.write.checkpoint import MAX_BEHIND_BYTES
 from tests.fuzz.tus import encoded
 from tests.support.clients import https
 from tests.support.clients.node import PACKAGES
 from tests.support.cluster.harness import wait_for
+from tests.support.rules.icap_scanner import Scanner
 
 pytestmark = pytest.mark.timings({"files.write.checkpoint.EVERY_S": 0.1})
 MIB = 1 << 20
@@ -104,6 +108,34 @@ def one(module_clusters):
 def tus(one):
     with Tus(one) as session:
         yield session
+
+
+@pytest.fixture
+def scanner(one):
+    with ThreadingTCPServer(("127.0.0.1", 0), Scanner) as server:
+        server.may_answer = threading.Event()
+        server.may_answer.set()
+        where = f"127.0.0.1:{server.server_address[1]}"
+        one.run("config", "set", "rules.allowed_hosts", where)
+        one.run("rule", "add", "scan", "--on", "inspect", "--names", "*.doc", "--do", f"icap url=icap://{where}/scan")
+        threading.Thread(target=server.serve_forever, args=(0.05,), daemon=True).start()
+        yield server
+        server.shutdown()
+        one.run("rule", "remove", "scan", "--yes")
+
+
+def test_an_upload_continues_after_an_outage_of_the_scanner(one, tus, scanner, monkeypatch, tmp_path):
+    data = os.urandom(QUICK_PUBLISH_BYTES + 1)
+    url = tus.new(b"scanned.doc", len(data))
+    with monkeypatch.context() as patch:
+        patch.setattr(scanner, "finish_request", lambda *_: None)
+        assert refusal(tus.append(url, 0, data)) == (503, "unavailable")
+        assert tus.head(url).status_code == 423
+        assert refusal(tus.create(b"without-id.doc", len(data), data)) == (503, "unavailable")
+    assert [path for path in checkpoints(one) if path.endswith(".doc")] == ["/demo/scanned.doc"]
+
+    assert offset(tus.head(url)) == (200, len(data))
+    assert fetched(one, "scanned.doc", tmp_path) == data
 
 
 def test_a_file_arrives_in_pieces_and_is_published_once_with_its_digest(one, tus, tmp_path):

@@ -7,12 +7,14 @@ import json
 from raftmft.core import commands as c
 from raftmft.core.command import Verdict
 from raftmft.core.inspection.commands import ScreenedPublish
+from raftmft.core.inspection.verdicts import TOO_LARGE
 from raftmft.core.rules.commands import RuleSet
 from raftmft.core.rules.registry import READ_HERE
 from tests.support.core.machine_world import content
 
 BAD = Verdict((), "scan", "a virus")
 DOUBT = Verdict((), "scan", "10.0.0.1 is down", True)
+UNSCANNABLE = Verdict((), "scan", f"{TOO_LARGE}: 10.0.0.1 answered 413", True)
 NONE = Verdict()
 
 

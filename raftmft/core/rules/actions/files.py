@@ -507,7 +507,7 @@ class FileActions:
         if self._fresh.is_on and (case := self._case(event, command)).rules:
             if case.without(command.verdict.passed).rules:
                 raise uninspected()
-            self._inspection.accept(_actor(event), case)
+            self._inspection.accept(_actor(event), case, command.verdict)
 
     def _facts_at(self, event: Event, file: str, sent: Sequence[bytes] = ()) -> Facts:
         facts = self._registry.facts(

@@ -14,7 +14,6 @@ from raftmft.as2.headers import MessageHeaders, message_key
 from raftmft.as2.mdn import RawMdn
 from raftmft.as2.reader import ReceivedMessage
 from raftmft.core.as2.commands import Arrival, Proof
-from raftmft.core.inspection.verdicts import IN_DOUBT
 from raftmft.core.outcome import Code
 from raftmft.core.protocols import AS2, OUTSIDE_HOURS
 from raftmft.errors import RaftmftError
@@ -83,7 +82,7 @@ class MessageStore:
                 upload = MessageUpload(files, message.directory.encode(), _arrival_of(message), build_mdn)
                 await upload.store(message.payload, message.signed_body)
             except FILE_ERRORS as error:
-                is_temporary = resumable.is_temporary(error) or reason_of(error) == "limit" or str(error) == IN_DOUBT
+                is_temporary = resumable.is_temporary(error) or reason_of(error) == "limit"
                 raise (TryAgain if is_temporary else As2Error)(message_of(error)) from None
             finally:
                 await session.end(files)

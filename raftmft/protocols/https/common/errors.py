@@ -5,7 +5,7 @@ from __future__ import annotations
 from raftmft.core.outcome import Code
 from raftmft.errors import OutcomeUnknown
 from raftmft.files.checksums import Mismatch
-from raftmft.files.errors import FileError, Reason, Refused
+from raftmft.files.errors import FileError, Reason, Refused, is_scanner_outage
 from raftmft.files.failures import LOST, message_of, reason_of
 from raftmft.protocols.https.http.messages import HttpError
 
@@ -42,6 +42,8 @@ def http_error(error: Exception) -> HttpError:
     message = message_of(error)
     if isinstance(error, OutcomeUnknown):
         return HttpError(503, message, "outcome_unknown", RETRY_AFTER)
+    if is_scanner_outage(error):
+        return HttpError(503, message, "unavailable", RETRY_AFTER)
     if isinstance(error, Mismatch):
         return HttpError(400, message, "checksum_mismatch")
     status = _STATUSES.get(reason, 500)

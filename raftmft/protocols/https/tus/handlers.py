@@ -205,7 +205,7 @@ async def _receive(
         await (writer.refuse if is_known else writer.discard)(_recorded(error))
         raise
     writer.accept()
-    return await writer.finish()
+    return await writer.finish(is_known=is_known)
 
 
 async def _verify(body: HashedBody, writer: Writer) -> None:
