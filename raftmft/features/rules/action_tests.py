@@ -162,7 +162,9 @@ class ActionTester:
         try:
             with trio.move_on_after(limit_s):
                 answer = await attempt(options, job)
-                return Result(True, "the sample was accepted as clean" if inspects else answer or "it succeeded")
+                if inspects:
+                    return Result(True, "the sample was accepted as clean" + (f", but {answer}" if answer else ""))
+                return Result(True, answer or "it succeeded")
         except UnknownHostKey as error:
             return Result(False, str(error), error.fingerprint)
         except Objection as objection:

@@ -8,6 +8,7 @@ applies. A member that cannot use a rule's scanner has another member run it (no
 from __future__ import annotations
 
 import json
+import logging
 import math
 import secrets
 from collections.abc import AsyncGenerator, AsyncIterator, Callable
@@ -35,6 +36,8 @@ from raftmft.features.rules.actions.base import Job
 from raftmft.features.rules.actions.inspectors import INSPECTORS, Objection
 from raftmft.features.rules.facts import placeholder_values
 from raftmft.features.rules.specs import opened
+from raftmft.logs.lines import fields
+from raftmft.logs.rate_limit import LimitedLog
 from raftmft.node.chunks.contents import Contents
 from raftmft.node.egress.errors import Failed
 from raftmft.node.host.clock import now_ms
@@ -49,6 +52,8 @@ from raftmft.node.runtime.state import ReplicatedState
 from raftmft.node.runtime.tasks import contain, note_run
 from raftmft.text.amounts import duration_of
 from raftmft.text.display import clipped
+
+log = logging.getLogger(__name__)
 
 MAX_WAITING = 128
 """The limit on clients that wait for a verdict. Each occupies one of a worker's limited concurrent requests."""
@@ -107,6 +112,7 @@ class InspectionRunner:
         self._running: set[int] = set()
         self._backoff: dict[int, tuple[int, float]] = {}  # (failures, time of the next attempt)
         self._wake = trio.Event()
+        self._caveat_log = LimitedLog(log)
         self.on_result: Callable[[str, int, str], None] = lambda rule, version, error: None
         state.subscribe(lambda *_: self._backoff.clear(), (RuleSet, PlanStep))
         state.subscribe(self._applied)
@@ -199,18 +205,24 @@ class InspectionRunner:
 
         `read` supplies content that is not stored yet.
         """
+        caveats = []
         for rule in case.rules:
-            verdict = await self._refusal(case, rule, is_awaited, read)
-            if verdict is None or not verdict.is_doubt:
+            verdict = await self._verdict_of(case, rule, is_awaited, read)
+            if not verdict.is_doubt:
                 self.on_result(rule.name, rule.version, "")
             elif is_awaited:
                 self.on_result(rule.name, rule.version, verdict.reason or "no verdict")
-            if verdict is not None:
+            if verdict.rule:
                 return verdict
-        return Verdict(tuple(rule.version for rule in case.rules))
+            if verdict.reason:
+                caveats.append(f"{rule.name}: {verdict.reason}")
+                file = case.facts["file"]
+                self._caveat_log.say(
+                    "rule %s accepted %s, but %s", rule.name, file, verdict.reason, extra=fields(file=file)
+                )
+        return Verdict(tuple(rule.version for rule in case.rules), reason=clipped("; ".join(caveats)))
 
-    async def _refusal(self, case: Case, rule: Rule, is_awaited: bool, read: Read | None) -> Verdict | None:
-        """Returns None if the rule accepts the file, and otherwise a refusal or an inconclusive verdict."""
+    async def _verdict_of(self, case: Case, rule: Rule, is_awaited: bool, read: Read | None) -> Verdict:
         try:
             is_clean, reason = await self._scan_on_any_member(case, rule, is_awaited, read)
         except (Failed, RaftmftError, OSError) as error:
@@ -218,7 +230,7 @@ class InspectionRunner:
         except Exception as error:
             contain(error, f"an inspector of rule {rule.name}")
             return Verdict((), rule.name, "internal error; see the member's log", True)
-        return None if is_clean is True else Verdict((), rule.name, str(reason), False)
+        return Verdict((rule.version,), "", str(reason)) if is_clean is True else Verdict((), rule.name, str(reason))
 
     async def _scan_on_any_member(self, case: Case, rule: Rule, is_awaited: bool, read: Read | None) -> Any:
         here = partial(self._scan, case, rule, is_awaited, read)
@@ -252,15 +264,16 @@ class InspectionRunner:
             await self._scan(Case([rule], SAMPLE_FACTS, EMPTY), rule, False, read_sample)
 
     async def _scan(self, case: Case, rule: Rule, is_awaited: bool, read: Read | None) -> tuple[bool, str]:
-        """Returns whether the rule accepts the file, and otherwise why not. Raises Failed, RaftmftError or OSError."""
+        """Returns whether the rule accepts the file, and a caveat or why not. Raises Failed, RaftmftError, OSError."""
+        caveat = ""
         try:
             for step in range(len(rule.spec["actions"])):
-                await self._inspect(case, rule, step, is_awaited, read)
+                caveat = await self._inspect(case, rule, step, is_awaited, read) or caveat
         except Objection as objection:
             return False, _reason(objection)
-        return True, ""
+        return True, caveat
 
-    async def _inspect(self, case: Case, rule: Rule, step: int, is_awaited: bool, read: Read | None) -> None:
+    async def _inspect(self, case: Case, rule: Rule, step: int, is_awaited: bool, read: Read | None) -> str | None:
         machine = self._machine
         name, _, options = opened(rule.spec["actions"][step], self._vault)
         kind = INSPECTORS[name]
@@ -283,8 +296,7 @@ class InspectionRunner:
         with trio.move_on_after(limit_s if is_awaited else math.inf):  # A client also waits for the queue.
             async with self._slots_of(rule):
                 with trio.move_on_after(limit_s):
-                    await kind.perform(options, job)
-                    return
+                    return await kind.perform(options, job)
         raise Failed(
             f"{name} did not finish within {options['timeout']}; find the cause, or increase timeout=", unavailable=True
         )

@@ -24,6 +24,7 @@ from trio.lowlevel import FdStream
 from raftmft.errors import first_exception
 from raftmft.interpreter import python_command
 from raftmft.node.egress.errors import Failed
+from raftmft.node.egress.watched_input import WatchedInput
 from raftmft.node.host.settings import COMMAND_USER, FILE_NAME, Settings
 from raftmft.text.display import clipped
 
@@ -35,6 +36,7 @@ _ENVIRONMENT = {"PATH": "/usr/local/bin:/usr/bin:/bin", "LANG": "C.UTF-8"}
 _IS_EXECUTABLE = """test -f "$1" && test -x "$1" || exit 1
 read -r line < "$1"
 case $line in '#!'*) set -f -- ${line#??}; test -x "$1";; esac"""
+Stdin = AsyncIterable[bytes] | WatchedInput | None
 Sink = Callable[[bytes], Awaitable[object]]
 
 
@@ -61,7 +63,7 @@ def check_program(program: str) -> None:
 async def run_allowed(
     settings: Settings,
     argv: Sequence[str],
-    stdin: AsyncIterable[bytes] | None = None,
+    stdin: Stdin = None,
     *,
     env: Mapping[str, str] | None = None,
     sink: Sink | None = None,
@@ -84,7 +86,7 @@ async def _run_for(
     program: str,
     settings: Settings,
     argv: Sequence[str],
-    stdin: AsyncIterable[bytes] | None,
+    stdin: Stdin,
     env: Mapping[str, str] | None,
     sink: Sink | None,
 ) -> Ran:
@@ -134,7 +136,7 @@ async def _run_for(
 
 async def run(
     argv: Sequence[str],
-    stdin: AsyncIterable[bytes] | None = None,
+    stdin: Stdin = None,
     *,
     env: Mapping[str, str] | None = None,
     sink: Sink | None = None,
@@ -179,7 +181,9 @@ async def _start_supervisor(program: str) -> AsyncIterator[trio.SocketStream]:
                 await process.wait()
 
 
-async def _send_request(supervisor: trio.SocketStream, request: dict[str, Any], kept: ExitStack) -> list[FdStream]:
+async def _send_request(
+    supervisor: trio.SocketStream, request: dict[str, Any], stdin: Stdin, kept: ExitStack
+) -> list[FdStream]:
     """Sends the request and three pipes to the supervisor. Returns this process's ends of stdin, stdout and stderr."""
     ours = []
     theirs = []
@@ -192,22 +196,24 @@ async def _send_request(supervisor: trio.SocketStream, request: dict[str, Any], 
             given.callback(os.close, theirs[-1])
             with suppress(OSError):
                 os.fchmod(ends[0], 0o666)  # Lets another user open /dev/stdin.
+        if isinstance(stdin, WatchedInput):
+            kept.enter_context(stdin.watching(theirs[0]))
         rights = array.array("i", [*theirs, ours[0].fileno()]).tobytes()
         await supervisor.socket.sendmsg([b"."], [(socket.SOL_SOCKET, socket.SCM_RIGHTS, rights)])
     await supervisor.send_all(json.dumps(request).encode() + b"\n")
     return ours
 
 
-async def _communicate(
-    supervisor: trio.SocketStream, request: dict[str, Any], stdin: AsyncIterable[bytes] | None, sink: Sink | None
-) -> Ran:
+async def _communicate(supervisor: trio.SocketStream, request: dict[str, Any], stdin: Stdin, sink: Sink | None) -> Ran:
     program = request["args"][0]
     output = bytearray()
     errors = bytearray()
     end = bytearray()
 
     async def feed(pipe: FdStream) -> None:
-        if stdin is not None:
+        if isinstance(stdin, WatchedInput):
+            await stdin.write_to(pipe)
+        elif stdin is not None:
             async for piece in stdin:
                 try:
                     await pipe.send_all(piece)
@@ -230,7 +236,7 @@ async def _communicate(
 
     with ExitStack() as kept:
         try:
-            pipes = await _send_request(supervisor, request, kept)
+            pipes = await _send_request(supervisor, request, stdin, kept)
         except (OSError, trio.BrokenResourceError) as error:
             raise Failed(f"{program} cannot be started: {error}", unavailable=True, is_local=True) from None
         try:

@@ -1,10 +1,13 @@
-"""A bug in the inspection of a pending file leaves that file pending, and the others are still inspected."""
+"""The verdicts that the runner derives from the results and the bugs of inspectors."""
 
 from types import SimpleNamespace
 from unittest.mock import AsyncMock, MagicMock
 
 import trio
 
+from raftmft.core.command import Verdict
+from raftmft.core.inspection.scope import Case
+from raftmft.core.manifest import EMPTY
 from raftmft.features.rules.inspection import InspectionRunner
 
 
@@ -29,3 +32,15 @@ async def test_a_bug_gives_an_inconclusive_verdict_for_its_file_only(nursery, au
     await trio.sleep(10)
     assert verdicts[1].is_doubt and verdicts[1].reason.startswith("internal error (AssertionError")
     assert not verdicts[2].is_doubt and not verdicts[2].reason
+
+
+async def test_the_caveat_of_an_inspector_is_part_of_the_verdict_and_is_logged(monkeypatch, caplog):
+    runner = InspectionRunner("a", MagicMock(), None, None, None, None, lambda: ["a"])
+    monkeypatch.setattr(runner, "_inspect", AsyncMock(side_effect=["it read little", None, None]))
+    rules = [
+        SimpleNamespace(name="header", version=1, spec={"actions": [{}, {}]}),
+        SimpleNamespace(name="virus", version=2, spec={"actions": [{}]}),
+    ]
+    verdict = await runner.judge(Case(rules, {"file": "/ann/a"}, EMPTY))
+    assert verdict == Verdict((1, 2), reason="header: it read little")
+    assert caplog.messages == ["rule header accepted /ann/a, but it read little"]

@@ -6,6 +6,7 @@ With `to=`, the program is a filter: its standard output is stored as it arrives
 from __future__ import annotations
 
 import os
+import re
 import shlex
 from contextlib import aclosing
 from dataclasses import replace
@@ -73,6 +74,12 @@ def _check(options: Options) -> None:
     check_result(options)
 
 
+def _warnings(options: Options) -> list[str]:
+    if re.search(r"\bclamscan\b", options["run"]) and "--alert-exceeds-max" not in options["run"]:
+        return ["clamscan reports OK for a file that is too large to scan; add --alert-exceeds-max --alert-encrypted"]
+    return []
+
+
 def _describe(options: Options, facts: Facts) -> str:
     output = f", and store its output as {target_of(options['to'], facts)}" if options["to"] else ""
     return "run " + shlex.join(arguments(options["run"], facts)) + output
@@ -82,14 +89,13 @@ def _destination(options: Options, facts: Facts) -> str:
     return words_of(options["run"])[0] + (f" {destination(options, facts)}" if options["to"] else "")
 
 
-async def run(options: Options, job: Job, sink: running.Sink | None = None) -> running.Ran:
+async def run(options: Options, job: Job, stdin: running.Stdin, sink: running.Sink | None = None) -> running.Ran:
     """Runs the command and returns its result, whatever the exit status. Raises Failed if it cannot be run."""
     argv = arguments(options["run"], job.facts)
     env = {f"RAFTMFT_EVENT_{name.upper()}": one_line(str(job.facts[name])) for name in PLACEHOLDERS}
-    async with aclosing(job.content()) as content:
-        return await running.run_allowed(
-            job.settings, argv, content, env=env | {"RAFTMFT_IDEMPOTENCY_KEY": job.key}, sink=sink
-        )
+    return await running.run_allowed(
+        job.settings, argv, stdin, env=env | {"RAFTMFT_IDEMPOTENCY_KEY": job.key}, sink=sink
+    )
 
 
 async def _perform(options: Options, job: Job) -> str:
@@ -104,7 +110,8 @@ async def _perform(options: Options, job: Job) -> str:
 
 
 async def _run_successfully(options: Options, job: Job, sink: running.Sink | None = None) -> None:
-    ran = await run(options, job, sink)
+    async with aclosing(job.content()) as content:
+        ran = await run(options, job, content, sink)
     program = words_of(options["run"])[0]
     if ran.status:
         how = f"exited with status {ran.status}" if ran.status > 0 else f"was killed by signal {-ran.status}"
@@ -150,6 +157,7 @@ KIND = Kind(
     _describe,
     _perform,
     timeout_s=60,
+    warnings=_warnings,
     form=FORM,
     test=_test,
     destination=_destination,

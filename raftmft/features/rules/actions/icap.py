@@ -15,7 +15,7 @@ from blake3 import blake3
 
 from raftmft.features.rules.actions import scan_results
 from raftmft.features.rules.actions.base import Job, Options
-from raftmft.features.rules.actions.scan_results import Body, Head, ScanResult
+from raftmft.features.rules.actions.scan_results import Body, Head, Outcome, ScanResult
 from raftmft.node.egress import allowed_addresses, http
 from raftmft.node.egress.errors import Failed
 
@@ -59,6 +59,8 @@ async def scan(options: Options, job: Job) -> ScanResult:
         raise error from None
     finally:
         plain.socket.close()
+    if result.outcome is Outcome.CLEAN and exchange.sent_bytes < job.facts["size"]:
+        return ScanResult(Outcome.CLEAN, "the scanner answered before it had the whole file")
     return result
 
 
@@ -69,6 +71,7 @@ class _Exchange:
         self._stream = stream
         self._job = job
         self._sent = blake3()
+        self.sent_bytes = 0
         self._unread = bytearray()
         self._page = bytearray()
 
@@ -90,6 +93,7 @@ class _Exchange:
             async with aclosing(self._job.content()) as content:
                 async for piece in content:
                     self._sent.update(piece)
+                    self.sent_bytes += len(piece)
                     await self._stream.send_all(b"%x\r\n%b\r\n" % (len(piece), piece))
             await self._stream.send_all(b"0\r\n\r\n")
 

@@ -14,6 +14,8 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from enum import Enum, auto
 
+from raftmft.core.inspection.verdicts import ENCRYPTED, TOO_LARGE
+
 
 class Outcome(Enum):
     """Only CLEAN publishes a file, and only REFUSED may delete it."""
@@ -25,7 +27,7 @@ class Outcome(Enum):
 
 @dataclass(frozen=True, slots=True)
 class ScanResult:
-    """`reason` is one line for the client and the audit log; it is empty for a clean file."""
+    """`reason` is one line for the client and the audit log; for a clean file, it is empty or a caveat."""
 
     outcome: Outcome
     reason: str = ""
@@ -92,6 +94,13 @@ _FAILURE = re.compile(
 _DETECTION = re.compile(r"(?<!no )(?<!not )\b(infect(ed|ion)|(virus|malware|threat)( was)? (found|detected))\b")
 _SIGNATURE_NAME = re.compile(r"\S*\w[./!]\w\S*")
 _CLAMAV_UNSCANNED = re.compile(r"Heuristics\.(Limits\.Exceeded|Encrypted)\b")
+_LASTING_CAUSES = {
+    ENCRYPTED: re.compile(r"\b(encrypted|password protected)\b"),
+    TOO_LARGE: re.compile(
+        r"\b(limits exceeded max (?!scan time)|too (large|big|deep)|size (limit|violation)|http 413)"
+    ),
+}
+"""The failures that depend only on the file. A limit of time, connections or licenses may not apply the next time."""
 _MARKUP = re.compile(r"<(style|script)\b.*?(</\1>|\Z)|<[^<>]*>", re.DOTALL | re.IGNORECASE)
 
 
@@ -105,7 +114,7 @@ def from_headers(head: Head) -> ScanResult | None:
     failures = [text for text in reasons if _is_failure(text)]
     failures += [f"error {code}" for code in head.values("x-error-code") if not _is_nothing(code)]
     if failures:
-        return _unscanned(failures[0])
+        return unscanned(failures[0])
     detections = [text for text in reasons if _DETECTION.search(_words(text))]
     return ScanResult(Outcome.REFUSED, _one_line(detections[0])) if detections else None
 
@@ -126,9 +135,9 @@ def from_page(icap: Head, http: Head, body: Body, page: str) -> ScanResult:
     if http.status == 200 and body is Body.SAME:
         return _accepted(icap)
     if http.status not in (200, *BLOCKING_STATUS) or _is_failure(http.phrase):
-        return _unscanned(f"HTTP {http.status} {http.phrase}")
+        return unscanned(f"HTTP {http.status} {http.phrase}")
     if http.status == 200 and body is Body.TRUNCATED:
-        return _unscanned("it returned only part of the file")
+        return unscanned("it returned only part of the file")
     says_clean = [
         *icap.values(*_THREAT_HEADERS),
         *http.values(*_THREAT_HEADERS),
@@ -140,7 +149,7 @@ def from_page(icap: Head, http: Head, body: Body, page: str) -> ScanResult:
         )
     text = _words(_MARKUP.sub(" ", page))
     if (failure := _FAILURE.search(text)) and not _DETECTION.search(text):
-        return _unscanned(f"its response page says '{failure[0]}'")
+        return unscanned(f"its response page says '{failure[0]}'")
     return ScanResult(Outcome.REFUSED, BLOCKED)
 
 
@@ -148,6 +157,14 @@ def is_unscanned_by_clamav(output: str) -> bool:
     """Whether the only findings in the output of clamscan or clamdscan are files that it could not look into."""
     findings = [line for line in output.splitlines() if line.rstrip().endswith(" FOUND")]
     return bool(findings) and all(_CLAMAV_UNSCANNED.search(line) for line in findings)
+
+
+def unscanned(why: str) -> ScanResult:
+    """Returns the result for a scanner's own words about a failure. Its reason begins with any lasting cause."""
+    for cause, pattern in _LASTING_CAUSES.items():
+        if pattern.search(_words(why)):
+            return ScanResult(Outcome.INCONCLUSIVE, f"{cause} ({_one_line(why)})")
+    return ScanResult(Outcome.INCONCLUSIVE, f"the scanner could not scan the file ({_one_line(why)}); see its log")
 
 
 def _accepted(icap: Head) -> ScanResult:
@@ -160,7 +177,7 @@ def _findings(header: str, value: str) -> Iterator[ScanResult]:
     is_container = header == "x-infection-found" and _CONTAINER_VIOLATION.search(value)
     for name in _threat_names(header, value):
         if is_container or _is_failure(name) or _words(name) == "unknown":
-            yield _unscanned(name or value)
+            yield unscanned(name or value)
         elif not _is_nothing(name):
             yield ScanResult(Outcome.REFUSED, _one_line(name))
 
@@ -196,7 +213,3 @@ def _words(text: str) -> str:
 
 def _one_line(text: str) -> str:
     return " ".join(text.split())
-
-
-def _unscanned(why: str) -> ScanResult:
-    return ScanResult(Outcome.INCONCLUSIVE, f"the scanner could not scan the file ({_one_line(why)}); see its log")

@@ -1,11 +1,14 @@
 """Only a clean result accepts a file, and only a positive verdict refuses it. Everything else is inconclusive."""
 
 import os
+import sys
 from contextlib import nullcontext
+from dataclasses import replace
 
 import pytest
 import trio
 
+from raftmft.core.inspection.verdicts import ENCRYPTED, TOO_LARGE
 from raftmft.features.rules.actions.inspectors import INSPECTORS, Objection
 from raftmft.node.egress.errors import Failed
 from tests.support.rules.action_world import NAMES, job, serve
@@ -39,13 +42,17 @@ NO_THREAT = (
     "X-FSecure-Scan-Result: clean",
     "X-Response-Info: Allowed",
 )
+UNSCANNABLE = {
+    "X-Infection-Found: Type=0; Resolution=2; Threat=Heuristics.Limits.Exceeded.MaxFileSize;": TOO_LARGE,
+    "X-Violations-Found: 1\r\n\ta.zip\r\n\tContainer size violation\r\n\t0\r\n\t0": TOO_LARGE,
+    "X-Virus-ID: Heuristics.Encrypted.Zip": ENCRYPTED,
+    "X-Virus-ID: Password protected": ENCRYPTED,
+}
 UNSCANNED = (
     "X-Infection-Found: Type=2; Resolution=2; Threat=Decomposer 17;\r\nX-Virus-ID: Decomposer 17",
-    "X-Infection-Found: Type=0; Resolution=2; Threat=Heuristics.Limits.Exceeded.MaxFileSize;",
-    "X-Virus-ID: Heuristics.Encrypted.Zip",
+    "X-Virus-ID: Heuristics.Limits.Exceeded.MaxScanTime",
     "X-Virus-ID: ScanError",
-    "X-Virus-ID: Password protected",
-    "X-Violations-Found: 1\r\n\ta.zip\r\n\tContainer size violation\r\n\t0\r\n\t0",
+    "X-Response-Desc: License limit exceeded",
     "X-Response-Desc: Scan timeout",
     "X-Block-Reason: Archive not supported",
     "X-Error-Code: 7",
@@ -57,6 +64,7 @@ ICAP_CASES = [
     (icap("X-Response-Info: Allowed", http="200 OK", body="sanitized"), Failed, "reported no threat"),
     (icap("X-Response-Info: Blocked", status="204 OK"), Failed, "both accepted and blocked"),
     *((blocked(header), Failed, "could not scan") for header in UNSCANNED),
+    *((blocked(header), Failed, f"^{cause}") for header, cause in UNSCANNABLE.items()),
     (icap("X-Response-Desc: Core busy", status="204 OK"), Failed, "Core busy"),
     *(
         (icap(http=f"{status} So", body="page"), Failed, f"HTTP {status}")
@@ -88,7 +96,7 @@ async def inspect(name, work, raised, why, **given):
     options = {**INSPECTORS[name].options, **given}
     INSPECTORS[name].check(options)
     with trio.fail_after(60), pytest.raises(raised, match=why) if raised else nullcontext():
-        await INSPECTORS[name].perform(options, work)
+        return await INSPECTORS[name].perform(options, work)
 
 
 @pytest.mark.parametrize(
@@ -108,8 +116,9 @@ async def inspect(name, work, raised, why, **given):
         ("http", b"HTTP/1.1 422 No\r\n\r\nno header\nmore", Objection, "^no header$"),
         *(
             ("http", b"HTTP/1.1 %d So\r\n\r\n" % status, Failed, "not a verdict")
-            for status in (202, 302, 401, 403, 404, 407, 413, 429, 500)
+            for status in (202, 302, 401, 403, 404, 407, 429, 500)
         ),
+        ("http", b"HTTP/1.1 413 So\r\n\r\n", Failed, f"^{TOO_LARGE}"),
     ],
 )
 def test_scanner_responses_are_mapped_to_verdicts(name, answer, raised, why):
@@ -139,10 +148,79 @@ def test_scanner_responses_are_mapped_to_verdicts(name, answer, raised, why):
         ("echo crashed >&2; exit 1", Failed, "crashed"),
         ("echo no; exit 127", Failed, "status 127"),
         ("echo no; kill -9 $$", Failed, "signal 9"),
-        ("echo stream: Heuristics.Limits.Exceeded.MaxScanSize FOUND; exit 1", Failed, "could not scan"),
+        ("echo stream: Heuristics.Limits.Exceeded.MaxScanSize FOUND; exit 1", Failed, f"^{TOO_LARGE}"),
+        ("echo stream: Heuristics.Encrypted.PDF FOUND; exit 1", Failed, f"^{ENCRYPTED}"),
         ("echo stream: Heuristics.Encrypted.Zip FOUND; echo stream: Flu FOUND; exit 1", Objection, "FOUND"),
     ],
 )
 def test_the_exit_status_of_a_command_is_mapped_to_a_verdict(script, raised, why):
     work = job(commands=("/bin/sh",), command_user=str(os.geteuid()))
     trio.run(lambda: inspect("command", work, raised, why, run=f"/bin/sh -c '{script}'"))
+
+
+LIMIT = 200_000
+LIMITED_SCANNER = f"""
+import os
+left = {LIMIT}
+while left > 0 and (block := os.read(0, 8188)):
+    left -= len(block)
+print("stream: OK")
+"""
+"""Like clamdscan, it reads whole blocks and ignores what lies beyond its limit."""
+
+
+def inspect_by_program(program, size, raised=None, why=None, arguments=""):
+    work = job(data=bytes(size), commands=(str(program),), command_user=str(os.geteuid()))
+    return trio.run(lambda: inspect("command", work, raised, why, run=f"{program} {arguments}"))
+
+
+@pytest.mark.parametrize("size", [0, LIMIT, LIMIT + 1, LIMIT + 20_000, 10 * LIMIT])
+def test_an_ok_of_clamav_is_inconclusive_if_any_byte_is_beyond_its_limit(tmp_path, size):
+    (script := tmp_path / "scan.py").write_text(LIMITED_SCANNER)
+    raised, why = (Failed, f"^{TOO_LARGE}.*StreamMaxLength") if size > LIMIT else CLEAN
+    assert inspect_by_program(sys.executable, size, raised, why, f"-IS {script}") is None
+
+
+@pytest.mark.parametrize(
+    ("name", "script", "arguments"),
+    [("clamdscan", "", "--quiet -"), ("shell", "", "'clamscan -'"), ("wrapper", "true || clamdscan --quiet -", "")],
+)
+def test_a_silent_clamav_is_recognized_by_its_name(tmp_path, name, script, arguments):
+    (program := tmp_path / name).write_text(f"#!/bin/sh\n{script}\n")
+    program.chmod(0o755)
+    inspect_by_program(program, 10, Failed, f"^{TOO_LARGE}", arguments)
+
+
+@pytest.mark.parametrize(
+    ("script", "size", "caveat"),
+    [
+        ("head -c 4", 10, "the command did not read the whole file"),
+        ("head -c 4", LIMIT, "the command did not read the whole file"),
+        ("cat >/dev/null", LIMIT, None),
+        ("dd bs=1M count=1", 4000, None),
+        ("true", 0, None),
+    ],
+)
+def test_another_program_accepts_a_file_with_a_caveat_if_it_leaves_input_unread(script, size, caveat):
+    assert inspect_by_program("/bin/sh", size, arguments=f"-c '{script}'") == caveat
+
+
+async def test_an_icap_server_that_answers_early_accepts_a_file_with_a_caveat(nursery):
+    async def handle(stream):
+        await stream.send_all(b"ICAP/1.0 204 Unmodified\r\n\r\n")
+        await trio.sleep_forever()
+
+    async def slow_content():
+        yield b"DA"
+        await trio.sleep_forever()
+
+    work = replace(job(data=b"DATA"), content=slow_content)
+    caveat = await inspect("icap", work, *CLEAN, url=f"icap://127.0.0.1:{await serve(nursery, handle)}/scan")
+    assert caveat == "the scanner answered before it had the whole file"
+
+
+@pytest.mark.parametrize(
+    ("line", "warns"), [("clamscan -", True), ("clamscan --alert-exceeds-max -", False), ("clamdscan -", False)]
+)
+def test_clamscan_without_alerts_gets_a_warning(line, warns):
+    assert bool(INSPECTORS["command"].warnings({"run": f"/usr/bin/{line}"})) == warns
