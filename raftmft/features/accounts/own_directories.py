@@ -208,7 +208,7 @@ def _warning(folder: str, gains: dict[Gain, set[str]], directories: Iterable[Own
         return ""
 
     owners = {own.user for own in exposed}
-    subject = f"{some_of(readers)} will have access ({rights_text(rights)})"
+    subject = f"this gives {some_of(readers)} access ({rights_text(rights)})"
     place = f"the own {'directory' if len(owners) == 1 else 'directories'}"
     if is_manager:
         return f"{subject} to {place} of {counted(len(owners), 'other user')} in the folder {folder}"

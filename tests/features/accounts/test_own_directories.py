@@ -41,7 +41,7 @@ async def granted(site: Cluster, folder: str = "outbox", **fields: str) -> str:
 
 async def test_a_grant_of_the_whole_folder_names_the_owners_and_the_remedy(site: Cluster) -> None:
     assert await granted(site, user="new") == (
-        f"new will have access (pick-up) {EVERYONE}; unless that is intended, grant only the subdirectory "
+        f"this gives new access (pick-up) {EVERYONE}; unless that is intended, grant only the subdirectory "
         "/partners/{user}"
     )
     assert await granted(site, user="new") == ""
@@ -83,7 +83,7 @@ async def test_a_user_who_is_named_like_the_parent_of_other_directories_is_repor
 
 async def test_a_second_mount_opens_the_members_directories_to_each_other(site: Cluster) -> None:
     line = await granted(site, group="partners", at="/all", subdirectory="/partners")
-    assert line.startswith("acme, globex will have access (pick-up) to the own directories of acme, globex in")
+    assert line.startswith("this gives acme, globex access (pick-up) to the own directories of acme, globex in")
     await site.do("POST", "/groups", name="pair")
     await site.do("POST", "/groups/pair/members", users=["initech", "new"])
     assert await granted(site, group="pair", at="/own", subdirectory="/pair/{user}") == ""
@@ -106,7 +106,7 @@ async def test_apply_warns_in_a_dry_run_too_and_only_once(site: Cluster) -> None
     changed = SITE.replace("new: {}", "new: {groups: [staff]}\n  later: {groups: [partners]}")
     for is_trial in (True, False):
         (line,) = (await site.apply_file(changed, dry_run=is_trial))["warnings"]
-        assert "new will have access (all) to the own directories of acme, globex, initech, later in" in line
+        assert "this gives new access (all) to the own directories of acme, globex, initech, later in" in line
     assert (await site.apply_file(changed))["warnings"] == []
 
 
@@ -116,15 +116,15 @@ async def test_an_import_and_an_ldap_directory_warn(site: Cluster) -> None:
     assert EVERYONE in line
     directory = {"servers": ["ldaps://ldap.example"], "bind_pattern": "uid={user},dc=example"}
     (line,) = (await site.do("POST", "/directories", name="corp", template=["groups=staff"], **directory))["warnings"]
-    assert line.startswith(f"the users of the directory corp will have access (all) {EVERYONE}")
-    assert await site.do("PATCH", "/directories/corp", template=["groups=staff,partners"]) == {}
+    assert line.startswith(f"this gives the users of the directory corp access (all) {EVERYONE}")
+    assert await site.do("PATCH", "/directories/corp", template=['groups=["staff", "partners"]']) == {}
 
 
 async def test_a_manager_learns_only_the_number_of_owners(site: Cluster) -> None:
     site.ok(c.AdminTokenAdd("boss", "manager", "1" * 64))
     site.caller = Caller("admin token boss", "manager")
     assert (await site.do("POST", "/users", name="clerk"))["warnings"] == [
-        "clerk will have access (all) to the own directories of 3 other users in the folder outbox"
+        "this gives clerk access (all) to the own directories of 3 other users in the folder outbox"
     ]
 
 
