@@ -157,6 +157,44 @@ def test_a_partner_is_onboarded_and_uploads_with_only_the_sheet(page, cluster, t
     assert Session(cluster, auth=("zoe@example.org", "sesame")).get("/api/me").json()["email"] == "Zoe@example.org"
 
 
+def test_the_defaults_give_each_partner_only_its_own_directories(page, cluster):
+    step = page.locator(".step:not([hidden])")
+
+    def proceed(to: str, button: str = "Next") -> None:
+        step.get_by_role("button", name=button).click()
+        expect(step.get_by_role("heading", name=to, level=2)).to_be_focused()
+
+    def begin_with(name: str) -> None:
+        enter(step, "Name", name)
+        proceed("Login")
+        step.get_by_label("Password", exact=True).fill("sesame")
+        proceed("Access")
+
+    visit(page, "onboard?kind=program")
+    for name in ("alpha", "beta"):
+        begin_with(name)
+        step.get_by_role("button", name="Add own inbox and outbox").click()
+        expect(step.get_by_role("group", name="Folder 2")).to_be_visible()
+        proceed("Limits")
+        proceed("Review")
+        expect(step).not_to_contain_text("the own director")
+        proceed("Connection sheet", "Create user")
+        step.get_by_role("button", name="Onboard another partner").click()
+    cluster.sftp_with_password("n1", f"put {__file__} /inbox/secret.csv\n", "sesame", "alpha")
+    assert b"secret.csv" in cluster.run("file", "list", "/:inbox/alpha").stdout
+    seen = cluster.sftp_with_password("n1", "ls /inbox\nls /inbox/..\n", "sesame", "beta").stdout
+    assert b"outbox" in seen and b"secret.csv" not in seen and b"alpha" not in seen
+
+    begin_with("gamma")
+    step.get_by_role("button", name="Add existing folder").click()
+    step.get_by_role("combobox", name="Folder").fill("inbox")
+    expect(step.get_by_label("Subdirectory")).to_have_value("/{user}")
+    step.get_by_label("Subdirectory").fill("")
+    proceed("Limits")
+    proceed("Review")
+    expect(step.locator(".notice.warn").first).to_contain_text("the own directories of alpha, beta in the folder inbox")
+
+
 def test_a_repeated_import_warns_of_a_removed_user_and_a_sync_disables_it(page):
     def import_users(names: str, expected: str, *, sync: bool = False) -> None:
         dialog = begin(page, "Import users", {"Apply the differences from earlier imports": sync})

@@ -10,10 +10,13 @@ from typing import Any
 
 import trio
 
-from raftmft.core.identity.access.fields import EMAIL, FOLDER, GROUP, USER, Change, Fields, moment_ms
+from raftmft.core.identity.access.divisions import USER_PLACEHOLDER
+from raftmft.core.identity.access.fields import EMAIL, FOLDER, GROUP, SUBDIRECTORY, USER, Change, Fields, moment_ms
+from raftmft.core.identity.access.rights import READ, rights_of
 from raftmft.core.identity.credentials.key_restrictions import parse_key_line
+from raftmft.core.identity.credentials.saslprep import composed
 from raftmft.core.identity.credentials.totp import CLUSTER, requirement_of
-from raftmft.core.levels import RELEASE_0_4, not_yet
+from raftmft.core.levels import RELEASE_0_4, SAFE_TRASH, not_yet
 from raftmft.core.names import user_name_problem
 from raftmft.core.options import LENGTH_KEY
 from raftmft.core.outcome import Code
@@ -26,10 +29,12 @@ from raftmft.node.api.operations import OPERATOR, Call, Operation
 from raftmft.node.auth.logins import hash_password
 from raftmft.node.auth.new_passwords import MAX_PASSWORD_BYTES, password_problem
 from raftmft.node.config.common.spelling import new_name
+from raftmft.node.config.impact import some_of
 from raftmft.node.config.plan import about, table
 from raftmft.node.config.plans import run_plan
 from raftmft.node.config.proposing import arrange
 from raftmft.node.config.tenants import MODELS, User
+from raftmft.node.config.view import StateView, read_view
 from raftmft.node.host.clock import now_ms
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.errors import BadRequest, Rejected
@@ -55,6 +60,14 @@ class Onboarding:
         return [
             Operation(
                 "GET", "/panel/onboard", "Get what the forms need to know", self._policy, role=OPERATOR, managers=True
+            ),
+            Operation(
+                "GET",
+                "/panel/onboard/folder",
+                "Get the subdirectory to propose for a grant of a folder",
+                self._folder,
+                role=OPERATOR,
+                query=(Field("name", "text", "the folder's name", required=True),),
             ),
             Operation(
                 "POST",
@@ -89,6 +102,10 @@ class Onboarding:
             "can_mail": not machine.password_tokens.mail_problem(),
         }
 
+    async def _folder(self, call: Call) -> Any:
+        await self._epoch.barrier()
+        return await read_view(self._state.machine.path, lambda view: _proposal(view, composed(call.query["name"])))
+
     async def _web_problem(self) -> str:
         """Returns why nobody can be invited, or ""."""
         if self._epoch.level < RELEASE_0_4:
@@ -110,9 +127,11 @@ class Onboarding:
         if password and (problem := password_problem(self._state.machine.options, user.name, password)):
             raise BadRequest(problem)
         of_grants = await check_request(self._state.machine, self._epoch, [user], call.actor)
-        if reach:  # otherwise, nothing has checked that the groups are a manager's own
-            reach["warnings"][:0] = of_grants + of_name
+        if reach:  # otherwise, the groups may not be a manager's own
+            reach["access_warnings"] = of_grants + of_name  # the form for a person shows only these
+            reach["warnings"][:0] = reach["access_warnings"]
         if check == "all":
+            reach["readers"] = await read_view(self._state.machine.path, lambda view: _readers(view, user))
             await run_plan(self._epoch, self._state, [*folders, user], call.actor, dry_run=True)
         elif check is None:
             if password:
@@ -219,3 +238,35 @@ class Onboarding:
         if self._state.machine.catalog.has(kind, name):
             raise Rejected(Code.EXISTS, f"the {kind} {name} already exists; {advice}")
         return name
+
+
+def _proposal(view: StateView, folder: str) -> Fields:
+    """Returns whether a folder exists, and the subdirectory that most of its users have for themselves.
+
+    Without one, a folder that has files is proposed as a whole, since they would be outside the user's directory.
+    """
+    exists = view.catalog.has(FOLDER, folder)
+    rows = view.rows(
+        "SELECT rtrim(replace(subdirectory || '/', '/' || name || '/', CASE kind WHEN 'user' THEN '/' || ?2 || '/' "
+        "ELSE '/' || name || '/' END), '/') AS pattern FROM grants WHERE folder = ?1 AND instr(pattern, ?2) "
+        "GROUP BY pattern ORDER BY count(*) DESC, pattern LIMIT 1",
+        folder,
+        USER_PLACEHOLDER,
+        level=SAFE_TRASH,
+    )
+    is_whole = view.level < SAFE_TRASH or (exists and view.catalog.stored(FOLDER, folder)[0])
+    return {"exists": exists, SUBDIRECTORY: rows[0][0] if rows else "" if is_whole else f"/{USER_PLACEHOLDER}"}
+
+
+def _readers(view: StateView, user: Change) -> list[str]:
+    """Returns, for each grant of a new user, who else has a grant to read its directory."""
+    query = (
+        "SELECT kind, name, rights FROM grants WHERE folder = ? AND "
+        "instr(?, subdirectory || rtrim(path, '/') || '/') = 1"
+    )
+    found = []
+    for grant in user.fields.get("grants", ()):
+        directory = grant.get(SUBDIRECTORY, "").replace(USER_PLACEHOLDER, user.name) + grant["path"].rstrip("/")
+        rows = view.rows(query, grant["folder"], f"{directory}/", level=SAFE_TRASH)
+        found.append(some_of({f"{kind} {name}" for kind, name, rights in rows if rights_of(rights) & READ}))
+    return found

@@ -6,7 +6,7 @@ import { invited } from "../pages/invitations.js";
 import { copy } from "../pages/sheet.js";
 import { html, useLayoutEffect, useRef, useState } from "../preact.js";
 import { sentence, T } from "../texts.js";
-import { errorNotice, href, link, text } from "../widgets.js";
+import { errorNotice, href, link, text, warningsOf } from "../widgets.js";
 import { Folders, OF_USER, requestOf } from "./steps.js";
 
 const WORDS = T.onboarding.person;
@@ -61,7 +61,7 @@ function Form({ mayGrant, onCreated }) {
         <summary>${T.more}</summary>
         <${Input} name="name" label=${WORDS.userName} hint=${WORDS.defaultName} />
         <${Fields} fields=${ADVANCED} hints=${T.onboarding.hints} />
-        ${mayGrant && html`<${Folders} />`}
+        ${mayGrant && html`<${Folders} onError=${({ message }) => setState({ error: message })} />`}
       </details>
       ${errorNotice(error)}
       <div class="buttons next">
@@ -89,6 +89,7 @@ function Invitation({ created, onAgain }) {
   useLayoutEffect(() => invite({}), []);
   return html`
     <p class="notice good">${text(T.onboarding.created(created))}</p>
+    ${warningsOf({ warnings: created.access_warnings ?? [] })}
     <div class="card step">
       <h2 ref=${heading} tabindex="-1">${WORDS.invitation}</h2>
       <div role="status">${answer ? invited(answer) : !error && html`<p>${T.working}</p>`}</div>

@@ -23,7 +23,9 @@ export const LIMITS = fieldsOf("user", {
   first: MAIN_LIMITS,
   without: ["note", "display_name", "email", "keys", "must_change_password", "protocols", "groups"],
 }).map((field) => ({ ...field, isFolded: !MAIN_LIMITS.includes(field.name) }));
-const OF_GRANT = ofGrant.map((field) => ({ ...field, isFolded: !field.required }));
+const OF_GRANT = ofGrant.map((field) => ({ ...field, isFolded: !field.required && field.name !== "subdirectory" }));
+const OWN_DIRECTORY = "/{user}";
+const OWN_FOLDERS = { inbox: "all", outbox: "pick-up" };
 const OF_NEW_FOLDER = [
   needed("new_folder"), ...OF_GRANT.filter(({ name }) => name !== "folder"),
   ...fieldsOf("folder").map((field) => ({ ...field, isFolded: true }))];
@@ -58,36 +60,67 @@ function Login({ onError }) {
     <${Field} field=${OF_USER.protocols} hints=${WORDS.hints} />`;
 }
 
+const proposalFor = (name) => ask("GET", "/panel/onboard/folder", { query: { name } });
+
+/** One grant. The subdirectory follows the chosen folder, until the administrator edits it. */
+function Grant({ isNew, given, label, onRemove }) {
+  const isEdited = useRef(false);
+  function onInput({ target, currentTarget: row }) {
+    if (target.name === "subdirectory") isEdited.current = true;
+    if (target.name !== "folder" || !target.value.trim()) return;
+    const name = target.value;
+    row.proposing = proposalFor(name.trim()).then(({ subdirectory }) => {
+      if (target.value === name && !isEdited.current) row.elements.subdirectory.value = subdirectory;
+    }, () => {}); // the review still warns
+  }
+  return html`
+    <fieldset class="grant" aria-label=${label} onInput=${onInput}>
+      <${Fields} fields=${isNew ? OF_NEW_FOLDER : OF_GRANT} subject=${given} hints=${WORDS.grantHints} />
+      <button type="button" class="quiet danger" onClick=${onRemove}>${T.forms.removeRow}</button>
+    </fieldset>`;
+}
+
 /** Rows of existing and new folders, which `requestOf` turns into grants. */
-export function Folders() {
+export function Folders({ onError }) {
   const [rows, setRows] = useState([]);
   const [count, shown, list] = [useRef(0), useRef(0), useRef()];
-  const add = (isNew) => setRows([...rows, { number: count.current++, isNew }]);
+  const add = (...more) => setRows((now) => [...now, ...more.map((row) => ({ ...row, key: count.current++ }))]);
+  async function ownFolder([folder, rights]) {
+    const { exists, subdirectory } = await proposalFor(folder);
+    const given = { folder, new_folder: folder, rights, subdirectory: subdirectory || OWN_DIRECTORY };
+    return { isNew: !exists, isOwn: true, given };
+  }
+  function addOwn() {
+    const replace = (own) => {
+      setRows((now) => now.filter(({ isOwn }) => !isOwn));
+      add(...own);
+    };
+    list.current.proposing = Promise.all(Object.entries(OWN_FOLDERS).map(ownFolder)).then(replace, onError);
+  }
   useLayoutEffect(() => { // the focus moves to a new row, or to the buttons if its row is gone
     const selector = rows.length > shown.current ? ".grant:last-of-type input" : ".buttons button";
     if (rows.length !== shown.current) list.current.querySelector(selector).focus();
     shown.current = rows.length;
   }, [rows.length]);
   return html`
-    <div ref=${list}>
+    <div class="grants" ref=${list}>
       <h3>${T.pages.folders}</h3>
       ${rows.map((row, at) => html`
-        <fieldset class="grant" key=${row.number} aria-label=${WORDS.folderRow(at + 1)}>
-          <${Fields} fields=${row.isNew ? OF_NEW_FOLDER : OF_GRANT} hints=${WORDS.grantHints} />
-          <button type="button" class="quiet danger" onClick=${() => setRows(rows.filter((one) => one !== row))}>
-            ${T.forms.removeRow}
-          </button>
-        </fieldset>`)}
+        <${Grant} ...${row} label=${WORDS.folderRow(at + 1)}
+          onRemove=${() => setRows(rows.filter((one) => one !== row))} />`)}
       <div class="buttons">
-        <button type="button" onClick=${() => add(false)}>${WORDS.existingFolder}</button>
-        <button type="button" onClick=${() => add(true)}>${WORDS.newFolder}</button>
+        <button type="button" onClick=${addOwn}>${WORDS.ownFolders}</button>
+        <button type="button" onClick=${() => add({ isNew: false })}>${WORDS.existingFolder}</button>
+        <button type="button" onClick=${() => add({ isNew: true, given: { subdirectory: OWN_DIRECTORY } })}>
+          ${WORDS.newFolder}
+        </button>
       </div>
     </div>`;
 }
 
-const Access = ({ mayGrant }) => html`
+const Access = ({ mayGrant, onError }) => html`
   <${Field} field=${OF_USER.groups} hints=${mayGrant ? WORDS.hints : WORDS.managerHints} />
-  ${mayGrant && html`<${Folders} />`}`;
+  ${mayGrant && html`<${Folders} onError=${onError} />`}`;
 
 const Limits = () => html`<${Fields} fields=${LIMITS} hints=${WORDS.hints} />`;
 
@@ -95,6 +128,7 @@ export const STEPS = { account: Account, login: Login, access: Access, limits: L
 
 /** Reads the forms of the steps so far. Returns the request's `body`, and the equivalent `commands`. */
 export async function requestOf(forms) {
+  await Promise.all(forms.flatMap((form) => [...form.querySelectorAll(".grants, .grant")]).map((one) => one.proposing));
   const rows = forms.flatMap((form) => [...form.querySelectorAll(".grant")]).map(valuesOf);
   const values = Object.assign({}, ...forms.map((form) =>
     valuesOf({ elements: [...form.elements].filter((control) => !control.closest(".grant")) })));

@@ -8,8 +8,8 @@ import { ask } from "../api.js";
 import { Person } from "../onboarding/person.js";
 import { LIMITS, requestOf, STEPS } from "../onboarding/steps.js";
 import { html, Panel, useContext, useLayoutEffect, useRef, useState } from "../preact.js";
-import { sentence, T } from "../texts.js";
-import { code, errorNotice, facts, href, icon, lines, link, Table, text } from "../widgets.js";
+import { T } from "../texts.js";
+import { code, errorNotice, facts, href, icon, lines, link, Table, text, warningsOf } from "../widgets.js";
 import { ConnectionSheet } from "./sheet.js";
 import { limit } from "./terms.js";
 
@@ -113,12 +113,13 @@ function Program({ mayGrant, onAgain }) {
 /** `checked` has the names, keys and grants as the node has read them. */
 function Review({ body: { password, user, folders }, checked, commands }) {
   const limits = LIMITS.filter(({ name }) => user[name]);
+  const grants = checked.grants.map((grant, at) => ({ ...grant, readers: checked.readers?.[at] }));
   const folderOf = (folder) => {
     const quota = folders[folder]?.quota_bytes;
     return checked.folders.includes(folder) ? WORDS.isNew(folder, quota && limit("quota_bytes", quota)) : folder;
   };
   return html`
-    ${checked.warnings.map((line) => html`<p class="notice warn">${text(sentence(line))}</p>`)}
+    ${warningsOf(checked)}
     ${facts({
       name: checked.name, ...(user.display_name && { display_name: user.display_name }),
       ...(user.email && { email: user.email }), ...(user.note && { note: user.note }),
@@ -127,10 +128,11 @@ function Review({ body: { password, user, folders }, checked, commands }) {
       keys: checked.keys.length ? checked.keys.map((key) => html`<div>${code(key)}</div>`) : T.none })}
     <h3>${T.pages.folders}</h3>
     ${checked.grants.length ? html`
-      <${Table} label=${T.pages.folders} rows=${checked.grants} sort=${false} columns=${{
+      <${Table} label=${T.pages.folders} rows=${grants} sort=${false} columns=${{
         folder: folderOf, at: null, inside: (_, { path }) => path,
         ...(checked.grants.some(({ subdirectory }) => subdirectory) && { subdirectory: (name) => name ?? "" }),
         rights: (rights) => rights.replaceAll(",", ", "),
+        ...(grants.some(({ readers }) => readers) && { readable_by: (_, { readers }) => text(readers) }),
       }} />` : html`<p>${WORDS.noFolders}</p>`}
     <h3>${WORDS.steps.limits}</h3>
     ${limits.length ? html`

@@ -59,9 +59,11 @@ export const USERS = merged(LOGIN_CHECK, CLIENT_CERTIFICATES, {
     },
     managerHints: { groups: "Choose at least one of the groups that you manage." },
     grantHints: { at: "Where the user sees the folder, such as /inbox. Enter / to replace the home directory. "
-      + "Default: the folder's name.", subdirectory: "Mounts only this directory of the folder, such as /{user}." },
+      + "Default: the folder's name.", subdirectory: "With {user}, which stands for the user's name, the partner gets "
+      + "a directory of its own. Leave empty to share the whole folder." },
     generate: "Generate password", show: "Show password", hide: "Hide password",
     needsLogin: "The partner needs a public key or a password. Enter at least one.",
+    ownFolders: "Add own inbox and outbox",
     existingFolder: "Add existing folder", newFolder: "Create new folder", folderRow: (number) => `Folder ${number}`,
     twice: (folder) => `The new folder ${folder} is listed twice. Remove one of them.`,
     isNew: (folder, quota) => `${folder} (new${quota ? `, quota ${quota}` : ""})`,

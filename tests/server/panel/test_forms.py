@@ -214,6 +214,28 @@ async def test_sharing_an_address_causes_a_warning_because_it_stops_a_sign_in(wo
         assert "must sign in with their user names" in answer["warnings"][0]
 
 
+async def test_the_proposed_subdirectory_keeps_partners_apart(world: Panel) -> None:
+    async def proposed(folder: str) -> dict[str, Any]:
+        return await world.panel.get("/panel/onboard/folder", name=folder)
+
+    assert await proposed("outbox") == {"exists": False, "subdirectory": "/{user}"}
+    assert await proposed("inbox") == {"exists": True, "subdirectory": "/{user}"}
+    await world.do("POST", "/folders/inbox/grants", user="acme", subdirectory="/from/acme", rights="all")
+    assert (await proposed("inbox"))["subdirectory"] == "/from/{user}"
+    world.machine.catalog.rows("UPDATE folders SET files = 1")
+    assert [(await proposed(name))["subdirectory"] for name in ("inbox", "prices")] == ["/from/{user}", ""]
+
+
+async def test_the_review_names_who_is_exposed_and_who_else_can_read(world: Panel) -> None:
+    await world.do("POST", "/folders/inbox/grants", user="acme", subdirectory="/{user}", rights="all")
+    grants = [{"folder": "inbox", "rights": "pick-up"}, {"folder": "prices", "subdirectory": "{user}", "rights": "all"}]
+    checked = await world.panel.do(
+        "POST", "/panel/onboard", {"name": "new", "user": {"grants": grants}, "check": "all"}
+    )
+    assert "the own directory of acme in the folder inbox" in checked["warnings"][0]
+    assert checked["readers"] == ["", "group mine"]
+
+
 async def test_a_manager_onboards_only_into_its_groups(world: Panel) -> None:
     world.caller = MANAGER
     assert "needs the role operator" in await world.unchanged_by("/panel/onboard", PARTNER)
