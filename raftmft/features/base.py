@@ -206,6 +206,11 @@ class Feature:
         return []
 
     @staticmethod
+    def stored_placeholders(view: StateView) -> Iterable[tuple[str, str, str]]:
+        """Returns the item's kind and name, and a line, for each placeholder of its items that is taken literally."""
+        return ()
+
+    @staticmethod
     def revocations(old: SavedState, new: SavedState, now_ms: int) -> Iterable[Revocation]:
         """Returns the access that the restored state `old` allows and that the newer backup `new` has withdrawn.
 

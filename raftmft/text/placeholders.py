@@ -59,6 +59,11 @@ def in_text(text: str, *, is_command: bool = False) -> Iterator[Lookalike]:
     return (one for one in found if one.meaning)
 
 
+def meaning_of(word: str) -> str:
+    """Returns the name of our placeholder that a word in any spelling stands for, or ""."""
+    return _MEANINGS.get(re.sub("[^a-z]", "", word.lower()), "")
+
+
 def _lookalike(text: str) -> Lookalike:
     is_sftpgo_user = text.strip("{ }") == ".Name"
-    return Lookalike(text, "user" if is_sftpgo_user else _MEANINGS.get(re.sub("[^a-z]", "", text.lower()), ""))
+    return Lookalike(text, "user" if is_sftpgo_user else meaning_of(text))

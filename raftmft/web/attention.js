@@ -39,6 +39,7 @@ const KINDS = {
   "replaced-states": ["bad", page("health")],
   "gc-disagreements": ["bad", page("health")],
   clock: ["warn"],
+  "literal-placeholders": ["warn"],
   authority: ["warn", page("certificates")],
   unchecked: ["warn"],
   syslog: ["warn", page("audit")],

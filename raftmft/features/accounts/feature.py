@@ -37,9 +37,11 @@ from raftmft.features.accounts.api.user_import import UserImportApi
 from raftmft.features.accounts.api.user_oidc import UserOidcApi
 from raftmft.features.accounts.api.users import UsersApi
 from raftmft.features.accounts.directory_monitor import DirectoryMonitor, failing_directories
+from raftmft.features.accounts.grant_checks import stored_placeholders
 from raftmft.features.accounts.login_check.api import LoginCheckApi
 from raftmft.features.accounts.missing_directories import MissingDirectories
 from raftmft.features.accounts.model import Ban, ProviderInFile, UserCa, UserProviderInFile
+from raftmft.features.accounts.placeholder_monitor import PlaceholderMonitor
 from raftmft.features.accounts.web.password_links import PasswordLinks, unavailable_resets
 from raftmft.features.accounts.web.self_service import SelfService
 from raftmft.features.accounts.web.sign_ins import SignIns
@@ -100,6 +102,7 @@ class AccountsFeature(Feature):
     panel = "defaults"
     gauges = GAUGES
     omitted_secrets = staticmethod(export.secrets_of_tenants)
+    stored_placeholders = staticmethod(stored_placeholders)
 
     def __init__(self, node: Node) -> None:
         super().__init__(node)
@@ -109,9 +112,15 @@ class AccountsFeature(Feature):
         node.state.subscribe(self._monitor.configuration_changed, (Arrange, PlanStep))
         self._missing = MissingDirectories(node.state, node.epoch, node.is_leader)
         self._temporary_users = TemporaryUsersService(node.state, node.epoch)
+        self._placeholders = PlaceholderMonitor(node.state, node.features.kinds)
 
     def tasks(self) -> list[Task]:
-        return [Task("directory-checks", self._monitor.run), self._missing.task(), self._temporary_users.task()]
+        return [
+            Task("directory-checks", self._monitor.run),
+            self._missing.task(),
+            self._temporary_users.task(),
+            Task("placeholder-checks", self._placeholders.run),
+        ]
 
     async def find_expiries(self, search: ExpirySearch) -> None:
         await expiries.find_all(search)
@@ -145,6 +154,7 @@ class AccountsFeature(Feature):
     def attention(self, now_ms: int) -> Iterator[Entry]:
         yield from failing_directories(self._machine, self._node.outages)
         yield from self._missing.attention()
+        yield from self._placeholders.attention()
 
     def measure(self, status: Mapping[str, Any]) -> Mapping[str, float]:
         return {"directories_failing": count_of(status, "directory")}

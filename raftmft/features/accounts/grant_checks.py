@@ -81,7 +81,7 @@ def literal_placeholders(fields: Fields) -> Iterator[str]:
 
 
 def stored_placeholders(view: StateView) -> Iterator[tuple[str, str, str]]:
-    """Yields the kind, the name and a line for each placeholder of the stored accounts that is taken literally."""
+    """See `Feature.stored_placeholders`."""
     query = (
         "SELECT kind, name FROM grants WHERE at || path || replace(subdirectory, ?1, '') GLOB '*[[%$<{]*' "
         "UNION SELECT kind, name FROM terms WHERE kind = ?2 OR instr(fields, ?3)"

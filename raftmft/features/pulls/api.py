@@ -25,6 +25,7 @@ from raftmft.features.pulls.circulation import circulation_warnings
 from raftmft.features.pulls.descriptions import STATUS, Document, progress_of, shown_status
 from raftmft.features.pulls.health import JobHealth
 from raftmft.features.pulls.model import PullJob, changed, fields_in
+from raftmft.features.pulls.placeholders import check_no_new
 from raftmft.features.pulls.service import PullService
 from raftmft.features.pulls.skipping import skip_listed
 from raftmft.features.pulls.targets import current_target, is_retargeted
@@ -164,6 +165,7 @@ class PullJobsApi:
             require_level_13(machine)
         with validating():
             settings = changed(before.settings if before else None, call.body, machine.settings.level)
+            check_no_new(before.settings if before else None, settings)
         self._check(settings, before, names_user="user" in call.body)
 
         account = machine.users.get(settings.user)

@@ -14,6 +14,7 @@ from raftmft.core.names import text_of
 from raftmft.core.pulls.files import REFUSED, FileRecord
 from raftmft.core.pulls.runs import DONE, Run
 from raftmft.features.pulls.health import INCOMPLETE, JobHealth, next_run
+from raftmft.features.pulls.placeholders import literal_placeholders
 from raftmft.features.pulls.service import PullService
 from raftmft.features.pulls.subdirectories import of_names
 from raftmft.node.host.clock import now_ms
@@ -99,7 +100,7 @@ def shown_status(machine: Machine, health: JobHealth, progress: Document | None 
         "bytes": job.taken_bytes,
         "records": job.records,
         "lost_files": health.lost_files,
-        "warnings": sorted({*of_names(job.settings), *health.warnings}),
+        "warnings": sorted({*of_names(job.settings), *literal_placeholders(job.settings), *health.warnings}),
     }
 
 

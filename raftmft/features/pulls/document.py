@@ -12,7 +12,7 @@ from raftmft.core.pulls.commands import PullJobRemove, PullJobSet
 from raftmft.core.pulls.jobs import NAME, NAME_RULE, Job, JobSettings
 from raftmft.core.pulls.locations import has_other_target, moved_text
 from raftmft.features.accounts.impact import without_grants
-from raftmft.features.pulls import impact, subdirectories
+from raftmft.features.pulls import impact, placeholders, subdirectories
 from raftmft.features.pulls.circulation import circulation_warnings
 from raftmft.features.pulls.model import PullJob, changed, fields_in
 from raftmft.features.pulls.targets import Lookup, is_retargeted, target_of
@@ -92,6 +92,8 @@ def _plan_one(plan: Plan, name: str, present: Job | None, given: Fields, afterwa
     if plan.stored.level < PULL_JOBS:
         raise ValueError(not_yet(PULL_JOBS, plan.stored.level))
     settings = changed(present.settings if present else None, given, plan.stored.level, is_complete=True)
+    if not plan.is_export or plan.stored.view.pulls.rows("SELECT 1 FROM pull_jobs LIMIT 1"):
+        placeholders.check_no_new(present.settings if present else None, settings)
     _check_connection(plan, settings)
     check_no_rename_undone(
         plan, present and (present.settings.user, present.settings.target), (settings.user, settings.target)
@@ -122,7 +124,7 @@ def _plan_one(plan: Plan, name: str, present: Job | None, given: Fields, afterwa
     if target and not keeps_target:
         for line in of_home(settings, target, functools.partial(plan.exists, FOLDER)):
             plan.warn(f"{KIND} {name}: {line}")
-    for line in subdirectories.of_names(settings):
+    for line in (*subdirectories.of_names(settings), *placeholders.literal_placeholders(settings)):
         plan.warn(f"{KIND} {name}: {line}")
     if words:
         # Later steps may still remove a folder or a group, so the state cannot derive the location at this step.

@@ -17,6 +17,7 @@ from raftmft.features.pulls.health import JobSummary
 from raftmft.features.pulls.impact import add_resumed_jobs, stopped_by
 from raftmft.features.pulls.metrics import JOB_COUNTERS, JOB_GAUGES, measure_jobs
 from raftmft.features.pulls.model import PullJob
+from raftmft.features.pulls.placeholders import stored_placeholders
 from raftmft.features.pulls.runs_api import PullRunsApi
 from raftmft.features.pulls.service import PullService
 from raftmft.node.api.attention import Entry
@@ -55,6 +56,7 @@ class PullsFeature(Feature):
     checks: ItemChecks[JobSummary]
     plan = staticmethod(document.plan_all)
     change_warnings = staticmethod(circulation_warnings)
+    stored_placeholders = staticmethod(stored_placeholders)
     stopped_by = staticmethod(stopped_by)
 
     def __init__(self, node: Node) -> None:

@@ -14,7 +14,7 @@ from raftmft.core.rules.commands import RuleSet
 from raftmft.core.rules.store import RuleStore, all_actions
 from raftmft.core.rules.triggers import INSPECT
 from raftmft.features.connections import document as connections
-from raftmft.features.rules import references, specs
+from raftmft.features.rules import placeholders, references, specs
 from raftmft.features.rules.actions.formats import dates
 from raftmft.features.rules.model import Action, Rule
 from raftmft.node.config.common.references import in_option, is_escaped
@@ -52,12 +52,21 @@ def _plan_rule(plan: Plan, name: str, given: Fields) -> specs.Spec:
     present = plan.stored.rules.get(name)
     before = present.spec if present else {}
     wanted = {key: [_resolved(plan, Action.parse(line)) for line in fields[key]] for key in specs.ACTION_LISTS}
+    is_restored = plan.is_export and not RuleStore(plan.stored.catalog)
     # Only a new rule may lack secrets, so that a working one never stops.
     spec = trio.from_thread.run(
         lambda: specs.assembled(
-            before, fields, wanted, plan.keyring.vault, plan.stored.level, may_lack_secrets=not before
+            before,
+            fields,
+            wanted,
+            plan.keyring.vault,
+            plan.stored.level,
+            may_lack_secrets=not before,
+            is_restored=is_restored,
         )
     )
+    for error in placeholders.literal_placeholders(spec):
+        plan.warn(f"rule {name}: {error}")
     for step, (one, action) in enumerate(zip(all_actions(wanted), all_actions(spec), strict=True), 1):
         for line in dates.warnings(action["line"]):
             plan.warn(f"rule {name}: {line}")

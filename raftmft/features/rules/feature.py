@@ -23,6 +23,7 @@ from raftmft.features.rules.failover import ACTION
 from raftmft.features.rules.inspection import InspectionRunner
 from raftmft.features.rules.inspection_api import InspectionApi
 from raftmft.features.rules.model import Rule
+from raftmft.features.rules.placeholders import stored_placeholders
 from raftmft.features.rules.previews import RulePreviews
 from raftmft.features.rules.reachability import ActionChecks
 from raftmft.features.rules.reruns.resends import ResendApi
@@ -78,6 +79,7 @@ class RulesFeature(Feature):
     checks: ItemChecks[BrokenRule]
     plan = staticmethod(document.plan_all)
     omitted_secrets = staticmethod(document.secrets_of_rules)
+    stored_placeholders = staticmethod(stored_placeholders)
     dependents = staticmethod(impact.dependents)
     preview_resume = staticmethod(impact.add_resumed_work)
 

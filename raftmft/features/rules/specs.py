@@ -30,7 +30,7 @@ from raftmft.core.rules.file_lists import BATCH_FACTS, has_private_results
 from raftmft.core.rules.store import ACTION_FAILED, FAILURE_FACTS, NOTIFICATIONS, all_actions, failure_spec, is_batched
 from raftmft.core.rules.triggers import BACKUP_FAILED, FILE_LATE, FILE_MISSED, LINK_USED, SCHEDULE, UPLOAD_FAILED
 from raftmft.errors import RaftmftError
-from raftmft.features.rules import inputs
+from raftmft.features.rules import inputs, placeholders
 from raftmft.features.rules.actions.base import DERIVED_PLACEHOLDER, Invalid, Kind
 from raftmft.features.rules.actions.command import OUTPUT_OPTIONS
 from raftmft.features.rules.actions.formats import dates
@@ -101,8 +101,12 @@ async def assembled(
     level: int,
     *,
     may_lack_secrets: bool = False,
+    is_restored: bool = False,
 ) -> Spec:
-    """Returns the rule `before` with these canonical fields and these ACTION_LISTS. Raises ValueError."""
+    """Returns the rule `before` with these canonical fields and these ACTION_LISTS. Raises ValueError.
+
+    A rule that `is_restored` from an export may have placeholders that are taken literally.
+    """
     spec = {**DEFAULTS, **before, **fields}
     if fields.get("schedule") and not spec["on"]:
         spec["on"] = [SCHEDULE]
@@ -141,6 +145,8 @@ async def assembled(
     except ValueError as error:
         raise Invalid(str(error), "schedule") from None
     check_rule(spec, actions)
+    if not is_restored:
+        placeholders.check_no_new(before, spec)
     for name, default in OPTIONAL.items():
         if spec[name] == default:
             del spec[name]
@@ -290,6 +296,7 @@ def warnings_of(spec: Spec, vault: Sealer) -> list[str]:
             for (name, _, options), stored in zip(actions, all_actions(spec), strict=True)
             for line in dates.warnings(stored["line"] + options.get("headers", ""))
         ),
+        *map(str, placeholders.literal_placeholders(spec)),
         *inputs.warnings(
             [(name, options) for name, _, options in actions[: len(spec["actions"])]], private_steps(spec)
         ),

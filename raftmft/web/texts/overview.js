@@ -39,6 +39,7 @@ export const OVERVIEW = {
   },
   /** The name of each kind of problem, and the text of its link. */
   problems: {
+    "literal-placeholders": ["Placeholders"],
     "failing-inspectors": ["Inspection", "Show the rule"], "stuck-inspections": ["Inspection", "Show pending files"],
     directory: ["LDAP", "Test the directory"], syslog: ["Syslog", "Show forwarding"],
     "failing-tasks": ["Background tasks"],

@@ -21,6 +21,7 @@ from raftmft.node.egress.errors import Failed
 from raftmft.node.host.settings import Settings
 from raftmft.outbound.remote.endpoint import Endpoint
 from raftmft.text.display import clipped
+from raftmft.text.placeholders import meaning_of
 
 Options = Mapping[str, str]
 Facts = Mapping[str, Any]
@@ -208,11 +209,18 @@ def before_placeholders(template: str) -> str:
     return _PLACEHOLDER.split(template, 1)[0]
 
 
+def without_placeholders(template: str) -> str:
+    """Returns a template with a dash in place of each placeholder."""
+    return _PLACEHOLDER.sub("-", template)
+
+
 def check_template(template: str) -> None:
     """Raises ValueError if the template contains an unknown placeholder."""
     for name in _PLACEHOLDER.findall(DERIVED_PLACEHOLDER.sub("-", template)):
         if name not in PLACEHOLDERS:
-            raise ValueError(f"unknown placeholder '{clipped(name, 32)}'; use one of {', '.join(PLACEHOLDERS)}, ext")
+            meaning = meaning_of(name)
+            advice = "write {{" + meaning + "}}" if meaning else f"use one of {', '.join(PLACEHOLDERS)}, ext"
+            raise ValueError(f"unknown placeholder '{clipped(name, 32)}'; {advice}")
 
 
 def is_yes(options: Options, name: str) -> bool:
