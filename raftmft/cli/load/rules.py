@@ -50,7 +50,7 @@ def rules_for_new_user(client: Client) -> list[str]:
 def _rules_of(
     client: Client, triggers: set[str], user: str | None, groups: Sequence[str], folder: str | None
 ) -> list[dict[str, Any]]:
-    own = {"users": {user}, "groups": set(groups), "folders": {folder}}
+    own: dict[str, set[str | None]] = {"users": {user}, "groups": set(groups), "folders": {folder}}
     return [
         rule
         for rule in client.get("/api/v1/rules")["rules"]
