@@ -13,13 +13,15 @@ from contextlib import suppress
 from typing import NamedTuple
 from urllib.parse import urlsplit
 
+from raftmft.core.identity.access.divisions import USER_PLACEHOLDER
 from raftmft.core.identity.access.fields import USER
+from raftmft.core.identity.access.rights import READ, rights_of
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.mail.server import stored_server
 from raftmft.core.options import HOSTS_KEY
 from raftmft.core.rules.registry import without
 from raftmft.core.rules.store import all_actions
-from raftmft.core.rules.triggers import INSPECT, UPLOAD
+from raftmft.core.rules.triggers import DOWNLOAD, INSPECT, UPLOAD
 from raftmft.features.connections.problems import problems_of
 from raftmft.features.rules import references, specs
 from raftmft.features.rules.actions import command
@@ -86,7 +88,7 @@ class RuleChecker:
         return Diagnosis(lines, is_serious and INSPECT in spec["on"])
 
     def warnings(self, name: str, spec: Spec) -> list[str]:
-        """Returns lines about a path that is probably mistyped or that another rule empties, and unused options."""
+        """Returns lines about a probably mistyped path, files that may be taken too early, and unused options."""
         path = spec.get("path", "")
         folders = [f"/:{one}" for one in spec["folders"]]
         rules = self._machine.rules
@@ -104,6 +106,13 @@ class RuleChecker:
                 and not rules.unmet(without(other, "names"), facts)
                 and _takes_files(other.spec)
             ]
+        if DOWNLOAD in spec["on"] and _takes_files(spec) and not (spec["users"] or spec["groups"]):
+            lines += [
+                f"a download by anyone, including staff, takes a file out of a partner's directory in {folder}; "
+                "limit the rule to the partners with --group"
+                for folder in ([path[2:].partition("/")[0]] if path.startswith("/:") else spec["folders"])
+                if self._has_outboxes(folder)
+            ]
         for step, (_, options) in enumerate(references.actions_of(spec), 1):
             has_placement = "overwrite" in options or "temporary" in options or "/" in options.get("to", "")
             if has_placement and "connection" in options and terms_of(options, self._machine):
@@ -112,6 +121,12 @@ class RuleChecker:
                     "temporary= and the directory in to= have no effect"
                 )
         return lines[:MAX_PROBLEMS]
+
+    def _has_outboxes(self, folder: str) -> bool:
+        """Returns whether users can download from directories of their own in the folder."""
+        catalog = self._machine.catalog
+        query = f"SELECT DISTINCT rights FROM grants WHERE folder = ? AND instr({catalog.subdirectory_column}, ?)"
+        return any(rights_of(rights) & READ for (rights,) in catalog.rows(query, folder, USER_PLACEHOLDER))
 
     def _forbidden(self, action: str, options: Mapping[str, str]) -> Iterator[str]:
         if action == "command" and self._settings is not None:

@@ -162,3 +162,19 @@ async def test_a_long_rule_continues_in_further_records(w):
 async def test_records_keep_their_old_text_until_all_members_are_upgraded(w):
     await add(w)
     assert records(w) == ["rule add r"]
+
+
+@pytest.mark.parametrize(
+    ("rights", "conditions", "is_warned"),
+    [
+        ("read,list", {"folders": ["in"]}, True),
+        ("read,list", {"folders": ["in"], "groups": ["a"]}, False),
+        ("write", {"folders": ["in"]}, False),
+    ],
+)
+async def test_a_rule_that_deletes_a_partners_file_after_anyones_download_gets_a_warning(
+    w, rights, conditions, is_warned
+):
+    grant = {"folder": "in", "at": "/out", "path": "/", "rights": rights, "subdirectory": "/{user}"}
+    w.ok(Arrange(encode([Change("grant", "group", "a", grant)])))
+    assert any("including staff" in line for line in await add(w, on=["download"], **conditions)) == is_warned
