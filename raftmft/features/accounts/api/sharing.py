@@ -25,6 +25,7 @@ from raftmft.features.accounts import group_policies
 from raftmft.features.accounts.api.terms import body_of, shape_of, tidied
 from raftmft.features.accounts.grant_checks import check_request
 from raftmft.features.accounts.impact import dependents_of
+from raftmft.features.accounts.missing_directories import complete
 from raftmft.features.base import FeatureKinds
 from raftmft.node.api.fields import Field, fields_of
 from raftmft.node.api.large_json import listing
@@ -245,6 +246,8 @@ class SharingApi:
     async def _make(self, call: Call, *changes: Change) -> Fields:
         warnings = await check_request(self._machine, self._epoch, changes, call.actor)
         await run_plan(self._epoch, self._state, changes, call.actor)
+        if changes[0].verb in ("grant", "join"):
+            warnings += await complete(self._machine, self._epoch, changes[0].kind, [one.name for one in changes])
         return _with_warnings(warnings)
 
     async def _shown(self, kind: str, part: set[str] | None, name: str) -> Fields | None:

@@ -29,6 +29,7 @@ from raftmft.features.accounts.api.terms import body_of, shape_of, tidied
 from raftmft.features.accounts.grant_checks import check_request
 from raftmft.features.accounts.impact import dependents_of
 from raftmft.features.accounts.login_check.verdicts import login_problem
+from raftmft.features.accounts.missing_directories import complete
 from raftmft.features.accounts.protocol_checks import (
     changed_address_warnings,
     new_user_warnings,
@@ -297,6 +298,7 @@ class UsersApi:
             uid = getattr(machine.users.get(name), "uid", 0)
             warnings += new_user_warnings(machine, name, has_https_port=self._has_https_port())
             warnings += shared_address_warnings(machine, name)
+            warnings += await complete(machine, self._epoch, terms.USER, [name]) if body.get("groups") else []
         else:
             uid = await self._add_with_columns(name, call)
         warnings += (await group_policies.warnings_for(machine, users=[name])).get("warnings", [])
@@ -348,6 +350,7 @@ class UsersApi:
         if "password" in body:
             value = value | after_reset(machine, name)
         warnings += changed_address_warnings(machine, name) if terms.EMAIL in body else []
+        warnings += await complete(machine, self._epoch, terms.USER, [name]) if body.get("groups") else []
         if group_policies.tightens(body):
             warnings += (await group_policies.warnings_for(machine, users=[name])).get("warnings", [])
         return value | {"warnings": [*value.get("warnings", ()), *warnings]} if warnings else value
