@@ -35,13 +35,6 @@ class FormerName(NamedTuple):
     until_ms: int
 
 
-class Tenure(NamedTuple):
-    """The Raft indexes at which an account was added, and at which it last took a name that another one has had."""
-
-    added: int
-    succeeded: int
-
-
 class AccountNames:
     """Reads and writes the table. It caches nothing, so any number of instances can share a state."""
 
@@ -160,18 +153,19 @@ class AccountNames:
             )
         )
 
-    def tenure(self, name: str) -> Tenure:
-        """Returns the tenure of the account that has this name now. Unknown indexes are 0."""
+    def tenure(self, name: str) -> tuple[int, int]:
+        """Returns the Raft indexes at which the account of this name was added, and at which it last took a name that
+        another account has had. Each is 0 if there is none.
+        """
         rows = self._rows(
             "SELECT since, EXISTS (SELECT 1 FROM account_names WHERE name = a.name AND since < a.since AND "
             "account != a.account) FROM account_names a WHERE account = "
             "(SELECT account FROM account_names WHERE name = ? AND NOT ended)",
             name,
         )
-        return Tenure(
-            added=min((since for since, _ in rows), default=0),
-            succeeded=max((since for since, has_predecessor in rows if has_predecessor), default=0),
-        )
+        added_at = min((since for since, _ in rows), default=0)
+        succeeded_at = max((since for since, has_predecessor in rows if has_predecessor), default=0)
+        return added_at, succeeded_at
 
     def search(self, text: str, limit: int = -1) -> list[tuple[str, str]]:
         """Returns (current name, former name) for the former names that contain a text."""

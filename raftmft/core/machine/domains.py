@@ -178,7 +178,7 @@ class Domains:
         self.pulls = self._pulls.store
         handlers |= self._pulls.handlers
         handlers |= Discards(context, fs, self.resumable, inspection.verdicts.withdraw).handlers
-        self.user_trash = UserTrash(state, fs.namespace, fs.uploads, audit)
+        self.user_trash = UserTrash(state, fs.namespace, fs.uploads, audit, identity.users.names.tenure)
         handlers |= combine(
             Preconditions(state, fs.namespace, fs.uploads, handlers),
             self.user_trash,

@@ -16,7 +16,7 @@ and size limits, legal holds, inspection and rules therefore apply as to any oth
 from __future__ import annotations
 
 import heapq
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from itertools import islice
 from typing import Any
 
@@ -28,7 +28,6 @@ from raftmft.core.fs.uploads import Uploads
 from raftmft.core.identity.access.permissions import reader, writer
 from raftmft.core.identity.access.rights import DELETE, LIST, MKDIR, READ, WRITE, need
 from raftmft.core.identity.access.views import Mount, View
-from raftmft.core.identity.account_names import AccountNames
 from raftmft.core.manifest import Manifest
 from raftmft.core.names import MAX_PATH_BYTES, bytes_of, path_text
 from raftmft.core.outcome import Code
@@ -55,16 +54,23 @@ _PROTECTED = (
 
 
 class UserTrash:
-    """Answers the queries of a session, which raise Refuse, and applies CopyKept."""
+    """Answers the queries of a session, which raise Refuse, and applies CopyKept. `tenure` is that of AccountNames."""
 
-    def __init__(self, state: State, namespace: Namespace, uploads: Uploads, audit: AuditWriter) -> None:
+    def __init__(
+        self,
+        state: State,
+        namespace: Namespace,
+        uploads: Uploads,
+        audit: AuditWriter,
+        tenure: Callable[[str], tuple[int, int]],
+    ) -> None:
         self._state = state
         self._namespace = namespace
         self._uploads = uploads
         self._audit = audit
         self._policies = namespace.gate.policies
         self._rows = self._policies.rows
-        self._names = AccountNames(state, namespace.profiles.catalog)
+        self._tenure = tenure
         self.handlers: Handlers = {CopyKept: self._copy}
 
     def trash(self, session: int, after: Position | None, limit: int) -> tuple[list[KeptItem], Position | None]:
@@ -232,8 +238,8 @@ class UserTrash:
         if not any(user.encode() in name for name in mount.below):
             return False
         written_at = version if 0 < version < FIRST_SYNTHETIC_VERSION else removed_at
-        tenure = self._names.tenure(user)
-        return bool(removed_at < tenure.added or written_at < tenure.succeeded)
+        added_at, succeeded_at = self._tenure(user)
+        return bool(removed_at < added_at or written_at < succeeded_at)
 
     def _inode_at(self, view: View, path: Path) -> int:
         try:
