@@ -171,7 +171,8 @@ def test_a_backlog_tries_a_wrong_password_only_once(cluster, inbox):
         "-",
         input=b"wrong",
     )
-    cluster.run("rule", "add", "wrong", "--on", "upload", "--names", "*.wrong", "--do", "push connection=wrong")
+    options = ("--names", "*.wrong", "--order", "session")
+    cluster.run("rule", "add", "wrong", "--on", "upload", *options, "--do", "push connection=wrong")
     for name in "abc":
         upload(cluster, f"{name}.wrong")
     inbox.may_answer.set()
