@@ -109,7 +109,7 @@ def test_lost_content_is_reported_and_never_replaces_a_good_file(lone: Cluster, 
     assert "1 of 2 events not retried" in refusal("event", "retry", "--rule", "pass")
     assert lone.sftp(node, "cp file copy\n", check=False).returncode
     wait_for("the intact event", lambda: "done" in [row["state"] for row in json_of(lone, "event", "list")])
-    lone.run("rule", "add", "away", "--on", "rename", "--do", "move to=copy overwrite=yes")
+    lone.run("rule", "add", "away", "--on", "rename", "--order", "session", "--do", "move to=copy overwrite=yes")
     sftp("rename file renamed")
     wait_for("the move to fail without further attempts", lambda: len(failed()) == 2)
     assert "the content of /demo/renamed is lost" in str(failed()[0]["error"])
