@@ -165,7 +165,11 @@ LEVELS: tuple[Level, ...] = (
         "a minimum length for chosen passwords, recovery from wrong clocks and forks, faster "
         "logins and uploads, selection by path, reconciling imports, and AS2",
     ),
-    _collect(RELEASE_0_6, "witnesses stay witnesses, checked removals"),
+    _collect(
+        RELEASE_0_6,
+        "witnesses stay witnesses, checked removals, temporary users, directories with their grants, "
+        "replaced intermediate results",
+    ),
 )
 CURRENT = Features(LEVELS)
 """The levels that this program supports."""
