@@ -7,6 +7,7 @@ from typing import Any
 
 from raftmft.core.rules.store import RuleStore, all_actions
 from raftmft.features.rules.actions.base import Invalid, without_placeholders
+from raftmft.features.rules.actions.formats import dates
 from raftmft.features.rules.model import Action
 from raftmft.node.config.view import StateView
 from raftmft.text.placeholders import Lookalike, in_path, in_text
@@ -23,7 +24,7 @@ def literal_placeholders(spec: Mapping[str, Any]) -> Iterator[Invalid]:
         inputs = action.kind.form.inputs if action.kind.form else {}
         for option, value in action.given.items():
             if option in inputs and inputs[option].has_placeholders:
-                text = without_placeholders(value)
+                text = without_placeholders(dates.INTENDED.sub("-", value))  # `dates` warns of a mistaken format
                 for found in in_path(text) if option in _PATH_OPTIONS else in_text(text, is_command=option == "run"):
                     yield Invalid(found.problem(f"{action.name} {option}=", _advice(found)), option, step)
 

@@ -100,6 +100,12 @@ async def test_encoded_urls_markup_and_shell_variables_are_accepted(site: Cluste
     assert "literally" not in str(await site.do(method, path, **body))
 
 
+async def test_a_date_without_a_zone_gets_only_its_own_warning(site: Cluster) -> None:
+    method, path, body = rule("copy to=/:outbox/{{date:%Y%m%d}}/")
+    (warning,) = (await site.do(method, path, **body))["warnings"]
+    assert "a date needs a valid format and a time zone" in warning
+
+
 @pytest.mark.parametrize("item", ["grant", "rule", "job"])
 async def test_apply_refuses_a_new_one_even_in_an_edited_export(site: Cluster, tmp_path: Path, item: str) -> None:
     text = SITE % (RIGHT | {item: "%username%"})

@@ -19,12 +19,12 @@ PATTERN = rf"(?:date|time)(?::(?=[^@}}]*%)(?:%[{_CODES}]|[\w ./:,+-]){{1,64}})?@
 """Matches what is between the braces."""
 EXAMPLE = "date:%Y-%m-%d@Europe/Berlin"
 SAMPLE_TIME = "2026-01-02T03:04:05.000Z"
-_INTENDED = re.compile(r"\{\{\s*((?:date|time)\s*[:@][^{}]*)\}\}", re.IGNORECASE)
+INTENDED = re.compile(r"\{\{\s*((?:date|time)\s*[:@][^{}]*)\}\}", re.IGNORECASE)
 
 
 def check(template: str) -> None:
     """Raises ValueError if a formatted date has an unknown zone."""
-    for text in map(str.strip, _INTENDED.findall(template)):
+    for text in map(str.strip, INTENDED.findall(template)):
         if re.fullmatch(PATTERN, text):
             zone_of(text.partition("@")[2])
 
@@ -34,7 +34,7 @@ def warnings(template: str) -> list[str]:
     return [
         f"'{clipped(text, 64)}' is not replaced, because a date needs a valid format and a time zone, like "
         f"{{{{{EXAMPLE}}}}}; the codes are {' '.join('%' + code for code in _CODES)}"
-        for text in map(str.strip, _INTENDED.findall(template))
+        for text in map(str.strip, INTENDED.findall(template))
         if not re.fullmatch(PATTERN, text)
     ]
 
