@@ -123,7 +123,7 @@ async def test_a_result_from_before_the_rule_had_a_push_is_not_replaced(node):
     assert "exists; remove it" in (await send(node, b"tuesday\n")).error
 
 
-@pytest.mark.parametrize("change", ["overwritten", "being written", "another result", "another rule", "in a batch"])
+@pytest.mark.parametrize("change", ["overwritten", "being written", "another result", "in a batch"])
 async def test_a_file_that_others_have_changed_or_need_is_not_replaced(node, change):
     path = (RESULT.encode(),)
     await node.rule(CONVERT, PUSH, names="in.csv,other.csv")
@@ -138,13 +138,21 @@ async def test_a_file_that_others_have_changed_or_need_is_not_replaced(node, cha
         await send(node, b"other\n", b"other.csv")
         node.ok(c.Remove(node.session, path))
         node.ok(c.Rename(node.session, (b"other.converted.csv",), path))
-    elif change == "another rule":
-        node.ok(c.Remove(node.session, path))
-        await node.rule(f"{CONVERT} name={RESULT}", PUSH, name="other", names="x")
-        node.upload(b"x", b"other\n")
-        await node.attempt(2)
     before = node.files()[RESULT]
     assert "exists; remove it" in (await send(node, b"tuesday\n")).error and node.files()[RESULT] == before
+
+
+async def test_two_rules_with_one_result_name_take_turns(node):
+    await node.rule(CONVERT, f"{PUSH} to=first", names="in.csv")
+    await node.rule("convert newline=lf", f"{PUSH} to=second", name="s", names="in.csv")
+    node.refused = {"first"}
+    node.is_final = False
+    node.upload(b"in.csv", b"monday\n")
+    first, second = (node.machine.events.page(rule=rule)[0].id for rule in "rs")
+    assert (await node.attempt(first)).error == "refused"
+    assert "exists; remove it" in (await node.attempt(second)).error
+    assert [(await node.attempt(number)).state for number in (first, second)] == ["done", "done"]
+    assert node.sent == [("first", b"monday\r\n"), ("second", b"monday\n")]
 
 
 @pytest.mark.parametrize("is_dropped", [False, True])

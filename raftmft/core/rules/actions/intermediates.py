@@ -4,7 +4,8 @@ A result is *intermediate* if it is stored beside its source only so that a late
 `convert, push, delete`. Nobody collects it, so the next result of that name would wait forever.
 
 The earlier event loses nothing by the replacement, because it references the content of its results until it is done.
-Unless it is done, the replaced file also goes to the trash, since the event may be dropped.
+Unless it is done, the replaced file also goes to the trash, since the event may be dropped. Another rule's result is
+replaced only after its event is done, so two rules that encrypt one file for different recipients take turns.
 
 A row lasts as long as its file, which can be much longer than its event and its delivery record. Results from below
 level 15 have no row, so they are recognized only while those two exist.
@@ -59,7 +60,7 @@ class Intermediates:
         return self._namespace.profiles.catalog.level >= RELEASE_0_6
 
     def leftover(self, event: Event, location: str) -> Leftover | None:
-        """Returns the file at a location if it is an unchanged intermediate result of the event's rule."""
+        """Returns the file at a location if it is an unchanged intermediate result that the event may replace."""
         where = self._namespace.sent_names.locate(location)
         if where is None or (found := self._namespace.lookup(*where)) is None:
             return None
@@ -68,13 +69,14 @@ class Intermediates:
         if not self._namespace.is_current(file, file) or self._uploads.is_written(file) or self._is_in_batch(file):
             return None
         row = self._state.db.execute(
-            "SELECT event, is_dropped FROM intermediates WHERE file = ? AND parent = ? AND name = ? AND rule = ?",
-            (file, *where, event.rule),
+            "SELECT rule, event, is_dropped FROM intermediates WHERE file = ? AND parent = ? AND name = ?",
+            (file, *where),
         ).fetchone()
         if row is not None:
-            number, is_dropped = row
+            rule, number, is_dropped = row
             earlier = self._events.get(number)
-            return Leftover(file, earlier.state == DONE if earlier else not is_dropped)
+            is_delivered = earlier.state == DONE if earlier else not is_dropped
+            return Leftover(file, is_delivered) if is_delivered or rule == event.rule else None
         earlier = self._writer_below_level_15(event, location)
         return Leftover(file, earlier.state == DONE) if earlier else None
 
