@@ -160,7 +160,7 @@ def warnings(steps: Sequence[Step], private: Collection[int] = ()) -> list[str]:
             )
         if name in TAKES_RESULT_OF and "unzip" in earlier:
             lines.append(
-                f"step {at + 1} ({name}) does not get the unpacked files; add a rule on uploads to their "
-                "folder for that, or set file= to confirm"
+                f"step {at + 1} ({name}) does not get the unpacked files; use --results private for that, "
+                "or set file= to confirm"
             )
     return lines
