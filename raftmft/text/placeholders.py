@@ -24,12 +24,15 @@ _SYNONYMS = {
 }
 _MEANINGS = {word: meaning for meaning, words in _SYNONYMS.items() for word in words.split()}
 _WORD = r"[A-Za-z_][A-Za-z0-9_.:]*"
-_BRACES = rf"(?<![$%{{])\{{{_WORD}\}}|\{{\{{\s*\.?{_WORD}\s*\}}\}}"
-_PERCENT_SIGNS = r"%(?![0-9A-Fa-f]{2}[\w.]*%[0-9A-Fa-f]{2})[A-Za-z][\w.]{2,}%"  # not percent-encoding, like %C3%A9s%20
-_VARIABLE = rf"\$\{{{_WORD}\}}"
+_BRACES = rf"(?<![$%{{])\{{(?![0-9A-F]{{8,}}\}}){_WORD}\}}|\{{\{{\s*\.?{_WORD}\s*\}}\}}"  # not a hexadecimal ID
+_PERCENT_ENCODING = r"[0-9A-Fa-f]{2}[\w.]*%[0-9A-Fa-f]{2}"
+_PERCENT_SIGNS = rf"(?<!\d)%(?!{_PERCENT_ENCODING})[A-Za-z][\w.]{{2,}}%"
+_VARIABLE = rf"[$%]\{{{_WORD}[\w-]*\}}|%\({_WORD}\)s|\$env:{_WORD}"
+_LETTER_CODES = r"(?<!\d)%[uUh](?![^\W_])|%[Yy](?=[-_./]?%m|/|$)"
+_BRACKETS = rf"(?<! )(?:<{_WORD}>|\[{_WORD}\])(?! )"  # next to a space, they are a label, as in "[Partner] Acme"
 _IN_PATH = re.compile(
-    rf"(?P<certain>{_BRACES}|{_PERCENT_SIGNS}|[$%]\{{{_WORD}\}}|(?<!\d)%[uU](?![^\W_])|%Y(?=[-_./]?%m|/|$))"
-    rf"|\$\({_WORD}\)|<{_WORD}>|\[{_WORD}\]|\{{\s+{_WORD}\s+\}}|(?<![^\W_])[$%][A-Za-z]{{4,}}"
+    rf"(?P<certain>{_BRACES}|{_PERCENT_SIGNS}|{_VARIABLE}|{_LETTER_CODES})"
+    rf"|\$\({_WORD}\)|{_BRACKETS}|\{{\s+{_WORD}\s+\}}|(?<![^\W_])[$%][A-Za-z]{{4,}}"
 )
 _IN_TEXT = re.compile(f"{_BRACES}|{_PERCENT_SIGNS}|{_VARIABLE}")
 _IN_COMMAND = re.compile(f"{_BRACES}|{_PERCENT_SIGNS}")
@@ -66,4 +69,5 @@ def meaning_of(word: str) -> str:
 
 def _lookalike(text: str) -> Lookalike:
     is_sftpgo_user = text.strip("{ }") == ".Name"
-    return Lookalike(text, "user" if is_sftpgo_user else meaning_of(text))
+    word = text.removeprefix("$env:").removesuffix(")s")
+    return Lookalike(text, "user" if is_sftpgo_user else meaning_of(word))

@@ -19,6 +19,8 @@ def literal_placeholders(spec: Mapping[str, Any]) -> Iterator[Invalid]:
     """Yields an error for each. Its text has no step number, so it stays the same when actions are reordered."""
     for found in in_path(spec.get("path", "")):
         yield Invalid(found.problem("the path", "a relative path like ready applies to every user"), "path")
+    for found in in_text(spec.get("names", "")):
+        yield Invalid(found.problem("the names", "write * for the part that changes"), "names")
     for step, stored in enumerate(all_actions(spec), 1):
         action = Action.parse(stored["line"])
         inputs = action.kind.form.inputs if action.kind.form else {}

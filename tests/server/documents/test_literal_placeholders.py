@@ -31,7 +31,7 @@ OLD_EXPORT = SITE % (RIGHT | dict.fromkeys(("grant", "rule", "job"), "%username%
     [
         *("{user}", "{User}", "{username}", "{user_name}", "{{user}}", "{{ .Username }}", "{{.Name}}", "${user}"),
         *("$USER", "$(user)", "%u", "%U", "%user", "%username%", "%USER.LOGIN%", "%{user}", "<user>", "[username]"),
-        "${transfer:UserName}",
+        *("${transfer:UserName}", "%(username)s", "$env:USERNAME"),
     ],
 )
 def test_the_spellings_of_a_user_name_are_recognized(text: str) -> None:
@@ -43,6 +43,7 @@ def test_the_spellings_of_a_user_name_are_recognized(text: str) -> None:
     [
         *("100%", "50%up", "5% and 10%", "C$", "$RECYCLE.BIN", "US$ prices", "caf%C3%A9s%20x", "a%20user%20b"),
         *("[old]", "<draft>", "{3F2504E0-4F89-11D3-9A0C-0305E82C3301}", "user", "10%-20%", "%u00e9"),
+        *("[Partner] Acme", "Acme [Account]", "5%VAT%incl", "{A1B2C3D4}"),
     ],
 )
 def test_ordinary_names_are_not_placeholders(name: str) -> None:
@@ -84,6 +85,8 @@ async def test_each_request_is_refused_with_the_right_spelling(site: Cluster) ->
         (rule("copy to=/:outbox/%Y%m%d/"), "write {{date}}"),
         (rule("push connection=bank to=/in/[OrigName]"), "write {{name}}"),
         (rule("webhook url=https://example.com/in?u={{.Name}}"), "write {{user}}"),
+        (rule("copy to=/:outbox/${date:yyyy-MM-dd}/"), "use a placeholder like"),
+        (rule(names="{user}_*.csv"), "write * for"),
         (rule(path="/:outbox/%u"), "a relative path"),
         (("PATCH", "/jobs/fetch", {"to": "/{user}"}), "the user's name itself"),
         (("PATCH", "/jobs/fetch", {"from": "out/%DATE%"}), "a fixed directory"),
