@@ -189,7 +189,7 @@ def _of_directory(view: StateView, name: str, directory: OwnDirectory) -> Iterat
     location = directory.location
     access = f"Any user named {name} can get {location} through a grant with {USER_PLACEHOLDER}"
     if directory.inode and view.rows(_HAS_FILES, directory.inode)[0][0]:
-        yield Reference(f"{access}, with the files in it; to prevent that, move it away with raftmft file move.")
+        yield Reference(f"{access}, with the files in it; move it away with raftmft file move --recursive.")
     elif directory.inode and _was_held(view, name):
         yield Reference(f"{access}. It is empty, but senders may still use it.", is_empty_directory=True)
     path = "/" + location.split("/", 2)[2]
@@ -212,7 +212,7 @@ def _of_certificates(view: StateView, name: str) -> Iterator[Reference]:
     if authorities:
         yield Reference(
             f"SSH certificates that {some_of(authorities)} issued for {name} admit any user of that name; "
-            "revoke them with raftmft user-ca revoke."
+            "revoke any by its serial number or key ID with raftmft user-ca revoke."
         )
 
 
