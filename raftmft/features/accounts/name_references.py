@@ -91,7 +91,7 @@ def references_to(
                 Reference(f"{name} is also the address of {some_of(others)}. A user of that name takes precedence.")
             )
     for name, labels in _definitions(view, owners, plain_part(names[0]) if len(names) == 1 else "").items():
-        found[name].append(Reference(f"Any user named {name} is subject to: {some_of(labels)}."))
+        found[name].append(Reference(f"These apply to any user named {name}: {some_of(labels)}."))
     for name in _senders_of_unfinished_work(view, [name for name in names if _was_held(view, name)]):
         found[name].append(
             Reference(f"Rules are still processing files that {name} has sent, and may deliver results to that name.")

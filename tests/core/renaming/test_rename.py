@@ -281,7 +281,7 @@ def test_the_preview_refuses_to_take_a_directory_out_of_inspection(w, selection,
     [
         ({"names": "ANN_*.csv"}, "pattern"),
         ({"exclude": ["a*"]}, "other files"),
-        ({"users": ["zoe"]}, "is subject to: rule r"),
+        ({"users": ["zoe"]}, "any user named zoe: rule r"),
         ({"actions": does("copy to=/:g/{{user}}/")}, "Placeholders"),
         ({"actions": does("push to=/ann/")}, "contains"),
     ],

@@ -127,12 +127,12 @@ async def certificate_authority(w):
 @pytest.mark.parametrize(
     ("prepare", "warning"),
     [
-        (sender_of_a_rule, "subject to: rule r"),
-        (target_of_a_rule, "subject to: rule r"),
-        (directory_as_target, "subject to: rule r"),
+        (sender_of_a_rule, "named north: rule r"),
+        (target_of_a_rule, "named north: rule r"),
+        (directory_as_target, "named north: rule r"),
         (target_of_a_waiting_event, "waiting events of an earlier rule"),
         (sender_of_a_waiting_event, "still processing files that north has sent"),
-        (expectation, "subject to: expectation e"),
+        (expectation, "named north: expectation e"),
         (directory_with_a_file, "/:exchange/partners/north through a grant with {user}, with the files"),
         (empty_directory, "It is empty"),
         (trash, "The trash has files from /:exchange/partners/north"),
@@ -177,7 +177,7 @@ async def test_an_import_reports_a_reused_name(w):
     found = Findings(datetime.now(UTC))
     found.users["north"] = Account("north", "")
     report = await UserImportApi(w.state, w).run(Call({}, {}, {"dry_run": True}, OPERATOR, None), found)
-    assert "Any user named north is subject to: rule r." in report["warnings"]
+    assert "These apply to any user named north: rule r." in report["warnings"]
 
 
 async def test_a_manager_can_take_a_name_that_only_resembles_a_used_one(w):
