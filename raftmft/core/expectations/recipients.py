@@ -1,8 +1,8 @@
 """Decides whose download collects a file. Requires feature level 15.
 
-A partner's *own directory* is its home, or a subdirectory that a grant names after it. A file there is for that
-partner, unless the partner has sent it or cannot read it, as in an inbox. Other accounts that have the same directory
-mounted collect for the partner. Those who see it from above do not, nor do the visitors of links.
+A partner's *own directory* is its home, or a subdirectory that it has through {user} or a personal grant. A file
+there is for that partner, unless the partner has sent it or cannot read it, as in an inbox. Other accounts that have
+the same directory mounted collect for the partner. Those who see it from above do not, nor do the visitors of links.
 """
 
 from __future__ import annotations

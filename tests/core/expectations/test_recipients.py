@@ -59,6 +59,16 @@ async def test_neither_staff_nor_a_visitor_collects_a_partners_file(x, holder, s
     assert x.misses() == ["01 resolved"]
 
 
+async def test_a_personal_directory_need_not_be_named_after_its_user(x):
+    grant(x, "read-only", "user acme", "/ACME Ltd")
+    await x.expect(collect_s=3600)
+    x.upload("f/ACME Ltd/invoice")
+    x.download("f/ACME Ltd/invoice", x.bob)
+    assert x.arrived() == 1
+    x.download("own/invoice", x.acme)
+    assert x.arrived() == 0
+
+
 async def test_another_account_with_the_same_mounted_directory_collects_for_the_partner(x):
     grant(x)
     x.do("add user robot")

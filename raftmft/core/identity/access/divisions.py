@@ -33,7 +33,7 @@ class Division:
         self.ancestors: dict[Path, int] = {}
         """The directories that have a mounted directory below them, likewise."""
         self.owners: dict[Path, dict[str, int]] = {}
-        """For each mounted directory that is named after a user who has its grant, that user, likewise."""
+        """For each subdirectory, the users who have it through {user} or a personal grant, likewise."""
         self.changed_users: set[str] = set()
         """The users whose rows must be replaced before the next use."""
         self._rows: dict[str | None, list[Row]] = {}
@@ -62,7 +62,7 @@ class Division:
             _add(points := self.mount_points.setdefault(below, {}), at, change)
             if not points:
                 del self.mount_points[below]
-            if user and (USER_PLACEHOLDER in subdirectory or user.encode() in below):
+            if user and below:
                 _add(owners := self.owners.setdefault(below, {}), user, change)
                 if not owners:
                     del self.owners[below]
