@@ -216,6 +216,16 @@ _WRONG_SECRETS = (
 )
 # The groups of the last user who was removed under each name, as JSON. See managers.py.
 _FORMER_GROUPS = "CREATE TABLE former_groups (name TEXT PRIMARY KEY, groups TEXT NOT NULL) WITHOUT ROWID"
+# The directories of a grant with {user} outlive it. See features/accounts/name_references.py.
+_FORMER_SUBDIRECTORIES = (
+    """CREATE TABLE former_subdirectories (
+        folder TEXT NOT NULL, subdirectory TEXT NOT NULL, PRIMARY KEY (folder, subdirectory)) WITHOUT ROWID""",
+    """CREATE TRIGGER subdirectory_revoked AFTER DELETE ON grants WHEN instr(old.subdirectory, '{user}') BEGIN
+        INSERT INTO former_subdirectories SELECT name, old.subdirectory FROM folders WHERE name = old.folder
+        ON CONFLICT DO NOTHING; END""",
+    "CREATE TRIGGER subdirectories_removed AFTER DELETE ON folders BEGIN "
+    "DELETE FROM former_subdirectories WHERE folder = old.name; END",
+)
 
 LAYOUTS = {
     BASELINE: Layout(
@@ -293,5 +303,11 @@ LAYOUTS = {
             Table("removed_senders", "name, at", is_configuration=False, is_rehearsed=False),
         ],
     ),
-    RELEASE_0_6: Layout([_FORMER_GROUPS], [Table("former_groups", "name", is_configuration=False, is_rehearsed=True)]),
+    RELEASE_0_6: Layout(
+        (_FORMER_GROUPS, *_FORMER_SUBDIRECTORIES),
+        [
+            Table("former_groups", "name", is_configuration=False, is_rehearsed=True),
+            Table("former_subdirectories", "folder, subdirectory", is_configuration=False, is_rehearsed=False),
+        ],
+    ),
 }

@@ -171,8 +171,9 @@ def _was_held(view: StateView, name: str) -> bool:
 
 
 def _templates(view: StateView, grants: Iterable[Fields]) -> list[tuple[str, str]]:
-    """Returns the folder and the subdirectory of each grant with the placeholder."""
+    """Returns the folder and the subdirectory of each present or former grant with the placeholder."""
     stored = view.rows("SELECT DISTINCT folder, subdirectory FROM grants WHERE subdirectory != ''", level=SAFE_TRASH)
+    stored += view.rows("SELECT folder, subdirectory FROM former_subdirectories", level=RELEASE_0_6)
     new = {(grant[FOLDER], grant.get(SUBDIRECTORY, "")) for grant in grants}
     return sorted(
         (folder, subdirectory)

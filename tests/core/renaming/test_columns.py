@@ -32,7 +32,7 @@ UNRELATED = columns("""
     connection_uses name purpose; connections name spec; deliveries temporary; destinations name result paused_by;
     digest_cursors name key1 key2 key3 key4; downloads progress; events progress destination awaits;
     expectation_progress name names label; expectations name; folders name; gateways name pool;
-    grants folder at rights;
+    grants folder at rights; former_subdirectories folder subdirectory;
     held passed; holds name; host_keys line; imported stamp; keeper_requests proofs keeper; keepers name proof;
     link_contents path; link_details message; link_pending name; link_recipients mail_problem; link_uses name path;
     lookups name; members id name version home_mode zone; memberships of_group; misses name names;

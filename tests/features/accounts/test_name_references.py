@@ -156,6 +156,15 @@ async def test_what_remains_is_listed_at_the_removal_and_decides_who_can_add_the
     assert warning in " ".join((await w.do("POST", "/users", name="north"))["warnings"])
 
 
+async def test_a_directory_counts_after_the_last_grant_that_mounted_it_is_gone(w):
+    await w.do("POST", "/users", name="south")
+    await w.do("POST", "/folders/bank/grants", user="south", subdirectory="/{user}", rights="all")
+    w.put("south", "bank/statement.csv")
+    await w.do("DELETE", "/users/south")
+    await w.refused_for_manager("south")
+    assert "/:bank/south" in (await w.do("POST", "/users", name="south"))["warnings"][0]
+
+
 async def test_a_name_is_free_once_nothing_remains(w):
     await w.do("DELETE", "/users/north")
     w.remove_directory()
