@@ -137,7 +137,6 @@ async def test_stored_ones_are_restored_and_reported_and_can_be_edited(tmp_path:
 
 async def test_the_status_reports_stored_ones_until_they_are_corrected(tmp_path: Path, monkeypatch) -> None:
     searched, results = trio.open_memory_channel(100)
-    monkeypatch.setattr("raftmft.features.accounts.placeholder_monitor.MIN_PAUSE_S", 0)
     monkeypatch.setattr("raftmft.features.accounts.placeholder_monitor.note_run", lambda: searched.send_nowait(None))
     site = cluster_in(tmp_path)
     await site.apply_file(OLD_EXPORT)
