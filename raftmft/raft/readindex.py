@@ -198,6 +198,7 @@ class ReadIndex:
         if rounds and now >= rounds[0].late_at:
             rounds[0].late_at = now + engine.timing.heartbeat_s
             self._confirmations.repeat(now)
+            self._judge()  # if a voter was removed meanwhile, no further reply may be needed, and none may come
         if self._waiting and len(rounds) < self._window.rounds and self._knows_commit():
             confirm = self._confirmations.begin((engine.member,), now)
             rounds.append(_Round(confirm, self._waiting, engine.commit_index(), now, now + self._window.late_s))

@@ -80,6 +80,20 @@ def test_a_leader_answers_once_a_majority_has_confirmed_its_term(leader: Bench) 
     assert not leader.tell("e", Confirmed(term, question.round)) and told == [commit]
 
 
+def test_a_round_completes_if_a_removal_makes_its_confirmations_a_majority() -> None:
+    bench = Bench(ids=FIVE[:4])
+    with patches.use_clock(lambda: bench.now):
+        bench.start().lead()
+        bench.replica.apply()
+        told = asked(bench)
+        question = confirm(bench.tick(), to="acd")
+        bench.tell("a", Confirmed(question.term, question.round))
+        bench.replica.want_members(["a", "b", "c"], [])
+        assert not told
+        bench.tick(0.2)
+        assert bench.engine.configuration.voters == ("a", "b", "c") and any(told)
+
+
 def test_a_request_during_a_round_waits_for_the_next(leader: Bench) -> None:
     term = leader.engine.term()
     leader.tell("c", ReadIndexRequest(term, 7))
