@@ -6,6 +6,7 @@ from tests.support.browser.accessibility import faults_in_soak
 from tests.support.browser.inputs import Inputs
 from tests.support.browser.people import Person
 from tests.support.browser.steps import ONE_NODE, row
+from tests.support.cluster.harness import wait_for
 
 
 @ONE_NODE
@@ -21,6 +22,10 @@ def test_a_manager_finds_a_receipt_and_a_refused_login(stranger, cluster, tmp_pa
         cluster.sftp("n1", f"put {file} {user}.csv\n", user=user)
         cluster.run("user", "disable", user)
         assert cluster.sftp("n1", "ls\n", user=user, check=False).returncode
+    wait_for(
+        "both refusals",
+        lambda: all(name in cluster.run("user", "refusals").stdout for name in (b"courier", b"payroll")),
+    )
     cluster.run("user", "rename", "courier", "courier-express", "--yes")
     manager.sit_down(page)
     forbidden = []
