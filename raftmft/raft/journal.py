@@ -349,6 +349,8 @@ class Journal(JournalIndex, PysyncobjJournal):
             return None
         if self._failure:
             raise JournalFailed(self._failure)
+        if self._dirty_from is not None and self.configurations and self.configurations[-1][0] >= self._dirty_from:
+            self._add_commit_index()
         records = b"".join(self._pending)
         fresh = self._reset or self._segments[-1].size >= min(SEGMENT_BYTES, self.max_segment_bytes)
         data = b""
@@ -369,6 +371,11 @@ class Journal(JournalIndex, PysyncobjJournal):
         self.bytes_written += len(data)
         self._under_way = Batch(data, self.last_index, part, fresh)
         return self._under_way
+
+    def _add_commit_index(self) -> None:
+        if self._commit != self._commit_written:
+            self._commit_written = self._commit
+            self._pending.append(segment.INDEX_RECORD.pack(segment.COMMIT, 8, self._commit))
 
     def _new_segment(self) -> tuple[Segment, bytes]:
         number = max((number_of(part.path) for part in self._segments + self._void), default=0) + 1
@@ -434,7 +441,7 @@ class Journal(JournalIndex, PysyncobjJournal):
         """Closes the files. First writes the pending records, unless a write has failed or a batch is unsettled."""
         try:
             if self._failure is None and self._under_way is None:
-                self.onOneSecondTimer()
+                self._add_commit_index()
                 if batch := self.take():
                     self.put(batch)
                     self.settle(batch)
@@ -477,7 +484,11 @@ class Journal(JournalIndex, PysyncobjJournal):
         return self._vote or None
 
     def setRaftCommitIndex(self, raftCommitIndex: int) -> None:
-        """Sets the commit index. It is written only once a second, because it can be learned again if it is lost."""
+        """Sets the commit index. It is written only once a second, because a leader can supply it again.
+
+        It is also written with every configuration. A member links only with those whose admission it has applied, so
+        after a crash it could otherwise need the vote of a member that it refuses.
+        """
         self._commit = raftCommitIndex
 
     def getRaftCommitIndex(self) -> int:
@@ -486,9 +497,7 @@ class Journal(JournalIndex, PysyncobjJournal):
 
     def onOneSecondTimer(self) -> None:
         """Adds the commit index to the next batch if it has changed."""
-        if self._commit != self._commit_written:
-            self._commit_written = self._commit
-            self._pending.append(segment.INDEX_RECORD.pack(segment.COMMIT, 8, self._commit))
+        self._add_commit_index()
 
     def _destroy(self) -> None:
         self.close()

@@ -4,7 +4,7 @@
     batch   = "RMFB" length(u32) offset(u64) crc32(u32, over salt, length, offset, records) records
     record  = kind(u8) length(u32) body;  all integers little-endian
     kind 1  entry: index(u64) term(u64) command         kind 2  truncate: discards every entry from index(u64) on
-    kind 3  hard state: term(u64) voted-for(utf-8)      kind 4  commit: index(u64), a hint that speeds up the start
+    kind 3  hard state: term(u64) voted-for(utf-8)      kind 4  commit: index(u64), which may lag
     kind 5  base: index(u64) term(u64) configuration    kind 6  reset: a base where a snapshot replaces all before it
 
 A segment's first record is its base: the end of the log when the segment was created, and the configuration at that

@@ -143,6 +143,25 @@ def test_a_restart_finds_the_configuration_in_the_log(three: Bench) -> None:
     assert restarted(three).engine.configuration == Configuration(("a", "c"), ("b",))
 
 
+def test_a_leader_that_crashes_after_a_promotion_knows_that_the_admission_is_committed(lone: Bench) -> None:
+    lone.propose(b"the admission of b")
+    lone.tick(0.1)
+    admission = lone.replica.journal.last_index
+    lone.replica.want_members(["a", "b"], [])
+    lone.tick(0.1)
+    lone.replica.want_members(["a", "b"], ["b"])
+    lone.tick()
+    lone.start()  # without closing the journal
+    assert lone.engine.configuration.voters == ("a", "b") and lone.engine.commit_index() >= admission
+
+
+def test_a_follower_that_crashes_after_a_promotion_knows_that_the_admission_is_committed(three: Bench) -> None:
+    three.tell("a", AppendEntries(1, 1, 1, 0, [(b"\x01", 2, 1)]))
+    three.tell("a", AppendEntries(1, 2, 2, 1, [(Configuration(("a", "b", "c", "d")).encode(), 3, 1)]))
+    three.start()  # without closing the journal
+    assert "d" in three.engine.configuration.voters and three.engine.commit_index() == 2
+
+
 def test_a_host_that_joined_is_a_learner_and_neither_campaigns_nor_leads(tmp_path: Path) -> None:
     bench = Bench("d", ["d"])
     with patches.use_clock(lambda: bench.now):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import signal
 import time
 from statistics import median
 
@@ -107,3 +108,14 @@ def test_a_host_that_comes_back_under_another_address_is_found_again(hosts: Host
         listed = {m["name"]: m for m in hosts.json(asked, "member", "list")}
         assert listed[moving.name]["host"] == f"127.0.0.{number + 2}" and listed[moving.name]["id"] == ids[moving.name]
         wait_for("a healthy cluster", lambda asked=asked: hosts.json(asked, "status")["verdict"] == "ok")  # type: ignore[misc]
+
+
+def test_a_founder_that_is_killed_right_after_the_first_promotion_regains_its_quorum(hosts: Hosts) -> None:
+    first = hosts.init("h1", "--name", "h1")
+    hosts.start(first)
+    hosts.wait_ready(first)
+    second = add(hosts, first, "h2")
+    wait_for("the promotion", lambda: "is now a voter" in first.log.read_text(), 60)
+    hosts.end(first, signal.SIGKILL)
+    hosts.start(first)
+    hosts.settle(first, second)
