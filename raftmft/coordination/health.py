@@ -48,7 +48,7 @@ MAX_LEADERLESS_S = 4.0
 EXCESS_GAPS = 3
 """A member's link is lossy if its gaps in the leader's heartbeats exceed twice those of most others by this many."""
 LEADER_GAPS = 4
-"""The leader's link is lossy if all other members have this many gaps, unless the leader is overloaded."""
+"""The leader's link is lossy if most other members have this many gaps and all have half, unless it is overloaded."""
 MAX_LEADER_PAUSE_MS = 100
 """A leader with longer pauses counts as overloaded."""
 BLAME_AGAIN_S = 3600.0
@@ -233,7 +233,10 @@ class HealthJudge:
 
     def _judge_leaders_link(self, leader: str, work: Work, gaps: list[int]) -> _Finding | None:
         """`gaps` has the sorted counts of all members. The first is taken as the leader's own."""
-        if len(gaps) < 3 or gaps[1] < LEADER_GAPS or work.pause_ms > MAX_LEADER_PAUSE_MS:
+        others = gaps[1:]
+        if len(others) < 2 or work.pause_ms > MAX_LEADER_PAUSE_MS:
+            return None
+        if 2 * others[0] < LEADER_GAPS or others[(len(others) - 1) // 2] < LEADER_GAPS:
             return None
         if leader != self._blamed_leader and self._clock_s - self._blamed_s < BLAME_AGAIN_S:
             return None

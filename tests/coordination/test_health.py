@@ -96,3 +96,24 @@ def test_one_long_sync_and_large_writes_do_not_make_a_disk_slow() -> None:
     meter = SyncMeter(STALL_S)
     assert max(meter.sample((0, 0.001), step * SAMPLE_S).usual_ms for step in range(13)) <= 1
     assert max(meter.sample((0, 0.001), 0, bulk_s=1).usual_ms for _ in range(40)) <= 1
+
+
+@pytest.mark.parametrize(
+    ("gaps", "avoided"),
+    [
+        ((4, 4), "a"),
+        ((3, 7, 6), "a"),  # one follower was lucky
+        ((2, 4, 5, 6), "a"),
+        ((2, 9), "c"),
+        ((0, 6, 6, 6), ""),  # a lossy line between two sites
+    ],
+)
+def test_the_followers_gaps_show_whose_link_is_lossy(gaps: tuple[int, ...], avoided: str) -> None:
+    judge = HealthJudge(STALL_S)
+    seen = {
+        name: MemberView("alive", 1, replace(WELL, work=WELL.work._replace(gaps=count)), 0.0)
+        for name, count in zip("abcde", (0, *gaps), strict=False)
+    }
+    for step in range(round(5 / SAMPLE_S)):
+        assessment = judge.assess(seen, seen.keys(), {}, step * SAMPLE_S, leader="a")
+    assert assessment.avoided == set(avoided)
