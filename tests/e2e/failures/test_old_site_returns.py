@@ -178,8 +178,8 @@ def test_a_member_of_version_0_5_exits_and_is_reported(hosts: Hosts, tmp_path: P
         earlier.wait_ready(old)
         survivor = hosts.join("b", earlier.token(old))
         hosts.start(survivor)
-        hosts.wait_members(survivor, 2)
-        earlier.end(old, signal.SIGKILL)
+        hosts.settle(old, survivor)
+        earlier.end(old)  # If 0.5.0 is killed this soon after a join, it may not know the survivor's address.
         hosts.end(survivor)
         recover(hosts, survivor)
         hosts.start(survivor)
