@@ -36,7 +36,7 @@ from tests.support.session_model.world import TwoNodes
 MAX_CUTS = 20
 MAX_FILE_BYTES = 8 << 20
 MAX_SESSIONS = 400
-"""Then the two nodes are made anew."""
+"""Then the two nodes are replaced, before the next comparison."""
 
 
 class Echo:
@@ -122,7 +122,8 @@ def compare(whole: Played, pieces: Played) -> None:
     """Equal but for the turn in which check-file is answered."""
     if whole.exit_status:
         return  # what was asked aside may be dropped
-    assert sorted(whole.replies) == sorted(pieces.replies), "other replies when the stream comes in pieces"
+    differences = set(whole.replies) ^ set(pieces.replies)
+    assert sorted(whole.replies) == sorted(pieces.replies), f"other replies to a stream in pieces: {differences}"
 
 
 def _stream(data: bytes) -> bytes:
@@ -155,6 +156,8 @@ SETTLED = [
 class House:
     """Two nodes with real operations, whose sessions come one after another. Each session has a home of its own, and
     handles whose names are known beforehand.
+
+    Replies contain the time at which the nodes were created, so only the results of one call can be compared.
     """
 
     def __init__(self) -> None:
@@ -163,25 +166,33 @@ class House:
         self._nodes: TwoNodes | None = None
         self._count = 0
 
-    def _next(self) -> tuple[TwoNodes, str]:
-        if self._nodes is None or self._count % MAX_SESSIONS == 0:
+    def _prepare(self, sessions: int) -> tuple[TwoNodes, list[str]]:
+        """Returns the nodes, and a new user name for each session."""
+        if self._nodes is None or self._count >= MAX_SESSIONS:
             self.close()
             self._folder = tempfile.TemporaryDirectory(
                 prefix="raftmft-fuzz", dir="/dev/shm" if Path("/dev/shm").is_dir() else None
             )
             self._nodes = TwoNodes(Path(self._folder.name), ["first"])  # whose uid stands in the seeds
-        self._count += 1
-        return self._nodes, f"u{self._count:09}"
+            self._count = 0
+        self._count += sessions
+        return self._nodes, [f"u{number:09}" for number in range(self._count - sessions, self._count)]
 
-    def play(self, pieces: Sequence[bytes], count: int) -> Played:
-        """A new user's SFTP session."""
-        nodes, user = self._next()
-        return self.loop.run_until_complete(self._play(nodes, user, pieces, count))
+    def play(self, count: int, *streams: Sequence[bytes]) -> list[Played]:
+        """A new user's SFTP session for each stream, which is given in pieces and gets `count` replies."""
+        nodes, users = self._prepare(len(streams))
+        return [
+            self.loop.run_until_complete(self._play(nodes, user, pieces, count))
+            for user, pieces in zip(users, streams, strict=True)
+        ]
 
-    def copy(self, command: Command, pieces: Sequence[bytes]) -> tuple[bytes, int | None]:
-        """A new user's scp command: what is answered, and the exit status."""
-        nodes, user = self._next()
-        return self.loop.run_until_complete(self._copy(nodes, user, command, pieces))
+    def copy(self, command: Command, *streams: Sequence[bytes]) -> list[tuple[bytes, int | None]]:
+        """A new user's scp command for each stream: what is answered, and the exit status."""
+        nodes, users = self._prepare(len(streams))
+        return [
+            self.loop.run_until_complete(self._copy(nodes, user, command, pieces))
+            for user, pieces in zip(users, streams, strict=True)
+        ]
 
     async def _copy(
         self,
@@ -247,8 +258,7 @@ def run_session(data: bytes) -> None:
     """As run_engine, with nothing made up below: no internal error, and nothing left open."""
     stream = _stream(data)
     want = asked(stream)
-    whole = HOUSE.play([stream], len(want.ids))
-    pieces = HOUSE.play(_pieces(stream, data), len(want.ids))
+    whole, pieces = HOUSE.play(len(want.ids), [stream], _pieces(stream, data))
     for played in (whole, pieces):
         check(want, played)
         for _, body in played.replies:
@@ -261,9 +271,9 @@ def run_scp(data: bytes) -> None:
     line, _, stream = data[1:].partition(SEPARATOR)
     command = parse_command(line.decode("utf-8", "surrogateescape"))
     if command is not None:
-        whole = HOUSE.copy(command, [stream])
+        whole, pieces = HOUSE.copy(command, [stream], _pieces(stream, data))
         assert b"internal error" not in whole[0], "a command raised what nobody expects"
-        assert whole == HOUSE.copy(command, _pieces(stream, data)), "other answers when the stream comes in pieces"
+        assert whole == pieces, "other answers when the stream comes in pieces"
 
 
 def scp_seeds() -> Sequence[bytes]:

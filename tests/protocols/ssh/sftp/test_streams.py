@@ -107,8 +107,8 @@ def house() -> Iterator[None]:
 
 def both_ways(stream: bytes, *ways_to_split: list[int]) -> None:
     want = asked(stream)
-    whole = HOUSE.play([stream], len(want.ids))
-    for played in (whole, *(HOUSE.play(cut(stream, splits), len(want.ids)) for splits in ways_to_split)):
+    whole, *others = HOUSE.play(len(want.ids), [stream], *(cut(stream, splits) for splits in ways_to_split))
+    for played in (whole, *others):
         check(want, played)
         assert not any(b"internal error" in body for _, body in played.replies)
         compare(whole, played)
@@ -147,7 +147,7 @@ def test_replies_do_not_depend_on_how_the_stream_is_split(
 @pytest.mark.parametrize("session", examples(), ids=["files", "names", "copies"])
 def test_a_session_sent_byte_by_byte_gets_the_same_replies(session: list[bytes]) -> None:
     stream = stream_of(session)
-    whole = HOUSE.play([stream], len(session))
+    (whole,) = HOUSE.play(len(session), [stream])
     codes = {struct.unpack_from(">I", body, 5)[0] for _, body in whole.replies if body[0] == p.STATUS}
     assert codes <= {status.OK, status.EOF, status.OP_UNSUPPORTED}, "a session that is refused shows little"
     both_ways(stream, list(range(len(stream))), *([at] for at in range(0, len(stream), tiers.scaled(23, 7))))
