@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import signal
+import sys
 import time
 from statistics import median
 
@@ -13,7 +14,7 @@ from raftmft.cli.main import REMOVED
 from tests.support import tiers
 from tests.support.clients.steady_writer import PASSWORD, Writer
 from tests.support.cluster.copied_hosts import members
-from tests.support.cluster.harness import wait_for
+from tests.support.cluster.harness import RAFTMFT, wait_for
 from tests.support.cluster.host_steps import joined
 from tests.support.cluster.hosts import Host, Hosts, port_options
 
@@ -25,6 +26,13 @@ FAILOVER_S = 3.0
 """The longest time without a success that growth may cost. On a crowded machine it is that of so many ordinary writes,
 but never more than a leader's death may cost.
 """
+WITHOUT_PERIODIC_COMMIT_INDEX = """
+import runpy
+from raftmft.raft.journal import Journal
+Journal.onOneSecondTimer = lambda self: None
+runpy.run_module("raftmft", run_name="__main__")
+"""
+"""Runs a node for which every kill comes before the next periodic write of its commit index."""
 
 
 def add(hosts: Hosts, through: Host, name: str, *options: str) -> Host:
@@ -112,10 +120,12 @@ def test_a_host_that_comes_back_under_another_address_is_found_again(hosts: Host
 
 def test_a_founder_that_is_killed_right_after_the_first_promotion_regains_its_quorum(hosts: Hosts) -> None:
     first = hosts.init("h1", "--name", "h1")
+    hosts.program = (sys.executable, "-c", WITHOUT_PERIODIC_COMMIT_INDEX)
     hosts.start(first)
+    hosts.program = RAFTMFT
     hosts.wait_ready(first)
     second = add(hosts, first, "h2")
-    wait_for("the promotion", lambda: "is now a voter" in first.log.read_text(), 60)
+    hosts.settle(first, second)
     hosts.end(first, signal.SIGKILL)
     hosts.start(first)
     hosts.settle(first, second)
