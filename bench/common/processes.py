@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import time
+from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
 
@@ -31,6 +32,11 @@ def reaped_cpu_ms(pid: int) -> float:
         ticks = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[13:15]
         return 1000 * sum(map(int, ticks)) / os.sysconf("SC_CLK_TCK")
     return 0.0
+
+
+def total_cpu_s(pids: Iterable[int]) -> float:
+    """Returns the CPU time of these processes and all descendants. Only that of exited ones is rounded to ticks."""
+    return sum(cpu_ms(member) + reaped_cpu_ms(member) for pid in pids for member in family(pid)) / 1000
 
 
 def written_bytes(pid: int) -> int:

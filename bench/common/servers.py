@@ -189,6 +189,18 @@ def server_of(cluster: Cluster) -> Server:
     )
 
 
+def restore_leader(server: Server) -> bool:
+    """Returns whether the leader has changed, and if so, changes it back: a session on the leader costs less."""
+    cluster = server.cluster
+    if cluster is None or cluster.pid(cluster.leader()) == server.pids[-1]:
+        return False
+    cluster.run(
+        "member", "transfer-leader", next(name for name in cluster.names if cluster.pid(name) == server.pids[-1])
+    )
+    cluster.settle()
+    return True
+
+
 @contextmanager
 def raftmft(folder: Path, nodes: int, release: str = "") -> Iterator[Server]:
     """Runs a cluster with default settings: of this checkout, or of the commit `release`."""

@@ -15,6 +15,7 @@ from pathlib import Path
 from urllib.request import ProxyHandler, build_opener
 
 from bench.common.servers import Server
+from tests.support.cluster.harness import OPENSSH_ALLOCATOR
 
 MIB = 1 << 20
 
@@ -33,6 +34,7 @@ class Sftp:
         self._process = subprocess.Popen(
             ["sftp", "-q", "-b", "-", *server.options(number, cipher), "127.0.0.1"],
             cwd=local,
+            env=os.environ | OPENSSH_ALLOCATOR,
             text=True,
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,

@@ -1,21 +1,28 @@
 """Compares this checkout with a released version, and with OpenSSH's sshd on a local disk and on a GlusterFS mount.
 
-Each row is measured on its subjects in rounds of rotating order, and the figures are medians. Only the subjects of the
-current table are running. The release runs on the same Python, always with default settings.
+Each row starts its own subjects, and measures them in many short rounds after one round of warm-up. This checkout and
+the release do the same work directly after each other, and swap places in every round. The release runs on the same
+Python, always with default settings.
+
+The figures are medians. A ratio is this checkout's figure divided by the other's in the same round, as the geometric
+mean of all rounds and with its 95% confidence interval. Rounds continue until the intervals of the rate and the CPU
+time are within 5% of the ratio to the release, or to the peer if there is no release. A row that reaches --max-seconds
+first says so. The intervals do not cover what stays constant during a row, such as a process's memory layout. To see
+how much that is on your machine, compare a commit with itself: `--release HEAD`.
 
 The client is OpenSSH's `sftp`, which logs in before timing starts and chooses its own cipher unless the row names one.
-Every upload has unique content. A round transfers small files for about 1.5 s in each direction, or 128 MiB of large
+Every upload has unique content. A round transfers 160 small files in each direction, or 64 MiB of large
 files. Small files are uploaded with fsync. Large files are not, which benefits only the peers, because raftmft always
 syncs. In the rows `journaled` and `relaxed`, that is the value of `audit.opens`, and `reads.mode` is `leased`. In the
 rows `direct`, that is the value of `replication.transport`.
 
-Each figure is followed by that of the release and of the peer, with the ratio of this checkout's figure to theirs:
+These are the figures. CPU time is counted until the servers are quiet again, and includes their idle load:
 
   per s     files or MB per second
   CPU ms    CPU time of all server processes, per file or per MB; milliseconds per MB equal seconds per GB
   node ms   the same for the busiest node process, without its workers
   main %    the share of all node processes in the CPU time
-  waiting   CPU usage of the subjects that were waiting for their turn, in percent of a core
+  waiting   CPU usage of a subject during the turns of the others, in percent of a core: idle load and deferred work
 
 The GlusterFS rows require root. As root, GlusterFS and lftp are installed if a selected row needs them.
 """
@@ -36,20 +43,24 @@ from collections.abc import Iterator, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager
 from dataclasses import dataclass
 from functools import partial
+from itertools import chain
 from pathlib import Path
 from typing import Any
 
 from bench.common import servers
+from bench.common.processes import total_cpu_s
+from bench.common.ratios import Ratio, order_of, paired_ratio
 from bench.common.servers import Server
 from bench.raft.members import Handle, stop, three_members
 from bench.transfer import workloads
-from bench.transfer.workloads import Figure, Figures, Workload, large_files, small_files
-from raftmft.bench.cpu import cpu_s
+from bench.transfer.workloads import Figure, Round, Workload, large_files, small_files
 from tests.support.cluster.released import LATEST, VERSIONS
 
 GCM = "aes128-gcm@openssh.com"
 NODES = {"1 node": 1, "3 nodes": 3}
 COLUMNS = {"per_s": "per s", "cpu_ms": "CPU ms", "node_cpu_ms": "node ms", "main_percent": "main %"}
+MIN_ROUNDS = 10
+WITHIN_PERCENT = 5
 DIRECT = [("replication.transport", "direct")]
 
 
@@ -87,13 +98,13 @@ TABLES = [
             Row("4 KiB x8", partial(small_files, count=8), is_headline=True),
             Row(
                 "journaled x8",
-                partial(small_files, count=8, ways=["get"]),
+                partial(small_files, count=8, uploads=False),
                 is_headline=True,
                 settings=[("reads.mode", "leased"), ("audit.opens", "journaled")],
             ),
             Row(
                 "relaxed x8",
-                partial(small_files, count=8, ways=["get"]),
+                partial(small_files, count=8, uploads=False),
                 settings=[("reads.mode", "leased"), ("audit.opens", "relaxed")],
             ),
             Row("large x1", partial(large_files, count=1), is_headline=True),
@@ -143,71 +154,110 @@ def started(name: str, folder: Path, release: str = "") -> AbstractContextManage
     return others[name](folder)
 
 
-@contextmanager
-def configured(server: Server, settings: Sequence[tuple[str, str]]) -> Iterator[None]:
-    """Sets cluster options for the duration of the block."""
+class Rounds:
+    """The figures of a row so far. The keys of the arguments are "ours", then "release" and "theirs" if present."""
 
-    def apply(values: Sequence[tuple[str, str]]) -> None:
-        for key, value in values:
-            cluster.run("config", "set", key, value)
-        cluster.settle()
+    def __init__(self, subjects: dict[str, Any], steps: dict[str, Round]) -> None:
+        self._servers = {side: subject for side, subject in subjects.items() if isinstance(subject, Server)}
+        self._steps = steps
+        self._sides = list(steps)
+        self._figures: dict[str, dict[str, list[Figure]]] = defaultdict(lambda: defaultdict(list))
+        self._waiting_cpu_s: dict[str, float] = defaultdict(float)
+        self._waiting_s: dict[str, float] = defaultdict(float)
+        self.count = 0
 
-    cluster = server.cluster
-    assert cluster is not None
-    previous = [(key, cluster.run("config", "get", key).stdout.decode().strip()) for key, _ in settings]
-    apply(settings)
-    yield
-    apply(previous)
+    def run_one(self) -> None:
+        """Runs each step on all subjects before the next step, so that the figures of a ratio are close in time."""
+        for side, server in self._servers.items():
+            if servers.restore_leader(server):
+                print(f"warning: the leader of {side!r} changed before round {self.count + 1}", file=sys.stderr)
+        for number in range(len(self._steps["ours"])):
+            for side in order_of(self._sides, self.count):
+                with self._others_waiting(side):
+                    figures = self._steps[side][number]()
+                for what, figure in figures.items():
+                    self._figures[what][side].append(figure)
+        self.count += 1
+
+    @contextmanager
+    def _others_waiting(self, side: str) -> Iterator[None]:
+        before_s = {other: total_cpu_s(server.pids) for other, server in self._servers.items() if other != side}
+        began = time.perf_counter()
+        yield
+        for other, used_s in before_s.items():
+            self._waiting_cpu_s[other] += total_cpu_s(self._servers[other].pids) - used_s
+            self._waiting_s[other] += time.perf_counter() - began
+
+    def _ratios(self, what: str, side: str) -> dict[str, Ratio]:
+        ours, theirs = (zip(*self._figures[what][one], strict=True) for one in ("ours", side))
+        ratios = zip(Figure._fields, map(paired_ratio, ours, theirs), strict=True)
+        return {column: ratio for column, ratio in ratios if ratio}
+
+    def _is_precise(self, what: str) -> bool:
+        ratios = self._ratios(what, self._sides[1]) if len(self._sides) > 1 else {}
+        return all(ratios[column].is_within(WITHIN_PERCENT) for column in ("per_s", "cpu_ms") if column in ratios)
+
+    def are_enough(self, is_late: bool) -> bool:
+        """Returns whether the row can end. The number of rounds is even, so that both orders have the same weight."""
+        if self.count < MIN_ROUNDS or self.count % 2:
+            return False
+        return is_late or all(map(self._is_precise, self._figures))
+
+    def results(self) -> Iterator[dict[str, Any]]:
+        """Yields the medians, the ratios and the rounds of each operation."""
+        waiting = {side: self._waiting_cpu_s[side] / seconds for side, seconds in self._waiting_s.items()}
+        for what, each in self._figures.items():
+            medians = {side: Figure(*map(statistics.median, zip(*each[side], strict=True))) for side in each}
+            yield {
+                "what": what,
+                **{side: median._asdict() for side, median in medians.items()},
+                "ratios": {side: self._ratios(what, side) for side in self._sides[1:]},
+                "rounds": self.count,
+                "is_precise": self._is_precise(what),
+                "waiting": waiting,
+                "waiting_cores": sum(waiting.values()) * (len(self._sides) - 1) / len(self._sides),
+                "each_round": each,
+            }
 
 
-def measure(row: Row, subjects: dict[str, Any], rounds: int, scale: float) -> Iterator[dict[str, Any]]:
-    """Yields the medians and the rounds of each operation of a row. The client's local files are kept in memory."""
-    sides = list(subjects)
-    waiting = list[float]()
-    seen: dict[str, list[Figures]] = defaultdict(list)
+def measure(row: Row, subjects: dict[str, Any], options: argparse.Namespace) -> Iterator[dict[str, Any]]:
+    """Returns the results of a row. The client's local files are kept in memory."""
+    for key, value in row.settings:
+        subjects["ours"].cluster.run("config", "set", key, value)
+        subjects["ours"].cluster.settle()
     with ExitStack() as stack:
-        if row.settings:
-            stack.enter_context(configured(subjects["ours"], row.settings))
-        one_round = {}
+        steps = {}
         for side, subject in subjects.items():
             local = Path(stack.enter_context(tempfile.TemporaryDirectory(dir="/dev/shm")))
-            one_round[side] = stack.enter_context(row.workload(subject, local, scale))
-        for number in range(rounds):
-            first = number % len(sides)
-            for side in sides[first:] + sides[:first]:
-                others = [
-                    pid
-                    for other, subject in subjects.items()
-                    if other != side and isinstance(subject, Server)
-                    for pid in subject.pids
-                ]
-                others_s = cpu_s(others)
-                began = time.perf_counter()
-                seen[side].append(one_round[side]())
-                waiting.append((cpu_s(others) - others_s) / (time.perf_counter() - began))
-    for what in seen["ours"][0]:
-        each = {side: [figures[what] for figures in seen[side]] for side in sides}
-        medians = {side: Figure(*map(statistics.median, zip(*each[side], strict=True)))._asdict() for side in sides}
-        yield {"row": row.name, "what": what, **medians, "waiting_cores": statistics.mean(waiting), "each_round": each}
+            steps[side] = stack.enter_context(row.workload(subject, local, options.scale))
+        Rounds(subjects, steps).run_one()  # the warm-up
+        rounds = Rounds(subjects, steps)
+        deadline = time.monotonic() + options.max_seconds
+        while rounds.count < options.rounds if options.rounds else not rounds.are_enough(time.monotonic() > deadline):
+            rounds.run_one()
+    return rounds.results()
 
 
 def print_header(table: Table) -> None:
     """Prints the names of the columns."""
-    columns = "".join(f"{label:>11}{'release':>8}{'times':>6}{'peer':>8}{'times':>6}" for label in COLUMNS.values())
-    print(f"\n{f'{table.subject} vs. {table.peer}':26}{columns}{'waiting':>9}", file=sys.stderr)
+    others = "".join(f"{name:>10}  {'ratio (95% interval)':24}" for name in ("release", table.peer))
+    print(f"\n{table.subject:12}{'ours':>10}{others}".rstrip(), file=sys.stderr)
 
 
 def print_result(result: dict[str, Any]) -> None:
     """Prints the medians and ratios of one operation. A figure that a subject does not have is shown as a dash."""
-    line = f"{result['row']}: {result['what']}".ljust(26)
-    for column in COLUMNS:
-        ours = result["ours"][column]
-        decimals = 2 if column.endswith("_ms") else 0
-        line += f"{ours:11.{decimals}f}" if ours else f"{'-':>11}"
+    remark = "" if result["is_precise"] else f", NOT within {WITHIN_PERCENT}%"
+    waiting = "".join(f", {side} {cores:.0%}" for side, cores in result["waiting"].items()).replace(
+        ",", "; waiting:", 1
+    )
+    print(f"{result['row']}: {result['what']} ({result['rounds']} rounds{remark}{waiting})", file=sys.stderr)
+    for column, label in COLUMNS.items():
+        line = f"  {label:10}{result['ours'][column]:10.2f}"
         for side in ("release", "theirs"):
-            other = result[side][column] if side in result else 0
-            line += f"{other:8.{decimals}f}{ours / other:6.2f}" if other else f"{'-':>8}{'-':>6}"
-    print(f"{line}{result['waiting_cores']:9.0%}", file=sys.stderr)
+            ratio = result["ratios"].get(side, {}).get(column)
+            line += f"{result[side][column]:10.2f}  {ratio!s:24}" if ratio else f"{'-':>10}{'':26}"
+        if result["ours"][column]:
+            print(line.rstrip(), file=sys.stderr)
 
 
 def row_names() -> list[str]:
@@ -234,7 +284,14 @@ def require(program: str, package: str) -> None:
 def add_options(parser: argparse.ArgumentParser) -> None:
     parser.epilog = "\n  ".join(["rows (x8 means eight concurrent sessions; * marks the headline rows):", *row_names()])
     parser.add_argument("--dir", type=Path, help="directory for the data, on a real disk with 30 GB free")
-    parser.add_argument("--rounds", type=int, default=5, help="number of rounds")
+    parser.add_argument("--rounds", type=int, help="run exactly this many rounds, whatever the intervals are")
+    parser.add_argument(
+        "--max-seconds",
+        type=float,
+        default=60,
+        help=f"end a row's rounds after this time, but not before round {MIN_ROUNDS} (default: %(default)s)",
+    )
+    parser.add_argument("--no-peer", action="store_true", help="compare only with the release")
     parser.add_argument("--headline", action="store_true", help="run only the headline rows, in about eight minutes")
     parser.add_argument(
         "--only",
@@ -259,17 +316,17 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     )
 
 
-def run_table(table: Table, rows: list[Row], options: argparse.Namespace) -> Iterator[dict[str, Any]]:
-    """Starts the subjects of a table, and yields the results of these rows."""
+def run_row(table: Table, row: Row, options: argparse.Namespace) -> Iterator[dict[str, Any]]:
+    """Yields the results of a row. It gets new subjects, because an earlier row's load would cause relayed sessions."""
     with ExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory(dir=options.dir))).absolute()
         subjects = {"ours": stack.enter_context(started(table.subject, folder / "ours"))}
         if table.has_release and options.release:
             subjects["release"] = stack.enter_context(started(table.subject, folder / "release", options.release))
-        subjects["theirs"] = stack.enter_context(started(table.peer, folder / "peer"))
-        for row in rows:
-            for result in measure(row, subjects, options.rounds, options.scale):
-                yield {"subject": table.subject, "peer": table.peer, **result}
+        if not options.no_peer:
+            subjects["theirs"] = stack.enter_context(started(table.peer, folder / "peer"))
+        for result in measure(row, subjects, options):
+            yield {"subject": table.subject, "peer": table.peer, "row": row.name, **result}
 
 
 def run(options: argparse.Namespace) -> None:
@@ -280,7 +337,7 @@ def run(options: argparse.Namespace) -> None:
     if not selection:
         print("No row matches the selection. The rows are:", *row_names(), sep="\n  ", file=sys.stderr)
         raise SystemExit(2)
-    if any(table.peer == "gluster" for table, _ in selection):
+    if not options.no_peer and any(table.peer == "gluster" for table, _ in selection):
         require("glusterd", package="glusterfs-server")
     if any(row.workload is workloads.mirror for _, rows in selection for row in rows):
         require("lftp", package="lftp")
@@ -288,8 +345,9 @@ def run(options: argparse.Namespace) -> None:
     with open(options.log, "a") as log:
         for table, rows in selection:
             print_header(table)
-            for result in run_table(table, rows, options):
+            for result in chain.from_iterable(run_row(table, row, options) for row in rows):
                 results.append(result)
                 print_result(result)
                 print(json.dumps(result), file=log, flush=True)
-    print(json.dumps({"rounds": options.rounds, "scale": options.scale, "release": options.release, "rows": results}))
+    rounds = max(result["rounds"] for result in results)
+    print(json.dumps({"rounds": rounds, "scale": options.scale, "release": options.release, "rows": results}))

@@ -1,6 +1,7 @@
 """The workloads of the benchmark `compare`.
 
-A workload is a context manager. It prepares one subject, and yields a function that measures one round on it.
+A workload is a context manager. It prepares one subject, and yields the steps of a round. Each step
+measures the same amount of work on every subject and in every round.
 """
 
 from __future__ import annotations
@@ -15,23 +16,21 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from functools import partial
-from itertools import cycle, islice
+from itertools import chain
 from pathlib import Path
 from typing import Any, NamedTuple
 
 from bench.common import processes
+from bench.common.processes import total_cpu_s
 from bench.common.servers import Server
 from bench.common.sftp import MIB, Sftp, run_together, sessions, write_new
 from bench.raft import minimal_commit
 from bench.raft.members import Handle
-from raftmft.bench.cpu import cpu_s
 from raftmft.bench.session import Session
 
 SMALL = 4096
-LARGE_MIB = 128
-ROUND_S = 1.5
-"""How long small files are transferred in each direction. Their number follows from the previous round's rate."""
-WARM_UP_FILES = 200
+LARGE_MIB = 64
+SMALL_FILES = 160
 DOWNLOAD_ONLY_FILES = 1000
 QUIET_STEP_S = 0.1
 MAX_QUIET_STEPS = 10
@@ -55,7 +54,7 @@ class Figure(NamedTuple):
 
 Figures = dict[str, Figure]
 """Maps the name of an operation to its figure."""
-Round = Callable[[], Figures]
+Round = Sequence[Callable[[], Figures]]
 Workload = Callable[[Any, Path, float], AbstractContextManager[Round]]
 """Takes the subject, a directory for the client's files, and the multiplier for the amount of work."""
 
@@ -64,7 +63,7 @@ def timed(server: Server, units: float, work: Callable[[], object]) -> Figure:
     """Times the work. The disk is synced first, so that earlier unwritten data does not slow it down."""
     subprocess.run(["sync", "--file-system", server.key], check=True)  # the key is on the servers' disk
     nodes_ms = {pid: processes.cpu_ms(pid) for pid in server.pids if server.cluster}
-    before_s = cpu_s(server.pids)
+    before_s = total_cpu_s(server.pids)
     began = time.perf_counter()
     work()
     elapsed_s = time.perf_counter() - began
@@ -80,87 +79,78 @@ def timed(server: Server, units: float, work: Callable[[], object]) -> Figure:
 
 def _cpu_s_when_quiet(server: Server) -> float:
     """Waits for work that follows the last reply, such as third copies, so that it does not slow the next subject."""
-    used_s = cpu_s(server.pids)
+    used_s = total_cpu_s(server.pids)
     quiet_cores = QUIET_CORES + QUIET_CORES_PER_NODE * len(server.pids)
     for _ in range(MAX_QUIET_STEPS):
         time.sleep(QUIET_STEP_S)
         previous_s = used_s
-        used_s = cpu_s(server.pids)
+        used_s = total_cpu_s(server.pids)
         if used_s - previous_s < quiet_cores * QUIET_STEP_S:
             return previous_s
     return used_s
 
 
 class _Files:
-    """The files that open sessions transfer. `uploaded` has a list of names for each session."""
+    """The files that open sessions transfer."""
 
     def __init__(self, server: Server, opened: list[Sftp], local: Path) -> None:
         self._server = server
         self._opened = opened
         self._local = local
-        self.uploaded: list[list[str]] = [[] for _ in opened]
+        self._newest: list[list[str]] = []
 
     def put(self, command: str, each: int, size: int, units: float) -> Figure:
         """Uploads `each` new files in every session."""
-        names = [
-            [f"{session}-{len(own) + number}" for number in range(each)] for session, own in enumerate(self.uploaded)
-        ]
-        for own, new in zip(self.uploaded, names, strict=True):
-            own += new
-            for name in new:
-                write_new(self._local / name, size)
-        return self._timed(command + " {}", names, units)
+        for path in self._local.iterdir():
+            path.unlink()
+        self._newest = [[secrets.token_hex(8) for _ in range(each)] for _ in self._opened]
+        for name in chain(*self._newest):
+            write_new(self._local / name, size)
+        return self._timed(command + " {}", units)
 
-    def get(self, each: int, units: float) -> Figure:
-        """Downloads the newest `each` files in every session, and repeats them if there are fewer."""
-        names = [list(islice(cycle(own[-each:]), each)) for own in self.uploaded]
-        figure = self._timed("get {0} {0}.back", names, units)
-        for name in {name for own in names for name in own}:
+    def get(self, units: float) -> Figure:
+        """Downloads the files of the last `put`."""
+        figure = self._timed("get {0} {0}.back", units)
+        for name in chain(*self._newest):
             if not filecmp.cmp(self._local / name, self._local / f"{name}.back", shallow=False):
                 raise SystemExit("a downloaded file differs from the uploaded one")
             (self._local / f"{name}.back").unlink()
         return figure
 
-    def _timed(self, command: str, names: list[list[str]], units: float) -> Figure:
-        batches = [[command.format(name) for name in own] for own in names]
+    def _timed(self, command: str, units: float) -> Figure:
+        batches = [[command.format(name) for name in own] for own in self._newest]
         return timed(self._server, units, partial(run_together, self._opened, batches))
 
 
 @contextmanager
-def small_files(
-    server: Server, local: Path, scale: float, *, count: int, ways: Sequence[str] = ("put", "get")
-) -> Iterator[Round]:
-    """Uploads files of 4 KiB with fsync and downloads them, with `count` concurrent sessions."""
+def small_files(server: Server, local: Path, scale: float, *, count: int, uploads: bool = True) -> Iterator[Round]:
+    """Uploads files of 4 KiB with fsync and downloads them, with `count` concurrent sessions.
 
-    def transfer(way: str, total: float) -> Figure:
-        each = max(1, round(total * scale / count))
-        figure = files.put("put -f", each, SMALL, each * count) if way == "put" else files.get(each, each * count)
-        rates[way] = figure.per_s
-        return figure
+    Without `uploads`, every round downloads the same files.
+    """
 
+    def put() -> Figures:
+        return {"put, files": files.put("put -f", each, SMALL, each * count)}
+
+    def get() -> Figures:
+        return {"get, files": files.get(each * count)}
+
+    each = max(1, round((SMALL_FILES if uploads else DOWNLOAD_ONLY_FILES) * scale / count))
     with sessions(server, count, local) as opened:
         files = _Files(server, opened, local)
-        rates = dict[str, float]()
-        transfer("put", WARM_UP_FILES if "put" in ways else DOWNLOAD_ONLY_FILES)
-        transfer("get", WARM_UP_FILES)
-        yield lambda: {f"{way}, files": transfer(way, rates[way] * ROUND_S) for way in ways}
+        if not uploads:
+            put()
+        yield [put, get] if uploads else [get]
 
 
 @contextmanager
 def large_files(server: Server, local: Path, scale: float, *, count: int, cipher: str = "") -> Iterator[Round]:
     """Uploads one large file in each of `count` concurrent sessions, and downloads it."""
-
-    def one_round() -> Figures:
-        found = {"put, MB": files.put("put", 1, size, total_mb), "get, MB": files.get(1, total_mb)}
-        for path in local.iterdir():
-            path.unlink()
-        return found
-
     size = max(1, int(LARGE_MIB * scale / count)) * MIB
     total_mb = count * size / 1e6
     with sessions(server, count, local, cipher) as opened:
         files = _Files(server, opened, local)
-        yield one_round
+        yield [lambda: {"put, MB": files.put("put", 1, size, total_mb)}, lambda: {"get, MB": files.get(total_mb)}]
 
 
 def unprepared(measure: Callable[[Any, Path, float], Figures]) -> Workload:
@@ -172,17 +162,17 @@ def unprepared(measure: Callable[[Any, Path, float], Figures]) -> Workload:
             with tempfile.TemporaryDirectory(dir=local) as empty:
                 return measure(subject, Path(empty), scale)
 
-        yield one_round
+        yield [one_round]
 
     return workload
 
 
-@unprepared
-def listing(server: Server, local: Path, scale: float) -> Figures:
+@contextmanager
+def listing(server: Server, local: Path, scale: float) -> Iterator[Round]:
     """Measures `ls -l` of a thousand names."""
     with sessions(server, 1, local) as (session,):
         session.run([f"mkdir name-{number}" for number in range(int(1000 * scale))])
-        return {"listings": timed(server, 40, lambda: session.run(["ls -l"] * 40))}
+        yield [lambda: {"listings": timed(server, 20, lambda: session.run(["ls -l"] * 20))}]
 
 
 @unprepared
@@ -196,12 +186,12 @@ def first_bytes(server: Server, local: Path, scale: float) -> Figures:
             lambda name, seconds, _: took.append(seconds) if name in ("open to read", "read") else None,
         )
         path = f"{server.home}/{secrets.token_hex(4)}"
-        count = int(500 * scale)
+        count = int(200 * scale)
         stored = await session.put(path, SMALL)
-        cpu = cpu_s(server.pids)
+        cpu = total_cpu_s(server.pids)
         for _ in range(count):
             await session.get(path, stored)
-        found = Figure(count / sum(took), 1e3 * (cpu_s(server.pids) - cpu) / count)
+        found = Figure(count / sum(took), 1e3 * (total_cpu_s(server.pids) - cpu) / count)
         await session.close()
         return found
 
@@ -210,8 +200,8 @@ def first_bytes(server: Server, local: Path, scale: float) -> Figures:
 
 @unprepared
 def mirror(server: Server, local: Path, scale: float) -> Figures:
-    """Measures `lftp mirror -R` of 2,000 files in 200 directories."""
-    count = int(2000 * scale)
+    """Measures `lftp mirror -R` of 200 files in 20 directories."""
+    count = int(200 * scale)
     for number in range(count):
         (local / str(number // 10)).mkdir(exist_ok=True)
         write_new(local / str(number // 10) / str(number), SMALL)
@@ -225,17 +215,17 @@ def mirror(server: Server, local: Path, scale: float) -> Figures:
 @unprepared
 def idle(server: Server, local: Path, scale: float) -> Figures:
     """Measures the idle CPU time of one of three hosts. 10 ms per second is 1% of a core."""
-    return {"seconds": Figure(1, timed(server, 3 * 4 * scale, lambda: time.sleep(4 * scale)).cpu_ms)}
+    return {"seconds": Figure(1, timed(server, 3 * 2 * scale, lambda: time.sleep(2 * scale)).cpu_ms)}
 
 
 @unprepared
 def commits(subject: list[Handle] | Path, local: Path, scale: float) -> Figures:
     """Measures the median latency of one command at a time on the leader."""
     if isinstance(subject, Path):
-        p50_s, each_s = minimal_commit.commits(subject, int(2000 * scale))
+        p50_s, each_s = minimal_commit.commits(subject, int(1000 * scale))
         return {"commits": Figure(1 / p50_s, 1e3 * each_s)}
     leader = next(member for member in subject if member.ask("look")["role"] == "leader")
     pids = [member.process.pid for member in subject]
-    cpu = cpu_s(pids)
-    done = leader.ask("load", proposers=1, seconds=2 * scale, kind="command")
-    return {"commits": Figure(1e3 / done["p50_ms"], 1e3 * (cpu_s(pids) - cpu) / done["count"])}
+    cpu = total_cpu_s(pids)
+    done = leader.ask("load", proposers=1, seconds=scale, kind="command")
+    return {"commits": Figure(1e3 / done["p50_ms"], 1e3 * (total_cpu_s(pids) - cpu) / done["count"])}
