@@ -4,7 +4,8 @@ A task that waits for a socket costs an iteration of trio's loop for each messag
 message does. Here, one task waits for all watched descriptors. It calls the callbacks of those that are readable, which
 is one *batch*, and then the hooks that finish the batch's work, such as one round of Raft for all of its messages.
 While descriptors stay readable, it serves further batches for up to SLICE_S before trio's tasks and timers run again.
-It waits only in trio, so it works with a mock clock and delays nothing while it is idle.
+While trio has nothing else to do, the task does not return to the loop between batches at all. It sleeps in the loop's
+place, and gives way as soon as a task, a timer or a descriptor of trio is due (`_IdleLoop`).
 
 Every callback belongs to a `Watch`, and the task that waits for that watch receives the callback's exception. The
 epoll descriptor and its task exist only while something is watched, so a poller is neither started nor closed, and it
@@ -14,9 +15,11 @@ keeps serving a component that finishes its work in a shielded scope.
 from __future__ import annotations
 
 import select
+from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
 from time import monotonic
+from typing import Any
 
 import trio
 
@@ -24,6 +27,8 @@ SLICE_S = 0.001
 """After this time, no further batch begins until trio's loop has run."""
 MAX_BATCH = 64
 """The maximum number of descriptors in a batch. The kernel reports the others first in the next one."""
+MAX_SLEEP_S = 60.0
+"""The longest sleep in the place of trio's loop, for when no timer is set."""
 
 Callback = Callable[[], object]
 
@@ -66,7 +71,10 @@ class Poller:
             self._epoll = None
 
     async def _run(self, epoll: select.epoll) -> None:
-        fd = -1 if epoll.closed else epoll.fileno()
+        if epoll.closed:
+            return
+        fd = epoll.fileno()
+        idle_loop = _IdleLoop(fd)
         while self._epoll is epoll:
             try:
                 await trio.lowlevel.wait_readable(fd)
@@ -75,7 +83,9 @@ class Poller:
             slice_ends_at = monotonic() + SLICE_S
             while self._epoll is epoll and (events := epoll.poll(0, MAX_BATCH)):
                 self._serve_batch(events)
-                if monotonic() >= slice_ends_at:
+                if self._epoll is epoll and idle_loop.wait_readable():
+                    slice_ends_at = monotonic() + SLICE_S
+                elif monotonic() >= slice_ends_at:
                     break
 
     def _serve_batch(self, events: list[tuple[int, int]]) -> None:
@@ -98,6 +108,50 @@ class Poller:
                     except Exception as error:
                         watch.stop(error)
             self._deferred = None
+
+
+class _RunQueue(deque[trio.lowlevel.Task]):
+    """trio's queue of runnable tasks. The loop empties it before it steps them, which hides those that still wait."""
+
+    has_stepped_one = False
+    """Whether the current iteration of the loop consists of a single task."""
+
+    def clear(self) -> None:
+        self.has_stepped_one = len(self) == 1
+        super().clear()
+
+
+class _IdleLoop:
+    """Lets the task that creates it wait for `fd` without an iteration of trio's loop, if the loop would only sleep.
+
+    trio has no public interface for this. With a version that lacks the private attributes, the task always waits in
+    trio, which only costs more.
+    """
+
+    def __init__(self, fd: int) -> None:
+        self._only_fd = [(fd, select.POLLIN)]
+        self._poll = select.poll()
+        self._poll.register(fd, select.POLLIN)
+        self._queue = _RunQueue()
+        with suppress(AttributeError):
+            runner: Any = trio.lowlevel.current_task()._runner
+            self._poll.register(runner.io_manager._epoll, select.POLLIN)  # also signals and the results of threads
+            self._next_deadline = runner.deadlines.next_deadline
+            self._sleep_time = runner.clock.deadline_to_sleep_time
+            self._idle_waiters = runner.waiting_for_idle
+            if not hasattr(runner.clock, "autojump_threshold"):  # a mock clock jumps only while the loop itself sleeps
+                if type(runner.runq) is deque:
+                    runner.runq = _RunQueue(runner.runq)
+                if isinstance(runner.runq, _RunQueue):
+                    self._queue = runner.runq
+
+    def wait_readable(self) -> bool:
+        """Blocks until `fd` is readable and returns True, or returns False as soon as trio has anything to do."""
+        queue = self._queue
+        if queue or not queue.has_stepped_one or self._idle_waiters:
+            return False
+        timeout_s = self._sleep_time(self._next_deadline())
+        return timeout_s > 0 and self._poll.poll(1000 * min(timeout_s, MAX_SLEEP_S)) == self._only_fd
 
 
 class Watch:

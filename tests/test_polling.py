@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import socket
+import threading
 from collections.abc import Callable, Iterator
 
 import pytest
@@ -11,6 +12,7 @@ import trio
 import trio.testing
 
 from raftmft.polling import Poller
+from tests.support.cluster.harness import wait_for
 
 Pair = Callable[[], tuple[socket.socket, socket.socket]]
 
@@ -129,3 +131,83 @@ async def test_a_paused_watch_is_silent_even_at_the_end_of_the_stream(
     with trio.move_on_after(60):
         await watch.wait()
     assert received == [b"x", b""] and watch.is_stopped
+
+
+class Iterations(trio.abc.Instrument):
+    """Counts the iterations of trio's loop."""
+
+    count = 0
+
+    def before_io_wait(self, timeout: float) -> None:
+        self.count += 1
+
+
+def test_messages_cost_no_iterations_of_a_loop_that_has_nothing_else_to_do(readable: Pair) -> None:
+    here, there = readable()
+    iterations = Iterations()
+    seen_at: list[int] = []
+
+    def echo() -> None:
+        seen_at.append(iterations.count)
+        here.send(here.recv(1))
+
+    def converse() -> None:
+        for _ in range(200):
+            assert there.recv(1) == b"x"
+            wait_for("the loop's thread to sleep", is_main_thread_asleep)
+            there.send(b"x")
+
+    async def main() -> None:
+        watch = Poller().watch(here.fileno(), echo)
+        await trio.to_thread.run_sync(converse)  # the result of a thread ends the poller's sleep
+        watch.stop()
+
+    trio.run(main, instruments=[iterations])
+    assert len(seen_at) >= 200 and len(set(seen_at)) <= 5
+
+
+def is_main_thread_asleep() -> bool:
+    with open(f"/proc/self/task/{threading.main_thread().native_id}/stat") as stat:
+        return stat.read().rpartition(")")[2].split()[0] == "S"
+
+
+@pytest.mark.parametrize("cause", ["timer", "earlier timer", "event", "socket", "same iteration"])
+def test_a_sleeping_poller_delays_no_task(readable: Pair, monkeypatch: pytest.MonkeyPatch, cause: str) -> None:
+    monkeypatch.setattr("raftmft.polling.MAX_SLEEP_S", 3600.0)
+    here, there = readable()
+    other, other_there = readable()
+    other.recv(1)
+
+    async def once() -> None:
+        scope = trio.CancelScope()
+        event = trio.Event()
+
+        def read() -> None:
+            here.recv(1)
+            if cause == "earlier timer":
+                scope.deadline = trio.current_time() + 0.002
+            elif cause == "event":
+                event.set()
+            elif cause == "socket":
+                other_there.send(b"x")
+
+        watch = Poller().watch(here.fileno(), read)
+        with scope:
+            if cause == "timer":
+                await trio.sleep(0.005)
+            elif cause == "socket":
+                await trio.lowlevel.wait_readable(other)
+                other.recv(1)
+            elif cause == "same iteration":
+                for _ in range(5):
+                    await trio.lowlevel.checkpoint()
+            else:
+                await event.wait()
+        watch.stop()
+
+    async def main() -> None:
+        for _ in range(20):  # trio shuffles the tasks of an iteration
+            await once()
+            there.send(b"x")
+
+    trio.run(main)
