@@ -51,7 +51,7 @@ class AttrSetter:
         """Like `at_path`, but does not follow a link at the end of the path."""
         if attrs.size is not None:
             raise FileError(Reason.INVALID)  # a link has no size to set
-        own = self._user.upload((await self._lookup.look(path, follow=False)).upload)
+        own = await self._lookup.own_at(path, follow=False)
         if own is not None:
             await self._of_upload(own, attrs)
         else:

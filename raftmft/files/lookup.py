@@ -85,12 +85,12 @@ class Lookup:
         """Returns where a path leads and what is there."""
         return await self.ask(Stat(self._session.id, path, follow, [upload.id for upload in self._session.uploads()]))
 
-    async def own_at(self, path: Path) -> Upload | None:
+    async def own_at(self, path: Path, *, follow: bool = True) -> Upload | None:
         """Returns the session's own upload that a path leads to, or None if there is none or the path is invalid."""
         if not self._session.uploads():
             return None
         try:
-            return self._session.upload((await self.look(path)).upload)
+            return self._session.upload((await self.look(path, follow=follow)).upload)
         except Refused:
             return None  # the operation that follows is refused for the same reason, and reports it
 
