@@ -17,6 +17,7 @@ from raftmft.core.command import EXPECTED_FILES, Handlers, Path
 from raftmft.core.fs.admission import check_name
 from raftmft.core.fs.attributes import check_attrs, columns_of
 from raftmft.core.fs.commands import Link, Mkdir, Remove, Rename, Rmdir, SetStat, Symlink
+from raftmft.core.fs.fresh_uploads import FRESH_MS
 from raftmft.core.fs.granted_directories import check_file_place, is_prepared, is_unused
 from raftmft.core.fs.moves import Moves
 from raftmft.core.fs.namespace import (
@@ -227,44 +228,35 @@ class NameChanges:
     def setstat(self, command: SetStat) -> dict[str, Any]:
         """Sets the attributes of a path, or of a file that this session has open."""
         principal = writer(self._state, command.session)
-        state = self._state
-        if command.file:
-            inode = self._open_file(principal, command.file)
-            text, label, rights, _ = self._place_of_file(principal, command)
-        else:
-            resolved = self._namespace.find(principal.user, command.path, follow=command.follow)
-            if resolved.kind is None:
-                need(resolved.rights, ATTRIBUTES)
-                raise not_found(command.path)
-            inode = resolved.inode
-            text = path_text(resolved.path)
-            rights = resolved.rights
-            label = self._namespace.view(principal.user).label(resolved.path)
-        if not rights & ATTRIBUTES and not self._is_part_of_upload(principal, inode, rights, command):
-            need(rights, ATTRIBUTES)
-        kind, size = state.db.execute("SELECT kind, size FROM inodes WHERE id=?", (inode,)).fetchone()
-        if kind != DIRECTORY:
-            self._namespace.gate.check(inode, finisher=principal.uid)
-        check_attrs(command.attrs, uid=principal.uid, gid=principal.uid)
-        if command.attrs.size is not None and (kind != FILE or command.attrs.size != size):
-            raise Refuse(Code.INVALID, "a size is changed by opening the file to write")
-        columns = {**columns_of(command.attrs), "ctime": state.now_s}
-        if not rights & ATTRIBUTES:
-            columns.pop("mode", None)
+        inode, place = self._target_of(principal, command)
+        columns = self._changed_columns(principal, command, inode, place.rights, finisher=principal.uid)
+        columns["ctime"] = self._state.now_s
         self._namespace.gate.history.changing(inode)
-        state.db.execute(
+        self._state.db.execute(
             f"UPDATE inodes SET {', '.join(f'{column}=?' for column in columns)} WHERE id=?", (*columns.values(), inode)
         )
         self._audit.record(
             "setstat",
             user=principal.user,
-            path=text,
-            target=label,
+            path=place.text,
+            target=place.label,
             member=principal.member,
             address=principal.address,
             session=principal.session,
         )
         return {}
+
+    def is_redundant(self, principal: Principal, command: SetStat, now_ms: int) -> bool:
+        """Returns whether `setstat` would change nothing but the ctime, or raises its Refuse. This only reads.
+
+        The state's time does not advance in an idle cluster, so a permission that expires is not taken from it: the
+        sender's period is compared with `now_ms`, and retention makes no exception for the sender.
+        """
+        inode, place = self._target_of(principal, command)
+        if self._changed_columns(principal, command, inode, place.rights):
+            return False
+        fresh = None if place.rights & ATTRIBUTES else self._namespace.fresh.get(inode)
+        return fresh is None or now_ms < fresh.since_ms + FRESH_MS
 
     # --- helpers -------------------------------------------------------------------------------------------------
     def _check_placed_link(self, principal: Principal, source: Resolved, target: Resolved) -> None:
@@ -287,6 +279,37 @@ class NameChanges:
                     f"{text_of(source.name)} is another user's symbolic link, and would lead "
                     "to where you may not read; create a link of your own",
                 ) from None
+
+    def _target_of(self, principal: Principal, command: SetStat) -> tuple[int, Place]:
+        if command.file:
+            return self._open_file(principal, command.file), self._place_of_file(principal, command)
+        view = self._namespace.view(principal.user)
+        resolved = self._namespace.find(view, command.path, follow=command.follow)
+        if resolved.kind is None:
+            need(resolved.rights, ATTRIBUTES)
+            raise not_found(command.path)
+        path = resolved.path
+        return resolved.inode, Place(path_text(path), view.label(path), resolved.rights, resolved.tree)
+
+    def _changed_columns(
+        self, principal: Principal, command: SetStat, inode: int, rights: int, *, finisher: int = 0
+    ) -> dict[str, int]:
+        """Checks a SetStat, and returns the columns to which it gives a new value. Raises Refuse."""
+        if not rights & ATTRIBUTES and not self._is_part_of_upload(principal, inode, rights, command):
+            need(rights, ATTRIBUTES)
+        kind, size, mode, atime, mtime = self._state.db.execute(
+            "SELECT kind, size, mode, atime, mtime FROM inodes WHERE id=?", (inode,)
+        ).fetchone()
+        if kind != DIRECTORY:
+            self._namespace.gate.check(inode, finisher=finisher)
+        check_attrs(command.attrs, uid=principal.uid, gid=principal.uid)
+        if command.attrs.size is not None and (kind != FILE or command.attrs.size != size):
+            raise Refuse(Code.INVALID, "a size is changed by opening the file to write")
+        columns = columns_of(command.attrs)
+        if not rights & ATTRIBUTES:
+            columns.pop("mode", None)
+        stored = {"mode": mode, "atime": atime, "mtime": mtime}
+        return {column: value for column, value in columns.items() if value != stored[column]}
 
     def _is_part_of_upload(self, principal: Principal, inode: int, rights: int, command: SetStat) -> bool:
         """Returns whether the write right is sufficient for this SetStat, in which case the mode is ignored.

@@ -52,13 +52,13 @@ class FsDomain:
         self.block_rollback = BlockRollback(state, namespace, self.uploads, audit)
         self.tree_removal = TreeRemoval(state, namespace, self.partials)
         self.renaming = Renaming(state, namespace, self.uploads)
-        name_changes = NameChanges(state, namespace, self.partials, self.uploads, audit)
+        self.name_changes = NameChanges(state, namespace, self.partials, self.uploads, audit)
         data_copies = DataCopies(state, namespace, self.partials, self.uploads, audit)
         self.handlers = combine(
             self.uploads,
             self.opens,
             self.publisher,
-            name_changes,
+            self.name_changes,
             data_copies,
             self.failures,
             self.reservations,

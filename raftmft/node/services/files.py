@@ -8,6 +8,7 @@ The frequent requests are served without a task (workers/responder.py).
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
@@ -422,7 +423,27 @@ class Files:
             own_session(worker, request.session), request.path, request.attrs, request.file, request.follow
         )
         if request.file:  # the state machine must know what the session has open
-            reply.in_task(self._reads.settle, command.session, then=lambda _: reply.after_commit(self._epoch, command))
+            reply.in_task(self._reads.settle, command.session, then=lambda _: self._set_attrs(command, reply))
+        else:
+            self._set_attrs(command, reply)
+
+    def _set_attrs(self, command: c.SetStat, reply: Responder[None]) -> None:
+        """Answers a SetStat that changes nothing like a read, and commits any other.
+
+        The local state decides whether a barrier is worth trying, so a real change waits for none. A pipelined request
+        is always committed, because a barrier does not cover the changes before it, and would delay those behind it.
+        """
+
+        def confirm() -> None:
+            if is_redundant(command, now_ms()):
+                reply.send(None)
+            else:
+                reply.after_commit(self._epoch, command, waited_s=time.monotonic() - began_s)
+
+        is_redundant = self._state.machine.senders.is_redundant
+        if reply.position is None and is_redundant(command, now_ms()):
+            began_s = time.monotonic()
+            reply.after_barrier(self._epoch, confirm)
         else:
             reply.after_commit(self._epoch, command)
 

@@ -321,6 +321,25 @@ def test_the_sender_can_check_its_upload_after_a_rule_took_it(r, action):
         assert [r.stat("g/a")[key] for key in ("mtime", "mode")] == [7, 0o100644]
 
 
+def test_a_setstat_of_a_tombstone_is_never_redundant(r):
+    r.rule(folders=["f"])
+    r.put(r.ann, "f/a", 5)
+    command = c.SetStat(r.ann, (), c.Attrs(mode=0o644), r.ok(c.OpenRead(r.ann, path("f/a")))["file"])
+    assert r.machine.senders.is_redundant(command, r.now_ms)
+    r.act(1, "move", "/:g/a")
+    assert not r.machine.senders.is_redundant(command, r.now_ms)
+
+
+def test_an_ignored_chmod_is_redundant_only_while_it_is_allowed_even_in_an_idle_cluster(r):
+    for user in ("ann", "bob"):
+        r.limit("drop-box", user)
+    r.put(r.ann, "f/a", 5)
+    is_redundant = r.machine.senders.is_redundant
+    assert is_redundant(c.SetStat(r.ann, path("f/a"), CHMOD), r.now_ms)
+    assert not is_redundant(c.SetStat(r.bob, path("f/a"), CHMOD), r.now_ms)
+    assert not is_redundant(c.SetStat(r.ann, path("f/a"), CHMOD), r.now_ms + FRESH_MS + 1)
+
+
 def test_a_tombstone_expires_and_frees_its_content(r):
     r.rule()
     r.put(r.ann, "a", 5)

@@ -86,6 +86,15 @@ def test_renames_and_links_do_not_bypass_inspection(w):
     w.ok(rename(w, "f/a.csv", "f/c.csv"))
 
 
+def test_a_setstat_of_a_pending_overwrite_is_not_judged_by_the_published_file(w):
+    w.put(w.ann, "a")
+    command = c.SetStat(w.ann, path("a"), c.Attrs(mode=0o644))
+    rule(w, hold=True)
+    assert w.machine.senders.is_redundant(command, w.now_ms)
+    hold(w, "a")
+    assert not w.machine.senders.is_redundant(command, w.now_ms)
+
+
 def test_a_pending_file_is_hidden_accepts_rename_and_setstat_and_triggers_rules_on_release(w):
     good = rule(w, hold=True)
     held = w.machine.inspection.pending

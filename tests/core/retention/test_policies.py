@@ -105,6 +105,15 @@ def test_a_protected_upload_can_still_sync_get_its_final_name_and_set_its_times(
     assert w.kept("/:f/d/x") == []
 
 
+@protections
+def test_a_setstat_of_a_protected_file_is_never_redundant_so_that_a_refusal_is_recorded(w, protection):
+    w.ok(protection)
+    for name, is_redundant in ("x", True), ("f/d/x", False):
+        w.put(w.ann, name)
+        command = c.SetStat(w.ann, path(name), c.Attrs(mode=0o644))
+        assert w.machine.senders.is_redundant(command, w.now_ms) is is_redundant
+
+
 def test_a_hold_blocks_an_open_upload_a_parent_rename_and_the_removal_of_its_user(w):
     w.ok(c.Mkdir(w.ann, path("d")))
     upload = w.begin(w.ann, "d/x")["upload"]

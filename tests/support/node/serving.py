@@ -12,6 +12,7 @@ import trio
 from raftmft.core.outcome import Code, Outcome, Rejection
 from raftmft.errors import RaftmftError
 from raftmft.node.runtime.errors import Rejected
+from raftmft.node.runtime.ordering import Position
 from raftmft.node.workers.responder import Responder
 from raftmft.wire.link import Call
 from raftmft.wire.worker.message import Message
@@ -54,9 +55,14 @@ async def responded(begin: Callable[[Responder[Any]], object], message: Any = No
     return reply.value
 
 
-async def served(routes: Routes, worker: object, message: Message) -> Any:
+async def served(routes: Routes, worker: object, message: Message, position: Position | None = None) -> Any:
     """Returns or raises the result of the message's handler."""
-    return await responded(lambda reply: reply.serve(routes.route_of(message), worker), message)
+
+    def begin(reply: Responder[Any]) -> None:
+        reply.position = position
+        reply.serve(routes.route_of(message), worker)
+
+    return await responded(begin, message)
 
 
 class CallbackEpoch:

@@ -7,10 +7,12 @@ depend on each other. play.py compares the sequential results with the contract.
 from __future__ import annotations
 
 import asyncio
+import itertools
 import random
 import struct
 import tempfile
 from collections.abc import Iterable
+from dataclasses import replace
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -76,7 +78,7 @@ class _Request(NamedTuple):
         path = s(self.path)
         other = s(self.other)
         handle = handles[self.handle]
-        mode = encode_attrs(FileAttrs(mode=0o600 + self.size % 64))
+        attrs = FileAttrs(mode=0o600 + self.size % 64)
         return {
             "create": opening(self.path, PUT if self.size % 8 else RESUME | p.FXF_EXCL),
             "resume": opening(self.path, RESUME),
@@ -85,10 +87,10 @@ class _Request(NamedTuple):
             "read": (p.READ, s(handle), struct.pack(">QI", 0, 50)),
             "close": (p.CLOSE, s(handle)),
             "fstat": (p.FSTAT, s(handle)),
-            "fsetstat": (p.FSETSTAT, s(handle), mode),
+            "fsetstat": (p.FSETSTAT, s(handle), encode_attrs(attrs)),
             "fsync": (p.EXTENDED, s("fsync@openssh.com"), s(handle)),
             "stat": (p.STAT if self.size % 2 else p.LSTAT, path),
-            "chmod": (p.SETSTAT, path, mode),
+            "chmod": (p.SETSTAT, path, encode_attrs(replace(attrs, atime=self.offset, mtime=self.offset))),
             "mkdir": (p.MKDIR, path),
             "rmdir": (p.RMDIR, path),
             "remove": (p.REMOVE, path),
@@ -107,6 +109,7 @@ class Twins:
         self._clients = (pipelining, sequential)
         self._handles: tuple[list[bytes], list[bytes]] = ([b"unknown"], [b"unknown"])
         self._offsets: dict[int, int] = {}
+        self._times = itertools.count()
 
     async def run(self, steps: int) -> None:
         """Raises AssertionError at the first difference."""
@@ -131,6 +134,8 @@ class Twins:
         handle = choice(list(self._offsets) or [0])
         size = self._random.randrange(1, 200) + choice((0, 0, 70_000))
         request = _Request(what, choice(names), choice(names), handle, self._offsets.get(handle, 0), size)
+        if what == "chmod":  # a new time makes it a change, which is audited whether or not it is pipelined
+            return request._replace(offset=next(self._times))
         if handle and what == "write":
             self._offsets[handle] += size
         elif handle and what == "close" and size % 10:  # a closed handle is sometimes used again

@@ -187,7 +187,7 @@ class Node:
         if isinstance(request, BeginUpload) and request.exclusive:
             await self.cluster.register_inline_uploads()
         if request in self._routes:
-            return await served(self._routes, self.worker, request)
+            return await served(self._routes, self.worker, request, _POSITION.get())
         if isinstance(request, CheckUpload):
             return 1 << 30
         if isinstance(request, ProbeWriter):

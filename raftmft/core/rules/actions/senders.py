@@ -15,6 +15,7 @@ from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import Handlers, Path
 from raftmft.core.fs.attributes import check_attrs, columns_of
 from raftmft.core.fs.commands import BeginUpload, Checkpoint, Publish, Remove, Rename, SetStat
+from raftmft.core.fs.name_changes import NameChanges
 from raftmft.core.fs.namespace import FILE, Namespace, Resolved, not_found
 from raftmft.core.fs.opens import Opens
 from raftmft.core.fs.uploads import Uploads
@@ -42,6 +43,7 @@ class Senders:
         self,
         state: State,
         namespace: Namespace,
+        name_changes: NameChanges,
         tombstones: Tombstones,
         uploads: Uploads,
         opens: Opens,
@@ -52,6 +54,7 @@ class Senders:
     ) -> None:
         self._state = state
         self._namespace = namespace
+        self._name_changes = name_changes
         self._fresh = namespace.fresh
         self._tombstones = tombstones
         self._uploads = uploads
@@ -79,6 +82,21 @@ class Senders:
             if self._fresh.is_sender(self._namespace.view(user).uid, resolved.inode, resolved.rights):
                 return True
         return self._tombstones.at(user, path, now_ms) is not None
+
+    def is_redundant(self, command: SetStat, now_ms: int) -> bool:
+        """Returns whether a SetStat would certainly succeed and change nothing, so that the node need not propose it.
+
+        This is never true for a tombstone or a pending file, which have attributes of their own.
+        """
+        try:
+            principal = writer(self._state, command.session)
+            return (
+                self._name_changes.is_redundant(principal, command, now_ms)
+                and self._tombstone_to_set(principal, command) is None
+                and self._inspection.pending.own(principal.user, command.path, follow=command.follow) is None
+            )
+        except Refuse:
+            return False
 
     # --- tombstones ------------------------------------------------------------------------------------------------
     def _open_checksum(self, command: OpenChecksum) -> Value:
@@ -118,12 +136,7 @@ class Senders:
         if self._tombstones.is_empty():
             return self._inner[SetStat](command)
         principal = writer(self._state, command.session)
-        if command.file:
-            tombstone = self._tombstones.of_file(principal.uid, command.file)
-        else:
-            found = self._tombstone(principal, command.path)
-            tombstone = found[0] if found is not None and self._is_vacant(found[1]) else None
-        if tombstone is None:
+        if (tombstone := self._tombstone_to_set(principal, command)) is None:
             return self._inner[SetStat](command)
         check_attrs(command.attrs, uid=principal.uid, gid=principal.uid)
         if command.attrs.size not in (None, tombstone.size):
@@ -133,6 +146,12 @@ class Senders:
         self._set_times(principal, tombstone, columns)
         self._record("setstat", principal, tombstone.parent, tombstone.name, "ok, after a rule took the file")
         return {}
+
+    def _tombstone_to_set(self, principal: Principal, command: SetStat) -> Tombstone | None:
+        if command.file:
+            return self._tombstones.of_file(principal.uid, command.file)
+        found = self._tombstone(principal, command.path)
+        return found[0] if found is not None and self._is_vacant(found[1]) else None
 
     def _set_times(self, principal: Principal, tombstone: Tombstone, columns: dict[str, Any]) -> None:
         """Gives the moved file the times that it would have if the sender had set them before the rule ran."""

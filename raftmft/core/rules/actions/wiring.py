@@ -26,7 +26,16 @@ class ActionsDomain:
         audit = context.audit
         self.tombstones = Tombstones(state, fs.namespace)
         self.senders = Senders(
-            state, fs.namespace, self.tombstones, fs.uploads, fs.opens, rules.events, inspection.verdicts, audit, inner
+            state,
+            fs.namespace,
+            fs.name_changes,
+            self.tombstones,
+            fs.uploads,
+            fs.opens,
+            rules.events,
+            inspection.verdicts,
+            audit,
+            inner,
         )
         targets = Targets(state, fs.namespace, fs.partials, fs.uploads, audit)
         self.deliveries = Deliveries(state, fs.namespace)
