@@ -13,6 +13,7 @@ import struct
 from collections.abc import Callable, Sequence
 from typing import Any
 
+from raftmft.core.command import Command
 from raftmft.core.outcome import Code, Rejection
 from raftmft.core.row_cache import RowCache
 
@@ -56,6 +57,7 @@ class State:
         "chain",
         "db",
         "index",
+        "nested",
         "next_sweep_ms",
         "next_uid",
         "now_ms",
@@ -71,6 +73,8 @@ class State:
     chain: bytes
 
     def __init__(self, db: sqlite3.Connection) -> None:
+        self.nested: list[tuple[int, Command, dict[str, Any]]] = []
+        """See Machine.nested. No outcome depends on it."""
         self.reopen(db)
 
     def reopen(self, db: sqlite3.Connection) -> None:
@@ -110,6 +114,10 @@ class State:
             for batch in batches
             for row in self.db.execute(statement.format(ids=",".join("?" * len(batch))), (*values, *batch))
         ]
+
+    def note_nested(self, command: Command, value: dict[str, Any]) -> None:
+        """Records that the current entry has applied another command, with this value, as a part of its own."""
+        self.nested.append((self.index, command, value))
 
     def mark(self) -> Mark:
         """Returns the values that `rewind` needs to undo the in-memory effects of one entry."""

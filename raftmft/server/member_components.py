@@ -33,7 +33,6 @@ from raftmft.cluster.replicator import Replicator
 from raftmft.coordination.shortage import Shortage, of_cluster
 from raftmft.coordination.swim import Load
 from raftmft.core.commands import ConfigSet
-from raftmft.core.identity.commands import Arrange, PlanStep
 from raftmft.core.levels import ENCRYPTION, EXPECTED_FILES, SMALL_FILES
 from raftmft.core.machine.state_machine import Entry
 from raftmft.core.options import REPAIR_KEY, REPAIR_RATE_KEY, SCRUB_KEY
@@ -348,7 +347,7 @@ class MemberComponents:
             self.fetcher.read,
             source.in_backup,
         )
-        self.state.subscribe(self._applied, (*CONTENT_COMMANDS, ConfigSet, Arrange, PlanStep, *RESTORE_COMMANDS))
+        self.state.subscribe(self._applied, (*CONTENT_COMMANDS, ConfigSet, *RESTORE_COMMANDS))
         self.deduplicator = Deduplicator(self.me, self.links, self.local_chunks, self.fetcher.read, self.state, counts)
         self.forwarding = Forwarding(self.me, self.pool.chain, lambda member: self.view.member(member) is not None)
 

@@ -265,7 +265,7 @@ class PlanStartStaged(Command):
     actor: str = ""
 
 
-@command(181, SAFE_TRASH)
+@command(181, SAFE_TRASH, Frees.NEVER)
 class PlanStep(Command):
     """Applies the next step of a plan, or stops the plan if `give_up` is set. Any member may propose it at any time.
 

@@ -180,7 +180,9 @@ class ConfigChanges:
         verb, kind, name, fields = change
         if kind == OPTION:
             self._check_unchanged(name, fields)
-            value = self._set_option(ConfigSet(name, str(fields.get("value", "")), actor))
+            command = ConfigSet(name, str(fields.get("value", "")), actor)
+            value = self._set_option(command)
+            self._state.note_nested(command, value)
             self._ended += value.get("sessions", [])
             if not value.get("done", True):
                 raise Refuse(Code.PERMISSION, f"this takes two keepers; have both run raftmft config set {name} VALUE")

@@ -31,7 +31,7 @@ from typing import Any
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import RELEASE_0_4, SAFE_TRASH, Command, Handlers, InPlan
 from raftmft.core.identity.access.fields import Change
-from raftmft.core.identity.commands import PlanStart, PlanStartStaged, PlanStep, Stage
+from raftmft.core.identity.commands import Arrange, PlanStart, PlanStartStaged, PlanStep, Stage
 from raftmft.core.identity.config_changes import ConfigChanges
 from raftmft.core.identity.credentials.commands import BanAdd
 from raftmft.core.identity.staging import KEPT_MS, Staging
@@ -185,19 +185,28 @@ class Plans:
 
     def _apply(self, line: bytes, actor: str, is_one_of_many: bool) -> tuple[bool, list[int]]:
         kind, items = json.loads(line)
+        if kind == COMMANDS:
+            return True, self._apply_commands(items)
+        changes = [Change(*item) for item in items]
         if kind == EMPTY:
-            return self._config_changes.empty(Change(*items[0]), actor)
-        if kind == CHANGES:
-            return True, self._config_changes.apply([Change(*item) for item in items], actor, named=is_one_of_many)
+            is_done, sessions = self._config_changes.empty(changes[0], actor)
+        else:
+            is_done, sessions = True, self._config_changes.apply(changes, actor, named=is_one_of_many)
+        self._state.note_nested(Arrange(json.dumps(items).encode(), actor), {"sessions": sessions})
+        return is_done, sessions
+
+    def _apply_commands(self, items: list[tuple[str, dict[str, Any]]]) -> list[int]:
         sessions: list[int] = []
         for name, fields in items:
             command = self._commands[name](**{field: _decoded(value) for field, value in fields.items()})
             try:
-                sessions += self._handlers[type(command)](command).get("sessions", ())
+                value = self._handlers[type(command)](command)
             except Refuse as refusal:
                 subject = fields.get("name") or fields.get("path") or fields.get("network")
                 raise Refuse(refusal.rejection.code, f"{subject}: {refusal}" if subject else str(refusal)) from None
-        return True, sessions
+            self._state.note_nested(command, value)
+            sessions += value.get("sessions", ())
+        return sessions
 
     def _stopping(self, plan: str, actor: str, cause: Refuse, done: int, steps: int, has_begun: bool) -> Refuse:
         """Returns the rejection for a step. Its cleanup function stops the plan after the step has been rolled back."""

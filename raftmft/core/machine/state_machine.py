@@ -92,6 +92,10 @@ class Machine(Domains):
         self.on_point: Callable[[int, bytes], None] | None = None
         """Called with (point, chain) at each comparison point (divergence.py). It must not block or raise."""
         self._state = State(self._db)
+        self.nested = self._state.nested
+        """The index, command and value of each command that an entry of the last batch contained: those of a PlanStep,
+        and a ConfigSet for each option in a list of changes. If that entry was rejected, they were rolled back.
+        """
         self._outcomes = OutcomeCache(self._db)
         self.audit = AuditLog(self._db)
         self.references = HomeContent(self._db)
@@ -209,6 +213,7 @@ class Machine(Domains):
         is rolled back and the node must stop. Raises ProgramTooOld if an entry raises the feature level beyond what the
         program supports.
         """
+        del self.nested[:]
         known = self._state.index // POINT_EVERY
         first = 0
         if not entries or entries[-1].index // POINT_EVERY == known:

@@ -8,7 +8,7 @@ from typing import Any
 
 from raftmft.core.command import RELEASE_0_4, WEB_ACCESS
 from raftmft.core.identity.access.fields import DIRECTORY, FOLDER, GROUP, USER
-from raftmft.core.identity.commands import Arrange, PlanStep
+from raftmft.core.identity.commands import Arrange
 from raftmft.features.accounts import (
     access_document,
     banned_users,
@@ -109,7 +109,7 @@ class AccountsFeature(Feature):
         self._monitor = DirectoryMonitor(
             node.logins.directories, node.outages, lambda: self._machine.settings.is_paused
         )
-        node.state.subscribe(self._monitor.configuration_changed, (Arrange, PlanStep))
+        node.state.subscribe(self._monitor.configuration_changed, (Arrange,))
         self._missing = MissingDirectories(node.state, node.epoch, node.is_leader)
         self._temporary_users = TemporaryUsersService(node.state, node.epoch)
         self._placeholders = PlaceholderMonitor(node.state, node.features.kinds)

@@ -17,7 +17,6 @@ from raftmft.core.acme.commands import (
     AcmeSet,
 )
 from raftmft.core.acme.state import ACCOUNT_KEY, AcmeState
-from raftmft.core.identity.commands import Arrange, PlanStep
 from raftmft.core.members.local_failures import LocalFailure
 from raftmft.errors import RaftmftError
 from raftmft.features.acme import needs
@@ -44,8 +43,6 @@ _COMMANDS = (
     AcmeFailed,
     AcmeAccountSave,
     AcmeKeepAccount,
-    Arrange,
-    PlanStep,
 )
 
 

@@ -14,7 +14,7 @@ from raftmft.core.audit.log import AuditLog
 from raftmft.core.audit.packs import Pack, PackUnreadable
 from raftmft.core.audit.proofs import Draft, draft
 from raftmft.core.audit.query import AuditQuery
-from raftmft.core.commands import Arrange, ClusterResume, ConfigSet, HoldRelease, PlanStep
+from raftmft.core.commands import ClusterResume, ConfigSet, HoldRelease
 from raftmft.core.options import TEMPORARY_KEY
 from raftmft.core.retention.audit_expiry import MAX_PACKS, Due
 from raftmft.core.retention.enforcement.policies import TICK_MS
@@ -45,7 +45,7 @@ class Expirer:
         self._packer = packer
         self._leads = leads
         self._changed = trio.Event()
-        state.subscribe(lambda *_: self._changed.set(), (Arrange, ClusterResume, ConfigSet, HoldRelease, PlanStep))
+        state.subscribe(lambda *_: self._changed.set(), (ClusterResume, ConfigSet, HoldRelease))
         state.on_installed(lambda: self._changed.set())
 
     async def run(self) -> None:

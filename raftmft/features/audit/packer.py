@@ -13,7 +13,7 @@ from raftmft.core.audit.log import AuditLog
 from raftmft.core.audit.packs import fitting
 from raftmft.core.audit.proofs import Draft, draft
 from raftmft.core.command import AUTOMATION
-from raftmft.core.commands import Arrange, ConfigSet, FeatureRaise, PlanStep, Refound
+from raftmft.core.commands import ConfigSet, FeatureRaise, Refound
 from raftmft.core.options import KEEP_RECORDS_KEY
 from raftmft.errors import RaftmftError
 from raftmft.features.audit.reading import AuditReader
@@ -31,7 +31,7 @@ MAX_REST_S = 1.0
 STORE_LIMIT_S = 60.0
 LARGE_RECORD_BYTES = 16 << 10
 MIN_KEPT_RECORDS = 64
-_CHANGES = (Arrange, AuditPack, ConfigSet, FeatureRaise, PlanStep, Refound)
+_CHANGES = (AuditPack, ConfigSet, FeatureRaise, Refound)
 """The commands that may change when the next pack is due."""
 
 

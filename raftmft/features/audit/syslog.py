@@ -35,7 +35,6 @@ from raftmft.core.audit.archive import Receiver
 from raftmft.core.audit.commands import SyslogSent, SyslogSet
 from raftmft.core.audit.formats import cef_line, json_line, syslog_frame
 from raftmft.core.audit.log import AuditLog
-from raftmft.core.identity.commands import PlanStep
 from raftmft.core.members.local_failures import LocalFailure
 from raftmft.errors import ConfigError, RaftmftError
 from raftmft.features.audit.reading import AuditReader
@@ -125,7 +124,7 @@ class Sender:
         self.first_retry_s = first_retry_s
         self._setting = trio.CancelScope()
         self._delegated: Delegated | None = None
-        state.subscribe(lambda *_: self._setting.cancel(), (SyslogSet, PlanStep))
+        state.subscribe(lambda *_: self._setting.cancel(), (SyslogSet,))
         state.on_installed(lambda: self._setting.cancel())
 
     def share_with_members(self, failover: Failover, node: JobNode) -> None:

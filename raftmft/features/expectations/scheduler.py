@@ -17,7 +17,6 @@ from raftmft.cluster.walks import QUERY_COST, Walk
 from raftmft.core.expectations.commands import ExpectationDue, ExpectationSet, ExpectationsTick
 from raftmft.core.expectations.records import Expectation
 from raftmft.core.expectations.registry import MAX_STEP_BACK_MS
-from raftmft.core.identity.commands import PlanStep
 from raftmft.features.expectations.schedule import Schedule, set_command
 from raftmft.logs.lines import fields
 from raftmft.node.host.clock import now_ms
@@ -49,7 +48,7 @@ class ExpectationScheduler:
         self._changed = trio.Event()
         self._clock_checked_ms = 0
         self._unknown_zones: set[str] = set()
-        state.subscribe(lambda *_: self._changed.set(), (ExpectationSet, PlanStep))
+        state.subscribe(lambda *_: self._changed.set(), (ExpectationSet,))
         state.on_installed(lambda: self._changed.set())
 
     def tasks(self) -> list[Task]:

@@ -24,7 +24,7 @@ def job_checks(state: ReplicatedState, clock: Callable[[], int] = now_ms) -> Ite
         "pull jobs",
         "job",
         state,
-        (c.PullJobSet, c.PullJobRemove, c.PullAcknowledge),
+        (c.PullJobSet, c.PullJobRemove, c.PullAcknowledge, c.ConnectionSet),
         machine.pulls.names,
         lambda: partial(summary_of, machine, now_ms=clock()),
         lambda summary: summary.needs_attention,

@@ -13,7 +13,6 @@ import trio
 
 from raftmft.core.command import RELEASE_0_5
 from raftmft.core.connections.commands import ConnectionSet
-from raftmft.core.identity.commands import PlanStep
 from raftmft.core.outcome import Code
 from raftmft.core.pulls import commands
 from raftmft.core.pulls.commands import PullAssign, PullBegin, PullEnd, PullLogin
@@ -74,7 +73,6 @@ _COMMANDS = (
     commands.PullJobRemove,
     commands.PullForget,
     ConnectionSet,
-    PlanStep,
     UserRename,
 )
 

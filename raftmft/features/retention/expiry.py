@@ -50,7 +50,7 @@ often.
 """
 REST_FACTOR = 3
 """During a backlog, the pause after a round is this many times as long as the round, so that clients have priority."""
-_CHANGES = (RetentionSet, HoldAdd, HoldRelease, ClusterResume)
+_CHANGES = (HoldAdd, HoldRelease, ClusterResume)
 _FIRST_TRASH = (EventAction, EventEntry, EventFileAttempt, FileRecall)
 """These often create the cluster's first trash. Other ways, such as an import, are noticed within TICK_MS."""
 
@@ -99,7 +99,7 @@ class RetentionDuty:
         self._settings = state.machine.settings
         self._changed = trio.Event()
         state.subscribe(lambda *_: self._wake(), _CHANGES)
-        state.subscribe(self._plan_advanced, (PlanStep,))
+        state.subscribe(self._policies_changed, (PlanStep, RetentionSet))
         self._is_idle = False
         self._pause_s = 0.0
         self._schedule = TreeSchedule(self._retention.policies)
@@ -161,9 +161,10 @@ class RetentionDuty:
         for at in range(0, len(versions), FILES_AT_ONCE):
             await self._epoch.execute(TrashEvict(tree, tuple(versions[at : at + FILES_AT_ONCE])))
 
-    def _plan_advanced(self, _: object, outcomes: Sequence[Outcome]) -> None:
+    def _policies_changed(self, _: object, outcomes: Sequence[Outcome]) -> None:
         """A round after each of a plan's thousands of steps would cost more than the plan."""
-        if self._is_idle or any(outcome.value.get("finished", True) for outcome in outcomes):
+        steps = {outcome.index for outcome in outcomes if not outcome.value.get("finished", True)}
+        if self._is_idle or any(outcome.index not in steps for outcome in outcomes):
             self._wake()
 
     def _accounts_changed(self, *_: object) -> None:

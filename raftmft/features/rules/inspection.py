@@ -21,7 +21,6 @@ import trio
 
 from raftmft.core.command import Verdict
 from raftmft.core.commands import Path
-from raftmft.core.identity.commands import PlanStep
 from raftmft.core.inspection.commands import HeldVerdict
 from raftmft.core.inspection.scope import Case
 from raftmft.core.manifest import EMPTY, Manifest
@@ -114,7 +113,7 @@ class InspectionRunner:
         self._wake = trio.Event()
         self._caveat_log = LimitedLog(log)
         self.on_result: Callable[[str, int, str], None] = lambda rule, version, error: None
-        state.subscribe(lambda *_: self._backoff.clear(), (RuleSet, PlanStep))
+        state.subscribe(lambda *_: self._backoff.clear(), (RuleSet,))
         state.subscribe(self._applied)
         state.on_installed(lambda: self._wake.set())
 

@@ -18,7 +18,6 @@ from raftmft.cluster.links import PeerLinks
 from raftmft.coordination.routing import RANKS
 from raftmft.core.acme.state import AcmeState
 from raftmft.core.commands import AcmeIssued, AcmeSet, ConfigSet, Refound
-from raftmft.core.identity.commands import Arrange, PlanStep
 from raftmft.core.identity.credentials.bans import Network
 from raftmft.core.options import FTP_ADDRESS_KEY, PUBLIC_URL_KEY
 from raftmft.core.protocols import FTPS, HTTPS, SFTP
@@ -112,7 +111,7 @@ class ClientPorts:
         self.opened = trio.Event()
         if node.settings.https_port or self.ftp:
             node.state.subscribe(lambda *_: self.check_names(), (AcmeIssued, AcmeSet, Refound))
-            node.state.subscribe(self._check_configuration, (Arrange, ConfigSet, PlanStep))
+            node.state.subscribe(self._check_configuration, (ConfigSet,))
             node.state.on_installed(self.check_names)
             self.certificates.read_acme(node.state.machine.settings, node.vault)
             self.certificates.refresh(self._hosts(), self._issuer())

@@ -23,7 +23,6 @@ from raftmft.cluster.certificates import fingerprint as fingerprint_of
 from raftmft.cluster.succession import WAS_REMOVED, objection
 from raftmft.core import commands as c
 from raftmft.core.commands import MemberSpec
-from raftmft.core.identity.commands import Arrange, PlanStep
 from raftmft.core.machine.state_machine import Entry
 from raftmft.core.members.certificates import LISTED
 from raftmft.core.members.registry import MAX_MEMBERS, MemberRow
@@ -56,8 +55,6 @@ _CHANGES = (
     c.ConfigSet,
     c.Refound,
     c.FeatureRaise,
-    Arrange,
-    PlanStep,
 )
 
 

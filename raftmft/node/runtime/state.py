@@ -15,7 +15,7 @@ from pathlib import Path
 import trio
 
 from raftmft.cluster.certificates import write_file
-from raftmft.core.command import Command
+from raftmft.core.command import Command, Envelope
 from raftmft.core.levels import RELEASE_0_4
 from raftmft.core.machine import database
 from raftmft.core.machine.database import check_format
@@ -65,16 +65,32 @@ class ReplicatedState:
                 outcomes = self.machine.apply_batch(entries)
         else:
             outcomes = self.machine.apply_batch(entries)
+        all_entries, all_outcomes = entries, outcomes
+        if self.machine.nested:
+            all_entries, all_outcomes = self._with_nested(entries, outcomes)
+            present = {type(entry.envelope.command) for entry in all_entries}
         for subscriber, kinds in self._subscribers:
             try:
-                if kinds is None or present <= kinds:
+                if kinds is None:
                     subscriber(entries, outcomes)
+                elif present <= kinds:
+                    subscriber(all_entries, all_outcomes)
                 elif present & kinds:
-                    wanted = [at for at, entry in enumerate(entries) if type(entry.envelope.command) in kinds]
-                    subscriber([entries[at] for at in wanted], [outcomes[at] for at in wanted])
+                    wanted = [at for at, entry in enumerate(all_entries) if type(entry.envelope.command) in kinds]
+                    subscriber([all_entries[at] for at in wanted], [all_outcomes[at] for at in wanted])
             except Exception as error:
                 self._callback_failed(subscriber, error)
         return outcomes
+
+    def _with_nested(self, entries: Sequence[Entry], outcomes: Sequence[Outcome]) -> tuple[list[Entry], list[Outcome]]:
+        """Returns the batch with an entry for each nested command that took effect, after the one that contained it."""
+        pairs = list(zip(entries, outcomes, strict=True))
+        stamps_ms = {entry.index: entry.stamp_ms for entry, outcome in pairs if outcome.ok}
+        for index, command, value in self.machine.nested:
+            if index in stamps_ms:
+                pairs.append((Entry(index, stamps_ms[index], Envelope(command)), Outcome(index, value)))
+        pairs.sort(key=lambda pair: pair[0].index)
+        return [entry for entry, _ in pairs], [outcome for _, outcome in pairs]
 
     def _callback_failed(self, callback: Callable[..., None], error: Exception) -> None:
         if not getattr(callback, "__module__", "").startswith(FEATURES):
@@ -120,7 +136,9 @@ class ReplicatedState:
         """Registers a callback for the batches that are applied from now on. Callbacks run in the order of subscribing.
 
         With `kinds`, it gets only the entries with these types of command, whatever their outcomes, and is not called
-        for a batch that has none. Without, it runs after every batch on every node, so it must be cheap.
+        for a batch that has none. Nested commands (`Machine.nested`) count as entries, so ConfigSet covers all changes
+        of options, and PlanStep is needed only to follow the plan itself. Without `kinds`, it gets the log's entries
+        after every batch on every node, so it must be cheap.
         """
         self._subscribers.append((subscriber, None if kinds is None else frozenset(kinds)))
 

@@ -26,7 +26,7 @@ from typing import Any, NamedTuple
 
 import trio
 
-from raftmft.core.commands import Arrange, ConfigSet, FeatureRaise, Path, PlanStep, Refound
+from raftmft.core.commands import ConfigSet, FeatureRaise, Path, Refound
 from raftmft.core.fs import downloads
 from raftmft.core.fs.commands import DeferredOpen, OpenRead, ReadEnd, ReadReport, RecordOpens, RecordReads
 from raftmft.core.fs.ranges import Range
@@ -61,7 +61,7 @@ LOOK_EVERY_S = 5.0
 REPORT_EVERY_S = 60.0
 """How often a node without opens reports the index from which it reads. Deletion of old content waits for that."""
 AGAIN_S = 0.25
-OPTION_CHANGES = (Arrange, ConfigSet, FeatureRaise, PlanStep, Refound)
+OPTION_CHANGES = (ConfigSet, FeatureRaise, Refound)
 """The commands that can change how opens are answered."""
 _FIXED_BYTES = 150
 

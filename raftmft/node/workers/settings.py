@@ -13,7 +13,6 @@ import trio
 from raftmft.cluster.keyring import KeyMissing
 from raftmft.core.commands import Bootstrap, ConfigSet, FeatureRaise, HostKeyChange, KeyRotate, Refound, VaultMake
 from raftmft.core.gateways.commands import GatewayAdd, GatewayConfigure, GatewayRemove
-from raftmft.core.identity.commands import Arrange, PlanStep
 from raftmft.core.identity.credentials.host_keys import ALGORITHMS_KEY, NEXT
 from raftmft.core.levels import RELEASE_0_5
 from raftmft.core.machine.state_machine import Entry
@@ -32,13 +31,11 @@ log = logging.getLogger(__name__)
 TRY_AGAIN_S = 0.1
 ANSWER_LIMIT_S = 5.0
 _CHANGES = (
-    Arrange,
     Bootstrap,
     ConfigSet,
     FeatureRaise,
     HostKeyChange,
     KeyRotate,
-    PlanStep,
     Refound,
     VaultMake,
     GatewayAdd,

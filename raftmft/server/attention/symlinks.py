@@ -32,7 +32,6 @@ _CHANGES = (
     c.RestorePut,
     c.RestoreRemove,
     c.Arrange,
-    c.PlanStep,
     c.UserRemove,
     c.UserRename,
     c.FeatureRaise,

@@ -1,9 +1,11 @@
 """Long lists of changes are applied in short entries, and still all or not at all."""
 
 import json
+from unittest.mock import Mock
 
 import pytest
 import trio
+import trio.testing
 
 from raftmft.core import commands as c
 from raftmft.core.fs import tree_removal
@@ -11,6 +13,8 @@ from raftmft.core.identity import plans, staging
 from raftmft.core.identity.access.fields import Change, encode
 from raftmft.core.identity.commands import Arrange, PlanStep
 from raftmft.core.levels import EVENT_ORDER, RELEASE_0_4, SAFE_TRASH
+from raftmft.core.machine.divergence import POINT_EVERY
+from raftmft.core.machine.state_machine import Entry
 from raftmft.core.manifest import Manifest
 from raftmft.core.names import check_path
 from raftmft.core.retention.commands import RetentionSet
@@ -19,9 +23,13 @@ from raftmft.core.rules.registry import READ_HERE
 from raftmft.errors import NoQuorum, OutcomeUnknown
 from raftmft.features.accounts.api.sharing import SharingApi
 from raftmft.features.accounts.api.users import UsersApi
+from raftmft.features.retention.expiry import RetentionDuty
 from raftmft.node.config import plans as proposing
 from raftmft.node.config.plans import PlanFinisher, run_plan
+from raftmft.node.members.roster import Roster
 from raftmft.node.runtime.errors import Rejected
+from raftmft.node.workers.evictions import Evictions
+from raftmft.node.workers.settings import WorkerSettings
 from tests.support.node.api_world import MEMBERS, Client, World
 
 pytestmark = pytest.mark.slow
@@ -283,3 +291,83 @@ async def test_a_tree_is_untouched_if_its_removal_or_a_later_step_would_be_refus
         with pytest.raises(Rejected):
             await large.run(steps)
     assert large.commands == []
+
+
+def heard(w, *kinds):
+    """Returns a list to which a new subscriber adds the commands that it gets."""
+    commands = []
+    w.state.subscribe(lambda entries, _: commands.extend(entry.envelope.command for entry in entries), kinds)
+    return commands
+
+
+def start(w, *steps):
+    w.ok(c.PlanStart("plan", 0, b"\n".join(plans.encode(steps, lambda _: 0))))
+
+
+async def test_subscribers_get_the_commands_within_the_steps_and_the_options_within_changes(w):
+    rules, options, accounts, bans = (heard(w, kind) for kind in (RuleSet, c.ConfigSet, Arrange, c.BanAdd))
+    await w.run([RuleSet("a", RULE, 0), RuleSet("b", RULE, 0)])
+    assert [rule.name for rule in rules] == ["a", "b"] and not options + accounts + bans
+    await w.run(USERS)
+    assert len(accounts) == 4 and not options
+    await w.run([Change("set", "option", "scrub.days", {"value": "9"}), c.BanAdd("192.0.2.0/24")])
+    await w.run([Change("set", "option", "scrub.days", {"value": ""})])
+    assert options == [c.ConfigSet("scrub.days", value, "root") for value in ("9", "")]
+    assert bans == [c.BanAdd("192.0.2.0/24")] and len(rules) == 2
+
+
+async def test_subscribers_get_nothing_from_a_step_that_is_rolled_back_or_repeated(w):
+    commands = heard(w, c.ConfigSet, Arrange, c.BanAdd)
+    start(w, c.BanAdd("192.0.2.0/24"), Change("set", "option", "scrub.days", {"value": "9"}), USERS[0], USERS[0])
+    step = c.Envelope(PlanStep("plan"), c.CommandId("id-n1", w.machine.members.epoch("id-n1"), 1))
+    for _ in range(2):
+        assert w.state.apply_batch([Entry(w.machine.applied + 1, w.now_ms, step)])[0].ok
+    assert "u00 exists already" in w.apply(PlanStep("plan")).rejection.text
+    assert commands == [c.BanAdd("192.0.2.0/24")]
+
+
+async def test_nested_commands_keep_their_place_and_value_in_a_batch_that_spans_transactions(w):
+    got = []
+    w.state.subscribe(lambda *batch: got.extend(zip(*batch, strict=True)), [c.BanAdd, Arrange])
+    w.ok(c.UserAdd("ann"))
+    session = w.login("ann")
+    start(w, c.BanAdd("198.51.100.0/24"), Change("set", "user", "ann", {"enabled": False}))
+    batch = enumerate([PlanStep("plan"), c.BanAdd("203.0.113.0/24"), PlanStep("plan")], POINT_EVERY - 1)
+    w.state.apply_batch([Entry(index, w.now_ms, c.Envelope(command)) for index, command in batch])
+    assert [(entry.index - POINT_EVERY, outcome.value.get("network")) for entry, outcome in got] == [
+        (-1, "198.51.100.0/24"),
+        (0, "203.0.113.0/24"),
+        (1, None),
+    ]
+    assert got[2][1].value == {"sessions": [session]}
+
+
+async def test_only_options_make_the_node_read_the_members_and_the_settings_of_its_workers_again(w):
+    member_changes = []
+    Roster(Mock(members=()), w.state, member_changes.append)
+    settings = WorkerSettings(w.state, dict, list, Mock(live={0: Mock(worker_settings=0)}))
+    await w.run([*USERS, RuleSet("a", RULE, 0), c.BanAdd("192.0.2.0/24")])
+    await w.run([Change("add", "group", "g", {})])
+    assert (len(member_changes), settings.outdated()) == (0, 0)
+    await w.run([Change("set", "option", "scrub.days", {"value": "9"}), RuleSet("b", RULE, 0)])
+    assert (len(member_changes), settings.outdated()) == (1, 1)
+
+
+async def test_a_ban_in_a_plan_closes_connections_that_have_not_logged_in(w, nursery):
+    cut = []
+    evictions = Evictions(Mock(live={}), cut.append)
+    w.state.subscribe(evictions.applied, Evictions.COMMANDS)
+    nursery.start_soon(evictions.run)
+    await w.run([c.BanAdd("192.0.2.0/24")])
+    await trio.testing.wait_all_tasks_blocked()
+    assert list(map(str, cut)) == ["192.0.2.0/24"]
+
+
+async def test_retention_is_checked_after_the_last_step_and_for_a_policy_that_is_set_meanwhile(w, monkeypatch):
+    await w.run(USERS)
+    monkeypatch.setattr(RetentionDuty, "_wake", wake := Mock())
+    RetentionDuty(w.state, w)
+    start(w, RetentionSet("/u00", trash_s=60), RetentionSet("/u01", trash_s=60))
+    for command, wakes in (PlanStep("plan"), 0), (RetentionSet("/u02", trash_s=60), 1), (PlanStep("plan"), 2):
+        w.ok(command)
+        assert wake.call_count == wakes
