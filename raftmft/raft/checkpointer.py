@@ -45,6 +45,13 @@ MAX_CHANGED_BLOCKS = 16_384
 """Limits the duration of a checkpoint, during which the WAL grows."""
 MAX_CHANGED_PAGES = 262_144
 """Limits the memory for their sums. Unlike the blocks, they include what is appended to the file."""
+REPLAY_S = 0.5
+"""A checkpoint is worthwhile once the entries after the last one have taken this long to apply."""
+QUIET_WORK_S = 0.005
+BUSY_FACTOR = 20
+"""If applying has taken more than QUIET_WORK_S since the last look, those entries must also have taken this many times
+as long as the last checkpoint. This limits what the checkpoints cost a busy member.
+"""
 VERIFY_EVERY_S = 10.0
 VERIFY_ALL_S = 86_400.0
 MIN_VERIFIED_BLOCKS = 16
@@ -113,6 +120,8 @@ class Checkpointer:
         self._cursor = random.choice(checkpoint.blocks)  # so that frequent restarts do not leave the end unverified
         self._saved_at = self._verified_at = trio.current_time()
         self._warned_at = float("-inf")
+        self._saved_work_s = self._seen_work_s = 0.0
+        self._save_took_s = 0.0
 
     @property
     def checkpoint(self) -> Checkpoint:
@@ -129,6 +138,19 @@ class Checkpointer:
         is_old = trio.current_time() - self._saved_at >= MAX_AGE_S and self.machine.applied > self.checkpoint.index
         is_large = len(self._file.changed) >= MAX_CHANGED_BLOCKS or len(self._file.sums) >= MAX_CHANGED_PAGES
         return is_old or is_large or self._file.is_copy_damaged
+
+    async def is_worthwhile(self) -> bool:
+        """Whether a checkpoint would shorten the start after a crash, and no reader would hold it up.
+
+        Call it at each look. Raises Postponed or StateFailed.
+        """
+        work_s = self._driver.compaction.work_s
+        is_busy = work_s - self._seen_work_s > QUIET_WORK_S
+        self._seen_work_s = work_s
+        if work_s - self._saved_work_s < max(REPLAY_S, BUSY_FACTOR * self._save_took_s if is_busy else 0):
+            return False
+        async with self._lock:
+            return await self._drain(PATIENCE_S)
 
     def suspect(self, blocks: Iterable[int]) -> None:
         """Has these blocks verified and repaired soon."""
@@ -169,9 +191,12 @@ class Checkpointer:
         while True:
             async with self._lock:
                 if await self._drain(patience_s):
+                    drained_at = trio.current_time()
+                    self._saved_work_s = self._driver.compaction.work_s  # only further work repeats a failed attempt
                     await self._sync_effects()
                     await self._step(self._file.save)
                     self._saved_at = trio.current_time()
+                    self._save_took_s = self._saved_at - drained_at
                     return
             readers_awaited.set()
             if trio.current_time() - began >= WARN_EVERY_S:

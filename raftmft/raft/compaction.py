@@ -92,6 +92,8 @@ class Compaction:
         self.tight_bytes: int | None = None
         """Replaces the share of the disk while that is almost full."""
         self._state_bytes = 0
+        self.work_s = 0.0
+        """The total time that applying entries has taken since startup. A replay takes about as long."""
         self.droppable: Callable[[], int] = lambda: machine.applied
         """Returns the index up to which the log may be dropped. Entries can have content that no snapshot contains."""
         if snapshots:

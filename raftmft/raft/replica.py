@@ -539,6 +539,7 @@ class Replica:
             log = self._next_batch(first, limit)
             self._apply_entries(log)
             now = patches.monotonic()
+            self.compaction.work_s += now - begun
             if now - begun > APPLY_SLICE_S:
                 self._apply_count = max(MIN_APPLY, self._apply_count // 2)
             elif log[-1][1] - first + 1 >= self._apply_count and now - begun < APPLY_SLICE_S / 2:

@@ -119,7 +119,7 @@ class Snapshotter:
             await self._install(*compaction.offered)
         elif compaction.is_due() and needs_files:
             await self.make()
-        elif compaction.is_due() or self._checkpointer.is_due():
+        elif compaction.is_due() or self._checkpointer.is_due() or await self._checkpointer.is_worthwhile():
             await self.save()
 
     # --- saving ------------------------------------------------------------------------------------------------------

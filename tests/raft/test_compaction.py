@@ -11,6 +11,7 @@ import subprocess
 import sys
 import threading
 import zlib
+from collections.abc import Sequence
 from contextlib import closing
 from pathlib import Path
 from unittest.mock import Mock
@@ -21,12 +22,15 @@ import trio.testing
 
 from raftmft.core.commands import CommandId, Envelope, NoOp
 from raftmft.core.machine.database import open_reader
+from raftmft.core.machine.state_machine import Entry
+from raftmft.core.outcome import Outcome
 from raftmft.errors import CorruptFile, ProgramTooOld
 from raftmft.node.chunks import cpu_throttle
-from raftmft.raft import checkpointer, compaction, journal, snapshots, state_file, streaming
+from raftmft.raft import checkpointer, compaction, journal, patches, replica, snapshots, state_file, streaming
 from raftmft.raft.checkpoint import Checkpoint, StateFailed
 from raftmft.raft.deflate import Deflater
 from raftmft.raft.snapshots import SnapshotFolder
+from raftmft.raft.snapshotter import Snapshotter
 from tests.support.live_files import read_existing
 from tests.support.raft.cluster import Host, LiveCluster, StoredMachine, quick_disk, until  # noqa: F401
 from tests.support.steady_clock import steady_clock  # noqa: F401
@@ -409,3 +413,59 @@ async def test_segments_are_deleted_off_the_event_loop(cluster: LiveCluster, mon
     for host in cluster.hosts.values():
         await host.stop()
     assert threads and threading.current_thread() not in threads
+
+
+@pytest.fixture
+def slow_entries(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Each batch takes REPLAY_S by the replica's clock, and the log's length never makes a checkpoint due."""
+    clock = Mock(ahead_s=0.0)
+    apply_batch = StoredMachine.apply_batch
+
+    def apply_slowly(machine: StoredMachine, entries: Sequence[Entry]) -> list[Outcome]:
+        clock.ahead_s += checkpointer.REPLAY_S
+        return apply_batch(machine, entries)
+
+    monkeypatch.setattr(replica, "patches", Mock(monotonic=lambda: patches.monotonic() + clock.ahead_s))
+    monkeypatch.setattr(StoredMachine, "apply_batch", apply_slowly)
+    monkeypatch.setattr(compaction, "SNAPSHOT_ENTRIES", 100_000)
+
+
+@pytest.mark.usefixtures("slow_entries")
+@pytest.mark.parametrize("kind", ["files", "streams"])
+async def test_a_start_after_a_crash_does_not_replay_entries_that_took_long_to_apply(
+    nursery: trio.Nursery, tmp_path: Path, kind: str
+) -> None:
+    cluster = LiveCluster(nursery, tmp_path, 1, kind)
+    await cluster.start()
+    host = await cluster.leader()
+    await fill(host, 1, 3)
+    applied = host.machine.applied
+    with trio.fail_after(60):
+        await until(lambda: host.checkpointer.checkpoint.index == applied)
+    await host.stop()
+    await host.start()
+    assert host.began_with == applied and numbers(host) == [1, 2, 3]
+    await cluster.stop()
+
+
+@pytest.mark.usefixtures("slow_entries")
+async def test_an_early_checkpoint_gives_way_to_readers_and_to_load(
+    nursery: trio.Nursery, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(Snapshotter, "_look", lambda _: trio.sleep_forever())
+    monkeypatch.setattr(checkpointer, "BUSY_FACTOR", 1e9)
+    cluster = LiveCluster(nursery, tmp_path, 1, "streams")
+    await cluster.start()
+    host = await cluster.leader()
+    looks = host.checkpointer.is_worthwhile
+    with closing(open_reader(str(host.data_dir.state))) as reader:
+        reader.executescript("BEGIN; SELECT * FROM clock")
+        await fill(host, 1, 1)
+        assert not await looks() and not checkpointer.readers_awaited.is_set()
+    assert await looks()
+    await host.checkpointer.save()
+    assert not await looks(), "nothing was applied since"
+    await fill(host, 2, 1)
+    assert not await looks(), "it is busy"
+    assert await looks()
+    await cluster.stop()
