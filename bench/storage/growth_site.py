@@ -14,7 +14,7 @@ from pathlib import Path
 from unittest.mock import patch
 from urllib.request import urlopen
 
-from bench.common.processes import cpu_ms, family
+from bench.common.processes import family, total_cpu_s
 from bench.common.servers import CHECKOUT, dev_cluster
 from raftmft.cli.common.client import Client
 from raftmft.errors import RaftmftError
@@ -45,14 +45,6 @@ def _counter(pid: int, file: str, key: str) -> int:
     with suppress(OSError, IndexError):
         return int(Path(f"/proc/{pid}/{file}").read_text().split(f"\n{key}:")[1].split()[0])
     return 0
-
-
-def _cpu_s(pid: int) -> float:
-    """Includes the children that have exited."""
-    with suppress(OSError):
-        ticks = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[13:15]
-        return sum(map(cpu_ms, family(pid))) / 1000 + sum(map(int, ticks)) / os.sysconf("SC_CLK_TCK")
-    return 0.0
 
 
 def _written_mb(pid: int) -> float:
@@ -120,9 +112,9 @@ class Site:
         while quiet_s < QUIET_S:
             if time.monotonic() > deadline:
                 raise SystemExit("the node does not become idle")
-            before = _cpu_s(pid)
+            before = total_cpu_s([pid])
             time.sleep(1)
-            quiet_s = quiet_s + 1 if _cpu_s(pid) - before < QUIET_SHARE else 0
+            quiet_s = quiet_s + 1 if total_cpu_s([pid]) - before < QUIET_SHARE else 0
 
     @contextmanager
     def measured(self, operation: str) -> Iterator[None]:
@@ -134,7 +126,7 @@ class Site:
             Path(f"/proc/{cluster.pid(name)}/clear_refs").write_text("5")  # resets the peak of resident memory
         pid = cluster.pid_or("n1")
         began = time.monotonic()
-        cpu_before = _cpu_s(pid)
+        cpu_before = total_cpu_s([pid]) if pid else 0  # the clock of the ID 0 is that of this process
         written_before = _written_mb(pid)
         yield
         seconds = time.monotonic() - began
@@ -148,7 +140,7 @@ class Site:
         peak_kib = max(_counter(cluster.pid(name), "status", "VmHWM") for name in cluster.running())
         cost = Cost(
             round(seconds, 2),
-            round(_cpu_s(pid) - cpu_before, 2),
+            round(total_cpu_s([pid]) - cpu_before, 2),
             round(_written_mb(pid) - written_before, 2),
             peak_kib // 1024,
             *max(steps, default=(0.0, "")),
