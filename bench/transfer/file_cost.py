@@ -1,8 +1,8 @@
-"""Counts what a 4 KiB file costs a cluster, in figures that depend little on the machine.
+"""Counts what a 4 KiB file, or a MiB of a large file, costs a cluster, in figures that depend little on the machine.
 
 OpenSSH's `sftp` uploads files with unique content to a new dev cluster and downloads them again. The first session uses
 a follower. Logins are not counted. Work that the cluster defers until shortly after a transfer is counted, and what the
-idle cluster spends in the same time is subtracted. All figures are per file:
+idle cluster spends in the same time is subtracted. All figures are per file, or per MiB with --mib:
 
   calls     calls of Python functions in all threads; resuming a generator or a coroutine counts as a call
   C calls   calls from Python to functions that are written in C
@@ -38,13 +38,12 @@ from typing import Any
 from unittest.mock import patch
 
 from bench.common import processes, servers
-from bench.common.sftp import Sftp, relayed, run_together, sessions, write_new
+from bench.common.sftp import MIB, Sftp, relayed, run_together, sessions, write_new
 from tests.support.cluster.harness import Cluster, wait_for
 
 CALL_COUNTER = Path(servers.__file__).with_name("call_counter")
 SIZE = 4096
 WARM_UP_FILES = 16
-IDLE_S = 2.0
 DEFERRED_S = {"put": 2.5, "get": 1.0}
 """How long deferred work is awaited. The repairer checks new files after 2 s, and reads are recorded within 0.5 s."""
 COLUMNS = {
@@ -132,7 +131,8 @@ def counted_during(work: Callable[[], object], read: Callable[[], Counts]) -> tu
 class Transfers:
     """Uploads and downloads sets of new files in open sessions."""
 
-    def __init__(self, opened: list[Sftp], local: Path, put: str) -> None:
+    def __init__(self, opened: list[Sftp], local: Path, put: str, mib: int) -> None:
+        self._mib = mib
         self._opened = opened
         self._local = local
         self._commands = {"put": put + " {0}", "get": "get {0} {0}.back"}
@@ -140,15 +140,15 @@ class Transfers:
         self._sets = 0
 
     def prepare(self, files: int) -> int:
-        """Creates about this many local files, and returns their number."""
+        """Creates about this many local files, and returns their number, or their MiB if they are large."""
         self._sets += 1
         each = max(1, files // len(self._opened))
         self._names = [
             [f"{self._sets}-{session}-{number}" for number in range(each)] for session in range(len(self._opened))
         ]
         for name in sum(self._names, []):
-            write_new(self._local / name, SIZE)
-        return each * len(self._opened)
+            write_new(self._local / name, self._mib * MIB or SIZE)
+        return each * len(self._opened) * (self._mib or 1)
 
     def run(self, way: str) -> None:
         """Transfers the files, and waits for the work that the cluster defers."""
@@ -164,21 +164,23 @@ class Transfers:
             raise SystemExit("a downloaded file differs from the uploaded one")
 
 
-def one_pass(cluster: Cluster, transfers: Transfers, files: int, read: Callable[[], Counts]) -> dict[str, Counts]:
-    """Returns the counts per file of "put" and "get", and the counts per second of "idle"."""
+def one_pass(
+    cluster: Cluster, transfers: Transfers, options: argparse.Namespace, read: Callable[[], Counts]
+) -> dict[str, Counts]:
+    """Returns the counts per file or MiB of "put" and "get", and the counts per second of "idle"."""
 
     def commit_index() -> int:
         return int(cluster.status(leader)["commit_index"])
 
     leader = cluster.leader()
-    files = transfers.prepare(files)
-    idle, idle_s = counted_during(partial(time.sleep, IDLE_S), read)
+    units = transfers.prepare(options.files or (2 if options.mib else 200))
+    idle, idle_s = counted_during(partial(time.sleep, options.idle_s), read)
     found = {"idle": {key: count / idle_s for key, count in idle.items()}}
     for way in DEFERRED_S:
         first_index = commit_index()
         counts, elapsed_s = counted_during(partial(transfers.run, way), read)
-        found[way] = {key: (count - found["idle"].get(key, 0) * elapsed_s) / files for key, count in counts.items()}
-        found[way]["", "entries", ""] = (commit_index() - first_index) / files
+        found[way] = {key: (count - found["idle"].get(key, 0) * elapsed_s) / units for key, count in counts.items()}
+        found[way]["", "entries", ""] = (commit_index() - first_index) / units
     transfers.verify()
     return found
 
@@ -225,7 +227,9 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--dir", type=Path, help="directory for the data")
     parser.add_argument("--nodes", type=int, default=3, help="number of nodes")
     parser.add_argument("--sessions", type=int, default=1, help="number of concurrent sessions")
-    parser.add_argument("--files", type=int, default=200, help="number of files in each pass")
+    parser.add_argument("--files", type=int, help="number of files in each pass (default: 200, or 2 with --mib)")
+    parser.add_argument("--mib", type=int, default=0, help="transfer files of this size, and count per MiB")
+    parser.add_argument("--idle-s", type=float, default=2, help="how long the idle cluster is measured in each pass")
     parser.add_argument(
         "--set",
         action="append",
@@ -252,35 +256,45 @@ def measure(cluster: Cluster, reports: Path, options: argparse.Namespace) -> dic
         tempfile.TemporaryDirectory(dir="/dev/shm") as local,
         sessions(server, options.sessions, Path(local)) as opened,
     ):
-        transfers = Transfers(opened, Path(local), "put -f" if options.fsync else "put")
-        transfers.prepare(WARM_UP_FILES)
+        transfers = Transfers(opened, Path(local), "put -f" if options.fsync else "put", options.mib)
+        transfers.prepare(1 if options.mib else WARM_UP_FILES)
         for way in DEFERRED_S:
             transfers.run(way)
         running = processes_of(cluster)
         relayed_sessions = relayed(server)
         leader = cluster.leader()
-        timed = one_pass(cluster, transfers, options.files, partial(kernel_counts, running))
-        profiled = one_pass(cluster, transfers, options.files, partial(call_counts, running, reports))
+        timed = one_pass(cluster, transfers, options, partial(kernel_counts, running))
+        profiled = one_pass(cluster, transfers, options, partial(call_counts, running, reports))
     if cluster.leader() != leader:
         print("warning: the leader changed during the measurement", file=sys.stderr)
+    idle = profiled["idle"] | timed["idle"]
+    each_idle = {process.name: sums(idle, process.name) for process in running}
+    print_table("idle, per second", {**each_idle, "total": sums(idle)})
     rows = []
     for way in DEFERRED_S:
         counts = profiled[way] | timed[way]
         each = {process.name: sums(counts, process.name) for process in running}
+        unit = f"MiB of {way}" if options.mib else way
         entries = counts["", "entries", ""]
         waits = {
             name: round(sum(count for key, count in counts.items() if re.fullmatch(function, key[2])), 2)
             for name, function in _COUNTED.items()
         }
         print_table(
-            f"per {way}: {entries:.2f} Raft entries, {waits['barriers']:z.2f} barriers, "
+            f"per {unit}: {entries:.2f} Raft entries, {waits['barriers']:z.2f} barriers, "
             f"{waits['requests']:z.2f} requests, {relayed_sessions} of {options.sessions} sessions relayed",
-            {**each, "total": sums(counts), "idle, per second": sums(profiled["idle"] | timed["idle"])},
+            {**each, "total": sums(counts)},
         )
         if options.profile:
             print_profile(counts, running, options.profile)
         rows.append({"way": way, "entries": entries, **waits, **sums(counts), "processes": each})
-    return {"nodes": options.nodes, "sessions": options.sessions, "relayed": relayed_sessions, "rows": rows}
+    return {
+        "nodes": options.nodes,
+        "sessions": options.sessions,
+        "relayed": relayed_sessions,
+        "rows": rows,
+        "idle": {**sums(idle), "processes": each_idle},
+    }
 
 
 def run(options: argparse.Namespace) -> None:
