@@ -4,6 +4,9 @@ These are a user with a key and a bandwidth limit, a group, a folder, grants, tw
 expectation, a retention policy and a ban. Each row has the elapsed time, the CPU time including the background work
 that follows, the peak memory of the node process, and the longest step of its event loop.
 
+With several --nodes, the first one is a follower that receives the requests and is restarted. The CPU time of `apply`
+is also given for all nodes together. `compare --only apply` measures it beside a release, in alternating rounds.
+
 With --pages, it also times each page of the panel in Chromium, from the navigation until all its data is shown.
 """
 
@@ -11,6 +14,8 @@ from __future__ import annotations
 
 import argparse
 import json
+import os
+import signal
 import socket
 import sys
 import tempfile
@@ -19,7 +24,9 @@ from dataclasses import asdict
 from pathlib import Path
 from statistics import median
 
+from bench.common.processes import total_cpu_s
 from bench.storage.growth_site import LIMIT_S, Site, populated_site
+from tests.support.cluster.harness import wait_for
 from tests.support.node.many_partners import SECRETS, document, name_of
 
 LISTS = ("users", "groups", "folders", "rules", "connections", "jobs", "expectations", "retention", "bans")
@@ -60,7 +67,9 @@ def page_times(site: Site) -> dict[str, int]:
     return times
 
 
-def measure(site: Site, partners: int, server: str) -> None:
+def measure(site: Site, partners: int, server: str, only_starts: bool) -> float:
+    """Records the costs in `site`, and returns the CPU seconds of all nodes for the first `apply`."""
+
     def call(method: str, path: str, **body: object) -> None:
         site.api().call(method, f"/api/v1/{path}", body or None, timeout_s=LIMIT_S)
 
@@ -69,13 +78,26 @@ def measure(site: Site, partners: int, server: str) -> None:
         call("POST", "apply", document=document(numbers, server, in_twelve_hours), secrets=SECRETS)
 
     one = name_of(0)
-    site.start("n1")
+    cluster = site.cluster
+    site.start(*cluster.names)
+    if cluster.leader() != cluster.names[-1]:
+        call("POST", f"members/{cluster.names[-1]}/lead")  # so that the restarts include no election
+    pids = list(map(cluster.pid, cluster.names))
+    before_s = total_cpu_s(pids)
     with site.measured("apply all partners"):
         apply(range(partners))
+    apply_cpu_s = total_cpu_s(pids) - before_s
+    print(f"{'  on all nodes':34}{apply_cpu_s:8.2f} CPU s", file=sys.stderr)
     call("PATCH", "users/demo", groups=["everyone"])
-    site.cluster.kill("n1")
+    cluster.kill("n1")
     with site.measured("start after SIGKILL"):
         site.start("n1")
+    os.kill(cluster.pid("n1"), signal.SIGTERM)
+    wait_for("the end of n1", lambda: "n1" not in cluster.running(), LIMIT_S)
+    with site.measured("start after SIGTERM"):
+        site.start("n1")
+    if only_starts:
+        return apply_cpu_s
     with site.measured("login and uploads"):
         site.cluster.sftp("n1", "".join(f"put {__file__} shared/{name_of(number)}.txt\n" for number in range(UPLOADS)))
     with site.measured("status and metrics"):
@@ -94,10 +116,14 @@ def measure(site: Site, partners: int, server: str) -> None:
         apply(range(partners, partners + 1))
     with site.measured("export"):
         call("GET", "export")
+    return apply_cpu_s
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--partners", type=int, default=10_000, help="number of partners, at most 12,000")
+    parser.add_argument("--nodes", type=int, default=1, help="number of nodes")
+    parser.add_argument("--release", default="", metavar="COMMIT", help="measure this commit instead of the checkout")
+    parser.add_argument("--only-starts", action="store_true", help="end after `apply` and the two starts")
     parser.add_argument("--pages", action="store_true", help="also time the pages of the panel; this needs Chromium")
     parser.add_argument("--dir", type=Path, help="directory for the data (default: the temporary directory)")
 
@@ -106,9 +132,10 @@ def run(options: argparse.Namespace) -> None:
     with (
         tempfile.TemporaryDirectory(dir=options.dir) as folder,
         socket.socket() as unused,
-        populated_site(Path(folder, "c"), 1, 0, 0, "") as site,
+        populated_site(Path(folder, "c").absolute(), options.nodes, 0, 0, options.release) as site,
     ):
         unused.bind(("127.0.0.1", 0))  # nothing is due during the run, and this port refuses connections
-        measure(site, options.partners, f"127.0.0.1:{unused.getsockname()[1]}")
+        apply_cpu_s = measure(site, options.partners, f"127.0.0.1:{unused.getsockname()[1]}", options.only_starts)
         pages = {"page_ms": page_times(site)} if options.pages else {}
-    print(json.dumps({"rows": [{"operation": name, **asdict(cost)} for name, cost in site.costs.items()], **pages}))
+    rows = [{"operation": name, **asdict(cost)} for name, cost in site.costs.items()]
+    print(json.dumps({"rows": rows, "apply_cpu_s": round(apply_cpu_s, 2), **pages}))
