@@ -16,7 +16,7 @@ from bench.catalog import BENCHMARKS, DEFAULT, MODULES
 COMMAND = "./scripts/bench"
 USAGE = f"""usage: {COMMAND} [NAME] [OPTIONS]
 
-Runs a benchmark. The default is `{DEFAULT}`, which needs root and takes about twenty minutes.
+Runs a benchmark. The default is `{DEFAULT}`, which needs root and takes about half an hour.
 `{COMMAND} NAME --help` describes the method and the options of a benchmark.
 """
 

@@ -6,7 +6,7 @@ DEFAULT = "compare"
 
 BENCHMARKS = {
     "transfer": {
-        "compare": "Small files, large files and listings, compared with a release, sshd and GlusterFS (the default)",
+        "compare": "Transfers, `apply` and import time, compared with a release, sshd and GlusterFS (the default)",
         "https": "Speed, CPU time and memory of transfers by HTTPS, compared with SFTP and nginx",
         "as2": "CPU time and memory of a large AS2 message, compared with an HTTPS upload",
         "ftps": "Speed and CPU time of transfers by FTPS, compared with SFTP and vsftpd",

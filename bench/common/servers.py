@@ -120,6 +120,18 @@ def _commands_of(folder: Path, release: str, search_path: Sequence[Path]) -> Ite
         yield
 
 
+def install(folder: Path, release: str) -> Path:
+    """Returns the directory with the compiled package of this checkout, or of the commit `release` beside `folder`."""
+    program = _program_of(folder, release)
+    if release:
+        if not released.is_in_history(release):
+            raise SystemExit(f"the commit {release} is not in this clone; fetch the full history")
+        program.mkdir()
+        released.unpack(release, program)
+    compileall.compile_dir(program / "raftmft", quiet=1)
+    return program
+
+
 @contextmanager
 def dev_cluster(
     folder: Path,
@@ -135,12 +147,7 @@ def dev_cluster(
     `settings` are cluster options as KEY=VALUE. `search_path` is added to the PYTHONPATH of the cluster's processes.
     """
     cluster = Cluster(folder, nodes, "--workers", str(workers or workers_per_node(nodes)))
-    if release:
-        if not released.is_in_history(release):
-            raise SystemExit(f"the commit {release} is not in this clone; fetch the full history")
-        (program := _program_of(folder, release)).mkdir()
-        released.unpack(release, program)
-    compileall.compile_dir(_program_of(folder, release) / "raftmft", quiet=1)  # as an installation does
+    install(folder, release)
     try:
         with _commands_of(folder, release, search_path):
             cluster.start()

@@ -14,7 +14,8 @@ The client is OpenSSH's `sftp`, which logs in before timing starts and chooses i
 Every upload has unique content. A round transfers 160 small files in each direction, or 64 MiB of large
 files. Small files are uploaded with fsync. Large files are not, which benefits only the peers, because raftmft always
 syncs. In the rows `journaled` and `relaxed`, that is the value of `audit.opens`, and `reads.mode` is `leased`. In the
-rows `direct`, that is the value of `replication.transport`.
+rows `direct`, that is the value of `replication.transport`. In a round of lftp or rclone, the client logs in and
+uploads 200 small files in 20 directories. A round of `apply` adds 200 partners, each with one item of every kind.
 
 These are the figures. CPU time is counted until the servers are quiet again, and includes their idle load:
 
@@ -22,9 +23,10 @@ These are the figures. CPU time is counted until the servers are quiet again, an
   CPU ms    CPU time of all server processes, per file or per MB; milliseconds per MB equal seconds per GB
   node ms   the same for the busiest node process, without its workers
   main %    the share of all node processes in the CPU time
+  entries   Raft log entries per file
   waiting   CPU usage of a subject during the turns of the others, in percent of a core: idle load and deferred work
 
-The GlusterFS rows require root. As root, GlusterFS and lftp are installed if a selected row needs them.
+The GlusterFS rows require root. As root, GlusterFS, lftp and rclone are installed if a selected row needs them.
 """
 
 from __future__ import annotations
@@ -40,7 +42,7 @@ import tempfile
 import time
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
-from contextlib import AbstractContextManager, ExitStack, contextmanager
+from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
 from dataclasses import dataclass
 from functools import partial
 from itertools import chain
@@ -58,7 +60,13 @@ from tests.support.cluster.released import LATEST, VERSIONS
 
 GCM = "aes128-gcm@openssh.com"
 NODES = {"1 node": 1, "3 nodes": 3}
-COLUMNS = {"per_s": "per s", "cpu_ms": "CPU ms", "node_cpu_ms": "node ms", "main_percent": "main %"}
+COLUMNS = {
+    "per_s": "per s",
+    "cpu_ms": "CPU ms",
+    "node_cpu_ms": "node ms",
+    "main_percent": "main %",
+    "entries": "entries",
+}
 MIN_ROUNDS = 10
 WITHIN_PERCENT = 5
 DIRECT = [("replication.transport", "direct")]
@@ -76,7 +84,7 @@ class Row:
 
 @dataclass(frozen=True, slots=True)
 class Table:
-    """The rows that are measured on one setup of raftmft and on its peer."""
+    """The rows that are measured on one setup of raftmft and on its peer, if it has one."""
 
     subject: str
     peer: str
@@ -85,7 +93,7 @@ class Table:
 
     def name_of(self, row: Row) -> str:
         """Returns the name that --only is matched against."""
-        return f"{self.subject}, {self.peer}: {row.name}"
+        return f"{self.subject}, {self.peer}: {row.name}" if self.peer else f"{self.subject}: {row.name}"
 
 
 TABLES = [
@@ -125,7 +133,9 @@ TABLES = [
             Row("GCM x8", partial(large_files, count=8, cipher=GCM)),
         ],
     ),
-    Table("3 nodes", "sshd", [Row("lftp mirror", workloads.mirror)]),
+    Table("3 nodes", "sshd", [Row("lftp mirror", workloads.mirror), Row("rclone sync", workloads.sync)]),
+    Table("3 nodes", "", [Row("apply", workloads.apply)]),
+    Table("program", "", [Row("import", workloads.imports)]),
     Table("3 members", "floor", [Row("one at a time", workloads.commits)], has_release=False),
 ]
 
@@ -150,6 +160,8 @@ def started(name: str, folder: Path, release: str = "") -> AbstractContextManage
     """Returns the context in which the subject with this name runs."""
     if name in NODES:
         return servers.raftmft(folder, NODES[name], release)
+    if name == "program":
+        return nullcontext(servers.install(folder, release))
     others: dict[str, Any] = {"sshd": servers.sshd, "gluster": servers.gluster, "3 members": _members, "floor": _folder}
     return others[name](folder)
 
@@ -240,7 +252,7 @@ def measure(row: Row, subjects: dict[str, Any], options: argparse.Namespace) -> 
 
 def print_header(table: Table) -> None:
     """Prints the names of the columns."""
-    others = "".join(f"{name:>10}  {'ratio (95% interval)':24}" for name in ("release", table.peer))
+    others = "".join(f"{name:>10}  {'ratio (95% interval)':24}" for name in ("release", table.peer) if name)
     print(f"\n{table.subject:12}{'ours':>10}{others}".rstrip(), file=sys.stderr)
 
 
@@ -292,7 +304,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
         help=f"end a row's rounds after this time, but not before round {MIN_ROUNDS} (default: %(default)s)",
     )
     parser.add_argument("--no-peer", action="store_true", help="compare only with the release")
-    parser.add_argument("--headline", action="store_true", help="run only the headline rows, in about eight minutes")
+    parser.add_argument("--headline", action="store_true", help="run only the headline rows, in about ten minutes")
     parser.add_argument(
         "--only",
         nargs="+",
@@ -323,7 +335,7 @@ def run_row(table: Table, row: Row, options: argparse.Namespace) -> Iterator[dic
         subjects = {"ours": stack.enter_context(started(table.subject, folder / "ours"))}
         if table.has_release and options.release:
             subjects["release"] = stack.enter_context(started(table.subject, folder / "release", options.release))
-        if not options.no_peer:
+        if table.peer and not options.no_peer:
             subjects["theirs"] = stack.enter_context(started(table.peer, folder / "peer"))
         for result in measure(row, subjects, options):
             yield {"subject": table.subject, "peer": table.peer, "row": row.name, **result}
@@ -339,8 +351,9 @@ def run(options: argparse.Namespace) -> None:
         raise SystemExit(2)
     if not options.no_peer and any(table.peer == "gluster" for table, _ in selection):
         require("glusterd", package="glusterfs-server")
-    if any(row.workload is workloads.mirror for _, rows in selection for row in rows):
-        require("lftp", package="lftp")
+    for workload, client in ((workloads.mirror, "lftp"), (workloads.sync, "rclone")):
+        if any(row.workload is workload for _, rows in selection for row in rows):
+            require(client, package=client)
     results = []
     with open(options.log, "a") as log:
         for table, rows in selection:

@@ -8,9 +8,11 @@ from __future__ import annotations
 
 import asyncio
 import filecmp
+import os
 import secrets
 import shlex
 import subprocess
+import sys
 import tempfile
 import time
 from collections.abc import Callable, Iterator, Sequence
@@ -27,10 +29,14 @@ from bench.common.sftp import MIB, Sftp, run_together, sessions, write_new
 from bench.raft import minimal_commit
 from bench.raft.members import Handle
 from raftmft.bench.session import Session
+from raftmft.cli.common.client import Client
+from tests.support.node import many_partners
 
 SMALL = 4096
 LARGE_MIB = 64
 SMALL_FILES = 160
+TREE_FILES = 200
+PARTNERS = 200
 DOWNLOAD_ONLY_FILES = 1000
 QUIET_STEP_S = 0.1
 MAX_QUIET_STEPS = 10
@@ -38,18 +44,24 @@ QUIET_CORES = 0.2
 """After the work, a server's CPU time is counted until its usage during one step is below this."""
 QUIET_CORES_PER_NODE = 0.05
 """Added to QUIET_CORES for each node."""
+IMPORTS = {
+    "node": "import gc, raftmft.cli.main; gc.disable(); import raftmft.server.process",  # as `raftmft node` does
+    "worker": "import raftmft.worker.main",
+}
 
 
 class Figure(NamedTuple):
     """A rate in units per second, and CPU milliseconds per unit: of all servers, and of the busiest node process.
 
-    `main_percent` is the share of all node processes, without their workers, in the servers' CPU time.
+    `main_percent` is the share of all node processes, without their workers, in the servers' CPU time. `entries`
+    are Raft log entries per unit.
     """
 
     per_s: float
     cpu_ms: float
     node_cpu_ms: float = 0.0
     main_percent: float = 0.0
+    entries: float = 0.0
 
 
 Figures = dict[str, Figure]
@@ -198,18 +210,78 @@ def first_bytes(server: Server, local: Path, scale: float) -> Figures:
     return {"opens": asyncio.run(main())}
 
 
-@unprepared
-def mirror(server: Server, local: Path, scale: float) -> Figures:
-    """Measures `lftp mirror -R` of 200 files in 20 directories."""
-    count = int(200 * scale)
+def _upload_tree(server: Server, local: Path, scale: float, command: Sequence[str]) -> Figures:
+    """Measures a client that logs in and uploads its working directory, which has ten files in each subdirectory."""
+
+    def commit_index() -> int:
+        return server.cluster.status(server.cluster.leader())["commit_index"] if server.cluster else 0
+
+    count = int(TREE_FILES * scale)
     for number in range(count):
         (local / str(number // 10)).mkdir(exist_ok=True)
         write_new(local / str(number // 10) / str(number), SMALL)
+    first_index = commit_index()
+    figure = timed(server, count, lambda: subprocess.run(command, cwd=local, check=True))
+    return {"files": figure._replace(entries=(commit_index() - first_index) / count)}
+
+
+@unprepared
+def mirror(server: Server, local: Path, scale: float) -> Figures:
+    """Measures `lftp mirror -R` into a new directory."""
     script = (
         f'set sftp:connect-program "ssh {shlex.join(server.options())}"; set net:max-retries 1; '
         f'open -u {server.user}, sftp://127.0.0.1; cd "{server.home}"; mirror -R . {secrets.token_hex(4)}'
     )
-    return {"files": timed(server, count, lambda: subprocess.run(["lftp", "-c", script], cwd=local, check=True))}
+    return _upload_tree(server, local, scale, ["lftp", "-c", script])
+
+
+@unprepared
+def sync(server: Server, local: Path, scale: float) -> Figures:
+    """Measures `rclone sync` into a new directory."""
+    login = [
+        "--sftp-host=127.0.0.1",
+        f"--sftp-port={server.ports[0]}",
+        f"--sftp-user={server.user}",
+        f"--sftp-key-file={server.key}",
+        f"--sftp-known-hosts-file={server.known_hosts}",
+    ]
+    target = f":sftp:{Path(server.home, secrets.token_hex(4))}"
+    return _upload_tree(server, local, scale, ["rclone", "sync", "--quiet", "--config=/dev/null", *login, ".", target])
+
+
+@contextmanager
+def apply(server: Server, local: Path, scale: float) -> Iterator[Round]:
+    """Measures `apply` on the leader. Each round adds partners like those of the benchmark `partners`."""
+
+    def add_partners() -> Figures:
+        nonlocal numbers
+        numbers = range(numbers.stop, numbers.stop + int(PARTNERS * scale))
+        body = {"document": many_partners.document(numbers, address, in_twelve_hours), "secrets": many_partners.SECRETS}
+        return {
+            "partners": timed(server, len(numbers), partial(api.call, "POST", "/api/v1/apply", body, timeout_s=3600))
+        }
+
+    assert server.cluster is not None
+    api = Client(str(server.cluster.folder / server.cluster.leader()), None)
+    in_twelve_hours = f"0 {(time.gmtime().tm_hour + 12) % 24} * * *"
+    numbers = range(0)
+    with many_partners.idle_server() as address:
+        yield [add_partners]
+
+
+@contextmanager
+def imports(program: Path, local: Path, scale: float) -> Iterator[Round]:
+    """Measures a new interpreter until it has imported the modules of a node, or of a worker."""
+
+    def start(kind: str) -> Figures:
+        script = f"{IMPORTS[kind]}; import os, time; print(time.process_time(), flush=True); os._exit(0)"
+        began = time.perf_counter()
+        used_s = subprocess.check_output(
+            [sys.executable, "-P", "-Wignore", "-c", script], env=os.environ | {"PYTHONPATH": program}
+        )
+        return {kind: Figure(1 / (time.perf_counter() - began), 1e3 * float(used_s))}
+
+    yield [partial(start, kind) for kind in IMPORTS]
 
 
 @unprepared

@@ -15,6 +15,7 @@ import pytest
 
 from bench.__main__ import main
 from bench.catalog import MODULES
+from tests.support.cluster.released import LATEST
 from tests.support.cluster.site_network import why_not
 
 CHECKOUT = Path(__file__).parents[2]
@@ -205,6 +206,16 @@ def test_partners(tmp_path: Path) -> None:
 
 
 @pytest.mark.soak
+def test_partners_on_three_nodes_of_a_release(tmp_path: Path) -> None:
+    words = "partners", "--partners", "20", "--nodes", "3", "--only-starts", "--release", LATEST
+    (line,) = run(*words, "--dir", str(tmp_path))
+    result = json.loads(line)
+    applied, *starts = result["rows"]
+    assert result["apply_cpu_s"] > applied["cpu_s"] > 0
+    assert [row["operation"] for row in starts] == ["start after SIGKILL", "start after SIGTERM"]
+
+
+@pytest.mark.soak
 def test_site(tmp_path: Path) -> None:
     (line,) = run(
         "site",
@@ -369,6 +380,16 @@ def test_compare(tmp_path: Path) -> None:
 
 
 @pytest.mark.soak
+def test_compare_without_a_peer(tmp_path: Path) -> None:
+    words = "compare", "--only", "lftp", "rclone", "apply", "import", "--no-peer", "--rounds", "2", "--scale", "0.05"
+    (line,) = run(*words, "--dir", str(tmp_path))
+    rows = json.loads(line)["rows"]
+    assert [row["what"] for row in rows] == ["files", "files", "partners", "node", "worker"]
+    assert all(0 < low < value < high for value, low, high in (row["ratios"]["release"]["cpu_ms"] for row in rows))
+    assert all(row["ours"]["entries"] > 1 for row in rows[:2])
+
+
+@pytest.mark.soak
 def test_scaling(tmp_path: Path) -> None:
     (line,) = run(
         "scaling",
@@ -446,6 +467,13 @@ def test_file_cost(tmp_path: Path) -> None:
         for row in (put, get, node, serving_worker)
         for column in ("calls", "c_calls", "messages", "cpu_ms")
     )
+
+
+@pytest.mark.soak
+def test_file_cost_per_mib(tmp_path: Path) -> None:
+    (line,) = run("file-cost", "--nodes", "1", "--mib", "16", "--dir", str(tmp_path))
+    result = json.loads(line)
+    assert 0 < result["rows"][0]["entries"] < 1 and result["idle"]["calls"] > 0
 
 
 @pytest.mark.soak
