@@ -77,7 +77,7 @@ class SegmentStore:
         """Stores and indexes the chunk, without syncing it. Raises StoreFull or StoreBroken."""
         self.index.require_space()
         location = self.writer.append(chunk_id, data)
-        self.index.add(chunk_id, location)
+        self.index.add_new(location.segment, ((chunk_id, location.offset, location.length),))
         return location
 
     def append_in_reserve(self, chunk_id: bytes, data: Buffer) -> Location:

@@ -235,3 +235,13 @@ class TestStore:
             seen[blake3(data).digest()] = (store.append(blake3(data).digest(), data), data)
         for chunk_id, (location, data) in seen.items():
             assert store.read(location, chunk_id) == data
+
+
+def test_an_append_does_not_search_the_index(tmp_path, monkeypatch):
+    with closing(SegmentStore(tmp_path / "chunks")) as store:
+        data = b"content"
+        chunk_id = blake3(data).digest()
+        with monkeypatch.context() as patched:
+            patched.setattr(store.index, "_copies", None)
+            location = store.append(chunk_id, data)
+        assert store.index.all(chunk_id) == [location]
