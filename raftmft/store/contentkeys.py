@@ -54,6 +54,8 @@ WITH_GMAC_NONCES = b"\x02"
 """Follows the SECRET_SIZE bytes of a secret whose key uses GMAC nonces."""
 _GMAC_IV = bytes(NONCE_SIZE)
 _HEAD = NAME_SIZE + NONCE_SIZE
+_SMALL_BYTES = 64 << 10
+"""Up to this size, creating an encryptor would cost more than copying the ciphertext."""
 _CONTEXT = "raftmft 2026-12 {} of stored content v1"
 
 
@@ -79,10 +81,13 @@ class _Key:
         hashed = content if self._gmac is None else self._gmac.encrypt(_GMAC_IV, b"", content)
         nonce = blake3(hashed, key=self._for_nonces).digest(NONCE_SIZE)
         room[:_HEAD] = self.name + nonce
-        encryptor = Cipher(self._key, GCM(nonce)).encryptor()
-        encryptor.update_into(content, room[_HEAD : end + TAG_SIZE])
-        encryptor.finalize()
-        room[end : end + TAG_SIZE] = encryptor.tag
+        if end <= _SMALL_BYTES:
+            room[_HEAD : end + TAG_SIZE] = self._aead.encrypt(nonce, content, None)
+        else:
+            encryptor = Cipher(self._key, GCM(nonce)).encryptor()
+            encryptor.update_into(content, room[_HEAD : end + TAG_SIZE])
+            encryptor.finalize()
+            room[end : end + TAG_SIZE] = encryptor.tag
         return room[: end + TAG_SIZE]
 
     def decrypt(self, stored: memoryview, room: memoryview | None) -> memoryview:

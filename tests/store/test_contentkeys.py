@@ -91,3 +91,12 @@ def test_only_keys_that_are_added_to_a_vault_get_gmac_nonces() -> None:
     assert [secret[32:] for secret in secrets] == [b"", WITH_GMAC_NONCES, WITH_GMAC_NONCES]
     assert secrets[:1] == vault.content_keys(released)
     assert [secrets[-1][:32]] == vault.content_keys(joined[-32:]), "a released version has the same newest key"
+
+
+def test_a_small_chunk_needs_no_encryptor_and_has_the_same_stored_form(monkeypatch: pytest.MonkeyPatch) -> None:
+    content = bytes(range(256)) * 16
+    with monkeypatch.context() as patched:
+        patched.setattr("raftmft.store.contentkeys._SMALL_BYTES", 0)
+        by_encryptor = keys(OLD).encrypt(content)
+    monkeypatch.setattr("raftmft.store.contentkeys.Cipher", None)
+    assert keys(OLD).encrypt(content) == by_encryptor
