@@ -160,7 +160,7 @@ class HardenedConnection(EncryptedConnection):
 
     # --- keepalive -------------------------------------------------------------------------------
     def _reset_keepalive_timer(self) -> None:
-        if self._arrived_s >= self._timer_restart_due_s:
+        if self._keepalive_interval and self._arrived_s >= self._timer_restart_due_s:
             self._timer_restart_due_s = self._arrived_s + KEEPALIVE_PRECISION * self._keepalive_interval
             super()._reset_keepalive_timer()
 
