@@ -215,11 +215,13 @@ class TlsStream:
             raise self._failed(error) from None
         pieces = []
         try:
-            while self._incoming.pending or self._tls.pending():
+            has_more = self._incoming.pending or self._tls.pending()
+            while has_more:
                 if not (piece := self._tls.read(RECORD_BYTES)):
                     is_at_end = True
                     break
                 pieces.append(piece)
+                has_more = self._incoming.pending  # such a read leaves nothing of its record
         except ssl.SSLWantReadError:
             pass
         except ssl.SSLError as error:
