@@ -12,6 +12,7 @@ import subprocess
 import sys
 import time
 from collections import deque
+from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -30,6 +31,7 @@ from raftmft.server.components import WINDOW_CHUNKS
 from raftmft.store.writer import Location, SegmentWriter
 from raftmft.wire.worker.chunks import PutChunk
 from raftmft.wire.worker.uploads import BeginUpload, Publish
+from tests.support.node.serving import responded
 
 CHUNK = b"every file of the bench has this one chunk\n" * 95
 FEEL_EVERY_S = 0.002
@@ -200,7 +202,7 @@ class ScriptedNode(Node):
             return writer.append(ids[number], data)
 
         async def put(number: int, place: Location) -> None:
-            await self.chunks.put(worker, PutChunk(upload, ids[number], *place))
+            await responded(partial(self.chunks.put, worker, PutChunk(upload, ids[number], *place)))
             window.release()
 
         async with trio.open_nursery() as nursery:
@@ -215,7 +217,8 @@ class ScriptedNode(Node):
             for start in range(0, mib, IDS_PER_INDEX):
                 index = b"".join(ids[start : start + IDS_PER_INDEX])
                 place = await trio.to_thread.run_sync(writer.append, blake3(index).digest(), index)
-                await self.chunks.put(worker, PutChunk(upload, blake3(index).digest(), *place, is_index=True))
+                report = PutChunk(upload, blake3(index).digest(), *place, is_index=True)
+                await responded(partial(self.chunks.put, worker, report))
             await trio.to_thread.run_sync(writer.sync)
         await self.files._publish(worker, Publish(session, upload, (b"ingest",), manifest, "", c.Attrs()))
         took = time.monotonic() - begun

@@ -439,8 +439,7 @@ class ByteBudget:
     async def take(self, size: int) -> None:
         """Acquires `size` bytes, which the caller must release with `give`. If cancelled, nothing is acquired."""
         await trio.lowlevel.checkpoint_if_cancelled()
-        if not self._queue and self._fits(size):
-            self.used += size
+        if self.try_take(size):
             return
         entry = (size, trio.Event())
         self._queue.append(entry)
@@ -453,6 +452,13 @@ class ByteBudget:
                 self._queue.remove(entry)
                 self._admit()
             raise
+
+    def try_take(self, size: int) -> bool:
+        """Acquires `size` bytes if that needs no waiting, and returns whether it did."""
+        if self._queue or not self._fits(size):
+            return False
+        self.used += size
+        return True
 
     def give(self, size: int) -> None:
         """Releases `size` bytes and wakes the waiting callers whose requests then fit."""

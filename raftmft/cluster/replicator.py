@@ -20,6 +20,9 @@ number of copies stays the same. The put fails if too few members have space.
 
 The replicator only decides. A chunk's `Source` moves its bytes, which for an upload stay in the worker.
 
+A task and a timer cost more than all decisions of a put that goes as planned. Such a put is therefore only *watched*:
+the callback of its last result ends it. It gets a task as soon as a copy fails, a backlog is full or RETRY_S passes.
+
 The chunk need not have been verified, because each receiver verifies it. It is hashed here only after a refusal, so
 that a damaged chunk fails the put immediately and is not blamed on the other members.
 
@@ -38,8 +41,8 @@ from __future__ import annotations
 from collections import Counter, deque
 from collections.abc import Awaitable, Callable, Collection, Sequence
 from dataclasses import dataclass
+from functools import partial
 from itertools import islice
-from typing import Protocol
 
 import trio
 
@@ -48,6 +51,7 @@ from raftmft.cluster.copy_flows import LATE_S, CopyFlows
 from raftmft.cluster.hello import PeerRefused, PeerUnreachable
 from raftmft.cluster.line_meter import LineMeter
 from raftmft.cluster.local_chunks import ChunkDamaged, is_intact
+from raftmft.cluster.put_state import Buffer, Chain, Copy, Demand, InMemory, Job, Requester, Route, Source
 from raftmft.coordination.survival import write_quorum
 from raftmft.core.manifest import CHUNK_SIZE
 from raftmft.errors import RaftmftError
@@ -90,9 +94,6 @@ TOLD_S = 10.0
 MAX_TOLD = 10_000
 """How many such copies are tracked."""
 
-Buffer = bytes | bytearray | memoryview
-Chain = Callable[[Sequence[str], bytes, Buffer, OnResult], Awaitable[None]]
-
 
 class NotEnoughHolders(RaftmftError):
     """Too few other members stored the chunk. The message contains "no quorum" if too few were reachable.
@@ -103,53 +104,6 @@ class NotEnoughHolders(RaftmftError):
 
 class NoSpaceLeft(RaftmftError):
     """Too few members have space for the chunk. A retry is safe."""
-
-
-class Source(Protocol):
-    """A chunk of `size` bytes that can be sent to other members."""
-
-    id: bytes
-    size: int
-
-    def send(self, members: Sequence[str], on_result: OnResult) -> Awaitable[None]:
-        """Like BulkPool.chain."""
-
-    async def read(self) -> Buffer:
-        """Returns the unverified data. Raises RaftmftError."""
-
-    def release(self) -> None:
-        """Frees the data, which will not be sent again. Idempotent."""
-
-
-class _InMemory:
-    """The Source for data in this process."""
-
-    def __init__(self, chain: Chain, chunk_id: bytes, data: Buffer) -> None:
-        self._chain = chain
-        self._data = data
-        self.id = chunk_id
-        self.size = len(data)
-
-    def send(self, members: Sequence[str], on_result: OnResult) -> Awaitable[None]:
-        return self._chain(members, self.id, self._data, on_result)
-
-    async def read(self) -> Buffer:
-        return self._data
-
-    def release(self) -> None:
-        self._data = b""
-
-
-@dataclass(frozen=True, slots=True)
-class Demand:
-    """What a put waits for. The functions are called repeatedly, because less may suffice once members are down."""
-
-    copies: Callable[[], int]
-    """Returns the number of copies, apart from one that the caller has made on this member."""
-    second_zone: Callable[[Collection[str]], Collection[str]] = lambda holders: ()
-    """Returns the members of which one must store the chunk besides these holders, or nothing if none has to."""
-    may_stand_in: bool = False
-    """Whether a copy on this member would add to the count."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -204,7 +158,9 @@ class Replicator:
         self._has_space = has_space
         self._nursery: trio.Nursery | None = None
         self._background: Counter[str] = Counter()
-        self._shrank = trio.Event()
+        self._shrank = trio.lowlevel.ParkingLot()
+        self._watched: dict[Job, Callable[[bool], None]] = {}  # the oldest first
+        self._has_timer = False
         self._moved_at: dict[str, float] = {}  # when a copy last succeeded, or the backlog began
         self._slow_until: dict[str, float] = {}
         self._latencies: deque[tuple[float, float]] = deque(maxlen=LATENCY_SAMPLES)  # when, and how many seconds
@@ -238,48 +194,109 @@ class Replicator:
     async def put(
         self, chunk_id: bytes, load: Callable[[], Buffer], owners: Sequence[str], need: int | Demand
     ) -> tuple[str, ...]:
-        """Like `replicate`, for the data that `load` returns. It is called once, unless no copy is needed."""
-        if self._nursery is not None and set(owners) <= {self._me} and _demand(need).copies() <= 0:
-            return ()
-        return await self.replicate(_InMemory(self._chain, chunk_id, load()), owners, need)
-
-    async def replicate(self, source: Source, owners: Sequence[str], need: int | Demand) -> tuple[str, ...]:
         """Waits until the durable copies meet `need`, and returns the members that have made them so far.
 
         All `owners` other than this member are sent a copy. A number stands for that many copies on other members.
+        `load` returns the data. It is called once, unless no copy is needed.
 
         Raises NotEnoughHolders, NoSpaceLeft, or ChunkDamaged if the data does not match the id. After cancellation,
         copies that are in progress may still arrive.
         """
-        if self._nursery is None:
-            raise NotEnoughHolders("this member is stopping; upload again through another member")
-        remote = [owner for owner in owners if owner != self._me]
-        job = _Job(source, _demand(need), self.timings.retry_s, len(owners) - write_quorum(len(owners)))
+        demand = need if isinstance(need, Demand) else Demand(lambda: need)
+        if self._nursery is not None and set(owners) <= {self._me} and demand.copies() <= 0:
+            return ()
+        job = self._begin(InMemory(self._chain, chunk_id, load()), owners, demand)
         try:
-            if remote or job.need > 0:
-                await self._gather(job, remote)
-            await self._find_space(job)
-            for member in job.deferred:
-                if member not in job.copies:
-                    self.flows.deferred(member, job.size)
+            woken = trio.Event()
+            self._watch(job, lambda _: woken.set())
+            await woken.wait()
+            await self._finish(job)
         finally:
             self._settle(job)
         return tuple(job.stored_by)
 
+    def begin_put(
+        self, source: Source, owners: Sequence[str], need: Demand, request: Requester, then: Callable[[], object]
+    ) -> None:
+        """Like `put`, but without a task of its own. Calls `then` on success, which must end the request."""
+        job = self._begin(source, owners, need)
+        request.on_end(partial(self._settle, job))
+
+        def wake(is_complete: bool) -> None:
+            if is_complete:
+                then()
+            else:
+                request.in_task(partial(self._finish, job), then=lambda _: then())
+
+        self._watch(job, wake)
+
     # --- internals ----------------------------------------------------------------------------------------------------
-    async def _gather(self, job: _Job, owners: list[str]) -> None:
+    def _begin(self, source: Source, owners: Sequence[str], demand: Demand) -> Job:
+        """Starts the first copies of a put. The caller must `_settle` it."""
+        if self._nursery is None:
+            raise NotEnoughHolders("this member is stopping; upload again through another member")
+        remote = [owner for owner in owners if owner != self._me]
+        job = Job(source, demand, remote, self.timings.retry_s, len(owners) - write_quorum(len(owners)))
+        if remote or job.need > 0:
+            job.targets = [
+                owner
+                for owner in self._with_space(job.chunk_id, remote)
+                if self._alive(owner) and not self._is_avoided(owner)
+            ]
+            self._start_all(job, self._plan(job) if self.flows.meter.map.tiers else job.targets)
+        return job
+
+    def _watch(self, job: Job, wake: Callable[[bool], None]) -> None:
+        """Calls `wake` once, with True if the put is complete, or with False if it needs `_finish`."""
+        if not (job.owners and job.has_all_owners):
+            return wake(not job.owners and job.need <= 0)
+        self._watched[job] = wake
+        if not self._has_timer:
+            assert self._nursery is not None
+            self._has_timer = True
+            self._nursery.start_soon(self._wake_late_puts)
+
+    async def _wake_late_puts(self) -> None:
+        """Is the timer of all watched puts, for as long as there are any."""
+        try:
+            while self._watched:
+                oldest = next(iter(self._watched))
+                if trio.current_time() < (due := oldest.started_at + self.timings.retry_s):
+                    await trio.sleep_until(due)
+                else:
+                    self._watched.pop(oldest)(False)
+        finally:
+            self._has_timer = False
+            while self._watched:  # this member is stopping
+                self._watched.popitem()[1](False)
+
+    def _changed(self, job: Job) -> None:
+        """Lets the put react to the end of a copy."""
+        if job.changed is not None:
+            job.changed.set()
+        elif job in self._watched:
+            if len(job.stored_by) >= job.need:
+                job.need = job.demand.copies()
+            if job.is_done():
+                self._watched.pop(job)(not (job.deferred or self._behind(job)))
+            elif not self._goes_as_planned(job):
+                self._watched.pop(job)(False)
+
+    async def _finish(self, job: Job) -> None:
+        if job.owners or job.need > 0:
+            await self._gather(job)
+        await self._find_space(job)
+        for member in job.deferred:
+            if member not in job.copies:
+                self.flows.deferred(member, job.size)
+
+    async def _gather(self, job: Job) -> None:
         """Starts copies, to stand-ins if necessary, until enough are stored. This method makes the put's decisions."""
-        started = trio.current_time()
+        started = job.started_at
         alone = ShortageTimer(started)
         full = ShortageTimer(started)
-        job.targets = [
-            owner
-            for owner in self._with_space(job.chunk_id, owners)
-            if self._alive(owner) and not self._is_avoided(owner)
-        ]
-        self._start_all(job, self._plan(job) if self.flows.meter.map.tiers else job.targets)
-        if len(job.targets) == len(owners) >= job.need:
-            await self._await_owners(job, started)
+        if job.has_all_owners:
+            await self._await_owners(job)
             job.need = job.demand.copies()
         while not job.is_done():
             if job.is_refused and not job.is_verified:
@@ -297,7 +314,7 @@ class Replicator:
             )
             slowdown = self._slowdown(now)
             self._look_at_chains(job, now, self.timings.chain_patience_s * slowdown)
-            self._start_stand_ins(job, owners, candidates, self.timings.stall_s * slowdown)
+            self._start_stand_ins(job, job.owners, candidates, self.timings.stall_s * slowdown)
             if alone_s > self.timings.unreachable_deadline_s:
                 raise NotEnoughHolders(f"no quorum: {job.progress()}; check `raftmft status`{job.complaints()}")
             if full_s > NO_ROOM_S:
@@ -314,7 +331,7 @@ class Replicator:
             await job.change()
             job.need = job.demand.copies()
 
-    def _start_stand_ins(self, job: _Job, owners: list[str], candidates: list[str], stall_s: float) -> None:
+    def _start_stand_ins(self, job: Job, owners: list[str], candidates: list[str], stall_s: float) -> None:
         """Sends the chunk to the next members in rank, in place of those that are dead, have failed or have stalled."""
         now = trio.current_time()
         hopeful = [
@@ -334,37 +351,39 @@ class Replicator:
                 self._start(job, (member,))
                 hopeful.append(member)
 
-    async def _await_owners(self, job: _Job, started: float) -> None:
+    async def _await_owners(self, job: Job) -> None:
         """Waits until enough copies are stored, or one of them may need a stand-in.
 
         A busy member has dozens of waiting puts, for which ranking all members at each wake-up would be expensive.
         """
         patience_s = min(self.timings.chain_patience_s, self.timings.stall_s, self.timings.put_deadline_s)
-        await job.change()
-        while (
-            not job.is_done()
-            and job.is_met_by(job.copies)
+        while not job.is_done() and self._goes_as_planned(job):
+            now = trio.current_time()
+            slowdown = self._slowdown(now)
+            if now - job.started_at >= patience_s * slowdown:
+                return
+            self._look_at_chains(job, now, self.timings.chain_patience_s * slowdown)
+            await job.change()
+
+    def _goes_as_planned(self, job: Job) -> bool:
+        """Returns whether the copies that were started are enough, and all of them are stored or still likely to be."""
+        return (
+            job.is_met_by(job.copies)
             and self._nursery is not None
             and all(
                 member in job.stored_by or (copy.running and self._reachable(member) and not self._is_avoided(member))
                 for member, copy in job.copies.items()
             )
-        ):
-            now = trio.current_time()
-            slowdown = self._slowdown(now)
-            if now - started >= patience_s * slowdown:
-                return
-            self._look_at_chains(job, now, self.timings.chain_patience_s * slowdown)
-            await job.change()
+        )
 
-    def _plan(self, job: _Job) -> list[str]:
+    def _plan(self, job: Job) -> list[str]:
         """Returns the members that are sent the first copies, given that some lines are worse than others."""
         lagging, stand_ins = self._may_lag(job)
         job.deferred = [member for member in lagging if self.flows.defers(member, job.size, MAX_BACKGROUND_BYTES)]
         self.counts["stood_in"] += len(stand_ins)
         return [member for member in job.targets if member not in job.deferred] + stand_ins
 
-    def _may_lag(self, job: _Job) -> tuple[list[str], list[str]]:
+    def _may_lag(self, job: Job) -> tuple[list[str], list[str]]:
         others = [
             m
             for m in self._ranking(job.chunk_id)
@@ -380,11 +399,11 @@ class Replicator:
             return [], []
         return lagging, stand_ins
 
-    def _elsewhere(self, job: _Job) -> Collection[str]:
+    def _elsewhere(self, job: Job) -> Collection[str]:
         """Returns the members in other zones, if the chunk has to leave the zone of this one."""
         return job.demand.second_zone([self._me])
 
-    def _is_stalled(self, job: _Job, member: str, limit_s: float) -> bool:
+    def _is_stalled(self, job: Job, member: str, limit_s: float) -> bool:
         """Returns whether a running copy has been silent for so long that another should be sent."""
         if self.flows.silent_s(member, job.copies[member].started_at, trio.current_time()) < limit_s:
             return False
@@ -394,7 +413,7 @@ class Replicator:
         self.flows.meter.suspect(member, is_urgent=True)
         return not self.flows.meter.is_measuring(member)
 
-    def _trickles(self, job: _Job, now: float) -> bool:
+    def _trickles(self, job: Job, now: float) -> bool:
         """Returns whether one of the copies waits for a slow line that makes progress."""
         return any(copy.running and self.flows.silent_s(m, copy.started_at, now) < 0 for m, copy in job.copies.items())
 
@@ -416,7 +435,7 @@ class Replicator:
             self.counts["stood_in_for_full"] += 1
         return roomy
 
-    def _start_all(self, job: _Job, owners: Sequence[str]) -> None:
+    def _start_all(self, job: Job, owners: Sequence[str]) -> None:
         """Starts the first copies, either along a chain or directly to each owner."""
         # A chain leaves this zone only once. A member with a backlog goes last, so that no other member waits for it.
         elsewhere = self._elsewhere(job)
@@ -432,7 +451,7 @@ class Replicator:
             if owner not in job.copies:
                 self._start(job, (owner,))
 
-    def _look_at_chains(self, job: _Job, now: float, patience_s: float) -> None:
+    def _look_at_chains(self, job: Job, now: float, patience_s: float) -> None:
         """Sends copies directly to the later members of any chain whose first member is silent or proves slow."""
         lines = self.flows.meter.map
         for route in {copy.route for copy in job.copies.values() if copy.running}:
@@ -449,23 +468,28 @@ class Replicator:
                     self._leave(job, member)
                     self._start(job, (member,))
 
-    def _start(self, job: _Job, members: tuple[str, ...]) -> None:
-        assert self._nursery is not None
-        route = _Route(members, trio.current_time())
+    def _start(self, job: Job, members: tuple[str, ...]) -> None:
+        route = Route(members, trio.current_time())
         for member in members:
-            job.copies[member] = _Copy(route)
+            job.copies[member] = Copy(route)
             self.flows.to[member].sending_bytes += job.size
-        self._nursery.start_soon(self._deliver, job, route)
+        on_result = partial(self._on_result, job, route)
+        if members == (self._me,):
+            self._in_task(job, route, partial(self._store_here, job, on_result))
+        else:
+            job.source.send(members, on_result, partial(self._in_task, job, route))
 
-    async def _deliver(self, job: _Job, route: _Route) -> None:
+    def _in_task(self, job: Job, route: Route, step: Callable[[], Awaitable[None]]) -> None:
+        if self._nursery is not None and route.left:
+            route.scope = trio.CancelScope()
+            self._nursery.start_soon(self._deliver, job, route, route.scope, step)
+
+    async def _deliver(
+        self, job: Job, route: Route, scope: trio.CancelScope, step: Callable[[], Awaitable[None]]
+    ) -> None:
         try:
-            with route.scope:
-                if route.members == (self._me,):
-                    self._on_result(job, route, self._me, await self._store_here(job))
-                else:
-                    await job.source.send(
-                        route.members, lambda member, refusal: self._on_result(job, route, member, refusal)
-                    )
+            with scope:
+                await step()
         except (PeerUnreachable, PeerRefused) as error:
             first = route.members[0]
             for member in sorted(route.left):
@@ -473,20 +497,19 @@ class Replicator:
                     job.unreachable[member] = str(error)
                     job.copies[member].failed_at = trio.current_time()
                 self._over(job, route, member, is_own=member == first)
-        finally:
-            for member in sorted(route.left):
-                self._over(job, route, member, is_own=True)
+            self._changed(job)
 
-    async def _store_here(self, job: _Job) -> str:
-        """Makes this member's copy as a stand-in. Returns why it could not, or "" once the copy is durable."""
+    async def _store_here(self, job: Job, on_result: OnResult) -> None:
+        """Makes this member's copy as a stand-in."""
         assert self._keep is not None
         try:
             await self._keep(job.chunk_id, await job.source.read())
         except (RaftmftError, OSError) as error:
-            return f"the chunk cannot be stored: {error}"
-        return ""
+            on_result(self._me, f"the chunk cannot be stored: {error}")
+        else:
+            on_result(self._me, "")
 
-    def _on_result(self, job: _Job, route: _Route, member: str, refusal: str) -> None:
+    def _on_result(self, job: Job, route: Route, member: str, refusal: str) -> None:
         """Handles the result for one member of a route, reported by that member or by an earlier one."""
         if not refusal:
             self.counts["copies"] += 1
@@ -502,9 +525,9 @@ class Replicator:
                 job.is_refused = True
                 job.copies[member].failed_at = trio.current_time()
             self._over(job, route, member, is_own=not refusal or member == route.members[0])
-        job.changed.set()
+        self._changed(job)
 
-    def _over(self, job: _Job, route: _Route, member: str, *, is_own: bool) -> None:
+    def _over(self, job: Job, route: Route, member: str, *, is_own: bool) -> None:
         """Ends an attempt. If an earlier member caused its failure (not `is_own`), sends the copy directly."""
         background = self._leave(job, member)
         if not is_own and self._nursery is not None and self._alive(member):
@@ -516,9 +539,8 @@ class Replicator:
             self._leave_to_repair()
         if background:
             job.let_go()
-        job.changed.set()
 
-    def _leave(self, job: _Job, member: str) -> bool:
+    def _leave(self, job: Job, member: str) -> bool:
         """Marks the member's copy as not in progress, and returns whether it was a background copy."""
         copy = job.copies[member]
         copy.route.left.discard(member)
@@ -527,8 +549,8 @@ class Replicator:
         if copy.background:
             copy.background = False
             self._background[member] -= job.size
-            self._shrank.set()
-            self._shrank = trio.Event()
+            if self._shrank:
+                self._shrank.unpark_all()
             return True
         return False
 
@@ -536,36 +558,39 @@ class Replicator:
         self.counts["left_to_repair"] += 1
         self._left_at.append(trio.current_time())
 
-    async def _find_space(self, job: _Job) -> None:
+    async def _find_space(self, job: Job) -> None:
         """Waits until the unfinished copies fit into their members' backlogs, unless those stall or time runs out."""
         give_up = trio.current_time() + self.timings.room_wait_s
-        while (now := trio.current_time()) < give_up and (
-            behind := [
-                member
-                for member, copy in job.copies.items()
-                if copy.running
-                and self._background[member] + job.size > MAX_BACKGROUND_BYTES
-                and now - self._moved_at.get(member, 0.0) < self.timings.stall_s
-                and not self._lags(job, member)
-            ]
-        ):
+        while (now := trio.current_time()) < give_up and (behind := self._behind(job)):
             for member in behind:
                 self.flows.waits_for(member, now)
             self.counts["held_up"] += 1
             with trio.move_on_after(self.timings.retry_s):
-                await self._shrank.wait()
+                await self._shrank.park()
 
-    def _lags(self, job: _Job, member: str) -> bool:
+    def _behind(self, job: Job) -> list[str]:
+        """Returns the members that make progress, but whose backlogs have no space for their unfinished copies."""
+        return [
+            member
+            for member, copy in job.copies.items()
+            if copy.running
+            and self._background[member] + job.size > MAX_BACKGROUND_BYTES
+            and trio.current_time() - self._moved_at.get(member, 0.0) < self.timings.stall_s
+            and not self._lags(job, member)
+        ]
+
+    def _lags(self, job: Job, member: str) -> bool:
         return member in self.flows.meter.map.tiers and member in self._may_lag(job)[0]
 
-    def _settle(self, job: _Job) -> None:
+    def _settle(self, job: Job) -> None:
         """Moves the unfinished copies to the background when the put ends, within MAX_BACKGROUND_BYTES."""
+        self._watched.pop(job, None)
         for member, copy in list(job.copies.items()):
             if copy.running:
                 self._put_behind(job, member)
         job.let_go()
 
-    def _put_behind(self, job: _Job, member: str) -> None:
+    def _put_behind(self, job: Job, member: str) -> None:
         copy = job.copies[member]
         copy.background = True
         if not self._background[member]:
@@ -576,12 +601,8 @@ class Replicator:
             route = copy.route
             self._leave(job, member)
             self._leave_to_repair()
-            if not route.left:
+            if not route.left and route.scope is not None:
                 route.scope.cancel()
-
-
-def _demand(need: int | Demand) -> Demand:
-    return need if isinstance(need, Demand) else Demand(lambda: need)
 
 
 class ShortageTimer:
@@ -597,90 +618,3 @@ class ShortageTimer:
         self._looked_at = now
         self._alone_s = self._alone_s + step if is_alone else 0.0
         return self._alone_s
-
-
-class _Route:
-    """The path of a chunk to one member or along a chain. `left` contains the members without a result yet."""
-
-    def __init__(self, members: tuple[str, ...], started_at: float) -> None:
-        self.members = members
-        self.started_at = started_at
-        self.left = set(members)
-        self.scope = trio.CancelScope()
-
-
-class _Copy:
-    """The latest attempt to send the chunk to one member."""
-
-    def __init__(self, route: _Route) -> None:
-        self.route = route
-        self.started_at = route.started_at
-        self.failed_at = float("-inf")
-        self.running = True
-        self.background = False
-
-
-class _Job:
-    """The state of one put, which lasts as long as any of its copies is in progress."""
-
-    def __init__(self, source: Source, demand: Demand, retry_s: float, spare_owners: int) -> None:
-        self.source = source
-        self.chunk_id = source.id
-        self.size = source.size
-        self.demand = demand
-        self.need = demand.copies()
-        self._retry_s = retry_s
-        self.spare_owners = spare_owners
-        self.targets: list[str] = []
-        """The other owners that work, and the stand-ins for full ones."""
-        self.deferred: list[str] = []
-        self.copies: dict[str, _Copy] = {}
-        self.stored_by: dict[str, None] = {}
-        self.unreachable: dict[str, str] = {}
-        self.refusals: dict[str, str] = {}
-        self.is_refused = self.is_verified = False
-        self.changed = trio.Event()
-
-    def is_met_by(self, holders: Collection[str]) -> bool:
-        """Returns whether copies on these members would be sufficient."""
-        return len(holders) >= self.need and not self.demand.second_zone(holders)
-
-    def is_done(self) -> bool:
-        """Returns whether the chunk may be acknowledged."""
-        return self.is_met_by(self.stored_by)
-
-    def progress(self) -> str:
-        """Describes which copies are missing, for an error message."""
-        if len(self.stored_by) >= self.need:
-            return "no members in a second zone stored the chunk"
-        return f"{len(self.stored_by)} of {self.need} other members stored the chunk"
-
-    async def change(self) -> None:
-        """Waits until a member answers or fails, or for RETRY_S."""
-        self.changed = trio.Event()
-        with trio.move_on_after(self._retry_s):
-            await self.changed.wait()
-
-    def may_start(self, member: str, now: float) -> bool:
-        """Returns False if the member's copy is in progress, is stored, or failed less than RETRY_S ago."""
-        copy = self.copies.get(member)
-        return copy is None or not (copy.running or member in self.stored_by or now - copy.failed_at < self._retry_s)
-
-    def answered(self, member: str, refusal: str = "") -> None:
-        """Records the member's result, which replaces any earlier error."""
-        self.unreachable.pop(member, None)
-        self.refusals.pop(member, None)
-        if refusal:
-            self.refusals[member] = refusal
-        else:
-            self.stored_by[member] = None
-
-    def let_go(self) -> None:
-        """Frees the data if no copy is in progress. Called after the put has ended. Late results may still arrive."""
-        if not any(copy.running for copy in self.copies.values()):
-            self.source.release()
-
-    def complaints(self) -> str:
-        """Returns the members' errors, formatted as a suffix for a one-line error message."""
-        said = {**self.unreachable, **self.refusals}
-        return f" ({'; '.join(said[member] for member in sorted(said))})" if said else ""

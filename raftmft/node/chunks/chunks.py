@@ -14,16 +14,18 @@ from __future__ import annotations
 
 import logging
 from collections import Counter
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
+from functools import partial
+from typing import Any
 
 import trio
 
 from raftmft.cluster.fetcher import Fetcher
 from raftmft.cluster.local_chunks import look_up
+from raftmft.cluster.put_state import Demand
 from raftmft.cluster.repairer import Repairer
-from raftmft.cluster.replicator import Demand, NoSpaceLeft, Replicator
+from raftmft.cluster.replicator import NoSpaceLeft, Replicator
 from raftmft.coordination.survival import write_quorum
 from raftmft.core.manifest import EMPTY, ID_SIZE, MAX_STORED, Manifest
 from raftmft.core.members import placement
@@ -75,6 +77,19 @@ class Upload:
     def if_running(self) -> Upload | None:
         """Returns this upload, or None if it has ended."""
         return None if self.ended else self
+
+    def put_begins(self, epoch: int) -> None:
+        """Records that a chunk is being acknowledged under this placement epoch, until `put_ends`."""
+        self.pending += 1
+        self.under_way[epoch] += 1
+        self.oldest = min(self.oldest, epoch)
+
+    def put_ends(self, epoch: int) -> None:
+        """Undoes `put_begins`, apart from `oldest`."""
+        self.pending -= 1
+        self.under_way[epoch] -= 1
+        if not self.under_way[epoch]:
+            self.under_way.pop(epoch)
 
 
 class Chunks:
@@ -204,36 +219,33 @@ class Chunks:
             raise RaftmftError(known.failed or f"{counted(known.pending, 'chunk')} not replicated yet")
 
     @handles
-    def put_request(self, worker: Worker, request: PutChunk, reply: Responder[None]) -> None:
-        """Handles chunk.put. The only storing member of a cluster has nothing to wait for, and needs no task."""
-        if [member.id for member in self._members()] != [self._me]:
-            return reply.in_task(self.put, worker, request)
+    def put(self, worker: Worker, request: PutChunk, reply: Responder[None]) -> None:
+        """Handles chunk.put: indexes a chunk that the worker has appended, and replicates it to the other owners.
+
+        Answers once a write quorum stores it. The worker's copy counts if this member is an owner. After an error, such
+        as too few reachable owners, the upload cannot be published.
+        """
         upload, chunk_id, location = self._reported(worker, request)
-        upload.oldest = min(upload.oldest, self._coverage.epoch())
         try:
+            # A location that does not exist would later fail a sync and stop the node.
             self._storage.check(location, chunk_id)
             self._storage.index.add(chunk_id, location)
         except BaseException as error:
             upload.failed = f"a chunk could not be stored: {error}"
+            self._drop_if_damaged(chunk_id, location, error)
             raise
-        reply.send(None)
-
-    async def put(self, worker: Worker, request: PutChunk) -> None:
-        """Indexes a chunk that the worker has appended, and replicates it to the other owners.
-
-        Returns once a write quorum stores it. The worker's copy counts if this member is an owner. Raises RaftmftError
-        if too few owners can be reached, and the upload then cannot be published.
-        """
-        upload, chunk_id, location = self._reported(worker, request)
-        owners = self._owners(chunk_id, self._members(), request.is_index)
+        members = self._members()
+        if len(members) == 1 and members[0].id == self._me:
+            upload.oldest = min(upload.oldest, self._coverage.epoch())
+            return reply.send(None)
+        owners = self._owners(chunk_id, members, request.is_index)
+        need = self._demand(upload, reply, has_own_copy=self._me in owners)
+        reply.on_end(lambda: self._drop_if_damaged(chunk_id, location, reply.error))
         chunk = WorkerChunk(self._outgoing, worker, chunk_id, location, location.length)
-        try:
-            with self._copying(upload, has_own_copy=self._me in owners) as need:
-                # A location that does not exist would later fail a sync and stop the node.
-                self._storage.check(location, chunk_id)
-                self._storage.index.add(chunk_id, location)
-                await self._replicator.replicate(chunk, owners, need)
-        except ChunkCorrupt as error:
+        self._replicator.begin_put(chunk, owners, need, reply, partial(reply.send, None))
+
+    def _drop_if_damaged(self, chunk_id: bytes, location: Location, error: BaseException | None) -> None:
+        if isinstance(error, ChunkCorrupt):
             log.error(
                 "chunk %s of an upload is damaged at %s:%d: %s",
                 chunk_id.hex()[:16],
@@ -243,7 +255,6 @@ class Chunks:
                 extra=fields(chunk=chunk_id, file=location.segment),
             )
             self._storage.drop(chunk_id, location)
-            raise
 
     def _reported(self, worker: Worker, request: PutChunk) -> tuple[Upload, bytes, Location]:
         """Validates the request and marks its chunk as in use. Returns the upload and the chunk's id and location."""
@@ -256,24 +267,23 @@ class Chunks:
         return upload, chunk_id, location
 
     @handles
-    async def put_held(self, worker: Worker, request: PutHeldChunk) -> bool:
+    def put_held(self, worker: Worker, request: PutHeldChunk, reply: Responder[bool]) -> None:
         """Handles chunk.put_held: like `put`, but for a chunk that the worker has not appended."""
         chunk_id = _id(request.id)
         if not request.is_disk_full and self._me in self._owners(chunk_id, self._members(), request.is_index):
-            return False  # the placement has just changed
+            return reply.send(False)  # the placement has just changed
         upload, owners = self._reported_for_others(worker, request, request.length)
-        with self._copying(upload, has_own_copy=False) as need:
-            await self._replicator.replicate(
-                WorkerChunk(self._outgoing, worker, chunk_id, request.number, request.length), owners, need
-            )
-        return True
+        need = self._demand(upload, reply, has_own_copy=False)
+        chunk = WorkerChunk(self._outgoing, worker, chunk_id, request.number, request.length)
+        self._replicator.begin_put(chunk, owners, need, reply, partial(reply.send, True))
 
     @handles
-    async def pass_on(self, worker: Worker, request: PassChunk) -> None:
+    def pass_on(self, worker: Worker, request: PassChunk, reply: Responder[None]) -> None:
         """Handles chunk.pass: like `put_held`, but both the local disk and the worker's outbox are full."""
         upload, owners = self._reported_for_others(worker, request, len(request.data))
-        with self._copying(upload, has_own_copy=False) as need:
-            await self._replicator.put(request.id, lambda: request.data, owners, need)
+        need = self._demand(upload, reply, has_own_copy=False)
+        put = partial(self._replicator.put, request.id, lambda: request.data, owners, need)
+        reply.in_task(put, then=lambda _: reply.send(None))
 
     def _reported_for_others(
         self, worker: Worker, request: PutHeldChunk | PassChunk, length: int
@@ -291,9 +301,9 @@ class Chunks:
         """Returns those of `members` that should store the chunk."""
         return placement.owners(chunk_id, members, len(members) if is_index else min(self._replicas(), len(members)))
 
-    @contextmanager
-    def _copying(self, upload: Upload, *, has_own_copy: bool) -> Iterator[Demand]:
-        """Yields what a chunk of the upload must wait for. An error fails the upload."""
+    def _demand(self, upload: Upload, reply: Responder[Any], *, has_own_copy: bool) -> Demand:
+        """Returns what a chunk must wait for. It is pending until the reply, and an error fails the upload."""
+        epoch = self._coverage.epoch()
         demand = self._policy.demand(has_own_copy=has_own_copy, upload=upload.if_running)
 
         def need() -> int:
@@ -301,15 +311,16 @@ class Chunks:
             self._note_copies(upload, copies + 1 if has_own_copy else copies)
             return copies
 
-        with self._under_way(upload):
-            try:
-                yield Demand(need, demand.second_zone, demand.may_stand_in)
-            except NoSpaceLeft as error:
-                upload.failed = str(error)
-                raise
-            except BaseException as error:
-                upload.failed = f"a chunk could not be copied to {need()} other members: {error}"
-                raise
+        def ended() -> None:
+            upload.put_ends(epoch)
+            if isinstance(reply.error, NoSpaceLeft):
+                upload.failed = str(reply.error)
+            elif reply.error is not None:
+                upload.failed = f"a chunk could not be copied to {need()} other members: {reply.error}"
+
+        upload.put_begins(epoch)
+        reply.on_end(ended)
+        return Demand(need, demand.second_zone, demand.may_stand_in)
 
     @handles
     async def offer(self, worker: Worker, request: OfferChunk) -> bool:
@@ -324,12 +335,16 @@ class Chunks:
         if upload.uid is None:
             upload.uid = await self._deduplicator.begin(request.upload, upload.staged_by)
         owners = placement.owners(chunk_id, members, min(self._replicas(), len(members)))
-        with self._under_way(upload):
+        epoch = self._coverage.epoch()
+        upload.put_begins(epoch)
+        try:
             needed = self._policy.awaited_among(owners, upload.if_running())
             self._note_copies(upload, needed)
             return await self._deduplicator.hit(
                 upload.uid, chunk_id, owners, needed, lambda held: self._policy.second_zone(held, upload.if_running())
             )
+        finally:
+            upload.put_ends(epoch)
 
     def _live(self, worker: Worker, number: int) -> Upload:
         upload = self._uploads.get(number)
@@ -341,20 +356,6 @@ class Chunks:
         """Records that a chunk of the upload may be acknowledged with this many copies."""
         if copies < write_quorum(self._replicas()):
             upload.oldest = 0  # absent owners may be back when it is published, and are then asked again
-
-    @contextmanager
-    def _under_way(self, upload: Upload) -> Iterator[None]:
-        """Tracks a chunk while it is being acknowledged under the current placement."""
-        epoch = self._coverage.epoch()
-        upload.pending += 1
-        upload.under_way[epoch] += 1
-        upload.oldest = min(upload.oldest, epoch)
-        try:
-            yield
-        finally:
-            upload.pending -= 1
-            upload.under_way[epoch] -= 1
-            upload.under_way += Counter()  # removes the zero counts
 
     @handles
     async def locate_request(self, _: Worker, request: LocateChunks) -> list[Place | None]:

@@ -10,8 +10,9 @@ That member has an earlier version, is stopping, or is replacing a worker.
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Sequence
-from dataclasses import dataclass, field
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from functools import partial
 from itertools import count
 
 import trio
@@ -19,7 +20,7 @@ import trio
 from raftmft.cluster.bulk import MAX_IN_FLIGHT_BYTES, REQUEST_COST_BYTES, ByteBudget, OnResult
 from raftmft.cluster.hello import PeerUnreachable
 from raftmft.cluster.local_chunks import Buffer
-from raftmft.cluster.replicator import Chain
+from raftmft.cluster.put_state import Chain, InTask
 from raftmft.errors import RaftmftError
 from raftmft.node.workers.workers import Worker
 from raftmft.store.format import Location
@@ -33,16 +34,15 @@ _WORKER_GONE = "the worker that had the chunk has ended"
 
 @dataclass(slots=True)
 class _Order:
-    """An order in progress. `left` contains the members without a result, and `failure` why they will have none."""
+    """An order in progress. `left` contains the members without a result, in the order of the chain."""
 
-    worker: Worker
+    chunk: WorkerChunk
     first: str
-    left: set[str]
+    left: list[str]
     budget: ByteBudget
     cost: int
     on_result: OnResult
-    failure: str = ""
-    done: trio.Event = field(default_factory=trio.Event)
+    in_task: InTask
 
 
 class OutgoingCopies:
@@ -66,29 +66,39 @@ class OutgoingCopies:
         """The bytes charged for the orders whose first members have not answered."""
         return sum(budget.used for budget in self._budgets.values())
 
-    async def send(self, chunk: WorkerChunk, members: Sequence[str], on_result: OnResult) -> None:
-        """Like BulkPool.chain."""
+    def send(self, chunk: WorkerChunk, members: Sequence[str], on_result: OnResult, in_task: InTask) -> None:
+        """See Source. An order needs a task only if it has to wait for its budget, or fails."""
         if chunk.worker.link.is_gone:
+            return in_task(_raise_worker_gone)
+        if (budget := self._budgets.get(key := (chunk.worker.name, members[0]))) is None:
+            budget = self._budgets[key] = ByteBudget(MAX_IN_FLIGHT_BYTES)
+        order = _Order(chunk, members[0], list(members), budget, chunk.size + REQUEST_COST_BYTES, on_result, in_task)
+        if budget.try_take(order.cost):
+            self._place(order)
+        else:
+            in_task(partial(self._place_later, order))
+
+    async def _place_later(self, order: _Order) -> None:
+        await order.budget.take(order.cost)
+        if order.chunk.worker.link.is_gone:
+            order.budget.give(order.cost)
             raise PeerUnreachable(_WORKER_GONE)
-        budget = self._budgets.setdefault((chunk.worker.name, members[0]), ByteBudget(MAX_IN_FLIGHT_BYTES))
-        order = _Order(chunk.worker, members[0], set(members), budget, chunk.size + REQUEST_COST_BYTES, on_result)
-        await budget.take(order.cost)
+        self._place(order)
+
+    def _place(self, order: _Order) -> None:
         number = next(self._numbers)
         self._orders[number] = order
-        if chunk.worker.link.is_gone:
-            self._fail(number, _WORKER_GONE)
-        else:
-            chunk.worker.link.notify(SendChunk(number, chunk.id, chunk.source, list(members)))
-        await order.done.wait()
-        if not order.left:
-            return
+        order.chunk.worker.link.notify(SendChunk(number, order.chunk.id, order.chunk.source, list(order.left)))
+
+    async def _send_here(self, order: _Order, failure: str) -> None:
+        """Sends the chunk of a failed order from this process, or raises PeerUnreachable."""
         if order.first not in order.left or not self._reachable(order.first):
-            raise PeerUnreachable(order.failure)
+            raise PeerUnreachable(failure)
         try:
-            data = await self.read(chunk)
+            data = await self.read(order.chunk)
         except RaftmftError as error:
             raise PeerUnreachable(str(error)) from error
-        await self._chain([member for member in members if member in order.left], chunk.id, data, on_result)
+        await self._chain(order.left, order.chunk.id, data, order.on_result)
 
     async def read(self, chunk: WorkerChunk) -> Buffer:
         """Returns the chunk's unverified data. Raises RaftmftError."""
@@ -107,30 +117,33 @@ class OutgoingCopies:
         """Handles copies.sent."""
         for number, member, refusal in report.results:
             order = self._orders.get(number)
-            if order is None or order.worker is not worker or member not in order.left:
+            if order is None or order.chunk.worker is not worker or member not in order.left:
                 continue
             order.left.remove(member)
             if member == order.first:
                 order.budget.give(order.cost)
             if not order.left:
-                self._orders.pop(number).done.set()
+                del self._orders[number]
             order.on_result(member, refusal)
         for number, reason in report.failures:
-            if number in self._orders and self._orders[number].worker is worker:
+            if number in self._orders and self._orders[number].chunk.worker is worker:
                 self._fail(number, reason)
 
     def forget(self, worker: Worker) -> None:
         """Ends the orders of a worker that has exited."""
         self._budgets = {key: budget for key, budget in self._budgets.items() if key[0] != worker.name}
-        for number in [number for number, order in self._orders.items() if order.worker is worker]:
+        for number in [number for number, order in self._orders.items() if order.chunk.worker is worker]:
             self._fail(number, _WORKER_GONE)
 
     def _fail(self, number: int, reason: str) -> None:
         order = self._orders.pop(number)
         if order.first in order.left:
             order.budget.give(order.cost)
-        order.failure = reason
-        order.done.set()
+        order.in_task(partial(self._send_here, order, reason))
+
+
+async def _raise_worker_gone() -> None:
+    raise PeerUnreachable(_WORKER_GONE)
 
 
 @dataclass(slots=True)
@@ -143,9 +156,9 @@ class WorkerChunk:
     source: Location | int
     size: int
 
-    def send(self, members: Sequence[str], on_result: OnResult) -> Awaitable[None]:
+    def send(self, members: Sequence[str], on_result: OnResult, in_task: InTask) -> None:
         """See Source."""
-        return self.copies.send(self, members, on_result)
+        self.copies.send(self, members, on_result, in_task)
 
     async def read(self) -> Buffer:
         """See Source."""

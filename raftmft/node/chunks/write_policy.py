@@ -13,7 +13,7 @@ from typing import Protocol
 
 import trio
 
-from raftmft.cluster.replicator import Demand
+from raftmft.cluster.put_state import Demand
 from raftmft.coordination.survival import ClusterModel
 
 # A put is reported as short (WARN_S) before it gives up its extra copies (PATIENCE_S), so that all members know of it

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -22,6 +23,7 @@ from raftmft.store.disk import SegmentStore
 from raftmft.store.writer import SegmentWriter
 from raftmft.wire.worker.chunks import PutChunk
 from tests.support.node.layouts import fixed_policy
+from tests.support.node.serving import CallbackReplicator, responded
 
 IDS = [bytes([n]) * 32 for n in range(1, 9)]
 STORING = [placement.StorageMember(member, 100) for member in "abcd"]
@@ -222,10 +224,12 @@ async def test_a_put_whose_copies_were_in_progress_when_members_changed_is_ackno
 
     cluster.request = request  # type: ignore[method-assign]
     cluster.coverage._links.request = request  # type: ignore[method-assign]
+    replicator: Any = CallbackReplicator()
+    replicator.replicate = put
     chunks = Chunks(
         "a",
         store,
-        SimpleNamespace(replicate=put),
+        replicator,
         None,
         None,
         lambda: STORING,
@@ -239,7 +243,7 @@ async def test_a_put_whose_copies_were_in_progress_when_members_changed_is_ackno
     chunks.begin(1, worker, 7)  # type: ignore[arg-type]
     content = Manifest(len(data), 0, chunk_id)
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(chunks.put, worker, PutChunk(1, chunk_id, *place))
+        nursery.start_soon(responded, partial(chunks.put, worker, PutChunk(1, chunk_id, *place)))
         await going.wait()
         cluster.epoch = 9
         assert await chunks.covered(1, content) == 7, "asked, but the put may yet end with the owners of before"

@@ -8,10 +8,12 @@ import pytest
 import trio
 from trio.testing import wait_all_tasks_blocked
 
+from raftmft.cluster.put_state import Demand
 from raftmft.cluster.replicator import Replicator
 from raftmft.core.manifest import CHUNK_SIZE
 from raftmft.node.chunks.outgoing import OutgoingCopies, WorkerChunk
 from raftmft.wire.worker.copies import ChunksSent, ReleaseChunk, SendChunk
+from tests.support.node.serving import responded
 
 ID = bytes(32)
 
@@ -40,6 +42,10 @@ class Sender:
             self.sent_by_node.append((member, data))
             on_result(member, "")
 
+    def submit(self, reply: Any) -> None:
+        chunk = WorkerChunk(self.copies, self, ID, 7, CHUNK_SIZE)
+        self.replicator.begin_put(chunk, "bc", Demand(lambda: 1), reply, lambda: reply.send(None))
+
     async def report(self, results: Any = (), failures: Any = ()) -> None:
         self.copies.sent(self, ChunksSent(results, failures))
         await wait_all_tasks_blocked()
@@ -50,7 +56,7 @@ async def test_a_held_chunk_is_released_after_its_last_copy(ending: str, mock_cl
     one = Sender()
     async with trio.open_nursery() as nursery:
         await nursery.start(one.replicator.run)
-        nursery.start_soon(one.replicator.replicate, WorkerChunk(one.copies, one, ID, 7, CHUNK_SIZE), "bc", 1)
+        nursery.start_soon(responded, one.submit)
         await wait_all_tasks_blocked()
         await one.report([(0, "b", "")])
         await one.report([(0, "c", "not forwarded")])

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -22,13 +23,14 @@ from raftmft.store.writer import SegmentWriter
 from raftmft.wire.worker.chunks import PutChunk
 from raftmft.wire.worker.copies import PutHeldChunk
 from tests.support.node.layouts import fixed_policy
+from tests.support.node.serving import CallbackReplicator, responded
 
 pytestmark = pytest.mark.slow
 
 WORKER: Any = SimpleNamespace(name="w")
 
 
-class Member:
+class Member(CallbackReplicator):
     """The member "a", whose worker has appended one chunk for upload 1. Its replicator only verifies the chunk."""
 
     def __init__(self, folder: Path, members: str, size: int = MAX_STORED) -> None:
@@ -67,7 +69,7 @@ class Member:
 @pytest.mark.parametrize("size", [10, CHUNK_SIZE - 1, MAX_STORED])
 async def test_a_put_replicates_exactly_the_bytes_of_its_chunk(tmp_path: Path, size: int) -> None:
     member = Member(tmp_path, "abc", size)
-    await member.chunks.put(WORKER, member.request)
+    await responded(partial(member.chunks.put, WORKER, member.request))
     assert member.sent == [member.data] and member.store.find(member.id) == member.place
     member.chunks.check_all_held(1)
 
@@ -77,7 +79,7 @@ async def test_a_damaged_chunk_fails_the_upload_and_leaves_the_index(tmp_path: P
     with open(tmp_path / member.place.segment, "r+b") as segment:
         os.pwrite(segment.fileno(), bytes(100), member.place.offset)
     with pytest.raises(ChunkCorrupt):
-        await member.chunks.put(WORKER, member.request)
+        await responded(partial(member.chunks.put, WORKER, member.request))
     assert member.store.find(member.id) is None
     with pytest.raises(RaftmftError, match="does not match its hash"):
         member.chunks.check_all_held(1)
@@ -85,7 +87,7 @@ async def test_a_damaged_chunk_fails_the_upload_and_leaves_the_index(tmp_path: P
 
 async def test_an_owner_with_space_does_not_accept_a_chunk_that_is_only_in_memory(tmp_path: Path) -> None:
     member = Member(tmp_path, "abc")
-    assert not await member.chunks.put_held(WORKER, PutHeldChunk(1, member.id, 1, len(member.data)))
+    assert not await responded(partial(member.chunks.put_held, WORKER, PutHeldChunk(1, member.id, 1, len(member.data))))
     assert not member.sent
 
 
@@ -93,7 +95,7 @@ async def test_a_chunk_whose_upload_has_ended_is_not_indexed(tmp_path: Path) -> 
     member = Member(tmp_path, "abc")
     member.chunks.end(1)
     with pytest.raises(RaftmftError, match="has ended"):
-        await member.chunks.put(WORKER, member.request)
+        await responded(partial(member.chunks.put, WORKER, member.request))
     assert member.store.find(member.id) is None
 
 
@@ -101,11 +103,11 @@ def test_the_only_member_checks_the_location_and_answers_without_a_task(tmp_path
     member = Member(tmp_path, "a")
     replies = list[None]()
     reply: Any = SimpleNamespace(send=replies.append)
-    member.chunks.put_request(WORKER, member.request, reply)
+    member.chunks.put(WORKER, member.request, reply)
     assert replies == [None] and member.store.find(member.id) == member.place
     member.chunks.check_all_held(1)
     with pytest.raises(ChunkCorrupt):
-        member.chunks.put_request(WORKER, PutChunk(1, bytes(32), *member.place), reply)
+        member.chunks.put(WORKER, PutChunk(1, bytes(32), *member.place), reply)
     assert member.store.find(bytes(32)) is None
     with pytest.raises(RaftmftError, match="is not the chunk"):
         member.chunks.check_all_held(1)

@@ -11,6 +11,7 @@ from __future__ import annotations
 import random
 from collections import Counter
 from collections.abc import Callable, Iterable
+from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -51,7 +52,7 @@ from raftmft.wire.worker.chunks import OfferChunk, PutChunk
 from raftmft.wire.worker.routing import Routes
 from tests.support.core.machine_world import open_machine
 from tests.support.node.layouts import fixed_policy
-from tests.support.node.serving import CallbackEpoch, served
+from tests.support.node.serving import CallbackEpoch, CallbackReplicator, responded, served
 from tests.support.suite.first_raise import share_raises
 
 MEMBERS = 4
@@ -233,7 +234,7 @@ class Cluster:
         await trio.sleep(self.random.random() * most_s * (20 if self.random.random() < 0.03 else 1))
 
 
-class Member(CallbackEpoch):
+class Member(CallbackEpoch, CallbackReplicator):
     """One member in its present life. The state and the disk outlive it."""
 
     def __init__(self, cluster: Cluster, name: str, folder: Path) -> None:
@@ -533,7 +534,7 @@ class Client:
                 return chunk_id
         place = member.disk.place(chunk_id, data)
         await self.cluster.pause()
-        await member.chunks.put(member.worker, PutChunk(upload, chunk_id, *place))
+        await responded(partial(member.chunks.put, member.worker, PutChunk(upload, chunk_id, *place)))
         return chunk_id
 
     async def fill(self, upload: int) -> bytes:

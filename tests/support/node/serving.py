@@ -65,6 +65,15 @@ async def served(routes: Routes, worker: object, message: Message, position: Pos
     return await responded(begin, message)
 
 
+class CallbackReplicator:
+    """Adds `begin_put` to a fake replicator that has an async `replicate`."""
+
+    def begin_put(
+        self: Any, chunk: Any, owners: Any, need: Any, reply: Responder[Any], then: Callable[[], None]
+    ) -> None:
+        reply.in_task(self.replicate, chunk, owners, need, then=lambda _: then())
+
+
 class CallbackEpoch:
     """Adds the callback forms to a fake epoch that has an async `value` and `barrier`. Use it within `responded`."""
 
