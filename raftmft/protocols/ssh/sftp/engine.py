@@ -121,7 +121,7 @@ class Engine:
             self.eof()
         self._channel.expected_bytes = self._packets.missing_bytes
         if self._unsent:
-            if self._channel.has_more_input:
+            if self._queue or self._channel.has_more_input:
                 self._flush_soon()
             else:
                 self._flush()

@@ -15,6 +15,7 @@ from raftmft.protocols.ssh.sftp.fields import pack, packet
 from raftmft.protocols.ssh.sftp.operations import Buffers
 
 DEFECTIVE = b"defective"
+QUEUED = b"queued"
 
 
 class RecordingChannel:
@@ -37,18 +38,25 @@ class RecordingChannel:
 
 
 class ZeroReads:
-    """Answers each READ with zeros, without waiting."""
+    """Answers each READ with zeros, without waiting. One of the handle QUEUED is left to the engine's task."""
 
     about: dict[str, Any] = {}
 
     def __init__(self) -> None:
         self.served: list[int] = []
 
-    def try_serve(self, request: p.Read) -> Buffers:
+    def try_serve(self, request: p.Read) -> Buffers | None:
+        if request.handle == QUEUED:
+            return None
         if request.handle == DEFECTIVE:
             raise KeyError
         self.served.append(request.id)
         return p.data_reply(request.id, [bytes(request.length)])
+
+    def background_work(self, request: p.Read) -> None: ...
+
+    async def serve(self, request: p.Read) -> Buffers:
+        return [reply(request.id)]
 
     def over(self) -> None: ...
 
@@ -94,6 +102,17 @@ def test_replies_share_a_write_while_more_input_has_arrived() -> None:
         channel.has_more_input = True
         engine.feed(read(1))
         engine.feed(read(2))
+        await asyncio.sleep(0)
+        assert channel.writes == [reply(1) + reply(2)]
+
+    run(test)
+
+
+def test_a_reply_shares_a_write_with_that_of_a_queued_request() -> None:
+    """lftp sends the WRITE and the FSETSTAT of a small file together."""
+
+    async def test(engine: Engine, channel: RecordingChannel, _: ZeroReads) -> None:
+        engine.feed(read(1) + read(2, handle=QUEUED))
         await asyncio.sleep(0)
         assert channel.writes == [reply(1) + reply(2)]
 
