@@ -227,11 +227,13 @@ class FileSession:
         async with self._failures.of("setstat", path):
             resolved = await self._lookup.resolve(path)
             if self._inline.of_login():
+                own = None
                 with suppress(Refused):  # the request below is refused for the same reason, and reports it
                     own = (await self._inline.look(resolved, follow=follow))[1]
-                    if own is not None and (follow or attrs.size is None) and self._inline.try_set_attrs(own, attrs):
-                        return
-                await self._inline.register_all()
+                if own is not None and (follow or attrs.size is None) and self._inline.try_set_attrs(own, attrs):
+                    return
+                if own is not None or attrs.size is not None:  # otherwise, no inline upload is affected
+                    await self._inline.register_all()
             await (self._attrs.at_path(resolved, attrs) if follow else self._attrs.at_link(resolved, attrs))
 
     # --- directories ---------------------------------------------------------------------------------------------

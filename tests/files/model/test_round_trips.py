@@ -272,3 +272,16 @@ def test_a_close_waits_only_once_for_a_missing_quorum(run, step, error):
         await until(lambda: not follower.machine.uploads.count())
 
     run(scenario)
+
+
+def test_setting_the_times_of_another_file_leaves_an_upload_inline(run):
+    async def scenario(follower):
+        await follower.put(b"earlier", name=b"b")
+        handle = await follower.written(b"content")
+        follower.waits.clear()
+        await follower.files.set_attrs(b"b", FileAttrs(atime=1, mtime=2))
+        await follower.files.commit(handle)
+        assert follower.waits == ["barrier", "SetStat", "PutFile"]
+        assert (await follower.files.stat(b"b")).mtime == 2
+
+    run(scenario)
