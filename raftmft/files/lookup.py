@@ -68,18 +68,22 @@ class Lookup:
                 turns += 1
                 if turns > MAX_TURNS:
                     raise BadPath(f'a path may use ".." after a name at most {MAX_TURNS} times')
-                known = await self._there(known + names[:up], slash if slash == Slash.THERE else Slash.FOLLOWED)
+                known = (await self._there(known + names[:up], slash if slash == Slash.THERE else Slash.FOLLOWED)).path
             known = known[:-1]
             names = names[up + 1 :]
         if names and is_directory and slash != Slash.IGNORED:
-            return await self._there(known + names, slash)
+            return (await self._there(known + names, slash)).path
         return known + names
 
-    async def _there(self, path: Path, slash: Slash) -> Path:
+    async def look_at_directory(self, raw: bytes) -> Found:
+        """Like `resolve` and then `look` for a path with a trailing slash, with one request for both."""
+        return await self._there(await self.resolve(raw, Slash.IGNORED), Slash.FOLLOWED)
+
+    async def _there(self, path: Path, slash: Slash) -> Found:
         answer = await self.look(path, follow=slash != Slash.ITSELF)
         if answer.entry is None or (answer.entry.kind != "dir" and slash != Slash.THERE):
             raise FileError(Reason.NOT_FOUND)
-        return answer.path
+        return answer
 
     async def look(self, path: Path, *, follow: bool = True) -> Found:
         """Returns where a path leads and what is there."""

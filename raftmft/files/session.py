@@ -133,6 +133,8 @@ class FileSession:
         A protocol that passes the size on to its client must say so with `query`.
         """
         self._begin()
+        if path.endswith((b"/", b"/.")):
+            return self._lookup.attrs_in(await self._lookup.look_at_directory(path))
         resolved = await self._lookup.resolve(path)
         if not self._inline.of_login():
             found = await self._lookup.look(resolved, follow=follow)

@@ -285,3 +285,16 @@ def test_setting_the_times_of_another_file_leaves_an_upload_inline(run):
         assert (await follower.files.stat(b"b")).mtime == 2
 
     run(scenario)
+
+
+@pytest.mark.parametrize("path", [b"d/", b"d/.", b"link/"])
+def test_the_stat_of_a_path_with_a_trailing_slash_takes_one_barrier(run, path):
+    async def scenario(follower):
+        await follower.files.mkdir(b"d")
+        await follower.files.symlink(b"link", b"d")
+        wanted = await follower.files.stat(b"d")
+        follower.waits.clear()
+        assert await follower.files.stat(path, follow=False) == wanted
+        assert follower.waits == ["barrier"]
+
+    run(scenario)
