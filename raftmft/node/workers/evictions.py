@@ -68,7 +68,7 @@ class Evictions:
                 self._sessions[command.session] = LOOKS, "killed by an administrator"
                 self._sessions.update(dict.fromkeys(outcome.value.get("sessions", ()), (LOOKS, "signed out")))
                 self._wake.set()
-            elif type(command) in (Arrange, PlanStep):
+            elif type(command) in (Arrange, PlanStep) and outcome.value["sessions"]:
                 self._sessions.update(dict.fromkeys(outcome.value["sessions"], (LOOKS, "user disabled or removed")))
                 self._wake.set()
             elif type(command) is BanAdd:
