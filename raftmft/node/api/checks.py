@@ -26,6 +26,8 @@ MAX_CHECKED_AT_ONCE = 50
 MIN_PAUSE_S = 1.0
 PAUSE_FACTOR = 30
 """After a walk, the next one waits this many times its CPU time, and at least MIN_PAUSE_S."""
+PLAN_PAUSE_FACTOR = 300
+"""It also waits up to this many times that CPU time for the end of a plan, whose steps would outdate its results."""
 REPEAT_AFTER_S = 600.0
 """The interval without a relevant command. An account can expire without one."""
 OVERDUE_AFTER_S = 5.0
@@ -52,6 +54,7 @@ class ItemChecks(Generic[T]):
     ) -> None:
         self.noun = noun
         self.command = command
+        self._plans = state.machine.plans
         self._names = names
         self._begin = begin
         self._is_problem = is_problem
@@ -105,6 +108,9 @@ class ItemChecks(Generic[T]):
             await trio.sleep(max(MIN_PAUSE_S, PAUSE_FACTOR * cpu_s))
             with trio.move_on_after(REPEAT_AFTER_S):
                 await self._changed.wait()
+            with trio.move_on_after(PLAN_PAUSE_FACTOR * cpu_s):
+                while self._plans.in_progress() is not None:
+                    await trio.sleep(MIN_PAUSE_S)
 
     def _few_names(self) -> list[str] | None:
         names = list(islice(self._names(), MAX_CHECKED_AT_ONCE + 1))
