@@ -113,6 +113,9 @@ class _Finding(NamedTuple):
     is_severe: bool = False
 
 
+_HEALTHY = _Finding(Condition.HEALTHY, "")
+
+
 @dataclass(slots=True)
 class _Record:
     """What is remembered about a member. `disk` is its last finding on a disk, which is kept for `recovery_s`."""
@@ -169,46 +172,45 @@ class HealthJudge:
         if following:
             self._note_commit(max(loads[member].applied_index for member in following))
         works = {member: load.work for member, load in loads.items() if load.work is not None}
-        highs_ms = (
-            sorted(work.log.high_ms for work in works.values()),
-            sorted(work.content.high_ms for work in works.values()),
-        )
+        highs_ms = [work.log.high_ms for work in works.values()], [work.content.high_ms for work in works.values()]
         if leader and leader != self._leader:
             self._leader = leader
             self._leads_since_s = self._clock_s
-        are_gaps_current = self._clock_s - self._leads_since_s >= limit_s / 2  # else some are the previous leader's
-        gaps = sorted(work.gaps for work in works.values())
+        gaps = [work.gaps for work in works.values()]
+        # Soon after an election, some gaps are the previous leader's.
+        has_current_gaps = any(gaps) and self._clock_s - self._leads_since_s >= limit_s / 2
         for member, load in loads.items():
             record = self._records[member]
             work = load.work
-            change_s = step_s if following and member not in following else -step_s
-            record.leaderless_s = min(max(0.0, record.leaderless_s + change_s), MAX_LEADERLESS_S)
-            lag_s = max(0.0, self._lag_s(load.applied_index) - seen[member].load_age_s)
+            if following and member not in following:
+                record.leaderless_s = min(record.leaderless_s + step_s, MAX_LEADERLESS_S)
+            elif record.leaderless_s:
+                record.leaderless_s = max(0.0, record.leaderless_s - step_s)
+            lag_s = self._lag_s(load.applied_index, seen[member].load_age_s)
             disk = self._judge_disks(record, load, highs_ms)
             progress = _judge_progress(record, lag_s, limit_s)
-            if work and are_gaps_current and not progress:
+            if work and has_current_gaps and not progress:
                 progress = self._judge_leaders_link(member, work, gaps) if member == leader else _judge_link(work, gaps)
             is_failing = bool(progress and progress.is_severe) or bool(disk and disk.is_severe)
             record.failing_s = record.failing_s + step_s if is_failing else 0.0
             if member in excluded:
                 progress = _Finding(Condition.BEHIND, "it is cut off from the members that serve")
                 record.failing_s = FAILED_AFTER_S
-            condition, reason, _ = disk or progress or _Finding(Condition.HEALTHY, "")
+            condition, reason, _ = disk or progress or _HEALTHY
             members[member] = Health(
                 condition, reason, _sync_s(work.log) if work else None, _sync_s(work.content) if work else None, lag_s
             )
         return self._conclude(members, voters, [works[voter] for voter in voters if voter in works])
 
     def _conclude(self, members: dict[str, Health], voters: Collection[str], works: list[Work]) -> Assessment:
-        working = sum(members[voter].is_working for voter in voters if voter in members)
+        unwell = {member for member, health in members.items() if health.condition is not Condition.HEALTHY}
+        working = len((members.keys() - unwell).intersection(voters))
         has_majority = 2 * working > len(voters)
-        avoided = frozenset(
-            member
-            for member, health in members.items()
-            if working and health.condition not in (Condition.HEALTHY, Condition.UNREACHABLE)
-        )
-        failing = frozenset(member for member in avoided if has_majority and self._records[member].failing_s)
-        failed = frozenset(member for member in failing if self._records[member].failing_s >= FAILED_AFTER_S)
+        avoided = failing = failed = frozenset[str]()
+        if unwell and working:
+            avoided = frozenset(member for member in unwell if members[member].condition is not Condition.UNREACHABLE)
+            failing = frozenset(member for member in avoided if has_majority and self._records[member].failing_s)
+            failed = frozenset(member for member in failing if self._records[member].failing_s >= FAILED_AFTER_S)
         vote_s = max(sorted(work.log.usual_ms for work in works)[: len(voters) // 2 + 1], default=0) / 1000
         return Assessment(
             members,
@@ -227,13 +229,15 @@ class HealthJudge:
             first_s = commits.pop()[1]
         commits.append((index, first_s))
 
-    def _lag_s(self, applied: int) -> float:
-        at = bisect_right(self._commits, (applied, math.inf))
-        return self._clock_s - self._commits[at][1] if at < len(self._commits) else 0.0
+    def _lag_s(self, applied: int, report_age_s: float) -> float:
+        if not self._commits or applied >= self._commits[-1][0]:
+            return 0.0
+        _, committed_s = self._commits[bisect_right(self._commits, (applied, math.inf))]
+        return max(0.0, self._clock_s - committed_s - report_age_s)
 
     def _judge_leaders_link(self, leader: str, work: Work, gaps: list[int]) -> _Finding | None:
-        """`gaps` has the sorted counts of all members. The first is taken as the leader's own."""
-        others = gaps[1:]
+        """`gaps` has the counts of all members. The lowest is taken as the leader's own."""
+        others = sorted(gaps)[1:]
         if len(others) < 2 or work.pause_ms > MAX_LEADER_PAUSE_MS:
             return None
         if 2 * others[0] < LEADER_GAPS or others[(len(others) - 1) // 2] < LEADER_GAPS:
@@ -270,7 +274,7 @@ class HealthJudge:
     def _judge_disk(
         self, name: str, times: SyncTimes, highs_ms: list[int], floor_s: float, share: float
     ) -> _Finding | None:
-        """`highs_ms` has the sorted times of all members, including this one. `share` scales the limits."""
+        """`highs_ms` has the times of all members, including this one. `share` scales the limits."""
         usual_s = times.usual_ms / 1000
         pending_s = times.pending_ms / 1000
         if usual_s < share * floor_s and pending_s < self._stall_s:
@@ -295,9 +299,9 @@ def gossip_delay_s(members: int) -> float:
     return GOSSIP_S_PER_MEMBER * max(0, members - SMALL_CLUSTER)
 
 
-def _of_most_others(ordered: list[int], own: int) -> float:
-    """Returns the figure that more than half of the other members do not exceed. `ordered` includes `own`."""
-    others = list(ordered)
+def _of_most_others(figures: list[int], own: int) -> float:
+    """Returns the figure that more than half of the other members do not exceed. `figures` includes `own`."""
+    others = sorted(figures)
     others.remove(own)
     return others[len(others) // 2] if others else math.inf
 

@@ -62,7 +62,7 @@ class HealthMonitor:
         ):
             while True:
                 due_s = next_beat(SAMPLE_S)
-                await beat(SAMPLE_S)
+                await beat(SAMPLE_S)  # not `repeat`: the delay must be that of a task
                 now_s = time.monotonic()
                 late_s = trio.current_time() - due_s
                 self.work = Work(
@@ -97,7 +97,8 @@ class HealthMonitor:
         self._view.assessment = assessment
         apply_health(self._replica, assessment)  # the driver's next tick sends a resulting message
         for member, health in assessment.members.items():
-            if health.is_working != before.members.get(member, Health()).is_working:
+            earlier = before.members.get(member) or Health()
+            if health.condition is not earlier.condition and health.is_working != earlier.is_working:
                 self._log_change(member, health)
         if assessment.avoided != before.avoided:
             self._on_change()
