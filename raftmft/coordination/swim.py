@@ -60,6 +60,9 @@ class State(IntEnum):
     DEAD = 2
 
 
+_STATE_NAMES = {state: state.name.lower() for state in State}
+
+
 class Kind(IntEnum):
     """The type of a message."""
 
@@ -400,7 +403,9 @@ class Membership:
         """Returns the view of every member, including this one, which always considers itself alive."""
         views = {self.me: MemberView("alive", self.incarnation, self._load, 0.0)}
         for member, peer in self._peers.items():
-            views[member] = MemberView(peer.state.name.lower(), peer.incarnation, peer.load, self._clock - peer.load_at)
+            views[member] = MemberView(
+                _STATE_NAMES[peer.state], peer.incarnation, peer.load, self._clock - peer.load_at
+            )
         return views
 
     def state_of(self, member: str) -> str | None:
@@ -408,7 +413,7 @@ class Membership:
         if member == self.me:
             return "alive"
         peer = self._peers.get(member)
-        return None if peer is None else peer.state.name.lower()
+        return None if peer is None else _STATE_NAMES[peer.state]
 
     def load_of(self, member: str) -> Load | None:
         """Returns the last load of a member, which may be this one, or None if it has not reported yet."""
@@ -600,7 +605,7 @@ class Membership:
             self._suspects[member] = peer
             peer.deadline = self._clock + self._timing.suspicion_s
         if changed:
-            self._events.append(Event(member, state.name.lower()))
+            self._events.append(Event(member, _STATE_NAMES[state]))
 
     def _say(self, to: str, kind: Kind, number: int, subject: str, news: Sequence[Rumour] = ()) -> Message:
         """Builds a message with this member's own record, the recipient's record if it must refute it, and the newest
@@ -612,7 +617,7 @@ class Membership:
             rumours.append(self._rumour(to, addressee))
         limit = RUMOUR_FACTOR * len(self._peers).bit_length()
         rumours += news[: MAX_RUMOURS - len(rumours)]
-        for queue in (self._urgent, self._reports):
+        for queue in filter(None, (self._urgent, self._reports)):
             said = {to, *self._suspects, *(rumour.member for rumour in rumours)}
             for member in list(islice((m for m in queue if m not in said), MAX_RUMOURS - len(rumours))):
                 if (sent := queue.pop(member) + 1) < limit:

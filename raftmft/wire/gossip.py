@@ -421,7 +421,7 @@ def _space_in(more: list[Any]) -> tuple[Disk, int, int, int, int, int]:
     """Decodes the disk fields of a load report. Returns the defaults if they are missing or invalid."""
     match more:
         case [disk, size, room, live, reclaimable, copied] if _counts(more):
-            return Disk(min(disk, max(Disk))), size, room, live, reclaimable, copied
+            return Disk(min(disk, Disk.STUCK)), size, room, live, reclaimable, copied
     return Disk.FINE, 0, 0, 0, 0, 0
 
 

@@ -53,7 +53,7 @@ class ShareTracker:
             return Share.UNCHECKED
         others = {self._reported(member) for member in ids if member != self._me}
         all_work = all(map(self._is_working, ids))
-        if Share.SHORT in others or not self._is_working(self._me):
+        if Share.SHORT in others or not (all_work or self._is_working(self._me)):
             self._skipped_at = now
         if repairer.is_checked and not repairer.lacking:
             self._baseline = _Baseline(

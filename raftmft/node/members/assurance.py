@@ -88,7 +88,7 @@ class Assurance:
         health = self._view.health(voter)
         if health.condition is Condition.STALLED:  # a stalled content disk does not stop the log
             return (health.log_sync_s or 0.0) < (health.content_sync_s or 0.0) / 2
-        return health.condition is not Condition.BEHIND and self._view.is_here(voter)
+        return health.is_working or (health.condition is not Condition.BEHIND and self._view.is_here(voter))
 
     def _zone_line_rate(self) -> int:
         """Returns the rate of the best line on which uploads can reach a second zone if it is slow, and otherwise 0."""

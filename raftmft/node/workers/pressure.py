@@ -38,7 +38,9 @@ class PressureMeter:
     def activity(self, arrivals: int, burst: int) -> Activity:
         """Returns the averages and the current number of idle sessions."""
         return Activity(
-            idle_sessions=sum(min(worker.idle_sessions, worker.load) for worker in self._workers()),
+            idle_sessions=sum(
+                min(worker.idle_sessions, worker.load) for worker in self._workers() if worker.idle_sessions
+            ),
             arrivals=arrivals,
             burst=burst,
             workers_percent=round(100 * self._workers_cpu),

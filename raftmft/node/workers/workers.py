@@ -535,8 +535,7 @@ class Workers:
 
 
 def _count_current(half_open: dict[int, tuple[str, float]]) -> int:
-    late = trio.current_time() - FORGOTTEN_AFTER_S
-    while half_open and next(iter(half_open.values()))[1] < late:
+    while half_open and next(iter(half_open.values()))[1] < trio.current_time() - FORGOTTEN_AFTER_S:
         del half_open[next(iter(half_open))]
     return len(half_open)
 
