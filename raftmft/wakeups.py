@@ -1,36 +1,110 @@
 """Aligns the wake-ups of a node's periodic tasks.
 
 Waking an idle process costs more than the work of most of these tasks. Tasks whose periods are multiples of each other
-therefore wake up together. A timer of trio is expensive too, because it raises an exception. Only the first task that
-waits for a moment sets one, and it wakes the others.
+therefore wake up together. A timer of trio is expensive too, and so is a switch to a task. One timer serves all tasks,
+and it calls their synchronous steps itself while they sleep (`repeat`).
 """
 
 from __future__ import annotations
 
-import trio
+import math
+from collections.abc import Callable
+from dataclasses import dataclass
 
-_MOMENTS = trio.lowlevel.RunVar[dict[float, trio.Event] | None]("moments")
-"""The moments for which a task has set a timer. The event is set when that task wakes up or is cancelled."""
+import trio
+from trio.lowlevel import Abort, Task
+
+
+@dataclass(slots=True)
+class _Sleeper:
+    task: Task
+    period_s: float
+    step: Callable[[], bool | None] | None
+    due: float
+    error: BaseException | None = None
+
+
+class _Timer:
+    """The timer of one run of trio. It scans all sleepers at each moment, so it is not meant for one per session."""
+
+    def __init__(self) -> None:
+        self._sleepers: dict[Task, _Sleeper] = {}
+        self._alarm = trio.CancelScope()
+
+    def add(self, sleeper: _Sleeper) -> None:
+        self._sleepers[sleeper.task] = sleeper
+        if sleeper.due < self._alarm.deadline:
+            self._alarm.deadline = sleeper.due
+
+    def remove(self, task: Task) -> Abort:
+        del self._sleepers[task]
+        return Abort.SUCCEEDED
+
+    async def run(self) -> None:
+        sleepers = self._sleepers
+        task = trio.lowlevel.current_task()
+
+        def wake(_: object) -> Abort:
+            if not self._alarm.cancel_called:
+                return Abort.SUCCEEDED  # the run of trio is ending
+            trio.lowlevel.reschedule(task)  # without Cancelled, which is slow to raise and to catch
+            return Abort.FAILED
+
+        while True:
+            with self._alarm:
+                await trio.lowlevel.wait_task_rescheduled(wake)
+            now = trio.current_time()
+            arrived = [sleeper for sleeper in sleepers.values() if sleeper.due <= now]
+            for sleeper in arrived:
+                # Any step may cancel any task, which removes its sleeper.
+                if sleeper.task in sleepers and _is_done(sleeper) and sleeper.task in sleepers:
+                    del sleepers[sleeper.task]
+                    trio.lowlevel.reschedule(sleeper.task)
+            now = trio.current_time()  # so that slow steps are followed by a pause
+            due_by_period = {period_s: _beat_after(now, period_s) for period_s in {each.period_s for each in arrived}}
+            for sleeper in arrived:
+                sleeper.due = due_by_period[sleeper.period_s]
+            self._alarm = trio.CancelScope(deadline=min([each.due for each in sleepers.values()], default=math.inf))
+
+
+_TIMER = trio.lowlevel.RunVar[_Timer | None]("timer", default=None)
+
+
+def _is_done(sleeper: _Sleeper) -> bool | None:
+    if sleeper.step is None:
+        return True
+    try:
+        return sleeper.task.context.run(sleeper.step)
+    except BaseException as error:
+        sleeper.error = error
+        return True
+
+
+def _beat_after(now: float, period_s: float) -> float:
+    # The second rounding makes the multiples of different periods equal as floats.
+    return round(round(now / period_s + 1) * period_s, 6)
 
 
 def next_beat(period_s: float) -> float:
     """Returns the multiple of the period, on trio's clock, that is nearest to one period from now."""
-    # The second rounding makes the multiples of different periods equal as floats.
-    return round(round(trio.current_time() / period_s + 1) * period_s, 6)
+    return _beat_after(trio.current_time(), period_s)
+
+
+async def repeat(period_s: float, step: Callable[[], bool | None] | None) -> None:
+    """Calls `step` at each `next_beat` until it returns True, and raises what it raises.
+
+    The step sees the caller's context variables, but runs in the timer's task. It is not called after cancellation.
+    """
+    if (timer := _TIMER.get()) is None:
+        _TIMER.set(timer := _Timer())
+        trio.lowlevel.spawn_system_task(timer.run, name="wakeups")
+    sleeper = _Sleeper(trio.lowlevel.current_task(), period_s, step, next_beat(period_s))
+    timer.add(sleeper)
+    await trio.lowlevel.wait_task_rescheduled(lambda _: timer.remove(sleeper.task))
+    if sleeper.error is not None:
+        raise sleeper.error
 
 
 async def beat(period_s: float) -> None:
     """Sleeps for about one period, until `next_beat`."""
-    due = next_beat(period_s)
-    moments = _MOMENTS.get(None)
-    if moments is None:
-        _MOMENTS.set(moments := {})
-    while due in moments:
-        await moments[due].wait()
-        if trio.current_time() >= due:
-            return
-    moments[due] = trio.Event()
-    try:
-        await trio.sleep_until(due)
-    finally:
-        moments.pop(due).set()
+    await repeat(period_s, None)

@@ -31,7 +31,7 @@ from raftmft.coordination.round_trips import RoundTrips
 from raftmft.coordination.swim import Chance, Event, Kind, Load, Membership, MemberView, Outgoing, Timing
 from raftmft.logs.lines import fields
 from raftmft.text.addresses import address_text
-from raftmft.wakeups import beat
+from raftmft.wakeups import repeat
 from raftmft.wire.gossip import MAX_DATAGRAM, GossipCodec
 
 log = logging.getLogger(__name__)
@@ -96,6 +96,8 @@ class Gossip:
         self._codec = GossipCodec(me, key, is_new_load=self._membership.is_new_load)
         self.round_trips = RoundTrips()
         self._addresses: dict[str, tuple[str, int]] = {}
+        self._named: set[tuple[str, int]] = set()
+        """The addresses that have a host name."""
         self._resolved: dict[tuple[str, int], tuple[str, int]] = {}
         self._unresolvable: set[str] = set()
         self._watchers: list[Watcher] = []
@@ -188,21 +190,23 @@ class Gossip:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._resolve_names)
                 nursery.start_soon(self._receive)
-                nursery.start_soon(self._tick)
+                nursery.start_soon(self._follow_clock)
                 task_status.started()
         finally:
             self._socket = None
             raw.close()
 
-    async def _tick(self) -> None:
-        while True:
-            self._refresh_members()
-            now = trio.current_time()
-            self._send(self._membership.tick(now))
-            for member in self.round_trips.due(now, lambda member: self.state_of(member) == "alive"):
-                self._send([(member, self._membership.ping(member))])
-            self._publish()
-            await beat(self.tick_s)
+    async def _follow_clock(self) -> None:
+        self._tick()
+        await repeat(self.tick_s, self._tick)
+
+    def _tick(self) -> None:
+        self._refresh_members()
+        now = trio.current_time()
+        self._send(self._membership.tick(now))
+        for member in self.round_trips.due(now, lambda member: self.state_of(member) == "alive"):
+            self._send([(member, self._membership.ping(member))])
+        self._publish()
 
     async def _receive(self) -> None:
         raw = self._socket
@@ -222,7 +226,6 @@ class Gossip:
                     break
                 if not self.is_cut_off:
                     self._take(datagram, waited_s=_waited_s(stamps))
-            await trio.lowlevel.checkpoint()
 
     def _take(self, datagram: bytes, *, by_link: bool = False, waited_s: float = 0.0) -> None:
         now = trio.current_time()
@@ -311,9 +314,8 @@ class Gossip:
             self._unanswered.discard(member)
             del self._answers_by_link[member]
         self._addresses = addresses
-        for host, port in addresses.values():
-            if _is_numeric(host):
-                self._resolved[host, port] = (host, port)
+        self._named = {address for address in addresses.values() if not _is_numeric(address[0])}
+        self._resolved |= {address: address for address in addresses.values() if address not in self._named}
         for gone in self._resolved.keys() - set(addresses.values()):
             del self._resolved[gone]
         self._membership.set_members(addresses)
@@ -323,14 +325,13 @@ class Gossip:
         """Resolves the members' host names periodically, one at a time."""
         due: dict[tuple[str, int], float] = {}
         while True:
-            wanted = {address for address in self._addresses.values() if not _is_numeric(address[0])}
-            due = {address: due.get(address, 0.0) for address in wanted}
+            due = {address: due.get(address, 0.0) for address in self._named}
             moved = {self._addresses.get(member) for member in self._answers_by_link}  # they may have moved
             for address, at in due.items():
                 if trio.current_time() >= at or address in moved:
                     found = await self._resolve(address)
                     due[address] = trio.current_time() + (RESOLVE_EVERY_S if found else self.resolve_failed_every_s)
-            await trio.sleep(self.resolve_failed_every_s)
+            await repeat(self.resolve_failed_every_s, lambda: bool(self._named))
 
     async def _resolve(self, address: tuple[str, int]) -> bool:
         """Resolves a host name, keeping the last known address on failure. Returns whether an address is known."""

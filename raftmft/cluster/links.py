@@ -49,7 +49,7 @@ from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields
 from raftmft.polling import Poller
 from raftmft.text.addresses import address_text
-from raftmft.wakeups import beat, next_beat
+from raftmft.wakeups import beat, next_beat, repeat
 from raftmft.wire import peer
 from raftmft.wire.frames import NONSENSE, FrameError, FrameReader
 
@@ -231,6 +231,7 @@ class PeerLinks:
         """Maintains the links that this member dials, until cancelled. All links are then closed."""
         try:
             async with trio.open_nursery() as nursery:
+                nursery.start_soon(repeat, MEMBERS_PERIOD_S, lambda: self._changed.set())
                 task_status.started()
                 while True:
                     self._changed = trio.Event()
@@ -243,8 +244,7 @@ class PeerLinks:
                     for member in set(self._dialling) - wanted:
                         if member not in self._links or member not in self._addresses():
                             self._dialling[member].cancel()
-                    with trio.move_on_at(next_beat(MEMBERS_PERIOD_S)):
-                        await self._changed.wait()
+                    await self._changed.wait()
         finally:
             for link in list(self._links.values()):
                 self._drop(link, "stopping")
@@ -582,18 +582,22 @@ class _Link:
 
     async def watch(self) -> None:
         """Sends pings, and breaks the link if nothing has been received for SILENCE_LIMIT_S."""
-        while True:
-            slept_at = trio.current_time()
-            await beat(PING_PERIOD_S)
+        slept_at = trio.current_time()
+
+        def look() -> None:
+            nonlocal slept_at
             now = trio.current_time()
             if now - slept_at > 2 * PING_PERIOD_S:
                 self.heard_at = now
+            slept_at = now
             if now - self.heard_at > SILENCE_LIMIT_S:
                 raise trio.BrokenResourceError(f"nothing received for {SILENCE_LIMIT_S:g} s")
             if now > self.retire_at:
                 raise trio.BrokenResourceError("replaced by a link with new TLS keys")
             if now - self._sent_at > PING_PERIOD_S / 2:
                 self.send(_PING)
+
+        await repeat(PING_PERIOD_S, look)
 
 
 __all__ = ["PeerLinks", "PeerRefused", "PeerUnreachable", "RequestFailed", "RequestLost"]

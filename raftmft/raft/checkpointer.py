@@ -27,7 +27,7 @@ from raftmft.raft.compaction import SnapshotPoint
 from raftmft.raft.driver import RaftDriver
 from raftmft.raft.journal import NO_ROOM
 from raftmft.raft.state_file import StateFile
-from raftmft.wakeups import beat
+from raftmft.wakeups import repeat
 
 logger = logging.getLogger(__name__)
 T = TypeVar("T")
@@ -163,18 +163,25 @@ class Checkpointer:
     async def run(self) -> None:
         """Flushes and verifies until it is cancelled. Raises StateFailed, also if another caller has met it."""
         seen = self.machine.applied
+
+        def has_work() -> bool:
+            return self._failure is not None or seen != self.machine.applied or self._is_verification_due()
+
         while self._failure is None:
             try:
                 if seen != self.machine.applied:
                     seen = self.machine.applied
                     if self._file.is_flush_due():
                         await self._flush()
-                if self._suspects or trio.current_time() - self._verified_at >= VERIFY_EVERY_S:
+                if self._is_verification_due():
                     await self._verify()
             except Postponed as error:
                 self._warn(str(error))
-            await beat(self.look_every_s)
+            await repeat(self.look_every_s, has_work)
         raise self._failure
+
+    def _is_verification_due(self) -> bool:
+        return bool(self._suspects) or trio.current_time() - self._verified_at >= VERIFY_EVERY_S
 
     async def start_listing(self) -> None:
         """See StateFile. Raises Postponed or StateFailed."""

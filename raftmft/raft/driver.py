@@ -40,7 +40,7 @@ from raftmft.raft.proposals import Proposal
 from raftmft.raft.replica import RaftStatus, Replica, Work
 from raftmft.raft.syncing import SyncThread
 from raftmft.raft.transport import Outgoing
-from raftmft.wakeups import beat
+from raftmft.wakeups import repeat
 from raftmft.wire.commands import encode_envelope
 from raftmft.wire.frames import FrameError
 
@@ -210,8 +210,24 @@ class RaftDriver:
             self._last_leader = status.leader
         return status
 
+    def is_leader(self) -> bool:
+        """Returns whether this member leads. Like the next four methods, it costs a fraction of `status`."""
+        return self._replica.engine.state() == LEADER
+
+    def leader(self) -> str | None:
+        """Returns the id of the leader, if one is known."""
+        return self._replica.engine.leader()
+
+    def has_quorum(self) -> bool:
+        """Returns whether this member has had recent contact with a majority, directly or through the leader."""
+        return self._replica.engine.has_quorum()
+
+    def contacts(self) -> dict[str, float]:
+        """Returns the seconds since each other member last answered this leader. Empty if this is not the leader."""
+        return self._replica.engine.contacts()
+
     def voters(self) -> tuple[str, ...]:
-        """Returns the voters in the `status`, at a fraction of its cost."""
+        """Returns the voters of the latest configuration."""
         return self._replica.engine.configuration.voters
 
     @property
@@ -410,18 +426,23 @@ class RaftDriver:
             self._callbacks.run()
 
     async def _follow_clock(self, thread: SyncThread) -> None:
-        replica = self._replica
         tick_s = self._replica.engine.timing.tick_s
         while True:
-            await beat(2 * tick_s if replica.may_skip_tick() else tick_s)
-            self._expire()
-            self._guard(replica.tick_leases)
-            self._guard(self._governor.tick)
-            if replica.persisting_s >= tick_s:  # during a slow sync, continue the work that needs no disk
-                self._guard(thread.check)
-                self._guard(lambda: self._release(replica.beat()))
-            self._is_tick_due = self._is_round_due = self._is_flush_due = True
-            self.flush()
+            is_skipping = self._replica.may_skip_tick()
+            await repeat(2 * tick_s if is_skipping else tick_s, partial(self._tick, thread, is_skipping))
+
+    def _tick(self, thread: SyncThread, is_skipping: bool) -> bool:
+        """Does the work of one tick, and returns whether the next one needs another period."""
+        replica = self._replica
+        self._expire()
+        self._guard(replica.tick_leases)
+        self._guard(self._governor.tick)
+        if replica.persisting_s >= replica.engine.timing.tick_s:  # a slow sync must not stop the work without a disk
+            self._guard(thread.check)
+            self._guard(lambda: self._release(replica.beat()))
+        self._is_tick_due = self._is_round_due = self._is_flush_due = True
+        self.flush()
+        return replica.may_skip_tick() != is_skipping
 
     def _set_alarm(self) -> None:
         opens_at = self._replica.pacer.opens_at

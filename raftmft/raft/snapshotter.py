@@ -25,7 +25,7 @@ from raftmft.raft.messages import SnapshotOffer
 from raftmft.raft.snapshot_fetch import Fetch, SnapshotFetch
 from raftmft.raft.snapshots import Snapshot, SnapshotFolder
 from raftmft.raft.streaming import Stream
-from raftmft.wakeups import beat
+from raftmft.wakeups import repeat
 from raftmft.wire.frames import FrameError
 
 logger = logging.getLogger(__name__)
@@ -91,7 +91,7 @@ class Snapshotter:
                     logger.error("cannot save the state, so the log keeps growing: %s", error)
                     await trio.sleep(self.again_s)
                 self.on_round()
-                await beat(self.look_every_s)
+                await repeat(self.look_every_s, self._has_work)
 
     async def _delete_segments(self) -> None:
         """Deletes the journal's obsolete segments in a thread. Cancellation waits for those that are queued."""
@@ -106,6 +106,15 @@ class Snapshotter:
             nursery.start_soon(drain)
             with send, self._driver.compaction.deferring_deletions(send.send_nowait):
                 await trio.sleep_forever()
+
+    def _has_work(self) -> bool:
+        """Returns whether `_look` would do anything. If not, the round is complete."""
+        compaction = self._driver.compaction
+        must_list = not self._machine.needs_snapshot_files and not self._checkpointer.is_listing
+        if must_list or compaction.offered is not None or compaction.is_due() or self._checkpointer.is_due():
+            return True
+        self.on_round()
+        return False
 
     async def _look(self) -> None:
         compaction = self._driver.compaction

@@ -37,7 +37,7 @@ from raftmft.server.former_content import watch_former_content
 from raftmft.server.panel.port import AdminPort
 from raftmft.server.state_repair import report_repair
 from raftmft.text.addresses import address_text
-from raftmft.wakeups import beat
+from raftmft.wakeups import repeat
 
 log = logging.getLogger(__name__)
 
@@ -236,8 +236,9 @@ class Node(Components):
         moved = GrowthRate(MOVED_OVER_S)
         repaired = GrowthRate(omits_idle_start=True)
         repaired_bytes = GrowthRate(omits_idle_start=True)
-        while True:
-            await beat(LOAD_EVERY_S)
+
+        def report() -> None:
+            nonlocal cpu, at
             elapsed = trio.current_time() - at
             used = time.process_time() - cpu
             at = trio.current_time()
@@ -256,6 +257,8 @@ class Node(Components):
             )
             self.assurance.sample()
             self.gossip.set_load(self._load())
+
+        await repeat(LOAD_EVERY_S, report)
 
     async def _watch_removal(self) -> None:
         await self.removed.wait()

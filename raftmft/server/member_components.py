@@ -453,7 +453,7 @@ class MemberComponents:
     # --- callbacks for the components -------------------------------------------------------------
     def is_leader(self) -> bool:
         """Returns whether this member is the Raft leader."""
-        return self.driver.status().role == "leader"
+        return self.driver.is_leader()
 
     def placement(self) -> int:
         """Returns the current placement epoch."""

@@ -28,7 +28,7 @@ from raftmft.node.host.datadir import LOST_FOUND, DataDir
 from raftmft.node.host.stored_share import read_share
 from raftmft.store.files import CHANGED, UNREADABLE, fsync_directory, label_identity
 from raftmft.store.writer import NO_ROOM
-from raftmft.wakeups import beat
+from raftmft.wakeups import repeat
 from raftmft.wire.frames import FrameError, unpack
 
 log = logging.getLogger(__name__)
@@ -198,8 +198,8 @@ async def watch_content(data_dir: DataDir, identity: tuple[int, int] | None, on_
     directory = str(data_dir.chunks)
     # Some file systems keep an inode number only while the file is open.
     with open(data_dir.content_label if identity else os.devnull, "rb"):
-        while label_identity(directory) == identity:
-            await beat(LOOK_EVERY_S)
+        if label_identity(directory) == identity:
+            await repeat(LOOK_EVERY_S, lambda: label_identity(directory) != identity)
     with suppress(OSError):
         on_lost()
     raise WrongDisk(data_dir.chunks, CHANGED)

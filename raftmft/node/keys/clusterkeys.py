@@ -30,8 +30,7 @@ from raftmft.node.keys.retired import RetiredKeys
 from raftmft.node.keys.sshkeys import split_keys
 from raftmft.node.keys.vault import AUTHORITY_KEY, HOST_KEY, first, resealed
 from raftmft.node.runtime.state import ReplicatedState
-from raftmft.node.runtime.tasks import note_error, note_run
-from raftmft.wakeups import beat
+from raftmft.node.runtime.tasks import idle_until, note_error, note_run
 
 log = logging.getLogger(__name__)
 
@@ -119,7 +118,11 @@ class ClusterKeys:
                 note_error(error)
                 log.info("the rotation of the cluster key is postponed: %s", error)
             note_run()
-            await beat(LOOK_EVERY_S)
+            await idle_until(self._has_work, LOOK_EVERY_S)
+
+    def _has_work(self) -> bool:
+        settings = self._state.machine.settings
+        return settings.key not in self._ring or (self._leads() and (settings.owes_rotation or self.needs_vault()))
 
     # --- the current key ----------------------------------------------------------------------------------------------
     def _applied(self, entries: Sequence[Entry], outcomes: Sequence[Outcome]) -> None:

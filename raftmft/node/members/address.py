@@ -19,7 +19,7 @@ from raftmft.logs.lines import fields
 from raftmft.node.host.settings import Settings
 from raftmft.node.members.roster import Roster
 from raftmft.node.runtime.epoch import Epoch
-from raftmft.node.runtime.tasks import note_error, note_run
+from raftmft.node.runtime.tasks import idle_until, note_error, note_run
 from raftmft.text.addresses import address_text
 from raftmft.wakeups import beat
 
@@ -83,4 +83,4 @@ class Address:
                     note_error(error)
                     log.info("cannot register the zone with the cluster yet: %s", error)
             note_run()
-            await beat(LOOK_EVERY_S)
+            await (beat(LOOK_EVERY_S) if has_zone_to_tell else idle_until(self.is_stale, LOOK_EVERY_S))

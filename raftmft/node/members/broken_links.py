@@ -23,7 +23,7 @@ from raftmft.cluster.links import PeerLinks, RequestFailed
 from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields
 from raftmft.node.members.view import ClusterView
-from raftmft.node.runtime.tasks import note_run
+from raftmft.node.runtime.tasks import idle_until, note_run
 from raftmft.raft.driver import RaftDriver
 from raftmft.wakeups import beat
 
@@ -57,11 +57,9 @@ class BrokenLinks:
         """Watches until cancelled."""
         lost_at: dict[str, float] = {}
         while True:
-            await beat(LOOK_EVERY_S)
+            await (beat(LOOK_EVERY_S) if lost_at else idle_until(lambda: bool(self._broken()), LOOK_EVERY_S))
             now = trio.current_time()
-            status = self._driver.status()
-            members = status.contacts.keys() - self._view.excluded if status.role == "leader" else ()
-            lost_at = {member: lost_at.get(member, now) for member in members if self._view.is_link_broken(member)}
+            lost_at = {member: lost_at.get(member, now) for member in self._broken()}
             lost = {
                 member
                 for member, at in lost_at.items()
@@ -79,6 +77,10 @@ class BrokenLinks:
                     await self._driver.hand_over(successor)
                 await trio.sleep(PAUSE_S)
             note_run()
+
+    def _broken(self) -> list[str]:
+        """Returns the followers that may serve and whose links are broken. It is empty unless this member leads."""
+        return list(filter(self._view.is_link_broken, self._driver.contacts().keys() - self._view.excluded))
 
     async def _successor(self, lost: set[str]) -> str | None:
         """Returns the voter that reaches the most members, if those include all that this one does and a lost one."""

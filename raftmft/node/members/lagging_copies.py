@@ -26,7 +26,7 @@ from raftmft.node.members.view import ClusterView
 from raftmft.node.runtime.tasks import note_run
 from raftmft.text.ages import age_text
 from raftmft.text.amounts import size_text
-from raftmft.wakeups import beat
+from raftmft.wakeups import repeat
 
 log = logging.getLogger(__name__)
 
@@ -94,16 +94,17 @@ class LaggingCopies:
         """Runs until cancelled."""
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._meter.run, self._dial, self._linked, self._map)
-            while True:
-                await beat(LOOK_EVERY_S)
-                self._map()
-                self._watch_log()
-                self._update_lag()
-                for member, flow in self._flows.to.items():
-                    if member not in self._notifying and (flow.deferred_chunks or self._is_sending(member)):
-                        self._notifying.add(member)
-                        nursery.start_soon(self._notify, member)
-                note_run()
+            await repeat(LOOK_EVERY_S, lambda: self._look(nursery))
+
+    def _look(self, nursery: trio.Nursery) -> None:
+        self._map()
+        self._watch_log()
+        self._update_lag()
+        for member, flow in self._flows.to.items():
+            if member not in self._notifying and (flow.deferred_chunks or self._is_sending(member)):
+                self._notifying.add(member)
+                nursery.start_soon(self._notify, member)
+        note_run()
 
     def _linked(self) -> list[str]:
         return [member.id for member in self._view.members() if self._links.hears(member.id)]

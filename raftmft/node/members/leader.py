@@ -23,10 +23,9 @@ from raftmft.core.commands import Bootstrap, Envelope, ExpireMember, FeatureRais
 from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields
 from raftmft.node.runtime.state import ReplicatedState
-from raftmft.node.runtime.tasks import note_error, note_run
+from raftmft.node.runtime.tasks import idle_until, note_error, note_run
 from raftmft.raft.driver import RaftDriver
 from raftmft.raft.voters import Candidate, VoterPolicy
-from raftmft.wakeups import beat
 
 log = logging.getLogger(__name__)
 
@@ -61,14 +60,14 @@ class LeaderDuties:
     async def run(self) -> None:
         """Checks for work every LOOK_EVERY_S until cancelled."""
         while True:
-            if self._driver.status().role == "leader":
+            if self._driver.is_leader():
                 try:
                     await self._act()
                 except RaftmftError as error:
                     note_error(error)
                     log.info("a leader task is postponed: %s", error)
             note_run()
-            await beat(LOOK_EVERY_S)
+            await idle_until(self._driver.is_leader, LOOK_EVERY_S)
 
     def nominate(self, member: str) -> None:
         """Makes `member` a voter if necessary, because the leadership is to be transferred to it."""

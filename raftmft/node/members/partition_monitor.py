@@ -20,7 +20,7 @@ from raftmft.coordination.survival import ClusterModel
 from raftmft.coordination.swim import Reach, member_tag
 from raftmft.node.members.view import ClusterView
 from raftmft.node.runtime.tasks import note_run
-from raftmft.wakeups import beat
+from raftmft.wakeups import repeat
 
 log = logging.getLogger(__name__)
 
@@ -59,19 +59,20 @@ class PartitionMonitor:
     async def run(self) -> None:
         """Runs until cancelled."""
         async with trio.open_nursery() as nursery:
-            while True:
-                await beat(LOOK_EVERY_S)
-                reports = {row.id: self._report_of(row.id) for row in self._view.members()}
-                self._sample([member for member in reports if member != self._me])
-                self._adopt(self._excluded(reports))
-                for member, report in reports.items():
-                    if report is None or not self._hears(member):  # earlier versions would log a probe as a stranger
-                        self._probe_due_at.pop(member, None)
-                        self._blocked.discard(member)
-                    elif member not in self._probing and trio.current_time() >= self._probe_due_at.get(member, 0.0):
-                        self._probing.add(member)
-                        nursery.start_soon(self._probe, member, max(PROBE_EVERY_S, LOOK_EVERY_S * len(reports)))
-                note_run()
+            await repeat(LOOK_EVERY_S, lambda: self._look(nursery))
+
+    def _look(self, nursery: trio.Nursery) -> None:
+        reports = {row.id: self._report_of(row.id) for row in self._view.members()}
+        self._sample([member for member in reports if member != self._me])
+        self._adopt(self._excluded(reports))
+        for member, report in reports.items():
+            if report is None or not self._hears(member):  # earlier versions would log a probe as a stranger
+                self._probe_due_at.pop(member, None)
+                self._blocked.discard(member)
+            elif member not in self._probing and trio.current_time() >= self._probe_due_at.get(member, 0.0):
+                self._probing.add(member)
+                nursery.start_soon(self._probe, member, max(PROBE_EVERY_S, LOOK_EVERY_S * len(reports)))
+        note_run()
 
     def _report_of(self, member: str) -> Reach | None:
         load = self._gossip.load_of(member)

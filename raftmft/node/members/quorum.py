@@ -12,7 +12,7 @@ from collections.abc import Awaitable, Callable
 import trio
 
 from raftmft.node.runtime.epoch import Epoch
-from raftmft.wakeups import beat
+from raftmft.wakeups import beat, repeat
 
 log = logging.getLogger(__name__)
 
@@ -56,7 +56,10 @@ class QuorumWatch:
                 )
                 self.has_given_up = True
                 await self._end_sessions("no quorum")
-            await beat(LOOK_EVERY_S)
+            if lost_at is None:
+                await repeat(LOOK_EVERY_S, lambda: not self._has_quorum())
+            else:
+                await beat(LOOK_EVERY_S)
 
     async def _watch_epoch(self) -> None:
         await self._epoch.begun.wait()

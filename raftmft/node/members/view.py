@@ -90,7 +90,7 @@ class ClusterView:
 
     def leader(self) -> str | None:
         """Returns the id of the leader, if one is known."""
-        return self._driver.status().leader
+        return self._driver.leader()
 
     def storing(self) -> list[placement.StorageMember]:
         """Returns the members that store chunks."""
@@ -268,8 +268,7 @@ class ClusterView:
 
     def has_quorum(self) -> bool:
         """Returns whether this node has had recent contact with a majority, knows a leader, and is not excluded."""
-        status = self._driver.status()
-        return status.has_quorum and status.leader is not None and self._seed.me not in self.excluded
+        return self._driver.has_quorum() and self._driver.leader() is not None and self._seed.me not in self.excluded
 
     def choose(self, tried: Collection[str] = (), https_audience: int = 0, ftps_audience: int = 0) -> str | None:
         """Chooses the member for the next session. Returns None if no member can serve it.
@@ -283,7 +282,7 @@ class ClusterView:
             joined = [m for m in joined if m.id in loads and loads[m.id].https_audience == https_audience]
         if ftps_audience:
             joined = [m for m in joined if m.id in loads and loads[m.id].ftps_audience == ftps_audience]
-        leader = self._driver.status().leader
+        leader = self._driver.leader()
         delays_s = self.distances.relay_delays_s(loads, leader)
         reached = [member for member in joined if self.reaches(member.id) and member.id not in self.unreachable]
         # A member that this one does not hear is the last resort: a relay to it will probably wait for its timeout.
@@ -297,7 +296,7 @@ class ClusterView:
     def standing(self) -> routing.Standing | None:
         """Returns how a gateway should rate this member, or None if it cannot serve a session."""
         loads = self._live_loads()
-        leader = self._driver.status().leader
+        leader = self._driver.leader()
         return routing.standing(
             self.members(), loads, self._seed.me, leader, self.distances.gateway_delays_s(loads, leader)
         )
@@ -331,7 +330,7 @@ class ClusterView:
 
         The times are meaningful only on the leader.
         """
-        contacts = self._driver.status().contacts
+        contacts = self._driver.contacts()
         dead = [member for member, state in self.states().items() if state == "dead"]
         return {member: contacts.get(member, float("inf")) for member in dead}
 

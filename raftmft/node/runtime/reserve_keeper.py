@@ -18,7 +18,7 @@ from raftmft.raft.checkpointer import Checkpointer
 from raftmft.raft.replica import Replica
 from raftmft.raft.snapshotter import Snapshotter
 from raftmft.store.reserve import CRITICAL_FLOORS, SEVERE_FLOORS, TIGHT_FLOORS, free_and_floor
-from raftmft.wakeups import beat
+from raftmft.wakeups import repeat
 
 log = logging.getLogger(__name__)
 
@@ -72,15 +72,22 @@ class ReserveKeeper:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._shrink_when_due)  # a checkpoint may have to wait, and the measurement must not
             while True:
-                for folder, ballast in self._ballasts.items():
-                    free, floor = free_and_floor(folder)
-                    if ballast.is_due(free, floor):
-                        await trio.to_thread.run_sync(ballast.adjust, abandon_on_cancel=True)
-                    if folder is self._data_dir.path:
-                        self._measured(free, floor)
-                self._follow_cluster()
-                note_run()
-                await beat(LOOK_EVERY_S)
+                for ballast in self._look():
+                    await trio.to_thread.run_sync(ballast.adjust, abandon_on_cancel=True)
+                await repeat(LOOK_EVERY_S, lambda: bool(self._look()))
+
+    def _look(self) -> list[Ballast]:
+        """Measures the free space, and returns the ballasts that must be adjusted."""
+        due = []
+        for folder, ballast in self._ballasts.items():
+            free, floor = free_and_floor(folder)
+            if ballast.is_due(free, floor):
+                due.append(ballast)
+            if folder is self._data_dir.path:
+                self._measured(free, floor)
+        self._follow_cluster()
+        note_run()
+        return due
 
     def _measured(self, free: int, floor: int) -> None:
         is_tight = free < TIGHT_FLOORS * floor

@@ -26,7 +26,7 @@ from raftmft.raft.checkpoint import StateFailed
 from raftmft.raft.journal import JournalFailed
 from raftmft.store.errors import StoreBroken
 from raftmft.text.display import clipped
-from raftmft.wakeups import beat
+from raftmft.wakeups import beat, repeat
 
 log = logging.getLogger(__name__)
 
@@ -113,7 +113,20 @@ def note_run() -> None:
     """Records that the calling task has completed a round of its work, which also ends the state FAILING."""
     if (reporter := _CURRENT.get()) is not None:
         reporter.record.last_run_ms = now_ms()
-        reporter.set_state(RUNNING)
+        if reporter.record.state != RUNNING:
+            reporter.set_state(RUNNING)
+
+
+async def idle_until(has_work: Callable[[], bool], period_s: float) -> None:
+    """Waits for the first beat at which `has_work` is true. Each earlier one counts as a completed round."""
+
+    def look() -> bool:
+        if has_work():
+            return True
+        note_run()
+        return False
+
+    await repeat(period_s, look)
 
 
 def note_error(error: Exception) -> None:

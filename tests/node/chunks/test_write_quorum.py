@@ -30,12 +30,11 @@ def view(modes: str, away: str = "", quorum: bool = True, zones: str = "") -> An
     ]
     voters = tuple(row.id for row in rows if row.joined)
     machine = SimpleNamespace(is_bootstrapped=True, options={"replicas": 3})
-    status = SimpleNamespace(has_quorum=quorum, leader="a", configuration=SimpleNamespace(voters=voters))
     seen: Any = {row.id: SimpleNamespace(state="dead" if row.id in away else "alive", load=None) for row in rows}
     made = ClusterView(
         SimpleNamespace(me="a", replicas=3),
         SimpleNamespace(machine=machine),  # type: ignore[arg-type]
-        SimpleNamespace(status=lambda: status, voters=lambda: status.configuration.voters),
+        SimpleNamespace(has_quorum=lambda: quorum, leader=lambda: "a", voters=lambda: voters),
         SimpleNamespace(rows=lambda: tuple(rows)),
     )  # type: ignore[arg-type]
     gossip: Any = SimpleNamespace(view=lambda: seen, state_of=lambda member: seen[member].state)
@@ -97,5 +96,5 @@ def test_an_active_link_overrides_gossip() -> None:
 def test_an_inline_upload_needs_a_majority_as_large_as_the_write_quorum(voters: str, is_inline: bool) -> None:
     made = view("sssss")
     made._state.machine.options["replicas"] = 5
-    made._driver.status().configuration.voters = tuple(voters)
+    made._driver.voters = lambda: tuple(voters)
     assert made.can_store(lambda _: True) == is_inline

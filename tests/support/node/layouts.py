@@ -141,8 +141,11 @@ class Node:
     def voters(self):
         return self.layout.voters
 
-    def status(self):
-        return SimpleNamespace(has_quorum=self.layout.has_quorum(), leader=self.name)
+    def has_quorum(self):
+        return self.layout.has_quorum()
+
+    def leader(self):
+        return self.name
 
     def state_of(self, member):
         return "dead" if member in self.layout.down else "alive"
