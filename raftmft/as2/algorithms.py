@@ -5,7 +5,6 @@ from __future__ import annotations
 import hashlib
 import re
 from collections.abc import Callable
-from dataclasses import dataclass
 from typing import Protocol, Self
 
 from cryptography.hazmat.decrepit.ciphers.algorithms import TripleDES
@@ -17,6 +16,7 @@ from cryptography.hazmat.primitives.ciphers.algorithms import AES
 from raftmft.as2.ber import Buffer as Buffer
 from raftmft.as2.certificates import Certificate, load_certificate
 from raftmft.as2.errors import As2Error, Modifier
+from raftmft.immutable import immutable
 
 PKCS1 = "1.2.840.113549.1.1"
 RSA = f"{PKCS1}.1"
@@ -24,7 +24,7 @@ RSA_OAEP = f"{PKCS1}.7"
 RSA_PSS = f"{PKCS1}.10"
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class KeyPair:
     """One of our certificates and its private key."""
 
@@ -51,7 +51,7 @@ class Hash(Protocol):
         """Returns an independent hash in the same state."""
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Digest:
     """A hash function, with the identifiers of itself and of the RSA signatures that use it."""
 
@@ -67,7 +67,7 @@ class Digest:
         return hashlib.new(self.name, data)
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Cipher:
     """A content encryption algorithm, in CBC mode unless `gcm` is set."""
 

@@ -7,7 +7,6 @@ A partner's certificate is trusted because an administrator has added it, and of
 from __future__ import annotations
 
 from contextlib import suppress
-from dataclasses import dataclass
 from datetime import UTC, datetime
 from functools import lru_cache
 
@@ -18,6 +17,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, load_der_publ
 
 from raftmft.as2 import ber
 from raftmft.as2.errors import As2Error
+from raftmft.immutable import immutable
 from raftmft.text.certificate_lists import pem_of
 
 KEY_ID, KEY_USAGE, CONSTRAINTS = (bytes.fromhex(f"0603551d{last}") for last in ("0e", "0f", "13"))
@@ -27,7 +27,7 @@ _CODECS = {0x14: "latin-1", 0x1C: "utf-32-be", 0x1E: "utf-16-be"}
 """Of T61String, UniversalString and BMPString. The other types of strings are read as UTF-8."""
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Certificate:
     """`der`, `key_info` and `issuer_and_serial` have the original bytes. The names are text as in RFC 4514."""
 

@@ -14,7 +14,6 @@ from __future__ import annotations
 import os
 from collections.abc import Generator, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
 from typing import Any
 
 from cryptography.exceptions import InvalidTag, UnsupportedAlgorithm
@@ -28,6 +27,7 @@ from raftmft.as2.algorithms import CIPHERS_BY_OID, DIGESTS, RSA, RSA_OAEP, Buffe
 from raftmft.as2.certificates import Certificate
 from raftmft.as2.errors import As2Error, Malformed, Modifier
 from raftmft.as2.structures import Algorithm, CertificateId
+from raftmft.immutable import immutable
 
 PKCS1_TRANSPORT = Algorithm(RSA, structures.NO_PARAMETERS)
 OAEP_TRANSPORT = Algorithm(RSA_OAEP, ber.element(ber.SEQUENCE))
@@ -126,7 +126,7 @@ def _content_opening(cipher: Cipher, iv: bytes, size: int) -> bytes:
     )
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class RecipientInfo:
     """The content key, encrypted to one certificate."""
 

@@ -6,13 +6,13 @@ import binascii
 import re
 import secrets
 from contextlib import suppress
-from dataclasses import dataclass
 from email.utils import formatdate
 from urllib.parse import quote, unquote
 
 from raftmft.as2.algorithms import find_digest
 from raftmft.as2.errors import As2Error
 from raftmft.as2.mime import Headers, media_type, parameters, quoted, unquoted
+from raftmft.immutable import immutable
 from raftmft.text.display import clipped, one_line
 
 MAX_MESSAGE_ID_BYTES = 998
@@ -27,7 +27,7 @@ _CHARSET = re.compile(
 )
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class MdnRequest:
     """A request for an MDN. `algorithms` has digests in the sender's order and spelling; `url` means asynchronous."""
 
@@ -36,7 +36,7 @@ class MdnRequest:
     url: str | None = None
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class MessageHeaders:
     """The addressing of a message. No signature covers it. The Message-ID is verbatim, with any angle brackets."""
 

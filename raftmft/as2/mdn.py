@@ -9,7 +9,6 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 from contextlib import suppress
-from dataclasses import dataclass
 from datetime import UTC, datetime
 from enum import StrEnum
 
@@ -30,6 +29,7 @@ from raftmft.as2.headers import (
 from raftmft.as2.mime import Headers
 from raftmft.as2.signatures import Signature, sign
 from raftmft.as2.signed_parts import SignedFrame, signature_in
+from raftmft.immutable import immutable
 from raftmft.text.display import clipped, one_line
 
 MAX_MDN_BYTES = 256 << 10
@@ -53,7 +53,7 @@ _DETAILS = re.compile(rb"^(?:error|failure|warning):(.*(?:\n[ \t].*)*)", re.IGNO
 _FURTHER_ERROR = re.compile(r"[,;/] *(error|failure) *([:=,]|$)", re.IGNORECASE)
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class RawMdn:
     """An MDN as HTTP transfers it. The names of the headers may have any case."""
 
@@ -73,7 +73,7 @@ class RawMdn:
         return cls({name: value for name, _, value in fields}, body)
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Mdn:
     """The unverified content of an MDN. `disposition` lacks the mode; an example is "processed/error: ..."."""
 
@@ -98,7 +98,7 @@ class Outcome(StrEnum):
     """The partner has seen the Message-ID before, but does not say with which content."""
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Verdict:
     """An outcome, its reason (for CONFIRMED a warning, or ""), and the certificate that verified the MDN."""
 

@@ -30,12 +30,13 @@ from raftmft.as2.headers import default_name, file_name, parse_mdn_request
 from raftmft.as2.mime import Headers
 from raftmft.as2.signatures import MAX_SIGNATURE_BYTES, OpaqueReader, Signature
 from raftmft.as2.signed_parts import DEFAULT_MIC_DIGEST, PartVerifier, format_mic, signature_in
+from raftmft.immutable import immutable
 
 MAX_SIGNATURE_PART_BYTES = 2 * MAX_SIGNATURE_BYTES
 MAX_FRAMING_BYTES = 1 << 20
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Policy:
     """What a partner may send. The size is that of the payload."""
 
@@ -58,7 +59,7 @@ class Piece(NamedTuple):
     is_payload: bool
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class SignedPart:
     """A verified, detached signature. It covers `head` and the body; if `canonical`, after `CanonicalLines`."""
 
@@ -70,7 +71,7 @@ class SignedPart:
     canonical: bool
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class ReceivedMessage:
     """A complete message that meets the policy. `name` is safe as one component of a path."""
 

@@ -7,7 +7,6 @@ brings are skipped without being parsed. The caller also decides about validity 
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
 from datetime import UTC, datetime
 
 from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
@@ -19,6 +18,7 @@ from raftmft.as2.algorithms import DIGESTS_BY_OID, RSA, RSA_PSS, Digest, KeyPair
 from raftmft.as2.certificates import Certificate
 from raftmft.as2.errors import As2Error, LimitExceeded, Malformed, Modifier
 from raftmft.as2.structures import Algorithm, CertificateId
+from raftmft.immutable import immutable
 
 CONTENT_TYPE = "1.2.840.113549.1.9.3"
 MESSAGE_DIGEST = "1.2.840.113549.1.9.4"
@@ -66,7 +66,7 @@ def _time(now: datetime) -> bytes:
     return ber.element(ber.UTC_TIME, text[2:]) if text < b"2050" else ber.element(GENERALIZED_TIME, text)
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Signer:
     """The trusted certificate that verified a signature, and the digest that was signed."""
 
@@ -74,7 +74,7 @@ class Signer:
     digest: Digest
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class SignerInfo:
     """One unverified signature. `attributes` has the sender's own bytes, because encoding them again may differ."""
 

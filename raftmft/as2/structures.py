@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass
 from enum import IntEnum
 from functools import cache, lru_cache
 from typing import Any
@@ -17,6 +16,7 @@ from raftmft.as2 import ber
 from raftmft.as2.algorithms import DIGESTS, DIGESTS_BY_OID, Digest
 from raftmft.as2.certificates import KEY_ID, Certificate, name_text
 from raftmft.as2.errors import As2Error, Malformed
+from raftmft.immutable import immutable
 from raftmft.text.display import clipped
 
 NO_PARAMETERS = ber.element(ber.NULL)
@@ -78,7 +78,7 @@ def decode_attributes(data: bytes) -> dict[str, list[bytes]]:
     return found
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Algorithm:
     """An AlgorithmIdentifier, with its parameters still encoded."""
 
@@ -127,7 +127,7 @@ class Match(IntEnum):
     EXACT = 2
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class CertificateId:
     """Names the certificate of a signer or recipient. It only selects a key to try, and proves nothing."""
 

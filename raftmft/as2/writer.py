@@ -10,7 +10,6 @@ so its MIC is the same in every attempt, whichever version of zlib a member has.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import Protocol
 
@@ -23,9 +22,10 @@ from raftmft.as2.headers import MessageHeaders, address_headers, check_content_t
 from raftmft.as2.mime import BASE64_LINE_BYTES, Base64Encoder, base64_lines, format_head
 from raftmft.as2.signatures import sign
 from raftmft.as2.signed_parts import DEFAULT_MIC_DIGEST, SignedFrame, format_mic
+from raftmft.immutable import immutable
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Protection:
     """How a message is sent. `base64` encodes the file, and also an encrypted or compressed HTTP body."""
 
@@ -38,7 +38,7 @@ class Protection:
     base64: bool = False
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class PreparedMessage:
     """The result of the first pass. The MIC and the signature cover `head`, followed by the encoded file."""
 

@@ -8,10 +8,10 @@ import hashlib
 import json
 import re
 from collections.abc import Mapping
-from dataclasses import dataclass
 from pathlib import Path
 
 from raftmft.assets.linker import link
+from raftmft.immutable import immutable
 
 PACKAGE = Path(__file__).parents[1]
 STARTUP = PACKAGE / "web" / "startup"
@@ -31,7 +31,7 @@ _SOURCE_MAP = re.compile(r"^//# sourceMappingURL=.*", re.MULTILINE)
 _ACCEPTS_GZIP = re.compile(r"(?:^|,)gzip(?:;q=(?:1|0\.0*[1-9])|,|$)")
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Asset:
     """The body and headers of a response, and its compressed form if it has one."""
 
@@ -48,7 +48,7 @@ class Asset:
         return 200, chosen.body, chosen.headers
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Site:
     """All that a browser can load of an application. `static` has the files below /static/, by their path there."""
 

@@ -7,8 +7,10 @@ resource is saturated, the sessions spent their time waiting for replies, and la
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import asdict, dataclass
+from dataclasses import asdict
 from typing import Any
+
+from raftmft.immutable import immutable
 
 SATURATED = 0.85
 """The utilization from which a resource counts as saturated."""
@@ -36,7 +38,7 @@ _VERDICTS = {
 _SHARED_HOST = " This host is saturated too; if it runs a node, run the benchmark on another host."
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Sample:
     """The counters at one moment, in seconds. `members` are the rows of GET /api/v1/usage.
 
@@ -49,7 +51,7 @@ class Sample:
     process_cpu_s: Mapping[int, float | None]
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Resource:
     """The utilization of one resource, where 1 is one core, all cores of a host, or a disk that is always busy."""
 

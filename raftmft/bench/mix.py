@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import random
-from dataclasses import dataclass
 
 from raftmft.core.manifest import MAX_FILE_SIZE
+from raftmft.immutable import immutable
 from raftmft.text.amounts import size_of
 
 DEFAULT = "4k:80,1m:15,100m:5"
@@ -13,7 +13,7 @@ MAX_KINDS = 20
 MAX_WEIGHT = 1_000_000
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Mix:
     """Sizes in bytes, and the weight of each."""
 

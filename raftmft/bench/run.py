@@ -14,7 +14,6 @@ import asyncio
 import random
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
-from dataclasses import dataclass
 from itertools import count
 from typing import Protocol
 
@@ -23,6 +22,7 @@ from raftmft.bench.figures import Figures
 from raftmft.bench.mix import Mix
 from raftmft.bench.session import Refused, Session, SessionLost, Stored, Took
 from raftmft.errors import RaftmftError
+from raftmft.immutable import immutable
 
 KEPT = 4
 """The number of files that each session keeps for downloading. Older ones are overwritten."""
@@ -46,7 +46,7 @@ CLEAN_ATTEMPTS = 3
 TELL_EVERY_S = 0.5
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Plan:
     """A benchmark. `commands` has an ssh command line per address. `folder` is a directory in the user's home."""
 

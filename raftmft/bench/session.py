@@ -14,10 +14,10 @@ import time
 from collections import deque
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
 
 from raftmft.core.manifest import CHUNK_SIZE
 from raftmft.errors import RaftmftError
+from raftmft.immutable import immutable
 from raftmft.protocols.ssh.sftp import packets, status
 
 PIECE = 32 << 10
@@ -47,7 +47,7 @@ class Refused(RaftmftError):
         self.code = code
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Stored:
     """A file that was uploaded: its size and the bytes that it begins with."""
 

@@ -15,7 +15,6 @@ import hashlib
 import os
 import secrets
 import ssl
-from dataclasses import dataclass
 from datetime import datetime, timedelta, timezone
 from pathlib import Path
 
@@ -30,6 +29,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 from raftmft.cluster import authority_file
 from raftmft.core.state import EARLIEST_MS
 from raftmft.errors import ConfigError, CorruptFile, RaftmftError
+from raftmft.immutable import immutable
 from raftmft.wire.peer import VERIFY_NO_CHECK_TIME
 
 NODE_DAYS = 90
@@ -50,7 +50,7 @@ class SealBroken(RaftmftError):
     """A secret was sealed with a different cluster key or name, or has been modified."""
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Issued:
     """A certificate and its private key, both in PEM format."""
 
@@ -63,7 +63,7 @@ class Issued:
         return fingerprint_of_pem(self.certificate)
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class CertificateFiles:
     """The paths of a member's TLS files: the CA's certificate, its own certificate, and its private key (0600)."""
 

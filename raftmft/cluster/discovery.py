@@ -14,13 +14,14 @@ from __future__ import annotations
 import secrets
 import socket
 from collections.abc import Awaitable, Callable
-from dataclasses import astuple, dataclass, field
+from dataclasses import astuple, field
 
 import msgpack
 import trio
 from blake3 import blake3
 
 from raftmft.cluster.certificates import SealBroken, seal, unseal
+from raftmft.immutable import immutable
 from raftmft.wire.frames import FrameError, unpack
 
 MAGIC = b"\x8bRMFTS1\n"
@@ -30,7 +31,7 @@ LIMIT_S = 5.0
 DISCOVERY_ERRORS = (OSError, FrameError, trio.BrokenResourceError, trio.TooSlowError)
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class DiscoveryReply:
     """`is_blank` means that the host's volume never belonged to a cluster. `token` is a join token, if it can issue
     one.

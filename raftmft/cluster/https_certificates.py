@@ -12,7 +12,7 @@ Only the key of its RSA counterpart is random and stored (node/listener/rsa_cert
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass, field
+from dataclasses import field
 from datetime import UTC, datetime, timedelta
 
 from blake3 import blake3
@@ -32,6 +32,7 @@ from raftmft.cluster.certificates import (
     key_usage,
     load_key,
 )
+from raftmft.immutable import immutable
 
 PERIOD = timedelta(days=30)
 RSA_BITS = 2048
@@ -42,7 +43,7 @@ _SERIAL_BYTES = 16
 _P256_ORDER = 0xFFFFFFFF00000000FFFFFFFFFFFFFFFFBCE6FAADA7179E84F3B9CAC2FC632551
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Template:
     """What determines a server's certificate apart from its key. It is valid for NODE_DAYS from `begin`."""
 

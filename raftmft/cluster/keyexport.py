@@ -15,7 +15,7 @@ import secrets
 import stat
 import struct
 import zlib
-from dataclasses import dataclass, field
+from dataclasses import field
 from pathlib import Path
 
 import msgpack
@@ -26,6 +26,7 @@ from cryptography.hazmat.primitives.kdf.scrypt import Scrypt
 from raftmft.cluster.keyring import RingKey, check_key
 from raftmft.core.identity.credentials.saslprep import password_forms, password_of
 from raftmft.errors import ConfigError, CorruptFile, RaftmftError
+from raftmft.immutable import immutable
 from raftmft.text.encodings import line_of, text_of_bytes
 from raftmft.wire.frames import FrameError, unpack
 
@@ -51,7 +52,7 @@ class WrongPassphrase(RaftmftError):
     """The export cannot be decrypted with this passphrase."""
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class KeyExport:
     """The content of an export. The repr omits the keys, to keep them out of logs and tracebacks."""
 

@@ -14,7 +14,6 @@ from __future__ import annotations
 import struct
 import zlib
 from collections.abc import Iterable
-from dataclasses import dataclass
 from pathlib import Path
 
 import msgpack
@@ -22,6 +21,7 @@ from blake3 import blake3
 
 from raftmft.cluster.certificates import CLUSTER_KEY_SIZE, write_file
 from raftmft.errors import ConfigError, CorruptFile, RaftmftError
+from raftmft.immutable import immutable
 from raftmft.wire.frames import FrameError, unpack
 
 MAGIC = b"RMFTKEYS"
@@ -44,7 +44,7 @@ class KeyMissing(RaftmftError):
     """This member does not have the current cluster key yet. A retry is safe."""
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class RingKey:
     """A key, its name, and the name of the key that it replaces (NO_BASE if there is none or it is unknown)."""
 

@@ -17,6 +17,7 @@ from typing import NamedTuple
 
 from raftmft.coordination.swim import SMALL_CLUSTER, Disk, Load, MemberView, SyncTimes, Work
 from raftmft.coordination.work_meters import GAPS_OVER_S, MAX_STEP_S
+from raftmft.immutable import immutable
 
 SLOW_FACTOR = 4
 
@@ -71,7 +72,7 @@ class Condition(StrEnum):
     """There is no recent report from it."""
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Health:
     """A member's condition. The times are None if they are unknown, as for the disks of a member before 0.5.0."""
 

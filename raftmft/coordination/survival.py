@@ -21,6 +21,7 @@ from functools import cached_property
 from typing import NamedTuple
 
 from raftmft.coordination.swim import Share
+from raftmft.immutable import immutable
 from raftmft.text.display import counted
 
 CONTENT_LOST = "some content is on no member (raftmft file list --damaged lists the files)"
@@ -55,7 +56,7 @@ class Tolerance(NamedTuple):
     note: str = ""
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Member:
     """A member's place in the layout and, from `serves` onward, its present condition."""
 

@@ -36,6 +36,8 @@ from enum import IntEnum
 from itertools import islice
 from typing import NamedTuple, Protocol
 
+from raftmft.immutable import immutable
+
 MAX_STEP_S = 0.25
 MAX_RUMOURS = 5
 """The number of records that always fit in one datagram (wire/gossip.py), including the sender's own."""
@@ -191,7 +193,7 @@ def member_tag(member: str) -> int:
     return zlib.crc32(member.encode())
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Load:
     """A member's report about itself.
 
@@ -245,7 +247,7 @@ class Load:
     """None before version 0.6.0."""
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Rumour:
     """The state of `member` at `incarnation`. The load is used only if (incarnation, load_seq) is newer than the known
     one.
@@ -258,7 +260,7 @@ class Rumour:
     load: Load | None = None
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Message:
     """A SWIM message.
 
@@ -272,7 +274,7 @@ class Message:
     rumours: tuple[Rumour, ...] = ()
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Timing:
     """Timeouts in seconds. With the defaults, a small cluster detects a dead member within about 2 s."""
 
@@ -282,7 +284,7 @@ class Timing:
     helpers: int = 2
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class MemberView:
     """The current view of a member. `load_age_s` is the time since its last load report arrived."""
 
@@ -292,7 +294,7 @@ class MemberView:
     load_age_s: float
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Event:
     """A change in the view.
 

@@ -9,9 +9,11 @@ The docstring of each command describes the value of its outcome.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass, field
+from dataclasses import field
 from enum import Enum, auto
 from typing import Any, ClassVar, TypeVar, dataclass_transform
+
+from raftmft.immutable import immutable
 
 Path = tuple[bytes, ...]
 BASELINE = 1
@@ -34,7 +36,7 @@ things that they bring. levels.py lists the others.
 """
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class CommandId:
     """Identifies a command by member, boot epoch and sequence number.
 
@@ -98,7 +100,7 @@ def command(
     """
 
     def declare(cls: type[_C]) -> type[_C]:
-        declared = dataclass(frozen=True, slots=True)(cls)
+        declared = immutable(cls)
         declared.wire_number = wire_number
         declared.feature_level = feature_level
         declared.frees = frees
@@ -118,7 +120,7 @@ def by_wire_number(candidates: Iterable[object]) -> dict[int, type[Command]]:
     return dict(sorted(found.items()))
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Envelope:
     """A command and its id. The member has received all outcomes with a sequence number below `acked_below`."""
 
@@ -129,7 +131,7 @@ class Envelope:
     """From level 14, the sequence number of a command that must have been applied. Otherwise this one is rejected."""
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class MemberSpec:
     """A member's entry in the replicated member list.
 
@@ -147,7 +149,7 @@ class MemberSpec:
     weight: int = 100
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Attrs:
     """SFTP attributes to set. None leaves a field unchanged. atime and mtime are in seconds and are set together."""
 
@@ -159,7 +161,7 @@ class Attrs:
     mtime: int | None = None
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Verdict:
     """The result of inspecting an upload.
 

@@ -18,7 +18,8 @@ so the index chunks cover a multiple of SLOW_TAIL_IDS chunks, which keeps the ma
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import dataclass
+
+from raftmft.immutable import immutable
 
 CHUNK_SIZE = 1 << 20
 ENCRYPTION_BYTES = 36
@@ -35,7 +36,7 @@ IDS_PER_INDEX = CHUNK_SIZE // ID_SIZE
 MAX_FILE_SIZE = INLINE_IDS * IDS_PER_INDEX * CHUNK_SIZE
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Manifest:
     """A file's size in bytes and its concatenated chunk ids.
 

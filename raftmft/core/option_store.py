@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass
 from typing import Any
 
 from raftmft.core.audit.log import AuditWriter
@@ -28,12 +27,13 @@ from raftmft.core.options import (
 from raftmft.core.outcome import Code
 from raftmft.core.settings import Settings
 from raftmft.core.state import Refuse, State
+from raftmft.immutable import immutable
 from raftmft.text.display import clipped
 
 OPENS_SINCE = "opens_since"
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class OptionRow:
     """An option's current `value` and its `default`, as text. `is_set` is False while the default applies."""
 

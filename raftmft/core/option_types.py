@@ -8,12 +8,12 @@ from __future__ import annotations
 import ipaddress
 import re
 from collections.abc import Callable
-from dataclasses import dataclass
 from typing import Any
 
 from raftmft.core.levels import BASELINE
 from raftmft.core.names import user_name_problem
 from raftmft.core.protocols import level_of_protocols
+from raftmft.immutable import immutable
 from raftmft.text import certificate_lists
 from raftmft.text.amounts import size_of
 
@@ -25,7 +25,7 @@ MAX_SITE_NAME_CHARS = 80
 Network = ipaddress.IPv4Network | ipaddress.IPv6Network
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Option:
     """The definition of an option, which can be set from feature `level` on.
 

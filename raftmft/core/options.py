@@ -7,8 +7,6 @@ value are stored identically. To add an option, append it to OPTIONS.
 
 from __future__ import annotations
 
-from dataclasses import dataclass
-
 from raftmft.core.identity.credentials.host_keys import ALGORITHMS_KEY, MODERN, SERVED
 from raftmft.core.levels import (
     ADMIN_PANEL,
@@ -43,6 +41,7 @@ from raftmft.core.option_types import (
 )
 from raftmft.core.protocols import SFTP, parse_protocols
 from raftmft.core.settings import MAX_REPLICAS
+from raftmft.immutable import immutable
 from raftmft.text import certificate_lists, temporary_names
 from raftmft.text.addresses import hosts_of, https_origin_of, web_address_of
 
@@ -124,7 +123,7 @@ TRASH_KEY = "trash.default_s"
 TRASH_LIMIT_KEY = "trash.default_max_bytes"
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Startups:
     """A limit on unauthenticated connections, in the format of sshd's MaxStartups (node/listener/handshakes.py)."""
 

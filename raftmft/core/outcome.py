@@ -6,6 +6,8 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Any
 
+from raftmft.immutable import immutable
+
 
 class Code(StrEnum):
     """The reason why a command was rejected. files/errors.py translates these codes for file transfer clients."""
@@ -39,7 +41,7 @@ class Code(StrEnum):
     OUT_OF_ORDER = "out_of_order"
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Rejection:
     """A refused command, whose own changes were rolled back.
 

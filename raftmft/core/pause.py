@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable
-from dataclasses import asdict, dataclass, replace
+from dataclasses import asdict, replace
 from typing import Any
 
 from raftmft.core.command import RELEASE_0_4, RELEASE_0_5, Handlers
@@ -29,6 +29,7 @@ from raftmft.core.rules.wiring import RulesDomain
 from raftmft.core.settings import PAUSE, Settings
 from raftmft.core.state import Refuse
 from raftmft.core.wiring import Context
+from raftmft.immutable import immutable
 from raftmft.text.display import clipped
 
 COMMAND = "raftmft resume"
@@ -42,7 +43,7 @@ MAX_SOURCE_CHARS = 300
 MAX_SNAPSHOT_CHARS = 80
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Pause:
     """The restore that paused the cluster.
 

@@ -8,7 +8,8 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterable
-from dataclasses import dataclass
+
+from raftmft.immutable import immutable
 
 NEVER = math.inf
 UNREAD = -1
@@ -17,7 +18,7 @@ MAX_STEPS = 200_000
 """Per key. A history that needs more is `Undecided`, which does not count as passed."""
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Operation:
     """`value` was written, or read. No two writes write the same value. `returned` is NEVER if the end is unknown."""
 

@@ -4,16 +4,16 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Sequence
-from dataclasses import dataclass
 from itertools import pairwise
 from typing import Any
 
 from raftmft.drill.linearizable import Undecided, violation
 from raftmft.drill.traffic import Record
+from raftmft.immutable import immutable
 from raftmft.text.display import counted
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Kind:
     """A kind of drill. With `may_cut`, sessions on or through the failing member are allowed to end."""
 

@@ -12,6 +12,7 @@ from blake3 import blake3
 
 from raftmft.core.outcome import Code
 from raftmft.files.errors import Refused
+from raftmft.immutable import immutable
 
 
 class _Hash(Protocol):
@@ -51,7 +52,7 @@ ALGORITHMS: dict[str, Callable[[], _Hash]] = {
 """They detect accidents and authenticate nothing, so weak ones are useful too."""
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Checksum:
     """A value of one of ALGORITHMS. `source` says where the sender has stated it."""
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import ssl
-from dataclasses import dataclass, field
+from dataclasses import field
 from pathlib import Path
 from typing import Any
 
@@ -13,6 +13,7 @@ from raftmft.cluster.gateway_tls import gateway_context, new_identity
 from raftmft.errors import ConfigError
 from raftmft.gateway.cluster_choice import ClusterChoice
 from raftmft.gateway.settings import FILE_NAME
+from raftmft.immutable import immutable
 from raftmft.node.host import families, jsonfile
 from raftmft.wire.gateway_token import GatewayToken
 
@@ -20,7 +21,7 @@ KIND = "gateway"
 FORMAT = 1
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Identity:
     """`context` accepts only the members that have the key of the token's certificate."""
 

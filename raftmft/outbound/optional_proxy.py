@@ -11,9 +11,10 @@ import ipaddress
 import logging
 import socket
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from functools import lru_cache
 
+from raftmft.immutable import immutable
 from raftmft.outbound import dialer, resolver
 from raftmft.outbound.proxy import ProxyError, parse, read_password
 from raftmft.text import bypass
@@ -23,7 +24,7 @@ log = logging.getLogger(__name__)
 MAX_TUNNEL_S = 10.0
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class OptionalProxy:
     """The settings proxy, proxy_password_file and proxy_bypass."""
 

@@ -11,10 +11,11 @@ import ipaddress
 import re
 from collections.abc import Generator, Mapping
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import field
 from urllib.parse import quote, unquote_to_bytes
 
 from raftmft.errors import ConfigError
+from raftmft.immutable import immutable
 from raftmft.text.addresses import address_of, address_text
 from raftmft.text.encodings import line_of, text_of_bytes
 
@@ -53,7 +54,7 @@ class ProxyError(OSError):
         self.is_lasting = is_lasting
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Proxy:
     """An HTTP or SOCKS5 proxy. `str()` names it without its login."""
 

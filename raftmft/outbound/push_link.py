@@ -30,6 +30,7 @@ from blake3 import blake3
 
 from raftmft.child.link import Link
 from raftmft.core.names import text_of
+from raftmft.immutable import immutable
 from raftmft.text.display import clipped
 
 CONFLICT_REMEDY = "remove it, or set overwrite=yes"
@@ -106,7 +107,7 @@ class Stage(StrEnum):
     DELIVERED = "delivered"
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Progress:
     """The state of a push that later attempts need.
 

@@ -10,16 +10,17 @@ from __future__ import annotations
 import asyncio
 import ssl
 from collections.abc import Awaitable, Callable
-from dataclasses import dataclass, field
+from dataclasses import field
 
 from raftmft.errors import RaftmftError
+from raftmft.immutable import immutable
 from raftmft.memory_file import memory_file
 
 MODERN_CIPHERS = "ECDHE+AESGCM:ECDHE+CHACHA20"
 COMPAT_CIPHERS = f"{MODERN_CIPHERS}:ECDHE+AES:kRSA+AESGCM:kRSA+AES:!AESCCM"
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Offer:
     """Each certificate is a chain with its key in PEM format. `ciphers` are those of TLS 1.2, in OpenSSL's syntax."""
 

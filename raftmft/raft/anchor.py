@@ -16,6 +16,7 @@ from contextlib import closing
 from dataclasses import dataclass, field
 
 from raftmft.errors import PromisesLost
+from raftmft.immutable import immutable
 from raftmft.raft import segment
 from raftmft.raft.disk import UNREADABLE, Disk
 from raftmft.raft.messages import LogEntry
@@ -64,7 +65,7 @@ class LogImage:
                 raise ValueError(f"a record of kind {kind} does not continue the log")
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Anchor:
     """`image` is the journal up to `offset` in the segment with this number and salt. Those bytes were durable."""
 

@@ -13,10 +13,10 @@ vote. A learner that has joined the cluster and stays without a vote is shown as
 from __future__ import annotations
 
 from collections.abc import Collection
-from dataclasses import dataclass
 
 import msgpack
 
+from raftmft.immutable import immutable
 from raftmft.wire.frames import FrameError, unpack
 
 KIND = b"\x02"
@@ -26,7 +26,7 @@ MAX_MEMBERS = 128
 MAX_ID_CHARS = 64
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Configuration:
     """The sorted member ids of the voters and the learners."""
 

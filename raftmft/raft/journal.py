@@ -18,12 +18,12 @@ import errno
 import logging
 from bisect import bisect_right
 from collections.abc import Callable
-from dataclasses import dataclass
 from typing import Any
 
 from pysyncobj.journal import Journal as PysyncobjJournal
 
 from raftmft.errors import PromisesLost, RaftmftError
+from raftmft.immutable import immutable
 from raftmft.raft import segment
 from raftmft.raft.anchor import Anchor, LogImage, read_anchor
 from raftmft.raft.disk import UNREADABLE, Disk, OsDisk
@@ -43,7 +43,7 @@ class JournalFailed(RaftmftError):
     """A write or fsync of the journal failed. The content of the disk is unknown, so the node must stop."""
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Batch:
     """One write. `last_index` is the end of the log when it was taken. If `fresh`, it creates a new segment."""
 

@@ -14,6 +14,7 @@ from typing import Any
 
 import msgpack
 
+from raftmft.immutable import immutable
 from raftmft.raft import configuration
 from raftmft.wire.commands import MAX_COMMAND
 from raftmft.wire.frames import FrameError, unpack
@@ -76,7 +77,7 @@ class AppendReply:
     clock_ms: int = field(default=0, compare=False)
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class RequestVote:
     """A candidate requests a vote and reports the end of its log. `handed_over` marks a leadership transfer."""
 
@@ -86,14 +87,14 @@ class RequestVote:
     handed_over: bool = False
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Vote:
     """Grants the sender's vote in `term`. It is sent only after the vote is on disk."""
 
     term: int
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Forward:
     """A follower's commands for the leader, as (request id, encoded envelope). Ids increase within one `boot`."""
 
@@ -102,7 +103,7 @@ class Forward:
     commands: list[tuple[int, bytes]]
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class ForwardReply:
     """Where the leader appended forwarded commands, as (request id, index). Index 0 means that it refused one."""
 
@@ -110,14 +111,14 @@ class ForwardReply:
     placed: list[tuple[int, int]]
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class TimeoutNow:
     """The leader asks a follower that has its whole log to start an election immediately (Ongaro, 3.10)."""
 
     term: int
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class PreVote:
     """A member asks whether it would get a vote in a later term. This changes no state, not even the term."""
 
@@ -127,7 +128,7 @@ class PreVote:
     last_term: int
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class PreVoteReply:
     """The reply to the PreVote of that `round`."""
 
@@ -136,7 +137,7 @@ class PreVoteReply:
     granted: bool
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class SnapshotOffer:
     """The leader has compacted entries that the receiver needs, and offers its snapshot at (index, index_term).
 
@@ -149,7 +150,7 @@ class SnapshotOffer:
     root: bytes
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class ReadIndexRequest:
     """Asks the leader which index the sender must apply before it reads. readindex.py explains this message and the
     next three.
@@ -159,7 +160,7 @@ class ReadIndexRequest:
     question: int
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class ReadIndexReply:
     """The index that must be applied before the read, or 0 if the sender of this reply is not the leader."""
 
@@ -168,7 +169,7 @@ class ReadIndexReply:
     index: int
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Confirm:
     """The leader asks whether `term` is still the receiver's current term."""
 
@@ -176,7 +177,7 @@ class Confirm:
     round: int
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Confirmed:
     """Reports the term that the sender had when the Confirm of that `round` arrived."""
 
@@ -184,7 +185,7 @@ class Confirmed:
     round: int
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class CommitIndexRequest:
     """A ReadIndexRequest whose sender has the term confirmed by a majority of the voters with this digest. It is sent
     only at feature level 8.
@@ -195,7 +196,7 @@ class CommitIndexRequest:
     voters_digest: int
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class LeaseCall:
     """The leader begins a round of read leases. lease_grants.py explains this message and the next two, which are sent
     only while `reads.mode` is leased, and therefore only at feature level 8.
@@ -205,7 +206,7 @@ class LeaseCall:
     round: int
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class LeaseRequest:
     """Confirms the term of a LeaseCall, and asks for a lease unless `nonce` is 0."""
 
@@ -214,7 +215,7 @@ class LeaseRequest:
     nonce: int
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class LeaseGrant:
     """Grants a lease that ends `duration_ms` after the request with this nonce. `index` is the commit index."""
 

@@ -8,10 +8,10 @@ whole log, including entries that it did not know to be committed, because those
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
 
 from raftmft.core.machine.state_machine import Machine
 from raftmft.errors import CorruptFile
+from raftmft.immutable import immutable
 from raftmft.raft import configuration, stamped
 from raftmft.raft.configuration import Configuration
 from raftmft.raft.journal import Journal
@@ -20,7 +20,7 @@ from raftmft.raft.messages import LogEntry
 REPLAYED_AT_ONCE = 512
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Standing:
     """The position of a member's log. The survivor with the greatest (last_term, last_index) is the most up to date."""
 

@@ -9,9 +9,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from contextlib import closing, suppress
-from dataclasses import dataclass
 
 from raftmft.errors import PromisesLost
+from raftmft.immutable import immutable
 from raftmft.raft import configuration, segment
 from raftmft.raft.anchor import Anchor, LogImage, read_anchor
 from raftmft.raft.disk import BLOCK_BYTES, UNREADABLE, Disk
@@ -24,7 +24,7 @@ MAX_UNREADABLE_BLOCKS = 256
 BATCHES_PER_STEP = 256
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class _Content:
     """A segment's bytes, with zeros for unreadable blocks. The last of those ends at `unreadable_to`."""
 

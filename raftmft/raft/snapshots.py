@@ -19,12 +19,12 @@ import os
 import struct
 import zlib
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass
 from typing import BinaryIO
 
 import msgpack
 
 from raftmft.errors import CorruptFile
+from raftmft.immutable import immutable
 from raftmft.logs.lines import fields
 from raftmft.raft.deflate import Deflater
 from raftmft.raft.disk import OsDisk
@@ -59,7 +59,7 @@ def digest(data: bytes | bytearray) -> bytes:
     return hashlib.blake2b(data, digest_size=_ID_BYTES, person=_PERSON).digest()
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Snapshot:
     """The content of a snapshot's header. `blocks` has (size, id) for each block, in order."""
 

@@ -13,10 +13,11 @@ from __future__ import annotations
 import os
 import zlib
 from collections.abc import Callable, Iterable
-from dataclasses import astuple, dataclass
+from dataclasses import astuple
 
 import msgpack
 
+from raftmft.immutable import immutable
 from raftmft.raft.checkpoint import BLOCK_BYTES, SUM_BYTES, Checkpoint, blocks_in, opened, write_at
 from raftmft.raft.deflate import LEVEL
 from raftmft.raft.snapshots import digest
@@ -31,7 +32,7 @@ MAX_STATE_BYTES = 1 << 44
 _PREFIX_BYTES = 24
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Stream:
     """The header of a streamed snapshot."""
 

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from raftmft.immutable import immutable
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Timing:
     """Intervals in seconds. A leader steps down if no majority has answered it for `step_down_s`. It transfers its
     leadership if its disk has been stalled for `stall_s`. `lease_s` limits a read lease. A new leader waits that long

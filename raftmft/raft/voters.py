@@ -17,10 +17,10 @@ from __future__ import annotations
 import math
 from collections import Counter, deque
 from collections.abc import Sequence
-from dataclasses import dataclass
 from functools import lru_cache
 from typing import NamedTuple
 
+from raftmft.immutable import immutable
 from raftmft.raft.replica import RaftStatus
 
 FRESH_S = 1.0
@@ -51,7 +51,7 @@ class Candidate(NamedTuple):
     """Whether it is far from most members, or behind a slow line (coordination/distance.py)."""
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Plan:
     """The next step: at most one member in `promote` and `demote` together. `in_place` has the members that need no
     further step to join: the voters and, if there are enough of them, the others that are caught up.

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Hashable, Mapping
-from dataclasses import astuple, dataclass
+from dataclasses import astuple
 from datetime import UTC, datetime, timedelta
 from typing import Any
+
+from raftmft.immutable import immutable
 
 MAX_CLOCK_SKEW_MS = 5 * 60_000
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
@@ -17,7 +19,7 @@ _PERIODS: dict[str, Callable[[datetime], Hashable]] = {
 }
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Keep:
     """How many snapshots to keep: the `last` ones, and the newest one of each of so many hours, days, weeks and months.
 

@@ -16,7 +16,7 @@ import hmac
 import os
 import struct
 import zlib
-from dataclasses import dataclass, field
+from dataclasses import field
 
 from blake3 import blake3
 from cryptography.exceptions import InvalidTag
@@ -25,6 +25,7 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from cryptography.hazmat.primitives.kdf.scrypt import Scrypt
 
 from raftmft.core.identity.credentials.saslprep import password_of
+from raftmft.immutable import immutable
 from raftmft.repository.errors import NoRepository, ObjectDamaged, RepositoryError, WrongPassphrase
 from raftmft.repository.storage.base import ObjectMissing, ObjectUnreadable, Storage, StorageError
 from raftmft.text.display import clipped
@@ -51,7 +52,7 @@ _CLUSTER_MAGIC = b"RMFTRKEY"
 _CLUSTER_KEYS = struct.Struct(">8sI16s32s32s32s")
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class RepositoryKeys:
     """A repository's id and keys. `private_key` is known only after `create` or `unlock`. The repr omits the keys."""
 

@@ -8,12 +8,12 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass
 from typing import Any, TypeVar
 
 import msgpack
 from cryptography.exceptions import InvalidTag
 
+from raftmft.immutable import immutable
 from raftmft.repository.errors import ObjectDamaged
 from raftmft.repository.keys import HEADER, NONCE_SIZE, TAG_SIZE, VERSION, RepositoryKeys
 from raftmft.repository.objects import read_object
@@ -24,7 +24,7 @@ T = TypeVar("T")
 _BODY_AT = HEADER.size + NONCE_SIZE
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Kind:
     """A kind of record. `pattern` matches the part of its name after `prefix`."""
 

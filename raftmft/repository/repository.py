@@ -8,12 +8,12 @@ docs/reference/backup-format.md describes the format.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
 from blake3 import blake3
 
+from raftmft.immutable import immutable
 from raftmft.repository import packs
 from raftmft.repository.cache import Cache
 from raftmft.repository.catalog import Catalog
@@ -31,7 +31,7 @@ from raftmft.text.display import clipped
 __all__ = ["MAX_PACK_BLOBS", "PACK_BYTES", "BlobUnavailable", "NotOwner", "Owner", "PackBuffer", "Repository"]
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Owner:
     """The only cluster that may add snapshots to a repository or prune it."""
 

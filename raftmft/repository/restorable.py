@@ -8,9 +8,9 @@ within a pack is found only by a verification that reads data.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
 
 from raftmft.errors import RaftmftError
+from raftmft.immutable import immutable
 from raftmft.repository import packs
 from raftmft.repository.cache import number_of
 from raftmft.repository.errors import BlobUnavailable
@@ -24,7 +24,7 @@ from raftmft.repository.usage import Progress, Usage, no_progress, raise_if_requ
 PROBES_AT_ONCE = 16
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Choice:
     """Which snapshot to restore (see `select_snapshot`), and how to check it.
 

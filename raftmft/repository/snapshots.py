@@ -19,6 +19,7 @@ from typing import Any
 
 from blake3 import blake3
 
+from raftmft.immutable import immutable
 from raftmft.repository.errors import NoSnapshot, ObjectDamaged
 from raftmft.repository.idlists import IdList, read_list
 from raftmft.repository.parallel import in_parallel
@@ -33,7 +34,7 @@ _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _MILLISECOND = timedelta(milliseconds=1)
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class SnapshotInfo:
     """What the cluster says about a snapshot. `index`, `term` and `level` are those of its state."""
 

@@ -15,7 +15,7 @@ import logging
 import shutil
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
-from dataclasses import asdict, astuple, dataclass
+from dataclasses import asdict, astuple
 from pathlib import Path
 
 import trio
@@ -23,6 +23,7 @@ import trio
 from raftmft.cluster.certificates import write_file
 from raftmft.core.levels import RELEASE_0_5
 from raftmft.errors import PromisesLost, RaftmftError, first_exception
+from raftmft.immutable import immutable
 from raftmft.logs.lines import fields
 from raftmft.node.api.outages import REPLACED_STATE, Outage
 from raftmft.node.host import jsonfile
@@ -41,7 +42,7 @@ PERIOD_MS = 86_400_000
 """The period in which repairs are counted. `status` reports a repair for the same period."""
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Incident:
     """The state of `member` differed from a majority's, as `what` describes."""
 

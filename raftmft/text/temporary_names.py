@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import re
-from dataclasses import dataclass
 from fnmatch import translate
 from functools import lru_cache
+
+from raftmft.immutable import immutable
 
 MAX_PATTERNS = 100
 MAYBE = "maybe:"
@@ -30,7 +31,7 @@ DEFAULT = ", ".join(
 )
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class TemporaryNames:
     """Lowercase shell patterns. The prefix "!" exempts names, and "maybe:" marks names as provisional."""
 

@@ -15,6 +15,7 @@ from dataclasses import dataclass, field
 from typing import get_args, get_type_hints
 
 from raftmft.core.protocols import FTPS, HTTPS, SFTP
+from raftmft.immutable import immutable
 from raftmft.wire import frames
 from raftmft.wire.frames import FrameError
 from raftmft.wire.worker.codec import codec_of
@@ -43,7 +44,7 @@ LOST_S = 10.0
 """When a control link has been down for this long, both sides end the clients' connections between them."""
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Hello:
     """The gateway's first message. `secret` is from its token, and enrolls it if it is still unused."""
 
@@ -124,14 +125,14 @@ class Forward:
             raise FrameError("a malformed request to forward")
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Lost:
     """The gateway has given up the client links of these clients (HOST:PORT), and its resets will not arrive."""
 
     addresses: tuple[str, ...]
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Welcome:
     """The member's first message, once it has accepted the gateway."""
 
@@ -140,7 +141,7 @@ class Welcome:
     name: str
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Peer:
     """Another gateway of the pool, whose `certificate` is empty until it enrolls. No field can be added to it."""
 
@@ -150,7 +151,7 @@ class Peer:
     certificate: bytes = field(repr=False)
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Rules:
     """The cluster's options that a gateway applies. A member sends them before its first `Offer`, and on a change."""
 
@@ -181,7 +182,7 @@ class Offer:
             raise FrameError("a malformed offer")
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Decline:
     """The member will not open this client link. A banned client is not offered to another member."""
 
@@ -189,7 +190,7 @@ class Decline:
     is_banned: bool = False
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Goodbye:
     """The sender refuses the other side, and closes the link. `reason` is for the log."""
 

@@ -10,11 +10,12 @@ from __future__ import annotations
 
 import base64
 import hashlib
-from dataclasses import dataclass, field
+from dataclasses import field
 
 import msgpack
 
 from raftmft.errors import ConfigError
+from raftmft.immutable import immutable
 from raftmft.wire import token as join_token
 from raftmft.wire.frames import FrameError, unpack
 
@@ -24,7 +25,7 @@ CHECKSUM_BYTES = 4
 MAX_CHARS = 4096
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class GatewayToken:
     """The gateway's name, the one-time secret, and the certificate (DER) with which members identify themselves."""
 

@@ -53,6 +53,7 @@ from raftmft.coordination.swim import (
     SyncTimes,
     Work,
 )
+from raftmft.immutable import immutable
 from raftmft.wire.frames import FrameError, unpack
 
 VERSION = 1
@@ -117,7 +118,7 @@ class _Peer:
     credited_at: float = -math.inf
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Received:
     """The result of `decode`: an authenticated `message` from `sender`, and `replies` as (member id, datagram)."""
 
@@ -262,7 +263,7 @@ class GossipCodec:
         return NOTHING
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class _Parsed:
     sender: str
     to: str

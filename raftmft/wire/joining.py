@@ -17,11 +17,12 @@ it.
 
 from __future__ import annotations
 
-from dataclasses import asdict, dataclass, field, fields
+from dataclasses import asdict, field, fields
 from typing import Any
 
 from blake3 import blake3
 
+from raftmft.immutable import immutable
 from raftmft.wire import frames
 from raftmft.wire.frames import FrameError
 
@@ -44,7 +45,7 @@ UNKNOWN = "unknown"
 _TYPES = {"str": str, "int": int, "bool": bool, "bytes": bytes, "list[dict[str, Any]]": list}
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Challenge:
     """The host's first message. It contains no secret."""
 
@@ -52,7 +53,7 @@ class Challenge:
     nonce: bytes
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Greeting:
     """The member's identity, which the host must check against its token."""
 
@@ -63,7 +64,7 @@ class Greeting:
     proof: bytes
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class JoinRequest:
     """A host's request to be admitted.
 
@@ -86,7 +87,7 @@ class JoinRequest:
     """What the host sends on its peer port, if the member should test that port (cluster/echo.py). 0.1.0 omits it."""
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class RenewRequest:
     """A member's request to replace its expired `certificate` (PEM) with one for a new public key (PEM).
 
@@ -100,7 +101,7 @@ class RenewRequest:
     signature: bytes
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class ReturnRequest:
     """A request from a member with a damaged log to be admitted in its own place, with a new public key (PEM).
 
@@ -128,7 +129,7 @@ Request = JoinRequest | RenewRequest | ReturnRequest
 KINDS: dict[type, str] = {JoinRequest: JOIN, RenewRequest: RENEW, ReturnRequest: RETURN}
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Admitted:
     """Everything that is needed to create the new member's data directory. `members` are MemberSpecs as dicts."""
 

@@ -25,12 +25,13 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Sequence
-from dataclasses import astuple, dataclass
+from dataclasses import astuple
 from typing import Any
 
 import msgpack
 
 from raftmft.core.manifest import ID_SIZE, MAX_STORED, split_ids
+from raftmft.immutable import immutable
 from raftmft.wire import frames
 from raftmft.wire.frames import MAX_FRAME, FrameError
 
@@ -84,7 +85,7 @@ Chain = tuple[tuple[bytes, bytes], ...]
 """A certificate's endorsements, oldest first: each earlier certificate (DER), and its key's signature on the next."""
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class RecoveryNote:
     """What a member knows about a recovery of the cluster that the Hello names (server/recovery_guard.py).
 
@@ -99,7 +100,7 @@ class RecoveryNote:
     objects: bool = False
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Hello:
     """The dialing side's first message: its protocol version, its cluster, the requested channel, its member id, and
     the endorsements of its certificate.
@@ -115,7 +116,7 @@ class Hello:
     recovery: RecoveryNote | None = None
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Welcome:
     """The response to a Hello. `refusal` is empty if the link is accepted, and otherwise gives the reason in one line.
 
@@ -132,7 +133,7 @@ class Welcome:
     recovery: RecoveryNote | None = None
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Put:
     """A bulk request to store the chunk in the body, and to forward it along the members in `then`."""
 
@@ -141,7 +142,7 @@ class Put:
     then: tuple[str, ...] = ()
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Ack:
     """The bulk response to a Put. `refusal` is empty if the chunk is durable, and otherwise gives the reason."""
 
@@ -149,7 +150,7 @@ class Ack:
     refusal: str = ""
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Passed:
     """The result of a forwarded Put at one further member. `refusal` is as in Ack, or says why forwarding failed."""
 
@@ -158,7 +159,7 @@ class Passed:
     refusal: str = ""
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Get:
     """A bulk request for a chunk."""
 
@@ -166,7 +167,7 @@ class Get:
     chunk_id: bytes
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class GetMany:
     """A bulk request for up to MAX_GET_MANY chunks. The body of its Found has as many of the first ones as fit
     (`encode_chunks`). Versions before 0.4.0 refuse it with an Ack.
@@ -176,21 +177,21 @@ class GetMany:
     ids: tuple[bytes, ...]
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Found:
     """The bulk response to a Get. The body is the chunk, or empty if the member has no intact copy."""
 
     seq: int
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Probe:
     """A bulk request that measures the line. The receiver skips its body and sends an Ack, as for Unknown."""
 
     seq: int
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Unknown:
     """A bulk request from a later version. The receiver must skip its body and refuse it."""
 

@@ -18,13 +18,14 @@ clock and no state. cluster/relay.py checks for stale and replayed prefaces.
 from __future__ import annotations
 
 import struct
-from dataclasses import astuple, dataclass
+from dataclasses import astuple
 from hmac import compare_digest
 
 import msgpack
 from blake3 import blake3
 
 from raftmft.core.protocols import FTPS, HTTPS, SFTP
+from raftmft.immutable import immutable
 from raftmft.wire import frames
 from raftmft.wire.frames import FrameError
 
@@ -45,7 +46,7 @@ HEAD_SIZE = _HEAD.size
 KEY_CONTEXT = "raftmft 2026-01 relay preface v1"
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class FtpPreface:
     """`session` is NONCE_SIZE random bytes that tie data links to their control connection.
 
@@ -58,7 +59,7 @@ class FtpPreface:
     worker: int | None = None
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Preface:
     """The client's address and port, the ids of the relaying and receiving members, the time in ms since 1970, 16
     random bytes, and the time that the client has left to log in (at most LIMIT_MOST_MS). For HTTPS, `audience` is the

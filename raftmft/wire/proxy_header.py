@@ -10,8 +10,9 @@ from __future__ import annotations
 
 import ipaddress
 import struct
-from dataclasses import dataclass, field
+from dataclasses import field
 
+from raftmft.immutable import immutable
 from raftmft.wire.frames import FrameError
 
 V1_PREFIX = b"PROXY "
@@ -27,7 +28,7 @@ _LOCAL = 0x20
 _PROXY = 0x21
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class ProxyHeader:
     """The client's address and port. `client` is None for the load balancer's own connections (health checks) and those
     of unknown origin. The address of the TCP connection is then used.

@@ -13,11 +13,12 @@ import base64
 import binascii
 import hashlib
 import re
-from dataclasses import dataclass, field
+from dataclasses import field
 
 import msgpack
 
 from raftmft.errors import ConfigError
+from raftmft.immutable import immutable
 from raftmft.text.addresses import address_of
 from raftmft.wire.frames import FrameError, unpack
 
@@ -36,7 +37,7 @@ _BROKEN = (
 )
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class JoinToken:
     """The cluster's id, the fingerprint (hex) of its CA certificate, the secret, the expiry, and members' addresses.
 

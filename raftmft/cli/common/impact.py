@@ -7,7 +7,6 @@ command's result, and goes to standard output.
 from __future__ import annotations
 
 import sys
-from dataclasses import dataclass
 from typing import Any
 
 import click
@@ -16,6 +15,7 @@ from raftmft.cli.common.client import Client, NodeCommand, NotFound
 from raftmft.cli.common.inputs import is_interactive
 from raftmft.cli.common.output import print_json
 from raftmft.errors import NodeUnreachable, NoQuorum, RaftmftError
+from raftmft.immutable import immutable
 from raftmft.text.display import one_line
 
 ROUTE = "/api/v1/impact"
@@ -27,7 +27,7 @@ _JUDGED_BY_HEALTH = ("member remove", "member set-mode", "config set")
 """Commands whose refusal can end at any moment. Sending one in spite of it could run it without the question."""
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Preview:
     """The preview of one run of a command."""
 

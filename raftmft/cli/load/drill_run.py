@@ -9,7 +9,7 @@ import time
 from collections.abc import Callable, Sequence
 from concurrent.futures import CancelledError
 from contextlib import suppress
-from dataclasses import asdict, dataclass
+from dataclasses import asdict
 from typing import Any
 
 from raftmft.cli.common.client import Conflict
@@ -20,6 +20,7 @@ from raftmft.drill.outage import Outage
 from raftmft.drill.traffic import SESSION_LIMIT_S, Traffic
 from raftmft.drill.verdict import KINDS, judge
 from raftmft.errors import RaftmftError
+from raftmft.immutable import immutable
 from raftmft.node.members.faults import SLOW_DISK
 
 CALM_S = 1.5
@@ -34,7 +35,7 @@ class NotBegun(RaftmftError):
     """The cluster refused the fault, so nothing was affected."""
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class DrillSettings:
     """The settings of a drill. `member` is None to fail each in turn. `restore_options` go to raftmft restore."""
 

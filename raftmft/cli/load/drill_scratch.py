@@ -7,13 +7,13 @@ import subprocess
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
 from raftmft.cli.common.client import Client
 from raftmft.cli.server.dev import reserve_ports
 from raftmft.errors import RaftmftError
+from raftmft.immutable import immutable
 from raftmft.interpreter import python_command
 from raftmft.node.host.families import loopback
 
@@ -24,7 +24,7 @@ START_LIMIT_S = 1800.0
 POLL_S = 0.1
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Scratch:
     """A scratch node that serves clients. `restored` is the JSON output of `raftmft restore`."""
 

@@ -12,7 +12,7 @@ import tempfile
 import time
 from collections.abc import Callable, Sequence
 from contextlib import closing
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from datetime import datetime
 from functools import partial
 from pathlib import Path
@@ -24,6 +24,7 @@ from raftmft.core.machine.database import open_reader
 from raftmft.core.options import DOWNLOAD_KEY, MAX_RATE
 from raftmft.drill.restored_files import Sample, Tree, read_back
 from raftmft.errors import RaftmftError
+from raftmft.immutable import immutable
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.keys.sshkeys import make_ssh_key
 from raftmft.repository.storage.locations import Location
@@ -34,7 +35,7 @@ LIFTED_LIMITS = {DOWNLOAD_KEY: 0, "login.rate_per_address": MAX_RATE}
 """Options that would only slow the drill down. The scratch node gets these values."""
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class TargetDrill:
     """The settings of the drill. `options` tell `raftmft restore` how to reach the location. `percent` is the share of
     the files to read, or None for the default sample.

@@ -12,7 +12,7 @@ import tempfile
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from pathlib import Path
 
 import click
@@ -25,6 +25,7 @@ from raftmft.coordination.routing import SERVING
 from raftmft.core.identity.credentials.host_keys import PREVIOUS
 from raftmft.core.levels import RELEASE_0_6
 from raftmft.errors import ConfigError, RaftmftError
+from raftmft.immutable import immutable
 from raftmft.interpreter import python_command
 from raftmft.node.keys.sshkeys import make_ssh_key
 from raftmft.text.addresses import address_of
@@ -35,7 +36,7 @@ DEV_GRACE_S = 30.0
 NSS_WRAPPER = "libnss_wrapper.so"
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Target:
     """A cluster and one of its users. `pids` are its node processes, if all of them run on this host."""
 

@@ -4,17 +4,18 @@ from __future__ import annotations
 
 import base64
 from collections.abc import Callable
-from dataclasses import dataclass, field
+from dataclasses import field
 
 from raftmft.core.as2.profiles import Certificate, Partner, ProfileStore, active_of
 from raftmft.core.audit.formats import iso
 from raftmft.errors import RaftmftError
+from raftmft.immutable import immutable
 
 Unseal = Callable[[str, bytes], bytes]
 """`Vault.open`."""
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Agreement:
     """A partner's settings with the keys of both sides, as plain values. Certificates and PKCS #8 keys are DER."""
 

@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
-
 from raftmft.core.command import RELEASE_0_5, RELEASE_0_6, Command, Frees, InPlan, Verdict, command
 from raftmft.core.manifest import Manifest
+from raftmft.immutable import immutable
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Proof:
     """For a message, `data` is the header of the signed part with its blank line. For an MDN, it is the MIME file.
 
@@ -42,7 +41,7 @@ class As2ProfileSet(Command):
 
 
 # --- received messages -----------------------------------------------------------------------------------------------
-@dataclass(frozen=True, slots=True)
+@immutable
 class Arrival:
     """A verified message, with the fields of `Message`. With `is_async`, its MDN is queued for the partner's URL."""
 

@@ -14,7 +14,7 @@ import base64
 import hashlib
 import json
 from collections.abc import Collection, Iterator
-from dataclasses import asdict, dataclass
+from dataclasses import asdict
 from typing import Any, ClassVar
 
 from raftmft.core.command import RELEASE_0_5
@@ -22,6 +22,7 @@ from raftmft.core.identity.access.views import View
 from raftmft.core.paging import names_in
 from raftmft.core.settings import Settings
 from raftmft.core.state import State
+from raftmft.immutable import immutable
 from raftmft.text.display import clipped
 
 IDENTITY = "identity"
@@ -33,7 +34,7 @@ ENCRYPTION = "encryption"
 DEFAULT_MAX_SIZE = 4 << 30
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Certificate:
     """A certificate of a profile. `encoded` is its DER, and `sealed_key` an identity's private key, both in base64.
 
@@ -59,7 +60,7 @@ class Certificate:
         return hashlib.sha256(self.der).hexdigest()
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Profile:
     """One side of an exchange. `version` is the Raft index at which it was last set."""
 
@@ -76,14 +77,14 @@ class Profile:
         return json.dumps({key: value for key, value in asdict(self).items() if key not in omitted})
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Identity(Profile):
     """Our AS2 ID, with its key pairs."""
 
     kind: ClassVar[str] = IDENTITY
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Partner(Profile):
     """A partner of one identity. Its messages are uploads of `user`, and are refused if that is "".
 

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, fields
+from dataclasses import fields
 from typing import Any
+
+from raftmft.immutable import immutable
 
 NONE = "none"
 SYNC = "sync"
@@ -17,7 +19,7 @@ PASSWORD = "{{password}}"
 """In a header, it stands for the connection's password, which is stored encrypted."""
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Terms:
     """The fields of a connection that begin with `as2_`. features/connections/model.py describes them."""
 

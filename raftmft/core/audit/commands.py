@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
-
 from raftmft.core.command import AUTOMATION, EXPECTED_FILES, RELEASE_0_4, Command, Frees, InPlan, command
 from raftmft.core.manifest import Manifest
+from raftmft.immutable import immutable
 
 
 @command(160, AUTOMATION)
@@ -61,7 +60,7 @@ class SyslogSent(Command):
     error: str = ""
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class FailedOperation:
     """The content of one record of a failure (kinds.py). `label` is the path's name in a shared folder.
 

@@ -5,8 +5,10 @@ from __future__ import annotations
 import json
 import re
 from bisect import bisect_left, bisect_right
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from typing import Any, NamedTuple
+
+from raftmft.immutable import immutable
 
 END = 1 << 62
 _SEARCHED = ("path", "target", "address", "digest")
@@ -26,7 +28,7 @@ class Period(NamedTuple):
         return name == self.name and self.since <= index < self.until
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class AuditQuery:
     """Selects the records that match all given filters, with after < index < before and since <= time < until.
 

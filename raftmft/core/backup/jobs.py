@@ -4,14 +4,16 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, fields
+from dataclasses import fields
 from typing import Any
+
+from raftmft.immutable import immutable
 
 RUN, PRUNE, VERIFY = KINDS = ("run", "prune", "verify")
 WAITING, RUNNING, DONE, FAILED, CANCELLED = STATES = ("waiting", "running", "done", "failed", "cancelled")
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Job:
     """One run, prune or verification. A target has at most one running job, and the others wait in order.
 

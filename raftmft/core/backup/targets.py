@@ -9,6 +9,7 @@ from dataclasses import asdict, dataclass, field, fields
 from typing import Any
 
 from raftmft.core.command import RELEASE_0_4
+from raftmft.immutable import immutable
 
 NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_-]{0,63}")
 """A name has no dot or slash, so that commands can tell it from a file or a location."""
@@ -74,7 +75,7 @@ class TargetSettings:
 _TYPES = {"location": str, "options": dict, "schedule": str, "keep": dict, "append_only": bool, "bandwidth": int}
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Target:
     """A target and its health.
 

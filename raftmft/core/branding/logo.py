@@ -8,13 +8,13 @@ from __future__ import annotations
 
 import hashlib
 import re
-from dataclasses import dataclass
 
 from raftmft.core.branding.commands import LogoSet
 from raftmft.core.command import Handlers
 from raftmft.core.outcome import Code
 from raftmft.core.state import Refuse
 from raftmft.core.wiring import Context
+from raftmft.immutable import immutable
 
 MAX_LOGO_BYTES = 256 * 1024
 IMAGE_KEY = "logo.image"
@@ -30,7 +30,7 @@ _SIGNATURES = {
 }
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class LogoInfo:
     """The media type of a logo, and its SHA-256 in hex."""
 

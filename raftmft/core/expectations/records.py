@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import posixpath
 import re
-from dataclasses import dataclass, fields
+from dataclasses import fields
 from typing import Any, NamedTuple
 
 from raftmft.core.names import bytes_of
+from raftmft.immutable import immutable
 
 OPEN, RESOLVED, DISMISSED = MISS_STATES = ("open", "resolved", "dismissed")
 MAX_COUNT = 1000
@@ -24,7 +25,7 @@ DATE_PLACEHOLDERS = {
 PLACEHOLDER = re.compile(r"\{\{(" + "|".join(DATE_PLACEHOLDERS) + r")\}\}")
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Terms:
     """The part of an expectation's `spec` that the state machine interprets. The node interprets the rest.
 

@@ -7,7 +7,6 @@ without the folders that are mounted in it.
 from __future__ import annotations
 
 import json
-from dataclasses import dataclass
 from typing import Any
 
 from raftmft.core.command import Path
@@ -24,6 +23,7 @@ from raftmft.core.names import bytes_of, path_text
 from raftmft.core.ordering import order_by
 from raftmft.core.outcome import Code, Rejection
 from raftmft.core.state import Refuse, State
+from raftmft.immutable import immutable
 
 MAX_SORTED = 100_000
 """The most entries of a directory that are sorted for one request."""
@@ -33,7 +33,7 @@ _NO_TREE = ".removed"
 _STRAY_BACKSLASH = Rejection(Code.INVALID, r"a backslash in a path is written \\, a byte that is no text \xNN")
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class FileRow:
     """A published file, or a user's partial upload (`file` is 0). `path` is relative to the tree, and is escaped as in
     the audit log.
@@ -50,7 +50,7 @@ class FileRow:
     partial: bool
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class PartialRow:
     """A partial upload in a listing. `id` is the ID of the last upload that wrote to it, and `path` begins with the
     tree. `expires_ms` is None while that upload is in progress.
@@ -64,7 +64,7 @@ class PartialRow:
     expires_ms: int | None
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Label:
     """Describes a reference to content for display: its current or former tree and path, and its kind (`what`)."""
 

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
-
 from raftmft.core.command import (
     BASELINE,
     EVENT_ORDER,
@@ -19,6 +17,7 @@ from raftmft.core.command import (
     command,
 )
 from raftmft.core.manifest import Manifest
+from raftmft.immutable import immutable
 
 DeferredOpen = tuple[int, str, str, int, int, str, int, str, int, str, int]
 """An open that was answered before it was recorded: (session, user, address, file, version, path, size, digest, at,
@@ -175,7 +174,7 @@ class Publish(Command):
     manifest: Manifest
     placement: int
     digest: str = ""
-    attrs: Attrs = field(default_factory=Attrs)
+    attrs: Attrs = Attrs()
     base: int = 0
     goes_on: bool = False
 
@@ -189,7 +188,7 @@ class EndUpload(Command):
     keep: bool = True
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class UploadTarget:
     """What an inline upload was bound to when it was opened (inline_uploads.py).
 
@@ -274,7 +273,7 @@ class PrepareOverwrite(Command):
     mode: int | None
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class ResumableSpec:
     """A new resumable upload (resumable.py).
 
@@ -435,7 +434,7 @@ class CopyData(Command):
     size: int
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Precondition:
     """What a change requires of a path (preconditions.py).
 
@@ -497,7 +496,7 @@ class CopyKept(Command):
     content: Manifest
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class ArchivedFile:
     """A version of a file that was sent in a zip archive. `id` is its inode."""
 

@@ -19,7 +19,7 @@ from __future__ import annotations
 
 import sqlite3
 from collections.abc import Iterator
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from functools import lru_cache
 from itertools import chain
 from typing import NamedTuple
@@ -29,6 +29,7 @@ from raftmft.core.manifest import Manifest
 from raftmft.core.retention.tables import FIRST_SYNTHETIC_VERSION, SYNTHETIC_VERSION
 from raftmft.core.rules.tables import RESULT_POSITION
 from raftmft.core.state import State
+from raftmft.immutable import immutable
 
 PAGE = 1000
 MAX_COUNTED = 2000
@@ -37,7 +38,7 @@ MAX_COUNTED = 2000
 Positioned = tuple[int, Manifest]
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Source:
     """SQL fragments that select rows with a manifest.
 
@@ -56,7 +57,7 @@ class Source:
     backed_up: str = "1"
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class ReferenceKind:
     """One kind of reference: the rows of `sources` that match `condition`.
 

@@ -9,7 +9,6 @@ of their own account, which include those of their links and pull jobs. An admin
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass
 from typing import Any, NamedTuple
 
 from raftmft.core.command import RELEASE_0_4, Handlers
@@ -24,6 +23,7 @@ from raftmft.core.levels import RELEASE_0_5, not_yet
 from raftmft.core.outcome import Code
 from raftmft.core.state import Refuse
 from raftmft.core.wiring import Context
+from raftmft.immutable import immutable
 
 UPLOADING, INTERRUPTED, PENDING = STATES = ("uploading", "interrupted", "pending")
 SENDERS = ("user", "link", "pull")
@@ -57,7 +57,7 @@ class _Row(NamedTuple):
     source: str
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class UnfinishedUpload:
     """An item of a list.
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import hashlib
 import re
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Any
 
 from raftmft.core.command import RELEASE_0_4, Handlers
@@ -25,6 +25,7 @@ from raftmft.core.gateways.commands import (
 from raftmft.core.outcome import Code
 from raftmft.core.state import Refuse
 from raftmft.core.wiring import Context
+from raftmft.immutable import immutable
 from raftmft.text.addresses import address_text
 from raftmft.text.display import clipped
 
@@ -36,7 +37,7 @@ _ENROLLMENT = "host, port, member_certificate, sealed_member_key, certificate, t
 _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,62}")
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Gateway:
     """A gateway, which members dial at `host` and `port`.
 

@@ -7,7 +7,6 @@ entry that created it. Like an SSH key, it is independent of the user's password
 from __future__ import annotations
 
 import re
-from dataclasses import dataclass
 from typing import Any
 
 from raftmft.core.audit.log import AuditWriter
@@ -19,6 +18,7 @@ from raftmft.core.outcome import Code
 from raftmft.core.protocols import HTTPS
 from raftmft.core.settings import Settings
 from raftmft.core.state import Refuse, State
+from raftmft.immutable import immutable
 from raftmft.text.display import clipped
 
 SOURCE_KIND = "api-key"
@@ -36,7 +36,7 @@ _SELECT = (
 )
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class ApiKeyRow:
     """A key. `expires_ms` is 0 if it never expires, and `used_ms`, the time of its last login, is 0 if it had none."""
 

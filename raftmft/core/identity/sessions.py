@@ -13,7 +13,6 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass
 from typing import Any, NamedTuple
 
 from raftmft.core import paging
@@ -61,6 +60,7 @@ from raftmft.core.protocols import (
     level_of_protocols,
 )
 from raftmft.core.state import Refuse, State
+from raftmft.immutable import immutable
 from raftmft.text.display import clipped
 
 MAX_REFUSALS = 1000
@@ -82,7 +82,7 @@ _CLIENT = (
 Ids = list[int]
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class SessionRow:
     """A live session. `client` is the client's software, or "" if it is not known."""
 

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import sqlite3
 from collections.abc import Callable
-from dataclasses import dataclass
 from typing import Any
 
 from raftmft.core.audit.log import AuditWriter
@@ -27,6 +26,7 @@ from raftmft.core.names import user_name_problem
 from raftmft.core.ordering import order_by
 from raftmft.core.outcome import Code
 from raftmft.core.state import Refuse, State
+from raftmft.immutable import immutable
 from raftmft.text.display import clipped
 
 FIRST_CREDENTIAL = 1
@@ -57,7 +57,7 @@ _PERSON_CONTAINS = (
 """SQLite lowers only ASCII, so ?3 is the text with capital initials."""
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class UserRow:
     """A user. A limit of 0 means unlimited, `password_hash` is None without a password, and `home` is an inode."""
 
@@ -80,7 +80,7 @@ class UserRow:
         return self.file_bytes + self.partial_bytes
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class KeyRow:
     """A user's public key. `sources` is () if any address is allowed, and `expires_ms` is 0 if it never expires."""
 

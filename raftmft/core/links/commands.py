@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
-
 from raftmft.core.command import RELEASE_0_4, RELEASE_0_5, WEB_ACCESS, Command, Frees, Path, command
+from raftmft.immutable import immutable
 
 
 @command(300, WEB_ACCESS, Frees.NEVER)
@@ -21,7 +20,7 @@ class ShareLinkCreate(Command):
     max_downloads: int = 0
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Addressee:
     """A recipient of a new link, with the hash of a token of its own. `sealed` has that token for the message."""
 

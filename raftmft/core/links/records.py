@@ -13,7 +13,7 @@ An audit record of the kind `share_link` names the owner as its user, and the vi
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from typing import Any, NamedTuple
 
 from raftmft.core.audit.kinds import SHARE_LINK
@@ -40,6 +40,7 @@ from raftmft.core.paging import PAGE_ROWS
 from raftmft.core.protocols import HTTPS
 from raftmft.core.state import Refuse
 from raftmft.core.wiring import Context
+from raftmft.immutable import immutable
 from raftmft.text.display import clipped
 
 SOURCE = "link"
@@ -107,7 +108,7 @@ _DETAILS_13 = Details._fields[:7]
 _RECIPIENT_13 = Recipient._fields[:5]
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class ShareLink:
     """A link of the `kind` SHARE or REQUEST.
 

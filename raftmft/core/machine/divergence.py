@@ -17,7 +17,8 @@ would cause an outage, and stopping an arbitrary half might stop the correct one
 from __future__ import annotations
 
 from collections.abc import Collection
-from dataclasses import dataclass
+
+from raftmft.immutable import immutable
 
 POINT_EVERY = 10_000
 KEPT_POINTS = 8
@@ -28,7 +29,7 @@ DUTY = 50
 MAX_STRIDE = 1 << 20
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Claim:
     """A member's digests at `point`. `rows` is empty if the member did not compute a digest of rows there."""
 
@@ -37,7 +38,7 @@ class Claim:
     rows: bytes = b""
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Difference:
     """A mismatch at `point`. The members in `agreeing` have this member's digest, and those in `differing` do not.
 

@@ -7,7 +7,7 @@ Certificates are opaque here. cluster/DESIGN.md describes the rotation.
 from __future__ import annotations
 
 import json
-from dataclasses import astuple, dataclass, replace
+from dataclasses import astuple, replace
 from typing import Any
 
 from raftmft.core.audit.log import AuditWriter
@@ -17,6 +17,7 @@ from raftmft.core.members.commands import AuthorityAdopt, AuthorityFinish, Autho
 from raftmft.core.outcome import Code
 from raftmft.core.settings import Settings
 from raftmft.core.state import Refuse, State
+from raftmft.immutable import immutable
 
 MAX_AUTHORITIES = 8
 MAX_CERTIFICATE_CHARS = 2048
@@ -26,7 +27,7 @@ AUTHORITIES = "authorities"
 ADOPTED = "authorities.adopted"
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class AuthorityRow:
     """A CA. `cross` is a certificate for its key from its predecessor. Both certificates are in PEM format.
 

@@ -9,7 +9,6 @@ KeyRotate, which replaces the key and the secrets that are sealed with it.
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from typing import Any
 
 from raftmft.core.audit.log import AuditWriter
@@ -18,6 +17,7 @@ from raftmft.core.members.commands import CertAdd, CertRetire, CertRevoke, KeyRo
 from raftmft.core.outcome import Code
 from raftmft.core.settings import Settings
 from raftmft.core.state import Refuse, State
+from raftmft.immutable import immutable
 from raftmft.text.display import clipped
 
 LISTED = "listed"
@@ -32,7 +32,7 @@ MAX_KEPT = 1000
 MAX_TIME_MS = 1 << 53
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class CertificateRow:
     """A certificate, identified by the hex SHA-256 of its DER encoding. `not_after_ms` is 0 if it is not known yet."""
 

@@ -7,7 +7,7 @@ placement epoch.
 
 from __future__ import annotations
 
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from typing import Any
 
 from raftmft.core.audit.log import AuditWriter
@@ -30,6 +30,7 @@ from raftmft.core.names import NAME_RULE, user_name_problem
 from raftmft.core.outcome import Code
 from raftmft.core.settings import Settings
 from raftmft.core.state import Refuse, State
+from raftmft.immutable import immutable
 from raftmft.text.display import clipped
 
 MODES = ("active", "standby", "witness", "draining", "leaving")
@@ -48,7 +49,7 @@ MAX_NONCE_BYTES = 64
 _COLUMNS = "id, name, host, peer_port, gossip_port, sftp_port, fingerprint, mode, weight"
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class MemberRow(MemberSpec):
     """A member and its current status.
 

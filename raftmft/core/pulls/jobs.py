@@ -16,6 +16,7 @@ from typing import Any
 from raftmft.core.command import PULL_JOBS, RELEASE_0_4, RELEASE_0_5, Path
 from raftmft.core.identity.access.selector import checked_exclusions
 from raftmft.core.names import MAX_NAME_BYTES, MAX_PATH_BYTES, bytes_of
+from raftmft.immutable import immutable
 from raftmft.text.display import clipped
 
 NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}")
@@ -199,7 +200,7 @@ class JobSettings:
             )
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Job:
     """A job and its totals. `id` is never used again, and `version` is the Raft index of the last change.
 

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from dataclasses import asdict, dataclass, field, fields
 from typing import Any, NamedTuple
 
+from raftmft.immutable import immutable
 from raftmft.text.display import clipped
 
 RUNNING, DONE, FAILED, CANCELLED = STATES = ("running", "done", "failed", "cancelled")
@@ -81,7 +82,7 @@ class Assignment(NamedTuple):
     epoch: int
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Run:
     """One run. `id` is the Raft index at which it began, and `job` is the job's id.
 

@@ -7,7 +7,6 @@ to the copy while that runs, and a new epoch makes it check all content again af
 from __future__ import annotations
 
 import json
-from dataclasses import dataclass
 from typing import Any
 
 from raftmft.core.ancestors import add_ancestor
@@ -16,6 +15,7 @@ from raftmft.core.outcome import Code
 from raftmft.core.restore.commands import RestoreAbandon, RestoreBegin, RestoreEnd, RestoreOrigin
 from raftmft.core.state import Refuse
 from raftmft.core.wiring import Context
+from raftmft.immutable import immutable
 from raftmft.text.display import clipped, counted
 
 RESTORING_SNAPSHOT = "restoring_snapshot"
@@ -30,7 +30,7 @@ MAX_DIFFERENCES = 64
 MAX_NUMBER = 1 << 62
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Restore:
     """The latest restore of content. `began_at` is a Raft index. See RestoreBegin and RestoreEnd for the rest."""
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import sqlite3
-from dataclasses import dataclass
 
 from raftmft.core.command import AUTOMATION, SAFE_TRASH
 from raftmft.core.retention import eviction
@@ -11,6 +10,7 @@ from raftmft.core.retention.commands import RetentionSet
 from raftmft.core.retention.enforcement.policies import MAX_GAP_MS, OFF, RESTORABLE_MS, Policies, Policy
 from raftmft.core.settings import Settings
 from raftmft.core.state import State
+from raftmft.immutable import immutable
 from raftmft.text.amounts import size_text
 from raftmft.text.display import counted
 
@@ -25,7 +25,7 @@ _PURGED = """SELECT version, size FROM (SELECT version, size, file, gone_ms,
     AND (gone_ms > :former_until OR gone_ms <= :former_oldest)"""
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Forecast:
     """The immediate effects of a policy change.
 

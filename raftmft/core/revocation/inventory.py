@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
-
 from raftmft.core.command import BASELINE, RELEASE_0_5, WEB_ACCESS
 from raftmft.core.identity.access.fields import CERTIFICATES, EMAIL, USER
 from raftmft.core.identity.access.permissions import IS_REVOKED, VISITOR_METHOD
@@ -15,9 +13,10 @@ from raftmft.core.protocols import AS2, HTTPS, SFTP
 from raftmft.core.web_accounts.password_tokens import PasswordTokens
 from raftmft.core.web_accounts.sign_ins import UserSignIns
 from raftmft.core.wiring import Context
+from raftmft.immutable import immutable
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Access:
     """The ways into one account, as if it were enabled. What has expired is not counted.
 

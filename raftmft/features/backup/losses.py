@@ -8,8 +8,8 @@ prune keeps any copy that the target has.
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from dataclasses import dataclass
 
+from raftmft.immutable import immutable
 from raftmft.node.chunks.presence import ContentUnreachable, Presence
 from raftmft.text.display import clipped
 
@@ -17,7 +17,7 @@ MAX_EXAMPLES = 5
 MAX_EXAMPLE_CHARS = 300
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class LossCheck:
     """`describe` returns a description of one reference to each of some chunks."""
 

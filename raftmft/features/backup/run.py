@@ -11,7 +11,6 @@ from __future__ import annotations
 import logging
 from collections import Counter
 from collections.abc import Sequence
-from dataclasses import dataclass
 from typing import Any
 
 import trio
@@ -29,6 +28,7 @@ from raftmft.features.backup.losses import LossCheck
 from raftmft.features.backup.progress import JobResult, Progress
 from raftmft.features.backup.upkeep import Upkeep
 from raftmft.features.backup.uploader import Uploader
+from raftmft.immutable import immutable
 from raftmft.logs.lines import fields
 from raftmft.node.chunks.inuse import KEY_SIZE, InUse, key_of
 from raftmft.node.host.settings import Settings
@@ -53,7 +53,7 @@ LONGEST_REST_S = 10.0
 PLAN_WAIT_S = 5.0
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class RunServices:
     """The parts of the node that a run uses."""
 

@@ -13,7 +13,7 @@ from __future__ import annotations
 import base64
 import logging
 import os
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from itertools import accumulate
 from typing import Any
 
@@ -27,6 +27,7 @@ from raftmft.core.outcome import Code
 from raftmft.errors import RaftmftError
 from raftmft.features.audit.reading import AuditReader
 from raftmft.features.backup.key_export import backup_file_warning
+from raftmft.immutable import immutable
 from raftmft.logs.lines import fields
 from raftmft.node.api.fields import Field
 from raftmft.node.api.guard import LOCAL
@@ -57,7 +58,7 @@ _Key = tuple[str, str]
 """The caller's name and the backup's root."""
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class _OpenBackup:
     fd: int
     snapshot: Snapshot

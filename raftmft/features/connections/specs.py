@@ -10,13 +10,14 @@ from __future__ import annotations
 import json
 from collections.abc import Mapping
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Protocol
 
 from raftmft.cluster.certificates import SealBroken
 from raftmft.core.connections.commands import ConnectionSet
 from raftmft.core.connections.store import Connection
 from raftmft.features.connections import model, urls
+from raftmft.immutable import immutable
 from raftmft.node.config.common.model import Fields
 
 SEALED_AS = "secrets of a connection"
@@ -36,7 +37,7 @@ class SecretsNeeded(ValueError):
     """A change needs secrets that were not given."""
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Draft:
     """A checked connection that is not stored yet. `secrets` is None if they are not available."""
 

@@ -11,7 +11,7 @@ import math
 import socket
 from collections import deque
 from contextlib import closing, suppress
-from dataclasses import dataclass, replace
+from dataclasses import replace
 
 import trio
 
@@ -28,6 +28,7 @@ from raftmft.core.protocols import FTPS
 from raftmft.errors import RaftmftError
 from raftmft.features.base import Node
 from raftmft.features.gateways.reports import sanitized
+from raftmft.immutable import immutable
 from raftmft.logs.lines import fields
 from raftmft.node.host.clock import now_ms
 from raftmft.node.listener.origins import gateway_origin
@@ -53,7 +54,7 @@ RECEIVE_BYTES = 16 << 10
 _FAILURES = (OSError, FrameError, RaftmftError, trio.BrokenResourceError, trio.ClosedResourceError, trio.TooSlowError)
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class LinkState:
     """The state of a link. `since_ms` is when `is_connected` last changed."""
 

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import Any, NamedTuple
+
+from raftmft.immutable import immutable
 
 
 class Button(NamedTuple):
@@ -15,7 +16,7 @@ class Button(NamedTuple):
     path: str
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Letter:
     """The parts of a message, in the order in which they appear. All are plain text, and may come from users.
 

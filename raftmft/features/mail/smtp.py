@@ -16,6 +16,7 @@ from raftmft.core.mail.outbox import NEEDS_UTF8
 from raftmft.core.rules.destinations.mail import MAX_SESSIONS, PORTS
 from raftmft.features.mail.recipients import Recipients, reply_text
 from raftmft.features.mail.replies import ACCOUNT, AUTH, CONNECT, DATA, MAIL, RCPT, Verdict, classify
+from raftmft.immutable import immutable
 from raftmft.node.egress import allowed_addresses, asyncio_bridge
 from raftmft.node.egress.answers import HIDDEN, MIN_PART_CHARS, without_secrets
 from raftmft.node.egress.errors import Failed
@@ -25,7 +26,7 @@ _NO_UTF8 = "the server lacks SMTPUTF8, which this address needs"
 MAX_KNOWN_LOGINS = 1000
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Server:
     """A mail server and its login. `access_token` is for XOAUTH2, in place of the password."""
 

@@ -9,7 +9,6 @@ from __future__ import annotations
 import logging
 import secrets
 from collections.abc import AsyncGenerator, AsyncIterator, Mapping, Sequence
-from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
@@ -29,6 +28,7 @@ from raftmft.features.rules.actions.inspectors import INSPECTORS, Objection
 from raftmft.features.rules.facts import placeholder_values
 from raftmft.features.rules.specs import Spec
 from raftmft.features.transfers.service import Transfers
+from raftmft.immutable import immutable
 from raftmft.logs.lines import fields
 from raftmft.node.egress.errors import Failed
 from raftmft.node.host.clock import now_ms
@@ -61,7 +61,7 @@ class Busy(Exception):
     """MAX_RUNNING tests are in progress."""
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Result:
     """`text` is the receiver's answer or the error. `host_key` is the fingerprint of a server that is not pinned."""
 

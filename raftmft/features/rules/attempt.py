@@ -6,7 +6,7 @@ import math
 import posixpath
 from collections.abc import AsyncGenerator, AsyncIterator, Callable
 from contextlib import aclosing, suppress
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from functools import partial
 from typing import Any
 
@@ -52,6 +52,7 @@ from raftmft.features.rules.inspection import InspectionRunner, NotInspected, Re
 from raftmft.features.rules.private_results import PrivateResults, PrivateUnpacker
 from raftmft.features.rules.unpacking import Unpacker, anonymous, check_rights
 from raftmft.features.transfers.service import Transfers
+from raftmft.immutable import immutable
 from raftmft.node.chunks.contents import Contents
 from raftmft.node.egress.answers import sanitized
 from raftmft.node.egress.errors import Failed
@@ -63,7 +64,7 @@ from raftmft.outbound.push_link import CONFLICT_REMEDY
 from raftmft.text.amounts import duration_of
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Services:
     """The parts of the node that actions use."""
 

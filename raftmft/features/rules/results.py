@@ -14,7 +14,6 @@ These checks only avoid useless writing. The state machine still decides whether
 from __future__ import annotations
 
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
-from dataclasses import dataclass
 from functools import partial
 
 from raftmft.core.fs.admission import Source
@@ -24,6 +23,7 @@ from raftmft.core.machine.state_machine import Machine
 from raftmft.core.names import bytes_of
 from raftmft.core.rules.actions.targets import FAIL, NUMBER, OVERWRITE
 from raftmft.core.state import Refuse
+from raftmft.immutable import immutable
 from raftmft.node.egress.errors import Failed
 
 MAX_UNMEASURED_BYTES = 16 << 20
@@ -42,7 +42,7 @@ class Measured(Failed):
         self.size = size
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Limit:
     """The largest result that one constraint allows. `error` completes "the result for PATH ..."."""
 

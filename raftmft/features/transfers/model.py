@@ -14,6 +14,7 @@ from raftmft.features.transfers.indexing.values import OK as OK
 from raftmft.features.transfers.indexing.values import PENDING as PENDING
 from raftmft.features.transfers.indexing.values import RESULTS as RESULTS
 from raftmft.features.transfers.indexing.values import UPLOAD as UPLOAD
+from raftmft.immutable import immutable
 
 DEFAULT_LIMIT = 100
 MAX_LIMIT = 10_000
@@ -36,7 +37,7 @@ def folder_of(location: str) -> str | None:
     return location[2:].partition("/")[0] if location.startswith("/:") else None
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class TransferQuery:
     """Selects the transfers that match all given filters, with since <= time < until, in milliseconds.
 
@@ -59,7 +60,7 @@ class TransferQuery:
     any_holder: bool = False
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Transfer:
     """An upload or download. `member` is a member id, and `times` counts the failures that share the row.
 
@@ -128,7 +129,7 @@ class Progress(NamedTuple):
     error: str = ""
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Completeness:
     """Why an answer may be incomplete. `indexing` is None if the index covers the whole audit log.
 

@@ -21,7 +21,6 @@ from __future__ import annotations
 import asyncio
 import math
 import time
-from dataclasses import dataclass
 from typing import Protocol
 
 from raftmft.core.manifest import CHUNK_SIZE, IN_PIECES, chunk_count
@@ -33,6 +32,7 @@ from raftmft.files.write.buffers import Prefix, Slot
 from raftmft.files.write.chunk_writer import Buffer, ChunkWriter
 from raftmft.files.write.saves import Saves
 from raftmft.files.write.slots import UNCHANGED, SlotTable
+from raftmft.immutable import immutable
 from raftmft.wire.worker.uploads import Checkpoint
 
 EVERY_BYTES = 8 << 20
@@ -50,7 +50,7 @@ LATE_S = 1.7
 """Writes wait if a checkpoint is not complete this long after its first byte, so that delays do not extend the 2 s."""
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class CheckpointTimings:
     """`last_s` limits the last checkpoint of an interrupted upload. Earlier checkpoints are kept in any case."""
 

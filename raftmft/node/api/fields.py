@@ -13,13 +13,13 @@ import json
 import re
 from collections.abc import Container, Iterable, Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass
 from datetime import UTC, datetime
 from functools import cache
 from typing import Annotated, Any, Literal
 
 import pydantic
 
+from raftmft.immutable import immutable
 from raftmft.node.config.common.model import MAX_TEXT, MAX_TEXTS, MAX_WHOLE, Fields, Resource, Shape
 from raftmft.node.runtime.errors import BadRequest
 from raftmft.text.display import clipped
@@ -28,7 +28,7 @@ _LITERALS = {"whole": re.compile("[0-9]{1,19}"), "flag": re.compile("true|false"
 """The spellings of integers and booleans in a query or path."""
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Field:
     """A request field. `low` and `high` bound an integer, `most` the length of a text, and `choices` its values."""
 

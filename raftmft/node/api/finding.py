@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from raftmft.immutable import immutable
 
 OK = "ok"
 WARNING = "warning"
 PROBLEM = "problem"
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Finding:
     """The result of a check: its name, its verdict, what it found and, unless the verdict is OK, how to fix that.
 

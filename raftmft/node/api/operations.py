@@ -16,7 +16,6 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Awaitable, Callable, Iterable, Sequence
-from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
@@ -30,6 +29,7 @@ from starlette.routing import Route
 from raftmft.core.identity.admins.tokens import ADMIN_ROLES
 from raftmft.core.outcome import Code
 from raftmft.errors import NoQuorum, NotApplied, OutcomeUnknown, RaftmftError
+from raftmft.immutable import immutable
 from raftmft.logs.lines import fields
 from raftmft.node.api.fields import Field, from_body, from_query
 from raftmft.node.api.large_json import decoded, large_response, without_full_collections
@@ -62,7 +62,7 @@ _STATUS = {
 }
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Caller:
     """The caller as authenticated by guard.py: its name for the audit log, and its role."""
 
@@ -75,7 +75,7 @@ class Caller:
 ANONYMOUS = Caller("", ANYBODY)
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Call:
     """A validated request. `query` and `body` contain only the fields that the client sent."""
 
@@ -94,7 +94,7 @@ class Call:
 Handler = Callable[[Call], Awaitable[Any]]
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Operation:
     """The declaration of one route, with its handler.
 

@@ -11,7 +11,7 @@ import logging
 import sqlite3
 from collections.abc import Callable
 from contextlib import suppress
-from dataclasses import asdict, astuple, dataclass, replace
+from dataclasses import asdict, astuple, replace
 from pathlib import Path
 
 import trio
@@ -21,6 +21,7 @@ from raftmft.core.fs.reference_log import LogGap
 from raftmft.core.machine.database import discard
 from raftmft.core.sqlite_errors import describe
 from raftmft.errors import RaftmftError
+from raftmft.immutable import immutable
 from raftmft.logs.lines import fields
 from raftmft.node.chunks.reference_counts import CountsUnavailable, ReferenceCounts, in_thread
 from raftmft.node.chunks.tally import PARTS, Tally
@@ -39,7 +40,7 @@ DAY_MS = 86_400_000
 PARTS_PER_STEP = 8
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Report:
     """The content of `gc.json`. `is_wanted` means that an audit has begun, so a restart continues it."""
 

@@ -19,6 +19,7 @@ from raftmft.core.machine.state_machine import Machine
 from raftmft.core.manifest import CHUNK_SIZE, Manifest, distinct_ids
 from raftmft.core.members import placement
 from raftmft.errors import RaftmftError
+from raftmft.immutable import immutable
 from raftmft.node.chunks.locator import MAX_IDS
 
 WhoHolds = Callable[[Sequence[bytes], Sequence[str]], Awaitable[dict[str, list[bool] | None]]]
@@ -34,7 +35,7 @@ VERDICTS = (OK, RESTORING, DEGRADED, UNKNOWN, LOST)
 """Ordered from best to worst."""
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Placing:
     """The current placement: all members, the storing ones, the effective number of copies, and the full disks.
 

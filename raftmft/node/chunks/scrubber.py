@@ -27,6 +27,7 @@ from raftmft.cluster.certificates import write_file
 from raftmft.cluster.local_chunks import LocalChunks
 from raftmft.cluster.repairer import Repairer
 from raftmft.errors import RaftmftError
+from raftmft.immutable import immutable
 from raftmft.logs.lines import fields
 from raftmft.node.chunks.log_scrubber import LogScrubber
 from raftmft.node.runtime.tasks import note_error, note_run
@@ -60,7 +61,7 @@ log = logging.getLogger(__name__)
 FilesOf = Callable[[Sequence[bytes]], Awaitable[dict[bytes, str]]]
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Round:
     """One round: its start time, which may be in the future, its end time (0 until it ends), and its counts."""
 

@@ -16,12 +16,12 @@ import logging
 import os
 from collections import deque
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass
 from typing import Any
 
 from raftmft.coordination.survival import write_quorum
 from raftmft.coordination.swim import Disk, Load
 from raftmft.core.manifest import CHUNK_SIZE
+from raftmft.immutable import immutable
 from raftmft.logs.lines import fields
 from raftmft.store.reserve import floor_bytes, reserve_bytes
 from raftmft.store.space import Usage
@@ -55,7 +55,7 @@ def describe_disk(name: str, disk: Disk, percent: int) -> str:
     return f"{name}: {text.format(percent=percent)}" if text else ""
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class DiskUsage:
     """A measurement of the disk, in bytes.
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sqlite3
-from dataclasses import dataclass, field
+from dataclasses import field
 from functools import cached_property
 from typing import Any
 
@@ -16,11 +16,12 @@ from raftmft.core.options import PROTOCOLS_KEY
 from raftmft.core.protocols import ALLOWABLE_PROTOCOLS, is_allowed, parse_protocols
 from raftmft.core.settings import Settings
 from raftmft.core.state import State
+from raftmft.immutable import immutable
 
 ACTOR = "cluster:restore"
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Revocation:
     """Access that the restored state allows, and that was withdrawn later.
 

@@ -10,7 +10,7 @@ import socket
 import time
 from collections.abc import AsyncIterable, Callable, Mapping
 from contextlib import ExitStack, suppress
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from datetime import UTC
 from email.utils import parsedate_to_datetime
 from http.client import responses
@@ -21,6 +21,7 @@ import trio
 
 from raftmft.core.machine.state_machine import Machine
 from raftmft.errors import ConfigError
+from raftmft.immutable import immutable
 from raftmft.node.egress import allowed_addresses, keep_alive, proxies
 from raftmft.node.egress.errors import Failed
 from raftmft.node.host.settings import Settings
@@ -35,7 +36,7 @@ _PORTS = {"http": 80, "https": 443}
 _PLAIN_REASON = re.compile(r"[A-Za-z'-]{1,16}(,? [A-Za-z'-]{1,16}){0,7}")
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Answer:
     """An HTTP response. Header names are in lower case, and `body` may be only the beginning of the body."""
 

@@ -14,7 +14,6 @@ import socket
 import subprocess
 from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import ExitStack, asynccontextmanager, suppress
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
@@ -22,6 +21,7 @@ import trio
 from trio.lowlevel import FdStream
 
 from raftmft.errors import first_exception
+from raftmft.immutable import immutable
 from raftmft.interpreter import python_command
 from raftmft.node.egress.errors import Failed
 from raftmft.node.egress.watched_input import WatchedInput
@@ -40,7 +40,7 @@ Stdin = AsyncIterable[bytes] | WatchedInput | None
 Sink = Callable[[bytes], Awaitable[object]]
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Ran:
     """The result of a program. `status` is the exit code, or the negated number of the signal that killed it."""
 

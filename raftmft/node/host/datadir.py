@@ -20,7 +20,7 @@ import shutil
 import stat
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from dataclasses import asdict, dataclass
+from dataclasses import asdict
 from pathlib import Path
 
 from blake3 import blake3
@@ -28,6 +28,7 @@ from blake3 import blake3
 from raftmft.cluster.certificates import CertificateFiles, write_file
 from raftmft.core.commands import MemberSpec
 from raftmft.errors import ConfigError
+from raftmft.immutable import immutable
 from raftmft.node.host import jsonfile
 from raftmft.node.host.owner import as_owner, user_text
 from raftmft.store.files import LABEL, fsync_directory
@@ -49,7 +50,7 @@ DAMAGED = "damaged"
 LOST_FOUND = "lost+found"  # every fresh ext file system has it
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Seed:
     """What a node must know before it has any replicated state. Sealed keys are in hex.
 

@@ -7,11 +7,12 @@ Receipts survive `join --replace` and `recover`, so that the cluster still learn
 
 from __future__ import annotations
 
-from dataclasses import asdict, dataclass
+from dataclasses import asdict
 from pathlib import Path
 
 from raftmft.cluster.certificates import write_file
 from raftmft.errors import ConfigError
+from raftmft.immutable import immutable
 from raftmft.node.host import jsonfile
 from raftmft.node.host.datadir import DataDir
 
@@ -20,7 +21,7 @@ FORMAT = 1
 PATTERN = "key-export.*.json"
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Receipt:
     """The cluster's name and id, the time of the export, and the names of the keys in it."""
 

@@ -10,6 +10,7 @@ import logging
 from dataclasses import asdict, dataclass, field
 
 from raftmft.cluster.certificates import write_file
+from raftmft.immutable import immutable
 from raftmft.logs.lines import fields
 from raftmft.node.host import jsonfile
 from raftmft.node.host.datadir import DataDir
@@ -20,7 +21,7 @@ KIND = "recoveries"
 FORMAT = 1
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class OldMember:
     """A member that was given up, and the id of its cluster."""
 

@@ -12,13 +12,14 @@ import re
 import tomllib
 from collections.abc import Callable, Iterable
 from contextlib import suppress
-from dataclasses import MISSING, asdict, dataclass, field, fields
+from dataclasses import MISSING, asdict, field, fields
 from functools import cache
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal
 
 from raftmft.core.names import NAME_RULE, user_name_problem
 from raftmft.errors import ConfigError
+from raftmft.immutable import immutable
 from raftmft.node.config.common.spelling import flag_of
 from raftmft.outbound import proxy
 from raftmft.text import bypass, passive
@@ -109,7 +110,7 @@ def _advertised(value: Any) -> Any:
     return text
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Settings:
     """The contents of raftmft.toml. Each field's metadata has a `description`, in Markdown, for the manual."""
 

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import os
 import socket
-from dataclasses import dataclass
 from pathlib import Path
 
 from raftmft.cluster.listener import BACKLOG, open_port
 from raftmft.errors import ConfigError
+from raftmft.immutable import immutable
 from raftmft.node.host import families
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.settings import Settings
@@ -18,7 +18,7 @@ MAX_SOCKET_PATH_BYTES = 107
 FIRST_UNPRIVILEGED_PORT = 1024
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Listeners:
     """A node's sockets. Those for clients are only bound until `listen_for_clients` is called."""
 

@@ -15,13 +15,14 @@ import struct
 import zlib
 from collections.abc import Callable
 from contextlib import suppress
-from dataclasses import astuple, dataclass
+from dataclasses import astuple
 from pathlib import Path
 
 import msgpack
 
 from raftmft.cluster.certificates import write_file
 from raftmft.errors import ConfigError
+from raftmft.immutable import immutable
 from raftmft.logs.lines import fields
 from raftmft.node.host import mounts
 from raftmft.node.host.datadir import LOST_FOUND, DataDir
@@ -40,7 +41,7 @@ OTHER_DIRECTORIES = ("keys", "raft", "state", "opens")
 _HEAD = struct.Struct(">8sII")
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Label:
     """A content directory's random id, the number of starts with it, and the member that last started with it.
 

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from contextlib import suppress
-from dataclasses import dataclass
 from datetime import datetime
 
+from raftmft.immutable import immutable
 from raftmft.text import certificate_lists
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class ClientCa:
     """A trusted CA, or a client's own certificate. `subject` is in the form of RFC 4514."""
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import suppress
-from dataclasses import asdict, dataclass
+from dataclasses import asdict
 from typing import Any
 
 import trio
@@ -12,6 +12,7 @@ import trio
 from raftmft.cluster.links import PeerLinks, RequestFailed
 from raftmft.core.members.registry import MemberRow
 from raftmft.errors import RaftmftError
+from raftmft.immutable import immutable
 from raftmft.node.host.settings import Settings
 from raftmft.node.members.view import ClusterView
 
@@ -19,7 +20,7 @@ OPERATION = "ftp.describe"
 ASK_LIMIT_S = 2.0
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class MemberFtp:
     """A member's FTP settings. A port is 0 if it is off. `unavailable` says why it begins no sessions, or is ""."""
 

@@ -15,7 +15,7 @@ from __future__ import annotations
 import logging
 import time
 from collections.abc import Callable, Iterable, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from datetime import UTC, datetime
 
 from blake3 import blake3
@@ -29,6 +29,7 @@ from raftmft.core.acme.state import CERTIFICATE_KEY, AcmeState
 from raftmft.core.settings import Settings as ClusterSettings
 from raftmft.core.validity import Validity
 from raftmft.errors import ConfigError, RaftmftError
+from raftmft.immutable import immutable
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.settings import Settings
 from raftmft.node.host.tls_files import UNUSABLE, alternative_names, as_pem, read_pair, server_context
@@ -48,7 +49,7 @@ ACME_PROBLEM = "the ACME certificate"
 UNREADABLE = (RaftmftError, x509.DuplicateExtension, x509.UnsupportedGeneralNameType, *UNUSABLE)
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Certificate:
     """A usable certificate. `chain_and_key` is PEM, and `begin_s` and `end_s` are Unix times."""
 

@@ -13,9 +13,10 @@ from raftmft.coordination.survival import ClusterModel, Member
 from raftmft.coordination.swim import CopyLag, Disk, Load, Reach, Share, member_tag
 from raftmft.core.levels import BASELINE
 from raftmft.core.members.registry import MemberRow
+from raftmft.immutable import immutable
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class BrokenRule:
     """An enabled rule that cannot run as configured (features/rules/problems.py)."""
 

@@ -15,7 +15,7 @@ from __future__ import annotations
 import logging
 import secrets
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from typing import Any
 
 import trio
@@ -24,6 +24,7 @@ from raftmft.cluster.links import PeerLinks
 from raftmft.core.levels import RELEASE_0_6
 from raftmft.core.members.registry import MemberRow
 from raftmft.errors import RaftmftError
+from raftmft.immutable import immutable
 from raftmft.node.members.facts import Facts
 from raftmft.node.members.redundancy import why_needed
 
@@ -74,7 +75,7 @@ def _why_unwell(facts: Facts) -> str:
     return ""
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class _Reservation:
     """A member's consent to fail with its zone. `drill` identifies the request, and `until` is on trio's clock."""
 

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
-from dataclasses import dataclass
 from typing import Any
 
 import trio
@@ -17,6 +16,7 @@ from raftmft.cluster.hello import PeerUnreachable
 from raftmft.cluster.links import PeerLinks, RequestFailed, RequestLost
 from raftmft.cluster.repairer import Repairer
 from raftmft.errors import NoQuorum, RaftmftError
+from raftmft.immutable import immutable
 from raftmft.node.members.roster import Roster
 from raftmft.raft.driver import RaftDriver
 
@@ -32,7 +32,7 @@ SILENT = "silent"
 DEAD = "dead"
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Lacking:
     """A member that does not store its full share yet.
 

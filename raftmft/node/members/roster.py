@@ -15,7 +15,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 
 import msgpack
 
@@ -27,6 +27,7 @@ from raftmft.core.machine.state_machine import Entry
 from raftmft.core.members.certificates import LISTED
 from raftmft.core.members.registry import MAX_MEMBERS, MemberRow
 from raftmft.core.outcome import Outcome
+from raftmft.immutable import immutable
 from raftmft.logs.lines import fields
 from raftmft.node.host.datadir import Seed
 from raftmft.node.members.spare import Other
@@ -58,7 +59,7 @@ _CHANGES = (
 )
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Contact:
     """A certificate that may open a link, the member that it belongs to, and that member's address."""
 

@@ -17,7 +17,7 @@ import logging
 import struct
 import zlib
 from collections.abc import Callable
-from dataclasses import dataclass, field
+from dataclasses import field
 from pathlib import Path
 
 import msgpack
@@ -30,6 +30,7 @@ from raftmft.cluster.certificates import load_member, write_file
 from raftmft.cluster.keyring import KeyRing, KeysLost
 from raftmft.cluster.renewing import settle
 from raftmft.errors import RaftmftError
+from raftmft.immutable import immutable
 from raftmft.logs.lines import fields
 from raftmft.node.host.damaged_files import set_aside
 from raftmft.node.host.datadir import DataDir, SeedDamaged
@@ -46,7 +47,7 @@ MAX_FLIPPED = 8
 _HEAD = struct.Struct(">8sII")
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Other:
     """The certificate fingerprint and the peer address of another member."""
 
@@ -55,7 +56,7 @@ class Other:
     port: int
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Spare:
     """The contents of the identity files, and the other members."""
 

@@ -21,6 +21,7 @@ from dataclasses import dataclass, field, replace
 from typing import NamedTuple
 
 from raftmft.core.command import Path
+from raftmft.immutable import immutable
 
 
 class Rate(NamedTuple):
@@ -43,7 +44,7 @@ MAX_SEEN = 128
 VARIOUS = "too many failures to list individually"
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Failed:
     """One failure, or `times` of them. The fields in which those differ are None."""
 

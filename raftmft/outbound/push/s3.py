@@ -15,8 +15,9 @@ from __future__ import annotations
 import hashlib
 import itertools
 from collections.abc import Mapping
-from dataclasses import dataclass, replace
+from dataclasses import replace
 
+from raftmft.immutable import immutable
 from raftmft.outbound import push_link
 from raftmft.outbound.push.comparing import is_prefix
 from raftmft.outbound.push_link import Journal, Progress, PushError, Source, Stage, Task, shown
@@ -33,7 +34,7 @@ SCOPE_HEADER = "x-amz-meta-raftmft-push"
 """Marks an object with the push that created it."""
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class _Existing:
     """An object at the target."""
 

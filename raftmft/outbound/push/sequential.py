@@ -19,9 +19,10 @@ import asyncio
 import posixpath
 from collections.abc import Generator
 from contextlib import AbstractContextManager, suppress
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from typing import Generic, Protocol, TypeVar
 
+from raftmft.immutable import immutable
 from raftmft.outbound import push_link
 from raftmft.outbound.network import PIECE_BYTES
 from raftmft.outbound.push.comparing import is_prefix
@@ -64,7 +65,7 @@ class Store(Protocol):
 StoreT = TypeVar("StoreT", bound=Store)
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Found:
     """What is known of a name. If the server does not say, there is no `entry` and it is not `absent`."""
 
@@ -76,7 +77,7 @@ class Found:
         return f"{self.entry.size} {self.entry.mtime}" if self.entry else ""
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Comparison:
     """The first `good_bytes` of a file are those of the content. It is `different` if others were seen not to be."""
 

@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from raftmft.immutable import immutable
 
 DEFAULT_REGION = "us-east-1"
 SSE_METHODS = ("AES256", "aws:kms", "aws:kms:dsse")
 """The values of the header x-amz-server-side-encryption."""
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Bucket:
     """A prefix in an S3-compatible bucket. `host` is what is dialed, and starts with the name if `is_virtual`."""
 

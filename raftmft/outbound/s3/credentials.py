@@ -14,10 +14,11 @@ import shlex
 import threading
 import time
 from collections.abc import Callable
-from dataclasses import dataclass, field
+from dataclasses import field
 from datetime import UTC, datetime
 
 from raftmft.errors import RaftmftError
+from raftmft.immutable import immutable
 from raftmft.outbound.network import PermanentError
 
 QUESTION = "credentials"
@@ -26,7 +27,7 @@ MAX_COMMAND_CHARS = 4096
 _FIELDS = {"AccessKeyId": r"[!-~]{1,1024}", "SecretAccessKey": r"[ -~]{1,1024}", "SessionToken": r"[!-~]{0,32768}"}
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Credentials:
     """The keys under the names that botocore reads. They must be replaced at the Unix time `until_s`."""
 

@@ -13,11 +13,11 @@ import ssl
 import threading
 import time
 from collections.abc import Callable, Iterator, Mapping
-from dataclasses import dataclass
 from email.message import Message
 from itertools import chain, pairwise
 from typing import Any
 
+from raftmft.immutable import immutable
 from raftmft.outbound import network
 from raftmft.outbound.network import Buffer, Pace, TransientError
 from raftmft.outbound.timed_socket import TimedSocket
@@ -39,7 +39,7 @@ class ResponseTooLarge(Exception):
     """The body of a successful response exceeds the caller's limit."""
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Limits:
     """The largest body of a successful response, and the request's time budget if it is not the usual one."""
 
@@ -49,7 +49,7 @@ class Limits:
     """Whether a successful response is returned although the server has not taken the whole request."""
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Response:
     """A complete response. The body of an error is cut off after MAX_ERROR_BYTES."""
 

@@ -5,12 +5,12 @@ from __future__ import annotations
 import re
 import time
 from collections.abc import Iterable
-from dataclasses import dataclass
 from datetime import UTC, datetime
 from email.utils import parsedate_to_datetime
 from urllib.parse import unquote_plus
 from xml.etree import ElementTree
 
+from raftmft.immutable import immutable
 from raftmft.outbound.network import PermanentError, TransientError
 from raftmft.outbound.s3.bucket import Bucket, uses_kms
 from raftmft.outbound.s3.http_client import Response
@@ -66,7 +66,7 @@ _EXPLANATIONS = {
 }
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Advice:
     """The next steps in error messages that depend on how the bucket was configured."""
 
@@ -78,7 +78,7 @@ class Advice:
     addressing: str = "the addressing style"
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Listed:
     """An object in a listing. Bytes of its key that are not UTF-8 are surrogates. `etag` has no quotes."""
 
@@ -89,7 +89,7 @@ class Listed:
     storage_class: str = ""
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Page:
     """One page of a listing. `token` requests the next page, and is empty on the last.
 
@@ -102,7 +102,7 @@ class Page:
     is_truncated: bool
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Part:
     """A part of a multipart upload."""
 

@@ -10,11 +10,11 @@ import importlib
 import re
 import socket
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
 from typing import Any
 
 import asyncssh
 
+from raftmft.immutable import immutable
 from raftmft.outbound import dialer
 from raftmft.outbound.push_link import CredentialsRefused, ServerError, reason_of
 from raftmft.outbound.sftp import algorithms, tolerance
@@ -26,7 +26,7 @@ MAX_SILENCE_S = 30
 _ABOUT_CREDENTIALS = re.compile(r"(?i)(auth\w*|log[io]n) (fail|attempts)|password|\blocked")
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class OptionNames:
     """How error messages refer to the caller's options."""
 

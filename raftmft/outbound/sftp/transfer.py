@@ -19,10 +19,11 @@ import time
 from collections import deque
 from collections.abc import Awaitable
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import replace
 
 import asyncssh
 
+from raftmft.immutable import immutable
 from raftmft.outbound.push_link import READ_BACK_SHARE, Journal, Source, Stage
 from raftmft.outbound.sftp.reading import read_range
 
@@ -40,7 +41,7 @@ class CannotResume(Exception):
     """The server did not continue the file correctly. It must be written from its start, in a new session."""
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Entry:
     """The answer to a STAT. If the server refused it, the name is neither `present` nor `absent`."""
 
@@ -51,7 +52,7 @@ class Entry:
     version: str = ""
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Comparison:
     """How a remote file relates to the content.
 

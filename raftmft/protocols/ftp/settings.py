@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import ipaddress
 from collections.abc import Callable
-from dataclasses import dataclass
 
 from raftmft.core.identity.credentials.bans import Address, Network, covers, parse_host
+from raftmft.immutable import immutable
 from raftmft.protocols.host import Client
 from raftmft.text.passive import DEFAULT_PORTS, DIALED, Advertised, advertised_of, port_range_of
 from raftmft.wire.worker.ftp import FtpConfig
@@ -14,7 +14,7 @@ from raftmft.wire.worker.ftp import FtpConfig
 _DEFAULT_RANGE = port_range_of(DEFAULT_PORTS)
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class FtpSettings:
     """The parsed form of FtpConfig. `count` is called with one of DATA_PROBLEMS, for the node's metrics."""
 

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import re
 from collections.abc import Awaitable, Callable
-from dataclasses import asdict, dataclass
+from dataclasses import asdict
 from datetime import UTC, datetime
 from functools import partial
 
 from raftmft.core.outcome import Code
 from raftmft.files.errors import Refused
 from raftmft.files.session import FileSession
+from raftmft.immutable import immutable
 from raftmft.protocols.https.common.openapi import (
     INTEGER,
     TEXT,
@@ -42,7 +43,7 @@ _ERRORS: dict[Code | str, tuple[int, str]] = {
 _Handler = Callable[[Site, Request, int], Awaitable[Response]]
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class NewKey:
     """The body that creates a key. `expires` is ISO 8601, and in UTC unless it has an offset."""
 

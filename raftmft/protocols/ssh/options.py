@@ -13,13 +13,13 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass
 
 import asyncssh
 from asyncssh.kex import get_kex_algs
 from asyncssh.mac import get_mac_algs
 
 from raftmft.core.identity.credentials.host_keys import COMPAT, FIPS, MODERN, TYPES
+from raftmft.immutable import immutable
 from raftmft.protocols.ssh import umac
 from raftmft.protocols.ssh.channel import WINDOW_BYTES
 from raftmft.wire.worker.control import Settings
@@ -31,7 +31,7 @@ KEEPALIVES_MISSED = 3
 ServerOptions = asyncssh.SSHServerConnectionOptions
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Algorithms:
     """Algorithm names as in RFC 4253, in order of preference. `signatures` applies to host keys and user keys."""
 

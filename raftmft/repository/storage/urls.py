@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import re
-from dataclasses import dataclass
 from urllib.parse import SplitResult, unquote, urlsplit
 
 from raftmft.errors import ConfigError
+from raftmft.immutable import immutable
 from raftmft.outbound.s3.bucket import DEFAULT_REGION, SSE_METHODS, Bucket, uses_kms
 from raftmft.text.addresses import host_of
 from raftmft.text.display import one_line
@@ -26,7 +26,7 @@ _AWS_HOST = re.compile(
 _SCP = re.compile(r"(?:sftp:)?(?P<login>[^/@]+@(?:\[[^\]/]+\]|[^:/\[]+)):(?P<path>.*)")
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Server:
     """A directory on an SFTP server. A relative `path` starts at the user's home."""
 

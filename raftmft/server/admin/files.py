@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
 from typing import Any
 
 import trio
@@ -18,6 +17,7 @@ from raftmft.core.names import text_of
 from raftmft.core.outcome import Code, Rejection
 from raftmft.core.state import Refuse
 from raftmft.errors import RaftmftError
+from raftmft.immutable import immutable
 from raftmft.node.api.fields import Field, limit_field, sort_fields
 from raftmft.node.api.operations import OPERATOR, V1, Call, Operation
 from raftmft.node.chunks.health import Placing, ReadIndex, WhoHolds, examine
@@ -72,7 +72,7 @@ FILE = {
 }
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class _Chunk:
     id: bytes
     number: int | None

@@ -7,7 +7,7 @@ import re
 import socket
 from collections.abc import Mapping
 from contextlib import suppress
-from dataclasses import dataclass, fields, replace
+from dataclasses import fields, replace
 from pathlib import Path
 from typing import Any
 
@@ -15,6 +15,7 @@ from raftmft.cluster.discovery import Discovery
 from raftmft.core.members.registry import MAX_MEMBERS
 from raftmft.core.names import NAME_RULE, user_name_problem
 from raftmft.errors import ConfigError
+from raftmft.immutable import immutable
 from raftmft.node.config.common.spelling import FLAGS
 from raftmft.node.host import families
 from raftmft.node.host.datadir import DataDir
@@ -32,7 +33,7 @@ LEAST_REPLICAS = 2
 """An operator who scales to fewer pods is shutting the cluster down or recovering it: no member leaves or waits."""
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Auto:
     """The configuration of `--auto`.
 

@@ -9,10 +9,10 @@ and each change of the number of pods, so these can delay a decision, but never 
 from __future__ import annotations
 
 import math
-from dataclasses import dataclass
 from typing import NamedTuple
 
 from raftmft.core.members.registry import MemberRow
+from raftmft.immutable import immutable
 from raftmft.node.chunks.space import FILLING_SHARE
 from raftmft.node.members.facts import Facts
 from raftmft.node.members.status import describe, hindrance
@@ -24,7 +24,7 @@ UNEVEN_SHARE = 1.25
 """Allows for a member that inherits more than its average share of a leaving member's content."""
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Policy:
     """The chart's values."""
 
@@ -35,7 +35,7 @@ class Policy:
     down_after_s: int
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Pods:
     """A StatefulSet. `is_changing` is true while its pods are being updated, or one too many still exists."""
 

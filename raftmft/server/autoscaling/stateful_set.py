@@ -6,11 +6,11 @@ The policy is an annotation of the StatefulSet, so a change applies without rest
 from __future__ import annotations
 
 import json
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
 from raftmft.errors import RaftmftError
+from raftmft.immutable import immutable
 from raftmft.outbound.kubernetes import ACCOUNT, MERGE_PATCH, AccessDenied, Conflict, KubernetesApi
 from raftmft.server.autoscaling.policy import Pods, Policy
 
@@ -19,7 +19,7 @@ FIELD_MANAGER = "raftmft-autoscaler"
 """The chart's hook (files/pre_apply.py) recognizes this name."""
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Observed:
     """A StatefulSet at one `version`. `policy` is None if autoscaling is off or the StatefulSet is being deleted.
 

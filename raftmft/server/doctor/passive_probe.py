@@ -5,12 +5,12 @@ from __future__ import annotations
 import secrets
 import socket
 from contextlib import suppress
-from dataclasses import dataclass
 
 import trio
 
 from raftmft.cluster.listener import open_port
 from raftmft.core.identity.credentials.bans import Address, parse_host
+from raftmft.immutable import immutable
 from raftmft.server.doctor.network import LIMIT_S
 from raftmft.wire.frames import FrameError
 from raftmft.wire.proxy_header import MAX_BYTES, HeaderReader
@@ -19,7 +19,7 @@ MAX_TRIED_PORTS = 32
 MARK_BYTES = 16
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Arrival:
     """How a connection has arrived. `is_direct` means that nothing on the way has replaced its source address."""
 

@@ -14,7 +14,7 @@ import sqlite3
 import tempfile
 from collections.abc import Callable, Container, Sequence
 from contextlib import closing, suppress
-from dataclasses import asdict, dataclass, field, replace
+from dataclasses import asdict, field, replace
 from pathlib import Path
 from typing import Any, BinaryIO
 
@@ -43,6 +43,7 @@ from raftmft.core.settings import Settings as StateSettings
 from raftmft.core.sqlite_errors import failure
 from raftmft.core.state import State
 from raftmft.errors import ConfigError, CorruptFile, ProgramTooOld
+from raftmft.immutable import immutable
 from raftmft.node.host.datadir import DataDir, Seed
 from raftmft.node.host.settings import Settings
 from raftmft.node.keys.retired import read_retired
@@ -68,7 +69,7 @@ from raftmft.store.disk import SegmentStore
 from raftmft.wire.frames import FrameError
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Backup:
     """A summary of a verified backup.
 
@@ -115,7 +116,7 @@ class Backup:
         return {**table, "members": list(self.members)}
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Origin:
     """Identifies the snapshot that a state comes from, and its last Raft entry."""
 

@@ -9,7 +9,6 @@ from __future__ import annotations
 import secrets
 from collections.abc import Sequence
 from contextlib import ExitStack
-from dataclasses import dataclass
 from pathlib import Path
 
 from raftmft.cluster.certificates import (
@@ -23,6 +22,7 @@ from raftmft.cluster.certificates import (
 )
 from raftmft.cluster.keyring import FIRST, KeyRing
 from raftmft.core.commands import Bootstrap, MemberSpec
+from raftmft.immutable import immutable
 from raftmft.node.host.datadir import DataDir, Seed
 from raftmft.node.host.settings import FILE_NAME, Settings, render_over
 from raftmft.node.keys.sshkeys import join_keys, make_host_keys
@@ -31,7 +31,7 @@ from raftmft.node.keys.vault import AUTHORITY_KEY, HOST_KEY
 DEFAULT_REPLICAS = 3
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class FirstMember:
     """The path and the settings of a founder's data directory."""
 

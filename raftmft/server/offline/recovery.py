@@ -15,7 +15,7 @@ import time
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager, suppress
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from pathlib import Path
 
 from raftmft.cluster.certificates import CLUSTER_KEY_SIZE, SealBroken, expires_at, seal, unseal
@@ -25,6 +25,7 @@ from raftmft.core.machine.database import open_reader, settle
 from raftmft.core.machine.state_machine import Machine, discard
 from raftmft.core.members.registry import MemberRow
 from raftmft.errors import ConfigError, CorruptFile, PromisesLost
+from raftmft.immutable import immutable
 from raftmft.node.host.datadir import DataDir, Seed
 from raftmft.node.host.owner import as_owner
 from raftmft.node.host.recovery_file import OldMember, read_recoveries, write_recoveries
@@ -44,7 +45,7 @@ PROBE_LIMIT_S = 2.0
 SCRATCH = "recover.db"
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Survivor:
     """The cluster as a stopped member knows it at the end of its log.
 

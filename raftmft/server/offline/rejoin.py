@@ -24,7 +24,7 @@ import logging
 import struct
 import zlib
 from collections.abc import Callable
-from dataclasses import astuple, dataclass, field, replace
+from dataclasses import astuple, field, replace
 from functools import partial
 from pathlib import Path
 
@@ -48,6 +48,7 @@ from raftmft.cluster.keyring import KeyRing
 from raftmft.core import levels
 from raftmft.core.members.rejoin import NOT_LISTED
 from raftmft.errors import MemberCloned, MemberRemoved, PromisesLost, RaftmftError
+from raftmft.immutable import immutable
 from raftmft.logs.lines import fields
 from raftmft.node.host.clock import now_ms
 from raftmft.node.host.damaged_files import set_aside
@@ -75,7 +76,7 @@ LOG_EVERY_S = 60.0
 _HEAD = struct.Struct(">8sII")
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class RejoinRecord:
     """The old identity with its certificate and key, the new key, and the members to ask. `what` is the damage."""
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 import sqlite3
 from collections.abc import Callable
 from contextlib import closing
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from pathlib import Path
 from typing import NoReturn
 
@@ -23,6 +23,7 @@ from raftmft.core.machine.state_machine import discard, open_reader
 from raftmft.core.sqlite_errors import failure
 from raftmft.errors import CorruptFile, ProgramTooOld, RaftmftError
 from raftmft.features.backup.restore import sealed_source
+from raftmft.immutable import immutable
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.settings import Settings
 from raftmft.node.keys.vault import HOST_KEY, sealed_with
@@ -43,7 +44,7 @@ from raftmft.store.disk import SegmentStore
 from raftmft.text.display import counted
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Prepared:
     """A snapshot whose verified state is in the file `state`. It lacks `missing` chunks."""
 

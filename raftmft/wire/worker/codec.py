@@ -15,10 +15,11 @@ import struct
 from collections.abc import Callable, Sequence
 from functools import lru_cache, reduce
 from itertools import product
-from operator import attrgetter, iadd
+from operator import iadd
 from types import NoneType, UnionType
 from typing import Annotated, Any, NamedTuple, Union, get_args, get_origin, get_type_hints
 
+from raftmft.immutable import values_getter
 from raftmft.wire.frames import FrameError
 
 PACKED = "packed"
@@ -85,9 +86,7 @@ def _record(kind: type) -> Codec:
     if not dataclasses.is_dataclass(kind):
         return _fields(kind.__name__, list(hints.values()), None, kind)
     names = [field.name for field in dataclasses.fields(kind)]
-    # With fewer than two names, attrgetter does not return a tuple.
-    values_of = attrgetter(*names) if len(names) > 1 else lambda record: [getattr(record, name) for name in names]
-    return _fields(kind.__name__, [hints[name] for name in names], values_of, kind)
+    return _fields(kind.__name__, [hints[name] for name in names], values_getter(names), kind)
 
 
 def _fields(name: str, annotations: Sequence[object], values_of: _Convert | None, kind: type | None) -> Codec:

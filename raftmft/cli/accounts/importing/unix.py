@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import re
 import stat
-from dataclasses import dataclass
 from pathlib import Path
 
 from raftmft.cli.accounts.importing.sshd_config import SshdConfig
@@ -14,6 +13,7 @@ from raftmft.core.protocols import SFTP
 from raftmft.errors import ConfigError
 from raftmft.features.accounts.importing.findings import DAY_S, MAX_FILE_BYTES, Account, Findings, expiry_of, note_of
 from raftmft.features.accounts.importing.passwd import FORMS, lines_of
+from raftmft.immutable import immutable
 from raftmft.node.config.common.spelling import new_name
 from raftmft.text.display import clipped, counted
 
@@ -32,7 +32,7 @@ Record = tuple[str, list[str]]
 """The location of a line, and its fields."""
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Tree:
     """The locations of the other files, if they are not the usual ones, and the lowest ID of a regular account."""
 

@@ -5,7 +5,6 @@ A token's secret has 256 random bits, so reversing a plain SHA-256 of it is as h
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from typing import Any
 
 from raftmft.core.audit.log import AuditWriter
@@ -15,6 +14,7 @@ from raftmft.core.names import user_name_problem
 from raftmft.core.outcome import Code
 from raftmft.core.settings import Settings
 from raftmft.core.state import Refuse, State
+from raftmft.immutable import immutable
 from raftmft.text.display import clipped
 
 MANAGER = "manager"
@@ -23,7 +23,7 @@ MAX_ADMIN_TOKENS = 1000
 _HEX = frozenset("0123456789abcdef")
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class AdminTokenRow:
     """A valid token, without its secret."""
 

@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import ipaddress
 from collections.abc import Iterator
-from dataclasses import dataclass
 from datetime import UTC, datetime
 from functools import cached_property, lru_cache
 from typing import Any
@@ -25,6 +24,7 @@ from raftmft.core.outcome import Code
 from raftmft.core.paging import paged
 from raftmft.core.settings import Settings
 from raftmft.core.state import Refuse, State
+from raftmft.immutable import immutable
 from raftmft.text.display import clipped
 
 Address = ipaddress.IPv4Address | ipaddress.IPv6Address
@@ -45,7 +45,7 @@ _MAPPED = ipaddress.IPv6Network("::ffff:0:0/96")
 _LOOPBACK = (ipaddress.IPv4Network("127.0.0.0/8"), ipaddress.IPv6Network("::1/128"))
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class BanRow:
     """A ban. It is permanent if `until_ms` is 0."""
 

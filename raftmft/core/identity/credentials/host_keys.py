@@ -14,7 +14,6 @@ is rejected and must be prepared again. Both the handler and that node call `aft
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
 from typing import Any
 
 from raftmft.core.audit.log import AuditWriter
@@ -25,6 +24,7 @@ from raftmft.core.outcome import Code
 from raftmft.core.settings import CURRENT as CURRENT
 from raftmft.core.settings import Settings
 from raftmft.core.state import Refuse, State
+from raftmft.immutable import immutable
 from raftmft.text.display import clipped
 
 NEXT = "next"
@@ -54,7 +54,7 @@ SERVED: dict[str, tuple[str, ...]] = {
 _NAMED_USERS = 3
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class HostKey:
     """A host key. `line` is its public line without a comment. `due_ms` is when a next key becomes current, or 0."""
 

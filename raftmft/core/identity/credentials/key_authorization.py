@@ -9,8 +9,6 @@ The worker verifies the signatures of the client and of the authority (protocols
 
 from __future__ import annotations
 
-from dataclasses import dataclass
-
 from raftmft.core.identity.credentials.bans import Address, parse_host
 from raftmft.core.identity.credentials.key_restrictions import admits
 from raftmft.core.identity.credentials.public_keys import fingerprint_of
@@ -22,6 +20,7 @@ from raftmft.core.identity.credentials.user_certificates import (
 )
 from raftmft.core.names import text_of
 from raftmft.core.state import State
+from raftmft.immutable import immutable
 from raftmft.text.display import clipped
 
 EXPIRED_KEY = "an expired key"
@@ -30,7 +29,7 @@ MAX_KEY_BYTES = 16_384
 """The maximum size of a key or certificate from a client. The key becomes part of the Login command."""
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class KeyDecision:
     """The decision about a key.
 

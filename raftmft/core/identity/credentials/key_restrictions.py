@@ -8,13 +8,14 @@ from __future__ import annotations
 
 import fnmatch
 import re
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from datetime import UTC, datetime
 
 from raftmft.core.identity.credentials.bans import MAX_UNTIL_MS, Address, covers, parse_network
 from raftmft.core.identity.credentials.public_keys import KEY_TYPES, MAX_LINE_CHARS, parse_key
 from raftmft.core.outcome import Code
 from raftmft.core.state import Refuse
+from raftmft.immutable import immutable
 from raftmft.text.display import clipped
 
 MAX_SOURCES = 256
@@ -27,7 +28,7 @@ _WILD = re.compile(r"[0-9.*?]+|[0-9a-f:*?]+", re.ASCII)
 _TIME = re.compile(r"([0-9]{8}(?:[0-9]{4}(?:[0-9]{2})?)?)(?:Z|UTC)?", re.ASCII | re.IGNORECASE)
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class KeyRestrictions:
     """`sources` has the patterns of `from`, or is () for any address. `expires_ms` is 0 if the key never expires."""
 

@@ -24,7 +24,6 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
 from typing import Any
 
 from raftmft.core.audit.log import AuditWriter
@@ -34,6 +33,7 @@ from raftmft.core.identity.credentials.recovery_codes import RecoveryCodes
 from raftmft.core.outcome import Code
 from raftmft.core.settings import Settings
 from raftmft.core.state import Refuse, State
+from raftmft.immutable import immutable
 from raftmft.text.display import clipped
 
 STEP_MS = 30_000
@@ -54,7 +54,7 @@ _SETTINGS = (
 _OWN_SETTINGS = "SELECT fields FROM users u LEFT JOIN terms t ON kind = 'user' AND t.name = u.name WHERE u.name = ?"
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class TotpRow:
     """A user's sealed seed, and the step of the last code that was used."""
 

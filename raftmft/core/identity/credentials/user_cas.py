@@ -7,7 +7,6 @@ valid.
 from __future__ import annotations
 
 import re
-from dataclasses import dataclass
 from typing import Any
 
 from raftmft.core.audit.log import AuditWriter
@@ -17,6 +16,7 @@ from raftmft.core.identity.credentials.public_keys import parse_key
 from raftmft.core.names import user_name_problem
 from raftmft.core.outcome import Code
 from raftmft.core.state import Refuse, State
+from raftmft.immutable import immutable
 from raftmft.text.display import clipped
 
 MAX_AUTHORITIES = 100
@@ -25,7 +25,7 @@ MAX_REVOKED_CHARS = 256
 _REVOKED = re.compile(r"serial [1-9][0-9]{0,19}|key SHA256:[A-Za-z0-9+/]{43}|id [^\n]+", re.ASCII)
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class UserCaRow:
     """A certificate authority. Each item of `revoked` has the format of `UserCaRevoke.what`."""
 

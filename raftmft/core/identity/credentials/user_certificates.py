@@ -10,12 +10,12 @@ The worker verifies the signature, and key_authorization.py checks that the clus
 from __future__ import annotations
 
 import struct
-from dataclasses import dataclass
 
 from raftmft.core.identity.credentials.bans import Address, covers, parse_network
 from raftmft.core.identity.credentials.key_restrictions import MAX_SOURCES, SFTP_ONLY
 from raftmft.core.identity.credentials.public_keys import KEY_TYPES, blob_problem
 from raftmft.core.names import text_of
+from raftmft.immutable import immutable
 from raftmft.text.display import clipped
 
 USER = 1
@@ -35,7 +35,7 @@ AUTHORITY_SIGNATURES = frozenset(
 """The accepted signature algorithms. Like sshd's CASignatureAlgorithms, they exclude SHA-1."""
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Certificate:
     """A parsed certificate.
 

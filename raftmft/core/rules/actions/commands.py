@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from dataclasses import field
-
 from raftmft.core.command import (
     AUTOMATION,
     EVENT_ORDER,
@@ -59,7 +57,7 @@ class EventAction(Command):
     content: Manifest | None = None
     digest: str = ""
     placement: int = 0
-    verdict: Verdict = field(default_factory=Verdict)
+    verdict: Verdict = Verdict()
 
 
 @command(246, EXPECTED_FILES)
@@ -77,7 +75,7 @@ class EventFileAttempt(Command):
     content: Manifest | None = None
     digest: str = ""
     placement: int = 0
-    verdict: Verdict = field(default_factory=Verdict)
+    verdict: Verdict = Verdict()
     action: str = ""
     answer: str = ""
 
@@ -103,7 +101,7 @@ class EventEntry(Command):
     content: Manifest | None = None
     digest: str = ""
     placement: int = 0
-    verdict: Verdict = field(default_factory=Verdict)
+    verdict: Verdict = Verdict()
     action: str = ""
 
     def as_action(self) -> EventAction:
@@ -144,7 +142,7 @@ class EventResult(Command):
     content: Manifest | None = None
     digest: str = ""
     placement: int = 0
-    verdict: Verdict = field(default_factory=Verdict)
+    verdict: Verdict = Verdict()
     action: str = ""
     answer: str = ""
     entry: tuple[int, ...] = ()

@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
-
 from raftmft.core.command import RELEASE_0_5, Command, command
+from raftmft.immutable import immutable
 
 
 @command(920, RELEASE_0_5)
@@ -30,7 +29,7 @@ class RuleRun(Command):
     actor: str = ""
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class ResentFile:
     """The facts that a file had, and the `version` that has its content now.
 

@@ -5,12 +5,12 @@ from __future__ import annotations
 import re
 import unicodedata
 from contextlib import suppress
-from dataclasses import dataclass
 from datetime import datetime, timedelta
 from decimal import Decimal
 from typing import Any
 
 from raftmft.features.accounts.importing.findings import expiry_of
+from raftmft.immutable import immutable
 from raftmft.node.config.common.spelling import new_name
 from raftmft.node.config.tenants import User
 from raftmft.text.amounts import Ambiguous, moment_of, size_of
@@ -92,7 +92,7 @@ def _letters(text: str) -> str:
 _FIELDS = {_letters(spelling): field for field, spellings in _SPELLINGS.items() for spelling in spellings.split(",")}
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Column:
     """A column. `field` is "" for an unknown title. `unit` comes from the title, for numbers without one."""
 

@@ -14,13 +14,13 @@ import posixpath
 import re
 from collections import Counter
 from collections.abc import Collection, Container
-from dataclasses import dataclass
 from pathlib import PurePosixPath
 
 from raftmft.features.accounts.importing import schema
 from raftmft.features.accounts.importing.dump import EffectiveUser
 from raftmft.features.accounts.importing.findings import Account, Fields, Findings, note_of
 from raftmft.features.accounts.importing.placeholders import PLACEHOLDER, USERNAME, UnresolvedPath, filled
+from raftmft.immutable import immutable
 from raftmft.node.config.common.spelling import new_name, tidy_path
 from raftmft.text.display import clipped
 
@@ -46,7 +46,7 @@ IN_USERS_QUOTA = -1
 OUR_PLACEHOLDER = "{user}"
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Target:
     """What is mounted at a path. `is_shared`: it may contain the files of other users."""
 
@@ -56,7 +56,7 @@ class Target:
     is_withheld: bool = False
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Area:
     """The rights that a user has from a path downward, and whether other users' files may be there."""
 

@@ -10,10 +10,10 @@ A user has one `names` for all directories, and it only limits the names that th
 from __future__ import annotations
 
 import re
-from dataclasses import dataclass
 
 from raftmft.features.accounts.importing.findings import Account, Fields
 from raftmft.features.accounts.importing.mounts import Area, closest
+from raftmft.immutable import immutable
 from raftmft.text.display import clipped
 
 ALLOWED_FIRST_VERSION = 16
@@ -26,7 +26,7 @@ _INEXPRESSIBLE = re.compile(r"[,;/\s\\\[]|^!|\.$|^$")
 """Characters that have a different meaning in `names`, which also matches names without their final dots."""
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class NameFilter:
     """Accepts a name that matches no denied pattern and, if there are allowed patterns, one of those."""
 

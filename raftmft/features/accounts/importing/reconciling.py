@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import shlex
 from collections.abc import Collection
-from dataclasses import dataclass, replace
+from dataclasses import replace
 
 from raftmft.core.identity.access.catalog import Catalog
 from raftmft.core.identity.access.fields import DEFAULTS, FOLDER, GROUP, USER, Change, Fields
@@ -18,6 +18,7 @@ from raftmft.features.accounts.importing.merging import Difference, Record, base
 from raftmft.features.accounts.importing.preparing import folders_of, hold_for_folders, report
 from raftmft.features.accounts.importing.renames import follow_renames, renamed_imports
 from raftmft.features.accounts.importing.sources import is_same_file, source_of
+from raftmft.immutable import immutable
 from raftmft.node.config.impact import some_of
 from raftmft.node.config.plan import differences
 from raftmft.text.display import counted, one_line
@@ -39,7 +40,7 @@ _ACCESS = {
 """By field: how a user logs in whom the source would refuse, and the command that ends this."""
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Choices:
     """The options of `raftmft user import` that concern earlier imports."""
 

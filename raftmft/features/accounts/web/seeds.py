@@ -7,19 +7,20 @@ from __future__ import annotations
 
 import base64
 import secrets
-from dataclasses import dataclass, field
+from dataclasses import field
 
 import trio
 
 from raftmft.core.identity.credentials.totp import STEP_MS
 from raftmft.core.outcome import Code
+from raftmft.immutable import immutable
 from raftmft.node.auth import totp
 from raftmft.node.host.clock import now_ms
 from raftmft.node.runtime.errors import BadRequest, Rejected
 from raftmft.wire.worker.accounts import WRONG_CODE, OfferedSeed
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class ConfirmedSeed:
     """A seed, and the time step of the code that confirmed it."""
 

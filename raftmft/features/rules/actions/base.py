@@ -16,6 +16,7 @@ from raftmft.features.mail.mailer import Mailer
 from raftmft.features.rules.actions.formats import dates
 from raftmft.features.rules.actions.forms import Form
 from raftmft.features.transfers.service import Transfers
+from raftmft.immutable import immutable
 from raftmft.node.config.common.spelling import flag_of
 from raftmft.node.egress.errors import Failed
 from raftmft.node.host.settings import Settings
@@ -96,7 +97,7 @@ def _no_warnings(_options: Options) -> list[str]:
     return []
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Job:
     """The input of one attempt at one action.
 

@@ -6,7 +6,8 @@ Defaults, and which options are required or secret, are not repeated here: they 
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+
+from raftmft.immutable import immutable
 
 TEXT = "text"
 """One line."""
@@ -24,7 +25,7 @@ CONNECTION = "connection"
 """The name of a connection."""
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Input:
     """The description of one option. `choices` maps each value of a CHOICE to its label."""
 
@@ -37,7 +38,7 @@ class Input:
     is_advanced: bool = False
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Form:
     """The description of a kind of action. `inputs` has its options, in the order in which a form shows them.
 

@@ -15,6 +15,7 @@ from dataclasses import dataclass, field
 from datetime import UTC, datetime
 
 from raftmft.features.rules.actions.pgp_packets import DAMAGED
+from raftmft.immutable import immutable
 from raftmft.node.egress.errors import Failed
 from raftmft.text.display import clipped
 
@@ -45,7 +46,7 @@ _SIGNATURE_ERRORS = {
 }
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Report:
     """One run of gpg: the status lines as words, the other messages, and the output unless it was streamed."""
 
@@ -117,7 +118,7 @@ class Key:
         return "cannot encrypt" if capability == "e" else "cannot sign"
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class KeyPart:
     """The primary key itself, or one subkey."""
 

@@ -11,10 +11,10 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
-from dataclasses import dataclass
 from enum import Enum, auto
 
 from raftmft.core.inspection.verdicts import ENCRYPTED, TOO_LARGE
+from raftmft.immutable import immutable
 
 
 class Outcome(Enum):
@@ -25,7 +25,7 @@ class Outcome(Enum):
     INCONCLUSIVE = auto()
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class ScanResult:
     """`reason` is one line for the client and the audit log; for a clean file, it is empty or a caveat."""
 
@@ -41,7 +41,7 @@ class Body(Enum):
     REPLACED = auto()
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Head:
     """The status line and the headers of an ICAP or HTTP response. Folded values keep their line breaks."""
 

@@ -5,13 +5,13 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Iterable
 from contextlib import suppress
-from dataclasses import dataclass
 
 from raftmft.core.identity.credentials.key_restrictions import parse_key_line
 from raftmft.core.identity.credentials.saslprep import composed
 from raftmft.core.identity.users import MAX_KEYS
 from raftmft.core.state import Refuse
 from raftmft.errors import NotApplied
+from raftmft.immutable import immutable
 from raftmft.node.auth.directory.lockouts import COMPUTED, LOCKED, Attributes, first, parse_time
 from raftmft.node.auth.directory.model import MAX_TEXT_CHARS, Directory, parts_of
 from raftmft.text.display_names import display_name_of
@@ -32,7 +32,7 @@ class BindRefused(NotApplied):
     """A server refused `bind_dn` or its password. Repeating the attempt may get that account locked."""
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Entry:
     """A directory's answer about one login attempt."""
 

@@ -10,8 +10,9 @@ from __future__ import annotations
 import math
 import re
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
 from datetime import UTC, datetime
+
+from raftmft.immutable import immutable
 
 Attributes = Mapping[str, list[str]]
 """Values by attribute name in lower case."""
@@ -36,7 +37,7 @@ _GENERALIZED_TIME = re.compile(
 )
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Policy:
     """The lockout settings of a pwdPolicy entry. A duration of 0 is unlimited."""
 

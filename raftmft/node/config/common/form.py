@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from raftmft.immutable import immutable
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Form:
     """An annotation of a field or value type. If a field has several, each attribute has the last value that is set.
 

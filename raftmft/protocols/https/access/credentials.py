@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import base64
-from dataclasses import dataclass, field
+from dataclasses import field
 
 from raftmft.core.identity.credentials.api_key_format import is_api_key
 from raftmft.core.identity.credentials.saslprep import composed
+from raftmft.immutable import immutable
 from raftmft.wire.worker.https_logins import API_KEY, PASSWORD
 
 SIGN_IN_COOKIE = "__Host-raftmft-user"
@@ -14,7 +15,7 @@ MAX_AUTHORIZATION_CHARS = 2048
 """Enough for the longest user name and password in Base64."""
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Credential:
     """What a client presents.
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from dataclasses import dataclass
 from weakref import WeakValueDictionary
 
 from cryptography.hazmat.primitives.serialization import Encoding
@@ -23,6 +22,7 @@ from raftmft.files import resumable
 from raftmft.files.as2_upload import MessageUpload, Source
 from raftmft.files.errors import FILE_ERRORS, Refused
 from raftmft.files.failures import message_of, reason_of
+from raftmft.immutable import immutable
 from raftmft.protocols.host import Host
 from raftmft.protocols.https.access.credentials import Credential
 from raftmft.protocols.https.access.pool import MAX_REQUESTS, PooledSession, SessionPool
@@ -31,7 +31,7 @@ from raftmft.protocols.https.http.messages import HttpError, Request
 from raftmft.wire.worker.https_logins import UNAUTHENTICATED
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class VerifiedMessage:
     """A message that has all the protections that its partner must use.
 

@@ -10,14 +10,14 @@ The state machine decides what the session may reach.
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from dataclasses import dataclass
 from urllib.parse import quote
 
 from raftmft.files.paths import Path
 from raftmft.files.session import FileSession
+from raftmft.immutable import immutable
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Scope:
     """The files that one request works on."""
 

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import re
 from collections.abc import Awaitable, Callable, Iterable
-from dataclasses import dataclass
 from typing import Any
 
+from raftmft.immutable import immutable
 from raftmft.protocols.https.http.heads import decode_path
 from raftmft.protocols.https.http.messages import HttpError, Request, Response
 
@@ -15,7 +15,7 @@ REST = "{path}"
 _SEGMENT = "[A-Za-z0-9_~=-][A-Za-z0-9_.~=-]{0,255}"
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Route:
     """A method and a pattern, such as "/api/links/{id}" or "/files{path}".
 

@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
-
 from raftmft.files.session import FileSession
+from raftmft.immutable import immutable
 from raftmft.protocols.https.common import openapi
 from raftmft.protocols.https.common.site import Site
 from raftmft.protocols.https.http.messages import HttpError, Request, Response
@@ -15,7 +14,7 @@ from raftmft.wire.worker import link_changes as m
 _ID = openapi.parameter("id", "path", "The link's id.", openapi.INTEGER)
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Extension:
     """expires is a time, or a duration from now. It must be within max_days of the link's creation."""
 
@@ -28,7 +27,7 @@ class Extension:
         return m.ExtendLink(session, link, self.expires)
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Resending:
     """The URLs of earlier messages keep working, and the recipient's download limit starts over."""
 
@@ -41,7 +40,7 @@ class Resending:
         return m.MailLink(session, link, [self.email], "", is_resend=True)
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class NewRecipients:
     """With replaces, the link is withdrawn from that address in the same step."""
 
@@ -55,7 +54,7 @@ class NewRecipients:
         return m.MailLink(session, link, recipients_of(self.recipients), self.replaces or "", is_resend=False)
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class NewLimit:
     """The limit applies to each file, and null removes it. Only recipients can use a link that has one."""
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
@@ -11,6 +10,7 @@ from raftmft.core.identity.access.fields import SHARE
 from raftmft.core.identity.access.private_storage import sending_path
 from raftmft.core.names import path_text
 from raftmft.files.session import FileSession
+from raftmft.immutable import immutable
 from raftmft.protocols.https.common import openapi
 from raftmft.protocols.https.common.openapi import INTEGER, TEXT, TIME, array_of, object_of
 from raftmft.protocols.https.common.site import Site
@@ -22,7 +22,7 @@ from raftmft.wire.worker import drafts as m
 _DRAFT = object_of(id=INTEGER, path=TEXT, href=TEXT, expires=TIME)
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class NewDraft(NewLink):
     """The terms of the future link, and the bytes and the number of the files that are still to be uploaded."""
 

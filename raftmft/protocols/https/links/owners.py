@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
+from dataclasses import field
 from functools import partial
 from typing import Any
 from urllib.parse import quote_from_bytes, unquote_to_bytes
@@ -14,6 +14,7 @@ from raftmft.core.outcome import Code
 from raftmft.files.errors import Refused
 from raftmft.files.paths import path_bytes
 from raftmft.files.session import FileSession
+from raftmft.immutable import immutable
 from raftmft.protocols.https.common import openapi
 from raftmft.protocols.https.common.errors import RETRY_AFTER
 from raftmft.protocols.https.common.openapi import BOOLEAN, INTEGER, TEXT, TIME, array_of, nullable, object_of
@@ -69,7 +70,7 @@ _LINK = {
 _ID = openapi.parameter("id", "path", "The link's id.", INTEGER)
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class NewLink:
     """The body that creates a link. `href` replaces `path` for a name that is not UTF-8, and `names` are then
     percent-encoded too.
@@ -95,7 +96,7 @@ class NewLink:
     max_bytes: int | None = None
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Withdrawal:
     """The body that locks a recipient out."""
 

@@ -15,7 +15,7 @@ import secrets
 import unicodedata
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass, field
+from dataclasses import field
 from functools import partial
 from urllib.parse import unquote_to_bytes
 
@@ -29,6 +29,7 @@ from raftmft.errors import RaftmftError
 from raftmft.files.errors import Refused
 from raftmft.files.paths import Path, path_bytes
 from raftmft.files.session import FileSession
+from raftmft.immutable import immutable
 from raftmft.protocols.https.access import Credential
 from raftmft.protocols.https.access.credentials import parse_authorization
 from raftmft.protocols.https.common import pages
@@ -56,7 +57,7 @@ _HEXADECIMAL = re.compile("[0-9a-f]{32,64}")
 _PURPOSE_HEADERS = ("sec-purpose", "purpose", "x-purpose", "x-moz")
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class CodeWanted:
     """The body that asks for a one-time code. A recipient's own link needs no `email`."""
 
@@ -64,7 +65,7 @@ class CodeWanted:
     password: str = field(default="", repr=False)
 
 
-@dataclass(frozen=True, slots=True)
+@immutable
 class Unlocking:
     """The body that unlocks a link."""
 
