@@ -3,8 +3,6 @@
 A `cookie` is the secret of a sign-in, and an `address` is the client's host and port.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 from raftmft.wire.worker.lanes import LOGINS

@@ -4,8 +4,6 @@ Nothing here waits or changes the state. The caller ensures that the state is re
 barrier, and a worker checks the node's lease.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from operator import itemgetter
 from typing import Any

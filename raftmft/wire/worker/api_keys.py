@@ -1,7 +1,5 @@
 """Messages with which the user of an HTTPS session manages their own API keys. Times are ISO 8601."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 from raftmft.wire.worker.message import Request, message

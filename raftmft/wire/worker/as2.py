@@ -1,7 +1,5 @@
 """Messages about AS2 requests that have no session (features/as2/receiving.py)."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from raftmft.core.as2.agreement import Agreement

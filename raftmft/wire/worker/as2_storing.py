@@ -1,7 +1,5 @@
 """The requests that store a verified AS2 message (core/as2/arrivals.py)."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from raftmft.core.as2.commands import Arrival, Proof

@@ -1,7 +1,5 @@
 """Notifications about bandwidth limits. The node relays notes between its workers and the leader (wire/leases.py)."""
 
-from __future__ import annotations
-
 from raftmft.wire.leases import LEASE, WANT, Note
 from raftmft.wire.worker.message import Notification, message
 

@@ -1,7 +1,5 @@
 """The message with which a worker asks for the operator's name and logo."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 from raftmft.wire.worker.lanes import LOGINS

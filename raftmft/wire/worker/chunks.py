@@ -1,7 +1,5 @@
 """Messages about chunks: a worker stores and reads them, and its node replicates, locates and fetches them."""
 
-from __future__ import annotations
-
 from raftmft.wire.worker.lanes import BACKGROUND, CHUNKS, CONTROL
 from raftmft.wire.worker.message import Notification, Request, message
 

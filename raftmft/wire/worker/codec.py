@@ -13,7 +13,7 @@ from __future__ import annotations
 import dataclasses
 import struct
 from collections.abc import Callable, Sequence
-from functools import lru_cache, reduce
+from functools import cache, lru_cache, reduce
 from itertools import product
 from operator import iadd
 from types import NoneType, UnionType
@@ -57,8 +57,9 @@ class Codec(NamedTuple):
 _LIST = frozenset({list})
 
 
+@cache
 def codec_of(annotation: object) -> Codec:
-    """Builds the codec of a type, which is slow: keep the result. Raises TypeError if the type is not supported."""
+    """Returns the codec of a type, which is built once. Raises TypeError if the type is not supported."""
     origin = get_origin(annotation)
     arguments = get_args(annotation)
     if isinstance(annotation, type) and annotation in (NoneType, bool, int, str, bytes):

@@ -1,7 +1,5 @@
 """Messages that start, configure, monitor and stop a worker."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 from raftmft.wire.worker.ftp import FtpConfig

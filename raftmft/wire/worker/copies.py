@@ -1,7 +1,5 @@
 """Messages about the copies of chunks that workers send to other members and receive from them."""
 
-from __future__ import annotations
-
 from raftmft.wire.worker.chunks import Place
 from raftmft.wire.worker.lanes import CHUNKS, CONTROL
 from raftmft.wire.worker.message import Notification, Request, message

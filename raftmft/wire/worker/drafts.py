@@ -1,7 +1,5 @@
 """Messages about drafts (protocols/https/links/drafts.py). Each is answered after a read barrier."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from raftmft.wire.worker.message import Request, message

@@ -1,7 +1,5 @@
 """The messages with which a worker reports failed client operations, for the audit log (files/failures.py)."""
 
-from __future__ import annotations
-
 from raftmft.core.command import Path
 from raftmft.wire.worker.lanes import CONTROL
 from raftmft.wire.worker.message import Notification, Request, message

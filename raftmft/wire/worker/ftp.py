@@ -1,7 +1,5 @@
 """Messages about the FTP ports."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 from raftmft.core.identity.commands import FtpTransport

@@ -3,8 +3,6 @@
 They do not use the link. Each is one packet on a SEQPACKET socket, with the descriptor attached (SCM_RIGHTS).
 """
 
-from __future__ import annotations
-
 from typing import get_args
 
 import msgpack

@@ -1,7 +1,5 @@
 """Messages about HTTPS clients that have no session (node/services/https/clients.py and challenges.py)."""
 
-from __future__ import annotations
-
 from raftmft.wire.worker.lanes import LOGINS
 from raftmft.wire.worker.message import Request, message
 

@@ -1,7 +1,5 @@
 """Messages about the pooled sessions of the HTTPS port (protocols/https/access/)."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 from raftmft.wire.worker.lanes import LOGINS

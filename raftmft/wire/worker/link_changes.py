@@ -1,7 +1,5 @@
 """Messages with which the session's user changes one of their links; see core/links/changes.py."""
 
-from __future__ import annotations
-
 from raftmft.wire.worker.message import Request, message
 
 

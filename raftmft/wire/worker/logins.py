@@ -4,8 +4,6 @@ An `address` is the client's host and port. A `connection` is the number under w
 `client` is the software that the client says it is, such as its SSH version string.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 from raftmft.wire.worker.lanes import KILLS, LOGINS, LOGOUTS, REVOCATIONS

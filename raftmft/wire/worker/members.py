@@ -1,7 +1,5 @@
 """Messages that tell a worker what it needs for data connections to other members (transport/)."""
 
-from __future__ import annotations
-
 from dataclasses import field
 from typing import NamedTuple
 

@@ -4,8 +4,6 @@ Messages and replies are dataclasses with slots. Treat them as immutable: they a
 double the cost of creating one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import ClassVar, Generic, TypeVar, dataclass_transform, get_args
@@ -18,7 +16,7 @@ from raftmft.wire.worker.lanes import SESSIONS, Lane
 Reply = TypeVar("Reply", covariant=True)
 _Message = TypeVar("_Message", bound="Message")
 
-_BY_NAME: dict[str, type[Message]] = {}
+_BY_NAME: dict[str, type["Message"]] = {}
 
 
 class UnknownOperation(RaftmftError):

@@ -1,7 +1,5 @@
 """A worker's requests to look up and change names in a session's view."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Annotated
 

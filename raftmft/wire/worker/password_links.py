@@ -1,7 +1,5 @@
 """Messages of the pages at which people choose a password with a mailed link, or ask for such a link."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 from raftmft.wire.worker.accounts import OfferedSeed

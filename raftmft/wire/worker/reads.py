@@ -1,7 +1,5 @@
 """A worker's messages about files that are open for reading."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from raftmft.core.command import Path

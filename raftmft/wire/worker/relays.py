@@ -1,7 +1,5 @@
 """Messages about the connections that a worker relays to other members. `handover.NewRelay` begins one."""
 
-from __future__ import annotations
-
 from raftmft.wire.worker.lanes import CONTROL
 from raftmft.wire.worker.message import Notification, Request, message
 

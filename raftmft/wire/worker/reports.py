@@ -4,8 +4,6 @@ The worker writes `OpenedLocally` and the open's `ReadEnded` into its *report pi
 The node reads the pipe in batches (node/services/local_opens.py). All other messages use the link.
 """
 
-from __future__ import annotations
-
 from typing import cast, get_args
 
 import msgpack

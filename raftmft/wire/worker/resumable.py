@@ -1,7 +1,5 @@
 """Messages about resumable uploads (core/fs/resumable.py). Their writers use the messages of uploads.py."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from raftmft.core.command import Path

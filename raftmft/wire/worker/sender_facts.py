@@ -1,7 +1,5 @@
 """Reads from the replicated state what a sender's view (files/sender_view.py) differs in from the published files."""
 
-from __future__ import annotations
-
 from raftmft.core.command import Path
 from raftmft.core.fs.clients import ENDED, Client
 from raftmft.core.fs.namespace import S_IFREG, Entry, Namespace

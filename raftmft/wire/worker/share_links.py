@@ -1,7 +1,5 @@
 """Messages about share links (protocols/https/links/). Each is answered after a read barrier."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 from raftmft.core.command import Path

@@ -4,8 +4,6 @@ Once an upload has begun, its id identifies it. The `path` in later messages is 
 only in the node's log, because the file may have been renamed since.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from raftmft.core.command import Attrs, Path
@@ -39,7 +37,7 @@ class Overwritten:
     version: int
 
     @staticmethod
-    def of(target: UploadTarget) -> Overwritten:
+    def of(target: UploadTarget) -> "Overwritten":
         """Returns what an inline upload overwrites."""
         return Overwritten(target.parent, target.name, target.file, target.base)
 

@@ -1,7 +1,5 @@
 """The requests of protocols that transfer whole files: descriptions, conditional changes, archives and the trash."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from raftmft.core.command import Path
