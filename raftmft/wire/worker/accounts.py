@@ -3,8 +3,9 @@
 A `cookie` is the secret of a sign-in, and an `address` is the client's host and port.
 """
 
-from dataclasses import dataclass, field
+from dataclasses import field
 
+from raftmft.immutable import unchanging
 from raftmft.wire.worker.lanes import LOGINS
 from raftmft.wire.worker.message import Request, message
 
@@ -45,7 +46,7 @@ class HasProvider(Request[bool]):
     address: str
 
 
-@dataclass(slots=True)
+@unchanging
 class OidcStep:
     """The result of a step of single sign-on: a `cookie` if the user is signed in, and otherwise `sealed`."""
 
@@ -84,7 +85,7 @@ class EnterOidcCode(Request[OidcStep]):
     code: str = field(repr=False)
 
 
-@dataclass(slots=True)
+@unchanging
 class Account:
     """A session's user, and what that session may change."""
 
@@ -154,7 +155,7 @@ class RemoveOwnKey(Request[None]):
     fingerprint: str
 
 
-@dataclass(slots=True)
+@unchanging
 class OfferedSeed:
     """A new seed for one-time codes: in base32, as an otpauth:// URI, and as the data: URI of a QR code."""
 
@@ -207,7 +208,7 @@ class OfferOidcSeed(Request[OfferedSeed]):
     sealed: str = field(repr=False)
 
 
-@dataclass(slots=True)
+@unchanging
 class Enrolled:
     """A new sign-in. It has no `recovery_codes` if the user turned out not to need an enrollment."""
 

@@ -1,11 +1,12 @@
 """Messages with which the user of an HTTPS session manages their own API keys. Times are ISO 8601."""
 
-from dataclasses import dataclass, field
+from dataclasses import field
 
+from raftmft.immutable import unchanging
 from raftmft.wire.worker.message import Request, message
 
 
-@dataclass(slots=True)
+@unchanging
 class ApiKey:
     """A key without its secret, as clients see it."""
 
@@ -16,7 +17,7 @@ class ApiKey:
     last_used: str | None
 
 
-@dataclass(slots=True)
+@unchanging
 class NewApiKey:
     """A key that was just created. `key` is the text that clients present."""
 

@@ -1,13 +1,12 @@
 """Messages about AS2 requests that have no session (features/as2/receiving.py)."""
 
-from dataclasses import dataclass
-
 from raftmft.core.as2.agreement import Agreement
+from raftmft.immutable import unchanging
 from raftmft.wire.worker.lanes import CONTROL, LOGINS
 from raftmft.wire.worker.message import Request, message
 
 
-@dataclass(slots=True)
+@unchanging
 class Sender:
     """What the node knows about the sender that a request claims to have. Unknown IDs have no agreement."""
 

@@ -1,14 +1,13 @@
 """The requests that store a verified AS2 message (core/as2/arrivals.py)."""
 
-from dataclasses import dataclass
-
 from raftmft.core.as2.commands import Arrival, Proof
 from raftmft.core.manifest import Manifest
+from raftmft.immutable import unchanging
 from raftmft.wire.worker.lanes import UPLOADS
 from raftmft.wire.worker.message import Request, message
 
 
-@dataclass(slots=True)
+@unchanging
 class StoragePlan:
     """Whether the payload may be part of the log entry, and whether the signed body is kept as evidence."""
 
@@ -16,7 +15,7 @@ class StoragePlan:
     keeps_body: bool
 
 
-@dataclass(slots=True)
+@unchanging
 class StoredContent:
     """Content whose chunks are durable under the number `staged`, or else whose only chunk is `inline`."""
 

@@ -1,12 +1,13 @@
 """The message with which a worker asks for the operator's name and logo."""
 
-from dataclasses import dataclass, field
+from dataclasses import field
 
+from raftmft.immutable import unchanging
 from raftmft.wire.worker.lanes import LOGINS
 from raftmft.wire.worker.message import Request, message
 
 
-@dataclass(slots=True)
+@unchanging
 class Branding:
     """The name, and the logo's SHA-256 and media type. Each is "" if it is not set."""
 

@@ -1,7 +1,8 @@
 """Messages that start, configure, monitor and stop a worker."""
 
-from dataclasses import dataclass, field
+from dataclasses import field
 
+from raftmft.immutable import unchanging
 from raftmft.wire.worker.ftp import FtpConfig
 from raftmft.wire.worker.lanes import CONTROL, LOGINS
 from raftmft.wire.worker.message import Notification, Request, message
@@ -49,7 +50,7 @@ class GetAcmeChallenges(Request[dict[str, bytes]]):
     """Returns the SHA-256 of the key authorization for each name that a CA may be validating by TLS-ALPN-01."""
 
 
-@dataclass(slots=True)
+@unchanging
 class Greeting:
     """Everything that a worker needs to start serving."""
 

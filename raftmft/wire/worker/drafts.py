@@ -1,12 +1,11 @@
 """Messages about drafts (protocols/https/links/drafts.py). Each is answered after a read barrier."""
 
-from dataclasses import dataclass
-
+from raftmft.immutable import unchanging
 from raftmft.wire.worker.message import Request, message
 from raftmft.wire.worker.share_links import CreatedLink, CreateLink
 
 
-@dataclass(slots=True)
+@unchanging
 class OwnDraft:
     """A draft, and the earliest time at which it is deleted."""
 

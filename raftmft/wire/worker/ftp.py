@@ -1,8 +1,9 @@
 """Messages about the FTP ports."""
 
-from dataclasses import dataclass, field
+from dataclasses import field
 
 from raftmft.core.identity.commands import FtpTransport
+from raftmft.immutable import unchanging
 from raftmft.text.passive import DEFAULT_PORTS
 from raftmft.wire.worker.lanes import LOGINS
 from raftmft.wire.worker.logins import LoggedIn
@@ -19,7 +20,7 @@ EXHAUSTED, STRANGER, BAD_HEADER, TIMED_OUT, BOUNCE = DATA_PROBLEMS = (
 ARRIVED = "arrived"
 
 
-@dataclass(slots=True)
+@unchanging
 class FtpConfig:
     """The node's FTP settings and the cluster's FTP options, as a part of `Settings`. Networks are in CIDR notation."""
 

@@ -1,7 +1,8 @@
 """Messages about the pooled sessions of the HTTPS port (protocols/https/access/)."""
 
-from dataclasses import dataclass, field
+from dataclasses import field
 
+from raftmft.immutable import unchanging
 from raftmft.wire.worker.lanes import LOGINS
 from raftmft.wire.worker.message import Request, message
 
@@ -17,7 +18,7 @@ UNAVAILABLE = "unavailable"
 """The code of the rejection for a feature level that is too low."""
 
 
-@dataclass(slots=True)
+@unchanging
 class HttpsLogin:
     """A session whose login is committed."""
 

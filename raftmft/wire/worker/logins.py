@@ -4,13 +4,14 @@ An `address` is the client's host and port. A `connection` is the number under w
 `client` is the software that the client says it is, such as its SSH version string.
 """
 
-from dataclasses import dataclass, field
+from dataclasses import field
 
+from raftmft.immutable import unchanging
 from raftmft.wire.worker.lanes import KILLS, LOGINS, LOGOUTS, REVOCATIONS
 from raftmft.wire.worker.message import Notification, Request, message
 
 
-@dataclass(slots=True)
+@unchanging
 class Verdict:
     """The node's judgment of a password or a key, before any login is committed."""
 
@@ -42,7 +43,7 @@ class CheckPassword(Request[Verdict]):
     address: str
 
 
-@dataclass(slots=True)
+@unchanging
 class Proof:
     """What a client has proven so far. `credential` comes from the Verdict on its password or key."""
 
@@ -53,7 +54,7 @@ class Proof:
     new_password: str | None = field(default=None, repr=False)
 
 
-@dataclass(slots=True)
+@unchanging
 class LoggedIn:
     """A session whose login is committed."""
 

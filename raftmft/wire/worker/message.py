@@ -5,11 +5,11 @@ double the cost of creating one.
 """
 
 from collections.abc import Callable
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import ClassVar, Generic, TypeVar, dataclass_transform, get_args
 
 from raftmft.errors import RaftmftError
-from raftmft.immutable import add_value_methods
+from raftmft.immutable import unchanging
 from raftmft.wire.worker.codec import Codec, codec_of
 from raftmft.wire.worker.lanes import SESSIONS, Lane
 
@@ -59,8 +59,7 @@ def message(name: str, lane: Lane = SESSIONS) -> Callable[[type[_Message]], type
     def define(declared: type[_Message]) -> type[_Message]:
         if name in _BY_NAME:
             raise TypeError(f"two messages are named {name}")
-        kind = dataclass(slots=True, eq=False, repr=False)(declared)
-        add_value_methods(kind)
+        kind = unchanging(declared)
         kind.NAME = name
         kind.LANE = lane
         kind.REPLY = get_args(vars(kind)["__orig_bases__"][0])[0] if issubclass(kind, Request) else type(None)

@@ -1,9 +1,9 @@
 """A worker's requests to look up and change names in a session's view."""
 
-from dataclasses import dataclass
 from typing import Annotated
 
 from raftmft.core.command import Attrs, Path
+from raftmft.immutable import unchanging
 from raftmft.wire.worker.codec import PACKED
 from raftmft.wire.worker.message import Request, message
 
@@ -17,7 +17,7 @@ PARTIAL = "partial"
 TAKEN = "taken"
 
 
-@dataclass(slots=True)
+@unchanging
 class Entry:
     """The attributes of a file, directory or symbolic link. Times are in seconds, and `mode` includes the type bits."""
 
@@ -36,7 +36,7 @@ class Entry:
     target: bytes = b""
 
 
-@dataclass(slots=True)
+@unchanging
 class Caveat:
     """Why the size of an entry may mislead a sender (files/sender_view.py)."""
 
@@ -48,7 +48,7 @@ class Caveat:
     """The session that still has an overwrite of the file open, or 0."""
 
 
-@dataclass(slots=True)
+@unchanging
 class Found:
     """The result of looking up a path."""
 
@@ -72,7 +72,7 @@ class Stat(Request[Found]):
     """The uploads that the session has open. Only one of these is reported."""
 
 
-@dataclass(slots=True)
+@unchanging
 class Page:
     """Consecutive names of a directory, in byte order."""
 
@@ -95,7 +95,7 @@ class ListDirectory(Request[Page]):
     """Whether to include the session's own uploads."""
 
 
-@dataclass(slots=True)
+@unchanging
 class Space:
     """The size and free space in bytes of a quota, or of the cluster where no quota applies."""
 

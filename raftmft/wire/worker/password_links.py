@@ -1,7 +1,8 @@
 """Messages of the pages at which people choose a password with a mailed link, or ask for such a link."""
 
-from dataclasses import dataclass, field
+from dataclasses import field
 
+from raftmft.immutable import unchanging
 from raftmft.wire.worker.accounts import OfferedSeed
 from raftmft.wire.worker.lanes import LOGINS
 from raftmft.wire.worker.message import Request, message
@@ -15,7 +16,7 @@ class RequestReset(Request[None]):
     address: str
 
 
-@dataclass(slots=True)
+@unchanging
 class PasswordLink:
     """The account that a valid token belongs to, and the rules for its new password.
 
@@ -42,7 +43,7 @@ class ShowPasswordLink(Request[PasswordLink]):
     address: str
 
 
-@dataclass(slots=True)
+@unchanging
 class PasswordChosen:
     """`cookie` is that of a new sign-in if the user has a second factor. `access` counts what still gives access."""
 

@@ -1,15 +1,14 @@
 """A worker's messages about files that are open for reading."""
 
-from dataclasses import dataclass
-
 from raftmft.core.command import Path
 from raftmft.core.manifest import Manifest
+from raftmft.immutable import unchanging
 from raftmft.wire.worker.chunks import Place
 from raftmft.wire.worker.message import Notification, Request, message
 from raftmft.wire.worker.names import Entry
 
 
-@dataclass(slots=True)
+@unchanging
 class Opened:
     """A published version of a file. Its content is kept until the read ends."""
 

@@ -1,15 +1,14 @@
 """Messages about resumable uploads (core/fs/resumable.py). Their writers use the messages of uploads.py."""
 
-from dataclasses import dataclass
-
 from raftmft.core.command import Path
 from raftmft.core.fs.commands import ResumableSpec
+from raftmft.immutable import unchanging
 from raftmft.wire.worker.lanes import UPLOADS
 from raftmft.wire.worker.message import Request, message
 from raftmft.wire.worker.uploads import Begun
 
 
-@dataclass(slots=True)
+@unchanging
 class Progress:
     """The state of a resumable upload. `length` is None until the client has stated it."""
 
@@ -24,7 +23,7 @@ class Progress:
     """Only in the reply to QueryResumable, and beside a writer."""
 
 
-@dataclass(slots=True)
+@unchanging
 class Resumed:
     """A resumable upload, and the writer that was begun for it, if any. `path` is only for reports."""
 

@@ -1,8 +1,9 @@
 """Messages about share links (protocols/https/links/). Each is answered after a read barrier."""
 
-from dataclasses import dataclass, field
+from dataclasses import field
 
 from raftmft.core.command import Path
+from raftmft.immutable import unchanging
 from raftmft.wire.worker.lanes import LOGINS
 from raftmft.wire.worker.message import Request, message
 
@@ -11,7 +12,7 @@ WRONG_GUESS = "wrong_guess"
 PROOF_LIFETIME_S = 3600
 
 
-@dataclass(slots=True)
+@unchanging
 class LinkDetails:
     """See Details in core/links/records.py. A `max_bytes` of 0 means no limit."""
 
@@ -23,7 +24,7 @@ class LinkDetails:
     max_per_recipient: int = 0
 
 
-@dataclass(slots=True)
+@unchanging
 class LinkRecipient:
     """See Recipient in core/links/records.py."""
 
@@ -36,7 +37,7 @@ class LinkRecipient:
     mail_problem: str = ""
 
 
-@dataclass(slots=True)
+@unchanging
 class LinkUse:
     """See Use in core/links/uses.py."""
 
@@ -47,7 +48,7 @@ class LinkUse:
     size: int
 
 
-@dataclass(slots=True)
+@unchanging
 class OwnLink:
     """A link as its owner sees it. `problem` says why it cannot be used at the moment, or is "".
 
@@ -81,7 +82,7 @@ class OwnLink:
     content_expires_ms: int
 
 
-@dataclass(slots=True)
+@unchanging
 class UsedLink:
     """A link with a page of its uses and files. See Activity in core/links/uses.py."""
 
@@ -93,7 +94,7 @@ class UsedLink:
     has_more: bool
 
 
-@dataclass(slots=True)
+@unchanging
 class EndedLinks:
     """A page of a user's ended links. `next` is the `before` of the following page."""
 
@@ -101,7 +102,7 @@ class EndedLinks:
     next: int | None
 
 
-@dataclass(slots=True)
+@unchanging
 class OwnLinks:
     """A user's links, and what new ones may have. `protections` are those that the user's groups require."""
 
@@ -117,7 +118,7 @@ class OwnLinks:
     can_send_privately: bool
 
 
-@dataclass(slots=True)
+@unchanging
 class CreatedLink:
     """A new link. `public_url` is the option https.public_url."""
 
@@ -126,7 +127,7 @@ class CreatedLink:
     token: str = field(repr=False)
 
 
-@dataclass(slots=True)
+@unchanging
 class OpenedLink:
     """A link as a visitor finds it. `downloads_left` is None without a limit.
 
@@ -157,7 +158,7 @@ class OpenedLink:
     used_up_files: list[bytes]
 
 
-@dataclass(slots=True)
+@unchanging
 class CountedDownload:
     """An admitted request for content, and which of its two possible ends must be reported."""
 

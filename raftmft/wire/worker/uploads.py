@@ -4,12 +4,11 @@ Once an upload has begun, its id identifies it. The `path` in later messages is 
 only in the node's log, because the file may have been renamed since.
 """
 
-from dataclasses import dataclass
-
 from raftmft.core.command import Attrs, Path
 from raftmft.core.fs.commands import Precondition, UploadTarget
 from raftmft.core.fs.overwrites import Overwrite
 from raftmft.core.manifest import Manifest
+from raftmft.immutable import unchanging
 from raftmft.wire.worker.chunks import Place
 from raftmft.wire.worker.lanes import BACKGROUND, REVOCATIONS, UPLOADS
 from raftmft.wire.worker.message import Notification, Request, message
@@ -17,7 +16,7 @@ from raftmft.wire.worker.message import Notification, Request, message
 PING_LIMIT_S = 2.0
 
 
-@dataclass(slots=True)
+@unchanging
 class Base:
     """The content from which an upload continues."""
 
@@ -27,7 +26,7 @@ class Base:
     """One for each id in `content`."""
 
 
-@dataclass(slots=True)
+@unchanging
 class Overwritten:
     """The published version that an upload changes, and the name under which it was opened."""
 
@@ -42,7 +41,7 @@ class Overwritten:
         return Overwritten(target.parent, target.name, target.file, target.base)
 
 
-@dataclass(slots=True)
+@unchanging
 class Begun:
     """An upload that the cluster has accepted."""
 
@@ -138,7 +137,7 @@ class Checkpoint(Request[None]):
     content: Manifest
 
 
-@dataclass(slots=True)
+@unchanging
 class Published:
     """The version that an upload has become. `mode` (no type bits) and `reports_close` are set if it goes on."""
 
@@ -169,7 +168,7 @@ class Publish(Request[Published | None]):
     """What must hold at `path`. It excludes `base` and `goes_on`."""
 
 
-@dataclass(slots=True)
+@unchanging
 class Prepared:
     """An open that may be inline. `max_size` is as in Begun."""
 
@@ -196,7 +195,7 @@ class PrepareUpload(Request[Prepared | None]):
     is_unacknowledged: bool = False
 
 
-@dataclass(slots=True)
+@unchanging
 class Synced:
     """The result of syncing an inline upload. If it `is_live`, it continues under the id `published.version`."""
 
@@ -285,7 +284,7 @@ class EndStaging(Notification):
     staged: int
 
 
-@dataclass(slots=True)
+@unchanging
 class Registered:
     """The id of a live upload, and the published file that it changes, or 0 if the name is new."""
 

@@ -1,19 +1,18 @@
 """The requests of protocols that transfer whole files: descriptions, conditional changes, archives and the trash."""
 
-from dataclasses import dataclass
-
 from raftmft.core.command import Path
 from raftmft.core.fs.commands import ArchivedFile, Precondition
 from raftmft.core.fs.search import Matches
 from raftmft.core.fs.unfinished import UnfinishedUpload
 from raftmft.core.manifest import Manifest
 from raftmft.core.retention.kept_items import KeptContent, KeptItem, Position, RetentionTerms
+from raftmft.immutable import unchanging
 from raftmft.wire.worker.lanes import UPLOADS
 from raftmft.wire.worker.message import Request, message
 from raftmft.wire.worker.names import Entry
 
 
-@dataclass(slots=True)
+@unchanging
 class Described:
     """What is published at a path, and the user's rights there."""
 
@@ -78,7 +77,7 @@ class EndArchive(Request[None]):
     is_delivered: bool
 
 
-@dataclass(slots=True)
+@unchanging
 class TrashPage:
     """A part of the trash, and the position after which the next part begins, or None at the end."""
 
