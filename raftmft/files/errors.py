@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from enum import Enum
 
-from raftmft.core.inspection.verdicts import IN_DOUBT
+from raftmft.core.inspection.commands import IN_DOUBT
 from raftmft.core.outcome import Code
 from raftmft.errors import NoQuorum, OutcomeUnknown, RaftmftError
 from raftmft.files.paths import BadPath

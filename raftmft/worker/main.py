@@ -26,6 +26,9 @@ from contextlib import suppress
 from functools import cached_property
 from typing import TYPE_CHECKING
 
+if __name__ == "__main__":
+    gc.disable()  # imports create almost no garbage, and searching for it would take a seventh of their time
+
 import uvloop
 
 from raftmft import traces
@@ -536,6 +539,7 @@ def main(arguments: list[str] | None = None, timings: WorkerTimings | None = Non
     if not die_with_parent(link):
         return EXIT_NODE_GONE
     gc.freeze()  # the objects that exist now live until the end, so garbage collections can skip them
+    gc.enable()
     uvloop.run(Worker(link, handover_socket, timings or WorkerTimings()).run())
     return 0
 

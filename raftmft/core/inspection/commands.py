@@ -5,6 +5,8 @@ from __future__ import annotations
 from raftmft.core.command import AUTOMATION, Attrs, Command, Path, Verdict, command
 from raftmft.core.manifest import Manifest
 
+IN_DOUBT = "the file could not be inspected, and is not accepted; try again later"
+
 
 @command(141, AUTOMATION)
 class ScreenedPublish(Command):

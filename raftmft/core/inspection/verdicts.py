@@ -24,7 +24,7 @@ from raftmft.core.fs.uploads import Upload, Uploads
 from raftmft.core.identity.access.fields import FOLDER
 from raftmft.core.identity.access.permissions import Principal, writer
 from raftmft.core.identity.access.rights import WRITE
-from raftmft.core.inspection.commands import HeldDecide, HeldVerdict, ScreenedPublish
+from raftmft.core.inspection.commands import IN_DOUBT, HeldDecide, HeldVerdict, ScreenedPublish
 from raftmft.core.inspection.pending import MAX_PENDING, PendingFile, PendingFiles
 from raftmft.core.inspection.scope import Case, Scope
 from raftmft.core.names import MAX_NAME_BYTES, bytes_of, text_of
@@ -37,7 +37,6 @@ from raftmft.text.display import clipped
 
 Value = dict[str, Any]
 _WITHDRAWN = "removed while held"
-IN_DOUBT = "the file could not be inspected, and is not accepted; try again later"
 TOO_LARGE = "the file or its unpacked content exceeds a limit of the scanner"
 ENCRYPTED = "the file is encrypted, so the scanner cannot read it"
 """The reason of an inconclusive verdict begins with TOO_LARGE or ENCRYPTED if every attempt would end the same way."""
