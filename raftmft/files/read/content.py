@@ -115,10 +115,10 @@ class ChunkReader:
             return self._keys.decrypt(stored, length)
 
     def try_content(self, chunk_id: bytes, length: int, place: Location) -> Bytes | None:
-        """Like `content` for a small chunk in the page cache. Returns None if that would need waiting, or fails."""
-        stored = self.segments.read_cached(place, chunk_id) if length <= MAX_ONE_READ else None
+        """Like `content` for a chunk in the page cache. Returns None if that would need waiting, or fails."""
+        stored = self.segments.read_cached(place, chunk_id)
         try:
-            return None if stored is None else self._keys.decrypt(stored, length)
+            return None if stored is None else self._decrypt(stored, length)
         except RaftmftError:
             return None  # `content` waits for a missing key, and reports other errors
 
@@ -190,7 +190,7 @@ class Content:
         self._distance = 1
         self._early = range(0)
         """The slots after the next one that may be fetched already. They do not count toward KEPT_CHUNKS."""
-        self._is_closed = False
+        self._is_closed = self._has_read_ahead = False
 
     def length_of(self, slot: int) -> int:
         """Returns the number of content bytes in the slot's chunk."""
@@ -199,11 +199,7 @@ class Content:
     def peek(self, slot: int) -> Bytes | None:
         """Returns the slot's chunk if it is in memory, or is small and can be read without waiting."""
         data = self._chunks.get(slot)
-        if data is None and not self._indexed and slot not in self._coming and (place := self._places.get(slot)):
-            data = self._reader.try_content(self._ids[slot], self.length_of(slot), place)
-            if data is not None and not self._is_closed:
-                self._keep(slot, data)
-        return data
+        return self._try_load(slot) if data is None and self.length_of(slot) <= MAX_ONE_READ else data
 
     async def chunk(self, slot: int) -> Bytes:
         """Returns the slot's verified chunk. Raises RaftmftError if it cannot be read.
@@ -221,6 +217,8 @@ class Content:
     def ahead(self, slot: int) -> None:
         """Starts reading the chunk that will probably be needed next, and fetching later ones from other members.
 
+        A chunk in the page cache is read immediately, which saves a task and usually a wait for it. That happens once
+        per iteration of the event loop, so that even a reader that is never blocked has to yield.
         Errors are ignored until the chunk is requested.
         """
         if slot == self._next or self._is_closed or not 0 <= slot < chunk_count(self.manifest.size):
@@ -233,7 +231,10 @@ class Content:
             if needed in self._chunks:
                 self._chunks.move_to_end(needed)
         self._trim()
-        if slot not in self._chunks:
+        if slot not in self._chunks and not self._has_read_ahead and self._try_load(slot) is not None:
+            self._has_read_ahead = True
+            asyncio.get_running_loop().call_soon(self._begin_iteration)
+        elif slot not in self._chunks:
             self._start(slot)
         for later in self._early:
             self.fetch_early(later)
@@ -245,11 +246,7 @@ class Content:
 
     async def id_of(self, slot: int) -> bytes:
         """Returns the id of the slot's chunk."""
-        if slot >= self._indexed:
-            return self._ids[self._index_ids + slot - self._indexed]
-        group, position = divmod(slot, IDS_PER_INDEX)
-        ids = await self.index(group)
-        return ids[position * ID_SIZE : (position + 1) * ID_SIZE]
+        return self._id_in(await self.index(slot // IDS_PER_INDEX) if slot < self._indexed else b"", slot)
 
     async def ids(self, first: int, end: int) -> bytes:
         """Returns the concatenated ids of the slots `first` to `end - 1`.
@@ -309,6 +306,28 @@ class Content:
 
     def _is_elsewhere(self, slot: int) -> bool:
         return slot in self._places and self._places[slot] is None
+
+    def _begin_iteration(self) -> None:
+        self._has_read_ahead = False
+
+    def _id_in(self, index: bytes, slot: int) -> bytes:
+        """Returns the id of the slot's chunk, given its index chunk if it has one."""
+        if slot >= self._indexed:
+            return self._ids[self._index_ids + slot - self._indexed]
+        start = slot % IDS_PER_INDEX * ID_SIZE
+        return index[start : start + ID_SIZE]
+
+    def _try_load(self, slot: int) -> Bytes | None:
+        """Like `_load`, but returns None unless the chunk's id and location are known and it is in the page cache."""
+        place = self._places.get(slot)
+        group, index = self._index
+        if place is None or slot in self._coming or (slot < self._indexed and group != slot // IDS_PER_INDEX):
+            return None
+        data = self._reader.try_content(self._id_in(index, slot), self.length_of(slot), place)
+        if data is not None and not self._is_closed:
+            del self._places[slot]
+            self._keep(slot, data)
+        return data
 
     async def _load(self, slot: int) -> Bytes:
         try:
