@@ -1,7 +1,8 @@
 """Frames (wire/data.py) over TLS on a non-blocking socket, driven by callbacks of the event loop.
 
 asyncio's TLS transport copies each byte several more times, and cannot receive into a buffer that is chosen per frame.
-Here, a large payload is encrypted in pieces that fit into the CPU's cache, and decrypted into its final buffer.
+Here, OpenSSL reads and writes the socket itself. It encrypts a large payload from the sender's buffer, and decrypts it
+into its final one.
 
 Frames are sent and received strictly in order, even if their payloads use the companion. Each direction therefore
 waits for only one socket at a time, and the two sockets cannot block each other.
@@ -27,14 +28,13 @@ from raftmft.wire.frames import FrameError, unpack
 
 MAX_SMALL_BYTES = 65 << 10
 """A payload up to this size is sent together with its header. A larger one is received into CHUNK_MEMORY."""
-PIECE_BYTES = 256 << 10
 RECORD_BYTES = 16 << 10
-MAX_READS_A_TURN = 16
+MAX_BYTES_A_TURN = 4 << 20
+"""After receiving this much, a stream lets the event loop serve others."""
 MAX_BATCHED = 16
 """The number of small frames that may wait until the input has been handled."""
 _NOTHING = memoryview(b"")
-_CIPHERTEXT = memoryview(bytearray(PIECE_BYTES + RECORD_BYTES))
-"""Shared by all streams, because each passes its content to OpenSSL immediately."""
+"""Replaces a view that has become empty, which would keep its buffer in use."""
 _pack = msgpack.Packer().pack
 
 
@@ -43,15 +43,15 @@ class FrameStream(ABC):
 
     def __init__(self) -> None:
         self._loop = asyncio.get_running_loop()
-        self._socket: socket.socket | None = None
+        self._socket: ssl.SSLSocket | None = None
         self._companion: socket.socket | None = None
         self._reading: socket.socket | None = None
         self._blocked: socket.socket | None = None
         """The socket that does not accept more output at present."""
-        self._incoming = ssl.MemoryBIO()
-        self._outgoing = ssl.MemoryBIO()
         self._queue: deque[tuple[int, int, bytes, Buffer, bool]] = deque()
-        self._unsent = self._to_encrypt = self._to_bypass = _NOTHING
+        self._heads = _NOTHING
+        """The unsent headers and small payloads. At most one large payload follows them, by TLS or the companion."""
+        self._to_encrypt = self._to_bypass = _NOTHING
         self._plaintext = b""
         self._frame: tuple[int, int, int, Any, memoryview] | None = None
         """The frame whose large payload is arriving."""
@@ -86,11 +86,15 @@ class FrameStream(ABC):
 
     def start(self, connected: socket.socket, context: ssl.SSLContext) -> None:
         """Takes over a socket whose opening has been exchanged, and begins the handshake."""
-        self._socket = connected
+        is_server = context.protocol == ssl.PROTOCOL_TLS_SERVER
+        try:
+            self._socket = context.wrap_socket(connected, is_server, do_handshake_on_connect=False)
+        except OSError as error:
+            connected.close()
+            return self.close(reason_of(error))
         self.limit_window(self._window_bytes)
-        self._tls = context.wrap_bio(self._incoming, self._outgoing, context.protocol == ssl.PROTOCOL_TLS_SERVER)
         # OpenSSL returns one record per call, so the Python wrapper around its function would run 64 times per chunk.
-        self._decrypt: Any = getattr(self._tls, "_sslobj", self._tls).read
+        self._decrypt: Any = getattr(self._socket, "_sslobj", self._socket).read
         self._on_readable()
 
     def limit_window(self, size: int) -> None:
@@ -114,7 +118,7 @@ class FrameStream(ABC):
             if opened is not None:
                 opened.close()
         self._queue.clear()
-        self._unsent = self._to_encrypt = self._to_bypass = _NOTHING
+        self._heads = self._to_encrypt = self._to_bypass = _NOTHING
         self._frame = None
         self._closed(reason)
 
@@ -132,20 +136,24 @@ class FrameStream(ABC):
                 self._flush()
 
     def _flush(self) -> None:
-        target = self._socket
+        tls = self._socket
+        assert tls is not None
         try:
             while True:
-                target = self._socket if self._unsent else self._companion
-                if self._unsent and target is not None:
-                    self._unsent = self._unsent[target.send(self._unsent) :] or _NOTHING
-                elif self._to_bypass and target is not None:
-                    self._to_bypass = self._to_bypass[target.send(self._to_bypass) :] or _NOTHING
-                elif self._to_encrypt or self._outgoing.pending or (self._queue and self.fingerprint):
-                    self._encrypt_piece()
+                if self._heads:
+                    self._heads = self._heads[tls.write(self._heads) :] or _NOTHING
+                elif self._to_encrypt:
+                    self._to_encrypt = self._to_encrypt[_write_corked(tls, self._to_encrypt) :] or _NOTHING
+                elif self._to_bypass and self._companion is not None:
+                    self._to_bypass = self._to_bypass[self._companion.send(self._to_bypass) :] or _NOTHING
+                elif self._queue:
+                    self._take_queued()
                 else:
                     break
+        except ssl.SSLWantWriteError:
+            self._await_space(tls)
         except BlockingIOError:
-            self._await_space(target)
+            self._await_space(self._companion)
         except OSError as error:
             self.close(reason_of(error))
         else:
@@ -153,15 +161,10 @@ class FrameStream(ABC):
                 self._await_space(None)
                 self._resume()
 
-    def _encrypt_piece(self) -> None:
-        """Encrypts about PIECE_BYTES of the next frames into `_unsent`."""
-        while (
-            self._queue
-            and self.fingerprint
-            and not self._to_encrypt
-            and not self._to_bypass
-            and self._outgoing.pending < PIECE_BYTES
-        ):
+    def _take_queued(self) -> None:
+        """Prepares the next frames for sending, up to the first one with a large payload."""
+        heads = b""
+        while self._queue and not self._to_encrypt and not self._to_bypass and len(heads) < MAX_SMALL_BYTES:
             kind, number, value, payload, is_encrypted = self._queue.popleft()
             if self._is_withdrawn(number):
                 continue
@@ -174,13 +177,8 @@ class FrameStream(ABC):
                 else:
                     self._to_encrypt = memoryview(payload)
                 payload = b""
-            head = HEADER.pack(kind, flags, len(value), number, length) + value + payload
-            while head:
-                head = head[self._tls.write(head) :]
-        if rest := self._to_encrypt:
-            piece = rest[:PIECE_BYTES] if len(rest) > PIECE_BYTES + RECORD_BYTES else rest
-            self._to_encrypt = rest[self._tls.write(piece) :] or _NOTHING  # an empty view would keep the buffer in use
-        self._unsent = memoryview(self._outgoing.read())
+            heads += HEADER.pack(kind, flags, len(value), number, length) + value + payload
+        self._heads = memoryview(heads)
 
     def _await_space(self, target: socket.socket | None) -> None:
         if target is not self._blocked:
@@ -211,14 +209,7 @@ class FrameStream(ABC):
         self.silent_checks = 0
         self._is_receiving = True
         try:
-            source = self._reading or self._process()
-            for _ in range(MAX_READS_A_TURN):
-                if source is None:
-                    break
-                is_drained = self._read(source)
-                previous, source = source, self._process()
-                if is_drained and source is previous:
-                    break
+            source = self._process()
         except (OSError, FrameError) as error:
             self.close(reason_of(error))
             return
@@ -230,50 +221,39 @@ class FrameStream(ABC):
         if not self.is_closed:
             if source is not self._reading:
                 self._await_input(source)
-            if self._blocked is None and (self._queue or self._outgoing.pending):
+            if self._blocked is None and self._queue and self.fingerprint:
                 self._flush()
 
-    def _read(self, source: socket.socket) -> bool:
-        """Reads the socket once, and returns whether it has no more data."""
-        room = _CIPHERTEXT if source is self._socket or self._frame is None else self._frame[-1][self._filled :]
-        try:
-            count = source.recv_into(room)
-        except BlockingIOError:
-            return True
-        if not count:
-            raise ConnectionError("the peer closed the connection")
-        if room is _CIPHERTEXT:
-            self._incoming.write(room[:count])
-        else:
-            self._filled += count
-        return count < len(room)
-
     def _process(self) -> socket.socket | None:
-        """Handles the input that has been read. Returns the socket to read next, or None if there is none for now."""
+        """Handles the input that has arrived. Returns the socket to wait for, or None if there is none for now."""
+        tls = self._socket
+        assert tls is not None
+        left_bytes = MAX_BYTES_A_TURN
         try:
             if not self.fingerprint and not self.is_closed:
-                self._tls.do_handshake()
-                self.fingerprint = hashlib.sha256(self._tls.getpeercert(binary_form=True) or b"").hexdigest()
+                tls.do_handshake()
+                self.fingerprint = hashlib.sha256(tls.getpeercert(binary_form=True) or b"").hexdigest()
                 self._authenticated()
             while not self.is_closed:
                 if (frame := self._frame) is not None:
-                    if not frame[1] & BYPASSES:
-                        self._decrypt_into(frame[-1])
-                    elif self._filled < len(frame[-1]):
-                        return self._companion
+                    self._fill(frame[-1], self._companion if frame[1] & BYPASSES else None)
                     self._frame = None
+                    left_bytes -= self._filled
                     self._received(*frame)
                 elif self._plaintext and self._must_pause():
                     self._is_paused = True
                     break
                 elif not (self._plaintext and self._take_frame()):
-                    if not self._incoming.pending and not self._tls.pending():  # faster than the exception
-                        return self._socket
+                    if left_bytes <= 0 and not tls.pending():
+                        return tls
                     if not (record := self._decrypt(RECORD_BYTES)):
                         raise ConnectionError("the peer closed the connection")
                     self._plaintext += record
+                    left_bytes -= RECORD_BYTES
         except ssl.SSLWantReadError:
-            return self._socket
+            return tls
+        except BlockingIOError:
+            return self._companion
         return None
 
     def _take_frame(self) -> bool:
@@ -301,18 +281,33 @@ class FrameStream(ABC):
             self._frame = (kind, flags, number, value, payload)
         return True
 
-    def _decrypt_into(self, payload: memoryview) -> None:
-        """Fills the rest of the payload. Raises SSLWantReadError if that needs more input."""
+    def _fill(self, payload: memoryview, companion: socket.socket | None) -> None:
+        """Fills the rest of the payload. Raises SSLWantReadError or BlockingIOError if that needs more input."""
         decrypt = self._decrypt
         length = len(payload)
         while (filled := self._filled) < length:
-            if not (count := decrypt(length - filled, payload[filled:])):
+            count = companion.recv_into(payload[filled:]) if companion else decrypt(length - filled, payload[filled:])
+            if not count:
                 raise ConnectionError("the peer closed the connection")
             self._filled = filled + count
 
 
+def _write_corked(tls: ssl.SSLSocket, data: memoryview) -> int:
+    """Writes a large payload. OpenSSL sends each record separately, so the kernel is asked to join them into packets.
+
+    After SSLWantWriteError, call it again with the same data. OpenSSL knows how much of it has been sent.
+    """
+    tls.setsockopt(socket.IPPROTO_TCP, socket.TCP_CORK, 1)
+    try:
+        return tls.write(data)
+    finally:
+        tls.setsockopt(socket.IPPROTO_TCP, socket.TCP_CORK, 0)
+
+
 def reason_of(error: Exception) -> str:
     """Returns a short description of a connection's failure. OpenSSL's own messages contain source file names."""
+    if isinstance(error, ssl.SSLEOFError | ssl.SSLZeroReturnError):
+        return "the peer closed the connection"
     if isinstance(error, ssl.SSLError):
         detail = getattr(error, "verify_message", None) or getattr(error, "reason", None) or "no reason given"
         return f"TLS failed: {detail.lower().replace('_', ' ')}"

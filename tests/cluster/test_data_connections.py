@@ -142,7 +142,7 @@ def test_a_connection_ends_with_its_certificate_or_link_and_reopens_after_a_rene
         judge.learn(**{lost: {}})
         with pytest.raises(ConnectionFailed):
             await answer
-        await until(lambda: all(one.fileno() < 0 for one in b.accepted))
+        await until(lambda: all(one.is_closed for one in b.accepted))
         other.renew()
         judge.learn(peers=linked, directory={other.fingerprint: other.name})
         await a.request("b", "echo", 0)
@@ -162,7 +162,7 @@ def test_idle_and_silent_connections_are_closed(tmp_path: Path) -> None:
             a._check()
         with pytest.raises(ConnectionFailed, match="silent"):
             await answer
-        await until(lambda: all(one.fileno() < 0 for one in b.accepted))
+        await until(lambda: all(one.is_closed for one in b.accepted))
 
     run(tmp_path, "ab", scenario)
 

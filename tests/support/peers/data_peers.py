@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import socket
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -14,6 +15,7 @@ import uvloop
 from raftmft.cluster import certificates
 from raftmft.core.members.placement import StorageMember
 from raftmft.node.members.worker_peers import credentials_of
+from raftmft.transport.connection import configure
 from raftmft.transport.peers import Peers
 from raftmft.wire import data
 from raftmft.wire.worker.members import Members, Peer
@@ -23,20 +25,39 @@ from tests.support.steady_clock import GUARD_S
 AUTHORITY = certificates.make_authority("test")
 
 
-class Tapped(socket.socket):
-    """A socket that records what an eavesdropper would see."""
+class Tap:
+    """Relays an accepted connection to the socket `inner`, and records what an eavesdropper would see."""
 
-    seen: bytearray
+    def __init__(self, outer: socket.socket) -> None:
+        with socket.create_server(("127.0.0.1", 0)) as listening:
+            self.inner = socket.create_connection(listening.getsockname())
+            relayed, _ = listening.accept()
+        self.seen = bytearray()
+        self.is_closed = False
+        """Whether the owner of `inner` has closed it."""
+        self._relaying = asyncio.create_task(self._relay(outer, relayed))
 
-    def send(self, buffer):
-        count = super().send(buffer)
-        self.seen += buffer[:count]
-        return count
+    async def _relay(self, outer: socket.socket, relayed: socket.socket) -> None:
+        with outer, relayed:
+            configure(outer)
+            configure(relayed)
+            inbound = asyncio.create_task(self._copy(outer, relayed))
+            try:
+                await self._copy(relayed, outer)
+                self.is_closed = True
+            finally:
+                inbound.cancel()
+                await asyncio.wait([inbound])
 
-    def recv_into(self, buffer):
-        count = super().recv_into(buffer)
-        self.seen += buffer[:count]
-        return count
+    async def _copy(self, source: socket.socket, target: socket.socket) -> None:
+        loop = asyncio.get_running_loop()
+        with suppress(OSError):
+            while piece := await loop.sock_recv(source, 16 << 10):
+                self.seen += piece
+                with suppress(OSError):
+                    await loop.sock_sendall(target, piece)
+        with suppress(OSError):
+            target.shutdown(socket.SHUT_WR)
 
 
 class Member(Peers):
@@ -49,7 +70,7 @@ class Member(Peers):
         self.renew()
         self.listening = socket.create_server(("127.0.0.1", 0))
         self.listening.setblocking(False)
-        self.accepted: list[Tapped] = []
+        self.accepted: list[Tap] = []
         self.accepting = asyncio.create_task(self._accept())
 
     def renew(self, authority: certificates.Issued = AUTHORITY) -> None:
@@ -65,10 +86,8 @@ class Member(Peers):
         while True:
             plain, _ = await loop.sock_accept(self.listening)
             _, process, ticket = data.OPENING.unpack(await loop.sock_recv(plain, data.OPENING.size))
-            tapped = Tapped(fileno=plain.detach())
-            tapped.seen = bytearray()
-            self.accepted.append(tapped)
-            self.accept(tapped, "127.0.0.1", ticket if process else b"")
+            self.accepted.append(tap := Tap(plain))
+            self.accept(tap.inner, "127.0.0.1", ticket if process else b"")
 
 
 def run(folder: Path, names: str, scenario: Callable[..., Awaitable[None]]) -> None:
