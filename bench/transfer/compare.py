@@ -209,11 +209,13 @@ class Rounds:
         ratios = self._ratios(what, self._sides[1]) if len(self._sides) > 1 else {}
         return all(ratios[column].is_within(WITHIN_PERCENT) for column in ("per_s", "cpu_ms") if column in ratios)
 
-    def are_enough(self, is_late: bool) -> bool:
-        """Returns whether the row can end. The number of rounds is even, so that both orders have the same weight."""
+    def are_enough(self, wanted: int | None, deadline: float) -> bool:
+        """Returns whether the row can end. Unless a number is wanted, it is even, so both orders weigh the same."""
+        if wanted:
+            return self.count >= wanted
         if self.count < MIN_ROUNDS or self.count % 2:
             return False
-        return is_late or all(map(self._is_precise, self._figures))
+        return time.monotonic() >= deadline or all(map(self._is_precise, self._figures))
 
     def results(self) -> Iterator[dict[str, Any]]:
         """Yields the medians, the ratios and the rounds of each operation."""
@@ -245,7 +247,7 @@ def measure(row: Row, subjects: dict[str, Any], options: argparse.Namespace) -> 
         Rounds(subjects, steps).run_one()  # the warm-up
         rounds = Rounds(subjects, steps)
         deadline = time.monotonic() + options.max_seconds
-        while rounds.count < options.rounds if options.rounds else not rounds.are_enough(time.monotonic() > deadline):
+        while not rounds.are_enough(options.rounds, deadline):
             rounds.run_one()
     return rounds.results()
 
@@ -259,10 +261,9 @@ def print_header(table: Table) -> None:
 def print_result(result: dict[str, Any]) -> None:
     """Prints the medians and ratios of one operation. A figure that a subject does not have is shown as a dash."""
     remark = "" if result["is_precise"] else f", NOT within {WITHIN_PERCENT}%"
-    waiting = "".join(f", {side} {cores:.0%}" for side, cores in result["waiting"].items()).replace(
-        ",", "; waiting:", 1
-    )
-    print(f"{result['row']}: {result['what']} ({result['rounds']} rounds{remark}{waiting})", file=sys.stderr)
+    if result["waiting"]:
+        remark += "; waiting: " + ", ".join(f"{side} {cores:.0%}" for side, cores in sorted(result["waiting"].items()))
+    print(f"{result['row']}: {result['what']} ({result['rounds']} rounds{remark})", file=sys.stderr)
     for column, label in COLUMNS.items():
         line = f"  {label:10}{result['ours'][column]:10.2f}"
         for side in ("release", "theirs"):
