@@ -290,7 +290,10 @@ class Sweeper:
     async def _until_due(self, held: int, pause_s: float) -> None:
         """Waits until the state changes, the number of stored chunks differs from `held`, or `pause_s` passes."""
         due = trio.current_time() + pause_s
-        while not self._changed.is_set() and len(self._storage) == held and trio.current_time() < due:
+        # A running upload adds chunks all the time, and each pass would examine its earlier ones again.
+        is_early = self._would_only_count_checkpoints()
+        while not self._changed.is_set() and (is_early or len(self._storage) == held) and trio.current_time() < due:
+            is_early = False
             with trio.move_on_after(LOOK_EVERY_S):
                 await self._changed.wait()
             if self._counts.queue.oldest_ms:

@@ -1,18 +1,18 @@
-"""Small uploads and reads start a pass of the sweep only if they may have left garbage."""
+"""Uploads and reads start a pass of the sweep only if they may have left garbage."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
-from unittest.mock import Mock
+from unittest.mock import AsyncMock, MagicMock, Mock
 
 import pytest
 import trio
 
 from raftmft.core import commands as c
 from raftmft.core.machine.state_machine import Entry
-from raftmft.node.chunks.sweep import Sweeper
+from raftmft.node.chunks.sweep import LOOK_EVERY_S, PAUSE_S, SETTLE_S, Sweeper
 from raftmft.node.runtime.state import ReplicatedState
 from tests.support.core.machine_world import World, content, path
 
@@ -79,3 +79,24 @@ def test_a_logout_wakes_the_sweep_only_if_it_interrupts_an_upload(watched: Watch
     assert not watched.wakes(c.Logout(watched.world.login(), "closed"))
     watched.world.begin(watched.session, "a")
     assert watched.wakes(c.Logout(watched.session, "closed"))
+
+
+async def test_a_running_upload_starts_one_pass_a_minute_and_its_end_starts_one_at_once(
+    watched: Watched, nursery: trio.Nursery, autojump_clock: Any
+) -> None:
+    sweeper: Any = watched.sweeper
+    sweeper.look = AsyncMock(return_value=0)
+    sweeper._storage = MagicMock()
+    sweeper._surplus = Mock(is_waiting=False, look=AsyncMock(return_value=False))
+    sweeper._counts = Mock(catch_up=AsyncMock(), queue=Mock(oldest_ms=0))
+    nursery.start_soon(sweeper.run)
+    for second in range(1, 10 * int(LOOK_EVERY_S)):
+        sweeper._storage.__len__.return_value = second
+        sweeper._notice_checkpoints()
+        await trio.sleep(1)
+    passes = sweeper.look.await_count
+    assert 8 <= passes <= 10
+    watched.world.begin(watched.session, "a")
+    watched.state.apply_batch([Entry(watched.world.index + 1, 0, c.Envelope(c.Logout(watched.session, "closed")))])
+    await trio.sleep(PAUSE_S + SETTLE_S)
+    assert sweeper.look.await_count > passes
