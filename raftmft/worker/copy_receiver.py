@@ -21,13 +21,13 @@ import logging
 import time
 from collections import deque
 from collections.abc import Callable, Sequence
-from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from typing import TypeVar
 
 from raftmft.core.manifest import CHUNK_SIZE, ID_SIZE, MAX_STORED
 from raftmft.errors import RaftmftError
 from raftmft.files.node_link import NodeLink
+from raftmft.files.write.disk_thread import DiskThread
 from raftmft.files.write.outbox import Encoded
 from raftmft.store.errors import StoreBroken, StoreFull
 from raftmft.store.format import Location
@@ -77,7 +77,7 @@ class CopyReceiver:
         self._on_broken = on_broken
         self.deduplicates = False
         """Whether a copy that this member already has makes a new one unnecessary."""
-        self._thread = ThreadPoolExecutor(1, "copies")
+        self._thread = DiskThread("copies")
         self._waiting: deque[tuple[_Copy, Encoded]] = deque()
         self._unsynced_bytes = 0
         self._forwarded: set[_Copy] = set()
@@ -187,12 +187,20 @@ class CopyReceiver:
         loop = asyncio.get_running_loop()
         began_s = time.monotonic()
         is_reported = False
-        running = loop.run_in_executor(self._thread, work)
-        while not (await asyncio.wait([running], timeout=REPORT_DELAY_S))[0]:
+
+        def report_delay() -> None:
+            nonlocal is_reported, timer
             is_reported = True
             self._link.notify(CopiesDelayed(time.monotonic() - began_s, self._unsynced_bytes))
-        if is_reported:
-            self._link.notify(CopiesDelayed(0.0, 0))
-        if isinstance(running.exception(), StoreBroken):
-            self._on_broken(str(running.exception()))
-        return running.result()
+            timer = loop.call_later(REPORT_DELAY_S, report_delay)
+
+        timer = loop.call_later(REPORT_DELAY_S, report_delay)
+        try:
+            return await self._thread.run(work)
+        except StoreBroken as error:
+            self._on_broken(str(error))
+            raise
+        finally:
+            timer.cancel()
+            if is_reported:
+                self._link.notify(CopiesDelayed(0.0, 0))

@@ -16,7 +16,6 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable, Container
-from concurrent.futures import ThreadPoolExecutor
 
 from blake3 import blake3
 
@@ -24,6 +23,7 @@ from raftmft.core.manifest import ENCRYPTION_BYTES
 from raftmft.errors import RaftmftError
 from raftmft.files.node_link import NodeLink
 from raftmft.files.write.buffers import SMALL_SLOT_BYTES
+from raftmft.files.write.disk_thread import DiskThread
 from raftmft.files.write.outbox import Encoded, Outbox
 from raftmft.store.chunk_memory import CHUNK_MEMORY
 from raftmft.store.contentkeys import ContentKeys
@@ -66,9 +66,9 @@ class ChunkWriter:
         self._keys = keys or ContentKeys()
         self._segments = SegmentWriter(directory, writer, segment_bytes, last_number=0)  # each worker has a new name
         self._on_broken = on_broken
-        self._appending = ThreadPoolExecutor(1, "append")
+        self._appending = DiskThread("append")
         self._kept_offers = 0
-        self._syncing = ThreadPoolExecutor(1, "sync")
+        self._syncing = DiskThread("sync")
         self._sync_lock = asyncio.Lock()
         self._next_sync: asyncio.Task[None] | None = None
         self.in_flight = asyncio.Semaphore(MAX_IN_FLIGHT)
@@ -99,8 +99,8 @@ class ChunkWriter:
             # A failure is reported to `on_broken`, and again by every later sync.
             self._start_sync().add_done_callback(lambda done: done.cancelled() or done.exception())
         try:
-            chunk, is_known, place = await asyncio.get_running_loop().run_in_executor(
-                self._appending, self._append, data, digest, known, is_index, may_hold and self.outbox.is_open()
+            chunk, is_known, place = await self._appending.run(
+                self._append, data, digest, known, is_index, may_hold and self.outbox.is_open()
             )
         except StoreBroken as error:
             self._on_broken(str(error))
@@ -141,7 +141,7 @@ class ChunkWriter:
 
     async def pass_on(self, upload: int, data: Buffer | Encoded, *, is_index: bool = False) -> bytes:
         """Stores a chunk durably on enough other members, and returns its id. Used when the local disk is full."""
-        chunk = await asyncio.get_running_loop().run_in_executor(self._appending, self._encode, data, None, is_index)
+        chunk = await self._appending.run(self._encode, data, None, is_index)
         if (number := self.outbox.hold(chunk)) is not None:
             await self._put_held(upload, number, is_index=is_index, is_disk_full=True)
         else:
@@ -161,7 +161,7 @@ class ChunkWriter:
 
         self._kept_offers += is_kept
         try:
-            chunk_id, chunk = await asyncio.get_running_loop().run_in_executor(self._appending, identify)
+            chunk_id, chunk = await self._appending.run(identify)
             if chunk_id in known or await self._link.request(OfferChunk(upload, chunk_id)):
                 return chunk_id, None
             return await self.append(chunk)
@@ -198,7 +198,7 @@ class ChunkWriter:
         Raises StoreBroken if the disk has failed.
         """
         tidy = self._segments.roll if finish else self._segments.trim
-        await asyncio.get_running_loop().run_in_executor(self._appending, tidy)
+        await self._appending.run(tidy)
         if finish:
             await self.sync()
 
@@ -212,7 +212,7 @@ class ChunkWriter:
         async with self._sync_lock:
             self._next_sync = None  # later callers may have appended after this sync began
             try:
-                await asyncio.get_running_loop().run_in_executor(self._syncing, self._segments.sync)
+                await self._syncing.run(self._segments.sync)
             except StoreBroken as error:
                 self._on_broken(str(error))
                 raise

@@ -114,8 +114,8 @@ class TwoNodes:
             for server in list(node.servers):
                 await node.lose(server)
             node.reader.threads.shutdown()
-            node.writer._appending.shutdown()
-            node.writer._syncing.shutdown()
+            for thread in (node.writer._appending, node.writer._syncing):
+                await thread.run(lambda: None)  # waits for the earlier calls
             node.writer._segments.close()
             node.reader.segments.close()
         self.world.machine.close()
