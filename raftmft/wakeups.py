@@ -61,8 +61,9 @@ class _Timer:
                     del sleepers[sleeper.task]
                     trio.lowlevel.reschedule(sleeper.task)
             now = trio.current_time()  # so that slow steps are followed by a pause
-            due_by_period = {period_s: _beat_after(now, period_s) for period_s in {each.period_s for each in arrived}}
-            for sleeper in arrived:
+            repeating = [sleeper for sleeper in arrived if sleeper.task in sleepers]
+            due_by_period = {period_s: _beat_after(now, period_s) for period_s in {each.period_s for each in repeating}}
+            for sleeper in repeating:
                 sleeper.due = due_by_period[sleeper.period_s]
             self._alarm = trio.CancelScope(deadline=min([each.due for each in sleepers.values()], default=math.inf))
 
@@ -90,8 +91,8 @@ def next_beat(period_s: float) -> float:
     return _beat_after(trio.current_time(), period_s)
 
 
-async def repeat(period_s: float, step: Callable[[], bool | None] | None) -> None:
-    """Calls `step` at each `next_beat` until it returns True, and raises what it raises.
+async def repeat(period_s: float, step: Callable[[], bool | None] | None) -> float:
+    """Calls `step` at each `next_beat` until it returns True, and raises what it raises. Returns the last beat's time.
 
     The step sees the caller's context variables, but runs in the timer's task. It is not called after cancellation.
     """
@@ -103,8 +104,9 @@ async def repeat(period_s: float, step: Callable[[], bool | None] | None) -> Non
     await trio.lowlevel.wait_task_rescheduled(lambda _: timer.remove(sleeper.task))
     if sleeper.error is not None:
         raise sleeper.error
+    return sleeper.due
 
 
-async def beat(period_s: float) -> None:
-    """Sleeps for about one period, until `next_beat`."""
-    await repeat(period_s, None)
+async def beat(period_s: float) -> float:
+    """Sleeps for about one period, until `next_beat`, and returns that time."""
+    return await repeat(period_s, None)

@@ -501,6 +501,8 @@ class MemberComponents:
 
     def _cluster_shortage(self, own: Shortage) -> Shortage:
         voters = self.view.voters()
+        if not own and not any(load and load.shortage for load in map(self.gossip.load_of, voters)):
+            return Shortage.NONE
         loads = [self.gossip.load_of(voter) for voter in voters if voter != self.me and self.view.alive(voter)]
         return of_cluster([load.shortage if load else 0 for load in loads] + [own] * (self.me in voters), len(voters))
 

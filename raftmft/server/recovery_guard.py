@@ -25,7 +25,7 @@ from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.recovery_file import OldMember, read_recoveries, write_recoveries
 from raftmft.node.members.roster import Roster
 from raftmft.node.runtime.state import ReplicatedState
-from raftmft.node.runtime.tasks import note_error, note_run
+from raftmft.node.runtime.tasks import idle_until, note_error, note_run
 from raftmft.wakeups import beat
 from raftmft.wire.peer import VERSION, Chain, Hello, RecoveryNote, Welcome
 
@@ -134,7 +134,12 @@ class RecoveryGuard:
                 await self._check_own_cluster()
             self._end_reports()
             note_run()
-            await beat(ASK_EVERY_S)
+            await idle_until(self._has_work, ASK_EVERY_S)
+
+    def _has_work(self) -> bool:
+        unlinked = self._roster.peer_addresses().keys() - self._links.connected() - {self._me.member}
+        has_reports = bool(self._recovered_seen_at or self._old_seen_at)
+        return bool(unlinked or self._record.members) or has_reports or not self.may_serve.is_set()
 
     def _note_for(self, cluster_id: str) -> RecoveryNote:
         """Returns what this member knows about a recovery of that cluster."""

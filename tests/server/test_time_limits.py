@@ -201,6 +201,20 @@ async def running(seed: int) -> AsyncIterator[Cluster]:
         node.machine.close()
 
 
+async def test_the_periodic_checks_of_an_idle_cluster_do_not_wake_their_tasks() -> None:
+    class Steps(trio.abc.Instrument):
+        def before_task_step(self, task: trio.lowlevel.Task) -> None:
+            woken.add(task.name.removeprefix("raftmft."))
+
+    woken: set[str] = set()
+    async with running(0):
+        trio.lowlevel.add_instrument(steps := Steps())
+        await trio.sleep(5)
+        trio.lowlevel.remove_instrument(steps)
+    assert "node.members.leader.LeaderDuties.run" in woken  # the leader's has work
+    assert not [name for name in woken if name.endswith(("._follow_clock", "._watch_quorum", "BrokenLinks.run"))]
+
+
 @pytest.mark.parametrize("seed", SEEDS)
 async def test_writes_resume_within_three_seconds_of_the_leaders_death(seed: int) -> None:
     async with running(seed) as cluster:

@@ -13,9 +13,8 @@ from raftmft.core.machine.state_machine import Machine
 from raftmft.core.protocols import NOT_ALLOWED, OUTSIDE_HOURS, PULL
 from raftmft.logs.lines import fields
 from raftmft.node.host.clock import now_ms
-from raftmft.node.runtime.tasks import note_run
+from raftmft.node.runtime.tasks import idle_until, note_run
 from raftmft.node.workers.workers import Workers
-from raftmft.wakeups import beat
 
 log = logging.getLogger(__name__)
 
@@ -43,7 +42,7 @@ async def enforce_session_policy(machine: Machine, workers: Workers) -> None:
     """Checks all sessions every second until cancelled."""
     protocols: dict[int, str | None] = {}  # by session, so that the state is queried only once for each
     while True:
-        await beat(LOOK_EVERY_S)
+        await idle_until(lambda: any(worker.sessions for worker in workers.live.values()), LOOK_EVERY_S)
         protocols = await check_sessions(machine, workers, protocols)
         note_run()
 

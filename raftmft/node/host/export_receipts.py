@@ -7,6 +7,8 @@ Receipts survive `join --replace` and `recover`, so that the cluster still learn
 
 from __future__ import annotations
 
+import fnmatch
+import os
 from dataclasses import asdict
 from pathlib import Path
 
@@ -40,7 +42,7 @@ def write_receipt(data_dir: DataDir, receipt: Receipt) -> Path:
 
 def list_receipts(data_dir: DataDir) -> list[Path]:
     """Returns the paths of the receipts, oldest first."""
-    return sorted(data_dir.path.glob(PATTERN))
+    return [data_dir.path / name for name in sorted(fnmatch.filter(os.listdir(data_dir.path), PATTERN))]
 
 
 def read_receipt(path: Path) -> Receipt | None:

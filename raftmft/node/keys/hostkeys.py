@@ -36,9 +36,8 @@ from raftmft.node.keys.vault import HOST_KEY
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.errors import Rejected
 from raftmft.node.runtime.state import ReplicatedState
-from raftmft.node.runtime.tasks import note_error, note_run
+from raftmft.node.runtime.tasks import idle_until, note_error, note_run
 from raftmft.raft.driver import RaftDriver
-from raftmft.wakeups import beat
 
 log = logging.getLogger(__name__)
 
@@ -121,7 +120,7 @@ class HostKeys:
     async def run(self) -> None:
         """On the leader, lists unlisted keys and completes rotations that are due, until cancelled."""
         while True:
-            if self._driver.status().role == "leader":
+            if self._driver.is_leader():
                 try:
                     if unlisted := self._unlisted():
                         await self.change(ADD, lines=unlisted)
@@ -132,7 +131,7 @@ class HostKeys:
                     note_error(error)
                     log.info("the change of the host keys is postponed: %s", error)
             note_run()
-            await beat(LOOK_EVERY_S)
+            await idle_until(self._driver.is_leader, LOOK_EVERY_S)
 
 
 async def new_key(kind: str) -> SSHKey:

@@ -21,7 +21,7 @@ from raftmft.node.members.raft_health import apply_health
 from raftmft.node.members.view import ClusterView
 from raftmft.node.runtime.tasks import note_run
 from raftmft.raft.replica import Replica
-from raftmft.wakeups import beat, next_beat
+from raftmft.wakeups import beat
 
 log = logging.getLogger(__name__)
 
@@ -61,8 +61,7 @@ class HealthMonitor:
             closing(DiskProbe(self._data_dir.chunks)) as content_probe,
         ):
             while True:
-                due_s = next_beat(SAMPLE_S)
-                await beat(SAMPLE_S)  # not `repeat`: the delay must be that of a task
+                due_s = await beat(SAMPLE_S)  # not `repeat`: the delay must be that of a task
                 now_s = time.monotonic()
                 late_s = trio.current_time() - due_s
                 self.work = Work(

@@ -68,9 +68,17 @@ class Task:
         assert not (self.wait and self.essential), "an essential task has its own loop"
 
 
+@dataclass
+class _Interval:
+    period_s: float
+
+    async def __call__(self) -> None:
+        await beat(self.period_s)
+
+
 def every(period_s: float) -> Callable[[], Awaitable[None]]:
     """Returns a `wait` for rounds at a fixed interval, which shares the wake-ups of the node's other tasks."""
-    return partial(beat, period_s)
+    return _Interval(period_s)
 
 
 @dataclass
@@ -221,12 +229,20 @@ class TaskRunner:
             backoff_s = min(2 * backoff_s, MAX_BACKOFF_S)
 
     async def _run_rounds(self, task: Task, wait: Callable[[], Awaitable[object]], reporter: _Reporter) -> None:
-        while True:
-            await wait()
+        def has_round() -> bool:
             if task.leader_only and not self._is_leader():
                 task.on_standby()
                 reporter.set_state(STANDBY)
-                continue
+                return False
+            return True
+
+        while True:
+            if isinstance(wait, _Interval):
+                await repeat(wait.period_s, has_round)
+            else:
+                await wait()
+                if not has_round():
+                    continue
             try:
                 await task.run()
             except RaftmftError as error:

@@ -16,7 +16,7 @@ from raftmft.coordination.swim import Activity
 from raftmft.node.host.cpu_limits import CpuLimits, Usage
 from raftmft.node.runtime.meters import LOOP_LAG
 from raftmft.node.workers.workers import Worker
-from raftmft.wakeups import beat, next_beat
+from raftmft.wakeups import beat
 
 SAMPLE_EVERY_S = 0.25
 """Half of the shortest election timeout, so that a stall that can cause an election is never missed."""
@@ -58,8 +58,7 @@ class PressureMeter:
         for number in itertools.count():
             began = trio.current_time()
             cpu_s = time.thread_time()
-            due = next_beat(SAMPLE_EVERY_S)
-            await beat(SAMPLE_EVERY_S)
+            due = await beat(SAMPLE_EVERY_S)
             now = trio.current_time()
             workers = self._workers()
             lag_s = max(0.0, now - due)

@@ -98,7 +98,7 @@ class Cluster(World):
         self.role = "leader"
         self.now_ms = 0
         self.meanwhile = list[str]()
-        driver = SimpleNamespace(status=lambda: SimpleNamespace(role=self.role))
+        driver = SimpleNamespace(is_leader=lambda: self.role == "leader")
         self.keys = HostKeys(self.state, self, self, driver, lambda: self.now_ms)  # type: ignore[arg-type]
 
     def present(self) -> bytes:
