@@ -26,7 +26,7 @@ def immutable(cls: type[_T]) -> type[_T]:
     _add_init(kind, _init_code("set_{0}(self, value_{0})", len(names)), setters)
     kind.__setattr__ = kind.__delattr__ = _refuse_change
     kind.__reduce__ = lambda self: (type(self), values_getter(names)(self))
-    return kind  # type: ignore[no-any-return]
+    return kind
 
 
 @dataclass_transform(field_specifiers=(field,))
@@ -37,7 +37,7 @@ def unchanging(cls: type[_T]) -> type[_T]:
     if not has_field_options:
         names = kind.__match_args__
         _add_init(kind, _init_code("self.name_{0} = value_{0}", len(names)).replace(co_names=names), {})
-    return kind  # type: ignore[no-any-return]
+    return kind
 
 
 def values_getter(names: Sequence[str]) -> Callable[[Any], tuple[Any, ...]]:

@@ -122,7 +122,7 @@ class ClusterKeys:
 
     def _has_work(self) -> bool:
         settings = self._state.machine.settings
-        return settings.key not in self._ring or (self._leads() and (settings.owes_rotation or self.needs_vault()))
+        return settings.key not in self._ring or (self._leads() and bool(settings.owes_rotation or self.needs_vault()))
 
     # --- the current key ----------------------------------------------------------------------------------------------
     def _applied(self, entries: Sequence[Entry], outcomes: Sequence[Outcome]) -> None:

@@ -57,9 +57,8 @@ class Codec(NamedTuple):
 _LIST = frozenset({list})
 
 
-@cache
 def codec_of(annotation: object) -> Codec:
-    """Returns the codec of a type, which is built once. Raises TypeError if the type is not supported."""
+    """Builds the codec of a type, which is slow: keep the result. Raises TypeError if the type is not supported."""
     origin = get_origin(annotation)
     arguments = get_args(annotation)
     if isinstance(annotation, type) and annotation in (NoneType, bool, int, str, bytes):
@@ -82,6 +81,7 @@ def codec_of(annotation: object) -> Codec:
     raise TypeError(f"{annotation} cannot be sent between a node and its worker")
 
 
+@cache
 def _record(kind: type) -> Codec:
     hints = get_type_hints(kind, include_extras=True)
     if not dataclasses.is_dataclass(kind):
