@@ -12,7 +12,7 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from bench.common.processes import family
+from bench.common.processes import family, total_cpu_s
 
 SAMPLE_EVERY_S = 0.1
 
@@ -90,12 +90,8 @@ def peak_memory(nodes: Callable[[], Sequence[int]]) -> Iterator[dict[int, float]
 
 
 def _cpu_s(nodes: Sequence[int]) -> float:
-    ticks = 0
-    for pid in (pid for node in nodes for pid in family(node)):
-        with suppress(OSError):  # These four fields include the children that have exited.
-            ticks += sum(map(int, Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[11:15]))
     commands = resource.getrusage(resource.RUSAGE_CHILDREN)
-    return ticks / os.sysconf("SC_CLK_TCK") + commands.ru_utime + commands.ru_stime
+    return total_cpu_s(nodes) + commands.ru_utime + commands.ru_stime
 
 
 def _set_page_cache(top: Path, is_cold: bool) -> None:
