@@ -187,7 +187,9 @@ class ScriptedNode(Node):
             self.me, self.epoch.number, "demo", "127.0.0.1:1", "bench", self.state.machine.users.get("demo").credential
         )
         session = value_of(await execute(login))["session"]
-        worker: Any = SimpleNamespace(name=name, sessions={session: "demo"})
+        # This worker has no data connections, so the node sends each chunk itself.
+        link = SimpleNamespace(is_gone=False, notify=lambda order: self.chunks._outgoing._fail(order.order, "no link"))
+        worker: Any = SimpleNamespace(name=name, sessions={session: "demo"}, link=link)
         writer = SegmentWriter(self.data_dir.chunks, name, self.settings.segment_bytes)
         data = bytearray(os.urandom(CHUNK_SIZE))
         ids = [b""] * mib
