@@ -187,6 +187,7 @@ class CopyReceiver:
         loop = asyncio.get_running_loop()
         began_s = time.monotonic()
         is_reported = False
+        timer: asyncio.TimerHandle
 
         def report_delay() -> None:
             nonlocal is_reported, timer
