@@ -171,7 +171,7 @@ def populated_site(folder: Path, nodes: int, files: int, size: int, release: str
     search_path = os.pathsep.join(map(str, [program, CHECKOUT / "bench/common/step_meter"]))
     try:
         with chdir(program), patch.dict(os.environ, PYTHONPATH=search_path):
-            if is_new:
+            if is_new and files:
                 populate(cluster, files, size)
             yield Site(cluster)
     finally:
