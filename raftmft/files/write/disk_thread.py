@@ -1,7 +1,8 @@
-"""A thread that runs blocking calls for the event loop, one after the other.
+"""A thread that runs blocking calls for the event loop, one after the other, and returns their results in batches.
 
-`run_in_executor` needs two futures, a lock and several conditions for each call. An upload makes such a call for each
-chunk on each member, where they would add about a twentieth to its CPU time.
+A process that is woken for one chunk spends more time on refilling the CPU's caches than on its work. While further
+calls are queued, the thread therefore collects their results. The chunks of a fast upload are then reported to the
+node, ordered and sent in batches too. The result of a call that nothing follows is returned immediately.
 """
 
 from __future__ import annotations
@@ -11,40 +12,68 @@ import threading
 import weakref
 from collections.abc import Callable
 from contextlib import suppress
-from functools import partial
+from dataclasses import dataclass
 from queue import SimpleQueue
 from typing import Any, TypeVar
 
+MAX_BATCH_CALLS = 4
+"""Half of the chunks that an upload may have in progress, so that one batch travels while the next is appended."""
+
 T = TypeVar("T")
+
+
+@dataclass(slots=True)
+class _Call:
+    future: asyncio.Future[Any]
+    function: Callable[..., object]
+    args: tuple[object, ...]
+    value: object = None
+    error: Exception | None = None
 
 
 class DiskThread:
     """Runs calls in the order of their arrival. The callers limit their number. The thread ends with this object."""
 
     def __init__(self, name: str) -> None:
-        self._calls: SimpleQueue[Callable[[], None] | None] = SimpleQueue()
+        self._calls: SimpleQueue[_Call | None] = SimpleQueue()
         threading.Thread(target=_serve, args=(self._calls,), name=name, daemon=True).start()
         weakref.finalize(self, self._calls.put, None)
 
     def run(self, function: Callable[..., T], *args: object) -> asyncio.Future[T]:
         """Returns the future result of the call. Cancelling the future drops the call only if it has not begun."""
-        result: asyncio.Future[T] = asyncio.get_running_loop().create_future()
-        self._calls.put(partial(_call, result, function, args))
-        return result
+        future: asyncio.Future[T] = asyncio.get_running_loop().create_future()
+        self._calls.put(_Call(future, function, args))
+        return future
 
 
-def _serve(calls: SimpleQueue[Callable[[], None] | None]) -> None:
-    for call in iter(calls.get, None):
-        call()
-        del call  # its arguments must not stay in memory while the thread is idle
+def _serve(calls: SimpleQueue[_Call | None]) -> None:
+    while _serve_batch(calls):  # an idle thread must not refer to the chunks of the last batch
+        pass
 
 
-def _call(result: asyncio.Future[Any], function: Callable[..., object], args: tuple[object, ...]) -> None:
-    if result.cancelled():
-        return
-    try:
-        settle = partial(result.set_result, function(*args))
-    except Exception as error:
-        settle = partial(result.set_exception, error)
-    with suppress(RuntimeError):  # the event loop has been closed
-        result.get_loop().call_soon_threadsafe(lambda: result.cancelled() or settle())
+def _serve_batch(calls: SimpleQueue[_Call | None]) -> bool:
+    """Waits for a call, and runs it and those that follow directly. Returns False if the thread is to end."""
+    batch = []
+    while (call := calls.get()) is not None:
+        try:
+            if not call.future.cancelled():
+                call.value = call.function(*call.args)
+        except Exception as error:
+            call.error = error
+        batch.append(call)
+        if calls.empty() or len(batch) == MAX_BATCH_CALLS:
+            break
+    if batch:
+        with suppress(RuntimeError):  # the event loop has been closed
+            batch[0].future.get_loop().call_soon_threadsafe(_deliver, batch)
+    return call is not None
+
+
+def _deliver(batch: list[_Call]) -> None:
+    for call in batch:
+        if call.future.cancelled():
+            continue
+        if call.error is None:
+            call.future.set_result(call.value)
+        else:
+            call.future.set_exception(call.error)
