@@ -27,7 +27,7 @@ from typing import TypeVar
 from raftmft.core.manifest import CHUNK_SIZE, ID_SIZE, MAX_STORED
 from raftmft.errors import RaftmftError
 from raftmft.files.node_link import NodeLink
-from raftmft.files.write.disk_thread import DiskThread
+from raftmft.files.write.disk_thread import MAX_BATCH_CALLS, DiskThread
 from raftmft.files.write.outbox import Encoded
 from raftmft.store.errors import StoreBroken, StoreFull
 from raftmft.store.format import Location
@@ -43,6 +43,8 @@ MAX_RECEIVED_BYTES = 32 << 20
 """Limits the received chunks that are being stored or forwarded. Beyond it, TCP slows the senders down."""
 MAX_FORWARDED_CHUNKS = 24
 MAX_BATCH_CHUNKS = 64
+GATHER_S = 0.005
+"""Within a long series of full chunks, a batch waits this long for each further one, until it has MAX_BATCH_CALLS."""
 REPORT_DELAY_S = 0.2
 """While a batch waits for the disk, the node is informed this often, so that it can report a stalled disk."""
 
@@ -79,7 +81,7 @@ class CopyReceiver:
         """Whether a copy that this member already has makes a new one unnecessary."""
         self._thread = DiskThread("copies")
         self._waiting: deque[tuple[_Copy, Encoded]] = deque()
-        self._unsynced_bytes = 0
+        self._unsynced_bytes = self._full_in_series = 0
         self._forwarded: set[_Copy] = set()
         self._storing: asyncio.Task[None] | None = None
         self._lock = asyncio.Lock()
@@ -109,6 +111,7 @@ class CopyReceiver:
             self._forward(copy, chunk, then)
         self._waiting.append((copy, chunk))
         self._unsynced_bytes += len(chunk.stored)
+        self._full_in_series = self._full_in_series + 1 if len(chunk.stored) >= CHUNK_SIZE else 0
         if self._storing is None:
             self._storing = asyncio.get_running_loop().create_task(self._store_waiting(me))
 
@@ -131,11 +134,19 @@ class CopyReceiver:
     async def _store_waiting(self, me: str) -> None:
         try:
             while self._waiting:
+                await self._gather()
                 async with self._lock:
                     await self._store_batch(me)
                     await self._finish_segments()
         finally:
             self._storing = None
+
+    async def _gather(self) -> None:
+        """Waits for the rest of the sender's batch. A small file, or the short end of a large one, does not wait."""
+        count = 0
+        while count < len(self._waiting) < MAX_BATCH_CALLS < self._full_in_series:
+            count = len(self._waiting)
+            await asyncio.sleep(GATHER_S)
 
     async def _store_batch(self, me: str) -> None:
         batch = [self._waiting.popleft() for _ in range(min(len(self._waiting), MAX_BATCH_CHUNKS))]

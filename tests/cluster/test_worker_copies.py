@@ -7,11 +7,13 @@ import errno
 import os
 import threading
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 from blake3 import blake3
 
+from raftmft.core.manifest import CHUNK_SIZE
 from raftmft.core.members.placement import StorageMember
 from raftmft.errors import RaftmftError
 from raftmft.files.write import outbox
@@ -71,8 +73,9 @@ class Host:
             self.results |= {(order, member): refusal for order, member, refusal in message.results}
             self.results |= {(order, ""): reason for order, reason in message.failures}
 
-    def send(self, order: int, members: str, data: bytes = DATA) -> None:
-        self.sender.send(SendChunk(order, ID, self.writer.outbox.hold(Encoded(ID, data, False)), list(members)))
+    def send(self, order: int, members: str, data: bytes = DATA, chunk_id: bytes = ID) -> None:
+        chunk = Encoded(chunk_id, data, False)
+        self.sender.send(SendChunk(order, chunk_id, self.writer.outbox.hold(chunk), list(members)))
 
     async def result(self, order: int, member: str) -> str:
         await until(lambda: (order, member) in self.results)
@@ -100,6 +103,26 @@ async def test_a_copy_is_acknowledged_and_its_segment_finished_only_after_it_is_
     await until(lambda: list(b.folder.glob("*.hint")))
     for host in (b, c):
         assert SegmentReader(host.folder).read(host.indexed[-1][1], ID) == DATA
+
+
+@with_hosts
+async def test_only_a_long_series_of_full_chunks_waits_to_be_stored_in_batches(a, b, _, monkeypatch) -> None:
+    full = bytes(CHUNK_SIZE)
+    waits = []
+
+    async def next_arrives(_: float) -> None:
+        waits.append(waiting := len(b.receiver._waiting))
+        a.send(4 + waiting, "b", full, blake3(full).digest())
+        await until(lambda: len(b.receiver._waiting) > waiting)
+
+    monkeypatch.setattr(copy_receiver, "asyncio", SimpleNamespace(**{**vars(asyncio), "sleep": next_arrives}))
+    for order in range(5):
+        assert not waits
+        a.send(order, "b", full, blake3(full).digest())
+        assert await a.result(order, "b") == ""
+    a.send(8, "b")
+    assert await a.result(8, "b") == ""
+    assert (waits, len(b.indexed), len(b.asked)) == ([1, 2, 3], 9, 6)
 
 
 @with_hosts

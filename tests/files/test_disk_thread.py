@@ -59,6 +59,23 @@ def test_an_idle_thread_keeps_no_argument_and_ends_with_its_owner():
     assert not running.is_alive()
 
 
+def test_queued_calls_wake_the_event_loop_once_for_each_batch():
+    async def batches():
+        loop = asyncio.get_running_loop()
+        wake = loop.call_soon_threadsafe
+        sizes = []
+        loop.call_soon_threadsafe = lambda deliver, batch: (sizes.append(len(batch)), wake(deliver, batch))
+        thread = DiskThread("test")
+        are_queued = threading.Event()
+        calls = [thread.run(are_queued.wait, GUARD_S) for _ in range(9)]
+        are_queued.set()
+        await asyncio.gather(*calls)
+        del loop.call_soon_threadsafe
+        return sizes
+
+    assert asyncio.run(batches()) == [4, 4, 1]
+
+
 def test_a_call_costs_the_event_loop_few_functions():
     async def count_calls():
         thread = DiskThread("test")
