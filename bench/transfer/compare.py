@@ -246,7 +246,7 @@ def measure(row: Row, subjects: dict[str, Any], options: argparse.Namespace) -> 
             steps[side] = stack.enter_context(row.workload(subject, local, options.scale))
         Rounds(subjects, steps).run_one()  # the warm-up
         rounds = Rounds(subjects, steps)
-        deadline = time.monotonic() + options.max_seconds
+        deadline = time.monotonic() + (options.max_seconds or (60 if options.only == [""] else 600))
         while not rounds.are_enough(options.rounds, deadline):
             rounds.run_one()
     return rounds.results()
@@ -301,8 +301,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--max-seconds",
         type=float,
-        default=60,
-        help=f"end a row's rounds after this time, but not before round {MIN_ROUNDS} (default: %(default)s)",
+        help=f"end a row's rounds after this time, but not before round {MIN_ROUNDS} (default: 60, or 600 with --only)",
     )
     parser.add_argument("--no-peer", action="store_true", help="compare only with the release")
     parser.add_argument("--headline", action="store_true", help="run only the headline rows, in about ten minutes")
