@@ -89,6 +89,7 @@ class FrameStream(ABC):
         is_server = context.protocol == ssl.PROTOCOL_TLS_SERVER
         try:
             self._socket = context.wrap_socket(connected, is_server, do_handshake_on_connect=False)
+            self._socket.getpeername()  # after a reset, `ssl` takes the socket for one that has yet to connect
         except OSError as error:
             connected.close()
             return self.close(reason_of(error))

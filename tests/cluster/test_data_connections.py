@@ -4,6 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import os
+import select
+import socket
+import struct
 from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
@@ -165,6 +168,23 @@ def test_idle_and_silent_connections_are_closed(tmp_path: Path) -> None:
         await until(lambda: all(one.is_closed for one in b.accepted))
 
     run(tmp_path, "ab", scenario)
+
+
+def test_a_connection_that_was_reset_before_its_handshake_is_closed(tmp_path: Path) -> None:
+    async def scenario(a: Member) -> None:
+        with socket.create_server(("127.0.0.1", 0)) as listening:
+            dialed = socket.create_connection(listening.getsockname())
+            accepted, _ = listening.accept()
+        dialed.shutdown(socket.SHUT_WR)
+        dialed.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+        dialed.close()
+        hang_up = select.poll()
+        hang_up.register(accepted, select.POLLHUP)
+        await until(lambda: hang_up.poll(0))
+        a.accept(accepted, "127.0.0.1", b"")
+        assert not a._incoming
+
+    run(tmp_path, "a", scenario)
 
 
 def test_an_oversized_payload_ends_the_connection(tmp_path: Path) -> None:
