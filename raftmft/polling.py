@@ -27,7 +27,7 @@ SLICE_S = 0.001
 """After this time, no further batch begins until trio's loop has run."""
 MAX_BATCH = 64
 """The maximum number of descriptors in a batch. The kernel reports the others first in the next one."""
-MAX_SLEEP_S = 60.0
+MAX_SLEEP_S = 3600.0
 """The longest sleep in the place of trio's loop, for when no timer is set."""
 
 Callback = Callable[[], object]

@@ -172,8 +172,7 @@ def is_main_thread_asleep() -> bool:
 
 
 @pytest.mark.parametrize("cause", ["timer", "earlier timer", "event", "socket", "same iteration"])
-def test_a_sleeping_poller_delays_no_task(readable: Pair, monkeypatch: pytest.MonkeyPatch, cause: str) -> None:
-    monkeypatch.setattr("raftmft.polling.MAX_SLEEP_S", 3600.0)
+def test_a_sleeping_poller_delays_no_task(readable: Pair, cause: str) -> None:
     here, there = readable()
     other, other_there = readable()
     other.recv(1)
