@@ -139,15 +139,19 @@ class Checkpointer:
         is_large = len(self._file.changed) >= MAX_CHANGED_BLOCKS or len(self._file.sums) >= MAX_CHANGED_PAGES
         return is_old or is_large or self._file.is_copy_damaged
 
+    def has_long_replay(self) -> bool:
+        """Whether the entries since the last checkpoint have taken REPLAY_S to apply."""
+        return self._driver.compaction.work_s - self._saved_work_s >= REPLAY_S
+
     async def is_worthwhile(self) -> bool:
         """Whether a checkpoint would shorten the start after a crash, and no reader would hold it up.
 
-        Call it at each look. Raises Postponed or StateFailed.
+        Call it at each look while it `has_long_replay`. Raises Postponed or StateFailed.
         """
         work_s = self._driver.compaction.work_s
         is_busy = work_s - self._seen_work_s > QUIET_WORK_S
         self._seen_work_s = work_s
-        if work_s - self._saved_work_s < max(REPLAY_S, BUSY_FACTOR * self._save_took_s if is_busy else 0):
+        if not self.has_long_replay() or (is_busy and work_s - self._saved_work_s < BUSY_FACTOR * self._save_took_s):
             return False
         async with self._lock:
             return await self._drain(PATIENCE_S)

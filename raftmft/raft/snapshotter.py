@@ -111,7 +111,8 @@ class Snapshotter:
         """Returns whether `_look` would do anything. If not, the round is complete."""
         compaction = self._driver.compaction
         must_list = not self._machine.needs_snapshot_files and not self._checkpointer.is_listing
-        if must_list or compaction.offered is not None or compaction.is_due() or self._checkpointer.is_due():
+        may_save = compaction.is_due() or self._checkpointer.is_due() or self._checkpointer.has_long_replay()
+        if must_list or compaction.offered is not None or may_save:
             return True
         self.on_round()
         return False
