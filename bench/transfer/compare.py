@@ -246,7 +246,7 @@ def measure(row: Row, subjects: dict[str, Any], options: argparse.Namespace) -> 
             steps[side] = stack.enter_context(row.workload(subject, local, options.scale))
         Rounds(subjects, steps).run_one()  # the warm-up
         rounds = Rounds(subjects, steps)
-        deadline = time.monotonic() + (options.max_seconds or (60 if options.only == [""] else 600))
+        deadline = time.monotonic() + options.max_seconds
         while not rounds.are_enough(options.rounds, deadline):
             rounds.run_one()
     return rounds.results()
@@ -345,6 +345,8 @@ def run(options: argparse.Namespace) -> None:
     def is_selected(table: Table, row: Row) -> bool:
         return (row.is_headline or not options.headline) and any(words in table.name_of(row) for words in options.only)
 
+    if options.max_seconds is None:
+        options.max_seconds = 60 if options.only == [""] else 600
     selection = [(table, rows) for table in TABLES if (rows := [row for row in table.rows if is_selected(table, row)])]
     if not selection:
         print("No row matches the selection. The rows are:", *row_names(), sep="\n  ", file=sys.stderr)
