@@ -13,6 +13,7 @@ from raftmft.node.egress.errors import Failed
 from tests.support.mailbox import Mailbox
 from tests.support.partners.proxies import Tinyproxy
 from tests.support.rules.action_world import CA, job, serve, server_tls
+from tests.support.rules.webhook_receiver import receiver
 
 pytestmark = pytest.mark.slow
 
@@ -61,13 +62,11 @@ async def test_a_program_needs_its_interpreter_and_is_not_run(tmp_path):
 
 
 async def test_a_receiver_that_wants_a_token_is_not_mistaken_for_a_proxy_that_refuses(nursery, tmp_path):
-    async def handle(stream):
-        await stream.receive_some()
-        await stream.send_all(b"HTTP/1.1 401 Unauthorized\r\nContent-Length: 0\r\n\r\n")
-
-    url = f"http://127.0.0.1:{await serve(nursery, handle)}/"
+    url, requests = await receiver(nursery, "401 Unauthorized\r\nContent-Length: 0")
     with Tinyproxy(tmp_path / "proxy") as proxy:
         await check("webhook", job(**proxy.settings), "it answered 401", url=url)
+        assert len(requests) == 1
         proxy.password_file.write_text("stale")
-        with pytest.raises(Failed):
+        with pytest.raises(Failed, match=r"^it answered 401$"):
             await check("webhook", job(**proxy.settings), "it answered 401", url=url)
+        assert len(requests) == 1
