@@ -1,6 +1,6 @@
 """Wraps the state, members and tick of pysyncobj's SyncObj in our own names. engine.py adds the message handling.
 
-patches.py checks that the private names which are overridden or read here exist.
+library.pyi declares the private names that are overridden or read here, and patches.py checks that they exist.
 """
 
 from __future__ import annotations
@@ -8,14 +8,11 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Collection
 from random import Random
-from typing import Any
-
-from pysyncobj import SyncObj, SyncObjConf
-from pysyncobj.syncobj import _RAFT_STATE
 
 from raftmft.raft import configuration, patches, stamped
 from raftmft.raft.configuration import Configuration
 from raftmft.raft.journal import Journal
+from raftmft.raft.library import _RAFT_STATE, SyncObj, SyncObjConf
 from raftmft.raft.messages import MAX_BATCH_BYTES, LogEntry, SnapshotOffer
 from raftmft.raft.progress import Progress
 from raftmft.raft.timing import Timing
@@ -43,9 +40,6 @@ class BaseEngine(SyncObj):
     `on_uncertain(first)` is called when the fate of the proposals at index `first` and above has become unknown, and
     `on_uncertain(None)` when that is true of the proposals that were forwarded to a leader.
     """
-
-    _SyncObj__raftLeader: Peer | None
-    _SyncObj__lastResponseTime: dict[str, float]
 
     def __init__(
         self,
@@ -112,7 +106,7 @@ class BaseEngine(SyncObj):
         super().__init__(Peer(member), others, conf, nodeClass=Peer, transportClass=Outbox)
         patches.check_attributes(self)
         self._poller = _NullPoller()
-        self.outbox: Outbox = self._SyncObj__transport
+        self.outbox = self._SyncObj__transport
         self._last_tick = patches.monotonic()
 
     # --- members -----------------------------------------------------------------------------------------------------
@@ -361,7 +355,7 @@ class BaseEngine(SyncObj):
     def _SyncObj__onLeaderChanged(self) -> None:
         self._on_uncertain(None)
 
-    def _SyncObj__onMessageReceived(self, node: Peer, message: Any) -> None:
+    def _SyncObj__onMessageReceived(self, node: Peer, message: object) -> None:
         raise AssertionError("messages come through Engine.receive")
 
 

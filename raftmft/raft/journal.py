@@ -20,14 +20,13 @@ from bisect import bisect_right
 from collections.abc import Callable
 from typing import Any
 
-from pysyncobj.journal import Journal as PysyncobjJournal
-
 from raftmft.errors import PromisesLost, RaftmftError
 from raftmft.immutable import immutable
 from raftmft.raft import segment
 from raftmft.raft.anchor import Anchor, LogImage, read_anchor
 from raftmft.raft.disk import UNREADABLE, Disk, OsDisk
 from raftmft.raft.journal_index import ENTRY_COST_BYTES, JournalIndex, NoBeginningError
+from raftmft.raft.library import PysyncobjJournal
 from raftmft.raft.messages import LogEntry
 from raftmft.raft.stretches import Segment, delete_segments, last_run, number_of, read_stretch, segment_names
 

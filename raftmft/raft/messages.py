@@ -300,7 +300,8 @@ def encode(message: Message) -> bytes:
     else:
         assert type(message) is ForwardReply
         fields = [6, message.term, message.placed]
-    return _PACKER.pack([FORMAT, *fields])
+    body: bytes = _PACKER.pack([FORMAT, *fields])
+    return body
 
 
 def decode(body: bytes) -> Message:
@@ -447,7 +448,7 @@ def _numbers(kind: Callable[..., Message]) -> Callable[..., Message]:
     return decoder
 
 
-_DECODERS: dict[int, tuple[int, Any]] = {
+_DECODERS: dict[int, tuple[int, Callable[..., Message]]] = {
     1: (5, _append_entries),
     2: (4, _append_reply),
     3: (3, _request_vote),

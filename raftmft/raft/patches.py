@@ -1,81 +1,51 @@
 """Checks and patches pysyncobj before a node uses it.
 
-pysyncobj is pinned to one version because `engine.py` overrides its private names. This module checks the version and
-those names, disables pickle in the library, allows a Journal object to be passed in, and lets a simulation replace the
-library's clock. It runs once, when `engine` is imported, and is idempotent.
+pysyncobj is pinned to one version because the engine overrides its private names, which library.pyi lists. This module
+checks the version and those names, disables pickle in the library, allows a Journal object to be passed in, and lets a
+simulation replace the library's clock. `install` runs when base.py is imported, and is idempotent.
 """
 
 from __future__ import annotations
 
+import ast
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import Any, NoReturn
+from pathlib import Path
+from typing import NoReturn
 
-import pysyncobj.journal
-import pysyncobj.pickle
-import pysyncobj.serializer
-import pysyncobj.syncobj
-import pysyncobj.tcp_connection
-from pysyncobj import SyncObj
-from pysyncobj.journal import Journal as PysyncobjJournal
-from pysyncobj.version import VERSION
+from raftmft.raft import library
+from raftmft.raft.library import VERSION, PysyncobjJournal, SyncObj
 
 PINNED = "0.3.17"
 
-METHODS = (
-    "_SyncObj__applyLogEntries",
-    "_SyncObj__generateRaftTimeout",
-    "_SyncObj__onBecomeLeader",
-    "_SyncObj__onLeaderChanged",
-    "_SyncObj__onMessageReceived",
-    "_SyncObj__onNodeConnected",
-    "_SyncObj__onNodeDisconnected",
-    "_SyncObj__sendAppendEntries",
-    "_SyncObj__setCurrentTerm",
-    "_SyncObj__setState",
-    "_SyncObj__tryLogCompaction",
-    "_checkCommandsToApply",
-    "_onTick",
-    "_isLeader",
-)
-"""Methods of SyncObj that engine.py overrides or calls."""
+STUB = Path(library.__file__).with_suffix(".pyi")
 
-ATTRIBUTES = (
-    "_SyncObj__connectedNodes",
-    "_SyncObj__lastResponseTime",
-    "_SyncObj__leaderCommitIndex",
-    "_SyncObj__otherNodes",
-    "_SyncObj__raftCommitIndex",
-    "_SyncObj__raftCurrentTerm",
-    "_SyncObj__raftElectionDeadline",
-    "_SyncObj__raftLastApplied",
-    "_SyncObj__raftLeader",
-    "_SyncObj__raftLog",
-    "_SyncObj__raftMatchIndex",
-    "_SyncObj__raftState",
-    "_SyncObj__selfNode",
-    "_SyncObj__transferInProgress",
-    "_SyncObj__transport",
-    "_SyncObj__votedForNodeId",
-    "_SyncObj__votesCount",
-    "_poller",
-)
-"""Attributes of a SyncObj that engine.py reads or writes."""
+
+def _declared_in_sync_obj() -> tuple[list[str], list[str]]:
+    """Returns the private methods and the attributes that the stub declares for SyncObj."""
+    classes = {node.name: node.body for node in ast.parse(STUB.read_bytes()).body if isinstance(node, ast.ClassDef)}
+    body = classes["SyncObj"]
+    methods = [node.name for node in body if isinstance(node, ast.FunctionDef) and node.name.startswith("_")]
+    attributes = [ast.unparse(node.target) for node in body if isinstance(node, ast.AnnAssign)]
+    return methods, attributes
+
+
+METHODS, ATTRIBUTES = _declared_in_sync_obj()
 
 
 class _NoPickle:
     """Replaces the pickle module inside pysyncobj. raftmft's messages, commands and files never use it."""
 
     @staticmethod
-    def _refuse(*_args: Any, **_kwargs: Any) -> NoReturn:
+    def _refuse(*_args: object, **_kwargs: object) -> NoReturn:
         raise AssertionError("pysyncobj tried to pickle or unpickle: raftmft never does")
 
     dump = dumps = load = loads = _refuse
     Pickler = Unpickler = _Unpickler = _refuse
 
     @staticmethod
-    def to_bytes(data: Any) -> bytes:
+    def to_bytes(data: bytes | str) -> bytes:
         """Does the same as pysyncobj's own helper."""
         return data if isinstance(data, bytes) else data.encode("utf-8")
 
@@ -88,18 +58,18 @@ def install() -> None:
     assert VERSION == PINNED, f"pysyncobj {VERSION} is installed, raftmft needs exactly {PINNED}"
     for name in METHODS:
         assert callable(getattr(SyncObj, name, None)), f"pysyncobj {VERSION} has no method {name}"
-    for module in (pysyncobj.syncobj, pysyncobj.serializer, pysyncobj.tcp_connection, pysyncobj.pickle):
+    for module in (library.syncobj, library.serializer, library.tcp_connection, library.pickle):
         assert hasattr(module, "pickle"), f"pysyncobj {VERSION}: {module.__name__} has no name 'pickle'"
         module.pickle = _NoPickle
-    for module in (pysyncobj.pickle, pysyncobj.journal):
+    for namespace in (library.pickle, library.journal):
         for name in ("dump", "dumps", "load", "loads"):
-            if hasattr(module, name):
-                setattr(module, name, _NoPickle._refuse)
-    pysyncobj.syncobj.createJournal = _given_journal
-    pysyncobj.syncobj.monotonicTime = monotonic
+            if hasattr(namespace, name):
+                setattr(namespace, name, _NoPickle._refuse)
+    library.syncobj.createJournal = _given_journal
+    library.syncobj.monotonicTime = monotonic
 
 
-def _given_journal(journal: Any) -> PysyncobjJournal:
+def _given_journal(journal: object) -> PysyncobjJournal:
     assert isinstance(journal, PysyncobjJournal), "raftmft gives pysyncobj its own Journal"
     return journal
 
@@ -122,8 +92,8 @@ def use_clock(clock: Callable[[], float]) -> Iterator[None]:
     """
     global monotonic
     before = monotonic
-    monotonic = pysyncobj.syncobj.monotonicTime = clock
+    monotonic = library.syncobj.monotonicTime = clock
     try:
         yield
     finally:
-        monotonic = pysyncobj.syncobj.monotonicTime = before
+        monotonic = library.syncobj.monotonicTime = before

@@ -8,17 +8,29 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Any
+from typing import Protocol, TypedDict
 
-from pysyncobj import SyncObj
-from pysyncobj.node import Node
-from pysyncobj.transport import Transport
-
+from raftmft.raft.library import Node, Transport
 from raftmft.raft.messages import AppendEntries, AppendReply, Message, RequestVote, encode
 
 
 class Peer(str, Node):
     """A member id as pysyncobj's Node. It equals the plain id, so ids can be used in the library's sets and maps."""
+
+
+class LibraryMessage(TypedDict):
+    """A vote request, which is the only message that pysyncobj still sends by itself."""
+
+    type: str
+    term: int
+    last_log_index: int
+    last_log_term: int
+
+
+class _Candidacy(Protocol):
+    """What a vote request needs from the engine (elections.py)."""
+
+    stands_for_its_leader: bool
 
 
 @dataclass(slots=True)
@@ -33,9 +45,9 @@ class Outgoing:
 class Outbox(Transport):
     """Collects messages. `take_early` returns those to send before the sync, and `take_late` those to send after it."""
 
-    def __init__(self, sync_obj: SyncObj, self_node: Node, other_nodes: set[Node]) -> None:
+    def __init__(self, sync_obj: _Candidacy, self_node: Peer, other_nodes: set[Peer]) -> None:
         super().__init__(sync_obj, self_node, other_nodes)
-        self._engine: Any = sync_obj
+        self._engine = sync_obj
         self.clock_ms: Callable[[], int] = lambda: 0
         """Returns this member's wall clock, which is included in every acknowledgment."""
         self._early: list[tuple[str, Message, Callable[[], None] | None]] = []
@@ -53,7 +65,7 @@ class Outbox(Transport):
         """Whether any message is waiting for a round, because it depends on the local disk."""
         return bool(self._late)
 
-    def send(self, node: Node, message: dict[str, Any]) -> bool:
+    def send(self, node: Peer, message: LibraryMessage) -> bool:
         """Queues pysyncobj's vote requests. engine.py overrides the code that sends the library's other messages."""
         assert message["type"] == "request_vote", f"pysyncobj sent {message['type']!r} by itself"
         self.late(

@@ -4,6 +4,7 @@ to be gone here.
 
 from __future__ import annotations
 
+import ast
 from collections.abc import Iterator
 from random import Random
 
@@ -16,7 +17,7 @@ from pysyncobj import SyncObj
 
 from raftmft.core.commands import Envelope, NoOp
 from raftmft.errors import CorruptFile, NotApplied, OutcomeUnknown
-from raftmft.raft import patches, proposals
+from raftmft.raft import library, patches, proposals
 from raftmft.raft.engine import CANDIDATE, FOLLOWER, LEADER
 from raftmft.raft.journal import Journal
 from raftmft.raft.messages import (
@@ -538,3 +539,38 @@ def test_pysyncobj_is_pinned_and_patched(monkeypatch: pytest.MonkeyPatch, stock:
     monkeypatch.delattr(SyncObj, "_SyncObj__onBecomeLeader")
     with pytest.raises(AssertionError, match="no method _SyncObj__onBecomeLeader"):
         patches.install()
+
+
+def test_an_engine_without_a_private_attribute_is_refused(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delattr(bench.replica.engine, "_SyncObj__votesCount")
+    with pytest.raises(AssertionError, match="no attribute _SyncObj__votesCount"):
+        patches.check_attributes(bench.replica.engine)
+
+
+def test_every_name_in_the_stub_exists_in_pysyncobj() -> None:
+    """SyncObj's attributes exist only in an instance, so every engine checks them itself."""
+
+    def declared(body: list[ast.stmt]) -> set[str]:
+        variables = {ast.unparse(node.target) for node in body if isinstance(node, ast.AnnAssign)}
+        return variables | {node.name for node in body if isinstance(node, ast.FunctionDef | ast.ClassDef)}
+
+    stub = ast.parse(patches.STUB.read_text()).body
+    classes = {node.name: node for node in stub if isinstance(node, ast.ClassDef)}
+    protocols = {name for name, node in classes.items() if "Protocol" in map(ast.unparse, node.bases)}
+    assert declared(stub) - protocols == set(library.__all__)
+
+    types = {name: name for name in classes.keys() - protocols}
+    types |= {
+        ast.unparse(node.target): ast.unparse(node.annotation) for node in stub if isinstance(node, ast.AnnAssign)
+    }
+    missing = []
+    for name, type_name in types.items():
+        if type_name in classes:
+            real = pysyncobj.SyncObjConf() if name == "SyncObjConf" else getattr(library, name)
+            members = declared(classes[type_name].body) - set(patches.ATTRIBUTES)
+            missing += [f"{name}.{member}" for member in members if not hasattr(real, member)]
+    assert not missing
+
+    # SyncObjConf accepts any keyword, and would ignore a misspelled one.
+    options = {node.arg for node in ast.walk(classes["SyncObjConf"]) if isinstance(node, ast.arg)} - {"self"}
+    assert options <= vars(pysyncobj.SyncObjConf()).keys()
