@@ -16,7 +16,7 @@ from __future__ import annotations
 import dataclasses
 import threading
 import typing
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from functools import cache
 from itertools import repeat
 from operator import attrgetter
@@ -79,7 +79,7 @@ class _Packers(threading.local):
     """One packer for each thread, because creating a packer takes longer than packing a command."""
 
     def __init__(self) -> None:
-        self.pack: Callable[[Any], bytes] = msgpack.Packer(use_bin_type=True).pack
+        self.pack: Callable[[object], bytes] = msgpack.Packer(use_bin_type=True).pack
 
 
 _PACKERS = _Packers()
@@ -149,7 +149,7 @@ def _rejection(value: Any) -> Rejection:
             raise FrameError("a rejection of no known shape")
 
 
-def _pack(value: Any) -> bytes:
+def _pack(value: object) -> bytes:
     try:
         return _PACKERS.pack(value)
     except (TypeError, ValueError, OverflowError) as error:  # UnicodeEncodeError is a ValueError
@@ -178,7 +178,7 @@ def _check_value(value: Any, depth: int = 0) -> None:
             raise FrameError(f"an outcome's value holds a {kind.__name__}")
 
 
-def _int(value: Any) -> int:
+def _int(value: object) -> int:
     if type(value) is not int or not _INT_MIN <= value <= _MAX_INT:
         raise FrameError(_NO_INTEGER)
     return value
@@ -202,7 +202,7 @@ def _convert(values: Iterable[Any], fields: Iterable[_Field]) -> list[Any]:
 
 
 @cache
-def _field(hint: Any, decodes: bool) -> _Field:
+def _field(hint: object, decodes: bool) -> _Field:
     """Describes an annotation for one direction. Raises TypeError if a command uses an unsupported type."""
     if hint in (int, str, bytes, bool):
         return _Field(hint.__name__, frozenset({hint}), None)
@@ -212,7 +212,7 @@ def _field(hint: Any, decodes: bool) -> _Field:
         present = _field(next(argument for argument in arguments if argument is not NoneType), decodes)
         return present._replace(kinds=present.kinds | {NoneType})
     if hint in _NESTED:
-        kind = hint
+        kind: type = hint
         convert = _decoder(hint) if decodes else _encoder(hint)
     elif origin is tuple and arguments[1:] == (...,):
         kind = tuple
@@ -235,7 +235,7 @@ def _sequence(item: _Field) -> _Convert:
 def _fixed(fields: list[_Field]) -> _Convert:
     length = len(fields)
 
-    def convert(values: Any) -> tuple[Any, ...]:
+    def convert(values: Sequence[object]) -> tuple[object, ...]:
         if len(values) != length:
             raise FrameError(f"a field that must have {length} items has {len(values)}")
         return tuple(_convert(values, fields))
@@ -243,7 +243,7 @@ def _fixed(fields: list[_Field]) -> _Convert:
     return convert
 
 
-def _fields(cls: Any, *, decodes: bool) -> dict[str, _Field]:
+def _fields(cls: type, *, decodes: bool) -> dict[str, _Field]:
     hints = typing.get_type_hints(cls)
     return {field.name: _field(hints[field.name], decodes) for field in dataclasses.fields(cls)}
 
@@ -258,7 +258,7 @@ def _command_decoder(kind: int) -> _Convert:
     return _decoder(COMMANDS[kind])
 
 
-def _encoder(cls: Any) -> _Convert:
+def _encoder(cls: type) -> _Convert:
     """Returns the function that converts an instance of a dataclass to the array of its fields."""
     fields = _fields(cls, decodes=False)
     checks = list(fields.values())
@@ -267,12 +267,12 @@ def _encoder(cls: Any) -> _Convert:
     return lambda record: _convert(values_of(record), checks)
 
 
-def _decoder(cls: Any) -> _Convert:
+def _decoder(cls: type) -> _Convert:
     """Returns the function that converts an array of fields to an instance of a dataclass."""
     checks = list(_fields(cls, decodes=True).values())
     length = len(checks)
 
-    def decode(values: Any) -> Any:
+    def decode(values: object) -> object:
         if type(values) is not list or len(values) != length:
             raise FrameError(f"{cls.__name__} must be an array of {length} fields")
         return cls(*_convert(values, checks))

@@ -23,9 +23,9 @@ class FrameError(ValueError):
     """The peer sent invalid data. The message is one line and never quotes that data."""
 
 
-def encode(value: Any) -> bytes:
+def encode(value: object) -> bytes:
     """Returns the frame for `value`. Tuples become lists. Raises TypeError for a type that msgpack does not support."""
-    body = msgpack.packb(value, use_bin_type=True)
+    body: bytes = msgpack.packb(value, use_bin_type=True)
     return LENGTH.pack(len(body)) + body
 
 

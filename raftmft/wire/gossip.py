@@ -235,7 +235,7 @@ class GossipCodec:
         kind: int,
         number: int,
         subject: str,
-        rumours: list[Any],
+        rumours: list[list[object]],
         session: _Session | None = None,
     ) -> bytes:
         peer = self._peer(to)
@@ -243,7 +243,7 @@ class GossipCodec:
             session = peer.current or next(reversed(peer.pending.values()), None)
         to_boot, issued = (session.boot, session.token) if session is not None else (b"", b"")
         self._seq += 1
-        body = msgpack.packb(
+        body: bytes = msgpack.packb(
             [self._me, to, self._boot, to_boot, self._seq, issued, echo, int(kind), number, subject, rumours],
             use_bin_type=True,
         )
@@ -317,7 +317,7 @@ def _parse(body: bytes, is_new_load: IsNewLoad) -> _Parsed:
     raise FrameError("a malformed gossip body")
 
 
-def _rumour_out(rumour: Rumour) -> list[Any]:
+def _rumour_out(rumour: Rumour) -> list[object]:
     load = rumour.load
     return [
         rumour.member,
@@ -328,7 +328,7 @@ def _rumour_out(rumour: Rumour) -> list[Any]:
     ]
 
 
-def _load_out(load: Load) -> tuple[Any, ...]:
+def _load_out(load: Load) -> tuple[object, ...]:
     return (
         _clamp(load.sessions),
         _clamp(load.bytes_per_s),
@@ -366,7 +366,7 @@ def _load_out(load: Load) -> tuple[Any, ...]:
     )
 
 
-def _rumour_in(value: Any, is_new_load: IsNewLoad) -> Rumour:
+def _rumour_in(value: object, is_new_load: IsNewLoad) -> Rumour:
     """Decodes a rumor. Additional fields from a later version are ignored."""
     match value:
         case [member, state, incarnation, load_seq, load, *_] if (
@@ -428,7 +428,7 @@ def _space_in(more: list[Any]) -> tuple[Disk, int, int, int, int, int]:
     return Disk.FINE, 0, 0, 0, 0, 0
 
 
-def _pair_in(more: list[Any]) -> tuple[int, int]:
+def _pair_in(more: list[object]) -> tuple[int, int]:
     """Decodes the next two numbers of a load report. Returns zeros if they are missing or invalid."""
     match more:
         case [first, second, *_] if _count(first) and _count(second):
@@ -436,12 +436,12 @@ def _pair_in(more: list[Any]) -> tuple[int, int]:
     return 0, 0
 
 
-def _number_in(more: list[Any]) -> int:
+def _number_in(more: list[object]) -> int:
     """Decodes the next number of a load report. Returns 0 if it is missing or invalid."""
     return more[0] if more and _count(more[0]) else 0
 
 
-def _activity_in(more: list[Any]) -> Activity | None:
+def _activity_in(more: list[object]) -> Activity | None:
     """Decodes the next field of a load report. Returns None if it is missing or invalid."""
     size = len(Activity._fields)
     match more:
@@ -450,7 +450,7 @@ def _activity_in(more: list[Any]) -> Activity | None:
     return None
 
 
-def _work_in(more: list[Any]) -> Work | None:
+def _work_in(more: list[object]) -> Work | None:
     """Decodes the next field of a load report. Returns None if it is missing or invalid."""
     match more:
         case [list(numbers), *_] if len(numbers) >= _WORK_FIELDS and _counts(numbers[:_WORK_FIELDS]):
@@ -466,7 +466,7 @@ def _position_in(more: list[Any]) -> Position | None:
     return None
 
 
-def _copy_lag_in(more: list[Any]) -> CopyLag | None:
+def _copy_lag_in(more: list[object]) -> CopyLag | None:
     """Decodes the next field of a load report. Returns None if it is missing or invalid."""
     match more:
         case [[size, seconds, is_growing, *_], *_] if _count(size) and _count(seconds):
@@ -491,19 +491,19 @@ def _small(numbers: tuple[int, ...]) -> list[int]:
     return [0 if number < 0 else int(number) if number < _SMALL else _SMALL for number in numbers]
 
 
-def _text(value: Any, limit: int) -> TypeGuard[str]:
+def _text(value: object, limit: int) -> TypeGuard[str]:
     return isinstance(value, str) and len(value) <= limit
 
 
-def _bytes(value: Any, size: int) -> TypeGuard[bytes]:
+def _bytes(value: object, size: int) -> TypeGuard[bytes]:
     """Whether `value` is a bytes object that is empty or has exactly `size` bytes."""
     return isinstance(value, bytes) and len(value) in (0, size)
 
 
-def _counts(values: Iterable[Any]) -> bool:
+def _counts(values: Iterable[object]) -> bool:
     """Whether all values pass `_count`. A datagram has about 200 numbers, so this avoids a call for each."""
     return not [value for value in values if type(value) is not int or not 0 <= value < _BIG]
 
 
-def _count(value: Any) -> TypeGuard[int]:
+def _count(value: object) -> TypeGuard[int]:
     return type(value) is int and 0 <= value < _BIG

@@ -83,12 +83,12 @@ class Verdict(NamedTuple):
     can_readmit: bool
 
 
-def decode_position(value: Any) -> Position:
+def decode_position(value: object) -> Position:
     """Decodes a Position."""
     return Position(*_typed(value, int, int))
 
 
-def decode_run(value: Any) -> Run:
+def decode_run(value: object) -> Run:
     """Decodes a Run."""
     run = Run(*_typed(value, bytes, int, bytes, int, int))
     if not len(run.origin) == len(run.id) == ID_BYTES:
@@ -96,7 +96,7 @@ def decode_run(value: Any) -> Run:
     return run
 
 
-def decode_account(value: Any) -> Account:
+def decode_account(value: object) -> Account:
     """Decodes an Account."""
     raw = Account(*_typed(value, bytes, bool, int, int, int, int, int, bytes, list, list))
     if not 0 < len(raw.runs) <= MAX_RUNS or len(raw.samples) > MAX_SAMPLES or len(raw.timeline) % MARK.size:
@@ -107,13 +107,13 @@ def decode_account(value: Any) -> Account:
     )
 
 
-def decode_verdict(value: Any) -> Verdict:
+def decode_verdict(value: object) -> Verdict:
     """Decodes a Verdict. A finding of a later version refuses the link without any other consequence."""
     finding, can_readmit = _typed(value, int, bool)
     return Verdict(Finding(finding) if finding <= max(Finding) else Finding.UNDECIDED, can_readmit)
 
 
-def _typed(value: Any, *types: type) -> list[Any]:
+def _typed(value: object, *types: type) -> list[Any]:
     if type(value) is not list or tuple(map(type, value[: len(types)])) != types:
         raise FrameError("a malformed history")
     known = value[: len(types)]

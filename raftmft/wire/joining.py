@@ -18,7 +18,7 @@ it.
 from __future__ import annotations
 
 from dataclasses import asdict, field, fields
-from typing import Any
+from typing import Any, TypeVar
 
 from blake3 import blake3
 
@@ -149,6 +149,9 @@ class Admitted:
     """Whether the cluster was restored and has not been resumed yet. Earlier versions omit it."""
 
 
+_Message = TypeVar("_Message", Challenge, Greeting, JoinRequest, RenewRequest, ReturnRequest, Admitted)
+
+
 def proof_key(cluster_key: bytes, token_hash: str) -> bytes:
     """Returns the MAC key with which members authenticate themselves to the bearer of one token."""
     return blake3(token_hash.encode(), key=blake3(cluster_key, derive_key_context=_PROOF_CONTEXT).digest()).digest()
@@ -164,9 +167,9 @@ def encode_challenge(challenge: Challenge) -> bytes:
     return frames.encode(asdict(challenge))
 
 
-def decode_challenge(value: Any) -> Challenge:
+def decode_challenge(value: object) -> Challenge:
     """Decodes a Challenge from a frame's value."""
-    challenge: Challenge = _fill(Challenge, value)
+    challenge = _fill(Challenge, value)
     if len(challenge.token) != HASH_CHARS or len(challenge.nonce) != NONCE_BYTES:
         raise FrameError("a malformed join challenge")
     return challenge
@@ -177,7 +180,7 @@ def encode_greeting(greeting: Greeting) -> bytes:
     return frames.encode(asdict(greeting))
 
 
-def decode_greeting(value: Any) -> Greeting:
+def decode_greeting(value: object) -> Greeting:
     """Decodes a Greeting from a frame's value."""
     if type(value) is dict and type(value.get("version")) is int and value["version"] != VERSION:
         raise FrameError(
@@ -214,24 +217,24 @@ def encode_request(kind: str, request: Request) -> bytes:
     return frames.encode([kind, asdict(request)])
 
 
-def decode_request(value: Any) -> tuple[str, dict[str, Any]]:
+def decode_request(value: object) -> tuple[str, dict[str, object]]:
     """Returns (kind, fields). The decoder for that kind validates the fields."""
     if type(value) is not list or len(value) != 2 or type(value[0]) is not str or type(value[1]) is not dict:
         raise FrameError("a malformed request")
     return value[0], value[1]
 
 
-def decode_join(table: dict[str, Any]) -> JoinRequest:
+def decode_join(table: dict[str, object]) -> JoinRequest:
     """Decodes the fields of a JOIN request."""
     return _fill(JoinRequest, {"echo": b"", **table})
 
 
-def decode_renew(table: dict[str, Any]) -> RenewRequest:
+def decode_renew(table: dict[str, object]) -> RenewRequest:
     """Decodes the fields of a RENEW request."""
     return _fill(RenewRequest, table)
 
 
-def decode_return(table: dict[str, Any]) -> ReturnRequest:
+def decode_return(table: dict[str, object]) -> ReturnRequest:
     """Decodes the fields of a RETURN request."""
     return _fill(ReturnRequest, table)
 
@@ -241,7 +244,7 @@ def encode_answer(status: str, value: Admitted | str) -> bytes:
     return frames.encode([status, value[:MAX_TEXT] if isinstance(value, str) else asdict(value)])
 
 
-def decode_answer(value: Any) -> tuple[str, Admitted | str]:
+def decode_answer(value: object) -> tuple[str, Admitted | str]:
     """Decodes an answer into (status, value)."""
     if type(value) is not list or len(value) != 2 or value[0] not in (OK, REFUSED, NO_QUORUM, UNKNOWN):
         raise FrameError("a malformed answer")
@@ -252,7 +255,7 @@ def decode_answer(value: Any) -> tuple[str, Admitted | str]:
     return value[0], value[1]
 
 
-def _fill(kind: type[Any], table: Any) -> Any:
+def _fill(kind: type[_Message], table: object) -> _Message:
     wanted = {f.name: _TYPES[str(f.type)] for f in fields(kind)}
     if type(table) is not dict or not table.keys() >= wanted.keys():
         raise FrameError(f"a malformed {kind.__name__}")

@@ -24,7 +24,7 @@ ignored or refused, and the connection stays open.
 from __future__ import annotations
 
 import struct
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import astuple
 from typing import Any
 
@@ -219,7 +219,7 @@ def encode_hello(hello: Hello) -> bytes:
     )
 
 
-def decode_hello(value: Any) -> Hello:
+def decode_hello(value: object) -> Hello:
     """Decodes a Hello of any version."""
     fields = _fields(value, "raftmft", "cluster", "channel", "member", "chain")
     hello = Hello(
@@ -252,7 +252,7 @@ def encode_welcome(welcome: Welcome) -> bytes:
     )
 
 
-def decode_welcome(value: Any) -> Welcome:
+def decode_welcome(value: object) -> Welcome:
     """Decodes a Welcome."""
     fields = _fields(value, "raftmft", "member", "refusal", "chain", "removed")
     if type(fields["removed"]) is not bool:
@@ -268,11 +268,11 @@ def decode_welcome(value: Any) -> Welcome:
     )
 
 
-def _encode_note(note: RecoveryNote | None) -> dict[str, Any]:
+def _encode_note(note: RecoveryNote | None) -> dict[str, object]:
     return {} if note is None else {"recovery": astuple(note)}
 
 
-def _decode_note(value: Any) -> RecoveryNote | None:
+def _decode_note(value: object) -> RecoveryNote | None:
     match value:
         case None:
             return None
@@ -292,7 +292,7 @@ def encode_control(kind: str, body: bytes | bytearray | memoryview) -> bytes:
     return frames.encode([kind, body])
 
 
-def decode_control(value: Any) -> tuple[str, bytes]:
+def decode_control(value: object) -> tuple[str, bytes]:
     """Decodes a control message into (kind, body)."""
     if type(value) is not list or len(value) != 2 or type(value[1]) is not bytes:
         raise FrameError("a control message must be [kind, body]")
@@ -302,9 +302,10 @@ def decode_control(value: Any) -> tuple[str, bytes]:
     return kind, body
 
 
-def encode_ask(seq: int, op: str, args: dict[str, Any]) -> bytes:
+def encode_ask(seq: int, op: str, args: Mapping[str, object]) -> bytes:
     """Returns the body of an ASK. Raises TypeError if `args` contains a type that msgpack does not support."""
-    return msgpack.packb([seq, op, args], use_bin_type=True)
+    body: bytes = msgpack.packb([seq, op, args], use_bin_type=True)
+    return body
 
 
 def decode_ask(body: bytes) -> tuple[int, str, dict[str, Any]]:
@@ -317,9 +318,10 @@ def decode_ask(body: bytes) -> tuple[int, str, dict[str, Any]]:
     return _number(value[0]), _text(value[1], MAX_NAME), value[2]
 
 
-def encode_answer(seq: int, status: str, value: Any) -> bytes:
+def encode_answer(seq: int, status: str, value: object) -> bytes:
     """Returns the body of an ANSWER. `value` is the result for OK, and one line of text for FAILED or BUSY."""
-    return msgpack.packb([seq, status, value], use_bin_type=True)
+    body: bytes = msgpack.packb([seq, status, value], use_bin_type=True)
+    return body
 
 
 def decode_answer(body: bytes) -> tuple[int, str, Any]:
@@ -336,7 +338,7 @@ def decode_answer(body: bytes) -> tuple[int, str, Any]:
 
 def encode_bulk(message: Bulk, body_length: int = 0) -> bytes:
     """Returns the prefix and header of a bulk message. The caller then sends the body of `body_length` bytes."""
-    detail: bytes | str | list[Any] = b""
+    detail: bytes | str | list[bytes | str] = b""
     code = _BULK_CODES[type(message)]
     if isinstance(message, Put) and message.then:
         code = _PASS_ON
@@ -349,7 +351,7 @@ def encode_bulk(message: Bulk, body_length: int = 0) -> bytes:
         detail = _cut(message.refusal)
     elif isinstance(message, Passed):
         detail = [message.member, _cut(message.refusal)]
-    header = msgpack.packb([code, message.seq, detail], use_bin_type=True)
+    header: bytes = msgpack.packb([code, message.seq, detail], use_bin_type=True)
     return BULK_PREFIX.pack(len(header), body_length) + header
 
 
@@ -417,25 +419,25 @@ def decode_chunks(body: bytes | bytearray, most: int) -> list[memoryview]:
     return chunks
 
 
-def _fields(value: Any, *names: str) -> dict[str, Any]:
+def _fields(value: object, *names: str) -> dict[str, object]:
     if type(value) is not dict or not value.keys() >= set(names):
         raise FrameError("a greeting with missing fields")
     return value
 
 
-def _number(value: Any) -> int:
+def _number(value: object) -> int:
     if type(value) is not int or not 0 <= value < MAX_SEQ:
         raise FrameError("a number of the wrong type or out of range")
     return value
 
 
-def _text(value: Any, limit: int, *, empty: bool = False) -> str:
+def _text(value: object, limit: int, *, empty: bool = False) -> str:
     if type(value) is not str or len(value) > limit or not (value or empty):
         raise FrameError("a string of the wrong type or length")
     return value
 
 
-def _chain(value: Any, limit: int = MAX_ENDORSEMENTS) -> Chain:
+def _chain(value: object, limit: int = MAX_ENDORSEMENTS) -> Chain:
     if type(value) is not list or len(value) > limit:
         raise FrameError("a chain of the wrong type or length")
     for link in value:
@@ -449,7 +451,7 @@ def _chain(value: Any, limit: int = MAX_ENDORSEMENTS) -> Chain:
     return tuple((certificate, signature) for certificate, signature in value)
 
 
-def _chunk_id(value: Any) -> bytes:
+def _chunk_id(value: object) -> bytes:
     if type(value) is not bytes or len(value) != ID_SIZE:
         raise FrameError("a malformed chunk id")
     return value

@@ -91,7 +91,7 @@ def encode_preface(key: bytes, preface: Preface) -> bytes:
     if preface.ftp is not None:
         version = VERSION_WITH_FTP
         more = [*more, astuple(preface.ftp)]
-    body = msgpack.packb(
+    body: bytes = msgpack.packb(
         [
             preface.address,
             preface.port,

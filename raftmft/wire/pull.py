@@ -62,7 +62,7 @@ class Result(NamedTuple):
     text: str = ""
 
 
-def encode(kind: Kind, value: Any = None) -> bytes:
+def encode(kind: Kind, value: object = None) -> bytes:
     """Returns a frame other than DATA."""
     body = msgpack.packb(value, unicode_errors="replace")
     return HEAD.pack(kind, len(body)) + bytes(body)
