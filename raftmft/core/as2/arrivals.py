@@ -49,7 +49,7 @@ class Target(NamedTuple):
 
 
 class Arrivals:
-    """Checks and applies As2Receive and As2Repeat. `inner` has the outermost handlers of uploads."""
+    """Checks and applies As2Receive and As2Repeat. `dispatch` is the machine's table of handlers, with all layers."""
 
     def __init__(
         self,
@@ -59,14 +59,14 @@ class Arrivals:
         profiles: ProfileStore,
         messages: MessageStore,
         outbox: MdnOutbox,
-        inner: Handlers,
+        dispatch: Handlers,
     ) -> None:
         self._state = context.state
         self._namespace = fs.namespace
         self._uploads = fs.uploads
         self._renaming = fs.renaming
         self._inspection = inspection
-        self._inner = inner
+        self._dispatch = dispatch
         self._profiles = profiles
         self._messages = messages
         self._outbox = outbox
@@ -168,10 +168,10 @@ class Arrivals:
         resolved = target.resolved
         self._namespace.sent_names.put(resolved.parent, resolved.name, [target.unnumbered])
         try:
-            upload = self._inner[BeginUpload](BeginUpload(command.session, resolved.path, truncate=True))["upload"]
+            upload = self._dispatch[BeginUpload](BeginUpload(command.session, resolved.path, truncate=True))["upload"]
             fields = (command.session, upload, command.manifest, command.placement, command.digest, Attrs(), 0, False)
             publish = Publish(*fields) if command.verdict is None else ScreenedPublish(*fields, command.verdict)
-            return self._inner[type(publish)](publish)
+            return self._dispatch[type(publish)](publish)
         except Refuse as refusal:
             refusal.cleanup = None  # the rollback also removes the upload
             raise

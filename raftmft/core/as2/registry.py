@@ -35,13 +35,18 @@ MAX_PROFILES = 100_000
 
 
 class ProfileRegistry(ProfileStore):
-    """Applies As2ProfileSet, and wraps the handler of ConnectionSet in `inner`."""
+    """Applies As2ProfileSet."""
 
-    def __init__(self, context: Context, inner: Handlers) -> None:
+    def __init__(self, context: Context) -> None:
         super().__init__(context.state, context.settings)
         self._audit = context.audit
-        self._inner_set_connection = inner[ConnectionSet]
-        self.handlers: Handlers = {As2ProfileSet: self._set, ConnectionSet: self._set_connection}
+        self._inner: Handlers = {}
+        self.handlers: Handlers = {As2ProfileSet: self._set}
+
+    def wrap(self, inner: Handlers) -> Handlers:
+        """Wraps the handler of ConnectionSet, to refuse a connection whose AS2 partner is missing."""
+        self._inner = inner
+        return {ConnectionSet: self._set_connection}
 
     def require(self, kind: str, name: str) -> Profile:
         """Returns a profile. Raises Refuse if it does not exist."""
@@ -50,7 +55,7 @@ class ProfileRegistry(ProfileStore):
         return profile
 
     def _set_connection(self, command: ConnectionSet) -> dict[str, Any]:
-        value = self._inner_set_connection(command)  # first, because it refuses a malformed connection
+        value = self._inner[ConnectionSet](command)  # first, because it refuses a malformed connection
         if command.spec and self._settings.level >= RELEASE_0_5:
             if name := json.loads(command.spec).get("as2_partner"):
                 self.require(PARTNER, str(name))

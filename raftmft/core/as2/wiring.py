@@ -15,11 +15,11 @@ from raftmft.core.identity.wiring import IdentityDomain
 from raftmft.core.inspection.wiring import InspectionDomain
 from raftmft.core.protocols import AS2
 from raftmft.core.rules.wiring import RulesDomain
-from raftmft.core.wiring import Context
+from raftmft.core.wiring import Context, combine
 
 
 class As2Domain:
-    """The components of AS2. `handlers` has the domain's own handlers, and wrappers for some of `inner`."""
+    """The components of AS2. `dispatch` is the machine's table of handlers, through which messages are stored."""
 
     def __init__(
         self,
@@ -28,18 +28,15 @@ class As2Domain:
         identity: IdentityDomain,
         rules: RulesDomain,
         inspection: InspectionDomain,
-        inner: Handlers,
+        dispatch: Handlers,
     ) -> None:
-        self.profiles = ProfileRegistry(context, inner)
+        self.profiles = ProfileRegistry(context)
         self.messages = MessageStore(context)
         self.awaited = AwaitedMdns(rules, self.messages)
         self.outbox = MdnOutbox(context, rules)
-        self.handlers: Handlers = dict(self.profiles.handlers)
-        self.handlers |= Evidence(context, fs).handlers
+        evidence = Evidence(context, fs)
         inspection.verdicts.on_release.append(self.messages.release)
-        self.handlers |= self.outbox.handlers | self.awaited.handlers
-        self.arrivals = Arrivals(context, fs, inspection.verdicts, self.profiles, self.messages, self.outbox, inner)
+        self.arrivals = Arrivals(context, fs, inspection.verdicts, self.profiles, self.messages, self.outbox, dispatch)
         identity.sessions.source_checks[AS2] = self.arrivals.check_login
-        self.handlers |= self.arrivals.handlers
         self.sending = Sending(self.messages, rules.events, self.awaited.settle)
-        self.handlers |= self.sending.handlers
+        self.handlers = combine(self.profiles, evidence, self.outbox, self.awaited, self.arrivals, self.sending)

@@ -8,7 +8,7 @@ from typing import Any
 
 from raftmft.core.as2.commands import As2ProfileSet
 from raftmft.core.audit.formats import iso
-from raftmft.core.command import RELEASE_0_6, Handlers
+from raftmft.core.command import RELEASE_0_6, Command, Handlers
 from raftmft.core.connections.commands import ConnectionSet, ConnectionUsed, PushHandOver
 from raftmft.core.connections.store import missing
 from raftmft.core.mail.commands import MailServerSet
@@ -39,9 +39,9 @@ def retry_period_ms(attempts: int) -> int:
 
 
 class DestinationHandlers:
-    """Records outages and pauses. `handlers` includes wrappers for some of the `inner` handlers."""
+    """Records outages and pauses."""
 
-    def __init__(self, context: Context, rules: RulesDomain, inner: Handlers) -> None:
+    def __init__(self, context: Context, rules: RulesDomain) -> None:
         self._state = context.state
         self._settings = context.settings
         self._audit = context.audit
@@ -49,7 +49,16 @@ class DestinationHandlers:
         self._events = rules.events
         self._registry = rules.registry
         self._store = rules.events.destinations
-        hooks: dict[Any, Callable[[Any], None]] = {
+        self.handlers: Handlers = {
+            DestinationReport: self._report,
+            EventsRoute: self._route,
+            EventsExpire: self._expire,
+            ConnectionPause: self._pause,
+        }
+
+    def wrap(self, inner: Handlers) -> Handlers:
+        """Wraps the handlers of the commands that change, test, retry or hand over a destination."""
+        hooks: dict[type[Command], Callable[[Any], None]] = {
             ConnectionSet: self._connection_set,
             ConnectionUsed: self._connection_tested,
             RuleSet: self._rule_set,
@@ -57,22 +66,9 @@ class DestinationHandlers:
             EventRetry: self._retried,
             EventsTake: self._taken,
             PushHandOver: self._handed_over,
+            As2ProfileSet: lambda command: self._hasten(MDN_URL + command.name),
         }
-        self.handlers: Handlers = {
-            DestinationReport: self._report,
-            EventsRoute: self._route,
-            EventsExpire: self._expire,
-            ConnectionPause: self._pause,
-            **{kind: partial(self._followed, inner[kind], hook) for kind, hook in hooks.items()},
-        }
-
-    def wrap_as2(self, inner: Handlers) -> Handlers:
-        """Returns a wrapper that tries the MDN URL of a changed AS2 partner again."""
-        return {
-            As2ProfileSet: partial(
-                self._followed, inner[As2ProfileSet], lambda command: self._hasten(MDN_URL + command.name)
-            )
-        }
+        return {kind: partial(self._followed, inner[kind], hook) for kind, hook in hooks.items()}
 
     def expired(self, member: str, rule: str, one: Destination, now_ms: int) -> Event | None:
         """Returns an event that has waited for a destination for as long as its own attempts would have taken.

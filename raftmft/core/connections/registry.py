@@ -34,16 +34,17 @@ MAX_VALUE_CHARS = 1000
 class Connections(ConnectionStore):
     """The domain of connections."""
 
-    def __init__(self, context: Context) -> None:
+    def __init__(self, context: Context, rules: RulesDomain) -> None:
         super().__init__(context.state, context.settings)
         self._audit = context.audit
+        self._rules = rules
         self.lookup = Lookup(context.state, context.settings, "push", partial(rule_references.indexed_versions, self))
         self.jobs_using: Callable[[str], list[str]] = lambda name: []
         """Returns the sorted names of the pull jobs that need a connection."""
         self.on_redirect: Callable[[Connection], None] = lambda before: None
         """Called with the previous version of a connection that gets another server, user or directory."""
         self.on_success: Callable[[str], None] = lambda name: None
-        self.handlers: Handlers = {ConnectionSet: self._set, ConnectionUsed: self._used}
+        self.handlers: Handlers = {ConnectionSet: self._set, ConnectionUsed: self._used, PushHandOver: self._hand_over}
 
     def references(self, name: str) -> list[Reference]:
         """Returns what needs a connection."""
@@ -60,11 +61,11 @@ class Connections(ConnectionStore):
         return connection
 
     # --- apply ---------------------------------------------------------------------------------------------------
-    def wrap(self, inner: Handlers, rules: RulesDomain) -> Handlers:
-        """Returns wrappers for the `inner` handlers of rules. They refuse a rule whose connection is missing, and
-        record each attempt at a push as a use, which therefore costs no entry of its own. Also returns the handler of
-        PushHandOver.
+    def wrap(self, inner: Handlers) -> Handlers:
+        """Wraps the handlers of rules, to refuse a rule whose connection is missing, and to record each attempt at a
+        push as a use, which therefore costs no entry of its own.
         """
+        rules = self._rules
         set_rule = inner[RuleSet]
         record_attempt = inner[EventAttempt]
 
@@ -85,16 +86,17 @@ class Connections(ConnectionStore):
                     self.note_use(name, f"rule {event.rule}", event.member, error)
             return record_attempt(command)  # if this refuses, the use is rolled back
 
-        def hand_over(command: PushHandOver) -> dict[str, Any]:
-            event = rules.events.in_turn(command.event, command.turn)
-            if event.member != command.member or not self.rows("SELECT 1 FROM members WHERE id = ?", command.heir):
-                raise Refuse(Code.STALE_COMMAND, "the event has another owner, or the member was removed")
-            self._state.db.execute("UPDATE events SET member = ? WHERE id = ?", (command.heir, event.id))
-            rules.events.stirred.add((command.heir, event.rule))
-            return {}
-
         rules.waits.report = noted
-        return {RuleSet: checked, EventAttempt: noted, PushHandOver: hand_over}
+        return {RuleSet: checked, EventAttempt: noted}
+
+    def _hand_over(self, command: PushHandOver) -> dict[str, Any]:
+        events = self._rules.events
+        event = events.in_turn(command.event, command.turn)
+        if event.member != command.member or not self.rows("SELECT 1 FROM members WHERE id = ?", command.heir):
+            raise Refuse(Code.STALE_COMMAND, "the event has another owner, or the member was removed")
+        self._state.db.execute("UPDATE events SET member = ? WHERE id = ?", (command.heir, event.id))
+        events.stirred.add((command.heir, event.rule))
+        return {}
 
     def note_use(self, name: str, purpose: str, member: str, error: str = "") -> None:
         """Records the latest use of a connection, if it exists. `error` must not contain secrets."""

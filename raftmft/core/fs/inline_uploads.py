@@ -73,16 +73,15 @@ def check_length(command: PutFile | PublishInline) -> None:
 class InlineUploads:
     """Checks opens, and applies the commands of inline and staged uploads.
 
-    `publish` is the outermost handler of Publish. `has_rules` returns whether any rule exists, and `is_inspected`
-    whether an upload to a name may have to be inspected. `is_observed` returns whether something other than a rule must
-    learn of the CLOSE that follows an fsync, and `is_awaited` whether a batch's marker would wait for an upload.
+    `has_rules` returns whether any rule exists, and `is_inspected` whether an upload to a name may have to be
+    inspected. `is_observed` returns whether something other than a rule must learn of the CLOSE that follows an fsync,
+    and `is_awaited` whether a batch's marker would wait for an upload.
     """
 
     def __init__(
         self,
         context: Context,
         fs: FsDomain,
-        publish: Handler,
         has_rules: Callable[[], bool],
         is_inspected: Callable[[Principal, Resolved], bool],
         is_observed: Callable[[], bool] = lambda: False,
@@ -92,7 +91,7 @@ class InlineUploads:
         self._namespace = fs.namespace
         self._uploads = fs.uploads
         self._partials = fs.partials
-        self._publish = publish
+        self._publish: Handler = fs.publisher.publish
         self._has_rules = has_rules
         self._is_inspected = is_inspected
         self._is_observed = is_observed
@@ -104,6 +103,11 @@ class InlineUploads:
             PublishStaged: self._publish_staged,
             PrepareOverwrite: self._prepare_overwrite,
         }
+
+    def publish_through(self, inner: Handlers) -> Handlers:
+        """Makes these commands publish through the `inner` handler of Publish. Wraps nothing."""
+        self._publish = inner[Publish]
+        return {}
 
     def prepare(self, session: int, path: Path, *, truncate: bool, mode: int | None) -> Prepared | None:
         """Checks an open with CREAT, and changes nothing. `mode` is that of a new file.

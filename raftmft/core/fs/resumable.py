@@ -83,7 +83,7 @@ class ResumableUploads:
         }
 
     def wrap(self, inner: Handlers, publishing: list[type[Any]], is_postponed: Callable[[Any], bool]) -> Handlers:
-        """Returns the outermost handlers of Checkpoint and of the commands that publish an upload.
+        """Wraps the handlers of Checkpoint and of the commands that publish an upload.
 
         `is_postponed` returns whether such a command will only tell the client to try again.
         """

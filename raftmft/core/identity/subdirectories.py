@@ -87,20 +87,22 @@ def usable_start_directory(namespace: Namespace, user: str) -> str:
 
 
 class Subdirectories:
-    """Applies SubdirectoriesCreate, and wraps the `inner` handlers for logins and new names."""
+    """Applies SubdirectoriesCreate, and creates missing subdirectories for other commands."""
 
-    def __init__(
-        self, state: State, namespace: Namespace, trash_store: TrashStore, audit: AuditWriter, inner: Handlers
-    ) -> None:
+    def __init__(self, state: State, namespace: Namespace, trash_store: TrashStore, audit: AuditWriter) -> None:
         self._state = state
         self._namespace = namespace
         self._trash_store = trash_store
         self._audit = audit
-        self._inner = dict(inner)
-        self.handlers: Handlers = {
+        self._inner: Handlers = {}
+        self.handlers: Handlers = {SubdirectoriesCreate: self._create_listed}
+
+    def wrap(self, inner: Handlers) -> Handlers:
+        """Wraps the handlers of logins and of the commands that create a name."""
+        self._inner = inner
+        return {
             **dict.fromkeys(_NEW_NAME, self._before_write),
             **dict.fromkeys((Login, ClientLogin, ProtocolLogin, FtpLogin), self._login),
-            SubdirectoriesCreate: self._create_listed,
         }
 
     def after_changes(self, changes: Sequence[Change]) -> None:

@@ -48,10 +48,8 @@ class IdentityDomain:
     `dispatch` is the machine's own table of handlers. Plans look up their steps in it once it is complete.
     """
 
-    def __init__(self, context: Context, fs: FsDomain, dispatch: Handlers) -> None:
+    def __init__(self, context: Context, fs: FsDomain, trash_store: TrashStore, dispatch: Handlers) -> None:
         state, settings, options, audit = context
-        self._context = context
-        self._namespace = fs.namespace
         profiles = fs.namespace.profiles
 
         self.admin_tokens = AdminTokens(state, settings, audit)
@@ -86,6 +84,8 @@ class IdentityDomain:
             self.default_trash,
         )
         self.plans = Plans(state, settings, self.staging, self.config_changes, dispatch, audit)
+        self.subdirectories = Subdirectories(state, fs.namespace, trash_store, audit)
+        self.config_changes.create_directories = self.subdirectories.after_changes
         restored_trees = RestoredTrees(state, profiles.catalog, self.config_changes, audit)
         temporary_users = TemporaryUsers(profiles.catalog, self.users, self.managers, audit)
 
@@ -105,16 +105,12 @@ class IdentityDomain:
             self.plans,
             restored_trees,
             temporary_users,
+            self.api_keys,
+            self.default_trash,
+            self.subdirectories,
         )
-        self.handlers |= combine(self.api_keys, self.default_trash)
         self.handlers[UserAdd] = self.default_trash.with_update(self.handlers[UserAdd])
         for change in (UserSet, UserKeyAdd):
             self.handlers[change] = temporary_users.guarded(self.handlers[change])
         for kind in _FOR_MANAGERS:
             self.handlers[kind] = self.managers.guarded(self.handlers[kind])
-
-    def with_subdirectories(self, inner: Handlers, trash_store: TrashStore) -> Handlers:
-        """Returns wrappers for those `inner` handlers that must create a user's missing subdirectories."""
-        subdirectories = Subdirectories(self._context.state, self._namespace, trash_store, self._context.audit, inner)
-        self.config_changes.create_directories = subdirectories.after_changes
-        return subdirectories.handlers

@@ -27,22 +27,24 @@ _HOLDS = "a file in the directory waits for its inspection; try again later"
 
 
 class Guards:
-    """The wrappers. `handlers` replace the corresponding handlers of `inner`, and call them."""
+    """Applies ScreenedRename, and guards the other commands that change a name."""
 
-    def __init__(
-        self, state: State, namespace: Namespace, uploads: Uploads, inspection: Inspection, inner: Handlers
-    ) -> None:
+    def __init__(self, state: State, namespace: Namespace, uploads: Uploads, inspection: Inspection) -> None:
         self._state = state
         self._namespace = namespace
         self._uploads = uploads
         self._inspection = inspection
         self._scope = inspection.scope
         self._held = inspection.pending
-        self._inner = dict(inner)
+        self._inner: Handlers = {}
         self._moves = Moves(state, namespace)
-        self.handlers: Handlers = {
+        self.handlers: Handlers = {ScreenedRename: self._inspected}
+
+    def wrap(self, inner: Handlers) -> Handlers:
+        """Wraps the handlers that change names. ScreenedRename calls the inner handler of Rename too."""
+        self._inner = inner
+        return {
             Rename: self._rename,
-            ScreenedRename: self._inspected,
             Link: self._link,
             Symlink: self._symlink,
             SetStat: self._setstat,

@@ -57,7 +57,7 @@ def _refusal_text(verdict: Verdict) -> str:
 
 
 class Inspection:
-    """Enforces inspection at CLOSE, and decides on pending files. `publish` is the Publish handler that it wraps."""
+    """Enforces inspection at CLOSE, and decides on pending files."""
 
     def __init__(
         self,
@@ -67,7 +67,6 @@ class Inspection:
         partials: Partials,
         uploads: Uploads,
         publisher: Publisher,
-        publish: Handler,
         registry: RuleRegistry,
         audit: AuditWriter,
     ) -> None:
@@ -76,7 +75,7 @@ class Inspection:
         self._partials = partials
         self._uploads = uploads
         self._publisher = publisher
-        self._publish = publish
+        self._publish: Handler = publisher.publish
         self._registry = registry
         self._audit = audit
         self._settings = settings
@@ -93,11 +92,15 @@ class Inspection:
         self.may_be_only_copy: Callable[[int], bool] = lambda session: False
         """Says that a session cannot send a file again. Its file stays pending if the inspection is inconclusive."""
         self.handlers: Handlers = {
-            Publish: self._plain,
             ScreenedPublish: self._inspected,
             HeldVerdict: self._judged,
             HeldDecide: self._decided,
         }
+
+    def wrap(self, inner: Handlers) -> Handlers:
+        """Wraps the handler of Publish. ScreenedPublish calls the same inner handler."""
+        self._publish = inner[Publish]
+        return {Publish: self._plain}
 
     # --- cases, for the node -------------------------------------------------------------------------------------
     def case_of_publish(self, command: Publish) -> Case | None:

@@ -47,13 +47,17 @@ class Visitor(NamedTuple):
 
 
 class Identities:
-    """Applies VisitorLogin, and remembers whose each session and each resumable upload is."""
+    """Remembers which visitor each session and each resumable upload belongs to."""
 
-    def __init__(self, context: Context, inner: Handlers) -> None:
+    def __init__(self, context: Context) -> None:
         self._state = context.state
         self._settings = context.settings
-        self._login = inner[VisitorLogin]
-        self.handlers: Handlers = {VisitorLogin: self._log_in}
+        self._inner: Handlers = {}
+
+    def wrap(self, inner: Handlers) -> Handlers:
+        """Wraps the handler of VisitorLogin."""
+        self._inner = inner
+        return {VisitorLogin: self._log_in}
 
     @property
     def is_on(self) -> bool:
@@ -121,7 +125,7 @@ class Identities:
 
     def _log_in(self, command: VisitorLogin) -> dict[str, Any]:
         db = self._state.db
-        value = self._login(command)
+        value = self._inner[VisitorLogin](command)
         who = session_of(self._state, value["session"])
         if not who.is_visitor or not 0 < len(command.visitor) <= MAX_IDENTITY_CHARS:
             raise Refuse(Code.INVALID, "the login does not name a link and its visitor")

@@ -80,10 +80,10 @@ def method_of(link: int, email: str) -> str:
 
 
 class Visitors(VisitorPolicy):
-    """Decides what visitors may do. `handlers` wrap those of `inner`."""
+    """Decides what visitors may do."""
 
     def __init__(
-        self, state: State, records: ShareLinkRecords, fs: FsDomain, identities: Identities, uses: Uses, inner: Handlers
+        self, state: State, records: ShareLinkRecords, fs: FsDomain, identities: Identities, uses: Uses
     ) -> None:
         self._state = state
         self._records = records
@@ -92,8 +92,12 @@ class Visitors(VisitorPolicy):
         self._uses = uses
         self._renaming = fs.renaming
         self._uploads = fs.uploads
-        self._inner = dict(inner)
-        self.handlers: Handlers = {BeginUpload: self._begin, Publish: self._publish, ScreenedPublish: self._publish}
+        self._inner: Handlers = {}
+
+    def wrap(self, inner: Handlers) -> Handlers:
+        """Wraps the handlers of an upload."""
+        self._inner = inner
+        return {BeginUpload: self._begin, Publish: self._publish, ScreenedPublish: self._publish}
 
     def check_login(self, uid: int, source_id: str) -> None:
         """Raises Refuse unless this is the ID of a usable link of the user."""

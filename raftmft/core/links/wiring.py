@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from raftmft.core.command import Handlers
 from raftmft.core.fs.wiring import FsDomain
 from raftmft.core.identity.wiring import IdentityDomain
 from raftmft.core.inspection.verdicts import Inspection
@@ -25,7 +24,7 @@ from raftmft.core.wiring import Context, combine
 
 
 class ShareLinksDomain:
-    """The components for share links. `handlers` has their own handlers, and wrappers for some of `inner`."""
+    """The components for share links, and their handlers."""
 
     def __init__(
         self,
@@ -35,7 +34,6 @@ class ShareLinksDomain:
         mail: MailDomain,
         inspection: Inspection,
         trash_store: TrashStore,
-        inner: Handlers,
     ) -> None:
         state = context.state
         namespace = fs.namespace
@@ -51,7 +49,7 @@ class ShareLinksDomain:
             context.audit,
             self.history,
         )
-        self.identities = Identities(context, inner)
+        self.identities = Identities(context)
         self._notices = notices = Notices(state, namespace.profiles, mail)
         self.uses = Uses(state, self.history, self.identities, notices)
         self.drafts = Drafts(context, self.records, namespace, trash_store)
@@ -67,13 +65,12 @@ class ShareLinksDomain:
             self.drafts,
         )
         self.sending = sending
-        self.visitors = Visitors(state, self.records, fs, self.identities, self.uses, inner)
+        self.visitors = Visitors(state, self.records, fs, self.identities, self.uses)
         self.mail_problems = MailProblems(context, self.records, mail.outbox, notices)
         self.unlocking = Unlocking(context, self.records, identity.brute_force, mail)
         self.downloads = DownloadCounter(context, self.records, namespace, self.visitors)
-        self.handlers = combine(self.registry, sending, self.identities, self.visitors, self.unlocking, self.downloads)
-        self.handlers |= LinkChanges(state, self.records, self.registry, sending, mail.outbox).handlers
-        self.handlers |= self.drafts.handlers
+        changes = LinkChanges(state, self.records, self.registry, sending, mail.outbox)
+        self.handlers = combine(self.registry, sending, self.unlocking, self.downloads, changes, self.drafts)
         fs.opens.downloads.visitor_of = self.identities.of_session
         fs.opens.downloads.on_complete = self.uses.downloaded
         inspection.on_release.append(self.uses.released)

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from functools import partial
+
+from raftmft.core import commands as c
 from raftmft.core import levels
 from raftmft.core.acme.orders import AcmeOrders
 from raftmft.core.as2.wiring import As2Domain
@@ -15,7 +18,6 @@ from raftmft.core.connections.registry import Connections
 from raftmft.core.expectations.registry import Expectations
 from raftmft.core.fs.archives import Archives
 from raftmft.core.fs.bulk_apply import NewFiles, NewOpens, Series
-from raftmft.core.fs.commands import OpenRead, Publish, PublishStaged, PutFile, RegisterUpload
 from raftmft.core.fs.descriptions import Descriptions
 from raftmft.core.fs.inline_uploads import InlineUploads
 from raftmft.core.fs.preconditions import Preconditions
@@ -28,19 +30,15 @@ from raftmft.core.identity.access import removed_senders
 from raftmft.core.identity.access.catalog import Catalog
 from raftmft.core.identity.access.profiles import Profiles
 from raftmft.core.identity.wiring import IdentityDomain
-from raftmft.core.imports.commands import ImportEntry
 from raftmft.core.imports.handlers import Imports
 from raftmft.core.imports.removal import ImportRemovals
 from raftmft.core.imports.series import ImportedFiles
-from raftmft.core.inspection.commands import ScreenedPublish
 from raftmft.core.inspection.wiring import InspectionDomain
 from raftmft.core.levels import Features
 from raftmft.core.links.sendings.wiring import SendingsDomain
 from raftmft.core.links.wiring import ShareLinksDomain
 from raftmft.core.machine.access_time import move_back_deadlines
-from raftmft.core.machine.commands import NoOp
 from raftmft.core.mail.wiring import MailDomain
-from raftmft.core.members.commands import Refound
 from raftmft.core.members.local_failures import LocalFailures
 from raftmft.core.members.wiring import MembersDomain
 from raftmft.core.option_store import Options
@@ -63,11 +61,10 @@ from raftmft.core.rules.wiring import RulesDomain
 from raftmft.core.settings import Settings
 from raftmft.core.state import State
 from raftmft.core.web_accounts.acceptance import Acceptance
-from raftmft.core.web_accounts.commands import UserSignIn
 from raftmft.core.web_accounts.password_reviews import PasswordReviews
 from raftmft.core.web_accounts.password_tokens import PasswordTokens
 from raftmft.core.web_accounts.wiring import WebAccountsDomain
-from raftmft.core.wiring import Context, combine
+from raftmft.core.wiring import Context, Layer, add_layers, combine
 
 
 class Domains:
@@ -76,8 +73,8 @@ class Domains:
     _state: State
 
     def __init__(self, state: State, known: Features) -> None:
-        self._handlers: Handlers = {NoOp: lambda _: {}}
-        handlers = self._handlers
+        # Components register callbacks with earlier ones, and those run in the order of construction.
+        self._handlers: Handlers = {c.NoOp: lambda _: {}}
         audit = AuditWriter(state)
         self.settings = Settings(state)
         self.options = Options(state, self.settings, audit)
@@ -86,133 +83,83 @@ class Domains:
         context = Context(state, self.settings, self.options, audit)
 
         fs = FsDomain(context, self.profiles)
-        self.blocked_symlinks = fs.blocked_symlinks
         self.retention = Retention(state, fs.namespace, fs.browser, fs.partials, fs.uploads, audit)
+        trash = self.retention.trash_store
         self.audit_archive = AuditArchive(state, self.settings, fs.uploads.check_content, audit)
         self.audit_expiry = AuditExpiry(context, self.retention)
-        identity = IdentityDomain(context, fs, handlers)
+        identity = IdentityDomain(context, fs, trash, self._handlers)
         members = MembersDomain(context, known, fs, identity)
         rules = RulesDomain(context, fs, members)
-        handlers |= combine(fs, self.retention, self.audit_archive, self.audit_expiry, identity, members, rules)
         self.mail = MailDomain(context, rules)
-        handlers |= self.mail.handlers
 
         web_accounts = WebAccountsDomain(context, self.profiles, identity)
-        handlers |= web_accounts.handlers
-        self.password_tokens = PasswordTokens(context, self.profiles, identity, self.mail, handlers[UserSignIn])
+        sign_in = web_accounts.handlers[c.UserSignIn]
+        self.password_tokens = PasswordTokens(context, self.profiles, identity, self.mail, sign_in)
         self.acceptance = Acceptance(context, self.profiles, identity, self.password_tokens)
-        handlers |= self.password_tokens.handlers | self.acceptance.handlers
         self._password_reviews = PasswordReviews(
             context, self.profiles, identity.users, web_accounts.self_service, self.mail
         )
-        self.password_ages = self._password_reviews.ages
-        handlers |= self._password_reviews.handlers
-        handlers[Refound] = self.password_tokens.with_end_of_all(handlers[Refound])
+
         self.backups = Backups(context, members.registry)
         self.pause = RestorePause(context, rules, self.retention, self._abandon_jobs)
         self.restore = RestoreSource(context)
         self.logo = Logo(context)
-        handlers |= combine(self.backups, self.pause, self.restore, self.logo)
         self._acme = AcmeOrders(context, members.registry)
-        handlers |= self._acme.handlers
-        self.file_restore = RestoreHandlers(state, fs, self.retention.trash_store, rules.registry, audit)
-        self.imports = Imports(context, fs, self.retention.trash_store, rules.registry)
+        self.file_restore = RestoreHandlers(state, fs, trash, rules.registry, audit)
+        self.imports = Imports(context, fs, trash, rules.registry)
         self.expectations = Expectations(context, fs, rules, self.mail)
         self.resumable = ResumableUploads(context, fs)
-        handlers |= combine(self.file_restore, self.imports, self.expectations, self.resumable)
         self.import_removals = ImportRemovals(context, fs.namespace, self.imports)
-        handlers |= self.import_removals.handlers
-        self.connections = Connections(context)
+        self.connections = Connections(context, rules)
         self.gateways = Gateways(context)
         self.local_failures = LocalFailures(context, members.registry)
-        handlers |= combine(self.connections, self.gateways, self.local_failures)
+        self.outages = DestinationHandlers(context, rules)
 
-        # Each layer wraps the handlers before it, so a command passes through the last layer first. The order decides
-        # which refusal a command gets, and must therefore be the same in all versions.
-        handlers |= rules.with_triggers(handlers)
-        handlers |= self.connections.wrap(handlers, rules)
-        self.outages = DestinationHandlers(context, rules, handlers)
-        handlers |= self.outages.handlers
-        inspection = InspectionDomain(context, fs, identity, rules, handlers)
-        handlers |= inspection.handlers
-        self.batches = wire_batches(context, fs, rules, inspection.verdicts)
-        handlers |= self.batches.handlers
-        actions = ActionsDomain(context, fs, rules, inspection, handlers)
-        handlers |= actions.handlers
+        inspection = InspectionDomain(context, fs, identity, rules)
+        verdicts = inspection.verdicts
+        self.batches = wire_batches(context, fs, rules, verdicts)
+        actions = ActionsDomain(context, fs, rules, inspection)
         self.rule_runs = Runs(context, fs, rules, actions.deliveries, self.batches.store)
-        self.resends = Resends(context, fs, rules, self.rule_runs, self.retention.trash_store, self.batches.store)
+        self.resends = Resends(context, fs, rules, self.rule_runs, trash, self.batches.store)
         self.recalls = Recalls(
             context,
             fs,
-            self.retention.trash_store,
+            trash,
             self.file_restore,
             identity.sessions,
             rules.events,
             self.batches.store,
             self.expectations,
         )
-        handlers |= combine(self.rule_runs, self.resends, self.recalls)
-        handlers |= rules.with_move_budget(handlers)
-        handlers |= identity.with_subdirectories(handlers, self.retention.trash_store)
         self.inline_uploads = InlineUploads(
             context,
             fs,
-            handlers[Publish],
-            lambda: rules.registry.exist,
-            inspection.verdicts.scope.may_apply,
-            lambda: bool(rules.triggers.observer),
-            self.batches.collector.is_awaited,
+            has_rules=lambda: rules.registry.exist,
+            is_inspected=verdicts.scope.may_apply,
+            is_observed=lambda: bool(rules.triggers.observer),
+            is_awaited=self.batches.collector.is_awaited,
         )
-        handlers |= self.inline_uploads.handlers
-        handlers |= {kind: rules.block_events.registering(handlers[kind]) for kind in (RegisterUpload, PublishStaged)}
-        self.share_links = ShareLinksDomain(
-            context, fs, identity, self.mail, inspection.verdicts, self.retention.trash_store, handlers
-        )
-        handlers |= self.share_links.handlers
-        self.sendings = SendingsDomain(context, fs, inspection.verdicts, self.share_links, handlers)
-        handlers |= self.sendings.handlers
-        handlers |= self.resumable.wrap(handlers, [Publish, ScreenedPublish], inspection.verdicts.is_postponed)
+        self.share_links = ShareLinksDomain(context, fs, identity, self.mail, verdicts, trash)
+        self.sendings = SendingsDomain(context, fs, verdicts, self.share_links)
         self._pulls = PullsDomain(
-            context,
-            fs,
-            self.resumable,
-            inspection.verdicts,
-            members.registry,
-            identity.sessions,
-            self.connections,
-            handlers,
+            context, fs, self.resumable, verdicts, members.registry, identity.sessions, self.connections
         )
         self.pulls = self._pulls.store
-        handlers |= self._pulls.handlers
-        handlers |= Discards(context, fs, self.resumable, inspection.verdicts.withdraw).handlers
+        discards = Discards(context, fs, self.resumable, verdicts.withdraw)
         self.user_trash = UserTrash(state, fs.namespace, fs.uploads, audit, identity.users.names.tenure)
-        handlers |= combine(
-            Preconditions(state, fs.namespace, fs.uploads, handlers),
-            self.user_trash,
-            Archives(state, fs.namespace, fs.opens.downloads, audit),
-        )
-        self.as2 = As2Domain(context, fs, identity, rules, inspection, handlers)
+        preconditions = Preconditions(state, fs.namespace, fs.uploads, self._handlers)
+        archives = Archives(state, fs.namespace, fs.opens.downloads, audit)
+        self.as2 = As2Domain(context, fs, identity, rules, inspection, self._handlers)
         self.batches.is_unconfirmed = lambda event: (
             bool(actions.deliveries.unconfirmed(event.id)) or self.as2.messages.is_unsettled(event.id, event.state)
         )
-        handlers |= self.as2.handlers | self.outages.wrap_as2(self.as2.handlers)
         self.access = AccessInventory(
             context, self.profiles, identity, web_accounts.sign_ins, self.password_tokens, self.share_links.records
         )
-        handlers |= Revocation(context, identity, web_accounts, self.share_links.registry).handlers
+        revocation = Revocation(context, identity, web_accounts, self.share_links.registry)
         self.renaming = Renaming(
             context, fs.namespace, identity, rules, self.expectations, self._pulls.jobs, self.retention.keepers
         )
-        handlers |= self.renaming.handlers
-
-        # A series bypasses the layers, so it must not admit a command on which one of them would act.
-        self._series: dict[type[Command], Series] = {
-            PutFile: NewFiles(context, fs, lambda: state.cache.may_have_rows["rules"] or bool(rules.triggers.observer)),
-            OpenRead: NewOpens(state, fs.opens),
-            ImportEntry: ImportedFiles(state, fs, self.imports),
-        }
-        self._open_series: Series | None = None
-
         members.upgrade.lookups = [
             rules.registry.lookup,
             self.expectations.store.lookup,
@@ -220,6 +167,67 @@ class Domains:
             self.pulls.lookup,
             identity.managers.lookup,
         ]
+
+        # Each command has its handler in exactly one of these, so their order does not matter.
+        self._handlers |= combine(
+            fs,
+            identity,
+            members,
+            rules,
+            web_accounts,
+            inspection,
+            actions,
+            discards,
+            preconditions,
+            archives,
+            revocation,
+            self.retention,
+            self.audit_archive,
+            self.audit_expiry,
+            self.mail,
+            self.password_tokens,
+            self.acceptance,
+            self._password_reviews,
+            self.backups,
+            self.pause,
+            self.restore,
+            self.logo,
+            self._acme,
+            self.file_restore,
+            self.imports,
+            self.expectations,
+            self.resumable,
+            self.import_removals,
+            self.connections,
+            self.gateways,
+            self.local_failures,
+            self.outages,
+            self.batches,
+            self.rule_runs,
+            self.resends,
+            self.recalls,
+            self.inline_uploads,
+            self.share_links,
+            self.sendings,
+            self._pulls,
+            self.user_trash,
+            self.as2,
+            self.renaming,
+        )
+        add_layers(self._handlers, self._layers(identity, web_accounts, rules, inspection, actions))
+
+        # A series bypasses the layers, so it must not admit a command on which one of them would act.
+        self._series: dict[type[Command], Series] = {
+            c.PutFile: NewFiles(
+                context, fs, lambda: state.cache.may_have_rows["rules"] or bool(rules.triggers.observer)
+            ),
+            c.OpenRead: NewOpens(state, fs.opens),
+            c.ImportEntry: ImportedFiles(state, fs, self.imports),
+        }
+        self._open_series: Series | None = None
+
+        self.blocked_symlinks = fs.blocked_symlinks
+        self.password_ages = self._password_reviews.ages
         self.descriptions = Descriptions(state, fs.namespace, fs.partials, fs.reservations)
         self.search = FileSearch(state, fs.namespace, self.descriptions)
         self.reservations = fs.reservations
@@ -267,6 +275,49 @@ class Domains:
         self.deliveries = actions.deliveries
         self.skips = actions.skips
         self.claims = actions.claims
+
+    def _layers(
+        self,
+        identity: IdentityDomain,
+        web_accounts: WebAccountsDomain,
+        rules: RulesDomain,
+        inspection: InspectionDomain,
+        actions: ActionsDomain,
+    ) -> list[Layer]:
+        """Returns the layers around the handlers, innermost first. A command passes through them from the last one up.
+
+        The order decides which rejection a command gets, and must therefore be the same in all versions.
+        tests/core/machine/test_layer_order.py has the resulting order for each command.
+        """
+        publishes: list[type[Command]] = [c.Publish, c.ScreenedPublish]
+        renames = [c.Rename, c.ScreenedRename]
+        logins = [c.Login, c.ClientLogin, c.ProtocolLogin, c.FtpLogin]
+        new_names = [c.BeginUpload, c.ResumableCreate, c.NoteSentName, c.Mkdir, c.Symlink, c.Link, *renames]
+        destination_settings = [c.ConnectionSet, c.RuleSet, c.MailServerSet, c.As2ProfileSet]
+        destination_uses = [c.ConnectionUsed, c.EventRetry, c.EventsTake, c.PushHandOver]
+        wrap_resumable = partial(
+            self.resumable.wrap, publishing=publishes, is_postponed=inspection.verdicts.is_postponed
+        )
+        return [
+            Layer(web_accounts.wrap, [c.SessionKill, c.UserTotp, c.OwnApiKeyAdd]),
+            Layer(self.password_tokens.wrap, [c.Refound]),
+            Layer(rules.with_triggers, [c.BeginUpload, c.Publish, c.EndUpload]),
+            Layer(self.connections.wrap, [c.RuleSet, c.EventAttempt]),
+            Layer(self.outages.wrap, [*destination_settings, *destination_uses]),
+            Layer(inspection.verdicts.wrap, [c.Publish]),
+            Layer(inspection.guards.wrap, [c.Rename, c.Link, c.Symlink, c.SetStat, c.Remove, c.Rmdir]),
+            Layer(actions.senders.wrap, [c.BeginUpload, c.Checkpoint, *publishes, c.SetStat, c.Remove, *renames]),
+            Layer(rules.move_budget.wrap, renames),
+            Layer(identity.subdirectories.wrap, [*logins, *new_names]),
+            Layer(self.inline_uploads.publish_through, []),  # inline and staged uploads skip the later layers
+            Layer(rules.with_blocks, [c.RegisterUpload, c.PublishStaged]),
+            Layer(self.share_links.identities.wrap, [c.VisitorLogin]),
+            Layer(self.share_links.visitors.wrap, [c.BeginUpload, *publishes]),
+            Layer(self.sendings.rejections.wrap, [c.Remove]),
+            Layer(wrap_resumable, [c.Checkpoint, *publishes]),
+            Layer(self._pulls.uploads.wrap, [c.ResumableCreate, c.ResumablePut, c.Mkdir, *publishes]),
+            Layer(self.as2.profiles.wrap, [c.ConnectionSet]),
+        ]
 
     def _abandon_jobs(self) -> None:
         """Ends the work in progress that a restored state contains."""

@@ -12,7 +12,6 @@ from __future__ import annotations
 import sqlite3
 
 from raftmft.core.audit.log import AuditWriter
-from raftmft.core.fs.commands import Publish
 from raftmft.core.fs.inline_uploads import InlineUploads
 from raftmft.core.fs.wiring import FsDomain
 from raftmft.core.identity.access.catalog import Catalog
@@ -87,7 +86,6 @@ class StateView:
         self.inline_uploads = InlineUploads(
             context,
             self.fs,
-            self.fs.handlers[Publish],
             self._has_rules,
             lambda _, resolved: bool(resolved.inode) or self._has_rules(),
         )

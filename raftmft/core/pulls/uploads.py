@@ -41,7 +41,7 @@ Value = dict[str, Any]
 
 
 class PullUploads:
-    """`handlers` replace those of `inner`, and call them."""
+    """Confines and records what the sessions of pull jobs store."""
 
     def __init__(
         self,
@@ -50,7 +50,6 @@ class PullUploads:
         pending: PendingFiles,
         store: PullStore,
         records: FileRecords,
-        inner: Handlers,
     ) -> None:
         self._state = context.state
         self._settings = context.settings
@@ -60,10 +59,14 @@ class PullUploads:
         self._pending = pending
         self._store = store
         self._records = records
-        self._inner = dict(inner)
+        self._inner: Handlers = {}
         self._resumables = ResumableStore(context.state)
         self._renaming = fs.renaming
-        self.handlers: Handlers = {
+
+    def wrap(self, inner: Handlers) -> Handlers:
+        """Wraps the handlers that a pull job uses to store a file."""
+        self._inner = inner
+        return {
             ResumableCreate: self._create,
             ResumablePut: self._put,
             Mkdir: self._mkdir,

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from raftmft.core.command import Handlers
 from raftmft.core.connections.registry import Connections
 from raftmft.core.fs.resumable import ResumableUploads
 from raftmft.core.fs.wiring import FsDomain
@@ -19,7 +18,7 @@ from raftmft.core.wiring import Context, combine
 
 
 class PullsDomain:
-    """The components of pull jobs. `handlers` has the domain's own handlers, and wrappers for some of `inner`."""
+    """The components of pull jobs, and their handlers."""
 
     def __init__(
         self,
@@ -30,19 +29,17 @@ class PullsDomain:
         members: Members,
         sessions: Sessions,
         connections: Connections,
-        inner: Handlers,
     ) -> None:
         self.store = store = PullStore(context.state, context.settings)
         self.records = records = FileRecords(context.state, context.settings, store, resumable)
         self.jobs = PullJobs(context, store, records, members, sessions, connections, fs.namespace.profiles)
         inspection.on_release.append(records.released)
         inspection.on_refusal.append(records.refused)
-        uploads = PullUploads(context, fs, inspection.pending, store, records, inner)
-        inspection.may_be_only_copy = uploads.may_be_only_copy
+        self.uploads = PullUploads(context, fs, inspection.pending, store, records)
+        inspection.may_be_only_copy = self.uploads.may_be_only_copy
         self.handlers = combine(
             self.jobs,
             records,
             FileAccounting(context, store, records),
-            uploads,
             Rescues(context, fs.uploads, inspection.pending, store, records),
         )

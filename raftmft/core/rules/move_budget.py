@@ -53,7 +53,7 @@ Rows = list[tuple[int, int, int, int]]
 
 
 class MoveBudget:
-    """Wraps the rename handlers. `handlers` replace the corresponding handlers of `inner`, and call them."""
+    """Limits the work that one move may cause."""
 
     def __init__(
         self,
@@ -62,7 +62,6 @@ class MoveBudget:
         namespace: Namespace,
         registry: RuleRegistry,
         triggers: Triggers,
-        inner: Handlers,
     ) -> None:
         self._state = state
         self._settings = settings
@@ -70,8 +69,12 @@ class MoveBudget:
         self._registry = registry
         self._moves = Moves(state, namespace)
         self._triggers = triggers
-        self._inner = dict(inner)
-        self.handlers: Handlers = dict.fromkeys((Rename, ScreenedRename), self._rename)
+        self._inner: Handlers = {}
+
+    def wrap(self, inner: Handlers) -> Handlers:
+        """Wraps the handlers of a rename."""
+        self._inner = inner
+        return dict.fromkeys((Rename, ScreenedRename), self._rename)
 
     def _rename(self, command: Rename | ScreenedRename) -> dict[str, Any]:
         if self._settings.level >= SAFE_TRASH and command.source and command.target:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from raftmft.core.command import Handlers
-from raftmft.core.fs.commands import BeginUpload, EndUpload, Publish
+from raftmft.core.fs.commands import BeginUpload, EndUpload, Publish, PublishStaged, RegisterUpload
 from raftmft.core.fs.wiring import FsDomain
 from raftmft.core.members.wiring import MembersDomain
 from raftmft.core.rules.attempts import Attempts
@@ -23,8 +23,6 @@ class RulesDomain:
 
     def __init__(self, context: Context, fs: FsDomain, members: MembersDomain) -> None:
         state, settings, options, audit = context
-        self._context = context
-        self._namespace = fs.namespace
         self.registry = RuleRegistry(state, settings, fs.namespace.profiles, audit)
         self.events = Events(state, settings, options, members.registry, self.registry, audit)
         self.attempts = Attempts(settings, self.registry, self.events, audit)
@@ -33,19 +31,18 @@ class RulesDomain:
         self.backlog = Backlog(state, self.registry)
         self.triggers = Triggers(state, fs.namespace, self.registry, self.events)
         self.block_events = BlockEvents(state, fs.namespace, self.events, self.triggers)
+        self.move_budget = MoveBudget(state, settings, fs.namespace, self.registry, self.triggers)
         audit.listener = self.triggers.recorded
         self.handlers = combine(self.registry, self.events, self.attempts, self.waits, self.triggers, self.block_events)
 
     def with_triggers(self, inner: Handlers) -> Handlers:
-        """Returns wrappers for the `inner` handlers of an upload, which decide when its event is created."""
+        """Wraps the handlers of an upload, to decide when its event is created."""
         return {
             BeginUpload: self.block_events.beginning(self.triggers.beginning(inner[BeginUpload])),
             Publish: self.triggers.publishing(inner[Publish]),
             EndUpload: self.triggers.ending(inner[EndUpload]),
         }
 
-    def with_move_budget(self, inner: Handlers) -> Handlers:
-        """Returns wrappers for the `inner` handlers of a rename, which limit the work that one move may cause."""
-        return MoveBudget(
-            self._context.state, self._context.settings, self._namespace, self.registry, self.triggers, inner
-        ).handlers
+    def with_blocks(self, inner: Handlers) -> Handlers:
+        """Wraps the handlers that begin an upload without BeginUpload, to stop waiting for an earlier file's blocks."""
+        return {kind: self.block_events.registering(inner[kind]) for kind in (RegisterUpload, PublishStaged)}

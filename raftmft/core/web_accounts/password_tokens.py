@@ -29,6 +29,7 @@ from raftmft.core.mail.limits import HOUR_MS, Limit
 from raftmft.core.mail.outbox import Message
 from raftmft.core.mail.server import stored_server
 from raftmft.core.mail.wiring import MailDomain
+from raftmft.core.members.commands import Refound
 from raftmft.core.options import MAIL_USER_KEY, ON, PASSWORD_RESET_KEY, PUBLIC_URL_KEY
 from raftmft.core.outcome import Code
 from raftmft.core.protocols import HTTPS
@@ -335,15 +336,16 @@ class PasswordTokens:
         """Deletes the user's tokens, withdraws their messages, and returns the number of tokens."""
         return self._end("uid = ?", uid)
 
-    def with_end_of_all(self, refound: Handler) -> Handler:
+    def wrap(self, inner: Handlers) -> Handlers:
         """Wraps the handler of Refound, so that no token outlives a restore or recovery."""
+        refound = inner[Refound]
 
-        def handler(command: Any) -> dict[str, Any]:
+        def handler(command: Refound) -> dict[str, Any]:
             value = refound(command)
             self._end("1")
             return value
 
-        return handler
+        return {Refound: handler}
 
     def sweep(self) -> bool:
         """Deletes expired tokens, and returns True if there may be more. An unsent message remains, as a failure."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from raftmft.core.command import Handlers
 from raftmft.core.identity.access.profiles import Profiles
 from raftmft.core.identity.commands import SessionKill
 from raftmft.core.identity.credentials.commands import OwnApiKeyAdd, UserTotp
@@ -15,14 +16,20 @@ from raftmft.core.wiring import Context, combine
 
 
 class WebAccountsDomain:
-    """The components, and their handlers, which include wrappers for three of `identity`."""
+    """The components, and their handlers."""
 
     def __init__(self, context: Context, profiles: Profiles, identity: IdentityDomain) -> None:
         self.sign_ins = UserSignIns(context, identity.users, identity.sessions, identity.totp)
         self.self_service = SelfService(context, profiles, identity.users, identity.totp, self.sign_ins)
-        self.handlers = combine(self.sign_ins, self.self_service, Enrollment(context, identity, self.sign_ins))
-        self.handlers |= Provisioning(profiles, identity, self.sign_ins.provider).handlers
+        enrollment = Enrollment(context, identity, self.sign_ins)
+        provisioning = Provisioning(profiles, identity, self.sign_ins.provider)
+        self.handlers = combine(self.sign_ins, self.self_service, enrollment, provisioning)
         self.handlers[UserUnbind] = identity.managers.guarded(self.handlers[UserUnbind])
-        self.handlers[SessionKill] = self.sign_ins.with_sign_out(identity.handlers[SessionKill])
-        self.handlers[UserTotp] = self.self_service.with_requirement(identity.handlers[UserTotp])
-        self.handlers[OwnApiKeyAdd] = self.self_service.with_confirmation(identity.handlers[OwnApiKeyAdd])
+
+    def wrap(self, inner: Handlers) -> Handlers:
+        """Wraps the handlers of identity that also concern a user's sign-ins."""
+        return {
+            SessionKill: self.sign_ins.with_sign_out(inner[SessionKill]),
+            UserTotp: self.self_service.with_requirement(inner[UserTotp]),
+            OwnApiKeyAdd: self.self_service.with_confirmation(inner[OwnApiKeyAdd]),
+        }

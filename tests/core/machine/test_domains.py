@@ -9,7 +9,7 @@ import pytest
 from raftmft.core import commands as c
 from raftmft.core import levels
 from raftmft.core.command import BASELINE, RELEASE_0_4, Command, InPlan, by_wire_number, command
-from raftmft.core.wiring import combine
+from raftmft.core.wiring import Layer, add_layers, combine
 from tests.support.core.machine_world import World, open_machine
 
 pytestmark = pytest.mark.slow
@@ -78,6 +78,12 @@ def test_the_released_steps_of_plans_never_change() -> None:
 def test_two_components_cannot_handle_the_same_command(world: World) -> None:
     with pytest.raises(TypeError, match="more than one component handles BanRemove"):
         combine(world.machine.bans, world.machine.users, world.machine.bans)
+
+
+def test_a_layer_wraps_exactly_the_commands_that_it_declares() -> None:
+    layer = Layer(lambda inner: {c.Mkdir: inner[c.Mkdir], c.Rmdir: inner[c.Rmdir]}, [c.Mkdir, c.Remove])
+    with pytest.raises(TypeError, match="differs from its declaration in Remove, Rmdir"):
+        add_layers(dict.fromkeys([c.Mkdir, c.Rmdir, c.Remove], lambda _: {}), [layer])
 
 
 def test_the_feature_levels_run_the_sql_of_all_domains() -> None:

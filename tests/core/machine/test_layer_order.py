@@ -100,7 +100,7 @@ def inner_handler(handler, kind):
         return next(filter(is_function, handler.args), None)
     if not ismethod(handler):
         return next(filter(is_function, getclosurevars(handler).nonlocals.values()), None)
-    for name in ("_inner", "_publish", "_login", "_inner_set_connection"):
+    for name in ("_inner", "_publish"):
         if name in handler.__code__.co_names and (held := vars(handler.__self__).get(name)):
             return held.get(kind) if isinstance(held, dict) else held
     return None
@@ -126,4 +126,4 @@ def test_a_command_that_applies_another_one_enters_at_its_released_layer(machine
 def test_plans_conditional_commands_and_as2_messages_pass_through_all_layers(machine) -> None:
     assert machine.plans._handlers is machine._handlers
     assert machine._handlers[c.ConditionalPublish].__self__._dispatch is machine._handlers
-    assert machine.as2.arrivals._inner is machine._handlers
+    assert machine.as2.arrivals._dispatch is machine._handlers

@@ -9,7 +9,7 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import Any
 
-from raftmft.core.command import Handler, Handlers
+from raftmft.core.command import Handlers
 from raftmft.core.fs.commands import Remove
 from raftmft.core.fs.namespace import Namespace
 from raftmft.core.fs.private_paths import is_private
@@ -23,15 +23,19 @@ from raftmft.core.state import Refuse, State
 
 
 class Rejections:
-    """Maintains the table that links/drafts.py checks. `handlers` wraps `remove`."""
+    """Maintains the table that links/drafts.py checks."""
 
-    def __init__(self, state: State, namespace: Namespace, inspection: Inspection, remove: Handler) -> None:
+    def __init__(self, state: State, namespace: Namespace, inspection: Inspection) -> None:
         self._state = state
         self._namespace = namespace
-        self._inner = remove
+        self._inner: Handlers = {}
         self._on_lost = inspection.on_lost
         inspection.on_lost = self._lost
-        self.handlers: Handlers = {Remove: self._remove}
+
+    def wrap(self, inner: Handlers) -> Handlers:
+        """Wraps the handler of Remove."""
+        self._inner = inner
+        return {Remove: self._remove}
 
     def _lost(self, facts: dict[str, Any], number: int) -> None:
         self._on_lost(facts, number)
@@ -47,7 +51,7 @@ class Rejections:
 
     def _remove(self, command: Remove) -> dict[str, Any]:
         if command.path[:1] != STORAGE:
-            return self._inner(command)
+            return self._inner[Remove](command)
         found = self._namespace.find(writer(self._state, command.session).user, command.path, follow=False)
         was_rejected = (
             is_private(found)
@@ -56,7 +60,7 @@ class Rejections:
             ).rowcount
         )
         try:
-            return self._inner(command)
+            return self._inner[Remove](command)
         except Refuse as refusal:
             if not was_rejected or refusal.rejection.code != Code.NOT_FOUND:
                 raise

@@ -37,7 +37,7 @@ _FINAL = (Code.EXISTS, Code.PERMISSION, Code.IS_A_DIRECTORY)
 
 
 class Senders:
-    """The wrappers. `handlers` replace those of `inner`, and behave differently only from feature level 6."""
+    """Applies OpenChecksum, and shows senders the tombstones of their uploads."""
 
     def __init__(
         self,
@@ -50,7 +50,6 @@ class Senders:
         events: Events,
         inspection: Inspection,
         audit: AuditWriter,
-        inner: Handlers,
     ) -> None:
         self._state = state
         self._namespace = namespace
@@ -62,9 +61,13 @@ class Senders:
         self._inspection = inspection
         self._audit = audit
         self._events = events
-        self._inner = dict(inner)
-        self.handlers: Handlers = {
-            OpenChecksum: self._open_checksum,
+        self._inner: Handlers = {}
+        self.handlers: Handlers = {OpenChecksum: self._open_checksum}
+
+    def wrap(self, inner: Handlers) -> Handlers:
+        """Wraps the handlers that a sender uses. The wrappers change nothing below feature level 6."""
+        self._inner = inner
+        return {
             BeginUpload: self._begin,
             SetStat: self._setstat,
             Remove: self._remove,

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from raftmft.core.command import Handlers
 from raftmft.core.fs.wiring import FsDomain
 from raftmft.core.inspection.wiring import InspectionDomain
 from raftmft.core.rules.actions.files import FileActions
@@ -17,11 +16,9 @@ from raftmft.core.wiring import Context, combine
 
 
 class ActionsDomain:
-    """The components for file actions. `handlers` has their own handlers, and wrappers for some of `inner`."""
+    """The components for file actions, and their handlers."""
 
-    def __init__(
-        self, context: Context, fs: FsDomain, rules: RulesDomain, inspection: InspectionDomain, inner: Handlers
-    ) -> None:
+    def __init__(self, context: Context, fs: FsDomain, rules: RulesDomain, inspection: InspectionDomain) -> None:
         state = context.state
         audit = context.audit
         self.tombstones = Tombstones(state, fs.namespace)
@@ -35,7 +32,6 @@ class ActionsDomain:
             rules.events,
             inspection.verdicts,
             audit,
-            inner,
         )
         targets = Targets(state, fs.namespace, fs.partials, fs.uploads, audit)
         self.deliveries = Deliveries(state, fs.namespace)
