@@ -12,10 +12,10 @@ from dataclasses import dataclass
 from raftmft.store import runs
 from raftmft.store.errors import IndexDamaged, StoreBroken, StoreFull
 from raftmft.store.format import pack_numbers, unpack_numbers
-from raftmft.store.index_files import IndexFiles
+from raftmft.store.index_files import IndexFiles, RootState
 from raftmft.store.reserve import reserve_bytes
 from raftmft.store.runs import PREFIXES, Run, RunWriter
-from raftmft.store.table import ChunkTable
+from raftmft.store.table import NO_SEARCH, ChunkTable
 from raftmft.store.writer import NO_ROOM
 
 BUFFERED = 1 << 16
@@ -24,6 +24,8 @@ MAX_BUFFERS_ADDING = 2
 """At this multiple of BUFFERED, new copies are refused."""
 MAX_BUFFERS_FREEING = 3
 """At this multiple of BUFFERED, changes that free space are refused too."""
+RETRY_SHARE = 8
+"""After a caller's own attempt to write has failed, the next one waits for BUFFERED / RETRY_SHARE further changes."""
 UNLOGGED_BYTES = 256 << 10
 """The amount of changes after which the log is written."""
 MAX_LOG_BYTES = 16 << 20
@@ -57,7 +59,7 @@ class StoredTable(ChunkTable):
         self.on_due: Callable[[], None] | None = None
         """Called in any thread. It must not use the table."""
         self._is_announced = False
-        self._failed_at = 0
+        self._buffered_at_failure = 0
         self._broken: StoreBroken | None = None
         self._merges: list[_Merge] = []
         self._saved: tuple[Run, ...] = ()
@@ -70,16 +72,17 @@ class StoredTable(ChunkTable):
         """Raises StoreFull if too many changes are waiting to be written. With `may_write`, the caller can block."""
         if self._files is None or (self._buffered < BUFFERED and len(self._unlogged) < UNLOGGED_BYTES):
             return
-        if self._buffered >= BUFFERED and (may_write or self.on_due is None) and not self._has_just_failed():
+        has_keeper = self.on_due is not None
+        if self._buffered >= BUFFERED and (may_write or not has_keeper) and not self._has_just_failed():
             try:
-                for _ in range(INLINE_STEPS if self.on_due is None else 1):
+                for _ in range(1 if has_keeper else INLINE_STEPS):
                     if not self.maintain():
                         break
             except StoreFull:
-                self._failed_at = self._buffered
+                self._buffered_at_failure = self._buffered
         self._announce()
         if self._buffered >= BUFFERED * (MAX_BUFFERS_FREEING if frees_space else MAX_BUFFERS_ADDING):
-            self._failed_at = 0
+            self._buffered_at_failure = 0
             raise StoreFull(
                 f"{self._files.directory}: the chunk index cannot be written because the disk is full or "
                 "too slow; free space or check the disk"
@@ -122,10 +125,12 @@ class StoredTable(ChunkTable):
         if (state := files.read_root()) is not None:
             self._runs = tuple(Run(files.path(name), count) for name, count in state["runs"])
             self.segments.restore(state["segments"])
-            self._count, self._live_bytes = sum(self.segments.copies), sum(self.segments.live_bytes)
+            self._count = sum(self.segments.copies)
+            self._live_bytes = sum(self.segments.live_bytes)
             self._garbage = {name: unpack_numbers("Q", content) for name, content in state["garbage"].items()}
             self.garbage_count = sum(map(len, self._garbage.values()))
-            self.position, self.checked = state["position"], state["checked"]
+            self.position = state["position"]
+            self.checked = state["checked"]
             self._arrivals = bytearray(state["arrivals"])
             for kind, *arguments in files.read_log():
                 self._APPLY[kind](self, *arguments)
@@ -134,7 +139,7 @@ class StoredTable(ChunkTable):
 
     def _has_just_failed(self) -> bool:
         """Whether a caller's own attempt to write has failed, and few changes have been made since."""
-        return 0 <= self._buffered - self._failed_at < BUFFERED // 8
+        return 0 <= self._buffered - self._buffered_at_failure < BUFFERED // RETRY_SHARE
 
     def _announce(self) -> None:
         if not self._is_announced and (on_due := self.on_due) is not None:
@@ -188,42 +193,48 @@ class StoredTable(ChunkTable):
         """Writes the buffer and any small run as one run, and replaces the root. An error changes nothing."""
         small = [run for run in self._idle_runs() if run.count < BUFFERED // 2]
         writer = RunWriter(files.new_path(".run"), self._buffered + sum(run.count for run in small))
-        low = 0
         with self.lock:
             self._frozen, self._buffer = self._buffer, self._frozen
             buffered = self._buffered
             logged = len(self._unlogged)
             garbage = self._garbage.copy()
             lengths = list(map(len, garbage.values()))  # the arrays are only appended to, or replaced
-            state = {
+            state: RootState = {
                 "segments": self.segments.dump(),
                 "position": self.position,
                 "checked": self.checked,
                 "arrivals": bytes(self._arrivals),
+                "garbage": {},
+                "runs": [],
             }
         try:
             state["garbage"] = {
                 name: pack_numbers(garbage[name][:length]) for name, length in zip(garbage, lengths, strict=True)
             }
+            low = 0
             while low < PREFIXES:
                 high = runs.page_end(small, low, buffered)
                 writer.add(runs.page(small, runs.buffered_in(self._frozen, low, high), low, high))
                 low = high
             current = self._replacing(small, writer.finish())
-            files.write_root({**state, "runs": [(run.name, run.count) for run in current]})
+            state["runs"] = [(run.name, run.count) for run in current]
+            files.write_root(state)
         except BaseException:
-            with self.lock:
+            with self.lock:  # the frozen changes become the buffer again, followed by those that were made meanwhile
                 for older, newer in zip(self._frozen, self._buffer, strict=True):
                     older.update({chunk_id: older.get(chunk_id, b"") + more for chunk_id, more in newer.items()})
-                self._buffer, self._frozen = self._frozen, runs.new_buffer()
+                self._buffer = self._frozen
+                self._frozen = runs.new_buffer()
             raise
         with self.lock:
-            self._runs, self._frozen, self._last_read = current, runs.new_buffer(), ((), b"", b"")
+            self._runs = current
+            self._frozen = runs.new_buffer()
+            self._last_search = NO_SEARCH
             self._buffered -= buffered
             del self._unlogged[:logged]
         self._replaced = self._saved
         self._saved = current
-        self._failed_at = 0
+        self._buffered_at_failure = 0
         self._delete_unused(files)
 
     def _merge_step(self, files: IndexFiles) -> bool:
@@ -251,11 +262,12 @@ class StoredTable(ChunkTable):
             classes.setdefault(_size_class(run.count), []).append(run)
         groups = [group for group in classes.values() if len(group) >= FAN_IN]
         if not self._merges and sum(run.count for run in idle) > 2 * (self._count + BUFFERED):
-            groups.insert(0, idle)
+            groups.insert(0, idle)  # more than half of all entries are obsolete
         for group in groups:
             disk = os.statvfs(files.directory)
-            free = disk.f_bavail * disk.f_frsize - reserve_bytes(disk.f_blocks * disk.f_frsize, 0) // 2
-            if (self._count + BUFFERED if group is idle else sum(run.count for run in group)) * runs.ENTRY.size < free:
+            kept_bytes = reserve_bytes(disk.f_blocks * disk.f_frsize, segment_bytes=0) // 2
+            merged_count = self._count + BUFFERED if group is idle else sum(run.count for run in group)
+            if merged_count * runs.ENTRY.size < disk.f_bavail * disk.f_frsize - kept_bytes:
                 return group
         return []
 

@@ -28,6 +28,7 @@ from array import array
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from itertools import starmap
+from operator import itemgetter
 from typing import NamedTuple, Protocol
 
 from raftmft.core.manifest import ID_SIZE, MAX_STORED
@@ -62,6 +63,8 @@ DIGEST_MASK = (1 << 64) - 1
 
 Entry = tuple[bytes, int, int]
 """(chunk id, offset, length) of a copy in a segment."""
+offset_of = itemgetter(1)
+"""Returns the offset of an Entry."""
 
 
 class Location(NamedTuple):
@@ -106,12 +109,12 @@ class Record(NamedTuple):
 
 def aligned(offset: int) -> int:
     """Rounds `offset` up to the next position at which a record may begin."""
-    return offset + ALIGNMENT - 1 & -ALIGNMENT
+    return (offset + ALIGNMENT - 1) & -ALIGNMENT
 
 
 def record_size(length: int) -> int:
     """Returns the size of a record with `length` bytes of data, including its header and padding."""
-    return RECORD_HEADER + length + ALIGNMENT - 1 & -ALIGNMENT
+    return (RECORD_HEADER + length + ALIGNMENT - 1) & -ALIGNMENT
 
 
 def fingerprint(chunk_id: bytes, offset: int, length: int) -> int:
@@ -157,8 +160,8 @@ def parse_segment_name(name: str) -> tuple[str, int] | None:
 
 def last_number(segments: Iterable[str], writer: str) -> int:
     """Returns the highest number among the writer's segments, or 0."""
-    parsed = (parse_segment_name(name) for name in segments if name.startswith(writer))
-    return max((found[1] for found in parsed if found and found[0] == writer), default=0)
+    parsed = filter(None, (parse_segment_name(name) for name in segments if name.startswith(writer)))
+    return max((number for owner, number in parsed if owner == writer), default=0)
 
 
 def hint_name(segment: str) -> str:

@@ -21,7 +21,7 @@ from raftmft.store.checkpoints import UNLOGGED_BYTES, StoredTable
 from raftmft.store.errors import IndexDamaged, SegmentBusy, StoreFull
 from raftmft.store.format import Hint, Location, digest_of, fingerprint
 from raftmft.store.index_files import IndexFiles
-from raftmft.store.scan import Scan, scan
+from raftmft.store.scan import scan
 
 log = logging.getLogger(__name__)
 
@@ -29,6 +29,8 @@ LOCK_WAIT_S = 2.0
 """How long opening waits for processes that are exiting. Workers exit within 1 s of their node."""
 LOCK_POLL_S = 0.02
 PROGRESS_EVERY_S = 5.0
+_STAT_BLOCK_BYTES = 512
+"""The unit of `st_blocks`."""
 
 
 class ChunkIndex(StoredTable):
@@ -105,65 +107,74 @@ class ChunkIndex(StoredTable):
             self.gone(segment)
         unsealed = [segment for segment in present if not self._is_sealed(segment)]
         self.busy = []
-        give_up = time.monotonic() + lock_wait_s
+        deadline = time.monotonic() + lock_wait_s
         reported = time.monotonic()
         for done, segment in enumerate(unsealed):
             if time.monotonic() - reported >= PROGRESS_EVERY_S:
                 reported = time.monotonic()
                 log.info("building the chunk index: %d of %d segments read", done, len(unsealed))
-            while True:
-                try:
-                    self.adopt(segment)
-                except SegmentBusy:
-                    if time.monotonic() < give_up:
-                        time.sleep(LOCK_POLL_S)
-                        continue
-                    self.busy.append(segment)
-                break
-            if self.stored_since(self.checked, 0) is None:
+            if not self._adopt_before(segment, deadline):
+                self.busy.append(segment)
+            if self.stored_since(self.checked, limit=0) is None:
                 self._arrivals.clear()  # all chunks will be checked anyway
         self.changed = {segment for segment in unsealed if not self._value(self.segments.disk_bytes, segment)}
 
+    def _adopt_before(self, segment: str, deadline: float) -> bool:
+        """Like `adopt`, but waits for the segment's writer to exit. Returns False if it still runs at the deadline."""
+        while True:
+            try:
+                self.adopt(segment)
+            except SegmentBusy:
+                if time.monotonic() >= deadline:
+                    return False
+                time.sleep(LOCK_POLL_S)
+            else:
+                return True
+
     def seal(self, segment: str) -> bool:
         """Records the seal and disk usage of a finished segment. Returns False if it has no hint file. It blocks."""
-        measured = self._measure(segment)
+        measured = self._stamp(segment)
         if measured is None:
             return False
         stamp, status = measured
         hint = files.read_hint(self._directory, segment)
         is_usable = hint is not None and hint.end <= status.st_size
         digest = digest_of(format.unpack_entries(hint.entries)) if hint else 0
-        self._record(segment, stamp ^ digest if is_usable else 0, status)
+        self._record_seal(segment, (stamp ^ digest) if is_usable else 0, status)
         return True
 
     def disk_bytes(self, status: os.stat_result) -> int:
         """Returns the disk usage of a segment. Its holes count as used, unless they are known to free space."""
-        return status.st_blocks * 512 if self.holes_free_space else status.st_size
+        return status.st_blocks * _STAT_BLOCK_BYTES if self.holes_free_space else status.st_size
 
     def _is_sealed(self, segment: str) -> bool:
         """Whether the segment's files are unchanged and fully indexed. If so, records its disk usage."""
-        measured = self._measure(segment)
+        measured = self._stamp(segment)
+        if measured is None:
+            return False
+        stamp, status = measured
         with self.lock:
             row = self.segments.row(segment)
-            if measured is None or row < 0 or self.segments.seal[row] != measured[0] ^ self.segments.digest[row]:
+            if row < 0 or self.segments.seal[row] != stamp ^ self.segments.digest[row]:
                 return False
-            self.segments.set_disk_bytes(row, max(1, self.disk_bytes(measured[1])))
+            self.segments.set_disk_bytes(row, max(1, self.disk_bytes(status)))  # 0 would mean "not measured"
             return True
 
-    def _record(self, segment: str, seal: int, status: os.stat_result) -> None:
+    def _record_seal(self, segment: str, seal: int, status: os.stat_result) -> None:
         with self.lock:
             self._set_seal(segment, seal)
             self.segments.set_disk_bytes(self.segments.row(segment), max(1, self.disk_bytes(status)))
             self.changed.add(segment)
 
-    def _measure(self, segment: str) -> tuple[int, os.stat_result] | None:
+    def _stamp(self, segment: str) -> tuple[int, os.stat_result] | None:
         """Returns a number that changes with the segment or its hint file, and the segment's status, if both exist."""
         try:
             hint = os.stat(f"{self._directory}/{format.hint_name(segment)}")
             status = os.stat(f"{self._directory}/{segment}")
         except FileNotFoundError:
             return None
-        return hint.st_size << 32 | crc32(b"%d %d %d" % (hint.st_mtime_ns, status.st_size, status.st_mtime_ns)), status
+        crc = crc32(b"%d %d %d" % (hint.st_mtime_ns, status.st_size, status.st_mtime_ns))
+        return hint.st_size << 32 | crc, status
 
     def adopt(self, segment: str) -> None:
         """Syncs and finishes a segment whose writer has died, and indexes exactly its intact chunks.
@@ -202,10 +213,11 @@ class ChunkIndex(StoredTable):
         if hint is None or hint.end > size or salt not in (None, hint.salt):
             return False
         if salt is None:
-            self._found(segment, ["its header is damaged; its chunks are located through the hint file"])
+            self._report(segment, ["its header is damaged; its chunks are located through the hint file"])
         digest = self._match(segment, hint)
-        if (measured := self._measure(segment)) is not None:
-            self._record(segment, measured[0] ^ digest, measured[1])
+        if (measured := self._stamp(segment)) is not None:
+            stamp, status = measured
+            self._record_seal(segment, stamp ^ digest, status)
         return True
 
     def _match(self, segment: str, hint: Hint) -> int:
@@ -213,24 +225,22 @@ class ChunkIndex(StoredTable):
         digest = digest_of(format.unpack_entries(hint.entries))
         if self.digest(segment) != digest:
             self.load(segment, hint.entries)
-        if self.digest(segment) != digest:
+        if self.digest(segment) != digest:  # some garbage has been reclaimed, or is indexed too
             garbage = self.garbage(segment)
-            self.reclaimed(
-                segment,
-                garbage
-                - {
-                    fingerprint(*one)
-                    for one in format.unpack_entries(hint.entries)
-                    if fingerprint(*one) in garbage and not self._has(segment, one)
-                },
-            )
+            remaining = {
+                fingerprint(*entry)
+                for entry in format.unpack_entries(hint.entries)
+                if fingerprint(*entry) in garbage and not self._has(segment, entry)
+            }
+            self.reclaimed(segment, garbage - remaining)
         if self.digest(segment) != digest:  # some indexed copies never became durable, or have been reclaimed
             if self._is_opening:
                 self.drop(segment)
                 self.load(segment, hint.entries)
             else:  # this is slower, but the other copies never appear to be missing
-                for chunk_id, *place in set(self.entries_in(segment)).difference(format.unpack_entries(hint.entries)):
-                    self.discard(chunk_id, Location(segment, *place))
+                stale = set(self.entries_in(segment)).difference(format.unpack_entries(hint.entries))
+                for chunk_id, offset, length in stale:
+                    self.discard(chunk_id, Location(segment, offset, length))
         return digest
 
     def _scan_and_finish(self, segment: str, fd: int, salt: bytes | None) -> None:
@@ -239,19 +249,19 @@ class ChunkIndex(StoredTable):
         hinted = os.path.exists(os.path.join(self._directory, format.hint_name(segment)))
         if salt is None:
             if hinted or any(files.pread_readable(fd, format.SEGMENT_HEADER, 0)):
-                self._found(segment, ["its header is damaged; its chunks are lost on this node"])
+                self._report(segment, ["its header is damaged; its chunks are lost on this node"])
                 self.drop(segment)
                 self._on_lost()
                 return
             self.gone(segment)
             os.unlink(os.path.join(self._directory, segment))
             return
-        found: Scan = scan(fd, salt)
+        found = scan(fd, salt)
         if hinted:
-            self._found(segment, ["its hint file was damaged and is being rebuilt"])
-        self._found(segment, found.problems)
+            self._report(segment, ["its hint file was damaged and is being rebuilt"])
+        self._report(segment, found.problems)
         if found.torn or found.problems:
-            self._on_lost()
+            self._on_lost()  # before finishing the segment, after which no start would notice the loss
         if found.hint.entries:
             self._match(segment, found.hint)  # first, because there may be no space for the hint file
             files.finish(self._directory, segment, fd, found.hint)
@@ -262,7 +272,7 @@ class ChunkIndex(StoredTable):
             self.gone(segment)
             os.unlink(os.path.join(self._directory, segment))
 
-    def _found(self, segment: str, problems: list[str]) -> None:
+    def _report(self, segment: str, problems: list[str]) -> None:
         for problem in problems:
             self.problems.append(f"{segment}: {problem}")
             log.error("%s: %s", segment, problem)

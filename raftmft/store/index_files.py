@@ -13,13 +13,14 @@ import secrets
 import struct
 from collections.abc import Collection, Iterator
 from contextlib import contextmanager, suppress
-from typing import Any
+from typing import TypedDict
 from zlib import crc32
 
 import msgpack
 
 from raftmft.store import files
 from raftmft.store.errors import IndexDamaged, StoreBroken
+from raftmft.store.segment_table import DumpedSegments
 
 ROOT = "index.hint-000000"
 """Versions up to 0.3.0 take this name for an orphaned hint file and delete it, which invalidates the index."""
@@ -30,6 +31,20 @@ _VERSION = (1).to_bytes(4, "big")
 _ROOT_HEADER = ROOT_MAGIC + _VERSION
 _LOG_HEADER = LOG_MAGIC + _VERSION
 _RECORD = struct.Struct(">II")
+_CRC_BYTES = 4
+
+
+class RootState(TypedDict):
+    """The state of a ChunkTable at a checkpoint. Tuples are read back as lists."""
+
+    segments: DumpedSegments
+    position: int
+    checked: int
+    arrivals: bytes
+    garbage: dict[str, bytes]
+    """The packed fingerprints of each segment."""
+    runs: list[tuple[str, int]]
+    """The name of each run, and the number of its entries."""
 
 
 class IndexFiles:
@@ -50,21 +65,24 @@ class IndexFiles:
 
     def new_path(self, suffix: str) -> str:
         """Returns a path that no file of this or any other index has had."""
-        self._parts.add(name := f"index.{secrets.token_hex(8)}{suffix}")
+        name = f"index.{secrets.token_hex(8)}{suffix}"
+        self._parts.add(name)
         return self.path(name)
 
-    def read_root(self) -> Any:
+    def read_root(self) -> RootState | None:
         """Returns the state of the last checkpoint, or None. Raises IndexDamaged, also for another format version."""
         if not os.path.exists(self._root):
             self.invalidate()  # it must not come back after a power failure
             return None
         content = _read(self._root)
-        if content[: len(_ROOT_HEADER)] != _ROOT_HEADER or crc32(content[:-4]) != int.from_bytes(content[-4:], "big"):
+        body = content[:-_CRC_BYTES]
+        if content[: len(_ROOT_HEADER)] != _ROOT_HEADER or crc32(body) != int.from_bytes(content[-_CRC_BYTES:], "big"):
             raise IndexDamaged(self._root)
-        self._log, state = msgpack.unpackb(content[len(_ROOT_HEADER) : -4])
+        state: RootState
+        self._log, state = msgpack.unpackb(body[len(_ROOT_HEADER) :])
         return state
 
-    def read_log(self) -> Iterator[Any]:
+    def read_log(self) -> Iterator[tuple[int, *tuple[object, ...]]]:
         """Yields the changes up to the first torn or damaged record, and removes the rest. Raises IndexDamaged."""
         content = _read(self.path(self._log))
         at = len(_LOG_HEADER)
@@ -73,7 +91,8 @@ class IndexFiles:
         unpacker = msgpack.Unpacker(use_list=False)
         while at + _RECORD.size < len(content):
             start = at + _RECORD.size
-            changes = content[start : start + _RECORD.unpack_from(content, at)[0]]
+            length, _ = _RECORD.unpack_from(content, at)
+            changes = content[start : start + length]
             if content[at:start] != self._record_header(changes, at):
                 break
             unpacker.feed(changes)
@@ -92,7 +111,7 @@ class IndexFiles:
             os.fdatasync(fd)
         self.log_bytes += _RECORD.size + len(changes)
 
-    def write_root(self, state: Any) -> None:
+    def write_root(self, state: RootState) -> None:
         """Replaces the root durably and begins a new log. The runs that `state` names must be synced.
 
         After an OSError, the previous root is still valid. Raises StoreBroken if that is unknown.
@@ -101,8 +120,8 @@ class IndexFiles:
         temporary = self.new_path(".root")
         body = msgpack.packb([os.path.basename(log), state])
         _create(log, _LOG_HEADER)
-        _create(temporary, _ROOT_HEADER, body, crc32(body, crc32(_ROOT_HEADER)).to_bytes(4, "big"))
-        files.fsync_directory(self.directory)
+        _create(temporary, _ROOT_HEADER, body, crc32(body, crc32(_ROOT_HEADER)).to_bytes(_CRC_BYTES, "big"))
+        files.fsync_directory(self.directory)  # before the rename: a durable root must not name a missing run or log
         with _opened(self.directory, os.O_RDONLY) as directory:
             os.rename(temporary, self._root)
             try:
@@ -111,7 +130,8 @@ class IndexFiles:
                 raise StoreBroken(
                     f"{self.directory}: fsync failed ({error}); check the disk, then restart the node"
                 ) from error
-        self._log, self.log_bytes = os.path.basename(log), len(_LOG_HEADER)
+        self._log = os.path.basename(log)
+        self.log_bytes = len(_LOG_HEADER)
 
     def unlink_root(self) -> None:
         """Tries to delete the root of a damaged index, without a sync. Any thread may call it."""

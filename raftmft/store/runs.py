@@ -35,24 +35,29 @@ PER_BLOCK = 39
 PAGE_BLOCKS = 16
 """The number of blocks of each run that are sorted together, which takes about a millisecond."""
 PREFIXES = 1 << 32
+FIRST_BYTE_SHIFT = 24
+"""Converts between a prefix and its first byte."""
 SYNC_BYTES = 8 << 20
 """A run is synced at this interval while it is written, so that it never delays the journal's syncs for long."""
 PER_WORD = 8
 """Entries per word of a filter. About one absent id in thirty then passes it."""
 MAX_FILTERED = 6 << 20
 """The filter of a larger run has a single word, which every id passes. This bounds the memory of all filters."""
-_START = len(_HEADER)
-_SIZE = ENTRY.size
-_CRC = 4
-_CONTENT = PER_BLOCK * _SIZE
-_BLOCK = _CONTENT + _CRC
-_WHOLE = struct.Struct(f"{_SIZE}s")
+_HEADER_BYTES = len(_HEADER)
+_ENTRY_BYTES = ENTRY.size
+_CRC_BYTES = 4
+_PREFIX_BYTES = 4
+_WORD_BYTES = 8
+_CONTENT_BYTES = PER_BLOCK * _ENTRY_BYTES
+_BLOCK_BYTES = _CONTENT_BYTES + _CRC_BYTES
+_RAW_ENTRY = struct.Struct(f"{_ENTRY_BYTES}s")
 _KEY = struct.Struct(">I4B")
-_KEY_OF_ENTRY = struct.Struct(f"{_KEY.format}{_SIZE - _KEY.size}x")
-_BIT = [1 << byte % 64 for byte in range(256)]
+_KEY_OF_ENTRY = struct.Struct(f"{_KEY.format}{_ENTRY_BYTES - _KEY.size}x")
+_BIT = [1 << (byte % 64) for byte in range(256)]
 
 Buffer = list[dict[bytes, bytes]]
-"""Concatenated entries by chunk id. There is one dict per first byte, so that no sort covers all of them."""
+"""Concatenated entries by chunk id. There is one dict (*shard*) per first byte, so that no sort covers all of them."""
+SHARDS = 256
 
 
 class Run:
@@ -69,10 +74,10 @@ class Run:
             raise IndexDamaged(path) from None
         weakref.finalize(self, os.close, self._fd)
         blocks = -(-count // PER_BLOCK)
-        self._end = _START + count * _SIZE + blocks * _CRC
-        filter_start = self._end + 4 * blocks + _CRC
+        self._end = _HEADER_BYTES + count * _ENTRY_BYTES + blocks * _CRC_BYTES
+        filter_start = self._end + blocks * _PREFIX_BYTES + _CRC_BYTES
         self._prefixes = self._read_numbers("I", self._end, blocks)
-        self.words = max(1, (os.fstat(self._fd).st_size - filter_start) // 8)
+        self.words = max(1, (os.fstat(self._fd).st_size - filter_start) // _WORD_BYTES)
         self.filter = self._read_numbers("Q", filter_start, self.words)
         self._recent = (0, 0, b"")
         """The range and content of the blocks that were last read. Lookups in the order of ids share them."""
@@ -80,7 +85,7 @@ class Run:
     def _read_numbers(self, typecode: str, start: int, count: int) -> array[int]:
         size = count * array(typecode).itemsize
         content = files.pread_readable(self._fd, size, start)
-        if files.pread_readable(self._fd, _CRC, start + size) != _checksum(content, self._seed):
+        if files.pread_readable(self._fd, _CRC_BYTES, start + size) != _checksum(content, self._seed):
             raise IndexDamaged(self._path)
         return unpack_numbers(typecode, content)
 
@@ -90,28 +95,33 @@ class Run:
         found = b""
         at = content.find(chunk_id)
         while at >= 0:
-            if not at % _SIZE:
-                found += content[at : at + _SIZE]
+            if not at % _ENTRY_BYTES:
+                found += content[at : at + _ENTRY_BYTES]
             at = content.find(chunk_id, at + 1)
         return found
 
     def read(self, low: int, high: int) -> bytes:
         """Returns the entries of all blocks that may contain a prefix in [low, high)."""
         end = bisect_left(self._prefixes, high)
-        first = end - 1 if end and self._prefixes[end - 1] < low else (bisect_left(self._prefixes, low) or 1) - 1
-        recent = self._recent
-        if recent[0] == first and recent[1] == end:
-            return recent[2]
-        start = _START + first * _BLOCK
+        if end and self._prefixes[end - 1] < low:
+            first = end - 1  # no block begins within the range, which saves a second search
+        else:
+            first = bisect_left(self._prefixes, low)
+            if first:
+                first -= 1  # the preceding block may end with such entries
+        recent_first, recent_end, recent_content = self._recent
+        if recent_first == first and recent_end == end:
+            return recent_content
+        start = _HEADER_BYTES + first * _BLOCK_BYTES
         content = b""
         try:
-            data = os.pread(self._fd, (end - first) * _BLOCK, start)[: self._end - start]
+            data = os.pread(self._fd, (end - first) * _BLOCK_BYTES, start)[: self._end - start]
         except OSError as error:
             raise IndexDamaged(self._path) from error
         for number in range(end - first):
-            block = data[number * _BLOCK : (number + 1) * _BLOCK]
-            entries = block[:-_CRC]
-            if crc32(entries, self._seed ^ first + number).to_bytes(_CRC, "big") != block[-_CRC:]:
+            block = data[number * _BLOCK_BYTES : (number + 1) * _BLOCK_BYTES]
+            entries = block[:-_CRC_BYTES]
+            if crc32(entries, self._seed ^ (first + number)).to_bytes(_CRC_BYTES, "big") != block[-_CRC_BYTES:]:
                 raise IndexDamaged(self._path)
             content += entries
         self._recent = first, end, content
@@ -133,16 +143,17 @@ class RunWriter:
         self._fd = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, files.FILE_MODE)
         self._close = weakref.finalize(self, os.close, self._fd)
         self._prefixes = array("I")
-        self._filter = array("Q", [0]) * (1 + count // PER_WORD if count <= MAX_FILTERED else 1)
+        words = 1 + count // PER_WORD if count <= MAX_FILTERED else 1
+        self._filter = array("Q", [0]) * words
         self._rest = b""
         self._count = self._synced = 0
-        self._end = _START
+        self._end = _HEADER_BYTES
 
     def add(self, entries: list[bytes]) -> None:
         """Appends sorted entries."""
         self._count += len(entries)
         content = self._rest + b"".join(entries)
-        cut = len(content) - len(content) % _CONTENT
+        cut = len(content) - len(content) % _CONTENT_BYTES
         self._rest = content[cut:]
         self._write_blocks(content[:cut])
 
@@ -151,7 +162,7 @@ class RunWriter:
         self._write_blocks(self._rest)
         for content in map(pack_numbers, (self._prefixes, self._filter)):
             files.pwrite_all(self._fd, content + _checksum(content, self._seed), self._end)
-            self._end += len(content) + _CRC
+            self._end += len(content) + _CRC_BYTES
         files.pwrite_all(self._fd, _HEADER, 0)
         os.fsync(self._fd)
         self._close()
@@ -163,8 +174,8 @@ class RunWriter:
         for prefix, a, b, c, d in _KEY_OF_ENTRY.iter_unpack(content):
             words[prefix % count] |= _BIT[a] | _BIT[b] | _BIT[c] | _BIT[d]
         data = bytearray()
-        for at in range(0, len(content), _CONTENT):
-            entries = content[at : at + _CONTENT]
+        for at in range(0, len(content), _CONTENT_BYTES):
+            entries = content[at : at + _CONTENT_BYTES]
             data += entries + _checksum(entries, self._seed ^ len(self._prefixes))
             self._prefixes.append(prefix_of(entries))
         files.pwrite_all(self._fd, data, self._end)
@@ -187,7 +198,7 @@ def search(runs: Sequence[Run], chunk_id: bytes) -> bytes:
 
 def new_buffer() -> Buffer:
     """Returns an empty buffer, with one dictionary for each first byte of an id."""
-    return [{} for _ in range(256)]
+    return [{} for _ in range(SHARDS)]
 
 
 def prefix_of(chunk_id: bytes) -> int:
@@ -202,9 +213,10 @@ def removal_of(entry: bytes) -> bytes:
 
 def combined(content: bytes) -> list[bytes]:
     """Splits and sorts concatenated entries, and omits those that cancel each other."""
-    entries: list[bytes] = sorted(chain.from_iterable(_WHOLE.iter_unpack(content)))
-    if not any(last & 1 for last in set(content[_SIZE - 1 :: _SIZE])):
-        return entries
+    entries: list[bytes] = sorted(chain.from_iterable(_RAW_ENTRY.iter_unpack(content)))
+    last_bytes = set(content[_ENTRY_BYTES - 1 :: _ENTRY_BYTES])
+    if not any(last & 1 for last in last_bytes):
+        return entries  # there are no removals
     kept: list[bytes] = []
     for entry in entries:
         if entry[-1] & 1 and kept and removal_of(kept[-1]) == entry:
@@ -216,13 +228,16 @@ def combined(content: bytes) -> list[bytes]:
 
 def page_end(runs: Sequence[Run], low: int, buffered: int = 0) -> int:
     """Returns the prefix at which a page that begins at `low` ends, given the number of entries in the buffer."""
-    first_bytes = max(1, 256 * PAGE_BLOCKS * PER_BLOCK // max(1, buffered))
-    return min([PREFIXES, (low >> 24) + first_bytes << 24, *(run.page_end(low) for run in runs)])
+    shards = max(1, SHARDS * PAGE_BLOCKS * PER_BLOCK // max(1, buffered))  # these contain about a page of entries
+    buffer_end = ((low >> FIRST_BYTE_SHIFT) + shards) << FIRST_BYTE_SHIFT
+    return min([PREFIXES, buffer_end, *(run.page_end(low) for run in runs)])
 
 
 def buffered_in(buffer: Buffer, low: int, high: int) -> bytes:
     """Returns at least the buffer's entries with a prefix in [low, high)."""
-    return b"".join(chain.from_iterable(map(dict.values, buffer[low >> 24 : (high - 1 >> 24) + 1])))
+    first = low >> FIRST_BYTE_SHIFT
+    last = (high - 1) >> FIRST_BYTE_SHIFT
+    return b"".join(chain.from_iterable(map(dict.values, buffer[first : last + 1])))
 
 
 def page(runs: Sequence[Run], buffered: bytes, low: int, high: int) -> list[bytes]:
@@ -232,4 +247,4 @@ def page(runs: Sequence[Run], buffered: bytes, low: int, high: int) -> list[byte
 
 
 def _checksum(content: bytes, seed: int) -> bytes:
-    return crc32(content, seed).to_bytes(_CRC, "big")
+    return crc32(content, seed).to_bytes(_CRC_BYTES, "big")

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from array import array
 from bisect import bisect_left
-from typing import Any
 
 from raftmft.store.format import pack_numbers, unpack_numbers
+
+DumpedSegments = tuple[int, str, *tuple[bytes, ...]]
+"""The last segment number, the names, and the packed columns."""
 
 
 class SegmentTable:
@@ -67,11 +69,11 @@ class SegmentTable:
         for column in self._columns:
             del column[row]
 
-    def dump(self) -> list[Any]:
+    def dump(self) -> DumpedSegments:
         """Returns a copy as plain values."""
-        return [self._last_number, "\n".join(self.names), *map(pack_numbers, self._stored)]
+        return (self._last_number, "\n".join(self.names), *map(pack_numbers, self._stored))
 
-    def restore(self, dumped: list[Any]) -> None:
+    def restore(self, dumped: DumpedSegments) -> None:
         """Fills an empty table with the result of `dump`."""
         self._last_number, names, *columns = dumped
         self.names = names.splitlines()
@@ -84,7 +86,8 @@ class SegmentTable:
             self._names_by_number.append(self.names[row])
 
     def _assign_number(self, row: int) -> None:
-        self.number[row] = self._last_number = self._last_number + 1
+        self._last_number += 1
+        self.number[row] = self._last_number
         self._numbers.append(self._last_number)
         self._names_by_number.append(self.names[row])
 

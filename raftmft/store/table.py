@@ -6,6 +6,9 @@ and is deterministic, so replaying the log restores the table. checkpoints.py do
 A copy that is *given up* is garbage, and its fingerprint is remembered until its space is freed (reclaim.py). A copy
 that is merely absent from the table is not garbage, because a worker's chunk is on disk before the node learns of it.
 The table and the garbage change under one lock, so reloading a segment does not resurrect a discarded copy.
+
+The last field of an entry is the *tagged length*: the length shifted left by one bit, plus 1 in a removal. Lookups and
+changes run for each chunk, so they decode entries in place instead of calling helpers.
 """
 
 from __future__ import annotations
@@ -15,7 +18,6 @@ from array import array
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Collection, Iterator, Sequence
 from itertools import chain, islice, pairwise
-from typing import Any
 
 import msgpack
 
@@ -29,10 +31,12 @@ from raftmft.store.segment_table import SegmentTable
 LOADED_AT_ONCE = 256
 """How many entries of a hint file are added before the lock is released."""
 MAX_ARRIVALS = 1 << 18
+# The kinds of change. Their numbers are stored in the log.
 _ADD, _REMOVE, _BURY, _RECLAIMED, _DROP, _GONE, _SEAL, _CHECKED = range(8)
 
-_Stored = tuple[tuple[Run, ...], bytes, bytes]
+_Search = tuple[tuple[Run, ...], bytes, bytes]
 """The runs that were searched, the chunk id, and the entries that were found."""
+NO_SEARCH: _Search = ((), b"", b"")
 
 
 class ChunkTable:
@@ -59,9 +63,11 @@ class ChunkTable:
         """The position that was last passed to `mark_checked`."""
         self.garbage_count = self.live_bytes_before_cursor = 0
         self._cursor = ""
-        self._buffer, self._frozen = runs.new_buffer(), runs.new_buffer()
+        self._buffer = runs.new_buffer()
+        self._frozen = runs.new_buffer()
+        """The previous buffer, while a checkpoint writes it."""
         self._runs: tuple[Run, ...] = ()
-        self._last_read: _Stored = ((), b"", b"")
+        self._last_search = NO_SEARCH
         self._garbage: dict[str, array[int]] = {}
         self._arrivals = bytearray()
         self._unlogged = bytearray()
@@ -100,10 +106,14 @@ class ChunkTable:
                 if len(content) != ENTRY.size:
                     found.append(self.get(chunk_id) if content else None)
                     continue
-                _, _, number, offset, length = ENTRY.unpack(content)
+                _, _, number, offset, tagged_length = ENTRY.unpack(content)
                 if number != last_number:
-                    last_number, name = number, self.segments.name_of(number)
-                found.append(None if name is None or length & 1 else format.make_location((name, offset, length >> 1)))
+                    last_number = number
+                    name = self.segments.name_of(number)
+                if name is None or tagged_length & 1:
+                    found.append(None)
+                else:
+                    found.append(format.make_location((name, offset, tagged_length >> 1)))
             return found
 
     def all(self, chunk_id: bytes) -> list[Location]:
@@ -116,31 +126,37 @@ class ChunkTable:
 
     def _copies(self, chunk_id: bytes) -> dict[Location, bytes]:
         """Returns the chunk's locations with their entries."""
-        stored = self._read(chunk_id) if self._runs else None  # without the lock, because it may wait for the disk
+        search = self._search(chunk_id) if self._runs else NO_SEARCH  # without the lock: it may wait for the disk
         with self.lock:
             content = self._frozen[chunk_id[0]].get(chunk_id, b"") + self._buffer[chunk_id[0]].get(chunk_id, b"")
             if self._runs:
-                content += (stored if stored and stored[0] is self._runs else self._read(chunk_id))[2]
+                searched_runs, _, stored = search
+                if searched_runs is not self._runs:  # a checkpoint or merge has ended meanwhile
+                    _, _, stored = self._search(chunk_id)
+                content += stored
             found = {}
             if content:
-                for entry in (content,) if len(content) == ENTRY.size else runs.combined(content):
-                    _, _, number, offset, length = ENTRY.unpack(entry)
-                    if not length & 1 and (name := self.segments.name_of(number)) is not None:
-                        found[format.make_location((name, offset, length >> 1))] = entry
+                entries = [content] if len(content) == ENTRY.size else runs.combined(content)
+                for entry in entries:
+                    _, _, number, offset, tagged_length = ENTRY.unpack(entry)
+                    if not tagged_length & 1 and (name := self.segments.name_of(number)) is not None:
+                        found[format.make_location((name, offset, tagged_length >> 1))] = entry
             return found
 
-    def _read(self, chunk_id: bytes) -> _Stored:
+    def _search(self, chunk_id: bytes) -> _Search:
         """Searches the runs. The last result is kept, because a change usually follows a lookup of the same chunk."""
-        stored = self._last_read
+        search = self._last_search
         current = self._runs
-        if stored[0] is not current or stored[1] != chunk_id:
+        searched_runs, searched_id, _ = search
+        if searched_runs is not current or searched_id != chunk_id:
             try:
                 content = runs.search(current, chunk_id)
             except IndexDamaged as error:
                 self._fail(error)
                 raise
-            self._last_read = stored = current, chunk_id, content
-        return stored
+            search = (current, chunk_id, content)
+            self._last_search = search
+        return search
 
     # --- changes ------------------------------------------------------------------------------------------------------
     def add(self, chunk_id: bytes, location: Place) -> bool:
@@ -175,6 +191,7 @@ class ChunkTable:
         with self.lock:
             known = self.copy_count(segment) + len(self._garbage.get(segment, ()))
             digest = self.digest(segment)
+        # From here on, `digest` covers the entries that precede `remaining`.
         remaining = format.unpack_entries(entries)
         if digest_of(islice(remaining, known)) != digest:
             remaining = format.unpack_entries(entries)
@@ -186,7 +203,7 @@ class ChunkTable:
                     self._change(_ADD, segment, some)
                     digest = self.digest(segment)
                     continue
-            digest = digest + digest_of(some) & DIGEST_MASK
+            digest = (digest + digest_of(some)) & DIGEST_MASK
             absent = [entry for entry in some if not self._has(segment, entry)]
             with self.lock:
                 garbage = set(self._garbage.get(segment, ()) if absent else ())
@@ -226,7 +243,8 @@ class ChunkTable:
             self._note_garbage(chunk_id, new if entry is None else old)
             if entry is None:
                 return False
-            self._change(_ADD, new.segment, ((chunk_id, new.offset, new.length),), ENTRY.unpack(entry)[1])
+            _, position, _, _, _ = ENTRY.unpack(entry)
+            self._change(_ADD, new.segment, ((chunk_id, new.offset, new.length),), position)
             self._change(_REMOVE, old.segment, entry)
             if self.on_added is not None:
                 self.on_added(chunk_id, new.segment, new.offset, new.length)
@@ -261,7 +279,8 @@ class ChunkTable:
         self._change(_BURY, location.segment, fingerprint(chunk_id, location.offset, location.length), location.length)
 
     def _has(self, segment: str, entry: Entry) -> bool:
-        return (segment, *entry[1:]) in self._copies(entry[0])
+        chunk_id, offset, length = entry
+        return (segment, offset, length) in self._copies(chunk_id)
 
     # --- segments -----------------------------------------------------------------------------------------------------
     def garbage(self, segment: str) -> set[int]:
@@ -332,7 +351,7 @@ class ChunkTable:
     # --- walks --------------------------------------------------------------------------------------------------------
     def ids(self, start: int = 0) -> Iterator[bytes]:
         """Yields each chunk id once, in order, beginning with the first byte `start` and wrapping around."""
-        low = start % 256 << 24
+        low = (start % runs.SHARDS) << runs.FIRST_BYTE_SHIFT
         return chain(self._ids(low, PREFIXES), self._ids(0, low))
 
     def ids_after(self, after: bytes, limit: int) -> list[bytes]:
@@ -354,9 +373,8 @@ class ChunkTable:
             for entry in entries
             if entry[runs.SEGMENT_NUMBER] == number
         ]
-        return sorted(
-            ((chunk_id, offset, length >> 1) for chunk_id, _, _, offset, length in found), key=lambda entry: entry[1]
-        )
+        copies = [(chunk_id, offset, tagged_length >> 1) for chunk_id, _, _, offset, tagged_length in found]
+        return sorted(copies, key=format.offset_of)
 
     def _ids(self, low: int, end: int) -> Iterator[bytes]:
         for entries in self._pages(low, end):
@@ -387,10 +405,10 @@ class ChunkTable:
         return [entry for entry in entries if entry[runs.SEGMENT_NUMBER] not in retired] if retired else entries
 
     # --- applying changes, live and from the log ----------------------------------------------------------------------
-    def _change(self, *change: Any) -> None:
+    def _change(self, kind: int, *arguments: object) -> None:
         with self.lock:
-            self._unlogged += self._pack(change)
-            self._APPLY[change[0]](self, *change[1:])
+            self._unlogged += self._pack((kind, *arguments))
+            self._APPLY[kind](self, *arguments)
 
     def _apply_add(self, segment: str, entries: Sequence[Entry], moved_position: int | None = None) -> None:
         segments = self.segments
@@ -412,24 +430,23 @@ class ChunkTable:
         if len(self._arrivals) > MAX_ARRIVALS * ID_SIZE:
             self._arrivals.clear()
         self._buffered += len(entries)
-        self._account(row, len(entries), size, digest)
+        self._account(row, copies=len(entries), size=size, digest=digest)
 
     def _apply_remove(self, segment: str, entry: bytes) -> None:
-        chunk_id, _, _, offset, length = ENTRY.unpack(entry)
+        chunk_id, _, _, offset, tagged_length = ENTRY.unpack(entry)
+        length = tagged_length >> 1
         shard = self._buffer[chunk_id[0]]
-        length = length >> 1
         shard[chunk_id] = shard.get(chunk_id, b"") + runs.removal_of(entry)
         self._buffered += 1
-        self._account(
-            self.segments.row(segment), -1, -format.record_size(length), -fingerprint(chunk_id, offset, length)
-        )
+        row = self.segments.row(segment)
+        self._account(row, copies=-1, size=-format.record_size(length), digest=-fingerprint(chunk_id, offset, length))
 
     def _apply_bury(self, segment: str, garbage: int, length: int) -> None:
         row = self.segments.row(segment, create=True)
         self._garbage.setdefault(segment, array("Q")).append(garbage)
         self.garbage_count += 1
         self.segments.garbage_bytes[row] += format.record_size(length)
-        self._account(row, 0, 0, garbage)
+        self._account(row, digest=garbage)
 
     def _apply_reclaimed(self, segment: str, fingerprints: Sequence[int]) -> None:
         row = self.segments.row(segment, create=True)
@@ -439,17 +456,13 @@ class ChunkTable:
         else:
             self.segments.garbage_bytes[row] = 0
         self.garbage_count += len(left) - len(before)
-        self._account(row, 0, 0, sum(left) - sum(before))
+        self._account(row, digest=sum(left) - sum(before))
 
     def _apply_drop(self, segment: str) -> None:
         segments = self.segments
-        row = self.segments.row(segment, create=True)
-        self._account(
-            row,
-            -segments.copies[row],
-            -segments.live_bytes[row],
-            sum(self._garbage.get(segment, ())) - segments.digest[row],
-        )
+        row = segments.row(segment, create=True)
+        live_digest = segments.digest[row] - sum(self._garbage.get(segment, ()))
+        self._account(row, copies=-segments.copies[row], size=-segments.live_bytes[row], digest=-live_digest)
         segments.renumber(row)
 
     def _apply_gone(self, segment: str) -> None:
@@ -464,11 +477,12 @@ class ChunkTable:
         self.checked = position
         del self._arrivals[: max(0, len(self._arrivals) - (self.position - position) * ID_SIZE)]
 
-    def _account(self, row: int, copies: int, size: int, digest: int) -> None:
+    def _account(self, row: int, *, copies: int = 0, size: int = 0, digest: int) -> None:
+        """Adds these differences to the segment's row and to the totals."""
         segments = self.segments
         segments.copies[row] += copies
         segments.live_bytes[row] += size
-        segments.digest[row] = segments.digest[row] + digest & DIGEST_MASK
+        segments.digest[row] = (segments.digest[row] + digest) & DIGEST_MASK
         self._count += copies
         self._live_bytes += size
         if segments.names[row] < self._cursor:
