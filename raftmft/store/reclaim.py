@@ -34,30 +34,30 @@ import logging
 import os
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
-from operator import itemgetter
+from itertools import starmap
 from typing import NamedTuple, TypeVar
 
 from raftmft.core.manifest import CHUNK_SIZE
 from raftmft.store import file_system, files, format
 from raftmft.store.errors import ChunkCorrupt, SegmentBusy, StoreFull
-from raftmft.store.format import DIGEST_MASK, Hint, Location, RecordCodec, fingerprint
+from raftmft.store.format import DIGEST_MASK, Entry, Hint, Location, RecordCodec, fingerprint
 from raftmft.store.index import ChunkIndex
 from raftmft.store.reader import SegmentReader
-from raftmft.store.space import MOST, SLACK, Space
+from raftmft.store.space import MAX_WASTE_RATIO, SLACK_BYTES, Space
 from raftmft.store.writer import NO_ROOM, SegmentWriter
 
 log = logging.getLogger(__name__)
 
-MOVED_AT_ONCE = 8 << 20
+MAX_MOVED_BYTES = 8 << 20
 """How many bytes are moved before they are synced and the index is updated."""
-MAX_MOVED = 2048
+MAX_MOVED_CHUNKS = 2048
 """The same limit for the number of chunks."""
-LOOKED_AT_ONCE = 256
+ENTRIES_PER_TURN = 256
 """How many entries of a hint file are processed before other threads get a chance to run."""
 
 # The size limits of a gap. Version 0.1.0 cannot skip a longer one, and a host may be downgraded until all upgrade.
-LEAST_GAP = format.record_size(1)
-MOST_GAP = format.record_size(CHUNK_SIZE)
+MIN_GAP_BYTES = format.record_size(1)
+MAX_GAP_BYTES = format.record_size(CHUNK_SIZE)
 
 _NO_HOLES = {errno.EOPNOTSUPP, errno.ENOSYS, errno.EINVAL}
 
@@ -67,35 +67,39 @@ Pace = Callable[[int], None]
 
 
 class Layout(NamedTuple):
-    """The current content of a finished segment. `live` has (chunk id, offset, length), sorted by offset. `unnamed` is
-    how many of those are not in the index, and `garbage` has the fingerprints that were considered.
+    """The current content of a finished segment. `live` has the copies that must be kept, sorted by offset.
+    `unindexed` is how many of those are not in the index, and `garbage` has the fingerprints that were considered.
     """
 
-    live: list[tuple[bytes, int, int]]
-    unnamed: int
+    live: list[Entry]
+    unindexed: int
     garbage: set[int]
 
     @property
     def end(self) -> int:
         """The offset at which the last live record ends."""
-        return format.aligned(sum(self.live[-1][1:])) if self.live else format.SEGMENT_HEADER
+        if not self.live:
+            return format.SEGMENT_HEADER
+        _, offset, length = self.live[-1]
+        return format.aligned(offset + length)
 
     def gaps(self, pace: Pace) -> Iterator[tuple[int, int]]:
         """Yields (start, end) for the ranges between live records, split so that one gap header covers each."""
         position = format.SEGMENT_HEADER
-        for _, offset, length in _in_turns(self.live, pace):
+        for _, offset, length in _paced(self.live, pace):
             start = offset - format.RECORD_HEADER
-            while start - position >= LEAST_GAP:
+            while start - position >= MIN_GAP_BYTES:
                 rest = start - position
-                size = rest if rest <= MOST_GAP else min(MOST_GAP, rest - LEAST_GAP)
+                # What remains after a split must be large enough for another gap.
+                size = rest if rest <= MAX_GAP_BYTES else min(MAX_GAP_BYTES, rest - MIN_GAP_BYTES)
                 yield position, position + size
                 position += size
             position = format.aligned(offset + length)
 
     def after_punching(self, pace: Pace) -> tuple[int, int]:
         """Returns the size of the live records, and the segment's disk usage after its gaps are punched."""
-        live = sum(format.record_size(length) for _, _, length in _in_turns(self.live, pace))
-        return live, self.end - sum(map(_whole_pages, self.gaps(pace)))
+        live = sum(format.record_size(length) for _, _, length in _paced(self.live, pace))
+        return live, self.end - sum(starmap(_freed_bytes, self.gaps(pace)))
 
 
 class Reclaimer:
@@ -142,13 +146,13 @@ class Reclaimer:
             if chunk_id in self._index:
                 del self._forgotten[location]
                 self._index.bury(chunk_id, location)
-                self._space.again(location.segment)
+                self._space.reconsider(location.segment)
         for segment in [segment for segment in self._unsettled if self.is_settled(segment)]:
             self._unsettled.discard(segment)
             self._settled.add(segment)
-            self._space.again(segment)
+            self._space.reconsider(segment)
         for segment, (garbage, _) in self._space.open_segments().items():
-            if garbage > SLACK:
+            if garbage > SLACK_BYTES:
                 try:
                     self._index.adopt(segment)
                 except (SegmentBusy, StoreFull, OSError):
@@ -162,7 +166,7 @@ class Reclaimer:
             self._reclaim(due, pace)
         except (OSError, SegmentBusy, StoreFull) as error:
             log.error("%s: cannot reclaim its space: %s", due, error)
-            self._space.treated(due, self._index.live_bytes(due))
+            self._space.record_attempt(due, self._index.live_bytes(due))
         return True
 
     def close(self) -> None:
@@ -172,60 +176,70 @@ class Reclaimer:
     def _reclaim(self, segment: str, pace: Pace) -> None:
         if files.read_hint(self._directory, segment) is None:
             self._index.adopt(segment)  # the hint file is damaged or could not be written, so scan the segment
-        if not self._settle(segment, pace, may_move=True):
+        if not self._free_in_place(segment, pace, may_move=True):
             has_space = self._try_move(segment, pace)
             if not has_space and not self._index.holes_free_space:
                 file_system.update_free_space(self._directory)
                 has_space = self._try_move(segment, pace)
-            self._settle(segment, pace, may_move=False)
+            self._free_in_place(segment, pace, may_move=False)
             if not has_space:
                 self._space.postpone(segment)
 
-    def _look(self, segment: str, hint: Hint, pace: Pace) -> Layout:
+    def _layout_of(self, segment: str, hint: Hint, pace: Pace) -> Layout:
         garbage = self._index.garbage(segment)
         is_settled = segment in self._settled
         live = []
-        unnamed = []
+        unindexed = []
         digest = sum(garbage)
-        for entry in _in_turns(format.unpack_entries(hint.entries), pace):
-            if self._index.is_named(entry[0], Location(segment, *entry[1:])):
+        for entry in _paced(format.unpack_entries(hint.entries), pace):
+            chunk_id, offset, length = entry
+            if self._index.is_named(chunk_id, Location(segment, offset, length)):
                 live.append(entry)
                 digest += fingerprint(*entry)
             elif fingerprint(*entry) not in garbage:
-                unnamed.append(entry)
-        # The digests also differ if a copy was dropped in the meantime. The segment is then due again.
+                unindexed.append(entry)
+        # Equal digests prove that the index has lost no entry, so no acknowledged chunk is freed here.
+        # They also differ if a copy was dropped in the meantime. The segment is then due again.
         if is_settled and digest & DIGEST_MASK == self._index.digest(segment):
-            unnamed = [entry for entry in unnamed if Location(segment, *entry[1:]) in self._forgotten]
-        if unnamed and not is_settled:
+            unindexed = [
+                (chunk_id, offset, length)
+                for chunk_id, offset, length in unindexed
+                if Location(segment, offset, length) in self._forgotten
+            ]
+        if unindexed and not is_settled:
             if self.is_settled(segment):
                 self._settled.add(segment)
-                return self._look(segment, hint, pace)
+                return self._layout_of(segment, hint, pace)
             self._unsettled.add(segment)
-        return Layout(sorted(live + unnamed, key=itemgetter(1)), len(unnamed), garbage)
+        return Layout(sorted(live + unindexed, key=format.offset_of), len(unindexed), garbage)
 
-    def _settle(self, segment: str, pace: Pace, *, may_move: bool) -> bool:
+    def _free_in_place(self, segment: str, pace: Pace, *, may_move: bool) -> bool:
         """Deletes the segment or punches holes in it. Returns False if its chunks should be moved out instead."""
         with self._index.changing:
             hint = files.read_hint(self._directory, segment)
             if hint is None:
                 raise OSError(errno.EIO, "its hint file cannot be read")
             live_before = self._index.live_bytes(segment)
-            layout = self._look(segment, hint, pace)
+            layout = self._layout_of(segment, hint, pace)
             is_empty = not layout.live and not self._index.live_bytes(segment)
             with suppress(StoreFull):
                 self._index.sync()  # otherwise, a start after a crash would take the freed copies for a loss
             if is_empty:
                 self._remove(segment)
                 return True
-            live, taken = layout.after_punching(pace)
-            holes_work = self._punches and self._index.holes_free_space
-            will_do = holes_work and taken - live <= max(SLACK, live * MOST) and not self._space.is_small(segment)
-            if may_move and not will_do and not layout.unnamed:
+            live, disk_bytes = layout.after_punching(pace)
+            holes_suffice = (
+                self._punches
+                and self._index.holes_free_space
+                and disk_bytes - live <= max(SLACK_BYTES, live * MAX_WASTE_RATIO)
+                and not self._space.is_merging(segment)
+            )
+            if may_move and not holes_suffice and not layout.unindexed:
                 return False
             if self._punches:
                 self._punch(segment, hint, layout, pace)
-            self._space.treated(segment, live_before)
-            return self._punches or not may_move
+            self._space.record_attempt(segment, live_before)
+            return self._punches or not may_move  # `_punch` may have found that holes are not supported
 
     def _remove(self, segment: str) -> None:
         """Deletes the segment, and truncates it because other processes may have it open. The deletion is synced first,
@@ -246,23 +260,25 @@ class Reclaimer:
 
     def _punch(self, segment: str, hint: Hint, layout: Layout, pace: Pace) -> None:
         """Performs the three steps that the module's docstring describes."""
-        left = Hint(b"".join(format.pack_entry(*one) for one in _in_turns(layout.live, pace)), layout.end, hint.salt)
+        entries = b"".join(format.pack_entry(*entry) for entry in _paced(layout.live, pace))
+        new_hint = Hint(entries, layout.end, hint.salt)
         codec = RecordCodec(hint.salt)
         gaps = list(layout.gaps(pace))
         fd = os.open(os.path.join(self._directory, segment), os.O_RDWR)
         try:
-            has_hint = self._replace_hint(segment, left)
+            has_hint = self._replace_hint(segment, new_hint)
             os.ftruncate(fd, layout.end)
             for start, end in gaps:
                 pace(files.PAGE)
-                os.pwrite(fd, codec.pack(format.GAP, end - start - format.RECORD_HEADER, start, start), start)
-            os.fdatasync(fd)
-            for gap in gaps:
-                if _whole_pages(gap):
+                header = codec.pack(format.GAP, length=end - start - format.RECORD_HEADER, offset=start, synced=start)
+                os.pwrite(fd, header, start)
+            os.fdatasync(fd)  # before punching: a scan must never find a chunk's header without its data
+            for start, end in gaps:
+                if _freed_bytes(start, end):
                     pace(files.PAGE)
-                    file_system.punch(fd, gap[0] + format.RECORD_HEADER, gap[1])
+                    file_system.punch(fd, start + format.RECORD_HEADER, end)
             if not has_hint:
-                files.write_hint(self._directory, segment, left)
+                files.write_hint(self._directory, segment, new_hint)
             self._index.reclaimed(segment, layout.garbage)
             self._index.seal(segment)
         except OSError as error:
@@ -315,7 +331,7 @@ class Reclaimer:
                     continue
                 moved.append((chunk_id, old, self._writer.append(chunk_id, data)))
                 size += length
-                if size >= MOVED_AT_ONCE or len(moved) >= MAX_MOVED:
+                if size >= MAX_MOVED_BYTES or len(moved) >= MAX_MOVED_CHUNKS:
                     self._commit(moved)
                     moved = []
                     size = 0
@@ -330,15 +346,15 @@ class Reclaimer:
                 self._index.move(chunk_id, old, new)
 
 
-def _in_turns(items: Iterable[T], pace: Pace) -> Iterator[T]:
+def _paced(items: Iterable[T], pace: Pace) -> Iterator[T]:
     """Yields the items, and calls `pace` periodically so that other threads can run."""
     for number, item in enumerate(items):
-        if not number % LOOKED_AT_ONCE:
+        if not number % ENTRIES_PER_TURN:
             pace(0)
         yield item
 
 
-def _whole_pages(gap: tuple[int, int]) -> int:
-    """Returns how many bytes are freed by punching the gap."""
-    first = -(-(gap[0] + format.RECORD_HEADER) // files.PAGE) * files.PAGE
-    return max(0, gap[1] // files.PAGE * files.PAGE - first)
+def _freed_bytes(start: int, end: int) -> int:
+    """Returns how many bytes are freed by punching a gap: the whole pages after its header."""
+    first_page = -(-(start + format.RECORD_HEADER) // files.PAGE)
+    return max(0, end // files.PAGE - first_page) * files.PAGE

@@ -26,9 +26,9 @@ class SegmentTable:
         self._stored = (self.number, self.copies, self.live_bytes, self.garbage_bytes, self.digest, self.seal)
         self.disk_bytes = array("Q")
         """The disk usage of a finished segment, or 0 if it has not been measured since the start."""
-        self.treated = array("Q")
+        self.last_attempt = array("Q")
         """One more than the live bytes at the last attempt to reclaim it, or 0 if there was none since the start."""
-        self._columns = (*self._stored, self.disk_bytes, self.treated)
+        self._columns = (*self._stored, self.disk_bytes, self.last_attempt)
         self.total_disk_bytes = 0
         self.retired = 0
         """How many numbers were retired since the start."""
@@ -79,7 +79,7 @@ class SegmentTable:
         self.names = names.splitlines()
         for column, content in zip(self._stored, columns, strict=True):
             column.extend(unpack_numbers(column.typecode, content))
-        for column in (self.disk_bytes, self.treated):
+        for column in (self.disk_bytes, self.last_attempt):
             column.frombytes(bytes(column.itemsize * len(self.names)))
         for row in sorted(range(len(self.names)), key=self.number.__getitem__):
             self._numbers.append(self.number[row])

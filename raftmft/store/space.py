@@ -18,13 +18,13 @@ from raftmft.store import files, format
 from raftmft.store.index import ChunkIndex
 from raftmft.store.writer import MAX_CHUNKS
 
-SLACK = 2 * files.PAGE
+SLACK_BYTES = 2 * files.PAGE
 """A segment with at most this much waste is not reclaimed."""
-WORTH = 1 / 8
+GROWTH_RATIO = 1 / 8
 """A segment is reclaimed when its waste has grown by this fraction of its live bytes."""
-MOST = 1 / 5
+MAX_WASTE_RATIO = 1 / 5
 """A segment is rewritten if punching holes would leave more waste than this fraction of its live bytes."""
-SMALL = 1 / 16
+SMALL_RATIO = 1 / 16
 """A finished segment is small if it has less than this fraction of a full one's bytes and of its chunks. If more than
 MAX_SMALL are, they are merged.
 """
@@ -46,22 +46,30 @@ class Usage(NamedTuple):
         return max(0, self.on_disk - self.live)
 
 
+class _DueSegment(NamedTuple):
+    """Sorts in the order of reclaiming: segments without live chunks first, and then those with the most waste."""
+
+    has_live: bool
+    negated_waste: int
+    name: str
+
+
 class Space:
     """Measures the few open segments on demand. The index has the disk usage of the finished ones. Thread-safe."""
 
     def __init__(self, directory: str, index: ChunkIndex, segment_size: int) -> None:
         self._directory = directory
         self._index = index
-        self._small_bytes = int(segment_size * SMALL)
+        self._small_bytes = int(segment_size * SMALL_RATIO)
         self._open: set[str] = set()
         self._last_numbers: dict[str, int] = {}
         """For each writer of this run, the highest number of a segment that was seen."""
-        self._due: dict[str, tuple[bool, int, str]] = {}
-        self._heap: list[tuple[bool, int, str]] = []
+        self._due: dict[str, _DueSegment] = {}
+        self._heap: list[_DueSegment] = []
         """The values of `_due`, and outdated ones."""
         self._postponed: set[str] = set()
         self._small: set[str] = set()
-        self._joined: set[str] = set()
+        self._merging: set[str] = set()
         self.kept: frozenset[str] = frozenset()
         self._on_disk = 0
         self._lock = threading.Lock()
@@ -72,7 +80,7 @@ class Space:
     def look(self, writer: str) -> None:
         """Finds the writer's newest segments, even if the index has none of their chunks. Blocks briefly."""
         with self._lock:
-            while self._taken(segment := format.segment_name(writer, self._last_numbers.get(writer, 0) + 1)):
+            while self._disk_bytes(segment := format.segment_name(writer, self._last_numbers.get(writer, 0) + 1)):
                 self._discover(segment)
 
     @property
@@ -90,40 +98,40 @@ class Space:
         """Returns the bytes that were given up, and the total waste, for each unfinished segment."""
         with self._lock:
             return {
-                name: (self._index.garbage_bytes(name), taken - self._index.live_bytes(name))
-                for name, taken in self._update().items()
+                name: (self._index.garbage_bytes(name), disk_bytes - self._index.live_bytes(name))
+                for name, disk_bytes in self._update().items()
             }
 
     def due(self) -> str | None:
         """Returns a finished segment that is worth reclaiming: one without live chunks, or the one with most waste."""
         with self._lock:
             self._update()
-            if not self._joined and len(self._small) > MAX_SMALL:
-                self._joined = set(self._small)
-                for segment in list(self._joined):
+            if not self._merging and len(self._small) > MAX_SMALL:
+                self._merging = set(self._small)
+                for segment in list(self._merging):
                     self._consider(segment)
-            while self._heap and self._due.get(self._heap[0][2]) != self._heap[0]:
+            while self._heap and self._due.get(self._heap[0].name) != self._heap[0]:
                 heapq.heappop(self._heap)
-            return self._heap[0][2] if self._heap else None
+            return self._heap[0].name if self._heap else None
 
-    def treated(self, segment: str, live: int) -> None:
+    def record_attempt(self, segment: str, live: int) -> None:
         """Records an attempt to reclaim the segment. It is not due again until it has fewer than `live` live bytes.
 
         `live` must be from before the work began. Chunks that were dropped during the work may still be on disk.
         """
         with self._lock:
-            self._joined.discard(segment)
-            self._set_treated(segment, live + 1)
+            self._merging.discard(segment)
+            self._set_last_attempt(segment, live + 1)  # see SegmentTable.last_attempt
 
     def postpone(self, segment: str) -> None:
         """Makes the segment due again once another is deleted, because there was no space to rewrite it."""
         with self._lock:
             self._postponed.add(segment)
 
-    def again(self, segment: str) -> None:
+    def reconsider(self, segment: str) -> None:
         """Makes the segment a candidate for reclaiming again."""
         with self._lock:
-            self._set_treated(segment, 0)
+            self._set_last_attempt(segment, 0)
 
     def keep(self, segments: frozenset[str]) -> None:
         """Exempts exactly these segments from reclaiming, so that even their dropped chunks stay on the disk."""
@@ -134,25 +142,25 @@ class Space:
             for segment in changed:
                 self._consider(segment)
 
-    def is_small(self, segment: str) -> bool:
-        """Whether the finished segment should be merged with others."""
+    def is_merging(self, segment: str) -> bool:
+        """Whether the finished segment is one of the small ones that are being merged."""
         with self._lock:
-            return segment in self._joined
+            return segment in self._merging
 
     def gone(self, segment: str) -> None:
         """Records that the segment was deleted, here and in the index."""
         with self._lock:
             self._index.gone(segment)
             while self._postponed:
-                self._set_treated(self._postponed.pop(), 0)
+                self._set_last_attempt(self._postponed.pop(), 0)
 
-    def _set_treated(self, segment: str, value: int) -> None:
-        taken = self._taken(segment)
+    def _set_last_attempt(self, segment: str, value: int) -> None:
+        disk_bytes = self._disk_bytes(segment)
         segments = self._index.segments
         with self._index.lock:
             if (row := segments.row(segment)) >= 0 and segments.disk_bytes[row]:
-                segments.treated[row] = value
-                segments.set_disk_bytes(row, taken)
+                segments.last_attempt[row] = value
+                segments.set_disk_bytes(row, disk_bytes)
         self._consider(segment)
 
     def _update(self) -> dict[str, int]:
@@ -161,14 +169,16 @@ class Space:
             changed = self._index.changed
             self._index.changed = set()
         for segment in changed:
-            if not self._consider(segment) and segment not in self._open and self._taken(segment):
+            is_finished = self._consider(segment)
+            if not is_finished and segment not in self._open and self._disk_bytes(segment):
                 self._discover(segment)
         usage = {}
         for segment in list(self._open):
-            if self._consider(segment) or self._seal(segment) or not (taken := self._taken(segment)):
-                self._open.discard(segment)
+            is_finished = self._consider(segment) or self._seal(segment)
+            if not is_finished and (disk_bytes := self._disk_bytes(segment)):
+                usage[segment] = disk_bytes
             else:
-                usage[segment] = taken
+                self._open.discard(segment)
         self._on_disk = self._index.segments.total_disk_bytes + sum(usage.values())
         return usage
 
@@ -189,42 +199,45 @@ class Space:
     def _consider(self, segment: str, *, at_start: bool = False) -> bool:
         """Decides whether the segment is due. Returns False if it is not known to be finished."""
         index = self._index
-        segments = self._index.segments
+        segments = index.segments
         self._due.pop(segment, None)
         with index.lock:
             row = segments.row(segment)
             if row < 0 or not segments.disk_bytes[row]:
                 self._small.discard(segment)
-                self._joined.discard(segment)
+                self._merging.discard(segment)
                 return False
-            taken = segments.disk_bytes[row]
+            disk_bytes = segments.disk_bytes[row]
             live = segments.live_bytes[row]
-            live_then = segments.treated[row] - 1
+            live_at_attempt = segments.last_attempt[row] - 1  # negative if there was no attempt
             copies = segments.copies[row]
             garbage = segments.garbage_bytes[row]
         if segment in self.kept:
             return True
-        if taken < self._small_bytes and copies < MAX_CHUNKS * SMALL:
+        if disk_bytes < self._small_bytes and copies < MAX_CHUNKS * SMALL_RATIO:
             self._small.add(segment)
-        waste = taken - live
-        growth = waste if live_then < 0 else live_then - live
+        waste = disk_bytes - live
         if at_start:  # Otherwise, each start would revisit all segments for the waste around their holes.
             growth = garbage
-        if live != live_then and (
+        elif live_at_attempt < 0:
+            growth = waste
+        else:
+            growth = live_at_attempt - live
+        if live != live_at_attempt and (
             not live
-            or segment in self._joined
-            or growth > max(SLACK, live * WORTH)
-            or waste > max(SLACK, live * MOST)
+            or segment in self._merging
+            or growth > max(SLACK_BYTES, live * GROWTH_RATIO)
+            or waste > max(SLACK_BYTES, live * MAX_WASTE_RATIO)
             or (index.garbage_count > MAX_GARBAGE and index.has_much_garbage(segment))
         ):
-            self._due[segment] = (live > 0, -waste, segment)
+            self._due[segment] = _DueSegment(has_live=live > 0, negated_waste=-waste, name=segment)
             heapq.heappush(self._heap, self._due[segment])
-            if len(self._heap) > 2 * len(self._due):
+            if len(self._heap) > 2 * len(self._due):  # most of the heap is outdated
                 self._heap = list(self._due.values())
                 heapq.heapify(self._heap)
         return True
 
-    def _taken(self, segment: str) -> int:
+    def _disk_bytes(self, segment: str) -> int:
         try:
             return self._index.disk_bytes(os.stat(os.path.join(self._directory, segment)))
         except FileNotFoundError:

@@ -88,7 +88,7 @@ def test_a_start_reclaims_dropped_copies_but_does_not_revisit_the_waste_around_h
     for is_due in (True, False):
         store.close()
         store = opened(tmp_path)
-        assert space.WORTH < store.usage().reclaimable / store.usage().live < space.MOST
+        assert space.GROWTH_RATIO < store.usage().reclaimable / store.usage().live < space.MAX_WASTE_RATIO
         assert store.reclaim() == is_due
     store.close()
 

@@ -319,7 +319,7 @@ def test_bytes_written_and_blocks_read_hardly_grow_and_deleting_shrinks_the_inde
 
 
 def test_reclaiming_and_scrubbing_one_segment_do_not_visit_the_others(tmp_path, monkeypatch):
-    monkeypatch.setattr(space, "SMALL", 0)
+    monkeypatch.setattr(space, "SMALL_RATIO", 0)
     monkeypatch.setattr(checkpoints, "BUFFERED", 1000)
     visits = []
     for count in (4, 40):
