@@ -76,28 +76,28 @@ class _Key:
         self._gmac = AESGCM(derived("GMAC")) if secret[SECRET_SIZE:] == WITH_GMAC_NONCES else None
         self._for_nonces = derived("nonces" if self._gmac is None else "GMAC nonces")
 
-    def encrypt(self, content: Buffer, room: memoryview) -> memoryview:
+    def encrypt(self, content: Buffer, buffer: memoryview) -> memoryview:
         end = _HEAD + len(content)
         hashed = content if self._gmac is None else self._gmac.encrypt(_GMAC_IV, b"", content)
         nonce = blake3(hashed, key=self._for_nonces).digest(NONCE_SIZE)
-        room[:_HEAD] = self.name + nonce
+        buffer[:_HEAD] = self.name + nonce
         if end <= _SMALL_BYTES:
-            room[_HEAD : end + TAG_SIZE] = self._aead.encrypt(nonce, content, None)
+            buffer[_HEAD : end + TAG_SIZE] = self._aead.encrypt(nonce, content, None)
         else:
             encryptor = Cipher(self._key, GCM(nonce)).encryptor()
-            encryptor.update_into(content, room[_HEAD : end + TAG_SIZE])
+            encryptor.update_into(content, buffer[_HEAD : end + TAG_SIZE])
             encryptor.finalize()
-            room[end : end + TAG_SIZE] = encryptor.tag
-        return room[: end + TAG_SIZE]
+            buffer[end : end + TAG_SIZE] = encryptor.tag
+        return buffer[: end + TAG_SIZE]
 
-    def decrypt(self, stored: memoryview, room: memoryview | None) -> memoryview:
-        if room is None:  # for a small chunk, creating a decryptor would cost more than decrypting
+    def decrypt(self, stored: memoryview, buffer: memoryview | None) -> memoryview:
+        if buffer is None:  # for a small chunk, creating a decryptor would cost more than decrypting
             return memoryview(self._aead.decrypt(stored[NAME_SIZE:_HEAD], stored[_HEAD:], None))
         end = len(stored) - TAG_SIZE
         decryptor = Cipher(self._key, GCM(bytes(stored[NAME_SIZE:_HEAD]), bytes(stored[end:]))).decryptor()
-        length = decryptor.update_into(stored[_HEAD:end], room)
+        length = decryptor.update_into(stored[_HEAD:end], buffer)
         decryptor.finalize()
-        return room[:length]
+        return buffer[:length]
 
 
 class ContentKeys:
@@ -113,18 +113,18 @@ class ContentKeys:
         self._keys = {key.name: key for key in keys}
         self._newest = keys[-1] if keys and encrypts else None
 
-    def encrypt(self, content: Buffer, room: memoryview) -> Buffer:
+    def encrypt(self, content: Buffer, buffer: memoryview) -> Buffer:
         """Returns the stored form of a chunk: the ciphertext, or `content` itself if encryption is off.
 
-        The ciphertext is written to `room`, which must be at least ENCRYPTION_BYTES longer than the content.
+        The ciphertext is written to `buffer`, which must be at least ENCRYPTION_BYTES longer than the content.
         """
         newest = self._newest
-        return content if newest is None else newest.encrypt(content, room)
+        return content if newest is None else newest.encrypt(content, buffer)
 
-    def decrypt(self, stored: Bytes, length: int, room: memoryview | None = None) -> Bytes:
+    def decrypt(self, stored: Bytes, length: int, buffer: memoryview | None = None) -> Bytes:
         """Returns the `length` bytes of content in a verified chunk. An unencrypted chunk is returned as it is.
 
-        The plaintext is written to `room`, a buffer of MAX_STORED bytes, if it is given. Raises KeyUnknown, or
+        The plaintext is written to `buffer`, a buffer of MAX_STORED bytes, if it is given. Raises KeyUnknown, or
         RaftmftError if the chunk has the wrong length or fails authentication.
         """
         if len(stored) == length:
@@ -135,6 +135,6 @@ class ContentKeys:
         if key is None:
             raise KeyUnknown("this file's content is encrypted with a key that this cluster does not have")
         try:
-            return key.decrypt(memoryview(stored), room)
+            return key.decrypt(memoryview(stored), buffer)
         except InvalidTag:
             raise RaftmftError("a chunk of this file cannot be decrypted: its manifest is damaged") from None

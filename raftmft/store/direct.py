@@ -61,12 +61,13 @@ class DirectAppender:
                 count = min(len(part), STAGING_BYTES - filled)
                 staging[filled : filled + count] = part[:count]
                 part = part[count:]
-                filled = filled + count
+                filled += count
                 if filled == STAGING_BYTES:
                     files.pwrite_all(self._fd, staging, start)
-                    start = start + filled
+                    start += filled
                     filled = 0
         padding = -filled % PAGE
         staging[filled : filled + padding] = bytes(padding)
         files.pwrite_all(self._fd, staging[: filled + padding], start)
-        self._end, self._last_page = start + filled, bytes(staging[filled - filled % PAGE : filled])
+        self._end = start + filled
+        self._last_page = bytes(staging[filled - filled % PAGE : filled])

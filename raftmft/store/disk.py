@@ -103,7 +103,12 @@ class SegmentStore:
     def sync(self, segments: Iterable[str] = ()) -> None:
         """Syncs all earlier appends of this store, and those of other writers to `segments`. Raises StoreBroken."""
         self.writer.sync()
-        self.reader.sync(name for name in segments if (parse_segment_name(name) or ("",))[0] != self.writer.name)
+        of_other_writers = []
+        for segment in segments:
+            writer, _ = parse_segment_name(segment) or ("", 0)
+            if writer != self.writer.name:
+                of_other_writers.append(segment)
+        self.reader.sync(of_other_writers)
 
     def read(self, location: Place, chunk_id: bytes | None = None) -> bytes:
         """Returns the data at `location`, verified if `chunk_id` is given.

@@ -14,12 +14,12 @@ DIRECTORY_MODE = 0o700
 UNREADABLE = {errno.EIO, errno.EBADMSG, errno.EUCLEAN}
 """The errors that mean that the disk has lost the data."""
 PAGE = 4096
-FILLED = 64 << 10
+FILL_STEP_BYTES = 64 << 10
 """How many bytes `fill_cache` reads at a time."""
 LABEL = "label"
 """The file that identifies a content directory (node/host/volumes.py)."""
 CHANGED = "was unmounted, mounted over or emptied while the node was running"
-_READ_AWAY = memoryview(bytearray(FILLED))
+_SCRATCH = memoryview(bytearray(FILL_STEP_BYTES))
 
 
 def fsync_directory(directory: str | os.PathLike[str]) -> None:
@@ -51,14 +51,14 @@ def try_lock(fd: int) -> bool:
 
 def list_segments(directory: str, writer: str = "") -> list[str]:
     """Returns the sorted names of all segments, or of one writer's. Reads the whole directory."""
+    segments = []
     with os.scandir(directory) as found:
-        return sorted(
-            one.name
-            for one in found
-            if one.name.startswith(writer)
-            and (parsed := format.parse_segment_name(one.name))
-            and writer in ("", parsed[0])
-        )
+        for one in found:
+            if one.name.startswith(writer) and (parsed := format.parse_segment_name(one.name)):
+                owner, _ = parsed
+                if not writer or owner == writer:
+                    segments.append(one.name)
+    return sorted(segments)
 
 
 def pwrite_all(fd: int, data: bytes | bytearray | memoryview, offset: int) -> None:
@@ -81,12 +81,12 @@ def pread_all(fd: int, length: int, offset: int) -> bytes:
     return b"".join(parts)
 
 
-def pread_into(fd: int, room: memoryview, offset: int) -> memoryview:
-    """Like `pread_all`, but reads into the buffer `room` and returns the filled part."""
-    done = os.preadv(fd, [room], offset)
-    while done < len(room) and (more := os.preadv(fd, [room[done:]], offset + done)):
+def pread_into(fd: int, buffer: memoryview, offset: int) -> memoryview:
+    """Like `pread_all`, but reads into `buffer` and returns the filled part."""
+    done = os.preadv(fd, [buffer], offset)
+    while done < len(buffer) and (more := os.preadv(fd, [buffer[done:]], offset + done)):
         done += more
-    return room[:done]
+    return buffer[:done]
 
 
 def pread_readable(fd: int, length: int, offset: int) -> bytes:
@@ -110,17 +110,18 @@ def pread_readable(fd: int, length: int, offset: int) -> bytes:
     return b"".join(parts)
 
 
-def fill_cache(fd: int, start: int, least: int, most: int) -> int:
-    """Loads preallocated pages into the page cache, from `start` to at least `least` and at most `most`. Returns the
-    offset that was reached.
+def fill_cache(fd: int, start: int, min_end: int, max_end: int) -> int:
+    """Loads preallocated pages into the page cache, from `start` to at least `min_end` and at most `max_end`. Returns
+    the offset that was reached.
 
     A read creates many large pages at a time, and does not wait for the disk because nothing was written there yet. A
     small write to existing pages is 10 to 20% faster, including its share of the fdatasync.
     """
-    while start < least:
-        done = os.preadv(fd, [_READ_AWAY[: min(most - start, FILLED - start % FILLED)]], start)
+    while start < min_end:
+        step_bytes = min(max_end - start, FILL_STEP_BYTES - start % FILL_STEP_BYTES)
+        done = os.preadv(fd, [_SCRATCH[:step_bytes]], start)
         if not done:
-            return least  # the file is shorter than expected, so the write creates its own pages
+            return min_end  # the file is shorter than expected, so the write creates its own pages
         start += done
     return start
 
@@ -159,7 +160,8 @@ def clear_orphans(directory: str, segments: set[str]) -> None:
     """Deletes the hint files of all segments other than these. Raises OSError."""
     with os.scandir(directory) as found:
         for one in found:
-            if (name := one.name.removesuffix(".tmp")).endswith(format.HINT_SUFFIX):
+            name = one.name.removesuffix(".tmp")
+            if name.endswith(format.HINT_SUFFIX):
                 segment = name.removesuffix(format.HINT_SUFFIX) + format.SEGMENT_SUFFIX
                 if segment not in segments and format.parse_segment_name(segment):
                     os.unlink(one.path)

@@ -95,7 +95,7 @@ def read(path: Path, recorded: int) -> Contents:
         cluster_id = b""
     elif version != VERSION:
         raise CorruptFile(f"{path} has format version {version}, and this program reads version {VERSION}")
-    ring = memoryview(data[PAGE_BYTES:] * 2)
+    ring = memoryview(data[PAGE_BYTES:] * 2)  # twice, so that a record that wraps around is contiguous
     seed = zlib.crc32(path.name.encode())
     found = []
     for offset in range(0, RING_BYTES, ALIGNMENT):
@@ -137,6 +137,7 @@ class JournalWriter:
         self._has_failed = False
         self._unwritten: SimpleQueue[bytes] = SimpleQueue()
         self._waiters: deque[tuple[int, float, Callable[[bool], object]]] = deque()
+        """The end position, deadline and callback of each pending record."""
         threading.Thread(target=self._run, name="open journal", daemon=True).start()
 
     def end_of(self, payload: bytes) -> int:
@@ -145,7 +146,7 @@ class JournalWriter:
         return 0 if self._has_failed or end - self.recorded > RING_BYTES else end
 
     def append(self, payload: bytes, done: Callable[[bool], object]) -> None:
-        """Appends a record that `end_of` has accepted. `done` is later told, once, whether the record is durable."""
+        """Appends a record that `end_of` has accepted. `done` is called once, with whether the record is durable."""
         body = _RECORD.pack(len(payload), self._appended, self._synced) + payload
         size = _size_of(payload)
         self._appended += size
@@ -156,19 +157,25 @@ class JournalWriter:
         """Calls back for the records whose write has ended."""
         with suppress(BlockingIOError):
             os.eventfd_read(self.ready_fd)
-        while self._waiters and (self._has_failed or self._waiters[0][0] <= self._synced):
-            end, _, done = self._waiters.popleft()
+        while self._waiters:
+            end, _, done = self._waiters[0]
+            if not self._has_failed and end > self._synced:
+                break
+            self._waiters.popleft()
             done(end <= self._synced)
 
     def expire(self) -> bool:
         """Calls back for the records that have waited for SYNC_LIMIT_S. Returns whether others are still waiting."""
-        while self._waiters and self._waiters[0][1] <= time.monotonic():
-            end, _, done = self._waiters.popleft()
+        while self._waiters:
+            end, deadline, done = self._waiters[0]
+            if deadline > time.monotonic():
+                break
+            self._waiters.popleft()
             done(end <= self._synced)
         return bool(self._waiters)
 
     def close(self) -> None:
-        """Has the thread close both descriptors after its last write. No other method may be called afterward."""
+        """Makes the thread close both descriptors after its last write. No other method may be called afterward."""
         self._unwritten.put(b"")
 
     def _run(self) -> None:
@@ -200,7 +207,7 @@ class JournalWriter:
                 error,
             )
         else:
-            self._synced += len(data)
+            self._synced += len(data)  # the descriptor has O_DSYNC, so the write was durable
 
 
 def _size_of(payload: bytes) -> int:

@@ -22,7 +22,7 @@ MAX_OPEN_SEGMENTS = 256
 """How many segments a reader keeps open. Above this limit, the least recently used one is closed."""
 MAX_ONE_READ = 128 << 10
 """Up to this size, header and data are read together, because copying the data is cheaper than a second system call."""
-MAX_SKIPPED = 8 << 10
+MAX_SKIPPED_BYTES = 8 << 10
 """Chunks with at most this many bytes between them are read together."""
 FIRST_OFFSET = format.SEGMENT_HEADER + format.RECORD_HEADER
 _RWF_NOWAIT = 8  # `os` lacks the name if Python was built against an old C library
@@ -101,11 +101,11 @@ class SegmentReader:
         data = record[format.RECORD_HEADER :]
         return data if not verifies or blake3(data).digest() == chunk_id else None
 
-    def read_into(self, location: Place, chunk_id: bytes, room: memoryview) -> memoryview:
-        """Like `read`, but reads into `room`, a buffer of CHUNK_MEMORY. Reusing it invalidates the result."""
+    def read_into(self, location: Place, chunk_id: bytes, buffer: memoryview) -> memoryview:
+        """Like `read`, but reads into `buffer`, which is from CHUNK_MEMORY. Reusing it invalidates the result."""
         length = location.length
         start = location.offset - format.RECORD_HEADER
-        record = self._pread(location, format.RECORD_HEADER + length, start, room)
+        record = self._pread(location, format.RECORD_HEADER + length, start, buffer)
         data = record[format.RECORD_HEADER :]
         if not format.header_matches(bytes(record[: format.RECORD_HEADER]), chunk_id, length):
             raise ChunkCorrupt(f"{_at(location)} is not the chunk {chunk_id.hex()[:16]}")
@@ -131,10 +131,9 @@ class SegmentReader:
         groups: list[list[tuple[int, int, int]]] = []
         current = ""
         end = 0
-        for segment, offset, length, number in sorted(
-            [(one.segment, one.offset, one.length, number) for number, one in enumerate(locations)]
-        ):
-            if segment != current or offset > end + MAX_SKIPPED:
+        in_disk_order = sorted([(one.segment, one.offset, one.length, number) for number, one in enumerate(locations)])
+        for segment, offset, length, number in in_disk_order:
+            if segment != current or offset > end + MAX_SKIPPED_BYTES:
                 groups.append([])
             current = segment
             end = offset + length
@@ -142,8 +141,9 @@ class SegmentReader:
         found: list[memoryview | None] = [None] * len(locations)
         for group in groups:
             start, _, first = group[0]
+            _, group_end, _ = group[-1]
             try:
-                data = memoryview(self._pread(locations[first], group[-1][1] - start, start))
+                data = memoryview(self._pread(locations[first], group_end - start, start))
             except (ChunkCorrupt, OSError):
                 continue
             for offset, end, number in group:
@@ -182,7 +182,7 @@ class SegmentReader:
                     fd = self._synced.get(segment)
                     if fd is None:
                         fd = self._synced[segment] = self._open_file(segment)
-                        files.fsync_directory(self._directory)
+                        files.fsync_directory(self._directory)  # its writer may not have synced the new name yet
                     os.fdatasync(fd)
                 except OSError as error:
                     raise StoreBroken(
@@ -219,31 +219,32 @@ class SegmentReader:
     @overload
     def _pread(self, location: Place, length: int, offset: int) -> bytes: ...
     @overload
-    def _pread(self, location: Place, length: int, offset: int, room: memoryview) -> memoryview: ...
-    def _pread(self, location: Place, length: int, offset: int, room: memoryview | None = None) -> bytes | memoryview:
-        """Reads `length` bytes at `offset` of the segment, or fewer at its end, into `room` if that is given. Raises
+    def _pread(self, location: Place, length: int, offset: int, buffer: memoryview) -> memoryview: ...
+    def _pread(self, location: Place, length: int, offset: int, buffer: memoryview | None = None) -> bytes | memoryview:
+        """Reads `length` bytes at `offset` of the segment, or fewer at its end, into `buffer` if that is given. Raises
         ChunkCorrupt for errors that mean that the copy is lost.
         """
         segment = location.segment
         if location.offset < FIRST_OFFSET or not 0 < location.length <= format.MAX_CHUNK:
             raise ChunkCorrupt(f"{_at(location)} is not a valid chunk location")
         file: _File | None = None
-        is_reserved = False
+        uses_reserve = False
         try:
             with self._lock:
                 file = self._files.get(segment)
                 if file is None:
                     file = self._files[segment] = _File(self._open_file(segment))
-                    is_reserved = are_few(file.fd)
+                    uses_reserve = are_few(file.fd)
                     if len(self._files) > self._max:
-                        self._drop(self._files.popitem(last=False)[1])
+                        _, oldest = self._files.popitem(last=False)
+                        self._drop(oldest)
                 else:
                     self._files.move_to_end(segment)
                 file.users += 1
-                if is_reserved:  # the cache must not keep the descriptors that a sync needs
+                if uses_reserve:  # the cache must not keep the descriptors that a sync needs
                     self._drop(self._files.pop(segment))
-            if room is not None:
-                return files.pread_into(file.fd, room[:length], offset)
+            if buffer is not None:
+                return files.pread_into(file.fd, buffer[:length], offset)
             return files.pread_all(file.fd, length, offset)
         except FileNotFoundError:
             raise ChunkCorrupt(f"{_at(location)}: the segment does not exist") from None

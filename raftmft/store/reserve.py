@@ -27,6 +27,7 @@ CRITICAL_FLOORS = 3
 LAST_FLOORS = 1.5
 
 BALLAST_FLOORS = 3
+"""The size of the ballast file (node/host/ballast.py), as a multiple of the floor."""
 
 
 def reserve_bytes(disk_bytes: int, segment_bytes: int) -> int:

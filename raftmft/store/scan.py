@@ -20,7 +20,7 @@ from blake3 import blake3
 from raftmft.store import files, format
 from raftmft.store.format import Hint, Record, RecordCodec
 
-SEARCH_WINDOW = 1 << 20
+SEARCH_WINDOW_BYTES = 1 << 20
 
 
 class Scan(NamedTuple):
@@ -48,10 +48,11 @@ def scan(fd: int, salt: bytes) -> Scan:
     kept = [record for record in followed if record.end <= synced and record.chunk_id != format.GAP]
     # Trailing zeros are preallocated space.
     torn = any(end < size or any(files.pread_readable(fd, files.PAGE, start)) for start, end in lost)
-    for record in (*(r for r in followed if r.end > synced), *searched):
+    unsynced = [record for record in followed if record.end > synced]
+    for record in (*unsynced, *searched):
         if record.chunk_id == format.GAP:
             continue
-        if _whole(fd, record, codec):
+        if _is_intact(fd, record, codec):
             kept.append(record)
         elif record.end <= synced:
             problems.append(f"the chunk at {record.offset} is damaged")
@@ -66,7 +67,7 @@ def scan(fd: int, salt: bytes) -> Scan:
 def headers(fd: int, salt: bytes) -> list[format.Entry]:
     """Returns the chunks whose record headers are intact, without checking their data. Raises OSError."""
     followed, searched, _ = _walk(fd, os.fstat(fd).st_size, RecordCodec(salt))
-    return [record[:3] for record in (*followed, *searched) if record.chunk_id != format.GAP]
+    return [(one.chunk_id, one.offset, one.length) for one in (*followed, *searched) if one.chunk_id != format.GAP]
 
 
 def _walk(fd: int, size: int, codec: RecordCodec) -> tuple[list[Record], list[Record], list[tuple[int, int]]]:
@@ -80,7 +81,8 @@ def _walk(fd: int, size: int, codec: RecordCodec) -> tuple[list[Record], list[Re
     while position + format.RECORD_HEADER < size:
         record = codec.parse(files.pread_readable(fd, format.RECORD_HEADER, position), position)
         if record is not None and record.offset + record.length <= size:
-            (searched if lost else followed).append(record)
+            records = searched if lost else followed
+            records.append(record)
         else:
             record = _search(fd, size, codec, position + format.ALIGNMENT)
             lost.append((position, size if record is None else record.offset - format.RECORD_HEADER))
@@ -94,18 +96,18 @@ def _walk(fd: int, size: int, codec: RecordCodec) -> tuple[list[Record], list[Re
 def _search(fd: int, size: int, codec: RecordCodec, position: int) -> Record | None:
     """Returns the first record with a valid header at or after `position`, or None."""
     while position + format.RECORD_HEADER < size:
-        window = files.pread_readable(fd, SEARCH_WINDOW + format.RECORD_HEADER, position)
+        window = files.pread_readable(fd, SEARCH_WINDOW_BYTES + format.RECORD_HEADER, position)
         at = window.find(format.RECORD_MAGIC)
         while at >= 0:
             record = codec.parse(window[at : at + format.RECORD_HEADER], position + at)
             if record is not None and record.offset + record.length <= size:
                 return record
             at = window.find(format.RECORD_MAGIC, at + 1)
-        position += SEARCH_WINDOW
+        position += SEARCH_WINDOW_BYTES
     return None
 
 
-def _whole(fd: int, record: Record, codec: RecordCodec) -> bool:
+def _is_intact(fd: int, record: Record, codec: RecordCodec) -> bool:
     """Whether the record's header and data are intact on the disk."""
     start = record.offset - format.RECORD_HEADER
     if codec.parse(files.pread_readable(fd, format.RECORD_HEADER, start), start) != record:

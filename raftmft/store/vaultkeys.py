@@ -1,4 +1,8 @@
-"""The layout of the unsealed vault (node/keys/vault.py), and the keys for stored content that are derived from it."""
+"""The layout of the unsealed vault (node/keys/vault.py), and the keys for stored content that are derived from it.
+
+The vault is a sequence of keys, oldest first. One of them may be a *marker*, which is derived from the key that follows
+it. The keys after the marker use GMAC nonces (contentkeys.py).
+"""
 
 from __future__ import annotations
 
@@ -31,7 +35,8 @@ def with_new_key(joined: bytes) -> bytes:
     """Appends a random key to the unsealed vault, preceded by a marker if the vault has none."""
     keys = split_keys(joined)
     new = secrets.token_bytes(KEY_SIZE)
-    return joined + new if _marker_position(keys) < len(keys) else joined + _marker_for(new) + new
+    has_marker = _marker_position(keys) < len(keys)
+    return joined + new if has_marker else joined + _marker_for(new) + new
 
 
 def split_keys(joined: bytes) -> list[bytes]:
@@ -45,11 +50,7 @@ def _marker_for(key: bytes) -> bytes:
 
 def _marker_position(keys: list[bytes]) -> int:
     """Returns the index of the marker, or the number of keys if there is none."""
-    return next(
-        (
-            number
-            for number, (key, following) in enumerate(pairwise(keys))
-            if secrets.compare_digest(key, _marker_for(following))
-        ),
-        len(keys),
-    )
+    for number, (key, following) in enumerate(pairwise(keys)):
+        if secrets.compare_digest(key, _marker_for(following)):
+            return number
+    return len(keys)

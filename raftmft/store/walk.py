@@ -22,15 +22,15 @@ from raftmft.store import files, format, scan
 from raftmft.store.format import Entry, Location, digest_of, fingerprint
 from raftmft.store.index import ChunkIndex
 
-SPAN = 4 << 20
+MAX_READ_BYTES = 4 << 20
 """The maximum size of one read. Adjacent copies share a read."""
 MAX_COPIES = 256
 """The maximum number of copies in one read. Hashing that many small ones delays other threads by milliseconds."""
-MAX_GAP = 128 << 10
+MAX_SKIPPED_BYTES = 128 << 10
 """A longer range without copies is skipped."""
-BLOCK = 4096
+BLOCK_BYTES = 4096
 """The offsets and lengths of direct reads must be multiples of this."""
-_BUFFER = SPAN + 2 * BLOCK
+_BUFFER_BYTES = MAX_READ_BYTES + 2 * BLOCK_BYTES
 
 Copy = tuple[bytes, Location]
 """(chunk id, location of this copy)"""
@@ -64,7 +64,11 @@ def copies(index: ChunkIndex, directory: str, segment: str, start: int = 0) -> I
     if digest_of(known) == digest:
         entries = [entry for entry in known if fingerprint(*entry) not in garbage]
     else:
-        entries = [entry for entry in entries if index.is_named(entry[0], Location(segment, *entry[1:]))]
+        entries = [
+            (chunk_id, offset, length)
+            for chunk_id, offset, length in entries
+            if index.is_named(chunk_id, Location(segment, offset, length))
+        ]
         dropped = len(index.garbage(segment) - garbage)
         if hint is None and len(entries) < min(count - dropped, index.copy_count(segment)):
             entries = index.entries_in(segment)
@@ -91,7 +95,7 @@ class SegmentWalk:
         self._path = os.path.join(directory, segment)
         self._fd = -1
         self._is_direct = True
-        self._buffer = mmap.mmap(-1, _BUFFER)  # page-aligned memory, as direct reads require
+        self._buffer = mmap.mmap(-1, _BUFFER_BYTES)  # page-aligned memory, as direct reads require
 
     def close(self) -> None:
         """Closes the file."""
@@ -100,44 +104,50 @@ class SegmentWalk:
             self._fd = -1
 
     def step(self) -> Step:
-        """Reads the next copies, at most SPAN bytes. Raises OSError for errors that are unrelated to the copies."""
-        run: list[Copy] = []
-        while (copy := self._next) is not None and (not run or _are_near(run, copy)):
-            run.append(copy)
+        """Reads the next copies, at most MAX_READ_BYTES. Raises OSError for errors that are unrelated to the copies."""
+        batch: list[Copy] = []
+        while (copy := self._next) is not None and (not batch or _are_near(batch, copy)):
+            batch.append(copy)
             self._next = next(self._copies, None)
-        bad = self._check(run) if run else []
-        end = None if self._next is None else self._next[1].offset
-        return Step(len(run), sum(place.length for _, place in run), bad, end)
+        bad = self._check(batch) if batch else []
+        end = None
+        if self._next is not None:
+            _, following = self._next
+            end = following.offset
+        return Step(len(batch), sum(place.length for _, place in batch), bad, end)
 
-    def _check(self, run: list[Copy]) -> list[Copy]:
+    def _check(self, batch: list[Copy]) -> list[Copy]:
         """Reads these adjacent copies and returns the damaged ones."""
-        begin = run[0][1].offset - format.RECORD_HEADER
+        _, first = batch[0]
+        _, last = batch[-1]
+        begin = first.offset - format.RECORD_HEADER
         try:
-            data = self._read(begin, run[-1][1].offset + run[-1][1].length - begin)
+            data = self._read(begin, last.offset + last.length - begin)
         except OSError as error:
-            if error.errno not in {*files.UNREADABLE, errno.ENOENT}:
+            if error.errno == errno.ENOENT:
+                return batch
+            if error.errno not in files.UNREADABLE:
                 raise
-            # Read the copies one by one to find the unreadable ones.
-            return (
-                run
-                if len(run) == 1 or error.errno == errno.ENOENT
-                else [copy for one in run for copy in self._check([one])]
-            )
-        with data:
-            suspects = [copy for copy in run if not _is_whole(data, copy, copy[1].offset - begin)]
-        return suspects if len(run) == 1 else [copy for one in suspects for copy in self._check([one])]
+            suspects = batch
+        else:
+            with data:
+                suspects = [copy for copy in batch if not _is_intact(data, begin, copy)]
+        if len(batch) == 1:
+            return suspects
+        # Each suspect is read again on its own, so that only the damaged ones are reported.
+        return [copy for suspect in suspects for copy in self._check([suspect])]
 
     def _read(self, start: int, length: int) -> memoryview:
         """Returns `length` bytes of the file, or fewer at its end. The next read invalidates the result."""
         if self._fd < 0:
             self._open()
-        skip = start % BLOCK
-        wanted = -(-(skip + length) // BLOCK) * BLOCK
+        skip = start % BLOCK_BYTES
+        wanted = -(-(skip + length) // BLOCK_BYTES) * BLOCK_BYTES
         done = 0
-        with memoryview(self._buffer) as room:
+        with memoryview(self._buffer) as buffer:
             while done < skip + length:
                 try:
-                    got = os.preadv(self._fd, [room[done:wanted]], start - skip + done)
+                    got = os.preadv(self._fd, [buffer[done:wanted]], start - skip + done)
                 except OSError as error:
                     if error.errno != errno.EINVAL or not self._is_direct:
                         raise
@@ -145,16 +155,14 @@ class SegmentWalk:
                     self._open()
                     continue
                 done += got
-                if not got or got % BLOCK:
+                if not got or got % BLOCK_BYTES:
                     break  # the file ends here
             if not self._is_direct:
                 os.posix_fadvise(self._fd, start - skip, wanted, os.POSIX_FADV_DONTNEED)
-            return room[skip : min(done, skip + length)]
+            return buffer[skip : min(done, skip + length)]
 
     def _open(self) -> None:
-        if self._fd >= 0:
-            os.close(self._fd)
-            self._fd = -1
+        self.close()
         flags = os.O_RDONLY | os.O_CLOEXEC
         try:
             self._fd = os.open(self._path, flags | (os.O_DIRECT if self._is_direct else 0))
@@ -165,20 +173,22 @@ class SegmentWalk:
             self._fd = os.open(self._path, flags)
 
 
-def _are_near(run: list[Copy], copy: Copy) -> bool:
-    """Whether `copy` should share a read with the copies in `run`."""
-    last = run[-1][1]
-    place = copy[1]
+def _are_near(batch: list[Copy], copy: Copy) -> bool:
+    """Whether `copy` should share a read with the copies in `batch`."""
+    _, first = batch[0]
+    _, last = batch[-1]
+    _, place = copy
     return (
-        len(run) < MAX_COPIES
-        and place.offset - last.offset - last.length <= MAX_GAP
-        and place.offset + place.length - run[0][1].offset + format.RECORD_HEADER <= SPAN
+        len(batch) < MAX_COPIES
+        and place.offset - last.offset - last.length <= MAX_SKIPPED_BYTES
+        and place.offset + place.length - first.offset + format.RECORD_HEADER <= MAX_READ_BYTES
     )
 
 
-def _is_whole(data: memoryview, copy: Copy, at: int) -> bool:
-    """Whether `data` contains the copy's intact record, with the chunk's data at offset `at`."""
+def _is_intact(data: memoryview, begin: int, copy: Copy) -> bool:
+    """Whether `data`, which was read from the offset `begin`, contains the copy's intact record."""
     chunk_id, place = copy
+    at = place.offset - begin
     content = data[at : at + place.length]
     return (
         len(content) == place.length

@@ -34,7 +34,7 @@ UNALLOCATED_STEP = 4 << 20
 """Without preallocation, the free space is checked in steps of this size. Other writers do not see such a claim."""
 UNCOUNTED_SHARE = 32
 """Without preallocation, the free space is updated whenever a writer has used this part of what is available."""
-SMALL = 16 << 10
+SMALL_RECORD_BYTES = 16 << 10
 """For records up to this size, it is faster to fill the page cache before writing (files.fill_cache). Larger ones
 would dirty its large pages again after each sync."""
 MAX_WRITE_BUFFERS = 192
@@ -95,7 +95,7 @@ class SegmentWriter:
         self.segment_size = max(1, min(segment_size, disk_bytes // DISK_SHARE, format.MAX_SEGMENT))
         self.reserve_bytes = usual_reserve(disk_bytes, self.segment_size) if reserve_bytes is None else reserve_bytes
         self._uses_reserve = uses_reserve
-        self._last_bytes = int(LAST_FLOORS * floor_bytes(disk_bytes))
+        self._min_free_bytes = int(LAST_FLOORS * floor_bytes(disk_bytes))
         self._number = last_number
         self._device = os.stat(self._directory).st_dev
         self._was_labeled = False
@@ -105,7 +105,7 @@ class SegmentWriter:
         self._current: _Segment | None = None
         self._full: list[_Segment] = []
         self._appended = self._durable = 0
-        self._counted = self._available_bytes = 0
+        self._appended_at_update = self._available_bytes = 0
         self._directory_changed = False
         self._broken = ""
         self._closed = False
@@ -134,14 +134,16 @@ class SegmentWriter:
             raise ValueError(f"a chunk has an id of {ID_SIZE} bytes and 1 to {format.MAX_CHUNK} bytes of data")
         written = format.RECORD_HEADER + length
         with self._state:
-            if self._broken or self._closed:
-                self._check()
-            segment, need = self._current, format.aligned(written)
+            if self._broken or self._closed:  # tested here to save a call for each chunk
+                self._require_usable()
+            segment = self._current
+            need = format.aligned(written)
             if segment is None or segment.end + need > segment.ready or segment.count >= MAX_CHUNKS:
-                segment = self._make_space(need, uses_reserve)
+                segment = self._make_space(need, uses_reserve=uses_reserve)
             start = segment.end
             offset = start + format.RECORD_HEADER
-            self._write(segment.fd, (segment.codec.pack(chunk_id, length, start, segment.synced), data), start, written)
+            header = segment.codec.pack(chunk_id, length, start, segment.synced)
+            self._write(segment.fd, (header, data), start, written)
             segment.entries += format.pack_entry(chunk_id, offset, length)
             segment.end = start + need
             segment.count += 1
@@ -155,21 +157,23 @@ class SegmentWriter:
         With `is_direct`, it bypasses the page cache if the file system allows that. All methods then wait for the disk.
         """
         with self._state:
-            self._check()
-            segment = self._make_space(format.record_size(len(chunks[0][1]))) if is_direct else self._current
+            self._require_usable()
+            first_id, first_data = chunks[0]
+            segment = self._make_space(format.record_size(len(first_data))) if is_direct else self._current
             if segment is not None:
                 end = segment.end
-                parts, entries, locations = list[Buffer](), bytearray(), list[Location]()
+                parts: list[Buffer] = []
+                entries = bytearray()
+                locations: list[Location] = []
                 for chunk_id, data in chunks[: MAX_CHUNKS - segment.count]:
-                    length, offset = len(data), end + format.RECORD_HEADER
+                    length = len(data)
+                    offset = end + format.RECORD_HEADER
                     following = format.aligned(offset + length)
                     if following > segment.allocated or len(chunk_id) != ID_SIZE or not 0 < length <= format.MAX_CHUNK:
                         break
-                    parts += (
-                        segment.codec.pack(chunk_id, length, end, segment.synced),
-                        data,
-                        bytes(following - offset - length),
-                    )
+                    header = segment.codec.pack(chunk_id, length, end, segment.synced)
+                    padding = bytes(following - offset - length)
+                    parts += (header, data, padding)
                     entries += format.pack_entry(chunk_id, offset, length)
                     locations.append(format.make_location((segment.name, offset, length)))
                     end = following
@@ -182,7 +186,7 @@ class SegmentWriter:
                     segment.count += len(locations)
                     segment.end = end
                     return locations
-        return [self.append(*chunks[0])]
+        return [self.append(first_id, first_data)]
 
     def sync(self, *, finishes: bool = True) -> None:
         """Makes all earlier appends durable, and `finishes` the full segments. It blocks, so call it in a thread.
@@ -191,13 +195,14 @@ class SegmentWriter:
         acknowledged.
         """
         with self._state:
-            self._check()
+            self._require_usable()
             target = self._appended
         with self._syncing:
             with self._state:
-                self._check()
+                self._require_usable()
                 if self._durable >= target and not self._full:
                     return
+                # Taken before the fdatasync, because later appends may miss it and must not count as durable.
                 appended = self._appended
                 current = self._current
                 full = self._full
@@ -210,7 +215,7 @@ class SegmentWriter:
                     os.fdatasync(segment.fd)
                 if current is not None:
                     os.fdatasync(current.fd)
-                if directory_changed:
+                if directory_changed:  # a power failure could otherwise remove a new segment with acknowledged chunks
                     files.fsync_directory(self._directory)
             except BaseException as error:
                 with self._state:
@@ -220,9 +225,9 @@ class SegmentWriter:
                     self._full = full + self._full
                 raise StoreBroken(self._broken) from error
             uncounted_limit = max(UNALLOCATED_STEP, self._available_bytes // UNCOUNTED_SHARE)
-            if not self._preallocates and appended - self._counted >= uncounted_limit:
+            if not self._preallocates and appended - self._appended_at_update >= uncounted_limit:
                 file_system.update_free_space(self._directory)  # or fast uploads would use up the reserve unnoticed
-                self._counted = appended
+                self._appended_at_update = appended
             with self._state:
                 self._durable = appended
                 if current is not None:
@@ -272,25 +277,25 @@ class SegmentWriter:
             elif current is not None:
                 self._finish(current)
 
-    def _check(self) -> None:
+    def _require_usable(self) -> None:
         if self._broken:
             raise StoreBroken(self._broken)
         if self._closed:
             raise StoreBroken(f"{self._directory}: the segment writer {self.name} is closed")
 
-    def _make_space(self, need: int, uses_reserve: bool = False) -> _Segment:
+    def _make_space(self, need: int, *, uses_reserve: bool = False) -> _Segment:
         """Returns a segment with space for `need` more bytes. An error changes nothing, but may leave a new segment."""
         segment = self._current
         if (
             segment is None
             or (segment.end + need > self.segment_size and segment.entries)
-            or (segment.count >= MAX_CHUNKS)
+            or segment.count >= MAX_CHUNKS
         ):
             segment = self._next_segment()
         end = segment.end + need
         if end > segment.allocated:
-            self._preallocate(segment, end, uses_reserve or self._uses_reserve)
-        if self._preallocates and need <= SMALL:
+            self._preallocate(segment, end, uses_reserve=uses_reserve or self._uses_reserve)
+        if self._preallocates and need <= SMALL_RECORD_BYTES:
             segment.ready = files.fill_cache(segment.fd, max(segment.end, segment.ready), end, segment.allocated)
         return segment
 
@@ -342,18 +347,19 @@ class SegmentWriter:
             os.close(fd)
         raise StoreBroken(f"{self._directory}: no free segment name for {self.name}; is another process writing them?")
 
-    def _preallocate(self, segment: _Segment, least: int, uses_reserve: bool) -> None:
-        """Allocates the segment up to the offset `least`, or by a whole step if there is space. Raises StoreFull.
+    def _preallocate(self, segment: _Segment, min_end: int, *, uses_reserve: bool) -> None:
+        """Allocates the segment up to the offset `min_end`, or by a whole step if there is space. Raises StoreFull.
 
         Without preallocation, it only checks that writing this much would leave the reserve free.
         """
         disk = os.statvfs(self._directory)
         free = disk.f_bavail * disk.f_frsize
         self._available_bytes = free - self.reserve_bytes
-        last_bytes = min(self._last_bytes, self.reserve_bytes) if uses_reserve else self.reserve_bytes
+        min_free_bytes = min(self._min_free_bytes, self.reserve_bytes) if uses_reserve else self.reserve_bytes
         step_bytes = PREALLOCATE_STEP if self._preallocates else UNALLOCATED_STEP
-        step = min(max(least, segment.allocated + step_bytes), max(least, self.segment_size))
-        for wanted, kept_bytes in ((step, self.reserve_bytes), (least, last_bytes)):
+        step_end = max(min_end, min(segment.allocated + step_bytes, self.segment_size))
+        # A whole step never uses the reserve.
+        for wanted, kept_bytes in ((step_end, self.reserve_bytes), (min_end, min_free_bytes)):
             if wanted - segment.allocated > free - kept_bytes:
                 continue
             try:

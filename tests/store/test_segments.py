@@ -345,7 +345,7 @@ def test_the_page_cache_is_prefilled_only_for_small_chunks(tmp_path, monkeypatch
     monkeypatch.setattr(os, "preadv", preadv)
     writer = make(tmp_path, 8 << 20)
     small = [writer.append(*chunk(i, 1000)) for i in range(100)]
-    assert [offset for offset, _ in made] == [format.SEGMENT_HEADER, files.FILLED]
+    assert [offset for offset, _ in made] == [format.SEGMENT_HEADER, files.FILL_STEP_BYTES]
     assert sum(made[-1]) > small[-1].offset + 1000
     writer.append(*chunk(100, 1 << 20))
     assert len(made) == 2, "a large chunk makes its pages itself, and faster"
