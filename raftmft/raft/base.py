@@ -66,8 +66,10 @@ class BaseEngine(SyncObj):
         self._rng = rng
         self._on_append = on_append
         self._on_uncertain = on_uncertain
-        self._voters: tuple[int, set[str]] = (0, set())
-        self._win_waits = False
+        self._votes_term = 0
+        self._votes: set[str] = set()
+        """The other members that have voted for this one in `_votes_term`."""
+        self._wins_after_sync = False
         self.demoted: set[str] = set()
         """On a leader, the member that the latest configuration demotes, until `withholds_demotion` is false."""
         self.offer: SnapshotOffer | None = None
@@ -79,8 +81,10 @@ class BaseEngine(SyncObj):
         self.limit_commit: Callable[[int], int] = lambda index: index
         self.on_elected: Callable[[], None] = lambda: None
         self.avoided: frozenset[str] = frozenset()
-        """The members that should neither lead nor hold a lease. The node sets it, `vote_s` and the grace."""
-        self.vote_s = self._grace_s = 0.0
+        """The members that should neither lead nor hold a lease. The node sets it."""
+        self.vote_s = 0.0
+        """How long a majority needs to sync a vote, or 0 unless its disks are slow. The node sets it."""
+        self._grace_s = 0.0
         self._commit_before_tick = 0
         conf = SyncObjConf(
             autoTick=False,
@@ -91,7 +95,7 @@ class BaseEngine(SyncObj):
             raftMinTimeout=timing.election_min_s,
             raftMaxTimeout=timing.election_max_s,
             leaderFallbackTimeout=timing.step_down_s,
-            connectionTimeout=max(3.0, timing.election_max_s),
+            connectionTimeout=max(3.0, timing.election_max_s),  # only validated, as the engine has no connections
             dynamicMembershipChange=False,
             useFork=False,
             appendEntriesBatchSizeBytes=MAX_BATCH_BYTES,
@@ -100,6 +104,7 @@ class BaseEngine(SyncObj):
         )
         base = Configuration(tuple(sorted(founders)))
         self._configurations = [(0, base), *_configurations_in(journal)]
+        """(index, configuration), oldest first."""
         others = [Peer(voter) for voter in self.configuration.voters if voter != member]
         self.followers_needed = (len(others) + 1) // 2
         """How many other voters form a majority together with this member."""
@@ -145,13 +150,14 @@ class BaseEngine(SyncObj):
         If the leader failed now, the others might need its vote. With the longest log it would refuse them, and as a
         learner it would not become a candidate itself.
         """
-        index = self._configurations[-1][0]
+        index, _ = self._configurations[-1]
         copies = sum(self.progress[voter].match >= index for voter in self._SyncObj__otherNodes)
         if copies >= self.followers_needed and self.journal.durable_index >= index:
             self.demoted = set()
         return bool(self.demoted)
 
     def _find_demoted(self) -> None:
+        """Sets `demoted` to the voter that the latest configuration makes a learner, unless that is committed."""
         index, latest = self._configurations[-1]
         before = self.configuration_at(index - 1) if index > self.commit_index() else latest
         self.demoted = set(before.voters).intersection(latest.learners)
@@ -166,36 +172,38 @@ class BaseEngine(SyncObj):
                     self.unpaced_index = index
                 if command[:1] == configuration.KIND:
                     self._configurations.append((index, configuration.decode(command)))
-                    self._adopt()
+                    self._adopt_configuration()
 
     def configuration_at(self, index: int) -> Configuration:
         """Returns the configuration that applied when the log ended at `index`, which must not be below the base."""
         return next(value for at, value in reversed(self._configurations) if at <= index)
 
-    def begin_behind(self, index: int, term: int, configured: bytes) -> None:
+    def _restart_log_after(self, index: int, term: int, configured: bytes) -> None:
         """Restarts the log after (index, term), which the state machine has reached but this log does not contain."""
         assert self.state() == FOLLOWER and index > self.commit_index()
         self.journal.reset_to(index, term, configured)
         self._configurations = [self._configurations[0], *_configurations_in(self.journal)]
-        self._adopt()
+        self._adopt_configuration()
         self.set_applied(index)
+        # The snapshot may contain any proposal of this member, whether its index is known or it was only forwarded.
         self._on_uncertain(0)
         self._on_uncertain(None)
 
-    def _cut_off(self, index: int) -> None:
+    def _truncate_from(self, index: int) -> None:
+        """Discards the entries from `index` on, and reverts the configurations among them."""
         self.journal.truncate_from(index)
         if self._configurations[-1][0] >= index:
-            self._configurations = [pair for pair in self._configurations if pair[0] < index]
-            self._adopt()
+            self._configurations = [(at, value) for at, value in self._configurations if at < index]
+            self._adopt_configuration()
 
-    def _adopt(self) -> None:
+    def _adopt_configuration(self) -> None:
         """Copies the current configuration into the attributes from which pysyncobj computes majorities."""
         others = {Peer(voter) for voter in self.configuration.voters if voter != self.member}
         if self.member not in self.configuration.voters:
             self._SyncObj__raftElectionDeadline = math.inf
             self._SyncObj__transferInProgress = False
         elif self._SyncObj__raftElectionDeadline == math.inf:
-            self._put_off_election()
+            self._postpone_election()
         self._SyncObj__otherNodes = others
         self.followers_needed = (len(others) + 1) // 2
         if self.state() != LEADER:
@@ -219,9 +227,9 @@ class BaseEngine(SyncObj):
     def leader(self) -> str | None:
         """Returns the id of the leader, which may be this member, or None if no leader was heard from recently."""
         node = self._SyncObj__raftLeader
-        if node is None or (
-            node != self.member and patches.monotonic() - self.heard_leader_at >= self.timing.election_max_s
-        ):
+        if node is None:
+            return None
+        if node != self.member and patches.monotonic() - self.heard_leader_at >= self.timing.election_max_s:
             return None
         return node.id
 
@@ -248,7 +256,7 @@ class BaseEngine(SyncObj):
         self.journal.setRaftCommitIndex(index)
 
     def connected_to(self, member: str) -> bool:
-        """Whether there is a link to `member`."""
+        """Whether there is a peer link to `member`."""
         return member in self._SyncObj__connectedNodes
 
     def contacts(self) -> dict[str, float]:
@@ -266,18 +274,21 @@ class BaseEngine(SyncObj):
             return self._majority_within(self.timing.step_down_s)
         return self.leader() is not None
 
-    def _majority_within(self, seconds: float, own: int = 1) -> bool:
-        """Whether a majority of the voters answered this leader within `seconds`. `own=0` excludes the leader."""
+    def _majority_within(self, seconds: float, *, counts_leader: bool = True) -> bool:
+        """Whether a majority of the voters answered this leader within `seconds`."""
         contacts = self.contacts()
-        fresh = own + sum(contacts.get(node, math.inf) < seconds for node in self._SyncObj__otherNodes)
-        return 2 * fresh > 1 + len(self._SyncObj__otherNodes)
+        answered = sum(contacts.get(node, math.inf) < seconds for node in self._SyncObj__otherNodes)
+        if counts_leader:
+            answered += 1
+        return 2 * answered > 1 + len(self._SyncObj__otherNodes)
 
     # --- the tick --------------------------------------------------------------------------------------------------
     def tick(self) -> None:
         """Runs elections, heartbeats and new commands."""
         now = patches.monotonic()
         if now - self._last_tick > self.timing.election_min_s / 2:
-            self._put_off_election()
+            # This process was paused, so the leader's silence does not show that it has failed.
+            self._postpone_election()
         self._last_tick = now
         if self.member not in self.configuration.voters:
             self._SyncObj__raftElectionDeadline = math.inf
@@ -296,9 +307,9 @@ class BaseEngine(SyncObj):
     def synced(self) -> None:
         """Records that all changes before `taken` are durable. The vote of a sole voter counts from here on."""
         self.durable_term = self._taken_term
-        if self._win_waits and self.state() == CANDIDATE:
+        if self._wins_after_sync and self.state() == CANDIDATE:
             self._win()
-        self._win_waits = False
+        self._wins_after_sync = False
 
     def set_grace(self, grace_s: float) -> None:
         """Lets a connected leader, or a leader's majority, be silent for this long if the timeouts are shorter."""
@@ -310,7 +321,7 @@ class BaseEngine(SyncObj):
         self._SyncObj__raftLeader = None
         self._SyncObj__onLeaderChanged()
 
-    def _put_off_election(self) -> None:
+    def _postpone_election(self) -> None:
         self._SyncObj__raftElectionDeadline = patches.monotonic() + self._SyncObj__generateRaftTimeout()
 
     def _SyncObj__generateRaftTimeout(self) -> float:
@@ -336,9 +347,10 @@ class BaseEngine(SyncObj):
             self._win()
         else:
             # A sole voter wins in the tick in which it becomes a candidate, before its vote is on disk. See `synced`.
-            self._win_waits = True
+            self._wins_after_sync = True
 
     def _win(self) -> None:
+        """Becomes the leader. pysyncobj then appends the no-op that begins the term."""
         next_index = self.journal.last_index + 1
         others = [node.id for node in self._SyncObj__otherNodes]
         self.progress = {member: Progress(next_index) for member in sorted([*others, *self.configuration.learners])}
@@ -349,7 +361,7 @@ class BaseEngine(SyncObj):
     def _SyncObj__setState(self, new_state: int) -> None:
         if self.state() == LEADER and new_state != LEADER:
             self.progress = {}
-            self._put_off_election()
+            self._postpone_election()
         super()._SyncObj__setState(new_state)
 
     def _SyncObj__onLeaderChanged(self) -> None:

@@ -24,14 +24,16 @@ from dataclasses import dataclass, field
 
 from raftmft.raft import patches
 from raftmft.raft.base import CANDIDATE, FOLLOWER, LEADER, BaseEngine
-from raftmft.raft.messages import PreVote, PreVoteReply, RequestVote, TimeoutNow, Vote
+from raftmft.raft.messages import RANDOM_BITS, PreVote, PreVoteReply, RequestVote, TimeoutNow, Vote
 from raftmft.raft.transport import Peer
 
-LOOK_AGAIN_S = 0.4
+RECHECK_S = 0.4
+"""A delayed pre-vote is considered again after a random time of up to this long."""
 HEAD_START_TIMEOUTS = 3
-"""A member that is not working leaves an election to the others for this many times `election_max_s`."""
+"""An avoided member leaves an election to the others for this many times `election_max_s`."""
 DISTANT_TIMEOUTS = 1.1
-"""A distant member does so until the leader has been silent for this many. That does not add to the other waits."""
+"""A distant member waits until the leader has been silent for this many times `election_max_s`. That does not add to
+the other waits."""
 
 
 @dataclass(slots=True)
@@ -49,19 +51,21 @@ class Elections(BaseEngine):
     """One member's votes and candidacies."""
 
     _round: _Round | None = None
-    _waiting = (-1, 0.0, 0.0)
-    """The term and the `heard_leader_at` after which this member's election first became due, and when that was."""
-    stands_for_its_leader = False
+    _silence = (-1, 0.0)
+    """Identifies the leader's current silence, by the term and `heard_leader_at`."""
+    _due_since = 0.0
+    """When this member's election first became due during that silence."""
+    is_transfer_candidate = False
     """Whether this member's latest candidacy was requested by the leader."""
     distant: frozenset[str] = frozenset()
     """The members that should lead only if no other can, and get no lease. The node sets it."""
 
     # --- becoming a candidate ----------------------------------------------------------------------------------------
     def _onTick(self, timeToWait: float = 0.0) -> None:
-        self._stand_or_ask()
+        self._check_election_deadline()
         super()._onTick(timeToWait)
 
-    def _stand_or_ask(self) -> None:
+    def _check_election_deadline(self) -> None:
         """Runs before pysyncobj's tick, which starts an election once the deadline has passed. Postpones that deadline
         and starts a pre-vote, unless a pre-vote was won or is not needed.
         """
@@ -71,21 +75,21 @@ class Elections(BaseEngine):
             or not (self.is_alone or self._SyncObj__connectedNodes)
         ):
             return
-        if self._holds_back():
-            self._SyncObj__raftElectionDeadline = patches.monotonic() + self._rng.uniform(0.5, 1) * LOOK_AGAIN_S
+        if self._delays_pre_vote():
+            self._SyncObj__raftElectionDeadline = patches.monotonic() + self._rng.uniform(0.5, 1) * RECHECK_S
             return
-        handed = self._SyncObj__transferInProgress
-        if handed or self.is_alone or (self._round is not None and self._round.won):
+        is_transfer = self._SyncObj__transferInProgress
+        if is_transfer or self.is_alone or (self._round is not None and self._round.won):
             self._round = None
-            self.stands_for_its_leader = handed
+            self.is_transfer_candidate = is_transfer
             return
-        self._put_off_election()
-        self._round = _Round(self._rng.getrandbits(48), self.term(), patches.monotonic())
+        self._postpone_election()
+        self._round = _Round(number=self._rng.getrandbits(RANDOM_BITS), term=self.term(), began_at=patches.monotonic())
         question = PreVote(self.term(), self._round.number, *self._log_end())
         for voter in sorted(node.id for node in self._SyncObj__otherNodes):
             self.outbox.late(voter, question)
 
-    def _holds_back(self) -> bool:
+    def _delays_pre_vote(self) -> bool:
         """Whether a due pre-vote waits, because the leader may only be overloaded or another member should lead."""
         if self._SyncObj__transferInProgress or self.is_alone or self._round is not None:
             return False
@@ -95,15 +99,18 @@ class Elections(BaseEngine):
             return True
         if self.member in self.distant and now - self.heard_leader_at < DISTANT_TIMEOUTS * self.timing.election_max_s:
             return True
-        if self._waiting[:2] != (self.term(), self.heard_leader_at):
-            self._waiting = (self.term(), self.heard_leader_at, now)
-        return self.member in self.avoided and now - self._waiting[2] < HEAD_START_TIMEOUTS * self.timing.election_max_s
+        silence = (self.term(), self.heard_leader_at)
+        if silence != self._silence:
+            self._silence = silence
+            self._due_since = now
+        return self.member in self.avoided and now - self._due_since < HEAD_START_TIMEOUTS * self.timing.election_max_s
 
-    def _put_off_election(self) -> None:
+    def _postpone_election(self) -> None:
         self._round = None
-        super()._put_off_election()
+        super()._postpone_election()
 
     def _log_end(self) -> tuple[int, int]:
+        """Returns the index and the term of the last entry."""
         journal = self.journal
         term = journal.term_at(journal.last_index)
         assert term is not None
@@ -114,7 +121,7 @@ class Elections(BaseEngine):
         """Replies without changing the term or the vote. Like a vote, the reply waits for the sync, because a member
         that cannot write could not vote either.
         """
-        granted = message.term >= self.term() and not self._hears_leader() and self._is_behind(message)
+        granted = message.term >= self.term() and not self._hears_leader() and self._is_up_to_date(message)
         self.outbox.late(node.id, PreVoteReply(self.term(), message.round, granted))
         if granted and self._gives_way_to(node, message):
             self._round = None
@@ -149,39 +156,46 @@ class Elections(BaseEngine):
             return self._majority_within(self.timing.election_min_s)
         return patches.monotonic() - self.heard_leader_at < self.timing.election_min_s
 
-    def _is_behind(self, candidate: PreVote | RequestVote) -> bool:
+    def _is_up_to_date(self, candidate: PreVote | RequestVote) -> bool:
+        """Whether the candidate's log is at least as recent as this one. Only such a candidate may get a vote, so that
+        every leader has all committed entries.
+        """
         last_index, last_term = self._log_end()
         return (candidate.last_term, candidate.last_index) >= (last_term, last_index)
 
     # --- votes -------------------------------------------------------------------------------------------------------
-    def _disturbs(self, message: RequestVote) -> bool:
+    def _is_disruptive(self, message: RequestVote) -> bool:
         """Whether the vote request must be ignored, including its term, because of leader stickiness."""
         return not message.handed_over and message.term > self.term() and self._hears_leader()
 
     def _on_request_vote(self, node: Peer, message: RequestVote) -> None:
         if message.term < self.term() or self.state() == LEADER:
             return
-        if not (message.handed_over or not self._hears_leader()) or not self._is_behind(message):
+        if not message.handed_over and self._hears_leader():
+            return
+        if not self._is_up_to_date(message):
             return
         if self._SyncObj__votedForNodeId not in (None, node.id):
             return
         self._SyncObj__setCurrentTerm(message.term, node.id)
-        self._put_off_election()
+        self._postpone_election()
+        # Sent after the sync: a member that forgot its vote in a crash could help elect a second leader in this term.
         self.outbox.late(node.id, Vote(message.term))
 
     def _on_vote(self, node: Peer, message: Vote) -> None:
         if message.term != self.term() or self.state() != CANDIDATE or node not in self._SyncObj__otherNodes:
             return
-        if self._voters[0] != message.term:
-            self._voters = (message.term, set())
-        self._voters[1].add(node.id)
-        self._SyncObj__votesCount = 1 + len(self._voters[1])
+        if self._votes_term != message.term:
+            self._votes_term = message.term
+            self._votes = set()
+        self._votes.add(node.id)
+        self._SyncObj__votesCount = 1 + len(self._votes)
         if 2 * self._SyncObj__votesCount > 1 + len(self._SyncObj__otherNodes):
             self._SyncObj__onBecomeLeader()
 
     def _adopt_term(self, term: int) -> None:
         """Becomes a follower in a later term, whose leader is not known yet."""
-        self._SyncObj__setCurrentTerm(term, None)
+        self._SyncObj__setCurrentTerm(term, votedForNodeId=None)
         self._SyncObj__transferInProgress = False
         self._round = None
         self.heard_leader_at = float("-inf")
@@ -215,17 +229,18 @@ class Elections(BaseEngine):
             return None  # the successor would begin the wait for earlier leases again, so nothing might ever commit
         last = self.journal.last_index
         ready = [
-            m
-            for m, p in self.progress.items()
-            if p.match == last
-            and m in self.configuration.voters
-            and self.connected_to(m)
-            and to in (None, m)
-            and m not in self.avoided
+            member
+            for member, progress in self.progress.items()
+            if progress.match == last
+            and member in self.configuration.voters
+            and self.connected_to(member)
+            and to in (None, member)
+            and member not in self.avoided
         ]
         if not ready:
             return None
-        ready = [member for member in ready if member not in self.distant] or ready
+        near = [member for member in ready if member not in self.distant]
+        successor = min(near or ready)
         # Sent before the sync: it does not depend on this disk, and a stalled disk is one reason for a transfer.
-        self.outbox.early(min(ready), TimeoutNow(self.term()))
-        return min(ready)
+        self.outbox.early(successor, TimeoutNow(self.term()))
+        return successor

@@ -44,25 +44,29 @@ class Contradicted(AssertionError):
 class Engine(Replication):
     """One member's consensus logic. It synchronously turns messages and ticks into journal records and messages."""
 
-    _verified = (0, 0)
-    """(term, index): the messages of that term's leader have shown that the logs match up to that index."""
-    _alive_at = float("-inf")
-    _answered = (0, 0, float("-inf"))
-    """(term, index, time) of the last acknowledgment of an AppendEntries."""
+    _verified_term = 0
+    _verified_index = 0
+    """The messages of the leader of `_verified_term` have shown that the logs match up to this index."""
+    _repeated_at = float("-inf")
+    """When an acknowledgment was last repeated during a slow sync."""
+    _acknowledged = (0, 0)
+    """(term, index) of the last acknowledgment of an AppendEntries."""
+    _acknowledged_at = float("-inf")
 
     # --- messages --------------------------------------------------------------------------------------------------
     def receive(self, member: str, message: Message) -> bool:
         """Handles a decoded message from another member. Returns False if it is invalid and was dropped.
 
         The sender need not be in this log's configuration, because a leader is legitimate even if this log does not
-        list it yet (Ongaro's dissertation, 4.2.2). The links admit only the members that the state lists.
+        list it yet (Ongaro's dissertation, 4.2.2). The peer links admit only the members that the state lists.
         """
         if member == self.member:
             return False
+        # Pre-votes and disruptive vote requests are handled first, because they must not raise this member's term.
         if type(message) is PreVote:
             self._on_pre_vote(Peer(member), message)
             return True
-        if type(message) is RequestVote and self._disturbs(message):
+        if type(message) is RequestVote and self._is_disruptive(message):
             return True
         if message.term > self._SyncObj__raftCurrentTerm:
             self._adopt_term(message.term)
@@ -85,45 +89,51 @@ class Engine(Replication):
     def _on_append_entries(self, member: str, message: AppendEntries) -> bool:
         journal = self.journal
         term = self.term()
+        prev = message.prev_index
         if message.term < term:
             # The reply informs a deposed leader of the newer term.
-            self.outbox.late(member, AppendReply(term, False, message.prev_index, message.prev_index))
+            self.outbox.late(member, AppendReply(term, ok=False, prev_index=prev, next_index=prev))
             return True
         if self.state() == LEADER:
             return False
-        self._heard(member)
+        self._on_leader_message(member)
         self._SyncObj__leaderCommitIndex = message.commit_index
-        prev = message.prev_index
-        known = journal.term_at(message.prev_index)
+        own_term = journal.term_at(prev)
         if prev < journal.base_index:
             # Entries below the base are committed, so they match. The leader continues after the commit index.
-            self.outbox.late(member, AppendReply(term, True, prev, self.commit_index() + 1))
+            self.outbox.late(member, AppendReply(term, ok=True, prev_index=prev, next_index=self.commit_index() + 1))
             return True
-        if known != message.prev_term:
-            self.outbox.late(member, AppendReply(term, False, prev, self._hint(prev, known)))
+        if own_term != message.prev_term:
+            hint = self._next_index_hint(prev, own_term)
+            self.outbox.late(member, AppendReply(term, ok=False, prev_index=prev, next_index=hint))
             return True
         if message.entries:
             self._merge(message.entries)
+        # Later entries in this log may be from a deposed leader, so they are neither committed nor acknowledged.
         verified = prev + len(message.entries)
-        if self._verified[0] != term or verified > self._verified[1]:
-            self._verified = (term, verified)
+        if self._verified_term != term or verified > self._verified_index:
+            self._verified_term = term
+            self._verified_index = verified
         if (commit := min(message.commit_index, verified)) > self.commit_index():
             self._set_commit(commit)
-        if message.entries or self._owes_answer(term, verified):
-            self._answered = (term, verified, patches.monotonic())
-            self.outbox.late(member, AppendReply(term, True, prev, verified + 1))
+        if message.entries or self._needs_reply(term, verified):
+            self._acknowledged = (term, verified)
+            self._acknowledged_at = patches.monotonic()
+            # Sent after the sync: an acknowledged entry must survive a power failure.
+            self.outbox.late(member, AppendReply(term, ok=True, prev_index=prev, next_index=verified + 1))
         return True
 
-    def _owes_answer(self, term: int, verified: int) -> bool:
+    def _needs_reply(self, term: int, verified: int) -> bool:
         """Whether a message without entries needs a reply. It does not if the same was just acknowledged."""
-        said_term, said, at = self._answered
-        return (said_term, said) < (term, verified) or patches.monotonic() - at > self.timing.heartbeat_s / 2
+        if self._acknowledged < (term, verified):
+            return True
+        return patches.monotonic() - self._acknowledged_at > self.timing.heartbeat_s / 2
 
-    def _heard(self, member: str) -> None:
+    def _on_leader_message(self, member: str) -> None:
         """Records a message from the leader of the current term."""
         self.heard_leader_at = patches.monotonic()
         if not self._SyncObj__transferInProgress:
-            self._put_off_election()
+            self._postpone_election()
         if self._SyncObj__raftLeader != member:
             self._set_leader(Peer(member))
         if self._SyncObj__raftState != FOLLOWER:
@@ -135,18 +145,20 @@ class Engine(Replication):
         term = self.term()
         index = message.index
         if message.term < term:
-            self.outbox.late(member, AppendReply(term, False, index, index))
+            self.outbox.late(member, AppendReply(term, ok=False, prev_index=index, next_index=index))
             return True
         if self.state() == LEADER:
             return False
-        self._heard(member)
+        self._on_leader_message(member)
         if index <= self.commit_index() or journal.term_at(index) == message.index_term:
             self.offered = None
-            self.outbox.late(member, AppendReply(term, True, index, max(index, self.commit_index()) + 1))
+            next_index = max(index, self.commit_index()) + 1
+            self.outbox.late(member, AppendReply(term, ok=True, prev_index=index, next_index=next_index))
         else:
             self.offered = (member, message)
             # This log may be longer than the leader's, if it has a tail from an older term that is not truncated yet.
-            self.outbox.late(member, AppendReply(term, False, index, min(index, journal.last_index + 1)))
+            next_index = min(index, journal.last_index + 1)
+            self.outbox.late(member, AppendReply(term, ok=False, prev_index=index, next_index=next_index))
         return True
 
     def install(self, index: int, term: int, configured: bytes) -> bool:
@@ -158,39 +170,45 @@ class Engine(Replication):
         if self.state() != FOLLOWER or index <= self.commit_index() or self.journal.term_at(index) == term:
             return False
         leader = self._SyncObj__raftLeader
-        self.begin_behind(index, term, configured)
-        self._verified = (self.term(), index)
+        self._restart_log_after(index, term, configured)
+        self._verified_term = self.term()
+        self._verified_index = index
         if leader is not None:
-            self.outbox.late(leader.id, AppendReply(self.term(), True, index, index + 1))
+            self.outbox.late(leader.id, AppendReply(self.term(), ok=True, prev_index=index, next_index=index + 1))
         return True
 
     def _merge(self, entries: list[LogEntry]) -> None:
+        """Appends those of the leader's entries that this log lacks.
+
+        It truncates only at an entry with another term, so that a delayed message never removes acknowledged entries.
+        """
         journal = self.journal
-        if entries and entries[0][1] <= journal.last_index:
-            fresh = len(entries)
-            for at, (_, index, term) in enumerate(entries):
-                known = journal.term_at(index)
-                if known == term:
+        _, first_index, _ = entries[0]
+        if first_index <= journal.last_index:
+            matching = 0
+            for _, index, term in entries:
+                own_term = journal.term_at(index)
+                if own_term == term:
+                    matching += 1
                     continue
-                if known is not None:
+                if own_term is not None:
                     if index <= self.commit_index():
                         raise Contradicted(index)
-                    self._cut_off(index)
+                    self._truncate_from(index)
                     self._on_uncertain(index)
-                fresh = at
                 break
-            entries = entries[fresh:]
+            entries = entries[matching:]
         self.append(entries)
 
-    def _hint(self, prev: int, known: int | None) -> int:
+    def _next_index_hint(self, prev: int, own_term: int | None) -> int:
         """Returns the index that the leader should try next: the log's end, or the conflicting term's start."""
         journal = self.journal
         commit = self.commit_index()
-        if known is None:
+        if own_term is None:
             return journal.last_index + 1
         if prev <= commit:
             raise Contradicted(prev)
-        while prev - 1 > commit and journal.term_at(prev - 1) == known:
+        while prev - 1 > commit and journal.term_at(prev - 1) == own_term:
             prev -= 1
         return prev
 
@@ -208,23 +226,24 @@ class Engine(Replication):
         if self.state() == LEADER:
             if not self._majority_within(max(self.timing.step_down_s, self._grace_s)):
                 self._step_down()
-            elif stalled and self._majority_within(self.timing.election_min_s, own=0):
+            elif stalled and self._majority_within(self.timing.election_min_s, counts_leader=False):
                 self.hand_over()
                 self._step_down()
             else:
                 self.replicate(heartbeat=True)
-        elif not stalled and now >= self._alive_at + self.timing.heartbeat_s:
-            self._alive_at = now
-            self._say_alive()
+        elif not stalled and now >= self._repeated_at + self.timing.heartbeat_s:
+            self._repeated_at = now
+            self._repeat_acknowledgment()
 
-    def _say_alive(self) -> None:
+    def _repeat_acknowledgment(self) -> None:
+        """Answers the leader before the sync ends, which is safe only for a term and entries that are durable."""
         leader = self._SyncObj__raftLeader
-        term = self._verified[0]
-        index = min(self._verified[1], self.journal.durable_index)
+        term = self._verified_term
+        index = min(self._verified_index, self.journal.durable_index)
         if leader is not None and index and self._hears_leader() and term == self.term() == self.durable_term:
-            self.outbox.early(leader.id, AppendReply(term, True, index, index + 1))
+            self.outbox.early(leader.id, AppendReply(term, ok=True, prev_index=index, next_index=index + 1))
 
-    # --- links -------------------------------------------------------------------------------------------------------
+    # --- peer links --------------------------------------------------------------------------------------------------
     def _SyncObj__onNodeConnected(self, node: Peer) -> None:
         super()._SyncObj__onNodeConnected(node)
         self._link_changed(node)
@@ -236,7 +255,9 @@ class Engine(Replication):
             self._on_uncertain(None)
 
     def _link_changed(self, node: Peer) -> None:
-        self._answered = (0, 0, float("-inf"))  # the last acknowledgment may have been lost
+        # The last acknowledgment may have been lost.
+        self._acknowledged = (0, 0)
+        self._acknowledged_at = float("-inf")
         super()._link_changed(node)
 
 

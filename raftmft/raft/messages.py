@@ -30,6 +30,8 @@ MAX_BODY_BYTES = 2 << 20
 CONFIGURATION = configuration.KIND[0]
 MAX_NUMBER = 1 << 53
 """The limit for terms, indexes and request ids. A correct cluster never reaches it."""
+RANDOM_BITS = 48
+"""The size of random numbers in messages, such as nonces and first round numbers. They stay far below MAX_NUMBER."""
 _PACKER = msgpack.Packer(use_bin_type=True)
 """Reused, because each new Packer allocates a large buffer. Only the event loop's thread encodes messages."""
 

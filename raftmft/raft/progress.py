@@ -16,6 +16,8 @@ LATE_S = 0.01
 """An acknowledgment is late after this time plus twice the follower's usual latency."""
 MAX_LATENCY_S = 0.25
 """A longer wait counts as this much in the average, so that a follower's rank recovers soon after a stall."""
+LATENCY_SMOOTHING = 0.25
+"""The weight of the latest acknowledgment in the average latency."""
 BEST_LATENCY_DRIFT_S = 0.00002
 """Each acknowledgment may raise the best latency by this much, so that an old record is forgotten."""
 
@@ -28,7 +30,7 @@ class Progress:
         "next",
         "probing",
         "paused",
-        "commit_told",
+        "announced_commit",
         "due",
         "awaits_from",
         "active_until",
@@ -38,8 +40,8 @@ class Progress:
         "is_held",
         "updated_at",
         "_awaits_to",
-        "_flight",
-        "_flight_bytes",
+        "_in_flight",
+        "_in_flight_bytes",
         "regressions",
     )
 
@@ -48,7 +50,8 @@ class Progress:
         self.next = next_index
         self.probing = False
         self.paused = False
-        self.commit_told = 0
+        """Whether the next probe waits for a reply or a heartbeat."""
+        self.announced_commit = 0
         """The follower has been sent everything that it needs to apply the entries up to this index."""
         self.due = next_index - 1
         """The entries up to this index are sent as soon as the window allows. Later ones are deferred."""
@@ -69,14 +72,15 @@ class Progress:
         self.regressions = 0
         """How many replies in a row have refused an acknowledged entry. A few can be late replies."""
         self._awaits_to = 0
-        self._flight: deque[tuple[int, int, float]] = deque()
-        self._flight_bytes = 0
+        self._in_flight: deque[tuple[int, int, float]] = deque()
+        """(last index, size in bytes, time sent) of each unacknowledged message."""
+        self._in_flight_bytes = 0
 
     def may_send(self) -> bool:
         """Whether more entries may be sent now."""
         if self.probing:
             return not self.paused
-        return self._flight_bytes < WINDOW_BYTES and len(self._flight) < WINDOW_MESSAGES
+        return self._in_flight_bytes < WINDOW_BYTES and len(self._in_flight) < WINDOW_MESSAGES
 
     def sent(self, last_index: int, size_bytes: int, now_s: float = 0.0) -> None:
         """Records that the entries up to `last_index` were sent."""
@@ -84,14 +88,14 @@ class Progress:
             self.paused = True
             return
         self.next = last_index + 1
-        if not self._flight:
+        if not self._in_flight:
             self.late_at = now_s + LATE_S + 2 * self.latency_s
-        self._flight.append((last_index, size_bytes, now_s))
-        self._flight_bytes += size_bytes
+        self._in_flight.append((last_index, size_bytes, now_s))
+        self._in_flight_bytes += size_bytes
 
     def awaits(self, first: int, last: int) -> None:
         """Records that the follower waits for the commit of entries from `first` to `last`, and makes them due."""
-        if last <= self.commit_told:
+        if last <= self.announced_commit:
             return
         if first < self.awaits_from:
             self.awaits_from = first
@@ -100,9 +104,9 @@ class Progress:
         if last > self.due:
             self.due = last
 
-    def told(self, commit_index: int) -> None:
+    def announced(self, commit_index: int) -> None:
         """Records that a message was sent which lets the follower apply the entries up to `commit_index`."""
-        self.commit_told = commit_index
+        self.announced_commit = commit_index
         if commit_index >= self.awaits_from:
             self.awaits_from = commit_index + 1 if commit_index < self._awaits_to else math.inf
 
@@ -112,29 +116,35 @@ class Progress:
         if index > self.match:
             self.match = index
         elif self.probing and index < self.next - 1:
-            return
+            return  # an old reply, which does not answer the probe
         if self.next <= self.match:
             self.next = self.match + 1
-        flight = self._flight
+        flight = self._in_flight
         while flight and flight[0][0] <= self.match:
             _, size_bytes, sent_at = flight.popleft()
-            self._flight_bytes -= size_bytes
+            self._in_flight_bytes -= size_bytes
             took_s = min(now_s - sent_at, MAX_LATENCY_S)
-            self.latency_s += (took_s - self.latency_s) / 4
+            self.latency_s += LATENCY_SMOOTHING * (took_s - self.latency_s)
             self.best_latency_s = min(took_s, self.best_latency_s + BEST_LATENCY_DRIFT_S)
-        self.late_at = flight[0][2] + LATE_S + 2 * self.latency_s if flight else math.inf
+        if flight:
+            _, _, sent_at = flight[0]
+            self.late_at = sent_at + LATE_S + 2 * self.latency_s
+        else:
+            self.late_at = math.inf
         self.probing = self.paused = False
 
     def refused(self, prev_index: int, hint: int) -> bool:
         """Records that the follower lacks `prev_index`, and probes from `hint`. Returns False for a stale reply."""
-        self.regressions += prev_index <= self.match
-        if prev_index <= self.match or (self.probing and prev_index != self.next - 1):
+        if prev_index <= self.match:
+            self.regressions += 1
+            return False
+        if self.probing and prev_index != self.next - 1:
             return False
         self._probe_from(min(hint, prev_index))
         return True
 
     def lost(self) -> None:
-        """Probes from the last acknowledged entry, because the link was lost or its queue was full."""
+        """Probes from the last acknowledged entry, because the peer link was lost or its queue was full."""
         self._probe_from(self.match + 1 if self.match else self.next)
         self.paused = True
 
@@ -146,7 +156,7 @@ class Progress:
         self.next = max(index, self.match + 1)
         self.probing = True
         self.paused = False
-        self.commit_told = 0
+        self.announced_commit = 0
         self.late_at = -math.inf
-        self._flight.clear()
-        self._flight_bytes = 0
+        self._in_flight.clear()
+        self._in_flight_bytes = 0

@@ -48,8 +48,8 @@ MIN_ACTIVE = 2
 SLOW_BEATS = 2
 """Heartbeats are this many times further apart for a learner that lacks nothing, and while rounds are paced."""
 
-Shared = dict[int, AppendEntries]
-"""The messages of one round by their first index, negative for those without entries, so that each is encoded once."""
+_MessageCache = dict[tuple[int, bool], AppendEntries]
+"""The messages of one round, by (first index, with entries). Followers share them, so that each is encoded once."""
 
 
 class Replication(Elections):
@@ -101,7 +101,7 @@ class Replication(Elections):
     def hand_over(self, to: str | None = None) -> str | None:
         """Also stops deferring entries for a while, because only a follower with the whole log can take over."""
         self._sends_to_all_until = patches.monotonic() + self.timing.election_max_s
-        self._widen()
+        self._make_all_due()
         return super().hand_over(to)
 
     def release(self) -> None:
@@ -113,6 +113,8 @@ class Replication(Elections):
 
     # --- acknowledgments ---------------------------------------------------------------------------------------------
     def _on_append_reply(self, member: str, message: AppendReply) -> bool:
+        """Handles an acknowledgment or a refusal. Returns False if no correct follower can have sent it."""
+        # A reply from an earlier term is about a log that may have changed since, so it must not count toward a commit.
         if self._SyncObj__raftState != LEADER or message.term != self._SyncObj__raftCurrentTerm:
             return True
         progress = self.progress.get(member)
@@ -121,7 +123,9 @@ class Replication(Elections):
             return True  # the sender has been removed from the configuration
         if not message.ok and message.prev_index > last:
             return True  # a reply to a message that this member sent as the leader of an earlier term
-        if message.next_index > last + 1 or message.prev_index > last or (not message.ok and message.prev_index == 1):
+        if message.next_index > last + 1 or message.prev_index > last:
+            return False
+        if not message.ok and message.prev_index == 1:
             return False  # every log begins with the same entry 1
         now = self._SyncObj__lastResponseTime[member] = patches.monotonic()
         if message.ok:
@@ -130,7 +134,7 @@ class Replication(Elections):
                 self._advance_commit()
             if progress.next <= progress.due:
                 self._send_to(member, progress, {}, heartbeat=False)
-        elif progress.refused(message.prev_index, max(2, message.next_index)):
+        elif progress.refused(message.prev_index, hint=max(2, message.next_index)):  # entry 1 is never sent
             progress.due = last
             self._send_to(member, progress, {}, heartbeat=True)
         return True
@@ -147,6 +151,7 @@ class Replication(Elections):
             index = min(index, matches[-self.followers_needed])
         if self.holders:
             index = self.limit_commit(index)
+        # A later leader could still replace an entry of an earlier term that a majority has (the Raft paper, 5.4.2).
         if index > self._SyncObj__raftCommitIndex and self.journal.term_at(index) == self.term():
             self._set_commit(index)
             self.is_replication_due = True
@@ -163,7 +168,7 @@ class Replication(Elections):
     def expedite(self, member: str, index: int) -> None:
         """Sends the follower what it still needs in order to apply the entry at `index`, as soon as possible."""
         progress = self.awaited(member, index, index)
-        if progress is not None and progress.commit_told < index and member in self._SyncObj__connectedNodes:
+        if progress is not None and progress.announced_commit < index and member in self._SyncObj__connectedNodes:
             progress.is_held = False
             self._send_to(member, progress, {}, heartbeat=False)
 
@@ -179,16 +184,15 @@ class Replication(Elections):
         ]
         self._ranked = tuple(sorted(voters, key=attrgetter("latency_s")))
         on_time = [progress for progress in self._ranked if progress.late_at > now]
-        self._quick_s = on_time[:needed][-1].latency_s + SLACK_S if on_time and needed else 0.0
-        self._overlaps = (
-            self._quick_s > DISTANT_S + SLACK_S
-            and sum(now < one.active_until for one in self.progress.values()) <= MIN_ACTIVE
-        )
+        quickest = on_time[:needed]
+        self._quick_s = quickest[-1].latency_s + SLACK_S if quickest else 0.0
+        is_distant = self._quick_s > DISTANT_S + SLACK_S
+        self._overlaps = is_distant and sum(now < one.active_until for one in self.progress.values()) <= MIN_ACTIVE
         last = self.journal.last_index
         if self.commit_index() < last and sum(one.due >= last and not one.is_held for one in on_time) < needed:
-            self._widen()
+            self._make_all_due()
 
-    def _widen(self) -> None:
+    def _make_all_due(self) -> None:
         """Makes the whole log due for every follower."""
         for progress in self.progress.values():
             progress.due = self.journal.last_index
@@ -196,7 +200,7 @@ class Replication(Elections):
         self.is_replication_due = True
 
     def _plan(self) -> None:
-        """Chooses the followers to which the new entries are due."""
+        """Chooses the followers to which the new entries are due. It runs in every round, so its steps are inline."""
         now = patches.monotonic()
         last = self.journal.last_index
         first = self._planned + 1
@@ -205,31 +209,36 @@ class Replication(Elections):
         if is_urgent:
             for progress in self.progress.values():
                 progress.awaits(first, self.urgent_index)
-        if (is_urgent and (not self.is_paced or self.unpaced_index >= first)) or now < self._sends_to_all_until:
-            self._widen()
+        may_wait_for_round = self.is_paced and self.unpaced_index < first
+        if (is_urgent and not may_wait_for_round) or now < self._sends_to_all_until:
+            self._make_all_due()
             return
         if self.is_paced:
             self._plan_paced(now, last)
             return
+        # The followers that wait for a new entry, hold a lease, or lack a whole batch.
         places = max(self.followers_needed, MIN_ACTIVE)
         for member, progress in self.progress.items():
             if progress.due >= first or member in self.holders or last - progress.next >= MAX_DEFERRED_ENTRIES:
                 progress.due = last
                 places -= 1
+        # Active followers while places remain, and all of them that are too slow to catch up when they read.
         for progress in self.progress.values():
             if now < progress.active_until and progress.due < last and (places > 0 or progress.best_latency_s > FAST_S):
                 progress.due = last
                 places -= 1
+        # Those chosen so far count toward the majority if they are quick and on time.
         missing = self.followers_needed
         for progress in self._ranked:
             if progress.due == last and progress.late_at > now and progress.latency_s <= self._quick_s:
                 missing -= 1
+        # The quickest of the remaining voters that are on time complete it.
         for progress in self._ranked:
             if missing > 0 and progress.late_at > now and (progress.due < last or progress.latency_s > self._quick_s):
                 progress.due = last
                 missing -= 1
         if missing > 0:
-            self._widen()
+            self._make_all_due()
 
     def _plan_paced(self, now: float, last: int) -> None:
         """Sends the new entries only to the followers that the commit needs. Others get them with the commit index."""
@@ -239,7 +248,7 @@ class Replication(Elections):
             if not progress.is_held or now < progress.active_until or last - progress.next >= MAX_DEFERRED_ENTRIES:
                 progress.due = last
         if len(majority) < self.followers_needed:
-            self._widen()
+            self._make_all_due()
 
     def _win(self) -> None:
         self._planned = self.journal.last_index
@@ -260,7 +269,7 @@ class Replication(Elections):
         self.is_replication_due = False
         commit = self._SyncObj__raftCommitIndex
         connected = self._SyncObj__connectedNodes
-        shared: Shared = {}
+        shared: _MessageCache = {}
         for member, progress in self.progress.items():
             if member not in connected:
                 continue
@@ -273,11 +282,16 @@ class Replication(Elections):
                 self._send_to(member, progress, shared, heartbeat=False)
 
     def _is_heartbeat_due(self, member: str, progress: Progress) -> bool:
-        is_idle_learner = member not in self._SyncObj__otherNodes and progress.commit_told == self.journal.last_index
+        is_idle_learner = (
+            member not in self._SyncObj__otherNodes and progress.announced_commit == self.journal.last_index
+        )
         beats = SLOW_BEATS if self.is_paced or is_idle_learner else 1
         return patches.monotonic() > progress.updated_at + beats * self.timing.heartbeat_s
 
-    def _send_to(self, member: str, progress: Progress, shared: Shared, heartbeat: bool) -> None:
+    def _send_to(self, member: str, progress: Progress, shared: _MessageCache, *, heartbeat: bool) -> None:
+        """Sends the due entries that the follower's window allows. If there are none, it sends one message without
+        entries for a heartbeat, or for a commit that the follower waits for.
+        """
         if member in self.demoted and self.withholds_demotion():
             return
         if progress.is_held and not heartbeat:
@@ -289,37 +303,42 @@ class Replication(Elections):
         commit = self._SyncObj__raftCommitIndex
         # A message shows the follower only which of the entries up to its own end are committed.
         must_send = heartbeat or (progress.awaits_from <= commit and progress.awaits_from < progress.next)
-        while (with_entries := progress.next <= progress.due and progress.may_send()) or must_send:
-            key = progress.next if with_entries else -progress.next
+        while True:
+            with_entries = progress.next <= progress.due and progress.may_send()
+            if not with_entries and not must_send:
+                return
+            key = (progress.next, with_entries)
             if key not in shared:
                 try:
                     shared[key] = self._message(progress.next, with_entries)
                 except LogDamaged:  # The repair drops these entries, and the follower is then offered a snapshot.
                     if heartbeat:
-                        self.outbox.early(member, self._message(progress.next, False), progress.lost)
+                        self.outbox.early(member, self._message(progress.next, with_entries=False), progress.lost)
                     return
             message = shared[key]
             end = message.prev_index
             if with_entries:
-                end = message.entries[-1][1]
+                _, end, _ = message.entries[-1]
                 progress.sent(end, message.size_bytes, patches.monotonic())
             if end == self.journal.last_index:
                 progress.updated_at = patches.monotonic()
-            progress.told(commit if commit < end else end)
+            progress.announced(commit if commit < end else end)  # min() would cost a call for each message
             self.outbox.early(member, message, progress.lost)
             must_send = False
 
     def _message(self, first: int, with_entries: bool) -> AppendEntries:
         journal = self.journal
-        prev_term = self.journal.term_at(first - 1)
+        prev_term = journal.term_at(first - 1)
         assert prev_term is not None
-        message = AppendEntries(self._SyncObj__raftCurrentTerm, self.commit_index(), first - 1, prev_term, [])
+        message = AppendEntries(
+            self._SyncObj__raftCurrentTerm, self.commit_index(), prev_index=first - 1, prev_term=prev_term, entries=[]
+        )
         if with_entries:
             entries = journal.slice(first, min(journal.last_index, first + MAX_BATCH_COUNT - 1))
             message.entries, message.size_bytes = within_bytes(entries, MAX_BATCH_BYTES)
         return message
 
-    # --- links -------------------------------------------------------------------------------------------------------
+    # --- peer links --------------------------------------------------------------------------------------------------
     def _link_changed(self, node: Peer) -> None:
         if progress := self.progress.get(node):
             progress.lost()

@@ -30,16 +30,20 @@ class LibraryMessage(TypedDict):
 class _Candidacy(Protocol):
     """What a vote request needs from the engine (elections.py)."""
 
-    stands_for_its_leader: bool
+    is_transfer_candidate: bool
 
 
 @dataclass(slots=True)
 class Outgoing:
-    """An encoded message for a member. `lost` is called if the link does not accept it."""
+    """An encoded message for a member. `lost` is called if the peer link does not accept it."""
 
     member: str
     body: bytes
     lost: Callable[[], None] | None = None
+
+
+_Queued = tuple[str, Message, Callable[[], None] | None]
+"""An Outgoing whose message is not encoded yet."""
 
 
 class Outbox(Transport):
@@ -50,8 +54,8 @@ class Outbox(Transport):
         self._engine = sync_obj
         self.clock_ms: Callable[[], int] = lambda: 0
         """Returns this member's wall clock, which is included in every acknowledgment."""
-        self._early: list[tuple[str, Message, Callable[[], None] | None]] = []
-        self._late: list[tuple[str, Message, Callable[[], None] | None]] = []
+        self._early: list[_Queued] = []
+        self._late: list[_Queued] = []
         self._held: dict[str, list[Message]] = {}
         """The replies that wait for the end of a paced round, by member."""
 
@@ -66,14 +70,15 @@ class Outbox(Transport):
         return bool(self._late)
 
     def send(self, node: Peer, message: LibraryMessage) -> bool:
-        """Queues pysyncobj's vote requests. engine.py overrides the code that sends the library's other messages."""
+        """Queues pysyncobj's vote requests. The engine overrides the code that sends its other messages."""
         assert message["type"] == "request_vote", f"pysyncobj sent {message['type']!r} by itself"
-        self.late(
-            node.id,
-            RequestVote(
-                message["term"], message["last_log_index"], message["last_log_term"], self._engine.stands_for_its_leader
-            ),
+        request = RequestVote(
+            term=message["term"],
+            last_index=message["last_log_index"],
+            last_term=message["last_log_term"],
+            handed_over=self._engine.is_transfer_candidate,
         )
+        self.late(node.id, request)
         return True
 
     def early(self, member: str, message: Message, lost: Callable[[], None] | None = None) -> None:
@@ -109,18 +114,20 @@ class Outbox(Transport):
         return self._encoded(box) if box else []
 
     def connected(self, member: str) -> None:
-        """Notifies the engine that a link to `member` was established."""
+        """Notifies the engine that a peer link to `member` was established."""
         self._onNodeConnected(Peer(member))
 
     def disconnected(self, member: str) -> None:
-        """Notifies the engine that the link to `member` was lost."""
+        """Notifies the engine that the peer link to `member` was lost."""
         self._onNodeDisconnected(Peer(member))
 
-    def _encoded(self, box: list[tuple[str, Message, Callable[[], None] | None]]) -> list[Outgoing]:
+    def _encoded(self, box: list[_Queued]) -> list[Outgoing]:
         out = []
         for member, message, lost in box:
             if type(message) is AppendEntries:
-                body = message.body = message.body or encode(message)
+                if not message.body:
+                    message.body = encode(message)
+                body = message.body
             else:
                 if type(message) is AppendReply:
                     message.clock_ms = self.clock_ms()
