@@ -3,15 +3,15 @@
 A path is a tuple of names, as bytes, relative to the session's root; () is the root itself. Times are integer
 milliseconds since the Unix epoch. The leader puts the current time on the log entry, outside the command. The atime and
 mtime from a client are integer seconds. The id of a `session`, `upload` or `open` is the Raft index at which it began.
-The docstring of each command describes the value of its outcome.
+File and member commands declare the type of their outcome's value (values.py). Other commands' docstrings describe it.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import field
 from enum import Enum, auto
-from typing import Any, ClassVar, TypeVar, dataclass_transform
+from typing import Any, ClassVar, Generic, Protocol, TypeVar, dataclass_transform, overload
 
 from raftmft.immutable import immutable
 
@@ -84,9 +84,31 @@ class Command:
 
 
 _C = TypeVar("_C", bound=Command)
-Handler = Callable[[Any], dict[str, Any]]
+V = TypeVar("V", bound=Mapping[str, object], covariant=True)
+"""The type of an outcome's value."""
+
+
+class TypedCommand(Command, Generic[V]):
+    """The base class of a command that declares the type of its outcome's value."""
+
+    __slots__ = ()
+
+
+TypedHandler = Callable[[Any], V]
 """Applies one command and returns the value of its outcome, or raises Refuse."""
-Handlers = dict[type[Command], Handler]
+Handler = TypedHandler[dict[str, Any]]
+Handlers = dict[type[Command], TypedHandler[Any]]
+
+
+class TypedHandlers(Protocol):
+    """Handlers, as seen by a component that calls them: each returns the value that its command declares."""
+
+    # The overlap is harmless, because a typed value is a dict at run time.
+    @overload
+    def __getitem__(self, kind: type[TypedCommand[V]], /) -> TypedHandler[V]: ...  # type: ignore[overload-overlap]
+
+    @overload
+    def __getitem__(self, kind: type[Command], /) -> Handler: ...
 
 
 @dataclass_transform(frozen_default=True, field_specifiers=(field,))
@@ -114,7 +136,7 @@ def by_wire_number(candidates: Iterable[object]) -> dict[int, type[Command]]:
     """Returns the command classes among `candidates` by their numbers. Raises TypeError if two share a number."""
     found: dict[int, type[Command]] = {}
     for cls in candidates:
-        if isinstance(cls, type) and issubclass(cls, Command) and cls is not Command:
+        if isinstance(cls, type) and issubclass(cls, Command) and cls not in (Command, TypedCommand):
             if (other := found.setdefault(cls.wire_number, cls)) is not cls:
                 raise TypeError(f"{other.__name__} and {cls.__name__} both have the wire number {cls.wire_number}")
     return dict(sorted(found.items()))

@@ -14,7 +14,6 @@ from __future__ import annotations
 import json
 from collections.abc import Callable
 from dataclasses import asdict, replace
-from typing import Any
 
 from raftmft.core.command import RELEASE_0_4, RELEASE_0_5, Handlers
 from raftmft.core.lookups import scope_of
@@ -28,6 +27,7 @@ from raftmft.core.rules.triggers import SCHEDULE
 from raftmft.core.rules.wiring import RulesDomain
 from raftmft.core.settings import PAUSE, Settings
 from raftmft.core.state import Refuse
+from raftmft.core.values import NoValue, ResumeValue
 from raftmft.core.wiring import Context
 from raftmft.immutable import immutable
 from raftmft.text.display import clipped
@@ -101,7 +101,7 @@ class RestorePause:
         """Returns whether any tree has a legal hold or a write-once period."""
         return bool(self._retention.policies.rows("SELECT 1 FROM policies WHERE holds OR write_once_s LIMIT 1"))
 
-    def _pause(self, command: ClusterPause) -> dict[str, Any]:
+    def _pause(self, command: ClusterPause) -> NoValue:
         source = clipped(command.source, MAX_SOURCE_CHARS)
         snapshot = clipped(command.snapshot, MAX_SNAPSHOT_CHARS)
         self._store(
@@ -123,7 +123,7 @@ class RestorePause:
         )
         return {}
 
-    def _resume(self, command: ClusterResume) -> dict[str, Any]:
+    def _resume(self, command: ClusterResume) -> ResumeValue:
         if (pause := self.current()) is None:
             raise Refuse(Code.CONFLICT, NOT_PAUSED)
         request = "resume --drop-events" if command.drop_events else "resume"

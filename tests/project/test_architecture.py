@@ -286,7 +286,7 @@ def test_folders_have_no_import_cycles() -> None:
     """A core domain's commands.py and tables.py import only base modules, so that any folder may import them.
     A feature's feature.py is above all its folders.
     """
-    base = {"raftmft.core.command", "raftmft.core.layout", "raftmft.core.manifest", "raftmft.immutable"}
+    base = {"raftmft.immutable", *(f"raftmft.core.{name}" for name in ("command", "layout", "manifest", "values"))}
     imported = graph()
     declarations = {module for module in imported if re.fullmatch(r"raftmft\.core\..+\.(commands|tables)", module)}
     assert not {module: imported[module] - base for module in declarations if imported[module] - base}

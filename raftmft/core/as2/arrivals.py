@@ -15,7 +15,7 @@ from raftmft.core.as2.commands import Arrival, As2Receive, As2Repeat
 from raftmft.core.as2.messages import IN, RECEIVED, Body, Message, MessageStore
 from raftmft.core.as2.outbox import MdnOutbox
 from raftmft.core.as2.profiles import Partner, ProfileStore
-from raftmft.core.command import Attrs, Handlers
+from raftmft.core.command import Attrs, Handlers, TypedHandlers
 from raftmft.core.fs.admission import Space, check_name, check_size, check_space
 from raftmft.core.fs.commands import BeginUpload, Publish
 from raftmft.core.fs.namespace import FILE_MODE, LINK, Resolved
@@ -30,6 +30,7 @@ from raftmft.core.names import MAX_NAME_BYTES, check_path, text_of
 from raftmft.core.outcome import Code
 from raftmft.core.pulls.jobs import RENAME, REPLACE
 from raftmft.core.state import Refuse
+from raftmft.core.values import InspectedValue, PublishValue
 from raftmft.core.wiring import Context
 
 MAX_NUMBERED_NAMES = 20
@@ -59,7 +60,7 @@ class Arrivals:
         profiles: ProfileStore,
         messages: MessageStore,
         outbox: MdnOutbox,
-        dispatch: Handlers,
+        dispatch: TypedHandlers,
     ) -> None:
         self._state = context.state
         self._namespace = fs.namespace
@@ -138,7 +139,7 @@ class Arrivals:
         return self._inspection.awaited(Publish(who.session, 0, content, 0), upload, case) if case.rules else None
 
     # --- apply ---------------------------------------------------------------------------------------------------
-    def _receive(self, command: As2Receive) -> dict[str, Any]:
+    def _receive(self, command: As2Receive) -> InspectedValue:
         arrival = command.arrival
         body = command.body or command.manifest
         target = self.target_of(command.session, arrival)
@@ -164,7 +165,7 @@ class Arrivals:
         self._queue_mdn(command, target.who, target.partner)
         return {}
 
-    def _publish(self, command: As2Receive, target: Target) -> dict[str, Any]:
+    def _publish(self, command: As2Receive, target: Target) -> PublishValue:
         resolved = target.resolved
         self._namespace.sent_names.put(resolved.parent, resolved.name, [target.unnumbered])
         try:

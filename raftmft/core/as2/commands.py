@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from raftmft.core.command import RELEASE_0_5, RELEASE_0_6, Command, Frees, InPlan, Verdict, command
+from raftmft.core.command import RELEASE_0_5, RELEASE_0_6, Command, Frees, InPlan, TypedCommand, Verdict, command
 from raftmft.core.manifest import Manifest
+from raftmft.core.values import InspectedValue
 from raftmft.immutable import immutable
 
 
@@ -56,11 +57,10 @@ class Arrival:
 
 
 @command(1075, RELEASE_0_5, Frees.RARELY)
-class As2Receive(Command):
+class As2Receive(TypedCommand[InspectedValue]):
     """Publishes the file of a new message, and records the message with its positive MDN (arrivals.py).
 
     `stored` is as in PutFile, or empty if the chunks are staged. `body` is the signed body if that is not the file.
-    Value: {}, or {"refused": the reason} as for ScreenedPublish.
     """
 
     session: int

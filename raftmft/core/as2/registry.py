@@ -20,7 +20,7 @@ from raftmft.core.as2.profiles import (
     missing,
 )
 from raftmft.core.audit.formats import iso
-from raftmft.core.command import RELEASE_0_5, Handlers
+from raftmft.core.command import RELEASE_0_5, Handlers, TypedHandlers
 from raftmft.core.connections.commands import ConnectionSet
 from raftmft.core.connections.registry import MAX_NAMED_REFERENCES, changes_of
 from raftmft.core.identity.access.fields import MAX_TEXT
@@ -40,10 +40,9 @@ class ProfileRegistry(ProfileStore):
     def __init__(self, context: Context) -> None:
         super().__init__(context.state, context.settings)
         self._audit = context.audit
-        self._inner: Handlers = {}
         self.handlers: Handlers = {As2ProfileSet: self._set}
 
-    def wrap(self, inner: Handlers) -> Handlers:
+    def wrap(self, inner: TypedHandlers) -> Handlers:
         """Wraps the handler of ConnectionSet, to refuse a connection whose AS2 partner is missing."""
         self._inner = inner
         return {ConnectionSet: self._set_connection}

@@ -8,7 +8,7 @@ from typing import Any
 
 from raftmft.core.as2.commands import As2ProfileSet
 from raftmft.core.audit.formats import iso
-from raftmft.core.command import RELEASE_0_6, Command, Handlers
+from raftmft.core.command import RELEASE_0_6, Command, Handlers, TypedHandlers
 from raftmft.core.connections.commands import ConnectionSet, ConnectionUsed, PushHandOver
 from raftmft.core.connections.store import missing
 from raftmft.core.mail.commands import MailServerSet
@@ -56,7 +56,7 @@ class DestinationHandlers:
             ConnectionPause: self._pause,
         }
 
-    def wrap(self, inner: Handlers) -> Handlers:
+    def wrap(self, inner: TypedHandlers) -> Handlers:
         """Wraps the handlers of the commands that change, test, retry or hand over a destination."""
         hooks: dict[type[Command], Callable[[Any], None]] = {
             ConnectionSet: self._connection_set,

@@ -8,7 +8,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any
 
-from raftmft.core.command import PULL_JOBS, RELEASE_0_4, RELEASE_0_5, RELEASE_0_6, Handlers
+from raftmft.core.command import PULL_JOBS, RELEASE_0_4, RELEASE_0_5, RELEASE_0_6, Handlers, TypedHandlers
 from raftmft.core.connections import rule_references
 from raftmft.core.connections.commands import ConnectionSet, ConnectionUsed, PushHandOver
 from raftmft.core.connections.store import Connection, ConnectionStore, Reference, leads_elsewhere, missing, only_sends
@@ -61,7 +61,7 @@ class Connections(ConnectionStore):
         return connection
 
     # --- apply ---------------------------------------------------------------------------------------------------
-    def wrap(self, inner: Handlers) -> Handlers:
+    def wrap(self, inner: TypedHandlers) -> Handlers:
         """Wraps the handlers of rules, to refuse a rule whose connection is missing, and to record each attempt at a
         push as a use, which therefore costs no entry of its own.
         """

@@ -8,8 +8,6 @@ trigger rules.
 
 from __future__ import annotations
 
-from typing import Any
-
 from raftmft.core.audit.log import AuditWriter, Subject
 from raftmft.core.command import Handlers
 from raftmft.core.fs.commands import ArchiveEnded
@@ -20,6 +18,7 @@ from raftmft.core.identity.access.rights import READ
 from raftmft.core.names import check_path, path_text
 from raftmft.core.outcome import Code
 from raftmft.core.state import Refuse, State
+from raftmft.core.values import NoValue
 from raftmft.text.display import clipped
 
 MAX_ARCHIVED_AT_ONCE = 64
@@ -36,7 +35,7 @@ class Archives:
         self._audit = audit
         self.handlers: Handlers = {ArchiveEnded: self._ended}
 
-    def _ended(self, command: ArchiveEnded) -> dict[str, Any]:
+    def _ended(self, command: ArchiveEnded) -> NoValue:
         who = session_of(self._state, command.session)
         if len(command.files) > MAX_ARCHIVED_AT_ONCE:
             raise Refuse(Code.INVALID, f"at most {MAX_ARCHIVED_AT_ONCE} files of an archive at once")

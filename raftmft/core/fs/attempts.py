@@ -13,13 +13,12 @@ committed before its open is acknowledged, and that of a new name when the uploa
 
 from __future__ import annotations
 
-from typing import Any
-
 from raftmft.core.fs.commands import NoteOverwrite
 from raftmft.core.fs.overwrites import Overwrite, check_note
 from raftmft.core.fs.partials import EXPIRE_AFTER_MS, EXPIRE_AT_ONCE
 from raftmft.core.protocols import FTPS, HTTPS, PULL
 from raftmft.core.state import State
+from raftmft.core.values import NoValue
 
 GUARD_MS = 7 * EXPIRE_AFTER_MS
 MAX_SENDERS = 16
@@ -100,7 +99,7 @@ class Attempts:
         """
         self._put(NoteOverwrite(session, parent, name, file, 0, True, b""))
 
-    def note(self, command: NoteOverwrite) -> dict[str, Any]:
+    def note(self, command: NoteOverwrite) -> NoValue:
         """Applies NoteOverwrite."""
         check_note(self._state, command)
         self._put(command)

@@ -27,6 +27,7 @@ from raftmft.core.identity.access.permissions import Principal, writer
 from raftmft.core.identity.access.rights import ALL
 from raftmft.core.levels import RELEASE_0_5
 from raftmft.core.state import State
+from raftmft.core.values import OpenValue, PublishValue, VersionValue
 from raftmft.core.wiring import Context
 
 
@@ -36,7 +37,7 @@ class Series(Protocol):
     def admit(self, command: Any) -> Any:
         """Checks a command, and returns what `add` needs. Returns None or raises Refuse if it needs its handler."""
 
-    def add(self, command: Any, admitted: Any) -> dict[str, Any]:
+    def add(self, command: Any, admitted: Any) -> Any:
         """Applies the command that was just admitted, and returns the value of its outcome.
 
         If it raises, it must have changed nothing but the audit records, which the caller discards.
@@ -54,14 +55,14 @@ class NewOpens:
         self._opens = opens
         self._rows: dict[int, tuple[Any, ...]] = {}
 
-    def admit(self, command: OpenRead) -> tuple[dict[str, Any], Principal, str] | None:
+    def admit(self, command: OpenRead) -> tuple[VersionValue, Principal, str] | None:
         """See Series."""
         if command.session in self._rows:
             self.flush()  # so that the session's opens are counted
         self._opens.check_count(command.session)
         return self._opens.resolve(command.session, command.path)
 
-    def add(self, command: OpenRead, admitted: tuple[dict[str, Any], Principal, str]) -> dict[str, Any]:
+    def add(self, command: OpenRead, admitted: tuple[VersionValue, Principal, str]) -> OpenValue:
         """See Series."""
         value, principal, path = admitted
         self._rows[command.session] = self._opens.audit_open(principal, path, value)
@@ -117,7 +118,7 @@ class NewFiles:
             return self._partials.get(principal.uid, *key) is not None
         return bool(self._state.db.execute("SELECT 1 FROM partials WHERE parent = ? AND name = ?", key).fetchone())
 
-    def add(self, command: PutFile, admitted: tuple[Principal, Place, Version, Space]) -> dict[str, Any]:
+    def add(self, command: PutFile, admitted: tuple[Principal, Place, Version, Space]) -> PublishValue:
         """See Series."""
         principal, place, version, space = admitted
         target = command.target

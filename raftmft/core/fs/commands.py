@@ -10,13 +10,27 @@ from raftmft.core.command import (
     SMALL_FILES,
     WEB_ACCESS,
     Attrs,
-    Command,
     Frees,
     Path,
+    TypedCommand,
     Verdict,
     command,
 )
 from raftmft.core.manifest import Manifest
+from raftmft.core.values import (
+    BeginValue,
+    CopyValue,
+    InspectedValue,
+    NoValue,
+    OpenValue,
+    PrepareValue,
+    PublishValue,
+    RegisterValue,
+    RemoveValue,
+    ReserveValue,
+    ResumableValue,
+    RevokedValue,
+)
 from raftmft.immutable import immutable
 
 DeferredOpen = tuple[int, str, str, int, int, str, int, str, int, str, int]
@@ -29,20 +43,16 @@ EndedRead = tuple[int, int, int, int, str, tuple[tuple[int, int], ...]]
 
 
 @command(30, BASELINE, Frees.NEVER)
-class OpenRead(Command):
-    """Opens a file for reading and records that in the audit log.
-
-    Value: {"open": int, "file": int, "version": int, "size": int, "depth": int, "ids": bytes, "digest": str, "attrs": a
-    namespace.Entry}.
-    """
+class OpenRead(TypedCommand[OpenValue]):
+    """Opens a file for reading and records that in the audit log."""
 
     session: int
     path: Path
 
 
 @command(36, BASELINE, Frees.NEVER)
-class RecordOpens(Command):
-    """Records opens for reading that `member` has already answered, because `audit.opens` is relaxed. Value: {}.
+class RecordOpens(TypedCommand[NoValue]):
+    """Records opens for reading that `member` has already answered, because `audit.opens` is relaxed.
 
     Each item of `opens` is (number, session, user, address, file, version, path, size, digest, at), oldest first.
     `number` is the member's sequence number for such opens, and ensures that each is recorded only once. `at` is the
@@ -55,26 +65,25 @@ class RecordOpens(Command):
 
 
 @command(31, BASELINE, Frees.ENDS_READS)
-class ReadEnd(Command):
-    """Records a batch of finished reads in the audit log. Each is (session, open, bytes_read, digest_ok). Value: {}."""
+class ReadEnd(TypedCommand[NoValue]):
+    """Records a batch of finished reads in the audit log. Each is (session, open, bytes_read, digest_ok)."""
 
     ends: tuple[tuple[int, int, int, bool], ...]
 
 
 @command(172, EVENT_ORDER, Frees.ENDS_READS)
-class ReadReport(Command):
+class ReadReport(TypedCommand[NoValue]):
     """Records a batch of finished reads in the audit log, with the details that identify complete downloads.
 
-    Each is (session, open, bytes sent, file size, ending, byte ranges sent). downloads.py defines the endings. Value:
-    {}.
+    Each is (session, open, bytes sent, file size, ending, byte ranges sent). downloads.py defines the endings.
     """
 
     ends: tuple[tuple[int, int, int, int, str, tuple[tuple[int, int], ...]], ...]
 
 
 @command(450, RELEASE_0_4, Frees.ENDS_READS)
-class RecordReads(Command):
-    """RecordOpens and a following ReadReport in one entry. Value: {}.
+class RecordReads(TypedCommand[NoValue]):
+    """RecordOpens and a following ReadReport in one entry.
 
     Each item of `opens` begins with the member's sequence number. `journals` has the position that these opens reach in
     each open journal.
@@ -88,46 +97,34 @@ class RecordReads(Command):
 
 
 @command(451, RELEASE_0_4, Frees.NEVER)
-class OpenJournalBegin(Command):
-    """Lists a new open journal of `member` (open_journals.py). Value: {}."""
+class OpenJournalBegin(TypedCommand[NoValue]):
+    """Lists a new open journal of `member` (open_journals.py)."""
 
     journal: str
     member: str
 
 
 @command(452, RELEASE_0_4, Frees.ENDS_READS)
-class OpenJournalReplay(Command):
-    """Records opens from the journal of a process that has ended. Each item begins with its position. Value: {}."""
+class OpenJournalReplay(TypedCommand[NoValue]):
+    """Records opens from the journal of a process that has ended. Each item begins with its position."""
 
     journal: str
     opens: tuple[tuple[int, DeferredOpen], ...]
 
 
 @command(453, RELEASE_0_4, Frees.NEVER)
-class OpenJournalEnd(Command):
-    """Removes a journal from the list. `problem` is "", or says why it was not replayed completely. Value: {}."""
+class OpenJournalEnd(TypedCommand[NoValue]):
+    """Removes a journal from the list. `problem` is "", or says why it was not replayed completely."""
 
     journal: str
     problem: str
 
 
 @command(32, BASELINE)
-class BeginUpload(Command):
+class BeginUpload(TypedCommand[BeginValue]):
     """Opens a name for writing; see "What each session sees of a name" in docs/contract.md.
 
     From feature level 13, `truncate` and `exclusive` without `create` resume the partial upload of an overwrite.
-
-    The value has these keys:
-
-    - "upload": the upload's ID.
-    - "file" and "version": the file and its base version, or 0 for a new file.
-    - "size", "depth", "ids" and "digest": the content to continue from. This is the base version or the partial upload,
-      and is empty after truncation.
-    - "partial": whether the upload resumes a partial upload.
-    - "placement" and "mode": the placement epoch and the file's mode.
-    - "mtime", only for an existing file: its modification time, or None after truncation.
-    - "revoked", only if a partial upload was taken over from a live upload: the ID of that upload.
-    - "most", only if the user or the link has a size limit: the smaller one in bytes.
     """
 
     session: int
@@ -140,8 +137,8 @@ class BeginUpload(Command):
 
 
 @command(492, RELEASE_0_4, Frees.NEVER)
-class NoteSentName(Command):
-    """Precedes an upload to a free `path` whose name was generated from `sent`. Value: {}."""
+class NoteSentName(TypedCommand[NoValue]):
+    """Precedes an upload to a free `path` whose name was generated from `sent`."""
 
     session: int
     path: Path
@@ -149,8 +146,8 @@ class NoteSentName(Command):
 
 
 @command(33, BASELINE, Frees.RARELY)
-class Checkpoint(Command):
-    """Commits the upload's durable prefix, which remains as a partial upload after an interruption. Value: {}."""
+class Checkpoint(TypedCommand[NoValue]):
+    """Commits the upload's durable prefix, which remains as a partial upload after an interruption."""
 
     session: int
     upload: int
@@ -159,14 +156,12 @@ class Checkpoint(Command):
 
 
 @command(34, BASELINE)
-class Publish(Command):
+class Publish(TypedCommand[PublishValue]):
     """Publishes an upload whose chunks are all stored on a write quorum.
 
     `base` is the version that the content continues, if that differs from the version that was opened (only with
     APPEND). With `goes_on`, the upload stays live and continues from the new version. This is used for an fsync, and
     when the session has other handles on the file.
-
-    Value: {"file": int, "version": int, "mtime": int}, and "mode" with `goes_on`.
     """
 
     session: int
@@ -180,8 +175,8 @@ class Publish(Command):
 
 
 @command(35, BASELINE)
-class EndUpload(Command):
-    """Ends an upload without publishing it. With `keep`, its last checkpoint remains as a partial upload. Value: {}."""
+class EndUpload(TypedCommand[NoValue]):
+    """Ends an upload without publishing it. With `keep`, its last checkpoint remains as a partial upload."""
 
     session: int
     upload: int
@@ -206,14 +201,13 @@ class UploadTarget:
 
 
 @command(190, SMALL_FILES, Frees.RARELY)
-class PutFile(Command):
+class PutFile(TypedCommand[PublishValue]):
     """Records the open of an inline upload and publishes it, like BeginUpload followed by Publish.
 
     `stored` is the file's only chunk in its stored form, and is empty for an empty file. The state machine does not
     keep it; the members that own the chunk store it when they apply the entry.
 
-    Value: {}, or with `goes_on` that of Publish and "is_live", which tells whether the upload stays live. Its ID is
-    then the new version.
+    The value is empty without `goes_on`.
     """
 
     session: int
@@ -226,8 +220,8 @@ class PutFile(Command):
 
 
 @command(191, SMALL_FILES)
-class RegisterUpload(Command):
-    """Turns an inline upload into a live one. Value: {"upload": its ID, "file": int, "placement": int}.
+class RegisterUpload(TypedCommand[RegisterValue]):
+    """Turns an inline upload into a live one.
 
     With `is_synced`, the upload has published the version `target.base` with PutFile, and continues from it.
     """
@@ -238,8 +232,8 @@ class RegisterUpload(Command):
 
 
 @command(670, RELEASE_0_5)
-class PublishStaged(Command):
-    """Like PutFile, for a file whose only chunk is stored on a write quorum. Value: that of Publish."""
+class PublishStaged(TypedCommand[PublishValue]):
+    """Like PutFile, for a file whose only chunk is stored on a write quorum."""
 
     session: int
     target: UploadTarget
@@ -250,8 +244,8 @@ class PublishStaged(Command):
 
 
 @command(672, RELEASE_0_5)
-class PublishInline(Command):
-    """Publishes a live upload that replaces a file, with content as in PutFile. Value: that of Publish."""
+class PublishInline(TypedCommand[PublishValue]):
+    """Publishes a live upload that replaces a file, with content as in PutFile."""
 
     session: int
     upload: int
@@ -262,11 +256,8 @@ class PublishInline(Command):
 
 
 @command(671, RELEASE_0_5, Frees.NEVER)
-class PrepareOverwrite(Command):
-    """Checks an open with CREAT and TRUNC, and acts like NoteOverwrite if that is an inline upload to an existing file.
-
-    Value: {"target": the fields of an UploadTarget, "most": the largest size or 0}, or {} if it needs BeginUpload.
-    """
+class PrepareOverwrite(TypedCommand[PrepareValue]):
+    """Checks an open with CREAT and TRUNC, and acts like NoteOverwrite for an inline upload to an existing file."""
 
     session: int
     path: Path
@@ -290,13 +281,9 @@ class ResumableSpec:
 
 
 @command(290, WEB_ACCESS, Frees.RARELY)
-class ResumableCreate(Command):
+class ResumableCreate(TypedCommand[ResumableValue]):
     """Creates a resumable upload, and begins a writer if the request `has_content`. If the key belongs to an unfinished
     upload, it works like ResumableOpen at that upload's offset.
-
-    The value has "id", "offset", "length", "is_complete" and "expires_ms". With a writer, it also has "upload",
-    "size", "depth", "ids", "placement", "most" and "revoked" as for BeginUpload, and "version", the Raft index of the
-    checkpoint.
     """
 
     session: int
@@ -305,8 +292,8 @@ class ResumableCreate(Command):
 
 
 @command(291, WEB_ACCESS, Frees.RARELY)
-class ResumablePut(Command):
-    """Creates and publishes a small resumable upload, whose content is as in PutFile. Value: as for ResumableCreate."""
+class ResumablePut(TypedCommand[ResumableValue]):
+    """Creates and publishes a small resumable upload, whose content is as in PutFile."""
 
     session: int
     spec: ResumableSpec
@@ -316,9 +303,9 @@ class ResumablePut(Command):
 
 
 @command(292, WEB_ACCESS, Frees.RARELY)
-class ResumableOpen(Command):
+class ResumableOpen(TypedCommand[ResumableValue]):
     """Begins a writer for a resumable upload that is at `offset`, and revokes the previous one. `length` sets a length
-    that was not known at the creation. Value: as for ResumableCreate.
+    that was not known at the creation.
     """
 
     session: int
@@ -328,18 +315,16 @@ class ResumableOpen(Command):
 
 
 @command(293, WEB_ACCESS, Frees.RARELY)
-class ResumableRevoke(Command):
-    """Revokes the writers of a resumable upload, so that its offset is stable. Value: as for ResumableCreate."""
+class ResumableRevoke(TypedCommand[ResumableValue]):
+    """Revokes the writers of a resumable upload, so that its offset is stable."""
 
     session: int
     key: bytes
 
 
 @command(294, WEB_ACCESS)
-class ResumableDelete(Command):
-    """Deletes a resumable upload. If the client has cancelled it, that is recorded as a failure. Value: {}, or
-    {"revoked": its writer}.
-    """
+class ResumableDelete(TypedCommand[RevokedValue]):
+    """Deletes a resumable upload. If the client has cancelled it, that is recorded as a failure."""
 
     session: int
     key: bytes
@@ -347,8 +332,8 @@ class ResumableDelete(Command):
 
 
 @command(40, BASELINE, Frees.NEVER)
-class Mkdir(Command):
-    """Creates a directory. Value: {}."""
+class Mkdir(TypedCommand[NoValue]):
+    """Creates a directory."""
 
     session: int
     path: Path
@@ -356,28 +341,25 @@ class Mkdir(Command):
 
 
 @command(41, BASELINE)
-class Rmdir(Command):
-    """Removes an empty directory. Value: {}."""
+class Rmdir(TypedCommand[NoValue]):
+    """Removes an empty directory."""
 
     session: int
     path: Path
 
 
 @command(42, BASELINE)
-class Remove(Command):
-    """Removes a file's name, and the user's partial upload to that name.
-
-    Value: {"uploads": [IDs of revoked uploads]}.
-    """
+class Remove(TypedCommand[RemoveValue]):
+    """Removes a file's name, and the user's partial upload to that name."""
 
     session: int
     path: Path
 
 
 @command(43, BASELINE)
-class Rename(Command):
+class Rename(TypedCommand[InspectedValue]):
     """Renames a file, directory or link. With `replace` (posix-rename@openssh.com), an existing target is replaced
-    atomically. Value: {}.
+    atomically.
     """
 
     session: int
@@ -387,8 +369,8 @@ class Rename(Command):
 
 
 @command(44, BASELINE, Frees.NEVER)
-class SetStat(Command):
-    """Sets the attributes of a path, or of the open file with the ID `file` if that is not 0. Value: {}.
+class SetStat(TypedCommand[NoValue]):
+    """Sets the attributes of a path, or of the open file with the ID `file` if that is not 0.
 
     Changing the size requires an upload, so a different size is rejected as INVALID. Without `follow`, a symbolic link
     itself is changed instead of its target.
@@ -402,8 +384,8 @@ class SetStat(Command):
 
 
 @command(45, BASELINE)
-class Symlink(Command):
-    """Creates a symbolic link. `target` is stored unchanged and does not have to exist. Value: {}."""
+class Symlink(TypedCommand[NoValue]):
+    """Creates a symbolic link. `target` is stored unchanged and does not have to exist."""
 
     session: int
     path: Path
@@ -411,8 +393,8 @@ class Symlink(Command):
 
 
 @command(46, BASELINE)
-class Link(Command):
-    """Creates a hard link to a published file (hardlink@openssh.com). Value: {}."""
+class Link(TypedCommand[NoValue]):
+    """Creates a hard link to a published file (hardlink@openssh.com)."""
 
     session: int
     source: Path
@@ -420,11 +402,10 @@ class Link(Command):
 
 
 @command(47, BASELINE)
-class CopyData(Command):
+class CopyData(TypedCommand[CopyValue]):
     """Copies `size` bytes from a file that the session has open for reading into one of its uploads (copy-data).
 
-    `content` is the manifest of the version that was opened; its chunks are kept until the upload ends. Value:
-    {"version": the source's version}.
+    `content` is the manifest of the version that was opened; its chunks are kept until the upload ends.
     """
 
     session: int
@@ -459,9 +440,9 @@ class Precondition:
 
 
 @command(285, WEB_ACCESS)
-class ConditionalPublish(Command):
+class ConditionalPublish(TypedCommand[PublishValue]):
     """A Publish, or with a `verdict` a ScreenedPublish, that requires the upload to lead to `path` and the condition to
-    hold there. Value: that of the plain command.
+    hold there.
     """
 
     session: int
@@ -476,8 +457,8 @@ class ConditionalPublish(Command):
 
 
 @command(286, WEB_ACCESS)
-class ConditionalRemove(Command):
-    """A Remove that requires the condition to hold for what the path leads to. Value: that of Remove."""
+class ConditionalRemove(TypedCommand[RemoveValue]):
+    """A Remove that requires the condition to hold for what the path leads to."""
 
     session: int
     path: Path
@@ -485,9 +466,9 @@ class ConditionalRemove(Command):
 
 
 @command(287, WEB_ACCESS, Frees.NEVER)
-class CopyKept(Command):
+class CopyKept(TypedCommand[NoValue]):
     """Lets an upload share the chunks of a deleted file or a previous version (retention/user_trash.py). `content` is
-    the manifest of that version; its chunks are kept until the upload ends. Value: {}.
+    the manifest of that version; its chunks are kept until the upload ends.
     """
 
     session: int
@@ -508,8 +489,8 @@ class ArchivedFile:
 
 
 @command(288, WEB_ACCESS, Frees.NEVER)
-class ArchiveEnded(Command):
-    """Records the downloads of an archive's files as complete, or as interrupted (archives.py). Value: {}."""
+class ArchiveEnded(TypedCommand[NoValue]):
+    """Records the downloads of an archive's files as complete, or as interrupted (archives.py)."""
 
     session: int
     files: tuple[ArchivedFile, ...]
@@ -517,11 +498,8 @@ class ArchiveEnded(Command):
 
 
 @command(460, RELEASE_0_4, Frees.NEVER)
-class NoteOverwrite(Command):
-    """Records that a session is replacing a version of a file, unless the file has changed (overwrites.py).
-
-    Value: {}.
-    """
+class NoteOverwrite(TypedCommand[NoValue]):
+    """Records that a session is replacing a version of a file, unless the file has changed (overwrites.py)."""
 
     session: int
     parent: int
@@ -533,19 +511,18 @@ class NoteOverwrite(Command):
 
 
 @command(475, RELEASE_0_4, Frees.NEVER)
-class FinishBlocks(Command):
-    """Ends the wait for further blocks of the user's FTP upload to a path, if there is one (blocks.py). Value: {}."""
+class FinishBlocks(TypedCommand[NoValue]):
+    """Ends the wait for further blocks of the user's FTP upload to a path, if there is one (blocks.py)."""
 
     session: int
     path: Path
 
 
 @command(500, RELEASE_0_4)
-class ReserveSpace(Command):
+class ReserveSpace(TypedCommand[ReserveValue]):
     """Reserves quota for an upload that has reached `size` bytes, or has announced them (reservations.py).
 
-    Its first `unchanged` bytes are those of the published file. A refusal for the quota ends the upload. Value:
-    {"allowed": the size up to which it may write}, and "revoked" if it has superseded an earlier attempt.
+    Its first `unchanged` bytes are those of the published file. A refusal for the quota ends the upload.
     """
 
     session: int
@@ -556,15 +533,15 @@ class ReserveSpace(Command):
 
 
 @command(501, RELEASE_0_4)
-class DiscardUpload(Command):
-    """Discards one of the user's unfinished uploads (unfinished.py). Value: "revoked" if it was in progress."""
+class DiscardUpload(TypedCommand[RevokedValue]):
+    """Discards one of the user's unfinished uploads (unfinished.py)."""
 
     session: int
     id: int
 
 
 @command(502, RELEASE_0_4)
-class AdminDiscardUpload(Command):
+class AdminDiscardUpload(TypedCommand[RevokedValue]):
     """Like DiscardUpload, for an upload of any user."""
 
     id: int

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import Handlers
 from raftmft.core.fs.admission import Space, check_size, check_space
@@ -15,6 +13,7 @@ from raftmft.core.identity.access.permissions import writer
 from raftmft.core.identity.access.rights import OVERWRITE, WRITE, need
 from raftmft.core.outcome import Code
 from raftmft.core.state import Refuse, State
+from raftmft.core.values import CopyValue
 
 
 class DataCopies:
@@ -30,7 +29,7 @@ class DataCopies:
         self._audit = audit
         self.handlers: Handlers = {CopyData: self.copy}
 
-    def copy(self, command: CopyData) -> dict[str, Any]:
+    def copy(self, command: CopyData) -> CopyValue:
         """Checks and audits a copy, and adds the source version to the upload's sources.
 
         Until this command, the open read protects that version from deletion; afterward, the upload does.

@@ -24,9 +24,9 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import astuple
 from functools import partial
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
-from raftmft.core.command import RELEASE_0_5, Handler, Handlers, Path
+from raftmft.core.command import RELEASE_0_5, Handlers, Path, TypedHandler, TypedHandlers
 from raftmft.core.fs.commands import (
     BeginUpload,
     NoteOverwrite,
@@ -46,6 +46,7 @@ from raftmft.core.manifest import CHUNK_SIZE, ENCRYPTION_BYTES
 from raftmft.core.names import path_text
 from raftmft.core.outcome import Code
 from raftmft.core.state import Refuse
+from raftmft.core.values import PrepareValue, PublishValue, RegisterValue
 from raftmft.core.wiring import Context
 
 MAX_INLINE_BYTES = 64 << 10
@@ -91,7 +92,7 @@ class InlineUploads:
         self._namespace = fs.namespace
         self._uploads = fs.uploads
         self._partials = fs.partials
-        self._publish: Handler = fs.publisher.publish
+        self._publish: TypedHandler[PublishValue] = fs.publisher.publish
         self._has_rules = has_rules
         self._is_inspected = is_inspected
         self._is_observed = is_observed
@@ -104,7 +105,7 @@ class InlineUploads:
             PrepareOverwrite: self._prepare_overwrite,
         }
 
-    def publish_through(self, inner: Handlers) -> Handlers:
+    def publish_through(self, inner: TypedHandlers) -> Handlers:
         """Makes these commands publish through the `inner` handler of Publish. Wraps nothing."""
         self._publish = inner[Publish]
         return {}
@@ -175,7 +176,7 @@ class InlineUploads:
         return self._has_rules() or self._namespace.gate.policies.over(file) is not None
 
     # --- apply ---------------------------------------------------------------------------------------------------
-    def _put(self, command: PutFile) -> dict[str, Any]:
+    def _put(self, command: PutFile) -> PublishValue:
         """Publishes the file. A refusal leaves no trace, because the worker then registers the upload and publishes it
         in the ordinary way, which records and reports the refusal.
         """
@@ -200,10 +201,10 @@ class InlineUploads:
             return {}
         if publish.goes_on:
             return value | {"is_live": True}
-        (mode,) = self._state.db.execute("SELECT mode FROM inodes WHERE id = ?", (value["file"],)).fetchone()
+        mode: int = self._state.db.execute("SELECT mode FROM inodes WHERE id = ?", (value["file"],)).fetchone()[0]
         return value | {"mode": mode, "is_live": False}
 
-    def _put_live(self, command: PublishInline) -> dict[str, Any]:
+    def _put_live(self, command: PublishInline) -> PublishValue:
         """As with `_put`, a refusal leaves no trace."""
         check_length(command)
         if self._uploads.live(command.upload, command.session).base <= 0:  # visitors and tus have further handlers
@@ -219,7 +220,7 @@ class InlineUploads:
             )
         )
 
-    def _publish_staged(self, command: PublishStaged) -> dict[str, Any]:
+    def _publish_staged(self, command: PublishStaged) -> PublishValue:
         if command.manifest.size > MAX_STAGED_BYTES:
             raise Refuse(Code.INVALID, "a staged upload must be smaller than a chunk")
         upload = self._opened(command.session, command.target)
@@ -228,16 +229,16 @@ class InlineUploads:
             Publish(command.session, upload.id, command.manifest, command.placement, command.digest, command.attrs),
         )
 
-    def _publish_unlisted(self, upload: Upload, publish: Publish) -> dict[str, Any]:
+    def _publish_unlisted(self, upload: Upload, publish: Publish) -> PublishValue:
         return self._uploads.while_live(upload, partial(self._publish_without_cleanup, publish))
 
-    def _publish_without_cleanup(self, publish: Publish) -> dict[str, Any]:
+    def _publish_without_cleanup(self, publish: Publish) -> PublishValue:
         try:
             return self._publish(publish)
         except Refuse as refusal:
             raise Refuse(refusal.rejection.code, refusal.rejection.text) from None
 
-    def _prepare_overwrite(self, command: PrepareOverwrite) -> dict[str, Any]:
+    def _prepare_overwrite(self, command: PrepareOverwrite) -> PrepareValue:
         prepared = self.prepare(command.session, command.path, truncate=True, mode=command.mode)
         if prepared is None:
             return {}
@@ -247,7 +248,7 @@ class InlineUploads:
         )
         return {"target": list(astuple(target)), "most": prepared.max_size}
 
-    def _register(self, command: RegisterUpload) -> dict[str, Any]:
+    def _register(self, command: RegisterUpload) -> RegisterValue:
         """Makes the upload live. Its rights were checked at its open, and are checked again when it is published."""
         self._uploads.check_count(command.session)
         if command.is_synced:

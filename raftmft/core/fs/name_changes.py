@@ -9,8 +9,6 @@ when something is published under that name.
 
 from __future__ import annotations
 
-from typing import Any
-
 from raftmft.core.audit.kinds import LOCATIONS
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import EXPECTED_FILES, Handlers, Path
@@ -41,6 +39,7 @@ from raftmft.core.identity.access.rights import ATTRIBUTES, DELETE, MKDIR, READ,
 from raftmft.core.names import MAX_PATH_BYTES, path_text, text_of
 from raftmft.core.outcome import Code
 from raftmft.core.state import Refuse, State
+from raftmft.core.values import InspectedValue, NoValue, RemoveValue
 
 MAX_NAMES_PER_FILE = 65_000
 
@@ -67,7 +66,7 @@ class NameChanges:
             Link: self.link,
         }
 
-    def mkdir(self, command: Mkdir) -> dict[str, Any]:
+    def mkdir(self, command: Mkdir) -> NoValue:
         """Creates an empty directory. The first mkdir of one that the cluster has created for a grant also succeeds."""
         principal = writer(self._state, command.session)
         if not command.path:
@@ -85,7 +84,7 @@ class NameChanges:
         self._record("mkdir", principal, resolved.path)
         return {}
 
-    def symlink(self, command: Symlink) -> dict[str, Any]:
+    def symlink(self, command: Symlink) -> NoValue:
         """Creates a symbolic link. Its target is not resolved until the link is followed."""
         principal = writer(self._state, command.session)
         if not command.path:
@@ -105,7 +104,7 @@ class NameChanges:
         self._record("symlink", principal, resolved.path, target=text_of(target))
         return {}
 
-    def link(self, command: Link) -> dict[str, Any]:
+    def link(self, command: Link) -> NoValue:
         """Creates a hard link to a file or symbolic link. The content is stored and counted toward the quota once."""
         principal = writer(self._state, command.session)
         source = self._namespace.find(principal.user, command.source, follow=False)
@@ -131,7 +130,7 @@ class NameChanges:
         self._record_both("link", principal, source, resolved)
         return {}
 
-    def rmdir(self, command: Rmdir) -> dict[str, Any]:
+    def rmdir(self, command: Rmdir) -> NoValue:
         """Removes a directory that has no published entries, together with any partial uploads in it."""
         principal = writer(self._state, command.session)
         if not command.path:
@@ -153,7 +152,7 @@ class NameChanges:
         self._record("rmdir", principal, resolved.path)
         return {}
 
-    def remove(self, command: Remove) -> dict[str, Any]:
+    def remove(self, command: Remove) -> RemoveValue:
         """Removes the name of a file or link, the user's partial upload to it, and this session's uploads to it."""
         principal = writer(self._state, command.session)
         if not command.path:
@@ -183,7 +182,7 @@ class NameChanges:
         self._record("remove", principal, resolved.path, size=size)
         return {"uploads": uploads}
 
-    def rename(self, command: Rename) -> dict[str, Any]:
+    def rename(self, command: Rename) -> InspectedValue:
         """Renames an entry. Without `replace`, the target must not exist (SFTP v3); with it, rename(2) applies."""
         principal = writer(self._state, command.session)
         if not command.source or not command.target:
@@ -225,7 +224,7 @@ class NameChanges:
         self._record_both("rename", principal, source, target)
         return {}
 
-    def setstat(self, command: SetStat) -> dict[str, Any]:
+    def setstat(self, command: SetStat) -> NoValue:
         """Sets the attributes of a path, or of a file that this session has open."""
         principal = writer(self._state, command.session)
         inode, place = self._target_of(principal, command)

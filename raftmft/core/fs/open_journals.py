@@ -9,13 +9,13 @@ is reported as lost.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from typing import Any
 
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import Handlers
 from raftmft.core.fs.commands import DeferredOpen, OpenJournalBegin, OpenJournalEnd, OpenJournalReplay
 from raftmft.core.outcome import Code
 from raftmft.core.state import Refuse, State
+from raftmft.core.values import NoValue
 from raftmft.text.display import clipped
 
 MAX_JOURNALS = 10_000
@@ -52,7 +52,7 @@ class OpenJournals:
         ]
 
     # --- apply ---------------------------------------------------------------------------------------------------
-    def begin(self, command: OpenJournalBegin) -> dict[str, Any]:
+    def begin(self, command: OpenJournalBegin) -> NoValue:
         """Lists a journal, unless it is listed already."""
         db = self._state.db
         row = db.execute("SELECT name FROM members WHERE id = ?", (command.member,)).fetchone()
@@ -71,7 +71,7 @@ class OpenJournals:
         )
         return {}
 
-    def replay(self, command: OpenJournalReplay) -> dict[str, Any]:
+    def replay(self, command: OpenJournalReplay) -> NoValue:
         """Records the opens that are beyond the journal's position."""
         if len(command.opens) > MAX_REPLAYED:
             raise Refuse(Code.INVALID, f"at most {MAX_REPLAYED} opens at once")
@@ -84,7 +84,7 @@ class OpenJournals:
             self.advance([(command.journal, recorded)])
         return {}
 
-    def end(self, command: OpenJournalEnd) -> dict[str, Any]:
+    def end(self, command: OpenJournalEnd) -> NoValue:
         """Removes a journal from the list, and audits its problem."""
         if (row := self._row(command.journal)) is not None:
             self._state.db.execute("DELETE FROM open_journals WHERE id = ?", (command.journal,))

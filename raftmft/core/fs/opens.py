@@ -39,6 +39,7 @@ from raftmft.core.names import bytes_of, path_text, text_of
 from raftmft.core.option_store import Options
 from raftmft.core.outcome import Code, Rejection
 from raftmft.core.state import Refuse, State
+from raftmft.core.values import NoValue, OpenValue, VersionValue
 from raftmft.text.display import clipped
 
 MAX_OPENS_PER_SESSION = 2048
@@ -116,9 +117,8 @@ class Opens:
         row = self._state.db.execute("SELECT opens_recorded FROM members WHERE id = ?", (member,)).fetchone()
         return 0 if row is None else int(row[0])
 
-    def look(self, session: int, path: Path) -> tuple[dict[str, Any], Principal, str] | Rejection:
-        """Resolves an open without recording it. Returns OpenRead's value without the ID, the principal, and the
-        resolved path.
+    def look(self, session: int, path: Path) -> tuple[VersionValue, Principal, str] | Rejection:
+        """Resolves an open without recording it. Returns the version, the principal, and the resolved path.
 
         The caller must record the open later, and must not call this while the state machine is applying a batch.
         """
@@ -127,7 +127,7 @@ class Opens:
         except Refuse as refusal:
             return refusal.rejection
 
-    def deferred(self, value: dict[str, Any], who: Principal, path: str, at: int, now_ms: int) -> DeferredOpen:
+    def deferred(self, value: VersionValue, who: Principal, path: str, at: int, now_ms: int) -> DeferredOpen:
         """Returns the record for what `look` has just found in the state at the Raft index `at`."""
         return (
             who.session,
@@ -144,13 +144,13 @@ class Opens:
         )
 
     # --- apply ---------------------------------------------------------------------------------------------------
-    def open(self, command: OpenRead) -> dict[str, Any]:
+    def open(self, command: OpenRead) -> OpenValue:
         """Resolves a path to the published version, pins it, and audits the open."""
         value, principal, path = self.resolve(command.session, command.path)
         return self.pin(principal, path, value)
 
-    def pin(self, principal: Principal, path: str, value: dict[str, Any], outcome: str = "ok") -> dict[str, Any]:
-        """Records an open of the version in `value`, which has the format of `describe`. Raises Refuse(LIMIT)."""
+    def pin(self, principal: Principal, path: str, value: VersionValue, outcome: str = "ok") -> OpenValue:
+        """Records an open of the version in `value`. Raises Refuse(LIMIT)."""
         self.check_count(principal.session)
         self._state.db.execute(INSERT_OPEN, self.audit_open(principal, path, value, outcome))
         return {"open": self._state.index, **value}
@@ -161,7 +161,7 @@ class Opens:
         if count >= MAX_OPENS_PER_SESSION:
             raise Refuse(Code.LIMIT, f"a session has at most {MAX_OPENS_PER_SESSION} files open to read")
 
-    def audit_open(self, principal: Principal, path: str, value: dict[str, Any], outcome: str = "ok") -> _Row:
+    def audit_open(self, principal: Principal, path: str, value: VersionValue, outcome: str = "ok") -> _Row:
         """Writes the audit record of an open by the current entry, and returns the values for INSERT_OPEN."""
         session, member, address, _, user = principal[:5]
         index = self._state.index
@@ -180,13 +180,13 @@ class Opens:
         )
         return index, session, member, user, address, value["file"], path, digest, value["version"], index
 
-    def record(self, command: RecordOpens) -> dict[str, Any]:
+    def record(self, command: RecordOpens) -> NoValue:
         """Records opens that were already answered, each only once, and advances the member's watermark."""
         opens = [(one[0], (*one[1:], self._label(one[2], one[6]) or "", 0)) for one in command.opens]
         self._insert(self._record_deferred(command.member, opens, command.reads_from))
         return {}
 
-    def record_reads(self, command: RecordReads) -> dict[str, Any]:
+    def record_reads(self, command: RecordReads) -> NoValue:
         """Like `record` followed by `report`. Most small downloads begin and end in one batch, and need no row."""
         rows = self._record_deferred(command.member, command.opens, command.reads_from)
         self.journals.advance(command.journals)
@@ -195,7 +195,7 @@ class Opens:
         self._report(command.ends, {(row[1], row[0]): row for row in rows if (row[1], row[0]) in ending})
         return {}
 
-    def read_end(self, command: ReadEnd) -> dict[str, Any]:
+    def read_end(self, command: ReadEnd) -> NoValue:
         """Records how reads ended. A read that is not open is skipped, because its end has already been recorded."""
         if len(command.ends) > MAX_READ_ENDS:
             raise Refuse(Code.INVALID, f"at most {MAX_READ_ENDS} ends of reads at once")
@@ -207,7 +207,7 @@ class Opens:
                 self._end(row, size=max(0, size), outcome="ok" if is_ok else "failed")
         return {}
 
-    def report(self, command: ReadReport) -> dict[str, Any]:
+    def report(self, command: ReadReport) -> NoValue:
         """Like `read_end`, but only a read that completes a download has the outcome "ok"."""
         self._report(command.ends, {})
         return {}
@@ -341,7 +341,7 @@ class Opens:
                 self._forget(number, session, found[5], is_unchanged=found[-1])
                 self._judge(found[:-1], max(0, sent), size, ending, ranges, is_unchanged=found[-1])
 
-    def resolve(self, session: int, path: Path) -> tuple[dict[str, Any], Principal, str]:
+    def resolve(self, session: int, path: Path) -> tuple[VersionValue, Principal, str]:
         """Like `look`, but raises Refuse."""
         visitors = self._namespace.visitors
         principal = reader(self._state, session, visitors.check_link)
@@ -357,8 +357,8 @@ class Opens:
             raise Refuse(Code.IS_A_DIRECTORY, f"{text_of(resolved.name)} is a directory")
         return self.describe(principal, resolved.inode), principal, path_text(resolved.path)
 
-    def describe(self, principal: Principal, file: int) -> dict[str, Any]:
-        """Returns the file's current version in the format of OpenRead's value, without the ID of the open."""
+    def describe(self, principal: Principal, file: int) -> VersionValue:
+        """Returns the file's current version."""
         row = self._state.db.execute(
             "SELECT id, kind, mode, uid, gid, atime, mtime, size, nlink, version, depth, ids, digest "
             "FROM inodes WHERE id = ?",

@@ -9,7 +9,7 @@ with the file or the user. At feature level 12, triggers maintain rows for FTP o
 
 from __future__ import annotations
 
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from raftmft.core.command import PULL_JOBS, RELEASE_0_4
 from raftmft.core.fs.commands import NoteOverwrite
@@ -19,6 +19,7 @@ from raftmft.core.outcome import Code
 from raftmft.core.protocols import FTPS, PULL
 from raftmft.core.settings import Settings
 from raftmft.core.state import Refuse, State
+from raftmft.core.values import NoValue
 
 GUARD_MS = EXPIRE_AFTER_MS
 MAX_FINGERPRINT_BYTES = 64
@@ -154,7 +155,7 @@ class Overwrites:
                 (file, self._state.stamp_ms, parent, name, uid),
             )
 
-    def note(self, command: NoteOverwrite) -> dict[str, Any]:
+    def note(self, command: NoteOverwrite) -> NoValue:
         """Applies NoteOverwrite."""
         check_note(self._state, command)
         self._state.db.execute(

@@ -7,9 +7,7 @@ reveals nothing to a user who may not make the change.
 
 from __future__ import annotations
 
-from typing import Any
-
-from raftmft.core.command import Command, Handlers
+from raftmft.core.command import Handlers, TypedCommand, TypedHandlers, V
 from raftmft.core.fs.commands import ConditionalPublish, ConditionalRemove, Precondition, Publish, Remove
 from raftmft.core.fs.namespace import FILE, Entry, Namespace, Resolved
 from raftmft.core.fs.uploads import Upload, Uploads
@@ -17,6 +15,7 @@ from raftmft.core.identity.access.permissions import writer
 from raftmft.core.inspection.commands import ScreenedPublish
 from raftmft.core.outcome import Code
 from raftmft.core.state import Refuse, State
+from raftmft.core.values import PublishValue, RemoveValue
 
 UNMET = "the precondition does not hold for the current version of the file"
 """The text of the rejection, whose code is CONFLICT."""
@@ -32,14 +31,14 @@ def check(condition: Precondition, entry: Entry | None) -> None:
 class Preconditions:
     """Applies the conditional commands. `dispatch` is the machine's table of handlers, with all their wrappers."""
 
-    def __init__(self, state: State, namespace: Namespace, uploads: Uploads, dispatch: Handlers) -> None:
+    def __init__(self, state: State, namespace: Namespace, uploads: Uploads, dispatch: TypedHandlers) -> None:
         self._state = state
         self._namespace = namespace
         self._uploads = uploads
         self._dispatch = dispatch
         self.handlers: Handlers = {ConditionalPublish: self._publish, ConditionalRemove: self._remove}
 
-    def _publish(self, command: ConditionalPublish) -> dict[str, Any]:
+    def _publish(self, command: ConditionalPublish) -> PublishValue:
         principal = writer(self._state, command.session)
         upload = self._uploads.live(command.upload, principal.session)
         resolved = self._find(principal.user, command)
@@ -49,7 +48,7 @@ class Preconditions:
         inner = Publish(*fields) if command.verdict is None else ScreenedPublish(*fields, 0, False, command.verdict)
         return self._apply(inner, command.condition, resolved)
 
-    def _remove(self, command: ConditionalRemove) -> dict[str, Any]:
+    def _remove(self, command: ConditionalRemove) -> RemoveValue:
         resolved = self._find(writer(self._state, command.session).user, command)
         return self._apply(Remove(command.session, command.path), command.condition, resolved)
 
@@ -59,7 +58,7 @@ class Preconditions:
         except Refuse:
             return None
 
-    def _apply(self, command: Command, condition: Precondition, resolved: Resolved | None) -> dict[str, Any]:
+    def _apply(self, command: TypedCommand[V], condition: Precondition, resolved: Resolved | None) -> V:
         """Applies a command, and has it rolled back if the condition did not hold before."""
         row = (
             resolved

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 from raftmft.core.audit.log import AuditWriter, Subject
 from raftmft.core.command import Handlers
 from raftmft.core.fs.admission import NO_QUOTA, Admission, Source, Space, Version
@@ -18,6 +16,7 @@ from raftmft.core.identity.access.rights import ATTRIBUTES, OVERWRITE, WRITE, ne
 from raftmft.core.names import text_of
 from raftmft.core.outcome import Code
 from raftmft.core.state import Refuse, State
+from raftmft.core.values import PublishValue
 
 MAX_DIGEST_CHARS = 256
 
@@ -68,7 +67,7 @@ class Publisher:
         self._admission = Admission(state, namespace)
         self.handlers: Handlers = {Publish: self.publish}
 
-    def publish(self, command: Publish) -> dict[str, Any]:
+    def publish(self, command: Publish) -> PublishValue:
         """Publishes an upload to the file that it is bound to, or to its name, where a file may exist by now."""
         principal = writer(self._state, command.session, self._namespace.visitors.check_upload)
         upload = self._uploads.live(command.upload, principal.session)
@@ -112,7 +111,7 @@ class Publisher:
 
     def finish(
         self, command: Publish, principal: Principal, upload: Upload, closed_at: int = 0, origin: Origin = UPLOAD
-    ) -> dict[str, Any]:
+    ) -> PublishValue:
         """Publishes and audits an upload that has passed `check`.
 
         For a file that was pending inspection, `closed_at` is the Raft index of its CLOSE.
@@ -131,7 +130,7 @@ class Publisher:
             digest=command.digest,
             subject=Subject(file, closed_at),
         )
-        value = {"file": file, "version": self._state.index, "mtime": mtime}
+        value: PublishValue = {"file": file, "version": self._state.index, "mtime": mtime}
         if command.goes_on:
             self._uploads.go_on(upload, file, self._state.index)
             value["mode"] = self._state.db.execute("SELECT mode FROM inodes WHERE id = ?", (file,)).fetchone()[0]

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from contextlib import suppress
-from typing import Any
 
 from raftmft.core.command import Handlers
 from raftmft.core.fs.admission import check_name
@@ -15,6 +14,7 @@ from raftmft.core.identity.access.permissions import writer
 from raftmft.core.names import MAX_NAME_BYTES, check_path, numbered, text_of
 from raftmft.core.outcome import Code
 from raftmft.core.state import Refuse, State
+from raftmft.core.values import NoValue, PublishValue
 
 
 class Renaming:
@@ -50,8 +50,8 @@ class Renaming:
         )
 
     def publish_as(
-        self, upload: Upload, name: bytes, sent: Iterable[bytes], publish: Callable[[], dict[str, Any]]
-    ) -> dict[str, Any]:
+        self, upload: Upload, name: bytes, sent: Iterable[bytes], publish: Callable[[], PublishValue]
+    ) -> PublishValue:
         """Gives a live upload its final name, which differs if its own was taken meanwhile, and returns `publish()`.
 
         If the new name needs a further verdict, the upload keeps that name, so that the node inspects it under it.
@@ -77,7 +77,7 @@ class Renaming:
                 refusal.cleanup = keep_name
             raise
 
-    def _note(self, command: NoteSentName) -> dict[str, Any]:
+    def _note(self, command: NoteSentName) -> NoValue:
         check_path((command.sent,))
         user = writer(self._state, command.session).user
         check_name(self._namespace.profiles.of(user), command.sent)

@@ -20,7 +20,6 @@ checkpoint and the old file from counting both. The next upload that replaces th
 from __future__ import annotations
 
 from functools import partial
-from typing import Any
 
 from raftmft.core.command import RELEASE_0_4, Handlers
 from raftmft.core.fs.admission import Space, check_space
@@ -31,6 +30,7 @@ from raftmft.core.identity.access.permissions import Principal, session_of, writ
 from raftmft.core.manifest import MAX_FILE_SIZE
 from raftmft.core.outcome import Code
 from raftmft.core.state import Refuse
+from raftmft.core.values import ReserveValue
 from raftmft.core.wiring import Context
 
 MAX_SLACK_BYTES = 16 << 20
@@ -92,7 +92,7 @@ class Reservations:
         )
         return [number for (number,) in rows]
 
-    def _reserve(self, command: ReserveSpace) -> dict[str, Any]:
+    def _reserve(self, command: ReserveSpace) -> ReserveValue:
         principal = writer(self._state, command.session, self._namespace.visitors.check_upload)
         upload = self._uploads.live(command.upload, principal.session)
         if not 0 <= command.unchanged <= command.size <= MAX_FILE_SIZE:
@@ -103,7 +103,7 @@ class Reservations:
             refusal.cleanup = partial(self._uploads.abandon, upload.id)
             raise
 
-    def _grant_or_supersede(self, command: ReserveSpace, principal: Principal, upload: Upload) -> dict[str, Any]:
+    def _grant_or_supersede(self, command: ReserveSpace, principal: Principal, upload: Upload) -> ReserveValue:
         """Ends earlier attempts if the upload needs their space. If that does not help, the refusal undoes it."""
         try:
             return self._grant(command, principal, upload)
@@ -116,7 +116,7 @@ class Reservations:
             self._uploads.abandon(number)
         return self._grant(command, principal, upload) | {"revoked": earlier[-1]}
 
-    def _grant(self, command: ReserveSpace, principal: Principal, upload: Upload) -> dict[str, Any]:
+    def _grant(self, command: ReserveSpace, principal: Principal, upload: Upload) -> ReserveValue:
         db = self._state.db
         if not (tree := self._tree_of(upload)):
             raise Refuse(Code.NOT_FOUND, "the directory was removed while the file was being written")

@@ -24,7 +24,15 @@ from functools import partial
 from typing import Any
 
 from raftmft.core.audit.kinds import UPLOAD_FAILED, Failure
-from raftmft.core.command import RELEASE_0_4, WEB_ACCESS, Attrs, Handler, Handlers
+from raftmft.core.command import (
+    RELEASE_0_4,
+    WEB_ACCESS,
+    Attrs,
+    Handlers,
+    TypedCommand,
+    TypedHandler,
+    TypedHandlers,
+)
 from raftmft.core.fs.admission import Space, check_name, check_size, check_space
 from raftmft.core.fs.attributes import check_attrs
 from raftmft.core.fs.commands import (
@@ -49,6 +57,7 @@ from raftmft.core.manifest import EMPTY, ENCRYPTION_BYTES, MAX_FILE_SIZE
 from raftmft.core.names import text_of
 from raftmft.core.outcome import Code
 from raftmft.core.state import Refuse
+from raftmft.core.values import NoValue, PublishValue, ResumableValue, RevokedValue
 from raftmft.core.wiring import Context
 
 KEY_BYTES = 16
@@ -61,7 +70,6 @@ MAX_WRITERS = 3
 """Limits the concurrent attempts to publish an upload. A further one replaces the latest."""
 EXPIRE_AT_ONCE = 256
 WRONG_OFFSET = "the upload is at offset"
-Value = dict[str, Any]
 
 
 class ResumableUploads:
@@ -73,7 +81,7 @@ class ResumableUploads:
         self._uploads = fs.uploads
         self._reservations = fs.reservations
         self._store = ResumableStore(self._state)
-        self._publish: Handler = fs.publisher.publish
+        self._publish: TypedHandler[PublishValue] = fs.publisher.publish
         self.handlers: Handlers = {
             ResumableCreate: self._create,
             ResumablePut: self._put,
@@ -82,7 +90,12 @@ class ResumableUploads:
             ResumableDelete: self._delete,
         }
 
-    def wrap(self, inner: Handlers, publishing: list[type[Any]], is_postponed: Callable[[Any], bool]) -> Handlers:
+    def wrap(
+        self,
+        inner: TypedHandlers,
+        publishing: list[type[TypedCommand[PublishValue]]],
+        is_postponed: Callable[[Any], bool],
+    ) -> Handlers:
         """Wraps the handlers of Checkpoint and of the commands that publish an upload.
 
         `is_postponed` returns whether such a command will only tell the client to try again.
@@ -140,7 +153,7 @@ class ResumableUploads:
         return principal, resolved
 
     # --- apply -----------------------------------------------------------------------------------------------------
-    def _create(self, command: ResumableCreate) -> Value:
+    def _create(self, command: ResumableCreate) -> ResumableValue:
         principal = writer(self._state, command.session, self._check_visitor)
         owner = self._owner(principal)
         if (row := self._store.get(owner, command.spec.key)) is not None:  # the client has repeated its request
@@ -155,7 +168,7 @@ class ResumableUploads:
         self._record_open(principal, place, 0)
         return self._begin_writer(principal, row) if command.has_content else self._value(row)
 
-    def _put(self, command: ResumablePut) -> Value:
+    def _put(self, command: ResumablePut) -> ResumableValue:
         """Publishes a small file. A refusal leaves no trace, because the worker then uses ResumableCreate."""
         size = command.manifest.size
         if (
@@ -187,24 +200,27 @@ class ResumableUploads:
         self._store.limit_completed(owner)
         return self._value(row)
 
-    def _open(self, command: ResumableOpen) -> Value:
+    def _open(self, command: ResumableOpen) -> ResumableValue:
         principal, row, place = self.check_open(command)
         if row.session != principal.session:
             self._record_open(principal, place, row.size)
         revoked = self._end_writers(row, keep=MAX_WRITERS - 1 if row.size == row.length else 0)
-        return self._begin_writer(principal, row) | revoked
+        value = self._begin_writer(principal, row)
+        return value | {"revoked": revoked} if revoked else value
 
-    def _revoke(self, command: ResumableRevoke) -> Value:
+    def _revoke(self, command: ResumableRevoke) -> ResumableValue:
         row = self.find(command.session, command.key)
-        return self._value(row) | (self._end_writers(row) if self.is_growing(row) else {})
+        value = self._value(row)
+        revoked = self._end_writers(row) if self.is_growing(row) else 0
+        return value | {"revoked": revoked} if revoked else value
 
-    def _delete(self, command: ResumableDelete) -> Value:
+    def _delete(self, command: ResumableDelete) -> RevokedValue:
         row = self.find(command.session, command.key)
         principal = reader(self._state, command.session, self._check_visitor)
         failure = Failure("error", "the client cancelled the upload") if command.is_cancelled else None
         return self._drop(row._replace(session=principal.session, address=principal.address), principal.user, failure)
 
-    def _checkpoint(self, inner: Handler, command: Checkpoint) -> Value:
+    def _checkpoint(self, inner: TypedHandler[NoValue], command: Checkpoint) -> NoValue:
         upload = self._uploads.get(command.upload)
         if upload is None or upload.base >= 0:
             return inner(command)
@@ -221,7 +237,9 @@ class ResumableUploads:
             self._namespace.visitors.check_unfinished(principal)
         return {}
 
-    def _finish(self, inner: Handler, is_postponed: Callable[[Any], bool], command: Any) -> Value:
+    def _finish(
+        self, inner: TypedHandler[PublishValue], is_postponed: Callable[[Any], bool], command: Any
+    ) -> PublishValue:
         """Completes the upload if its writer publishes it, or leaves it pending inspection."""
         # A writer outlives its row only if its directory or its link is gone, and `inner` then refuses it.
         if (
@@ -259,7 +277,7 @@ class ResumableUploads:
             (user,) = self._state.db.execute("SELECT name FROM users WHERE uid = ?", (row.uid,)).fetchone()
             self._drop(row, user, Failure("conflict", why))
 
-    def discard(self, number: int, user: str, why: str) -> Value:
+    def discard(self, number: int, user: str, why: str) -> RevokedValue:
         """Deletes the user's upload with this ID, revokes its writer, and records it as failed."""
         if (row := self._store.by_id(number)) is None:
             raise missing()
@@ -368,7 +386,7 @@ class ResumableUploads:
             mode=FILE_MODE,
         )
 
-    def _begin_writer(self, principal: Principal, row: Resumable) -> Value:
+    def _begin_writer(self, principal: Principal, row: Resumable) -> ResumableValue:
         self._uploads.check_count(principal.session)
         upload = self._writer_of(principal, row)
         self._uploads.add(upload)
@@ -389,20 +407,23 @@ class ResumableUploads:
             "most": min(filter(None, limits), default=0),
         }
 
-    def _end_writers(self, row: Resumable, keep: int = 0) -> Value:
-        """Revokes all but the `keep` oldest writers. Only the latest is notified; the others are about to publish."""
+    def _end_writers(self, row: Resumable, keep: int = 0) -> int:
+        """Revokes all but the `keep` oldest writers. Returns the latest of those revoked, or 0.
+
+        Only that one is notified, because the others are about to publish.
+        """
         revoked = self._store.writers(row)[keep:]
         for upload in revoked:
             self._uploads.revoke(upload)
             self._namespace.releases += 1
-        return {"revoked": revoked[-1]} if revoked else {}
+        return revoked[-1] if revoked else 0
 
     def _row_of(self, upload: Upload) -> Resumable:
         if (row := self._store.by_id(-upload.base)) is None:
             raise Refuse(Code.NOT_FOUND, "the directory was removed while the file was being written")
         return row
 
-    def _drop(self, row: Resumable, user: str, failure: Failure | None) -> Value:
+    def _drop(self, row: Resumable, user: str, failure: Failure | None) -> RevokedValue:
         """Deletes an upload. If it is unfinished, `failure` is recorded in the audit log."""
         self._store.delete(row)
         self._namespace.releases += bool(row.size)
@@ -418,7 +439,8 @@ class ResumableUploads:
                 size=row.size,
                 outcome=failure.text,
             )
-        return self._end_writers(row)
+        revoked = self._end_writers(row)
+        return {"revoked": revoked} if revoked else {}
 
     def _record_open(self, principal: Principal, place: Place, size: int) -> None:
         self._audit.record(
@@ -433,7 +455,7 @@ class ResumableUploads:
             outcome="ok, to write",
         )
 
-    def _value(self, row: Resumable) -> Value:
+    def _value(self, row: Resumable) -> ResumableValue:
         return {
             "id": row.id,
             "offset": row.offset,

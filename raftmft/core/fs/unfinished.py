@@ -9,7 +9,7 @@ of their own account, which include those of their links and pull jobs. An admin
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from raftmft.core.command import RELEASE_0_4, Handlers
 from raftmft.core.fs.attempts import WITHOUT_BYTES
@@ -22,6 +22,7 @@ from raftmft.core.identity.access.rights import DELETE, need
 from raftmft.core.levels import RELEASE_0_5, not_yet
 from raftmft.core.outcome import Code
 from raftmft.core.state import Refuse
+from raftmft.core.values import RevokedValue
 from raftmft.core.wiring import Context
 from raftmft.immutable import immutable
 
@@ -151,7 +152,7 @@ class Discards:
         self._drop_pending = drop_pending
         self.handlers: Handlers = {DiscardUpload: self._by_user, AdminDiscardUpload: self._by_administrator}
 
-    def _by_user(self, command: DiscardUpload) -> dict[str, Any]:
+    def _by_user(self, command: DiscardUpload) -> RevokedValue:
         who = writer(self._context.state, command.session)
         namespace = self._fs.namespace
         row = self._find(command.id, who.uid)
@@ -163,7 +164,7 @@ class Discards:
         self._drop_pending(row.id)
         return {}
 
-    def _by_administrator(self, command: AdminDiscardUpload) -> dict[str, Any]:
+    def _by_administrator(self, command: AdminDiscardUpload) -> RevokedValue:
         row = self._find(command.id, None)
         if row.kind == "held":
             raise Refuse(
@@ -182,7 +183,7 @@ class Discards:
             )
         return rows[0]
 
-    def _discard(self, row: _Row, by: str) -> dict[str, Any]:
+    def _discard(self, row: _Row, by: str) -> RevokedValue:
         user = _user_of(self._context, row)
         if row.kind == "resumable":
             return self._resumable.discard(row.id, user, f"the upload was discarded by {by}")

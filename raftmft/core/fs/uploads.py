@@ -43,6 +43,7 @@ from raftmft.core.outcome import Code
 from raftmft.core.protocols import HTTPS
 from raftmft.core.settings import Settings
 from raftmft.core.state import Refuse, State
+from raftmft.core.values import BeginValue, NoValue, OverwriteValue, PublishValue
 
 MAX_UPLOADS_PER_SESSION = 1024
 MAX_SOURCES_PER_UPLOAD = 256
@@ -199,7 +200,7 @@ class Uploads:
             raise Refuse(Code.LIMIT, f"a session has at most {MAX_UPLOADS_PER_SESSION} files open to write")
 
     # --- apply ---------------------------------------------------------------------------------------------------
-    def begin(self, command: BeginUpload) -> dict[str, Any]:
+    def begin(self, command: BeginUpload) -> BeginValue:
         """Begins an upload that overwrites a published file, resumes a partial upload, or creates a new file."""
         principal, resolved, is_own = self.check_open(command)
         self.check_count(principal.session)
@@ -224,7 +225,7 @@ class Uploads:
 
     def _begin_overwrite(
         self, command: BeginUpload, principal: Principal, parent: int, name: bytes, file: int, is_own: bool
-    ) -> dict[str, Any]:
+    ) -> BeginValue:
         if command.create and command.exclusive:
             raise Refuse(Code.EXISTS, f"{text_of(name)} exists")
         is_block = not command.truncate and self._namespace.fresh.blocks.may_extend(principal, file, WRITE)
@@ -234,11 +235,11 @@ class Uploads:
         mode, size, depth, ids, digest, version, mtime = self._state.db.execute(
             "SELECT mode, size, depth, ids, digest, version, mtime FROM inodes WHERE id = ?", (file,)
         ).fetchone()
-        about: dict[str, Any] = {}
+        about: OverwriteValue = {}
         if size and self._settings.level >= RELEASE_0_4:
             earlier = self.overwrites.get(principal.uid, principal.session, file, parent, name, self._state.stamp_ms)
             fields = None if self._settings.level >= RELEASE_0_5 else 3
-            about = {"parent": parent, "name": name, "overwrite": earlier and list(earlier[:fields])}
+            about = {"parent": parent, "name": name, "overwrite": list(earlier[:fields]) if earlier else None}
         if about and command.truncate and command.exclusive:
             return self._resume_overwrite(command, principal, parent, name, file, version, mode)
         if command.truncate:
@@ -262,7 +263,7 @@ class Uploads:
 
     def _resume_overwrite(
         self, command: BeginUpload, principal: Principal, parent: int, name: bytes, file: int, version: int, mode: int
-    ) -> dict[str, Any]:
+    ) -> BeginValue:
         partial = self._partials.get(principal.uid, parent, name)
         own = self.overwrites.get(principal.uid, principal.session, file, parent, name, self._state.stamp_ms)
         if partial is None or (
@@ -284,7 +285,7 @@ class Uploads:
         )
         return {**value, "revoked": partial.upload} if partial.upload else value
 
-    def _begin_new(self, command: BeginUpload, principal: Principal, parent: int, name: bytes) -> dict[str, Any]:
+    def _begin_new(self, command: BeginUpload, principal: Principal, parent: int, name: bytes) -> BeginValue:
         partial = self._partials.get(principal.uid, parent, name)
         # For the session that is writing it, a file exists even before its first checkpoint.
         is_exclusive = command.create and command.exclusive
@@ -335,7 +336,7 @@ class Uploads:
         base: int = 0,
         digest: str = "",
         is_partial: bool = False,
-    ) -> dict[str, Any]:
+    ) -> BeginValue:
         upload = self._state.index
         self.add(
             Upload(
@@ -365,7 +366,7 @@ class Uploads:
             "mode": mode | S_IFREG,
         }
 
-    def checkpoint(self, command: Checkpoint) -> dict[str, Any]:
+    def checkpoint(self, command: Checkpoint) -> NoValue:
         """Stores the durable prefix as the name's partial upload.
 
         Does nothing if the name has been published in the meantime, or has the prefix of a later upload. An overwrite
@@ -421,7 +422,7 @@ class Uploads:
             raise Refuse(Code.NOT_FOUND, "the directory was removed while the file was being written")
         return None if row[0] is None else row
 
-    def end(self, command: EndUpload) -> dict[str, Any]:
+    def end(self, command: EndUpload) -> NoValue:
         """Ends an upload without publishing it."""
         principal = session_of(self._state, command.session)
         upload = self.live(command.upload, principal.session)
@@ -647,7 +648,7 @@ class Uploads:
             if partial and partial.upload != upload.id and self._namespace.lookup(upload.parent, upload.name):
                 self._partials.drop(upload.uid, upload.parent, upload.name)  # the overwrite starts over
 
-    def while_live(self, upload: Upload, work: Callable[[], dict[str, Any]]) -> dict[str, Any]:
+    def while_live(self, upload: Upload, work: Callable[[], PublishValue]) -> PublishValue:
         """Returns `work()`, during which `get` and `live` find an upload that has no row. This saves the statements
         that would insert, read and delete the row of an upload that begins and ends in one entry.
         """

@@ -20,7 +20,7 @@ from operator import attrgetter
 from typing import Any, NamedTuple
 
 from raftmft.core.audit.log import AuditWriter
-from raftmft.core.command import RELEASE_0_5, RELEASE_0_6, Handlers, Path
+from raftmft.core.command import RELEASE_0_5, RELEASE_0_6, Handlers, Path, TypedHandlers
 from raftmft.core.fs.commands import BeginUpload, Link, Mkdir, NoteSentName, Rename, ResumableCreate, Symlink
 from raftmft.core.fs.granted_directories import is_granted, obstacle
 from raftmft.core.fs.namespace import DIRECTORY, VIRTUAL, Namespace
@@ -94,10 +94,9 @@ class Subdirectories:
         self._namespace = namespace
         self._trash_store = trash_store
         self._audit = audit
-        self._inner: Handlers = {}
         self.handlers: Handlers = {SubdirectoriesCreate: self._create_listed}
 
-    def wrap(self, inner: Handlers) -> Handlers:
+    def wrap(self, inner: TypedHandlers) -> Handlers:
         """Wraps the handlers of logins and of the commands that create a name."""
         self._inner = inner
         return {
@@ -134,7 +133,7 @@ class Subdirectories:
             self._trash_store.make_directories(View(root, root), path, 0)
             self._audit.admin(f"directory /:{folder}{path_text(path)} created for a grant")
 
-    def _before_write(self, command: Any) -> dict[str, Any]:
+    def _before_write(self, command: Any) -> Any:
         if self._namespace.profiles.has_subdirectories():
             who = session_of(self._state, command.session)
             path = attrgetter(_NEW_NAME[type(command)])(command)

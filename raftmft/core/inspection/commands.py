@@ -2,15 +2,16 @@
 
 from __future__ import annotations
 
-from raftmft.core.command import AUTOMATION, Attrs, Command, Path, Verdict, command
+from raftmft.core.command import AUTOMATION, Attrs, Command, Path, TypedCommand, Verdict, command
 from raftmft.core.manifest import Manifest
+from raftmft.core.values import InspectedValue, PublishValue
 
 IN_DOUBT = "the file could not be inspected, and is not accepted; try again later"
 
 
 @command(141, AUTOMATION)
-class ScreenedPublish(Command):
-    """A Publish with its verdict. Value: that of Publish, {} if the file is left pending, or {"refused": message}."""
+class ScreenedPublish(TypedCommand[PublishValue]):
+    """A Publish with its verdict."""
 
     session: int
     upload: int
@@ -24,8 +25,8 @@ class ScreenedPublish(Command):
 
 
 @command(142, AUTOMATION)
-class ScreenedRename(Command):
-    """A Rename with the verdict on this `version` of the file. Value: {}, or {"refused": message}."""
+class ScreenedRename(TypedCommand[InspectedValue]):
+    """A Rename with the verdict on this `version` of the file."""
 
     session: int
     source: Path

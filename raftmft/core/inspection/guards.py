@@ -6,7 +6,7 @@ CLOSE.
 
 from __future__ import annotations
 
-from raftmft.core.command import Handlers, Verdict
+from raftmft.core.command import Handlers, TypedHandlers, Verdict
 from raftmft.core.fs.attributes import check_attrs, columns_of
 from raftmft.core.fs.commands import Link, Remove, Rename, Rmdir, SetStat, Symlink
 from raftmft.core.fs.moves import Moves
@@ -17,10 +17,11 @@ from raftmft.core.identity.access.rights import ATTRIBUTES, DELETE, WRITE, need
 from raftmft.core.inspection.commands import ScreenedRename
 from raftmft.core.inspection.pending import PendingFile
 from raftmft.core.inspection.scope import Case
-from raftmft.core.inspection.verdicts import Inspection, Value, uninspected
+from raftmft.core.inspection.verdicts import Inspection, uninspected
 from raftmft.core.names import path_text, text_of
 from raftmft.core.outcome import Code
 from raftmft.core.state import Refuse, State
+from raftmft.core.values import InspectedValue, NoValue, RemoveValue
 
 _NO_LINK = "files of this name are inspected, and a link cannot be; upload or rename the file"
 _HOLDS = "a file in the directory waits for its inspection; try again later"
@@ -36,11 +37,10 @@ class Guards:
         self._inspection = inspection
         self._scope = inspection.scope
         self._held = inspection.pending
-        self._inner: Handlers = {}
         self._moves = Moves(state, namespace)
         self.handlers: Handlers = {ScreenedRename: self._inspected}
 
-    def wrap(self, inner: Handlers) -> Handlers:
+    def wrap(self, inner: TypedHandlers) -> Handlers:
         """Wraps the handlers that change names. ScreenedRename calls the inner handler of Rename too."""
         self._inner = inner
         return {
@@ -59,10 +59,10 @@ class Guards:
         except Refuse:
             return None
 
-    def _inspected(self, command: ScreenedRename) -> Value:
+    def _inspected(self, command: ScreenedRename) -> InspectedValue:
         return self._rename(Rename(command.session, command.source, command.target, command.replace), command)
 
-    def _rename(self, command: Rename, screened: ScreenedRename | None = None) -> Value:
+    def _rename(self, command: Rename, screened: ScreenedRename | None = None) -> InspectedValue:
         if not (command.source and command.target) or (not self._scope.is_on and self._held.is_empty()):
             return self._inner[Rename](command)
         principal, source, target = self._ends(command)
@@ -85,7 +85,7 @@ class Guards:
                 )
             verdict = screened.verdict if screened is not None and screened.version == case.version else Verdict()
             if verdict.rule:
-                return self._inspection.refuse(principal, case, verdict)
+                return {"refused": self._inspection.refuse(principal, case, verdict)}
             if case.without(verdict.passed).rules:
                 raise uninspected()
             self._inspection.accept(principal, case, verdict)
@@ -93,7 +93,7 @@ class Guards:
 
     def _rename_pending(
         self, row: PendingFile, principal: Principal, source: Resolved, target: Resolved, replace: bool
-    ) -> Value:
+    ) -> InspectedValue:
         self._moves.check(principal, source, target, replace=replace)
         if replace and (target.parent, target.name) == (row.parent, row.name):
             return {}
@@ -114,13 +114,13 @@ class Guards:
         self._inspection.on_renamed((row.parent, row.name), (target.parent, target.name))
         return {}
 
-    def _link(self, command: Link) -> Value:
+    def _link(self, command: Link) -> NoValue:
         value = self._inner[Link](command)
         if self._scope.is_on and self._scope.of_move(*self._ends(command)).rules:
             raise Refuse(Code.CONFLICT, _NO_LINK)
         return value
 
-    def _symlink(self, command: Symlink) -> Value:
+    def _symlink(self, command: Symlink) -> NoValue:
         value = self._inner[Symlink](command)
         if self._scope.is_on:
             principal = writer(self._state, command.session)
@@ -128,7 +128,7 @@ class Guards:
                 raise Refuse(Code.CONFLICT, _NO_LINK)
         return value
 
-    def _setstat(self, command: SetStat) -> Value:
+    def _setstat(self, command: SetStat) -> NoValue:
         if command.file or (own := self._own(command, follow=command.follow)) is None:
             return self._inner[SetStat](command)
         (principal, row, resolved), columns = own, columns_of(command.attrs)
@@ -145,7 +145,7 @@ class Guards:
         self._inspection.record(principal, self._inspection.case_of_pending(row), "attributes set while held")
         return {}
 
-    def _remove(self, command: Remove) -> Value:
+    def _remove(self, command: Remove) -> RemoveValue:
         if (own := self._own(command, follow=False)) is not None:
             principal, row, resolved = own
             if not self._namespace.fresh.may_remove(principal.uid, row.id, row.name, resolved.rights):
@@ -155,7 +155,7 @@ class Guards:
                 return {"uploads": []}
         return self._inner[Remove](command)
 
-    def _rmdir(self, command: Rmdir) -> Value:
+    def _rmdir(self, command: Rmdir) -> NoValue:
         if not self._held.is_empty():
             resolved = self._namespace.find(writer(self._state, command.session).user, command.path, follow=False)
             if resolved.rights & DELETE and self._held.at(resolved.inode):

@@ -13,7 +13,15 @@ from typing import Any
 
 from raftmft.core.audit.kinds import UPLOAD_FAILED, Failure
 from raftmft.core.audit.log import AuditWriter
-from raftmft.core.command import EXPECTED_FILES, RELEASE_0_5, RELEASE_0_6, Handler, Handlers, Verdict
+from raftmft.core.command import (
+    EXPECTED_FILES,
+    RELEASE_0_5,
+    RELEASE_0_6,
+    Handlers,
+    TypedHandler,
+    TypedHandlers,
+    Verdict,
+)
 from raftmft.core.fs import origins
 from raftmft.core.fs.admission import Admission, Source, Space, Version, check_space
 from raftmft.core.fs.commands import Publish
@@ -33,9 +41,9 @@ from raftmft.core.rules.registry import RuleRegistry
 from raftmft.core.rules.triggers import INSPECT
 from raftmft.core.settings import Settings
 from raftmft.core.state import Refuse, State
+from raftmft.core.values import PublishValue
 from raftmft.text.display import clipped
 
-Value = dict[str, Any]
 _WITHDRAWN = "removed while held"
 TOO_LARGE = "the file or its unpacked content exceeds a limit of the scanner"
 ENCRYPTED = "the file is encrypted, so the scanner cannot read it"
@@ -75,7 +83,7 @@ class Inspection:
         self._partials = partials
         self._uploads = uploads
         self._publisher = publisher
-        self._publish: Handler = publisher.publish
+        self._publish: TypedHandler[PublishValue] = publisher.publish
         self._registry = registry
         self._audit = audit
         self._settings = settings
@@ -97,7 +105,7 @@ class Inspection:
             HeldDecide: self._decided,
         }
 
-    def wrap(self, inner: Handlers) -> Handlers:
+    def wrap(self, inner: TypedHandlers) -> Handlers:
         """Wraps the handler of Publish. ScreenedPublish calls the same inner handler."""
         self._publish = inner[Publish]
         return {Publish: self._plain}
@@ -149,12 +157,12 @@ class Inspection:
             and not self.may_be_only_copy(command.session)
         )
 
-    def _plain(self, command: Publish) -> Value:
+    def _plain(self, command: Publish) -> PublishValue:
         if self.scope.is_on and self._look(command)[2].rules:
             raise uninspected()
         return self._publish(command)
 
-    def _inspected(self, screened: ScreenedPublish) -> Value:
+    def _inspected(self, screened: ScreenedPublish) -> PublishValue:
         command = Publish(
             screened.session,
             screened.upload,
@@ -174,7 +182,7 @@ class Inspection:
                 with self._attempt(keep=False):  # if the quarantine is full, the job rescues the file
                     self._quarantine(principal, case, verdict)
             self._end(upload)
-            return self.refuse(principal, case, verdict)
+            return {"refused": self.refuse(principal, case, verdict)}
         left = case.without(verdict.passed)
         if not left.rules:
             self.accept(principal, case, verdict)
@@ -211,7 +219,7 @@ class Inspection:
         )
 
     # --- pending files -------------------------------------------------------------------------------------------
-    def _judged(self, command: HeldVerdict) -> Value:
+    def _judged(self, command: HeldVerdict) -> dict[str, Any]:
         """Applies the verdict on a pending file. Its upload was acknowledged, so the file stays pending if it cannot be
         published or quarantined.
         """
@@ -244,7 +252,7 @@ class Inspection:
             self.record(row.principal, case, f"still held: {error}")
         return {}
 
-    def _decided(self, command: HeldDecide) -> Value:
+    def _decided(self, command: HeldDecide) -> dict[str, Any]:
         row = self._known(command.held)
         self._audit.admin(f"inspection {'release' if command.release else 'drop'} {row.id}", actor=command.actor)
         if not command.release:
@@ -304,21 +312,21 @@ class Inspection:
             names += f" ({verdict.reason})"
         self.record(principal, case, f"accepted by {names}" if names else "accepted: no rule fits it any more")
 
-    def refuse(self, principal: Principal, case: Case, verdict: Verdict) -> Value:
+    def refuse(self, principal: Principal, case: Case, verdict: Verdict) -> str:
         """Records a refusal or an inconclusive result, and quarantines a refused file if its rule says so. Returns the
-        value for the waiting client, which does not reveal the details of an inspector's failure.
+        message for the waiting client, which does not reveal the details of an inspector's failure.
         """
         self.on_lost(case.facts, 0)
         if verdict.is_doubt:
             self.record(principal, case, f"not inspected by {verdict.text}")
             if self._settings.level >= RELEASE_0_6 and (cause := _lasting_cause(verdict)):
-                return {"refused": f"{cause}; it is not accepted, so ask the administrator how to send it"}
-            return {"refused": IN_DOUBT}
+                return f"{cause}; it is not accepted, so ask the administrator how to send it"
+            return IN_DOUBT
         try:
             self._quarantine(principal, case, verdict)
         except Refuse as refusal:
             self.record(principal, case, f"refused by {verdict.text} ({refusal.rejection.text})")
-        return {"refused": _refusal_text(verdict)}
+        return _refusal_text(verdict)
 
     def record(self, principal: Principal, case: Case, outcome: str, target: str | None = None) -> None:
         """Writes an audit record of the kind `inspect`."""

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from typing import Any, NamedTuple
 
-from raftmft.core.command import RELEASE_0_4, Handlers
+from raftmft.core.command import RELEASE_0_4, Handlers, TypedHandlers
 from raftmft.core.identity.access.permissions import Principal, session_of
 from raftmft.core.identity.commands import VisitorLogin
 from raftmft.core.identity.credentials.bans import parse_host
@@ -52,9 +52,8 @@ class Identities:
     def __init__(self, context: Context) -> None:
         self._state = context.state
         self._settings = context.settings
-        self._inner: Handlers = {}
 
-    def wrap(self, inner: Handlers) -> Handlers:
+    def wrap(self, inner: TypedHandlers) -> Handlers:
         """Wraps the handler of VisitorLogin."""
         self._inner = inner
         return {VisitorLogin: self._log_in}

@@ -15,9 +15,9 @@ from __future__ import annotations
 import re
 from dataclasses import replace
 from functools import partial
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
-from raftmft.core.command import Handlers, Path
+from raftmft.core.command import Handlers, Path, TypedHandlers
 from raftmft.core.fs.admission import check_name
 from raftmft.core.fs.commands import BeginUpload, Publish
 from raftmft.core.fs.namespace import Look, Resolved, Rows, not_found
@@ -36,6 +36,7 @@ from raftmft.core.links.uses import Uses
 from raftmft.core.names import check_path, text_of
 from raftmft.core.outcome import Code, Rejection
 from raftmft.core.state import Refuse, State
+from raftmft.core.values import BeginValue, PublishValue
 
 MAX_NUMBERED_NAMES = 20
 """How many names like "report (2).pdf" are tried, before the Raft index serves as the number."""
@@ -92,9 +93,8 @@ class Visitors(VisitorPolicy):
         self._uses = uses
         self._renaming = fs.renaming
         self._uploads = fs.uploads
-        self._inner: Handlers = {}
 
-    def wrap(self, inner: Handlers) -> Handlers:
+    def wrap(self, inner: TypedHandlers) -> Handlers:
         """Wraps the handlers of an upload."""
         self._inner = inner
         return {BeginUpload: self._begin, Publish: self._publish, ScreenedPublish: self._publish}
@@ -299,7 +299,7 @@ class Visitors(VisitorPolicy):
                 is_pending=is_pending,
             )
 
-    def _begin(self, command: BeginUpload) -> dict[str, Any]:
+    def _begin(self, command: BeginUpload) -> BeginValue:
         who = session_of(self._state, command.session)
         if not who.is_visitor:
             return self._inner[BeginUpload](command)
@@ -311,7 +311,7 @@ class Visitors(VisitorPolicy):
         )
         return value | {"most": min(left, value.get("most", left))} if left else value
 
-    def _publish(self, command: Publish | ScreenedPublish) -> dict[str, Any]:
+    def _publish(self, command: Publish | ScreenedPublish) -> PublishValue:
         who = session_of(self._state, command.session)
         if not who.is_visitor:
             return self._inner[type(command)](command)

@@ -12,7 +12,7 @@ from raftmft.core.audit.archive import AuditArchive
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.backup.registry import Backups
 from raftmft.core.branding.logo import Logo
-from raftmft.core.command import Command, Handlers
+from raftmft.core.command import Command, Handlers, TypedCommand
 from raftmft.core.connections.outages import DestinationHandlers
 from raftmft.core.connections.registry import Connections
 from raftmft.core.expectations.registry import Expectations
@@ -60,6 +60,7 @@ from raftmft.core.rules.reruns.runs import Runs
 from raftmft.core.rules.wiring import RulesDomain
 from raftmft.core.settings import Settings
 from raftmft.core.state import State
+from raftmft.core.values import PublishValue
 from raftmft.core.web_accounts.acceptance import Acceptance
 from raftmft.core.web_accounts.password_reviews import PasswordReviews
 from raftmft.core.web_accounts.password_tokens import PasswordTokens
@@ -289,7 +290,7 @@ class Domains:
         The order decides which rejection a command gets, and must therefore be the same in all versions.
         tests/core/machine/test_layer_order.py has the resulting order for each command.
         """
-        publishes: list[type[Command]] = [c.Publish, c.ScreenedPublish]
+        publishes: list[type[TypedCommand[PublishValue]]] = [c.Publish, c.ScreenedPublish]
         renames = [c.Rename, c.ScreenedRename]
         logins = [c.Login, c.ClientLogin, c.ProtocolLogin, c.FtpLogin]
         new_names = [c.BeginUpload, c.ResumableCreate, c.NoteSentName, c.Mkdir, c.Symlink, c.Link, *renames]

@@ -7,7 +7,6 @@ response was lost and the host repeats its request with the same key, it is admi
 from __future__ import annotations
 
 from dataclasses import replace
-from typing import Any
 
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import Handlers
@@ -16,6 +15,7 @@ from raftmft.core.members.commands import MemberAdmit, MemberRemove, TokenCreate
 from raftmft.core.members.registry import Members
 from raftmft.core.outcome import Code
 from raftmft.core.state import Refuse, State
+from raftmft.core.values import AdmitValue, TokenValue
 from raftmft.text.display import clipped
 
 JOIN_MODES = ("active", "standby", "witness")
@@ -34,7 +34,7 @@ class Admission:
         self._audit = audit
         self.handlers: Handlers = {MemberAdmit: self.admit, TokenCreate: self.create_token}
 
-    def create_token(self, command: TokenCreate) -> dict[str, Any]:
+    def create_token(self, command: TokenCreate) -> TokenValue:
         """Stores a token that admits one host."""
         if command.mode not in JOIN_MODES:
             raise Refuse(Code.INVALID, f"a host joins as one of {', '.join(JOIN_MODES)}")
@@ -62,7 +62,7 @@ class Admission:
             is not None
         )
 
-    def admit(self, command: MemberAdmit) -> dict[str, Any]:
+    def admit(self, command: MemberAdmit) -> AdmitValue:
         """Adds a new member as a learner, which does not store chunks yet."""
         state = self._state
         spec = command.member

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import json
 from dataclasses import astuple, replace
-from typing import Any
 
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import Handlers
@@ -17,6 +16,7 @@ from raftmft.core.members.commands import AuthorityAdopt, AuthorityFinish, Autho
 from raftmft.core.outcome import Code
 from raftmft.core.settings import Settings
 from raftmft.core.state import Refuse, State
+from raftmft.core.values import NoValue
 from raftmft.immutable import immutable
 
 MAX_AUTHORITIES = 8
@@ -70,7 +70,7 @@ class Authorities:
             return set()
         return set(self._certificates.listed().values()) - set(self._settings.get(ADOPTED, "").split())
 
-    def rotate(self, command: AuthorityRotate) -> dict[str, Any]:
+    def rotate(self, command: AuthorityRotate) -> NoValue:
         """Makes a new CA the current one."""
         settings = self._settings
         rows = self.rows() or [AuthorityRow(command.base)]
@@ -106,7 +106,7 @@ class Authorities:
         self._audit.admin(f"ca rotate {command.fingerprint[:16]}", actor=command.actor)
         return {}
 
-    def adopt(self, command: AuthorityAdopt) -> dict[str, Any]:
+    def adopt(self, command: AuthorityAdopt) -> NoValue:
         """Records that a member uses the current CA. After the last member, links accept no other CA."""
         rows = self.rows()
         if not self.trusts_former() or command.certificate != rows[0].certificate:
@@ -119,7 +119,7 @@ class Authorities:
             self._audit.admin("ca adopted by all members", member=command.member)
         return {}
 
-    def finish(self, command: AuthorityFinish) -> dict[str, Any]:
+    def finish(self, command: AuthorityFinish) -> NoValue:
         """Ends the overlap for clients, if there is one."""
         rows = self.rows()
         if any(row.until_ms for row in rows[1:]):

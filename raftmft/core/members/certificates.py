@@ -9,14 +9,13 @@ KeyRotate, which replaces the key and the secrets that are sealed with it.
 
 from __future__ import annotations
 
-from typing import Any
-
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import PULL_JOBS, Handlers
 from raftmft.core.members.commands import CertAdd, CertRetire, CertRevoke, KeyRotate
 from raftmft.core.outcome import Code
 from raftmft.core.settings import Settings
 from raftmft.core.state import Refuse, State
+from raftmft.core.values import MemberValue, NoValue
 from raftmft.immutable import immutable
 from raftmft.text.display import clipped
 
@@ -83,7 +82,7 @@ class Certificates:
         )
 
     # --- apply ---------------------------------------------------------------------------------------------------
-    def add_command(self, command: CertAdd) -> dict[str, Any]:
+    def add_command(self, command: CertAdd) -> NoValue:
         """Lists a member's renewed certificate, or updates the expiry of one that is already listed."""
         row = self._state.db.execute("SELECT name FROM members WHERE id = ?", (command.member,)).fetchone()
         if row is None:
@@ -97,7 +96,7 @@ class Certificates:
         self._audit.admin(f"cert add {command.fingerprint[:16]}", member=command.member)
         return {}
 
-    def retire(self, command: CertRetire) -> dict[str, Any]:
+    def retire(self, command: CertRetire) -> NoValue:
         """Retires a certificate after a renewal. Refuses to retire a member's only listed certificate."""
         known = self.get(command.fingerprint)
         if known is None or known.member != command.member:
@@ -113,7 +112,7 @@ class Certificates:
         self._audit.admin(f"cert retire {command.fingerprint[:16]}", member=command.member)
         return {}
 
-    def revoke(self, command: CertRevoke) -> dict[str, Any]:
+    def revoke(self, command: CertRevoke) -> MemberValue:
         """Revokes a certificate, so that no host can connect with it."""
         known = self.get(command.fingerprint)
         if known is None:
@@ -131,7 +130,7 @@ class Certificates:
         self._audit.admin(f"cert revoke {known.fingerprint[:16]}", actor=command.actor, member=known.member)
         return {"member": known.member}
 
-    def rotate(self, command: KeyRotate) -> dict[str, Any]:
+    def rotate(self, command: KeyRotate) -> NoValue:
         """Switches to a new cluster key, and stores the secrets that are sealed with it."""
         if command.base != self._settings.key:
             raise Refuse(Code.CONFLICT, "the cluster key was changed meanwhile")

@@ -10,16 +10,30 @@ from raftmft.core.command import (
     RELEASE_0_4,
     RELEASE_0_5,
     RELEASE_0_6,
-    Command,
     Frees,
     MemberSpec,
+    TypedCommand,
     command,
+)
+from raftmft.core.values import (
+    AdmitValue,
+    BootValue,
+    EpochEndValue,
+    IgnoreValue,
+    LevelValue,
+    MemberValue,
+    NoValue,
+    RefoundValue,
+    RemovalValue,
+    ResumeValue,
+    TokenValue,
+    ZoneValue,
 )
 
 
 @command(2, BASELINE)
-class Bootstrap(Command):
-    """Creates the cluster, or is rejected with EXISTS. The secrets are sealed with the cluster key. Value: {}."""
+class Bootstrap(TypedCommand[NoValue]):
+    """Creates the cluster, or is rejected with EXISTS. The secrets are sealed with the cluster key."""
 
     cluster: str
     cluster_id: str
@@ -31,14 +45,12 @@ class Bootstrap(Command):
 
 
 @command(70, BASELINE)
-class Refound(Command):
+class Refound(TypedCommand[RefoundValue]):
     """Makes `member` the only member of the cluster, under a new `cluster_id`.
 
     This command is never proposed. It is written directly into the journal of a stopped member (raft/offline.py). `how`
     is "recover" or "restore", and is used for the audit log. The cluster key `key` replaces `base` and seals the
     accompanying secrets. An empty `host_public_key` leaves the public host keys unchanged.
-
-    Value: {"gone": [names of the removed members]}.
     """
 
     how: str
@@ -54,11 +66,11 @@ class Refound(Command):
 
 
 @command(210, FULL_BACKUPS)
-class ClusterPause(Command):
+class ClusterPause(TypedCommand[NoValue]):
     """Pauses a restored cluster (core/pause.py). Like Refound, it is written directly into the journal.
 
     `source` and `snapshot` describe the backup for the audit log. `backup_ms` and `backup_index` are the time and the
-    Raft index of its state. Value: {}.
+    Raft index of its state.
     """
 
     source: str
@@ -68,14 +80,12 @@ class ClusterPause(Command):
 
 
 @command(211, FULL_BACKUPS)
-class ClusterResume(Command):
+class ClusterResume(TypedCommand[ResumeValue]):
     """Ends the pause, or is rejected with CONFLICT if there is none.
 
     `drop_events` first drops the events that were waiting in the backup; repeat the command while "more" is true.
     `deletes_former_content` means that the sweep may delete content from before the restore. If any file is protected,
     two keepers must then send the command.
-
-    Value: {"done": bool, "more": bool, "dropped": the number of events}.
     """
 
     drop_events: bool = False
@@ -84,13 +94,13 @@ class ClusterResume(Command):
 
 
 @command(3, BASELINE)
-class MemberBoot(Command):
+class MemberBoot(TypedCommand[BootValue]):
     """Starts a new boot epoch for a member whose process has started, and ends its sessions from earlier epochs.
 
     It is proposed without an id; repeating it with the same `nonce` returns the same epoch. `supports` is the highest
     feature level that the program supports. Rejected with CONFLICT if that is below the cluster's level.
 
-    Value: {"epoch": int}. If it also has "more", sessions remain, and the member must repeat it before it serves.
+    If sessions remain, the member must repeat it before it serves.
     """
 
     member: str
@@ -100,22 +110,20 @@ class MemberBoot(Command):
 
 
 @command(15, BASELINE)
-class FeatureRaise(Command):
+class FeatureRaise(TypedCommand[LevelValue]):
     """Raises the feature level (core/levels.py) to `level`, starting with the next entry.
 
     Rejected with CONFLICT unless all members support it. Changes nothing if the cluster has already reached that level.
-    Value: {"level": the resulting level}.
     """
 
     level: int
 
 
 @command(4, BASELINE)
-class ExpireMember(Command):
+class ExpireMember(TypedCommand[EpochEndValue]):
     """Ends the boot `epoch` of a member that the leader has declared dead.
 
-    Its sessions end, and its open reads are audited as "finish unknown". Value: {}, or {"more": True} if sessions
-    remain and the command must be repeated.
+    Its sessions end, and its open reads are audited as "finish unknown".
     """
 
     member: str
@@ -123,14 +131,12 @@ class ExpireMember(Command):
 
 
 @command(5, BASELINE)
-class MemberAdmit(Command):
+class MemberAdmit(TypedCommand[AdmitValue]):
     """Adds a host that presented a join token to the cluster, as a learner that stores no chunks yet.
 
     `token` is the hash of the token's secret. `key` identifies the host's public key, so that a host that repeats its
     request is admitted only once. The token determines the mode, and `member.mode` is ignored. `version` and `supports`
     are as in MemberBoot. `replaces` is the id of a dead member with the same name, which this entry removes.
-
-    Value: {"member": id, "mode": str}.
     """
 
     token: str
@@ -143,14 +149,12 @@ class MemberAdmit(Command):
 
 
 @command(17, ENCRYPTION)
-class MemberReturn(Command):
+class MemberReturn(TypedCommand[AdmitValue]):
     """Replaces `member`, which has lost its Raft log, with a learner that has the same name and a new id.
 
     `certificate` is the fingerprint of the listed certificate that the host presented. Only the id, fingerprint, host
     and ports of `spec` are used. Repeating the request does not add another member. `version` and `supports` are as in
     MemberBoot.
-
-    Value: {"member": id, "mode": str}.
     """
 
     member: str
@@ -162,15 +166,15 @@ class MemberReturn(Command):
 
 
 @command(6, BASELINE)
-class MemberReady(Command):
-    """Records that `member` has caught up with the log, which includes it in chunk placement. Value: {}."""
+class MemberReady(TypedCommand[NoValue]):
+    """Records that `member` has caught up with the log, which includes it in chunk placement."""
 
     member: str
 
 
 @command(7, BASELINE)
-class MemberSet(Command):
-    """Changes the fields that are not None. The mode "undrain" restores the mode from before draining. Value: {}."""
+class MemberSet(TypedCommand[NoValue]):
+    """Changes the fields that are not None. The mode "undrain" restores the mode from before draining."""
 
     member: str
     host: str | None = None
@@ -183,11 +187,11 @@ class MemberSet(Command):
 
 
 @command(16, ENCRYPTION)
-class MemberZone(Command):
+class MemberZone(TypedCommand[ZoneValue]):
     """Sets the zone of `member`, or clears it if `zone` is "".
 
     With `is_first`, the zone is set only if it has never been set before. A host's own configuration thus applies until
-    an administrator overrides it. Value: {"zone": the resulting zone}.
+    an administrator overrides it.
     """
 
     member: str
@@ -197,8 +201,8 @@ class MemberZone(Command):
 
 
 @command(8, BASELINE)
-class MemberRemove(Command):
-    """Removes `member`, revokes its certificates, ends its sessions, and marks a key rotation as owed. Value: {}."""
+class MemberRemove(TypedCommand[RemovalValue]):
+    """Removes `member`, revokes its certificates, ends its sessions, and marks a key rotation as owed."""
 
     member: str
     actor: str = ""
@@ -208,22 +212,22 @@ class MemberRemove(Command):
 class MemberRemoveChecked(MemberRemove):
     """Like MemberRemove, but only if `members` are still the sorted ids of those that have a listed certificate.
 
-    Otherwise, two concurrent removals could each count on the other's member. Value: {}, or {"outdated": True}.
+    Otherwise, two concurrent removals could each count on the other's member.
     """
 
     members: tuple[str, ...] = ()
 
 
 @command(140, AUTOMATION)
-class MemberWrites(Command):
-    """Registers the member as a writer (writers.py) for its current boot epoch. Value: {}."""
+class MemberWrites(TypedCommand[NoValue]):
+    """Registers the member as a writer (writers.py) for its current boot epoch."""
 
     member: str
 
 
 @command(9, BASELINE)
-class KeyRotate(Command):
-    """Replaces the cluster key `base` with `key`, and stores the secrets that are sealed with the new key. Value: {}.
+class KeyRotate(TypedCommand[NoValue]):
+    """Replaces the cluster key `base` with `key`, and stores the secrets that are sealed with the new key.
 
     Rejected with CONFLICT in these cases:
 
@@ -244,8 +248,8 @@ class KeyRotate(Command):
 
 
 @command(224, FULL_BACKUPS)
-class KeyExported(Command):
-    """Records that the cluster keys with these names were exported from the member's data directory. Value: {}."""
+class KeyExported(TypedCommand[NoValue]):
+    """Records that the cluster keys with these names were exported from the member's data directory."""
 
     member: str
     keys: tuple[str, ...]
@@ -253,10 +257,10 @@ class KeyExported(Command):
 
 
 @command(50, BASELINE)
-class TokenCreate(Command):
+class TokenCreate(TypedCommand[TokenValue]):
     """Creates a single-use join token that is valid for `ttl_ms` of the state's time.
 
-    `token` is the hash of its secret. Value: {"expires_ms": int}.
+    `token` is the hash of its secret.
     """
 
     token: str
@@ -266,8 +270,8 @@ class TokenCreate(Command):
 
 
 @command(52, BASELINE)
-class CertAdd(Command):
-    """Lists an additional certificate for a member. Repeating it changes nothing. Value: {}."""
+class CertAdd(TypedCommand[NoValue]):
+    """Lists an additional certificate for a member. Repeating it changes nothing."""
 
     member: str
     fingerprint: str
@@ -275,24 +279,24 @@ class CertAdd(Command):
 
 
 @command(53, BASELINE)
-class CertRetire(Command):
-    """Retires a certificate that its member has stopped using. Value: {}."""
+class CertRetire(TypedCommand[NoValue]):
+    """Retires a certificate that its member has stopped using."""
 
     member: str
     fingerprint: str
 
 
 @command(54, BASELINE)
-class CertRevoke(Command):
-    """Revokes a certificate. If it was listed, a rotation of the cluster key is owed. Value: {"member": id}."""
+class CertRevoke(TypedCommand[MemberValue]):
+    """Revokes a certificate. If it was listed, a rotation of the cluster key is owed."""
 
     fingerprint: str
     actor: str = ""
 
 
 @command(390, RELEASE_0_4)
-class AuthorityRotate(Command):
-    """Replaces the CA whose PEM certificate is `base`, and deletes all join tokens (authorities.py). Value: {}.
+class AuthorityRotate(TypedCommand[NoValue]):
+    """Replaces the CA whose PEM certificate is `base`, and deletes all join tokens (authorities.py).
 
     `sealed_keys` has the private keys of the resulting CAs, sealed with the cluster key `key`. Clients see earlier CAs
     until `until_ms` at the latest. Rejected with CONFLICT if `base` or `key` is not current, or a key rotation is owed.
@@ -310,24 +314,24 @@ class AuthorityRotate(Command):
 
 
 @command(391, RELEASE_0_4)
-class AuthorityAdopt(Command):
-    """Reports that the member has moved to the CA with this PEM `certificate`. Ignored for a former CA. Value: {}."""
+class AuthorityAdopt(TypedCommand[NoValue]):
+    """Reports that the member has moved to the CA with this PEM `certificate`. Ignored for a former CA."""
 
     member: str
     certificate: str
 
 
 @command(392, RELEASE_0_4)
-class AuthorityFinish(Command):
-    """Ends the overlap in which clients see a former CA. Value: {}."""
+class AuthorityFinish(TypedCommand[NoValue]):
+    """Ends the overlap in which clients see a former CA."""
 
     actor: str = ""
 
 
 @command(1050, RELEASE_0_5, Frees.NEVER)
-class LocalFailureReport(Command):
+class LocalFailureReport(TypedCommand[NoValue]):
     """Reports that a member's attempt at `work`, or its check, could not use an outside service (local_failures.py).
-    `kind` and `detail` say how to check it. Value: {}.
+    `kind` and `detail` say how to check it.
     """
 
     service: str
@@ -340,8 +344,8 @@ class LocalFailureReport(Command):
 
 
 @command(1051, RELEASE_0_5, Frees.NEVER)
-class LocalFailureEnd(Command):
-    """Deletes a member's failure. If its work `has_succeeded`, the other members check theirs. Value: {}."""
+class LocalFailureEnd(TypedCommand[NoValue]):
+    """Deletes a member's failure. If its work `has_succeeded`, the other members check theirs."""
 
     service: str
     member: str
@@ -349,8 +353,8 @@ class LocalFailureEnd(Command):
 
 
 @command(1052, RELEASE_0_5, Frees.NEVER)
-class LocalFailuresIgnore(Command):
-    """Sets whether the status omits some of a member's confirmed failures. Value: {"failures": int}."""
+class LocalFailuresIgnore(TypedCommand[IgnoreValue]):
+    """Sets whether the status omits some of a member's confirmed failures."""
 
     member: str
     services: tuple[str, ...]
@@ -359,8 +363,8 @@ class LocalFailuresIgnore(Command):
 
 
 @command(1063, RELEASE_0_5)
-class RsaKeyAdd(Command):
-    """Stores a key that the vault has sealed (rsa_keys.py). Ignored if `label` already has a key. Value: {}."""
+class RsaKeyAdd(TypedCommand[NoValue]):
+    """Stores a key that the vault has sealed (rsa_keys.py). Ignored if `label` already has a key."""
 
     member: str
     label: str

@@ -6,8 +6,6 @@ before that level may have an export that the state does not know.
 
 from __future__ import annotations
 
-from typing import Any
-
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import FULL_BACKUPS, Handlers
 from raftmft.core.members.certificates import MAX_TIME_MS
@@ -15,6 +13,7 @@ from raftmft.core.members.commands import KeyExported
 from raftmft.core.outcome import Code
 from raftmft.core.settings import Settings
 from raftmft.core.state import Refuse
+from raftmft.core.values import NoValue
 
 NONE = "none"
 CURRENT = "current"
@@ -56,7 +55,7 @@ class KeyExports:
         self._audit = audit
         self.handlers: Handlers = {KeyExported: self.record}
 
-    def record(self, command: KeyExported) -> dict[str, Any]:
+    def record(self, command: KeyExported) -> NoValue:
         """Audits an export, and records it unless it is outdated and a better one is already recorded."""
         settings = self._settings
         are_names = all(name.isascii() and name.isalnum() and len(name) <= MAX_NAME_CHARS for name in command.keys)

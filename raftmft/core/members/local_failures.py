@@ -21,6 +21,7 @@ from raftmft.core.members.commands import LocalFailureEnd, LocalFailureReport, L
 from raftmft.core.members.registry import Members
 from raftmft.core.outcome import Code
 from raftmft.core.state import Refuse
+from raftmft.core.values import IgnoreValue, NoValue
 from raftmft.core.wiring import Context
 from raftmft.text.display import clipped, counted
 
@@ -112,7 +113,7 @@ class LocalFailures:
         return [LocalFailure(*row) for row in rows]
 
     # --- apply ---------------------------------------------------------------------------------------------------
-    def _report(self, command: LocalFailureReport) -> dict[str, Any]:
+    def _report(self, command: LocalFailureReport) -> NoValue:
         now_ms = self._state.stamp_ms
         error = clipped(command.error, MAX_ERROR_CHARS)
         one = self.of_service(command.service).get(command.member)
@@ -132,7 +133,7 @@ class LocalFailures:
         self._delete_of_former_member()
         return {}
 
-    def _end(self, command: LocalFailureEnd) -> dict[str, Any]:
+    def _end(self, command: LocalFailureEnd) -> NoValue:
         db = self._state.db
         db.execute("DELETE FROM local_failures WHERE service = ? AND member = ?", (command.service, command.member))
         if command.has_succeeded:
@@ -142,7 +143,7 @@ class LocalFailures:
             )
         return {}
 
-    def _ignore(self, command: LocalFailuresIgnore) -> dict[str, Any]:
+    def _ignore(self, command: LocalFailuresIgnore) -> IgnoreValue:
         if (member := self._members.get(command.member)) is None:
             raise Refuse(Code.NOT_FOUND, "the member has been removed; see raftmft member list")
         found = (self.of_service(service).get(member.id) for service in command.services[:MAX_CHANGED])

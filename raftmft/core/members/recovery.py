@@ -10,8 +10,6 @@ key that they know is replaced.
 
 from __future__ import annotations
 
-from typing import Any
-
 from raftmft.core.ancestors import add_ancestor
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import RELEASE_0_4, Handlers
@@ -23,6 +21,7 @@ from raftmft.core.members.rsa_keys import RSA_KEYS
 from raftmft.core.outcome import Code
 from raftmft.core.settings import Settings
 from raftmft.core.state import Refuse, State
+from raftmft.core.values import RefoundValue
 from raftmft.text.display import clipped
 
 HOWS = ("recover", "restore")
@@ -38,7 +37,7 @@ class ClusterRecovery:
         self._audit = audit
         self.handlers: Handlers = {Refound: self.refound}
 
-    def refound(self, command: Refound) -> dict[str, Any]:
+    def refound(self, command: Refound) -> RefoundValue:
         """Makes `command.member` the only member and a voter. If it was already a member, it keeps its certificates."""
         settings = self._settings
         spec = command.member

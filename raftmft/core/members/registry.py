@@ -30,6 +30,7 @@ from raftmft.core.names import NAME_RULE, user_name_problem
 from raftmft.core.outcome import Code
 from raftmft.core.settings import Settings
 from raftmft.core.state import Refuse, State
+from raftmft.core.values import BootValue, EpochEndValue, NoValue, RemovalValue, ZoneValue
 from raftmft.immutable import immutable
 from raftmft.text.display import clipped
 
@@ -137,7 +138,7 @@ class Members:
         return 0 if row is None else int(row[0])
 
     # --- apply ---------------------------------------------------------------------------------------------------
-    def bootstrap(self, command: Bootstrap) -> dict[str, Any]:
+    def bootstrap(self, command: Bootstrap) -> NoValue:
         """Creates the cluster. Raises Refuse(EXISTS) if it already exists."""
         if self._settings.is_bootstrapped:
             raise Refuse(Code.EXISTS, f"the cluster {self._settings.cluster} exists already")
@@ -148,7 +149,7 @@ class Members:
         self._audit.admin(f"cluster create {clipped(command.cluster)}")
         return {}
 
-    def boot(self, command: MemberBoot) -> dict[str, Any]:
+    def boot(self, command: MemberBoot) -> BootValue:
         """Starts a new boot epoch and ends the sessions of earlier ones. A repeated nonce gets the same epoch again.
 
         Raises Refuse(CONFLICT) if the member's program does not support the current feature level.
@@ -178,13 +179,13 @@ class Members:
         self._audit.admin(f"member boot epoch {epoch}", member=command.member)
         return value
 
-    def _continue_boot(self, member: str, epoch: int) -> dict[str, Any]:
+    def _continue_boot(self, member: str, epoch: int) -> BootValue:
         if self._sessions.expire_some(member, epoch, "member restarted"):
             return {"epoch": epoch, "more": True}
         self._sessions.may_read(member)
         return {"epoch": epoch}
 
-    def expire(self, command: ExpireMember) -> dict[str, Any]:
+    def expire(self, command: ExpireMember) -> EpochEndValue:
         """Ends a dead member's sessions and increments its epoch, so that any late commands from it are rejected."""
         is_repeated = self._is_expiring(command.member, command.epoch)
         if not is_repeated and (command.epoch != self.epoch(command.member) or command.epoch == 0):
@@ -202,7 +203,7 @@ class Members:
         ).fetchone()
         return bool(is_ended) and self._sessions.has_expired(member, epoch + 1)
 
-    def ready(self, command: MemberReady) -> dict[str, Any]:
+    def ready(self, command: MemberReady) -> NoValue:
         """Records that a learner has caught up and can own chunks."""
         member = self._known(command.member)
         if not member.joined:
@@ -211,7 +212,7 @@ class Members:
             self._audit.admin(f"member ready {member.name}", member=member.id)
         return {}
 
-    def set(self, command: MemberSet) -> dict[str, Any]:
+    def set(self, command: MemberSet) -> NoValue:
         """Changes the fields that are not None."""
         member = self._known(command.member)
         columns: dict[str, Any] = {}
@@ -238,7 +239,7 @@ class Members:
         self._audit.admin(f"member set {member.name}: {words}", actor=command.actor, member=member.id)
         return {}
 
-    def set_zone(self, command: MemberZone) -> dict[str, Any]:
+    def set_zone(self, command: MemberZone) -> ZoneValue:
         """Sets a member's zone. Placement spreads the copies of each chunk across zones."""
         member = self._known(command.member)
         zone = command.zone
@@ -253,7 +254,7 @@ class Members:
         self._audit.admin(f"member set {member.name}: zone={zone}", actor=command.actor, member=member.id)
         return {"zone": zone}
 
-    def remove(self, command: MemberRemove) -> dict[str, Any]:
+    def remove(self, command: MemberRemove) -> RemovalValue:
         """Removes a member, ends its sessions and revokes its certificates."""
         member = self._known(command.member)
         if member.stores:
@@ -266,7 +267,7 @@ class Members:
         self._audit.admin(f"member remove {member.name}", actor=command.actor, member=member.id)
         return {}
 
-    def remove_checked(self, command: MemberRemoveChecked) -> dict[str, Any]:
+    def remove_checked(self, command: MemberRemoveChecked) -> RemovalValue:
         """Removes a member, unless the members have changed since the removal was judged."""
         return self.remove(command) if command.members == self.certified() else {"outdated": True}
 

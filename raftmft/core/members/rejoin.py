@@ -7,7 +7,6 @@ here, in log order, so a member that was removed or whose certificate was revoke
 from __future__ import annotations
 
 from dataclasses import fields, replace
-from typing import Any
 
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import Handlers, MemberSpec
@@ -17,6 +16,7 @@ from raftmft.core.members.registry import Members
 from raftmft.core.outcome import Code
 from raftmft.core.settings import Settings
 from raftmft.core.state import Refuse, State
+from raftmft.core.values import AdmitValue
 
 NOT_LISTED = "this member was removed from its cluster, or its certificate revoked"
 """The rejection for a member that may not rejoin. Its host recognizes this text (server/offline/rejoin.py)."""
@@ -35,7 +35,7 @@ class MemberRejoin:
         self._audit = audit
         self.handlers: Handlers = {MemberReturn: self.take_back}
 
-    def take_back(self, command: MemberReturn) -> dict[str, Any]:
+    def take_back(self, command: MemberReturn) -> AdmitValue:
         """Replaces the damaged member with a learner that has the same name, mode, weight and zone."""
         spec = command.spec
         again = self._members.get(spec.id)

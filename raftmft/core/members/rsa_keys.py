@@ -7,7 +7,6 @@ are kept, because the members' clocks do not reach a new period at the same mome
 from __future__ import annotations
 
 import json
-from typing import Any
 
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import Handlers
@@ -15,6 +14,7 @@ from raftmft.core.members.commands import RsaKeyAdd
 from raftmft.core.outcome import Code
 from raftmft.core.settings import Settings
 from raftmft.core.state import Refuse
+from raftmft.core.values import NoValue
 
 MAX_KEYS = 4
 MAX_LABEL_CHARS = 64
@@ -41,7 +41,7 @@ class RsaKeys:
         self._audit = audit
         self.handlers: Handlers = {RsaKeyAdd: self.add}
 
-    def add(self, command: RsaKeyAdd) -> dict[str, Any]:
+    def add(self, command: RsaKeyAdd) -> NoValue:
         """Stores a key unless its label has one, and keeps the MAX_KEYS that were added last."""
         if not (0 < len(command.label) <= MAX_LABEL_CHARS and 0 < len(command.sealed_key) <= MAX_SEALED_BYTES):
             raise Refuse(

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 from raftmft.core import levels
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import Handlers
@@ -17,6 +15,7 @@ from raftmft.core.option_store import Options
 from raftmft.core.outcome import Code
 from raftmft.core.settings import Settings
 from raftmft.core.state import Refuse, State
+from raftmft.core.values import LevelValue
 from raftmft.errors import ProgramTooOld
 
 
@@ -44,7 +43,7 @@ class FeatureUpgrade:
         """The indexes that are filled when the level reaches 13."""
         self.handlers: Handlers = {FeatureRaise: self.raise_level}
 
-    def raise_level(self, command: FeatureRaise) -> dict[str, Any]:
+    def raise_level(self, command: FeatureRaise) -> LevelValue:
         """Raises the feature level to `command.level`, and applies the layout changes of all levels up to it.
 
         Raises ProgramTooOld if the member list says that all members support the level but this program does not. The

@@ -7,12 +7,11 @@ consent.
 
 from __future__ import annotations
 
-from typing import Any
-
 from raftmft.core.command import AUTOMATION, Handlers
 from raftmft.core.members.commands import MemberWrites
 from raftmft.core.settings import Settings
 from raftmft.core.state import State
+from raftmft.core.values import NoValue
 
 
 class Writers:
@@ -33,7 +32,7 @@ class Writers:
             is not None
         )
 
-    def add(self, command: MemberWrites) -> dict[str, Any]:
+    def add(self, command: MemberWrites) -> NoValue:
         """Registers the member as a writer, and drops the registrations of epochs that have ended."""
         db = self._state.db
         db.execute("DELETE FROM writers WHERE (id, epoch) NOT IN (SELECT id, epoch FROM members)")

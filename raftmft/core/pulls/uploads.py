@@ -11,10 +11,9 @@ from __future__ import annotations
 
 from dataclasses import replace
 from functools import partial
-from typing import Any
 
 from raftmft.core.audit.kinds import PULL, PullOrigin
-from raftmft.core.command import PULL_JOBS, RELEASE_0_4, Handlers, Path
+from raftmft.core.command import PULL_JOBS, RELEASE_0_4, Handlers, Path, TypedHandlers
 from raftmft.core.fs.admission import check_name
 from raftmft.core.fs.commands import Mkdir, Publish, ResumableCreate, ResumablePut, ResumableSpec
 from raftmft.core.fs.namespace import LINK, Resolved
@@ -32,12 +31,12 @@ from raftmft.core.pulls.locations import location_problem
 from raftmft.core.pulls.records import FileRecords, decoded
 from raftmft.core.pulls.store import PullStore
 from raftmft.core.state import Refuse
+from raftmft.core.values import NoValue, PublishValue, ResumableValue
 from raftmft.core.wiring import Context
 
 MAX_NUMBERED_NAMES = 100
 """After this many names with consecutive numbers, a file gets the entry's index as its number."""
 ALREADY_TAKEN = "the job has already taken this file"
-Value = dict[str, Any]
 
 
 class PullUploads:
@@ -59,11 +58,10 @@ class PullUploads:
         self._pending = pending
         self._store = store
         self._records = records
-        self._inner: Handlers = {}
         self._resumables = ResumableStore(context.state)
         self._renaming = fs.renaming
 
-    def wrap(self, inner: Handlers) -> Handlers:
+    def wrap(self, inner: TypedHandlers) -> Handlers:
         """Wraps the handlers that a pull job uses to store a file."""
         self._inner = inner
         return {
@@ -86,12 +84,12 @@ class PullUploads:
         return self._store.job_by_id(int(rows[0][0].partition(":")[2])) if rows else None
 
     # --- the handlers ----------------------------------------------------------------------------
-    def _mkdir(self, command: Mkdir) -> Value:
+    def _mkdir(self, command: Mkdir) -> NoValue:
         if (job := self._job_of(command.session)) is not None:
             self._resolve(job, session_of(self._state, command.session), command.path)
         return self._inner[Mkdir](command)
 
-    def _create(self, command: ResumableCreate) -> Value:
+    def _create(self, command: ResumableCreate) -> ResumableValue:
         if (job := self._job_of(command.session)) is None:
             return self._inner[ResumableCreate](command)
         spec, resolved = self._admit(job, session_of(self._state, command.session), decoded(command.spec.metadata))
@@ -111,7 +109,7 @@ class PullUploads:
             return value | {"length": None}
         return value
 
-    def _put(self, command: ResumablePut) -> Value:
+    def _put(self, command: ResumablePut) -> ResumableValue:
         if (job := self._job_of(command.session)) is None:
             return self._inner[ResumablePut](command)
         who = session_of(self._state, command.session)
@@ -123,7 +121,7 @@ class PullUploads:
         self._record(job, who, file, (resolved.parent, resolved.name), command)
         return value
 
-    def _publish(self, command: Publish | ScreenedPublish) -> Value:
+    def _publish(self, command: Publish | ScreenedPublish) -> PublishValue:
         if (job := self._job_of(command.session)) is None:
             return self._inner[type(command)](command)
         who = session_of(self._state, command.session)

@@ -18,7 +18,6 @@ from __future__ import annotations
 import heapq
 from collections.abc import Callable, Iterator
 from itertools import islice
-from typing import Any
 
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import RELEASE_0_6, Handlers, Path
@@ -36,6 +35,7 @@ from raftmft.core.retention.kept_items import KeptContent, KeptItem, Position, R
 from raftmft.core.retention.tables import FIRST_SYNTHETIC_VERSION
 from raftmft.core.retention.trash import recall_of
 from raftmft.core.state import Refuse, State
+from raftmft.core.values import NoValue
 
 MAX_SCANNED = 1000
 """Limits the rows that one query of the trash examines. In a shared folder, most of them may be invisible."""
@@ -162,7 +162,7 @@ class UserTrash:
         raise Refuse(Code.NOT_FOUND, "there is no such file in the trash, and no such version")
 
     # --- apply ---------------------------------------------------------------------------------------------------
-    def _copy(self, command: CopyKept) -> dict[str, Any]:
+    def _copy(self, command: CopyKept) -> NoValue:
         who = writer(self._state, command.session)
         upload = self._uploads.live(command.upload, who.session)
         kept = self.find(command.session, command.version)

@@ -3,9 +3,8 @@
 from __future__ import annotations
 
 from functools import partial
-from typing import Any
 
-from raftmft.core.command import Handler, Handlers, Path
+from raftmft.core.command import Handlers, Path, TypedHandler, V
 from raftmft.core.fs.blocks import FRAGMENT, TAKEN, TOO_LATE, WAITING, Sent
 from raftmft.core.fs.commands import BeginUpload, FinishBlocks, PublishStaged, RegisterUpload
 from raftmft.core.fs.namespace import Namespace, Resolved
@@ -15,6 +14,7 @@ from raftmft.core.outcome import Code
 from raftmft.core.rules.events import Events
 from raftmft.core.rules.triggers import Triggers
 from raftmft.core.state import Refuse, State
+from raftmft.core.values import BeginValue, NoValue
 
 
 class BlockEvents:
@@ -40,13 +40,13 @@ class BlockEvents:
         """Returns whether the path has an FTP upload of the session's user, which a rule is going to move or delete."""
         return (sent := self._own(session, path)) is not None and self._events.will_take(sent.version)
 
-    def beginning(self, handler: Handler) -> Handler:
+    def beginning(self, handler: TypedHandler[BeginValue]) -> TypedHandler[BeginValue]:
         """Wraps the BeginUpload handler.
 
         For a later block, the value has "fixed_size": the number of leading bytes that the upload must not change.
         """
 
-        def begin(command: BeginUpload) -> dict[str, Any]:
+        def begin(command: BeginUpload) -> BeginValue:
             if (found := self._find(command.session, command.path)) is None:
                 return handler(command)
             principal, resolved = found
@@ -67,10 +67,10 @@ class BlockEvents:
 
         return begin
 
-    def registering(self, handler: Handler) -> Handler:
+    def registering(self, handler: TypedHandler[V]) -> TypedHandler[V]:
         """Wraps the handler of RegisterUpload or PublishStaged."""
 
-        def register(command: RegisterUpload | PublishStaged) -> dict[str, Any]:
+        def register(command: RegisterUpload | PublishStaged) -> V:
             if self._blocks.may_exist:
                 self._begin_file(
                     session_of(self._state, command.session),
@@ -80,7 +80,7 @@ class BlockEvents:
 
         return register
 
-    def _finish(self, command: FinishBlocks) -> dict[str, Any]:
+    def _finish(self, command: FinishBlocks) -> NoValue:
         if (sent := self._own(command.session, command.path)) is not None:
             self._blocks.finish(sent)
         return {}
@@ -110,7 +110,9 @@ class BlockEvents:
             self._blocks.finish(before)
         self._blocks.moved_on(principal.session)
 
-    def _begin_block(self, handler: Handler, command: BeginUpload, sent: Sent, resolved: Resolved) -> dict[str, Any]:
+    def _begin_block(
+        self, handler: TypedHandler[BeginValue], command: BeginUpload, sent: Sent, resolved: Resolved
+    ) -> BeginValue:
         try:
             value = handler(command)
         except Refuse as refusal:

@@ -8,9 +8,7 @@ member.
 
 from __future__ import annotations
 
-from typing import Any
-
-from raftmft.core.command import SAFE_TRASH, Handlers
+from raftmft.core.command import SAFE_TRASH, Handlers, TypedHandlers
 from raftmft.core.fs.commands import Rename
 from raftmft.core.fs.moves import MAX_MOVED, Moves
 from raftmft.core.fs.namespace import DIRECTORY, Namespace, Resolved
@@ -25,6 +23,7 @@ from raftmft.core.rules.store import is_batched
 from raftmft.core.rules.triggers import INSPECT, UPLOAD, Triggers
 from raftmft.core.settings import Settings
 from raftmft.core.state import Refuse, State
+from raftmft.core.values import InspectedValue
 
 MAX_WORK_NS = 450_000_000
 RULE_NS = 15_000
@@ -69,14 +68,13 @@ class MoveBudget:
         self._registry = registry
         self._moves = Moves(state, namespace)
         self._triggers = triggers
-        self._inner: Handlers = {}
 
-    def wrap(self, inner: Handlers) -> Handlers:
+    def wrap(self, inner: TypedHandlers) -> Handlers:
         """Wraps the handlers of a rename."""
         self._inner = inner
         return dict.fromkeys((Rename, ScreenedRename), self._rename)
 
-    def _rename(self, command: Rename | ScreenedRename) -> dict[str, Any]:
+    def _rename(self, command: Rename | ScreenedRename) -> InspectedValue:
         if self._settings.level >= SAFE_TRASH and command.source and command.target:
             self._check(command)
         return self._inner[type(command)](command)

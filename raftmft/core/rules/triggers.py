@@ -17,7 +17,7 @@ from typing import Any, Protocol
 from raftmft.core.audit import kinds
 from raftmft.core.audit.log import FIELDS, Subject
 from raftmft.core.audit.protocols import protocol_of_refusal
-from raftmft.core.command import RELEASE_0_5, RELEASE_0_6, Handler, Handlers
+from raftmft.core.command import RELEASE_0_5, RELEASE_0_6, Handlers, TypedHandler
 from raftmft.core.fs.commands import BeginUpload, EndUpload, Publish
 from raftmft.core.fs.namespace import Namespace
 from raftmft.core.identity.access.fields import FOLDER, USER
@@ -33,6 +33,7 @@ from raftmft.core.rules.store import SCHEDULE as SCHEDULE
 from raftmft.core.rules.uploads import LEVEL_5_SUFFIXES, LINK, RENAME, UploadEvents, is_level_5_finish
 from raftmft.core.rules.uploads import UPLOAD as UPLOAD
 from raftmft.core.state import Refuse, State
+from raftmft.core.values import BeginValue, NoValue, PublishValue
 from raftmft.text.display import clipped
 
 DOWNLOAD = "download"
@@ -269,14 +270,14 @@ class Triggers:
             self._registry.all.forget()
         return {}
 
-    def beginning(self, handler: Handler) -> Handler:
+    def beginning(self, handler: TypedHandler[BeginValue]) -> TypedHandler[BeginValue]:
         """Wraps the BeginUpload handler.
 
         A sender who reopens an empty, fresh upload had not finished it, so its delayed events are withdrawn, and the
         value has "told_at_close". The events are created again if the sender closes the file unchanged.
         """
 
-        def begin(command: BeginUpload) -> dict[str, Any]:
+        def begin(command: BeginUpload) -> BeginValue:
             value = handler(command)
             if not (file := value["file"]):
                 return value
@@ -291,24 +292,25 @@ class Triggers:
 
         return begin
 
-    def publishing(self, handler: Handler) -> Handler:
+    def publishing(self, handler: TypedHandler[PublishValue]) -> TypedHandler[PublishValue]:
         """Wraps the Publish handler, to defer the upload event of a file that stays open. The value then has
         "told_at_close", which means that the later CLOSE must be committed even if nothing more is written.
         """
 
-        def publish(command: Publish) -> dict[str, Any]:
+        def publish(command: Publish) -> PublishValue:
             self._synced = command.upload if command.goes_on and (self._registry.has(UPLOAD) or self.observer) else 0
             try:
-                return handler(command) | ({"told_at_close": True} if self._synced else {})
+                value = handler(command)
+                return value | {"told_at_close": True} if self._synced else value
             finally:
                 self._synced = 0
 
         return publish
 
-    def ending(self, handler: Handler) -> Handler:
+    def ending(self, handler: TypedHandler[NoValue]) -> TypedHandler[NoValue]:
         """Wraps the EndUpload handler. Without `keep`, the command is a CLOSE, and creates any deferred events."""
 
-        def end(command: EndUpload) -> dict[str, Any]:
+        def end(command: EndUpload) -> NoValue:
             if (
                 (self._registry.exist or self.observer)
                 and not command.keep

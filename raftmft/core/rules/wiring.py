@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftmft.core.command import Handlers
+from raftmft.core.command import Handlers, TypedHandlers
 from raftmft.core.fs.commands import BeginUpload, EndUpload, Publish, PublishStaged, RegisterUpload
 from raftmft.core.fs.wiring import FsDomain
 from raftmft.core.members.wiring import MembersDomain
@@ -35,7 +35,7 @@ class RulesDomain:
         audit.listener = self.triggers.recorded
         self.handlers = combine(self.registry, self.events, self.attempts, self.waits, self.triggers, self.block_events)
 
-    def with_triggers(self, inner: Handlers) -> Handlers:
+    def with_triggers(self, inner: TypedHandlers) -> Handlers:
         """Wraps the handlers of an upload, to decide when its event is created."""
         return {
             BeginUpload: self.block_events.beginning(self.triggers.beginning(inner[BeginUpload])),
@@ -43,6 +43,9 @@ class RulesDomain:
             EndUpload: self.triggers.ending(inner[EndUpload]),
         }
 
-    def with_blocks(self, inner: Handlers) -> Handlers:
+    def with_blocks(self, inner: TypedHandlers) -> Handlers:
         """Wraps the handlers that begin an upload without BeginUpload, to stop waiting for an earlier file's blocks."""
-        return {kind: self.block_events.registering(inner[kind]) for kind in (RegisterUpload, PublishStaged)}
+        return {
+            RegisterUpload: self.block_events.registering(inner[RegisterUpload]),
+            PublishStaged: self.block_events.registering(inner[PublishStaged]),
+        }

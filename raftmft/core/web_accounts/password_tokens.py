@@ -18,7 +18,7 @@ from __future__ import annotations
 
 from typing import Any, NamedTuple
 
-from raftmft.core.command import RELEASE_0_4, RELEASE_0_5, Handler, Handlers
+from raftmft.core.command import RELEASE_0_4, RELEASE_0_5, Handler, Handlers, TypedHandlers
 from raftmft.core.identity.access.catalog import missing
 from raftmft.core.identity.access.fields import EMAIL, USER, moment_ms
 from raftmft.core.identity.access.profiles import Profiles
@@ -35,6 +35,7 @@ from raftmft.core.outcome import Code
 from raftmft.core.protocols import HTTPS
 from raftmft.core.rules.events import DONE, WAITING
 from raftmft.core.state import Refuse
+from raftmft.core.values import RefoundValue
 from raftmft.core.web_accounts import commands as c
 from raftmft.core.wiring import Context
 from raftmft.text.display import clipped
@@ -336,11 +337,11 @@ class PasswordTokens:
         """Deletes the user's tokens, withdraws their messages, and returns the number of tokens."""
         return self._end("uid = ?", uid)
 
-    def wrap(self, inner: Handlers) -> Handlers:
+    def wrap(self, inner: TypedHandlers) -> Handlers:
         """Wraps the handler of Refound, so that no token outlives a restore or recovery."""
         refound = inner[Refound]
 
-        def handler(command: Refound) -> dict[str, Any]:
+        def handler(command: Refound) -> RefoundValue:
             value = refound(command)
             self._end("1")
             return value

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftmft.core.command import Handlers
+from raftmft.core.command import Handlers, TypedHandlers
 from raftmft.core.identity.access.profiles import Profiles
 from raftmft.core.identity.commands import SessionKill
 from raftmft.core.identity.credentials.commands import OwnApiKeyAdd, UserTotp
@@ -26,7 +26,7 @@ class WebAccountsDomain:
         self.handlers = combine(self.sign_ins, self.self_service, enrollment, provisioning)
         self.handlers[UserUnbind] = identity.managers.guarded(self.handlers[UserUnbind])
 
-    def wrap(self, inner: Handlers) -> Handlers:
+    def wrap(self, inner: TypedHandlers) -> Handlers:
         """Wraps the handlers of identity that also concern a user's sign-ins."""
         return {
             SessionKill: self.sign_ins.with_sign_out(inner[SessionKill]),

@@ -14,15 +14,16 @@ from __future__ import annotations
 import logging
 import secrets
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
-from typing import Any
+from typing import Any, overload
 
 import trio
 
 from raftmft import __version__, traces
 from raftmft.core import levels
+from raftmft.core.command import TypedCommand, V
 from raftmft.core.commands import Command, Envelope, ExpireMember, Login, MemberBoot
 from raftmft.core.identity.credentials.commands import TotpTry
 from raftmft.core.levels import BASELINE
@@ -233,7 +234,13 @@ class Epoch:
             position.proposed(submission.seq)  # otherwise, the next request waits for the end of this one
         return submission.withdraw
 
-    async def value(self, command: Command, *, timeout_s: float = OPERATION_LIMIT_S) -> dict[str, Any]:
+    @overload  # the overlap is harmless, because a typed value is a dict at run time
+    async def value(self, command: TypedCommand[V], *, timeout_s: float = ...) -> V: ...  # type: ignore[overload-overlap]
+
+    @overload
+    async def value(self, command: Command, *, timeout_s: float = ...) -> dict[str, Any]: ...
+
+    async def value(self, command: Command, *, timeout_s: float = OPERATION_LIMIT_S) -> Mapping[str, Any]:
         """Like `execute`, but returns the outcome's value. Raises Rejected."""
         return value_of(await self.execute(command, timeout_s=timeout_s))
 

@@ -13,18 +13,19 @@ from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
-from typing import Any, TypeVar
+from typing import TypeVar
 
 import trio
 
 from raftmft.core import commands as c
-from raftmft.core.command import RELEASE_0_4
+from raftmft.core.command import RELEASE_0_4, TypedCommand, V
 from raftmft.core.fs.overwrites import Overwrite
 from raftmft.core.identity.access.rights import READ
 from raftmft.core.inspection.commands import ScreenedPublish, ScreenedRename
 from raftmft.core.manifest import Manifest
 from raftmft.core.outcome import Code, Rejection
 from raftmft.core.rules.actions.commands import OpenChecksum
+from raftmft.core.values import InspectedValue, OpenValue, PublishValue
 from raftmft.errors import RaftmftError
 from raftmft.node.chunks.chunks import Chunks
 from raftmft.node.host.clock import now_ms
@@ -150,7 +151,7 @@ class Files:
         path = request.path
         in_use = self._chunks.in_use
 
-        def opened(value: dict[str, Any]) -> None:
+        def opened(value: OpenValue) -> None:
             file = value["file"]
             version = value["version"]
             content = answers.content_of(value)
@@ -223,6 +224,7 @@ class Files:
             is_old = bool(content.ids) and (value["partial"] or value["version"] < value["placement"])
             self._chunks.begin(value["upload"], worker, 0 if is_old else value["placement"], content)
         base = uploads.Base(value["version"], content, self._chunks.locate(content.id_list()))
+        overwrite = value.get("overwrite")
         return uploads.Begun(
             value["upload"],
             value["file"],
@@ -234,7 +236,7 @@ class Files:
             overwritten=uploads.Overwritten(value["parent"], value["name"], value["file"], value["version"])
             if "name" in value
             else None,
-            overwrite=Overwrite(*value["overwrite"]) if value.get("overwrite") else None,
+            overwrite=Overwrite(*overwrite) if overwrite else None,
             has_quota=self._state.machine.reservations.is_required(value["upload"]),
             reports_close=bool(value.get("told_at_close")),
             fixed_size=value.get("fixed_size"),
@@ -284,7 +286,7 @@ class Files:
 
     async def _publish_inspected(
         self, plain: c.Publish, request: uploads.Publish, attempts: int = MAX_INSPECTIONS
-    ) -> Any:
+    ) -> PublishValue:
         command: c.Publish | ScreenedPublish | c.ConditionalPublish = plain
         if self._inspection_runner and (case := self._state.machine.inspection.case_of_publish(plain)):
             command = ScreenedPublish(
@@ -312,11 +314,11 @@ class Files:
                 request.condition,
             )
         try:
-            return _unless_refused(
-                await self._under_one_placement(
-                    plain.upload, plain.manifest, lambda placement: replace(command, placement=placement)
-                )
+            value = await self._under_one_placement(
+                plain.upload, plain.manifest, lambda placement: replace(command, placement=placement)
             )
+            _check_accepted(value)
+            return value
         except Rejected as refusal:
             if refusal.code != Code.UNINSPECTED or attempts == 1:
                 raise
@@ -327,7 +329,7 @@ class Files:
         case = self._state.machine.guards.case_of_rename(plain) if refusal.code == Code.UNINSPECTED else None
         if case is None or self._inspection_runner is None:
             raise refusal
-        _unless_refused(
+        _check_accepted(
             await self._epoch.value(
                 ScreenedRename(
                     plain.session,
@@ -341,8 +343,8 @@ class Files:
         )
 
     async def _under_one_placement(
-        self, upload: int, manifest: Manifest, command: Callable[[int], c.Command], *, is_prefix: bool = False
-    ) -> Any:
+        self, upload: int, manifest: Manifest, command: Callable[[int], TypedCommand[V]], *, is_prefix: bool = False
+    ) -> V:
         """Proposes `command(placement)` once all chunks of `manifest` are stored as that placement epoch requires.
 
         It retries if the membership has changed meanwhile, since a command refused for that reason has no effect.
@@ -469,7 +471,7 @@ class Files:
             raise
         # Content that was published under the current placement need not be confirmed again chunk by chunk.
         placement = self._state.machine.settings.placement
-        self._chunks.inherits(upload, placement if int(value["version"]) >= placement else 0)
+        self._chunks.inherits(upload, placement if value["version"] >= placement else 0)
 
     @handles
     async def _base(self, worker: Worker, request: uploads.CurrentBase) -> uploads.Base:
@@ -544,10 +546,9 @@ def _valid(manifest: Manifest, *, is_checkpoint: bool = False) -> Manifest:
     return manifest
 
 
-def _unless_refused(value: dict[str, Any]) -> dict[str, Any]:
+def _check_accepted(value: InspectedValue) -> None:
     if "refused" in value:
         raise Rejected(Code.REFUSED, value["refused"])
-    return value
 
 
 def _answer(value: _Value | Rejection) -> _Value:

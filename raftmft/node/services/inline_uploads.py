@@ -10,7 +10,6 @@ from __future__ import annotations
 import time
 from collections.abc import Callable
 from functools import partial
-from typing import Any
 
 from blake3 import blake3
 
@@ -18,6 +17,7 @@ from raftmft.core.command import RELEASE_0_5
 from raftmft.core.fs import commands as c
 from raftmft.core.manifest import EMPTY, Manifest
 from raftmft.core.outcome import Code
+from raftmft.core.values import PrepareValue, PublishValue, RegisterValue
 from raftmft.node.chunks.chunks import Chunks
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.errors import Rejected
@@ -75,7 +75,7 @@ class InlineUploads:
         a barrier or a commit.
         """
 
-        def noted(value: dict[str, Any]) -> None:
+        def noted(value: PrepareValue) -> None:
             reply.send(uploads.Prepared(c.UploadTarget(*value["target"]), value["most"], False) if value else None)
 
         machine = self._machine
@@ -101,7 +101,7 @@ class InlineUploads:
             self.check_content(is_encrypted=len(stored) > request.size, size_bytes=len(stored))
             manifest = Manifest(request.size, 0, blake3(stored).digest())
 
-        def synced(value: dict[str, Any]) -> None:
+        def synced(value: PublishValue) -> None:
             if value["is_live"]:
                 self._chunks.begin(value["version"], worker, self._machine.settings.placement)
             published = uploads.Published(
@@ -118,7 +118,7 @@ class InlineUploads:
 
     @handles
     def _put_live(self, worker: Worker, request: uploads.PublishInline, reply: Responder[int]) -> None:
-        def published(value: dict[str, Any]) -> None:
+        def published(value: PublishValue) -> None:
             self._chunks.end(request.upload)
             reply.send(value["version"])
 
@@ -150,7 +150,7 @@ class InlineUploads:
 
     @handles
     def _register(self, worker: Worker, request: uploads.RegisterUpload, reply: Responder[uploads.Registered]) -> None:
-        def registered(value: dict[str, Any]) -> None:
+        def registered(value: RegisterValue) -> None:
             self._chunks.begin(value["upload"], worker, value["placement"])
             has_quota = self._machine.reservations.is_required(value["upload"])
             reply.send(uploads.Registered(value["upload"], value["file"], has_quota))

@@ -32,6 +32,7 @@ from raftmft.core.fs.commands import DeferredOpen, OpenRead, ReadEnd, ReadReport
 from raftmft.core.fs.ranges import Range
 from raftmft.core.levels import EVENT_ORDER, RELEASE_0_4
 from raftmft.core.outcome import Rejection
+from raftmft.core.values import OpenValue, VersionValue
 from raftmft.errors import NoQuorum, RaftmftError
 from raftmft.logs.lines import fields
 from raftmft.node.host.clock import now_ms
@@ -177,7 +178,7 @@ class Reads:
         session: int,
         path: Path,
         reply: Responder[Any],
-        opened: Callable[[dict[str, Any]], object],
+        opened: Callable[[OpenValue], object],
         rejected: Callable[[Rejected], object],
     ) -> None:
         """Opens a file and calls the step `opened` with the result of OpenRead, or the step `rejected`.
@@ -257,18 +258,18 @@ class Reads:
     def _open_journaled(
         self,
         record: DeferredOpen,
-        value: dict[str, Any],
+        version: VersionValue,
         reply: Responder[Any],
-        opened: Callable[[dict[str, Any]], object],
+        opened: Callable[[OpenValue], object],
     ) -> bool:
         """Calls the step `opened` once the record is durable. Returns False if the journal cannot take it."""
         journal = self.journal
         payload = encode_open(record)
         if journal is None or not (position := journal.end_of(payload)):
             return False
-        value = {"open": self.answered(record, journal.name, position), **value}
+        value: OpenValue = {"open": self.answered(record, journal.name, position), **version}
 
-        async def commit() -> dict[str, Any]:
+        async def commit() -> OpenValue:
             try:
                 with trio.move_on_after(OPERATION_LIMIT_S - 2 * self.sync_limit_s):
                     await self.record()

@@ -8,11 +8,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import Any
 
 from blake3 import blake3
 
-from raftmft.core.command import Command
+from raftmft.core.command import TypedCommand
 from raftmft.core.fs import commands as c
 from raftmft.core.fs.namespace import FILE_MODE, S_IFREG
 from raftmft.core.fs.resumable import missing
@@ -20,6 +19,7 @@ from raftmft.core.fs.resumable_store import Resumable
 from raftmft.core.manifest import EMPTY, Manifest
 from raftmft.core.names import bytes_of
 from raftmft.core.state import Refuse
+from raftmft.core.values import ResumableValue
 from raftmft.node.chunks.chunks import Chunks
 from raftmft.node.host.clock import now_ms
 from raftmft.node.runtime.epoch import Epoch
@@ -28,7 +28,7 @@ from raftmft.node.runtime.state import ReplicatedState
 from raftmft.node.services.files import own_session
 from raftmft.node.services.inline_uploads import InlineUploads
 from raftmft.node.workers.workers import Worker
-from raftmft.wire.worker import answers, resumable, uploads
+from raftmft.wire.worker import resumable, uploads
 from raftmft.wire.worker.routing import handles
 
 
@@ -112,12 +112,14 @@ class ResumableUploads:
                 raise missing()
         return row
 
-    async def _begin(self, worker: Worker, command: Command) -> tuple[resumable.Progress, uploads.Begun | None]:
+    async def _begin(
+        self, worker: Worker, command: TypedCommand[ResumableValue]
+    ) -> tuple[resumable.Progress, uploads.Begun | None]:
         with self._chunks.in_use.asking():
             value = await self._epoch.value(command)
             if "upload" not in value:
                 return _progress(value), None
-            content = answers.content_of(value)
+            content = Manifest(value["size"], value["depth"], value["ids"])
             # Confirming all earlier chunks for each request would take quadratic time. Unless the placement has changed
             # since the checkpoint, they are confirmed only once, before the file is published.
             is_old = bool(content.size) and value["version"] < value["placement"]
@@ -144,7 +146,7 @@ def _rejecting() -> Iterator[None]:
         raise Rejected(refusal.rejection.code, refusal.rejection.text) from None
 
 
-def _progress(value: dict[str, Any]) -> resumable.Progress:
+def _progress(value: ResumableValue) -> resumable.Progress:
     return resumable.Progress(value["id"], value["offset"], value["length"], value["is_complete"], value["expires_ms"])
 
 

@@ -6,9 +6,8 @@ The replicated state never lists such an upload, so its chunk is stored under a 
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any
 
-from raftmft.core.command import Command
+from raftmft.core.command import TypedCommand, V
 from raftmft.core.fs import commands as c
 from raftmft.core.manifest import Manifest
 from raftmft.core.outcome import Code
@@ -53,11 +52,9 @@ class StagedUploads:
                 session, request.bound_to, request.content, placement, request.digest, request.attrs
             ),
         )
-        return int(value["version"])
+        return value["version"]
 
-    async def commit(
-        self, session: int, contents: dict[int, Manifest], command: Callable[[int], Command]
-    ) -> dict[str, Any]:
+    async def commit(self, session: int, contents: dict[int, Manifest], command: Callable[[int], TypedCommand[V]]) -> V:
         """Commits `command(placement)`, which refers to the contents that are staged under these numbers."""
         in_use = self._chunks.in_use
         placements = [await self._placement(staged, content) for staged, content in contents.items()]

@@ -16,7 +16,7 @@ from functools import partial
 from typing import Any, Generic, Protocol, TypeVar
 
 from raftmft import traces
-from raftmft.core.commands import Command
+from raftmft.core.command import TypedCommand, V
 from raftmft.core.outcome import OUT_OF_ORDER, Outcome
 from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields
@@ -121,8 +121,8 @@ class Responder(Generic[_Reply]):
     def after_commit(
         self,
         epoch: Epoch,
-        command: Command,
-        step: Callable[[dict[str, Any]], object] | None = None,
+        command: TypedCommand[V],
+        step: Callable[[V], object] | None = None,
         *,
         rejected: Callable[[Rejected], object] | None = None,
         waited_s: float = 0.0,
@@ -145,7 +145,8 @@ class Responder(Generic[_Reply]):
                 elif step is None:
                     self._end(None, None)
                 else:
-                    step(result.value)
+                    value: Any = result.value  # the command declares its type
+                    step(value)
             except Exception as error:
                 self.fail(error)
 

@@ -6,7 +6,6 @@ barrier, and a worker checks the node's lease.
 
 from collections.abc import Callable
 from operator import itemgetter
-from typing import Any
 
 from raftmft.core.fs.inline_uploads import InlineUploads
 from raftmft.core.fs.namespace import ROW, Entry, Namespace
@@ -17,6 +16,7 @@ from raftmft.core.manifest import Manifest
 from raftmft.core.outcome import Rejection
 from raftmft.core.rules.actions.tombstones import Tombstones
 from raftmft.core.state import Refuse
+from raftmft.core.values import ContentValue, VersionValue
 from raftmft.wire.worker import names, reads
 from raftmft.wire.worker.chunks import Place
 from raftmft.wire.worker.sender_facts import SenderFacts
@@ -106,9 +106,9 @@ class Answers:
 
 
 def opened(
-    number: int, value: dict[str, Any], content: Manifest, places: list[Place | None], digests: dict[str, str]
+    number: int, value: VersionValue, content: Manifest, places: list[Place | None], digests: dict[str, str]
 ) -> reads.Opened:
-    """Returns the reply to an open. `value` has the format of OpenRead's value."""
+    """Returns the reply to an open."""
     return reads.Opened(
         number,
         value["file"],
@@ -135,7 +135,7 @@ def mode_of_new(mode: int | None) -> int | None:
     return None if mode is None else mode & ~UMASK
 
 
-def content_of(value: dict[str, Any]) -> Manifest:
+def content_of(value: ContentValue) -> Manifest:
     """Returns the manifest in a result of the state machine."""
     return Manifest(value["size"], value["depth"], value["ids"])
 

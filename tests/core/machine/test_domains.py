@@ -10,6 +10,7 @@ from raftmft.core import commands as c
 from raftmft.core import levels
 from raftmft.core.command import BASELINE, RELEASE_0_4, Command, InPlan, by_wire_number, command
 from raftmft.core.wiring import Layer, add_layers, combine
+from tests.support.core.declared_values import declared_value
 from tests.support.core.machine_world import World, open_machine
 
 pytestmark = pytest.mark.slow
@@ -40,6 +41,11 @@ def test_every_command_has_a_handler_and_a_known_feature_level() -> None:
     with closing(open_machine(":memory:")) as machine:
         assert set(machine._handlers) == set(c.COMMANDS.values())
     assert {cls.feature_level for cls in c.COMMANDS.values()} <= {level.number for level in levels.LEVELS}
+
+
+def test_every_file_and_member_command_declares_the_type_of_its_value() -> None:
+    modules = {c.Publish.__module__, c.MemberBoot.__module__}
+    assert not [kind for kind in c.COMMANDS.values() if kind.__module__ in modules and not declared_value(kind)]
 
 
 def test_the_released_steps_of_plans_never_change() -> None:

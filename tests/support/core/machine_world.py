@@ -16,6 +16,7 @@ from raftmft.core.machine.state_machine import Entry, Machine
 from raftmft.core.manifest import CHUNK_SIZE, ID_SIZE, IDS_PER_INDEX, INLINE_IDS, Manifest, chunk_count
 from raftmft.core.outcome import Code, Outcome
 from raftmft.wire.commands import decode_outcome, encode_outcome
+from tests.support.core.declared_values import check_value
 from tests.support.suite import databases, first_raise
 
 HOUR_MS = 3_600_000
@@ -88,6 +89,8 @@ class World:
         entry = Entry(self.index, self.now_ms, c.Envelope(command, identity, acked_below, after))
         self.entries.append(entry)
         (outcome,) = self.machine.apply_batch([entry])
+        if outcome.ok and identity is None:  # a repeated id may get the outcome of another command
+            check_value(command, outcome.value)
         return outcome
 
     def ok(self, command: c.Command) -> dict[str, Any]:

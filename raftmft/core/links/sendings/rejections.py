@@ -9,7 +9,7 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import Any
 
-from raftmft.core.command import Handlers
+from raftmft.core.command import Handlers, TypedHandlers
 from raftmft.core.fs.commands import Remove
 from raftmft.core.fs.namespace import Namespace
 from raftmft.core.fs.private_paths import is_private
@@ -20,6 +20,7 @@ from raftmft.core.links.drafts import MAX_ENTRIES
 from raftmft.core.outcome import Code
 from raftmft.core.rules.selection import split
 from raftmft.core.state import Refuse, State
+from raftmft.core.values import RemoveValue
 
 
 class Rejections:
@@ -28,11 +29,10 @@ class Rejections:
     def __init__(self, state: State, namespace: Namespace, inspection: Inspection) -> None:
         self._state = state
         self._namespace = namespace
-        self._inner: Handlers = {}
         self._on_lost = inspection.on_lost
         inspection.on_lost = self._lost
 
-    def wrap(self, inner: Handlers) -> Handlers:
+    def wrap(self, inner: TypedHandlers) -> Handlers:
         """Wraps the handler of Remove."""
         self._inner = inner
         return {Remove: self._remove}
@@ -49,7 +49,7 @@ class Rejections:
                         (found.parent, found.name, sending_at(found.path), self._state.index, MAX_ENTRIES),
                     )
 
-    def _remove(self, command: Remove) -> dict[str, Any]:
+    def _remove(self, command: Remove) -> RemoveValue:
         if command.path[:1] != STORAGE:
             return self._inner[Remove](command)
         found = self._namespace.find(writer(self._state, command.session).user, command.path, follow=False)

@@ -11,10 +11,12 @@ from raftmft.core.command import (
     Command,
     Frees,
     Path,
+    TypedCommand,
     Verdict,
     command,
 )
 from raftmft.core.manifest import Manifest
+from raftmft.core.values import OpenValue
 
 
 @command(133, AUTOMATION)
@@ -165,10 +167,8 @@ class EventResult(Command):
 
 
 @command(170, EVENT_ORDER)
-class OpenChecksum(Command):
-    """Opens the sender's own fresh upload or tombstone for a checksum, which does not require the read right. Value:
-    that of OpenRead, with "checksum_only": True.
-    """
+class OpenChecksum(TypedCommand[OpenValue]):
+    """Opens the sender's own fresh upload or tombstone for a checksum, which does not require the read right."""
 
     session: int
     path: Path

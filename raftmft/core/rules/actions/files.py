@@ -276,7 +276,7 @@ class FileActions:
 
     def _refuse(self, event: Event, command: EventAction) -> str:
         """Records that an inspector has refused the target, and returns the event's error."""
-        refusal = self._inspection.refuse(_actor(event), self._case(event, command), command.verdict)["refused"]
+        refusal = self._inspection.refuse(_actor(event), self._case(event, command), command.verdict)
         return f"{command.target}: {refusal}"
 
     def _input(self, command: EventAction) -> Event:

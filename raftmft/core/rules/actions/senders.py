@@ -12,7 +12,7 @@ from functools import partial
 from typing import Any
 
 from raftmft.core.audit.log import AuditWriter
-from raftmft.core.command import Handlers, Path
+from raftmft.core.command import Handlers, Path, TypedHandlers
 from raftmft.core.fs.attributes import check_attrs, columns_of
 from raftmft.core.fs.commands import BeginUpload, Checkpoint, Publish, Remove, Rename, SetStat
 from raftmft.core.fs.name_changes import NameChanges
@@ -22,7 +22,7 @@ from raftmft.core.fs.uploads import Uploads
 from raftmft.core.identity.access.permissions import Principal, reader, writer
 from raftmft.core.identity.access.rights import DELETE, OVERWRITE, RENAME
 from raftmft.core.inspection.commands import ScreenedPublish, ScreenedRename
-from raftmft.core.inspection.verdicts import Inspection, Value
+from raftmft.core.inspection.verdicts import Inspection
 from raftmft.core.names import path_text
 from raftmft.core.outcome import Code
 from raftmft.core.retention.enforcement.gate import Protected
@@ -30,6 +30,7 @@ from raftmft.core.rules.actions.commands import OpenChecksum
 from raftmft.core.rules.actions.tombstones import Tombstone, Tombstones
 from raftmft.core.rules.events import Events
 from raftmft.core.state import Refuse, State
+from raftmft.core.values import BeginValue, InspectedValue, NoValue, OpenValue, PublishValue, RemoveValue
 from raftmft.text.display import clipped
 
 _FINAL = (Code.EXISTS, Code.PERMISSION, Code.IS_A_DIRECTORY)
@@ -61,10 +62,9 @@ class Senders:
         self._inspection = inspection
         self._audit = audit
         self._events = events
-        self._inner: Handlers = {}
         self.handlers: Handlers = {OpenChecksum: self._open_checksum}
 
-    def wrap(self, inner: Handlers) -> Handlers:
+    def wrap(self, inner: TypedHandlers) -> Handlers:
         """Wraps the handlers that a sender uses. The wrappers change nothing below feature level 6."""
         self._inner = inner
         return {
@@ -102,7 +102,7 @@ class Senders:
             return False
 
     # --- tombstones ------------------------------------------------------------------------------------------------
-    def _open_checksum(self, command: OpenChecksum) -> Value:
+    def _open_checksum(self, command: OpenChecksum) -> OpenValue:
         principal = reader(self._state, command.session)
         resolved = self._namespace.find(principal.user, command.path)
         if self._fresh.is_sender(principal.uid, resolved.inode, resolved.rights):
@@ -124,7 +124,7 @@ class Senders:
             "checksum_only": True
         }
 
-    def _begin(self, command: BeginUpload) -> Value:
+    def _begin(self, command: BeginUpload) -> BeginValue:
         """Adds "taken_size" to the value if the upload could be an attempt to resume a tombstone. Such an upload would
         create a file that lacks its beginning.
         """
@@ -135,7 +135,7 @@ class Senders:
                 return value | {"taken_size": found[0].size}
         return value
 
-    def _setstat(self, command: SetStat) -> Value:
+    def _setstat(self, command: SetStat) -> NoValue:
         if self._tombstones.is_empty():
             return self._inner[SetStat](command)
         principal = writer(self._state, command.session)
@@ -166,7 +166,7 @@ class Senders:
                 (columns.get("atime"), columns.get("mtime"), tombstone.file, tombstone.version),
             )
 
-    def _remove(self, command: Remove) -> Value:
+    def _remove(self, command: Remove) -> RemoveValue:
         """Lets the removal of a tombstone succeed. A client that uploads the same name again sees the tombstone, and
         removes it before its final rename.
         """
@@ -192,7 +192,7 @@ class Senders:
         return resolved.kind is None and self._inspection.pending.at(resolved.parent, resolved.name) is None
 
     # --- refusals ------------------------------------------------------------------------------------------------
-    def _store(self, command: Checkpoint | Publish | ScreenedPublish) -> Value:
+    def _store(self, command: Checkpoint | Publish | ScreenedPublish) -> NoValue | PublishValue:
         try:
             return self._inner[type(command)](command)
         except Refuse as refusal:
@@ -200,7 +200,7 @@ class Senders:
                 refusal.cleanup = partial(self._uploads.discard, command.session, command.upload)
             raise
 
-    def _rename(self, command: Rename | ScreenedRename) -> Value:
+    def _rename(self, command: Rename | ScreenedRename) -> InspectedValue:
         if not self._fresh.is_on:
             return self._inner[type(command)](command)
         placeholder = self._placeholder(command)
