@@ -50,6 +50,8 @@ MAX_RELAYS = 256
 STARTING_GRACE_S = 3.0
 """How long a member that has never been heard from stays suspect before it is declared dead."""
 MAX_INCARNATION = (1 << 62) - 1
+MAX_FIRST_INCARNATION = MAX_INCARNATION - (1 << 32)
+"""Leaves room for the increments with which a member refutes rumors."""
 MAX_SLOW_LINES = 4
 MAX_PROBE_EXTENSION_S = 0.6
 
@@ -178,7 +180,7 @@ class Reach(NamedTuple):
     """The part of a load report about partitions and zones (partitions.py). A member is named by its `member_tag`."""
 
     unreachable: tuple[int, ...] = ()
-    """The live members to which it has no link, or cannot open a connection."""
+    """The live members to which it has no peer link, or cannot open a connection."""
     excluded: tuple[int, ...] = ()
     """The members that must not serve. The leader decides that, and the others repeat it."""
     has_single_zone_copies: bool = False
@@ -239,7 +241,7 @@ class Load:
     shortage: int = 0
     """A value of shortage.Shortage."""
     has_broken_link: bool = False
-    """Whether its link to some working member keeps failing."""
+    """Whether its peer link to some working member keeps failing."""
     position: Position | None = None
     """None before version 0.5.0, and until it has measured a majority."""
     copy_lag: CopyLag | None = None
@@ -326,6 +328,7 @@ class _Peer:
     incarnation: int = 0
     load: Load | None = None
     load_version: tuple[int, int] = (0, -1)
+    """The incarnation and the `load_seq` of `load`. The latter is -1 until that incarnation has reported."""
     load_at: float = 0.0
     behind: bool = False
     helper: str = ""
@@ -342,6 +345,14 @@ class _Probe:
     deadline: float
     helped: bool = False
     answered: bool = False
+
+
+class _RelayedPing(NamedTuple):
+    """A ping to `target` on behalf of `origin`, whose request had this `number`."""
+
+    origin: str
+    number: int
+    target: str
 
 
 Outgoing = list[tuple[str, Message]]
@@ -364,7 +375,7 @@ class Membership:
         the others notice a restart immediately. If it is not, the first contact corrects it.
         """
         self.me = me
-        self.incarnation = max(1, min(incarnation, MAX_INCARNATION - (1 << 32)))
+        self.incarnation = max(1, min(incarnation, MAX_FIRST_INCARNATION))
         self._chance = chance
         self._timing = timing or Timing()
         self._round_trip_s = round_trip_s
@@ -378,11 +389,12 @@ class Membership:
         self._round: list[str] = []
         self._clock = 0.0
         self._last_now: float | None = None
-        self._next_probe = 0.0
-        self._number = self._probes = 0
+        self._next_probe_at = 0.0
+        self._last_ping_number = 0
+        self._probe_count = 0
         self._neighbour: str | None = None
         self._probe: _Probe | None = None
-        self._relays: dict[int, tuple[str, int, str]] = {}
+        self._relays: dict[int, _RelayedPing] = {}
         self._events: list[Event] = []
 
     # --- input from the driver --------------------------------------------------------------------
@@ -394,12 +406,13 @@ class Membership:
         for member in set(self._peers) - set(members):
             for table in (self._peers, self._suspects, self._urgent, self._reports):
                 table.pop(member, None)
+        # The next member by id, wrapping around.
         self._neighbour = min(self._peers, key=lambda member: (member < self.me, member), default=None)
 
     def set_load(self, load: Load) -> None:
         """Sets the load that this member reports."""
         self._load = load
-        self._load_seq = self._load_seq + 1
+        self._load_seq += 1
         self._events.append(Event(self.me, "load"))
 
     # --- queries and protocol steps ---------------------------------------------------------------
@@ -440,22 +453,13 @@ class Membership:
         """Returns the messages that are due at `now`, in seconds of any monotonic clock."""
         self._advance(now)
         out: Outgoing = []
-        died = {member: peer for member, peer in self._suspects.items() if self._clock >= peer.deadline}
-        for member, peer in died.items():
-            self._become(member, peer, State.DEAD, peer.incarnation)
-        if died:
-            news = [self._rumour(member, peer) for member, peer in died.items()]
-            out += [(member, self.ping(member, news)) for member in self._peers]
-        if self._clock >= self._next_probe:
-            out += [
-                (helper, self._say(helper, Kind.PING_REQUEST, 0, member, [self._rumour(member, peer)]))
-                for member, peer in self._suspects.items()
-                for helper in self._helpers(member)[:1]
-            ]
+        self._expire_suspects(out)
+        if self._clock >= self._next_probe_at:
+            self._share_suspicions(out)
         self._follow_probe(out)
         out += [(member, self.ping(member)) for member in self._suspects]
-        if self._clock >= self._next_probe:
-            self._next_probe = self._clock + self._timing.probe_interval_s
+        if self._clock >= self._next_probe_at:
+            self._next_probe_at = self._clock + self._timing.probe_interval_s
             self._begin_probe(out)
         return out
 
@@ -469,19 +473,19 @@ class Membership:
         for rumour in message.rumours:
             if rumour.member == sender:
                 self._peers[sender].behind = rumour.incarnation < self._peers[sender].incarnation
-            self._hear(rumour)
+            self._apply_rumour(rumour)
         match message.kind:
             case Kind.PING:
-                return [(sender, self._say(sender, Kind.ACK, message.number, self.me))]
+                return [(sender, self._message(sender, Kind.ACK, message.number, self.me))]
             case Kind.PING_REQUEST:
-                return self._help(sender, message)
+                return self._relay_ping(sender, message)
             case Kind.ACK:
-                return self._answered(sender, message)
+                return self._handle_ack(sender, message)
 
     def ping(self, target: str, news: Sequence[Rumour] = ()) -> Message:
         """Returns an extra ping. Unlike a probe, it has no consequences if it is not answered."""
-        self._number += 1
-        return self._say(target, Kind.PING, self._number, target, news)
+        self._last_ping_number += 1
+        return self._message(target, Kind.PING, self._last_ping_number, target, news)
 
     def announcement(self) -> Outgoing:
         """Returns messages that give every member this member's own record, and are not answered.
@@ -497,6 +501,21 @@ class Membership:
         self._last_now = now
         self._clock += min(max(step, 0.0), MAX_STEP_S)
 
+    def _expire_suspects(self, out: Outgoing) -> None:
+        """Declares the suspects dead whose time is up, and notifies all members."""
+        died = {member: peer for member, peer in self._suspects.items() if self._clock >= peer.deadline}
+        for member, peer in died.items():
+            self._set_state(member, peer, State.DEAD, peer.incarnation)
+        if died:
+            news = [self._rumour(member, peer) for member, peer in died.items()]
+            out += [(member, self.ping(member, news)) for member in self._peers]
+
+    def _share_suspicions(self, out: Outgoing) -> None:
+        """Asks one helper to ping each suspect, and passes the suspicion on to that helper."""
+        for member, peer in self._suspects.items():
+            for helper in self._helpers(member)[:1]:
+                out.append((helper, self._message(helper, Kind.PING_REQUEST, 0, member, [self._rumour(member, peer)])))
+
     def _begin_probe(self, out: Outgoing) -> None:
         target = self._next_target()
         if target is None:
@@ -506,11 +525,12 @@ class Membership:
         timeout_s = self._timing.ack_timeout_s
         round_trip_s = self._round_trip_s(target)
         extension_s = min(round_trip_s, MAX_PROBE_EXTENSION_S) if round_trip_s > timeout_s / 2 else 0.0
-        self._next_probe += extension_s
-        self._probe = _Probe(target, message.number, self._clock + timeout_s + extension_s, self._next_probe)
+        self._next_probe_at += extension_s
+        help_at = self._clock + timeout_s + extension_s
+        self._probe = _Probe(target, message.number, help_at, deadline=self._next_probe_at)
         out.append((target, message))
         if (helper := self._peers[target].helper) in self._peers:  # a later detour might miss the deadline
-            out.append((helper, self._say(helper, Kind.PING_REQUEST, message.number, target)))
+            out.append((helper, self._message(helper, Kind.PING_REQUEST, message.number, target)))
 
     def _follow_probe(self, out: Outgoing) -> None:
         probe = self._probe
@@ -520,25 +540,25 @@ class Membership:
             self._probe = None
             peer = self._peers[probe.target]
             if peer.state is State.ALIVE:
-                self._become(probe.target, peer, State.SUSPECT, peer.incarnation)
+                self._set_state(probe.target, peer, State.SUSPECT, peer.incarnation)
         elif self._clock >= probe.help_at and not probe.helped:
             probe.helped = True
-            out.append((probe.target, self._say(probe.target, Kind.PING, probe.number, probe.target)))
+            out.append((probe.target, self._message(probe.target, Kind.PING, probe.number, probe.target)))
             out += [
-                (helper, self._say(helper, Kind.PING_REQUEST, probe.number, probe.target))
+                (helper, self._message(helper, Kind.PING_REQUEST, probe.number, probe.target))
                 for helper in self._helpers(probe.target)
             ]
 
     def _helpers(self, target: str) -> list[str]:
         helpers = [member for member, peer in self._peers.items() if member != target and peer.state is State.ALIVE]
         self._chance.shuffle(helpers)
-        proven = self._peers[target].helper
-        helpers.sort(key=lambda member: member != proven)
+        last_helper = self._peers[target].helper
+        helpers.sort(key=lambda member: member != last_helper)  # it comes first, and the others stay shuffled
         return helpers[: self._timing.helpers]
 
     def _next_target(self) -> str | None:
-        self._probes += 1
-        if len(self._peers) >= SMALL_CLUSTER and self._probes % NEIGHBOUR_EVERY == 0:
+        self._probe_count += 1
+        if len(self._peers) >= SMALL_CLUSTER and self._probe_count % NEIGHBOUR_EVERY == 0:
             return self._neighbour
         while self._round:
             target = self._round.pop()
@@ -548,36 +568,38 @@ class Membership:
         self._chance.shuffle(self._round)
         return self._round.pop() if self._round else None
 
-    def _help(self, sender: str, message: Message) -> Outgoing:
+    def _relay_ping(self, sender: str, message: Message) -> Outgoing:
         if message.subject not in self._peers:
             return []
         ping = self.ping(message.subject)
         while len(self._relays) >= MAX_RELAYS:
             del self._relays[next(iter(self._relays))]
-        self._relays[ping.number] = (sender, message.number, message.subject)
+        self._relays[ping.number] = _RelayedPing(sender, message.number, message.subject)
         return [(message.subject, ping)]
 
-    def _answered(self, sender: str, message: Message) -> Outgoing:
+    def _handle_ack(self, sender: str, message: Message) -> Outgoing:
         probe = self._probe
         is_repeated = False
         if probe is not None and (message.number, message.subject) == (probe.number, probe.target):
             is_repeated = probe.answered
             probe.answered = True
-        if message.subject in self._peers and (sender == message.subject or not is_repeated):
-            self._peers[message.subject].helper = "" if sender == message.subject else sender
+        is_direct = sender == message.subject
+        if message.subject in self._peers and (is_direct or not is_repeated):
+            self._peers[message.subject].helper = "" if is_direct else sender
         relay = self._relays.get(message.number)
-        if relay is None or sender != relay[2]:
+        if relay is None or sender != relay.target:
             return []
         del self._relays[message.number]
         origin, number, target = relay
         news = [self._rumour(target, self._peers[target])]
-        return [(origin, self._say(origin, Kind.ACK, number, target, news))] if origin in self._peers else []
+        return [(origin, self._message(origin, Kind.ACK, number, target, news))] if origin in self._peers else []
 
     # --- rumors -----------------------------------------------------------------------------------
-    def _hear(self, rumour: Rumour) -> None:
+    def _apply_rumour(self, rumour: Rumour) -> None:
         if rumour.member == self.me:
-            worse = rumour.state is not State.ALIVE and rumour.incarnation >= self.incarnation
-            if worse or rumour.incarnation > self.incarnation:  # the latter refers to an earlier run of this member
+            needs_refuting = rumour.state is not State.ALIVE and rumour.incarnation >= self.incarnation
+            is_about_earlier_run = rumour.incarnation > self.incarnation
+            if needs_refuting or is_about_earlier_run:
                 self.incarnation = min(rumour.incarnation + 1, MAX_INCARNATION)
             return
         peer = self._peers.get(rumour.member)
@@ -589,7 +611,7 @@ class Membership:
                 peer.load_version = (rumour.incarnation, -1)
                 if self._probe is not None and self._probe.target == rumour.member:
                     self._probe.answered = True  # the probe went to an earlier run; the new one is alive
-            self._become(rumour.member, peer, rumour.state, rumour.incarnation)
+            self._set_state(rumour.member, peer, rumour.state, rumour.incarnation)
         version = (rumour.incarnation, rumour.load_seq)
         if rumour.load is not None and version > peer.load_version:
             peer.load = rumour.load
@@ -598,7 +620,7 @@ class Membership:
             self._reports[rumour.member] = 0
             self._events.append(Event(rumour.member, "load"))
 
-    def _become(self, member: str, peer: _Peer, state: State, incarnation: int) -> None:
+    def _set_state(self, member: str, peer: _Peer, state: State, incarnation: int) -> None:
         changed = state is not peer.state
         if State.DEAD in (state, peer.state):
             self._urgent[member] = 0
@@ -611,7 +633,7 @@ class Membership:
         if changed:
             self._events.append(Event(member, _STATE_NAMES[state]))
 
-    def _say(self, to: str, kind: Kind, number: int, subject: str, news: Sequence[Rumour] = ()) -> Message:
+    def _message(self, to: str, kind: Kind, number: int, subject: str, news: Sequence[Rumour] = ()) -> Message:
         """Builds a message with this member's own record, the recipient's record if it must refute it, and the newest
         rumors.
         """
@@ -619,16 +641,18 @@ class Membership:
         addressee = self._peers.get(to)
         if addressee is not None and (addressee.state is not State.ALIVE or addressee.behind):
             rumours.append(self._rumour(to, addressee))
-        limit = RUMOUR_FACTOR * len(self._peers).bit_length()
+        max_sends = RUMOUR_FACTOR * len(self._peers).bit_length()
         rumours += news[: MAX_RUMOURS - len(rumours)]
         for queue in filter(None, (self._urgent, self._reports)):
-            said = {to, *self._suspects, *(rumour.member for rumour in rumours)}
-            for member in list(islice((m for m in queue if m not in said), MAX_RUMOURS - len(rumours))):
-                if (sent := queue.pop(member) + 1) < limit:
-                    queue[member] = sent
+            skipped = {to, *self._suspects, *(rumour.member for rumour in rumours)}
+            for member in list(islice((m for m in queue if m not in skipped), MAX_RUMOURS - len(rumours))):
+                sends = queue.pop(member) + 1
+                if sends < max_sends:
+                    queue[member] = sends  # at the end of the queue
                 rumours.append(self._rumour(member, self._peers[member]))
         return Message(kind, number, subject, tuple(rumours))
 
     @staticmethod
     def _rumour(member: str, peer: _Peer) -> Rumour:
-        return Rumour(member, peer.state, peer.incarnation, max(0, peer.load_version[1]), peer.load)
+        _, load_seq = peer.load_version
+        return Rumour(member, peer.state, peer.incarnation, max(0, load_seq), peer.load)
