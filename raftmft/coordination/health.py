@@ -56,6 +56,7 @@ BLAME_AGAIN_S = 3600.0
 """No other leader is blamed for this long, so that leadership does not circle in a network that is lossy everywhere."""
 FAILED_AFTER_S = 3.0
 MAX_COMMITS = 1200
+"""How many commit indexes are remembered for measuring the lag. Each assessment adds at most one."""
 
 
 class Condition(StrEnum):
@@ -98,7 +99,7 @@ class Assessment:
     avoided: frozenset[str] = frozenset()
     """The members that are behind, slow or stalled. It is empty if no voter is working, since none is better then."""
     failing: frozenset[str] = frozenset()
-    """Those of them that cannot complete an operation within its deadline, provided that a majority is working."""
+    """The avoided members that cannot meet an operation's deadline, provided that a majority is working."""
     failed: frozenset[str] = frozenset()
     """Those that have been failing for FAILED_AFTER_S. They lose their sessions and jobs, like dead members."""
     has_working_majority: bool = False
@@ -127,6 +128,13 @@ class _Record:
     leaderless_s: float = 0.0
     failing_s: float = 0.0
 
+    def count_leaderless(self, step_s: float, is_leaderless: bool) -> None:
+        """Adds the step to `leaderless_s`, or subtracts it."""
+        if is_leaderless:
+            self.leaderless_s = min(self.leaderless_s + step_s, MAX_LEADERLESS_S)
+        else:
+            self.leaderless_s = max(0.0, self.leaderless_s - step_s)
+
 
 class HealthJudge:
     """Judges all members, including this one. `stall_s` is that of Raft's Timing."""
@@ -154,26 +162,19 @@ class HealthJudge:
     ) -> Assessment:
         """Takes gossip's view, `RaftStatus.contacts` and the losing side of a partition. Call it every SAMPLE_S."""
         step_s = min(max(0.0, now_s - self._assessed_s), MAX_STEP_S)
-        self._clock_s = self._clock_s + step_s
+        self._clock_s += step_s
         self._assessed_s = now_s
         self._records = {member: self._records.get(member) or _Record() for member in seen}
         limit_s = LATE_S + gossip_delay_s(len(seen))
-        members: dict[str, Health] = {}
-        loads: dict[str, Load] = {}
-        for member, view in seen.items():
-            if view.load is None or view.state == "dead":
-                self._records[member].leaderless_s = self._records[member].failing_s = 0.0
-            elif view.load_age_s > limit_s:
-                members[member] = Health(Condition.UNREACHABLE, f"its last report is {view.load_age_s:.0f} s old")
-            else:
-                loads[member] = view.load
+        members, loads = self._split_by_report_age(seen, limit_s)
         following = {
             member for member, load in loads.items() if _follows(load) and contacts.get(member, 0.0) < SILENT_S
         }
         if following:
             self._note_commit(max(loads[member].applied_index for member in following))
         works = {member: load.work for member, load in loads.items() if load.work is not None}
-        highs_ms = [work.log.high_ms for work in works.values()], [work.content.high_ms for work in works.values()]
+        log_highs_ms = [work.log.high_ms for work in works.values()]
+        content_highs_ms = [work.content.high_ms for work in works.values()]
         if leader and leader != self._leader:
             self._leader = leader
             self._leads_since_s = self._clock_s
@@ -183,12 +184,9 @@ class HealthJudge:
         for member, load in loads.items():
             record = self._records[member]
             work = load.work
-            if following and member not in following:
-                record.leaderless_s = min(record.leaderless_s + step_s, MAX_LEADERLESS_S)
-            elif record.leaderless_s:
-                record.leaderless_s = max(0.0, record.leaderless_s - step_s)
+            record.count_leaderless(step_s, is_leaderless=bool(following) and member not in following)
             lag_s = self._lag_s(load.applied_index, seen[member].load_age_s)
-            disk = self._judge_disks(record, load, highs_ms)
+            disk = self._delay_recovery(record, self._judge_disks(record, load, log_highs_ms, content_highs_ms))
             progress = _judge_progress(record, lag_s, limit_s)
             if work and has_current_gaps and not progress:
                 progress = self._judge_leaders_link(member, work, gaps) if member == leader else _judge_link(work, gaps)
@@ -203,31 +201,50 @@ class HealthJudge:
             )
         return self._conclude(members, voters, [works[voter] for voter in voters if voter in works])
 
+    def _split_by_report_age(
+        self, seen: Mapping[str, MemberView], limit_s: float
+    ) -> tuple[dict[str, Health], dict[str, Load]]:
+        """Returns the health of the members whose reports are too old, and the current reports.
+
+        A member that is dead or has not reported is in neither, and its timers are reset.
+        """
+        outdated: dict[str, Health] = {}
+        loads: dict[str, Load] = {}
+        for member, view in seen.items():
+            if view.load is None or view.state == "dead":
+                self._records[member].leaderless_s = self._records[member].failing_s = 0.0
+            elif view.load_age_s > limit_s:
+                outdated[member] = Health(Condition.UNREACHABLE, f"its last report is {view.load_age_s:.0f} s old")
+            else:
+                loads[member] = view.load
+        return outdated, loads
+
     def _conclude(self, members: dict[str, Health], voters: Collection[str], works: list[Work]) -> Assessment:
         unwell = {member for member, health in members.items() if health.condition is not Condition.HEALTHY}
-        working = len((members.keys() - unwell).intersection(voters))
-        has_majority = 2 * working > len(voters)
+        working_voters = len((members.keys() - unwell).intersection(voters))
+        has_majority = 2 * working_voters > len(voters)
         avoided = failing = failed = frozenset[str]()
-        if unwell and working:
+        if unwell and working_voters:
             avoided = frozenset(member for member in unwell if members[member].condition is not Condition.UNREACHABLE)
             failing = frozenset(member for member in avoided if has_majority and self._records[member].failing_s)
             failed = frozenset(member for member in failing if self._records[member].failing_s >= FAILED_AFTER_S)
-        vote_s = max(sorted(work.log.usual_ms for work in works)[: len(voters) // 2 + 1], default=0) / 1000
+        quickest_majority_ms = sorted(work.log.usual_ms for work in works)[: len(voters) // 2 + 1]
+        vote_s = max(quickest_majority_ms, default=0) / 1000
         return Assessment(
-            members,
-            avoided,
-            failing,
-            failed,
-            has_majority,
-            min(vote_s, self._stall_s) if vote_s >= LOG_FLOOR_S else 0.0,
-            max((work.pause_ms for work in works), default=0) / 1000,
+            members=members,
+            avoided=avoided,
+            failing=failing,
+            failed=failed,
+            has_working_majority=has_majority,
+            vote_s=min(vote_s, self._stall_s) if vote_s >= LOG_FLOOR_S else 0.0,
+            pause_s=max((work.pause_ms for work in works), default=0) / 1000,
         )
 
     def _note_commit(self, index: int) -> None:
         commits = self._commits
         first_s = self._clock_s
-        while commits and commits[-1][0] >= index:  # it falls if the member that was ahead has gone
-            first_s = commits.pop()[1]
+        while commits and commits[-1][0] >= index:  # the index falls if the member that was ahead has gone
+            _, first_s = commits.pop()
         commits.append((index, first_s))
 
     def _lag_s(self, applied: int, report_age_s: float) -> float:
@@ -241,7 +258,8 @@ class HealthJudge:
         others = sorted(gaps)[1:]
         if len(others) < 2 or work.pause_ms > MAX_LEADER_PAUSE_MS:
             return None
-        if 2 * others[0] < LEADER_GAPS or others[(len(others) - 1) // 2] < LEADER_GAPS:
+        median = others[(len(others) - 1) // 2]
+        if 2 * others[0] < LEADER_GAPS or median < LEADER_GAPS:
             return None
         if leader != self._blamed_leader and self._clock_s - self._blamed_s < BLAME_AGAIN_S:
             return None
@@ -249,17 +267,24 @@ class HealthJudge:
         self._blamed_s = self._clock_s
         return _Finding(Condition.BEHIND, "it leads, but all other members keep losing contact with it")
 
-    def _judge_disks(self, record: _Record, load: Load, highs_ms: tuple[list[int], list[int]]) -> _Finding | None:
-        """Returns what is wrong with the member's disks, or was until recently."""
-        found = None
-        if load.work is not None:
-            share = RECOVERED_SHARE if record.disk else 1.0
-            found = self._judge_disk("log", load.work.log, highs_ms[0], LOG_FLOOR_S, share)
-            if load.mode != "witness" and not (found and found.is_severe):
-                content = self._judge_disk("content", load.work.content, highs_ms[1], CONTENT_FLOOR_S, share)
-                found = content if content and content.is_severe else found or content
-        elif load.disk >= Disk.STALLED:
-            found = _Finding(Condition.STALLED, "its disk does not respond", is_severe=True)
+    def _judge_disks(
+        self, record: _Record, load: Load, log_highs_ms: list[int], content_highs_ms: list[int]
+    ) -> _Finding | None:
+        """Returns what is wrong with the member's disks now. A severe finding comes first, and then the log disk."""
+        if load.work is None:  # before version 0.5.0
+            is_stalled = load.disk >= Disk.STALLED
+            return _Finding(Condition.STALLED, "its disk does not respond", is_severe=True) if is_stalled else None
+        share = RECOVERED_SHARE if record.disk else 1.0
+        log = self._judge_disk("log", load.work.log, log_highs_ms, LOG_FLOOR_S, share)
+        if load.mode == "witness" or (log and log.is_severe):
+            return log
+        content = self._judge_disk("content", load.work.content, content_highs_ms, CONTENT_FLOOR_S, share)
+        if content and content.is_severe:
+            return content
+        return log or content
+
+    def _delay_recovery(self, record: _Record, found: _Finding | None) -> _Finding | None:
+        """Returns `found`, or else a finding about the disk's last problem until its recovery time has passed."""
         well_s = self._clock_s - record.disk_at_s
         if found:
             if record.disk is None:
@@ -319,7 +344,8 @@ def _judge_link(work: Work, gaps: list[int]) -> _Finding | None:
 
 def _judge_progress(record: _Record, lag_s: float, limit_s: float) -> _Finding | None:
     if record.leaderless_s >= LEADERLESS_S:
-        return _Finding(Condition.BEHIND, "it does not follow the leader", record.leaderless_s >= MAX_LEADERLESS_S)
+        is_severe = record.leaderless_s >= MAX_LEADERLESS_S
+        return _Finding(Condition.BEHIND, "it does not follow the leader", is_severe)
     if lag_s >= limit_s:
         return _Finding(Condition.BEHIND, f"it has not applied changes from {lag_s:.0f} s ago", is_severe=True)
     return None
