@@ -23,9 +23,11 @@ LEASE_S = 1.0
 BURST_S = 0.25
 """A bucket's capacity in seconds of its rate. One byte is added, or the lowest rates would never reach a whole byte."""
 FULL_AFTER_S = BURST_S + 1
+"""An unused bucket is full after this time, even at a rate of one byte per second."""
 MIN_ROUND_S = 0.05
 MAX_ROUND_S = 0.2
 ROUND_PER_CHANNEL_S = 0.0004
+_NO_CLAIM = -1
 
 Limits = Callable[[str], Mapping[str, int]]
 """Maps a user to the limits that cover it: bytes per second, by the key of the limit."""
@@ -55,17 +57,20 @@ def share(claims: Sequence[Claim], room: Mapping[str, int]) -> list[int]:
     for number, claim in enumerate(claims):
         for key in claim.keys:
             rising[key].add(number)
-    # All shares rise together. Each stop is a level at which a claim is satisfied or a limit (-1) may be exhausted.
+    # All shares rise together. Each stop is a level at which a claim is satisfied or a limit may be exhausted.
     stops = [(claim.size, number, "") for number, claim in enumerate(claims)]
-    stops += [(left[key] // len(numbers), -1, key) for key, numbers in rising.items()]
+    stops += [(left[key] // len(numbers), _NO_CLAIM, key) for key, numbers in rising.items()]
     heapq.heapify(stops)
     unsettled = set(range(len(claims)))
     while unsettled:
-        level, met, limit = heapq.heappop(stops)
-        stopped = unsettled & (rising[limit] if met < 0 else {met})
-        if met < 0 and stopped and left[limit] // len(stopped) > level:
-            heapq.heappush(stops, (left[limit] // len(stopped), -1, limit))
-            continue
+        level, satisfied, limit = heapq.heappop(stops)
+        if satisfied == _NO_CLAIM:
+            stopped = unsettled & rising[limit]
+            if stopped and left[limit] // len(stopped) > level:  # claims that stopped earlier have left more for these
+                heapq.heappush(stops, (left[limit] // len(stopped), _NO_CLAIM, limit))
+                continue
+        else:
+            stopped = unsettled & {satisfied}
         for number in stopped:
             unsettled.remove(number)
             given[number] = level
@@ -93,18 +98,21 @@ class Buckets:
         channels: dict[str, list[int]] = defaultdict(list)
         for number, (user, _) in enumerate(wants):
             channels[user].append(number)
+        sizes = [size for _, size in wants]
         limits = {user: self._limits(user) for user in channels}
         levels = {key: self._level(key, rate, now_s) for rates in limits.values() for key, rate in rates.items()}
-        claims = [Claim(sum(wants[n][1] for n in numbers), tuple(limits[user])) for user, numbers in channels.items()]
+        claims = [Claim(sum(sizes[n] for n in numbers), tuple(limits[user])) for user, numbers in channels.items()]
         shares = share(claims, {key: int(level) for key, level in levels.items()})
         leases = [0] * len(wants)
         for (user, numbers), size in zip(channels.items(), shares, strict=True):
             for key in limits[user]:
                 levels[key] -= size
-            parts = share([Claim(wants[number][1], (user,)) for number in numbers], {user: size})
+            parts = share([Claim(sizes[number], (user,)) for number in numbers], {user: size})
             for number, part in zip(numbers, parts, strict=True):
                 leases[number] = part
-        self._levels = {key: kept for key, kept in self._levels.items() if now_s - kept[1] < FULL_AFTER_S}
+        self._levels = {
+            key: (level, at_s) for key, (level, at_s) in self._levels.items() if now_s - at_s < FULL_AFTER_S
+        }
         self._levels.update((key, (level, now_s)) for key, level in levels.items())
         return leases
 

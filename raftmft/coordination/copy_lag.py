@@ -48,20 +48,23 @@ class LagMeter:
     def __init__(self) -> None:
         self.lag: CopyLag | None = None
         self.chunks = 0
-        self._open: deque[_Announcement] = deque()
+        self._outstanding: deque[_Announcement] = deque()
         self._since_s: float | None = None
-        self._announced_s = self._trend_at_s = -math.inf
-        self._total_chunks = self._total_bytes = self._fetched_bytes = self._trend_bytes = self._growths = 0
+        self._announced_s = -math.inf
+        self._fetched_bytes = 0
+        self._total_chunks = self._total_bytes = 0
+        self._trend_at_s = -math.inf
+        self._trend_bytes = self._growths = 0
 
     def announce(self, chunks: int, size: int, now_s: float) -> None:
         """Adds copies that another member has deferred."""
         if self._since_s is None:
             self._since_s = self._trend_at_s = now_s
             self._total_chunks = self._total_bytes = self._trend_bytes = self._growths = 0
-        if len(self._open) >= MAX_ANNOUNCEMENTS:
-            self._open[-1].size += size
+        if len(self._outstanding) >= MAX_ANNOUNCEMENTS:
+            self._outstanding[-1].size += size
         else:
-            self._open.append(_Announcement(now_s, size))
+            self._outstanding.append(_Announcement(now_s, size))
         self._announced_s = now_s
         self._total_chunks += chunks
         self._total_bytes += size
@@ -72,19 +75,20 @@ class LagMeter:
         self._fetched_bytes = repair.fetched_bytes
         if self._since_s is None:
             return
-        while self._open and fetched >= self._open[0].size:
-            fetched -= self._open.popleft().size
-        if self._open:
-            self._open[0].size -= fetched
-        while self._open and self._open[0].at_s + MAX_UNPUBLISHED_S < repair.complete_at_s:
-            self._open.popleft()
-        if repair.complete_at_s > self._announced_s + QUIET_S * bool(self._open):
-            self._open.clear()
+        while self._outstanding and fetched >= self._outstanding[0].size:
+            fetched -= self._outstanding.popleft().size
+        if self._outstanding:
+            self._outstanding[0].size -= fetched
+        while self._outstanding and self._outstanding[0].at_s + MAX_UNPUBLISHED_S < repair.complete_at_s:
+            self._outstanding.popleft()
+        quiet_s = QUIET_S if self._outstanding else 0.0
+        if repair.complete_at_s > self._announced_s + quiet_s:
+            self._outstanding.clear()
             self.lag = None
             self.chunks = 0
             self._since_s = None
             return
-        size = max(repair.lacking_bytes, sum(one.size for one in self._open))
+        size = max(repair.lacking_bytes, sum(one.size for one in self._outstanding))
         if now_s - self._trend_at_s >= TREND_STEP_S:
             self._growths = self._growths + 1 if size > self._trend_bytes else 0
             self._trend_at_s = now_s

@@ -62,18 +62,18 @@ class Distances:
     def extra_s(self, member: str) -> float:
         """Returns what the line from this member to another counts as, or 0.0 if the other is near."""
         round_trip_s = self.round_trips_s.get(member, 0.0)
-        is_slow = (member in self.slow) != (self.me in self.slow)
-        return (round_trip_s if is_farther(round_trip_s, self.base_s) else 0.0) + SLOW_LINE_S * is_slow
+        extra_s = round_trip_s if is_farther(round_trip_s, self.base_s) else 0.0
+        crosses_slow_line = (member in self.slow) != (self.me in self.slow)
+        return extra_s + SLOW_LINE_S if crosses_slow_line else extra_s
 
     def relay_delays_s(self, members: Collection[str], leader: str | None) -> dict[str, float]:
         """Returns what distance adds to a request of this member's client, by the member that serves it."""
         own_s = self.extra_s(leader or self.me)
-        return {
-            member: RELAY_FACTOR * relay_s + self._to_leader_s(member, leader)
-            if (relay_s := self.extra_s(member))
-            else own_s
-            for member in members
-        }
+        delays_s = {}
+        for member in members:
+            relay_s = self.extra_s(member)
+            delays_s[member] = RELAY_FACTOR * relay_s + self._to_leader_s(member, leader) if relay_s else own_s
+        return delays_s
 
     def gateway_delays_s(self, members: Collection[str], leader: str | None) -> dict[str, float]:
         """Like `relay_delays_s`, for the client of a gateway, which is assumed to be near the majority."""
@@ -85,7 +85,8 @@ class Distances:
     def _away_s(self, member: str) -> float:
         if member not in self.distant:
             return 0.0
-        return self.to_majority_s.get(member, 0.0) + SLOW_LINE_S * (member in self.slow)
+        away_s = self.to_majority_s.get(member, 0.0)
+        return away_s + SLOW_LINE_S if member in self.slow else away_s
 
 
 def locate(
@@ -99,11 +100,11 @@ def locate(
     members_s = _to_majority_s(round_trips_s, members)
     if voters_s is None:
         return None
+    if members_s is None:
+        members_s = voters_s
     # If most lines are slow, the cause is at this end.
     slow = sorted(slow_lines)[:MAX_SLOW_LINES] if 2 * len(slow_lines) < len(members) else []
-    return Position(
-        round(1e6 * voters_s), round(1e6 * (voters_s if members_s is None else members_s)), tuple(map(member_tag, slow))
-    )
+    return Position(round(1e6 * voters_s), round(1e6 * members_s), tuple(map(member_tag, slow)))
 
 
 def assess(
@@ -115,7 +116,9 @@ def assess(
     members_s = {member: position.members_us / 1e6 for member, position in reported.items()}
     base_s = min(voters_s.values(), default=0.0)
     if before.me in voters_s and not is_farther(voters_s[before.me], base_s):
-        for member in (positions.keys() - reported.keys()) & round_trips_s.keys():  # as before version 0.5.0
+        # This member is near the majority, so its own round trips stand in for those of members that report no
+        # position, such as those before version 0.5.0.
+        for member in (positions.keys() - reported.keys()) & round_trips_s.keys():
             voters_s[member] = max(round_trips_s[member], voters_s[before.me])
             members_s[member] = max(round_trips_s[member], members_s[before.me])
     tags = {tag for position in reported.values() for tag in position.slow_lines}
@@ -123,13 +126,13 @@ def assess(
     if 2 * len(slow) > len(positions):
         slow = frozenset()  # the reports contradict each other
     return Distances(
-        before.me,
-        round_trips_s,
-        voters_s,
-        base_s,
-        slow,
-        slow | _far(voters_s, before.distant),
-        slow | _far(members_s, before.outlying),
+        me=before.me,
+        round_trips_s=round_trips_s,
+        to_majority_s=voters_s,
+        base_s=base_s,
+        slow=slow,
+        distant=slow | _far(voters_s, before.distant),
+        outlying=slow | _far(members_s, before.outlying),
     )
 
 

@@ -37,14 +37,15 @@ class LeaderPlacement:
         is_upgrading = len({load.version for load in loads.values()}) > 1
         witnesses = {member for member, load in loads.items() if load.mode == "witness"}
         is_distant = distances.me in distances.distant
+        # A near witness is a better leader than a distant member.
         unsuitable = distances.distant if is_distant else distances.distant | witnesses
-        is_wanted = distances.me in unsuitable and term != self._kept_term and not is_upgrading
+        should_hand_over = distances.me in unsuitable and term != self._kept_term and not is_upgrading
         since_s = self._suitable_since_s if term == self._term else {}
         self._term = term
         self._suitable_since_s = {
             voter: since_s.get(voter, now_s)
             for voter in working_voters
-            if is_wanted and voter not in unsuitable and _can_lead(loads.get(voter))
+            if should_hand_over and voter not in unsuitable and _can_lead(loads.get(voter))
         }
         ready = [voter for voter, at_s in self._suitable_since_s.items() if now_s - at_s >= PATIENCE_S]
         waited_s = now_s - self._tried_s

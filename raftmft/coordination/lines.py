@@ -81,9 +81,9 @@ class LineMap:
         tiers = sorted(map(self.tier, [*owners, *others]))
         if not 0 < need < len(tiers):
             return [], []
-        kept = sorted(map(self.tier, owners), reverse=True)[most:]
-        limit = max([tiers[need - 1], *kept])
-        lagging = [owner for owner in owners if self.tier(owner) > limit]
+        quorum_tiers = sorted(map(self.tier, owners), reverse=True)[most:]
+        worst_awaited_tier = max([tiers[need - 1], *quorum_tiers])
+        lagging = [owner for owner in owners if self.tier(owner) > worst_awaited_tier]
         lacking = max(0, need - len(owners) + len(lagging)) if lagging else 0
         return lagging, sorted(others, key=self.tier)[:lacking]
 
@@ -99,7 +99,8 @@ class LineMap:
         """
         remote = [member for member in members if member in self.remote]
         zones = {self.remote[member].zone for member in remote}
-        return remote if need <= len(members) - len(remote) + 1 or (len(zones) == 1 and all(zones)) else []
+        needs_at_most_one_remote = need <= len(members) - len(remote) + 1
+        return remote if needs_at_most_one_remote or (len(zones) == 1 and "" not in zones) else []
 
 
 def map_lines(zones: Mapping[str, str], round_trips_s: Mapping[str, float], rates: Mapping[str, float]) -> LineMap:
@@ -113,13 +114,14 @@ def map_lines(zones: Mapping[str, str], round_trips_s: Mapping[str, float], rate
     if not remote:
         return LineMap()
     slow = frozenset(member for member, line in lines.items() if line.is_slower(fastest))
-    ordered = sorted(lines, key=lambda member: lines[member].round_trip_s + lines[member].chunk_s * (member in slow))
+    delays_s = {member: line.round_trip_s + (line.chunk_s if member in slow else 0.0) for member, line in lines.items()}
+    ordered = sorted(lines, key=delays_s.__getitem__)
     tiers: dict[str, int] = {}
     tier = 0
     best = lines[ordered[0]]
     for member in ordered:
         if lines[member].is_slower(best) or is_farther(lines[member].round_trip_s, best.round_trip_s):
-            tier = tier + 1
+            tier += 1
             best = lines[member]
         if tier:
             tiers[member] = tier

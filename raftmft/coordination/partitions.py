@@ -12,11 +12,14 @@ from itertools import combinations
 from raftmft.coordination.survival import ClusterModel, Member, Members, Need
 
 SETTLE_S = 1.5
-"""How long a partition must have been reported before a side is chosen, so that all of its links are known."""
+"""How long a partition must have been reported before a side is chosen, so that all broken peer links are known."""
 HEALED_S = 5.0
 """How long the links must have worked before the excluded members serve again."""
 ABANDONED_S = 15.0
-"""How long the chosen side must have been unable to serve. It outlasts a restart, since the others lack files."""
+"""How long the chosen side must have been unable to serve before another replaces it.
+
+It is longer than a restart takes, because the other side lacks the files that were stored in the meantime.
+"""
 MAX_NAMED_LINKS = 5
 
 
@@ -48,7 +51,7 @@ def _next_step(model: ClusterModel, before: frozenset[str], leader: str) -> tupl
     if more := losing_side(chosen, leader):
         return before | more, SETTLE_S
     losers = losing_side(model, leader)
-    if losers and chosen.obstacles().keys() - {Need.CONTENT}:
+    if losers and chosen.obstacles().keys() - {Need.CONTENT}:  # the chosen side lacks more than some files
         return losers, ABANDONED_S
     if losers or _blocks_uploads(model):
         return before, 0.0
@@ -74,6 +77,7 @@ def losing_side(model: ClusterModel, leader: str) -> frozenset[str]:
             leader not in others(side),
         )
 
+    # A side that lacks some files is acceptable only as a remedy for blocked uploads.
     if _blocks_uploads(model):
         acceptable = {Need.CONTENT}
     elif any(Need.CONTENT in repaired.obstacles(model.cut_off_from(member)) for member in _affected(model)):
@@ -85,6 +89,7 @@ def losing_side(model: ClusterModel, leader: str) -> frozenset[str]:
 
 
 def _affected(model: ClusterModel) -> list[Member]:
+    """Returns the working storing members that have a broken peer link."""
     return [member for member in model.storing if member.is_working and model.cut_off_from(member)]
 
 
@@ -101,20 +106,20 @@ def _blocks_uploads(model: ClusterModel) -> bool:
 
 def describe_partitions(live: Members) -> list[str]:
     """Returns a line for each two zones, and each two other members, that cannot reach each other."""
-    lines: dict[str, None] = {}
+    lines: dict[str, None] = {}  # an ordered set
     for one, other in combinations(sorted(live, key=lambda member: (member.zone, member.name)), 2):
         if one.is_linked_to(other):
             continue
         here = [member for member in live if member.zone == one.zone]
         there = [member for member in live if member.zone == other.zone]
         if one.zone and other.zone and not any(near.is_linked_to(far) for near in here for far in there):
-            lines[_line(f"zone {one.zone}", here, f"zone {other.zone}", there)] = None
+            lines[_describe_broken_links(f"zone {one.zone}", here, f"zone {other.zone}", there)] = None
         else:
-            lines[_line(f"member {one.name}", [one], f"member {other.name}", [other])] = None
+            lines[_describe_broken_links(f"member {one.name}", [one], f"member {other.name}", [other])] = None
     return list(lines)[:MAX_NAMED_LINKS]
 
 
-def _line(name: str, members: Collection[Member], other_name: str, others: Collection[Member]) -> str:
+def _describe_broken_links(name: str, members: Collection[Member], other_name: str, others: Collection[Member]) -> str:
     fails_out = any(other.id in member.unreachable for member in members for other in others)
     fails_in = any(member.id in other.unreachable for member in members for other in others)
     if fails_out and fails_in:

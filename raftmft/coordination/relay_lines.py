@@ -30,14 +30,14 @@ class RelayLines:
         if not self.used or now_s - max(self._chosen_s.values(), default=-math.inf) < EVERY_S:
             return None
         self.used.intersection_update(loads)
-        chosen_s = self._chosen_s = {member: self._chosen_s.get(member, -math.inf) for member in loads}
+        self._chosen_s = {member: self._chosen_s.get(member, -math.inf) for member in loads}
         due = [
             member
             for member in sorted(self.used)
-            if now_s - chosen_s[member] >= AGAIN_S
+            if now_s - self._chosen_s[member] >= AGAIN_S
             and (member not in known or loads[member].bytes_per_s >= BUSY_BYTES_PER_S)
         ]
-        if chosen := min(due, key=chosen_s.__getitem__, default=None):
+        if chosen := min(due, key=self._chosen_s.__getitem__, default=None):
             self.used.remove(chosen)
-            chosen_s[chosen] = now_s
+            self._chosen_s[chosen] = now_s
         return chosen

@@ -67,7 +67,7 @@ class RoundTrips:
             path.sampled_s = now_s
         least_s = min(samples_s)
         if len(samples_s) < WINDOW and is_farther(least_s, 0.0):
-            return
+            return  # a long round trip needs a full window as evidence
         if differ(least_s, self.known_s.get(member, least_s)):
             # The change may be in this member's own line.
             self._doubtful.update(other for other, known_s in self.known_s.items() if differ(known_s, least_s))

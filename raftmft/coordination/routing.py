@@ -38,6 +38,7 @@ ARRIVALS_FACTOR = 2
 LOW_DISK_BYTES = 64 << 20
 """A member with less free space, or with a full or stalled disk, is chosen only if there is no better one."""
 RANKS = 4 * len(Disk)
+"""The number of values of `rank`: stalled or not, standby or not, and the state of the disk."""
 SETTLE_S = 1.5
 """How long a routed session may take to appear in the reports: relaying, the report interval and gossip."""
 TURN_S = 0.005
@@ -88,13 +89,12 @@ def choose(
     weights = {member.id: max(1, member.weight) for member in able if rank(member, loads[member.id]) == best_rank}
     weights = _near_enough(weights, loads, delays_s)
     evenness = {member: _evenness(loads.get(self_id), loads[member]) for member in weights}
-    listeners = max(1.0, LIKE_MINDED_SHARE * sum(evenness[m] if loads[m].activity else 1 for m in weights))
-    scored = scores(
-        weights,
-        loads,
-        {member: count if member == self_id else listeners * count for member, count in routed_since_report.items()},
-        leader,
-    )
+    listeners_with_clients = sum(evenness[member] if loads[member].activity else 1 for member in weights)
+    like_minded = max(1.0, LIKE_MINDED_SHARE * listeners_with_clients)
+    unreported = {
+        member: count if member == self_id else like_minded * count for member, count in routed_since_report.items()
+    }
+    scored = scores(weights, loads, unreported, leader)
 
     def is_worth_relaying(member: str) -> bool:
         here = scored[self_id]
@@ -136,7 +136,8 @@ def standing(
     score = scores(weights, loads, {}, leader)[self_id].value
     if self_id not in _near_enough(weights, loads, delays_s):
         score += DISTANT_SCORE
-    return Standing((2 * is_stalled + is_standby) * len(Disk) + disk, score, STANDARD_WEIGHT / weights[self_id])
+    group = (2 if is_stalled else 0) + (1 if is_standby else 0)  # sorts like the first two parts of the rank
+    return Standing(rank=group * len(Disk) + disk, score=score, step=STANDARD_WEIGHT / weights[self_id])
 
 
 def _near_enough(
@@ -149,8 +150,11 @@ def _near_enough(
     nearest = {member for member in weights if not is_farther(delays_s[member], least_s)}
     totals_s = {}
     for member, score in scores(weights, loads, {}).items():
-        lag_s = activity.lag_ms / 1000 if (activity := loads[member].activity) else 0.0
-        totals_s[member] = delays_s[member] + (max(lag_s, TURN_S * score.sessions) if score.charge >= SATURATED else 0)
+        totals_s[member] = delays_s[member]
+        if score.charge >= SATURATED:
+            activity = loads[member].activity
+            lag_s = activity.lag_ms / 1000 if activity else 0.0
+            totals_s[member] += max(lag_s, TURN_S * score.sessions)
     best_s = min(totals_s[member] for member in nearest)
     return {member: weight for member, weight in weights.items() if member in nearest or totals_s[member] < best_s}
 
@@ -168,8 +172,10 @@ def _evenness(here: Load | None, there: Load) -> float:
 
 def hindrance(member: Candidate, load: Load) -> str:
     """Returns why a live member cannot accept any session, or "" if it can."""
+    if member.mode == "draining":
+        return "drained"
     if member.mode not in SERVING:
-        return "drained" if member.mode == "draining" else member.mode or "unknown mode"
+        return member.mode or "unknown mode"
     if load.mode not in SERVING:
         return "stopping"
     return "" if load.has_quorum else "starting, or without a quorum"
@@ -177,7 +183,9 @@ def hindrance(member: Candidate, load: Load) -> str:
 
 def rank(member: Candidate, load: Load) -> tuple[bool, bool, Disk]:
     """Returns a member's rank. All new sessions go to the available members with the lowest rank."""
-    return load.disk >= Disk.STALLED, "standby" in (member.mode, load.mode), _disk_state(load)
+    is_stalled = load.disk >= Disk.STALLED
+    is_standby = "standby" in (member.mode, load.mode)
+    return is_stalled, is_standby, _disk_state(load)
 
 
 def _disk_state(load: Load) -> Disk:
@@ -190,7 +198,7 @@ def _disk_state(load: Load) -> Disk:
 class Router:
     """Makes the choices of the member `me`, and remembers the recent ones. Times are from any monotonic clock.
 
-    `announce` sends this member's load to all others immediately. Without it, each member would take a burst that
+    `announce` sends this member's load to all others immediately. Without it, each member would mistake a burst that
     arrives at all of them for one that arrives only at itself.
     """
 
@@ -201,7 +209,7 @@ class Router:
         self._arrivals = RecentCount(ARRIVALS_OVER_S)
         self._burst = RecentCount(SETTLE_S)
         self._kept = RecentCount(SETTLE_S)
-        self._announced = 0.0
+        self._announced_burst = 0.0
 
     def arrivals(self, now: float) -> tuple[int, int]:
         """Returns `Activity.arrivals` and `Activity.burst` for this member."""
@@ -229,11 +237,18 @@ class Router:
         before = self._burst.at(now)
         self._arrivals.add(now)
         self._burst.add(now)
-        self._announced = min(self._announced, before)
-        if before + 1 >= ARRIVALS_FACTOR * self._announced:
-            self._announced = before + 1
+        self._announced_burst = min(self._announced_burst, before)
+        if before + 1 >= ARRIVALS_FACTOR * self._announced_burst:
+            self._announced_burst = before + 1
             self._announce()
         return chosen
+
+
+class _SessionFloor(NamedTuple):
+    """A lower bound on a member's sessions, relative to the number routed to it, so that later sessions raise it."""
+
+    at: float
+    offset: int
 
 
 class Routed:
@@ -246,27 +261,27 @@ class Routed:
     """
 
     def __init__(self) -> None:
-        self._floors: dict[str, deque[tuple[float, int]]] = {}
+        self._floors: dict[str, deque[_SessionFloor]] = {}
         self._count: dict[str, int] = {}
 
     def note(self, member: str, reported_sessions: int, now: float) -> None:
         """Records that a session was routed to `member`, whose last report counted `reported_sessions`."""
         floors = self._floors.setdefault(member, deque())
         count = self._count.get(member, 0)
-        floor = reported_sessions - count  # relative to the count, so that later sessions raise it
-        while floors and floors[-1][1] <= floor:
+        offset = reported_sessions - count
+        while floors and floors[-1].offset <= offset:
             floors.pop()
-        floors.append((now, floor))
+        floors.append(_SessionFloor(now, offset))
         self._count[member] = count + 1
 
     def counts(self, loads: Mapping[str, Load], now: float) -> dict[str, int]:
         """Returns the `routed_since_report` argument of `choose` for these `loads`."""
         missing = {}
         for member, floors in list(self._floors.items()):
-            while floors and floors[0][0] < now - SETTLE_S:
+            while floors and floors[0].at < now - SETTLE_S:
                 floors.popleft()
             if not floors:
                 del self._floors[member], self._count[member]
             elif member in loads:
-                missing[member] = max(0, floors[0][1] + self._count[member] - loads[member].sessions)
+                missing[member] = max(0, floors[0].offset + self._count[member] - loads[member].sessions)
         return missing

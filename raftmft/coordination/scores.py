@@ -90,8 +90,11 @@ def scores(
         )
         for member, activity in activities.items()
     }
-    typical = sorted(pressures.values())[(len(pressures) - 1) // 2][0] if pressures else 0.0
-    idle = {member: activities[member].idle_sessions if len(activities) == len(weights) else 0 for member in weights}
+    typical = 0.0
+    if pressures:
+        typical, _ = sorted(pressures.values())[(len(pressures) - 1) // 2]  # the lower median
+    all_report_activity = len(activities) == len(weights)
+    idle = {member: activities[member].idle_sessions if all_report_activity else 0 for member in weights}
     sessions = {
         member: (counted_sessions(loads[member].sessions, idle[member]) + unreported.get(member, 0))
         * STANDARD_WEIGHT
@@ -109,7 +112,7 @@ def scores(
         leading = leader_share * max(busy, busyness(typical)) if member == leader else 0.0
         if busy >= SATURATED and busyness(typical) <= TYPICAL_AT_MOST:
             busy *= SATURATED_FACTOR
-        are_active = len(activities) == len(weights) and load.sessions - idle[member] > IDLE_SHARE * idle[member]
+        are_active = all_report_activity and load.sessions - idle[member] > IDLE_SHARE * idle[member]
         largest, cause = max(
             (sessions[member], "transfers" if are_active else "sessions"),
             (busy * full_charge, resource),
@@ -126,7 +129,8 @@ def _shared_percent(limits: list[tuple[int, int]]) -> int:
 
     Such a shortage is no reason to prefer any member, and would hide the other reasons.
     """
-    return min(limits)[1] if len(limits) > 1 and len(dict(limits)) == 1 else 0
+    is_shared = len(limits) > 1 and len({limit_id for limit_id, _ in limits}) == 1
+    return min(percent for _, percent in limits) if is_shared else 0
 
 
 class RecentCount:

@@ -24,4 +24,5 @@ EFFECTS = {
 
 def of_cluster(reachable: Sequence[int], voters: int) -> Shortage:
     """Returns the worst shortage in the best majority, given those of the reachable voters."""
-    return Shortage(min(Shortage.CRITICAL, max(sorted(reachable)[: voters // 2 + 1], default=0)))
+    best_majority = sorted(reachable)[: voters // 2 + 1]
+    return Shortage(min(Shortage.CRITICAL, max(best_majority, default=0)))

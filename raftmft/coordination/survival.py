@@ -76,7 +76,7 @@ class Member:
     has_single_zone_copies: bool = False
     """Whether it has acknowledged chunks in only one zone, which the other zones may not know that they lack."""
     unreachable: frozenset[str] = frozenset()
-    """The members to which it has no link, or cannot open a connection."""
+    """The members to which it has no peer link, or cannot open a connection."""
 
     @property
     def has_share(self) -> bool:
@@ -161,6 +161,7 @@ class ClusterModel:
     # --- what the cluster survives --------------------------------------------------------------------------------
     def obstacles(self, without: Collection[str] = ()) -> dict[Need, str]:
         """Returns what the cluster would lack without these members, and why. It is empty if the cluster would work."""
+        # The best side counts: one with a quorum, and then the one with the fewest obstacles.
         return min(map(self._obstacles_of, self.sides(without)), key=lambda found: (Need.QUORUM in found, len(found)))
 
     def obstacle(self, without: Collection[str] = ()) -> str:
@@ -219,11 +220,11 @@ class ClusterModel:
         remaining = [member for member in self._working if member.id not in without]
         if not any(member.unreachable for member in remaining):
             return [remaining]
-        broken = {one.id: sum(not one.is_linked_to(other) for other in remaining) for one in remaining}
-        remaining.sort(key=lambda member: broken[member.id])
+        broken_links = {one.id: sum(not one.is_linked_to(other) for other in remaining) for one in remaining}
+        remaining.sort(key=lambda member: broken_links[member.id])
         sides: list[Members] = []
         for first in remaining:
-            if broken[first.id] and not any(first in side for side in sides):
+            if broken_links[first.id] and not any(first in side for side in sides):
                 side = [first]
                 for member in remaining:
                     if member is not first and all(map(member.is_linked_to, side)):
@@ -267,6 +268,7 @@ class ClusterModel:
         }
 
     def _settled_copies(self, side: Members) -> int:
+        """Returns the fewest copies of a settled chunk on the side, judged by its owners or by its acknowledgments."""
         storing = [member for member in side if member.stores]
         incomplete = len(self.storing) - sum(member.has_share for member in storing)
         doubtful = len(self.storing) - sum(member.share is not Share.UNCHECKED for member in storing)
@@ -275,6 +277,7 @@ class ClusterModel:
         return max(0, self.copies - incomplete, self.lowest_quorum - doubtful)
 
     def _new_copies(self, side: Members) -> int:
+        """Returns the fewest copies of a new chunk on the side. Each lost storing member may have had one."""
         is_short = any(member.is_short for member in self._working)
         copies = self.usual_quorum if is_short else self.awaited_copies
         return copies - sum(member.stores for member in self._lost(side))
@@ -289,6 +292,7 @@ class ClusterModel:
         return has_settled and (self._new_copies(side) > 0 or are_new_spread)
 
     def _lost(self, side: Members) -> Members:
+        """Returns the working members that are not on the side."""
         remaining = {member.id for member in side}
         return [member for member in self._working if member.id not in remaining]
 

@@ -23,6 +23,7 @@ PROBE_AGAIN_S = 0.25
 QUICK_S = 0.05
 """A sync is quick if it takes less than this time."""
 PAUSE_SAMPLES = 240
+"""The samples of one minute."""
 GAP_S = 0.35
 """A longer silence of the leader is a gap."""
 GAPS_OVER_S = 15.0
@@ -69,7 +70,8 @@ class GapMeter:
         if term != self._term:
             self._term = term
             self._began_s.clear()
-        if now_s - heard_s > GAP_S + 2 * pause_s and heard_s > max(self._began_s, default=-math.inf):
+        is_in_gap = now_s - heard_s > GAP_S + 2 * pause_s
+        if is_in_gap and heard_s > max(self._began_s, default=-math.inf):  # each gap counts once
             self._began_s.append(heard_s)
         while self._began_s and now_s - self._began_s[0] > GAPS_OVER_S:
             self._began_s.popleft()

@@ -242,7 +242,7 @@ def test_a_lag_keeps_growing_if_repair_is_slower_than_the_uploads(fetched_per_s,
         meter.announce(1, MIB, second)
         meter.update(RepairState(second * fetched_per_s), second)
         assert meter.lag.is_growing == (is_growing and second >= 900)
-    assert len(meter._open) <= MAX_ANNOUNCEMENTS
+    assert len(meter._outstanding) <= MAX_ANNOUNCEMENTS
 
 
 async def test_a_pause_of_the_near_member_causes_no_resend_to_the_distant_one(autojump_clock):
