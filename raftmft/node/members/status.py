@@ -14,13 +14,13 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Sequence
-from dataclasses import replace
-from typing import Any
+from typing import Any, NamedTuple
 
 from raftmft.coordination import routing, scores
+from raftmft.coordination.distance import Distances
 from raftmft.coordination.partitions import describe_partitions
 from raftmft.coordination.shortage import EFFECTS, of_cluster
-from raftmft.coordination.survival import ClusterModel
+from raftmft.coordination.survival import ClusterModel, Members
 from raftmft.coordination.swim import Disk, Load
 from raftmft.core.members.registry import MemberRow
 from raftmft.node.chunks.space import describe_disk, files_bytes, percent_full
@@ -36,6 +36,18 @@ CHUNK_OVERHEAD_BYTES = 16 << 10
 """Copying a chunk takes about as long as copying this many bytes in addition to its content."""
 
 
+class _ContentState(NamedTuple):
+    """The storing members, and how many chunks lack a copy."""
+
+    living: list[MemberRow]
+    """Those that are not dead."""
+    dead: list[MemberRow]
+    cut_off_names: list[str]
+    missing: int
+    """The chunks that members report as missing, unless other members store those copies instead."""
+    under_replicated: int
+
+
 def describe(facts: Facts) -> dict[str, Any]:
     """Returns the status document."""
     document = _document(facts)
@@ -46,110 +58,82 @@ def describe(facts: Facts) -> dict[str, Any]:
 
 
 def _document(facts: Facts) -> dict[str, Any]:
-    storing = [m for m in facts.members if m.stores]
-    dead = [m for m in facts.members if facts.states.get(m.id) == "dead"]
-    dead_storing = [m for m in dead if m.stores]
     model = facts.model
-    replicas = model.copies
-    here = [m for m in storing if m not in dead]
-    roomy = [m for m in here if _disk(facts, m).has_space]
-    missing = sum(_load(facts, m, "missing_chunks") for m in (roomy if len(roomy) >= replicas else here))
     live = [m for m in model.members if facts.states.get(m.id) == "alive"]
-    cut_off = [m.name for m in live if m.stores and not m.is_working and not all(map(m.is_linked_to, live))]
-    # Assume the worst case: a member that is dead or cut off cannot report what it lacks.
-    under_replicated = max(missing, facts.chunk_count if dead_storing or cut_off else 0)
-    reasons = [f"member {m.name} is dead" for m in dead]
-    reasons += [f"member {m.name} is suspect" for m in facts.members if facts.states.get(m.id) == "suspect"]
-    reasons += facts.history_problems
-    partitions = describe_partitions(live)
-    reasons += partitions
-    failed = [m for m in facts.members if not facts.is_working(m)]
-    reasons += [
-        f"member {m.name} is {facts.condition_of(m)}: {facts.health_of(m).reason}"
-        for m in failed
-        if facts.states.get(m.id) == "alive"
-    ]
-    reasons += (lags := _lag_reasons(facts))
-    if missing:
-        reasons.append(
-            f"{counted(missing, 'chunk')} still {'needs' if missing == 1 else 'need'} to be copied (raftmft "
-            "file list --damaged lists the files)"
-        )
-    reasons += _shortage_reasons(facts)
-    # A stalled disk is omitted, because it is reported as part of the member's health.
-    disk_reasons = {
-        m: _disk_reason(facts, m) for m in facts.members if m not in dead and _disk(facts, m) is not Disk.STALLED
-    }
-    is_well = not reasons and all(_disk(facts, m) <= Disk.FILLING for m in disk_reasons)
-    reasons += filter(None, disk_reasons.values())
-    slow_lines = _slow_line_reasons(facts)
-    reasons += slow_lines
-    # The panel (web/pages/cluster.js) selects these reasons by the word "UDP".
-    reasons += [
-        f"member {m.name} answers by TCP but not by UDP: firewall? (raftmft doctor)"
-        for m in facts.members
-        if m.id in facts.without_udp and m not in dead
-    ]
-    serving = _serving(facts)
-    scored = _scores(facts, [m for m in facts.members if serving[m.id]["serves"]])
+    content = _content_state(facts, model, live)
     copies = count_copies(facts.members, facts.replicas, facts.is_replicas_set)
+    non_voters = sorted(m.name for m in facts.members if m.joined and m.id not in facts.voters)
+
+    partitions = describe_partitions(live)
+    outage = _outage_reasons(facts, model, has_partitions=bool(partitions), has_non_voters=bool(non_voters))
+    lags = _lag_reasons(facts)
+    shortages = _shortage_reasons(facts)
+    slow_lines = _slow_line_reasons(facts)
+    # A stalled disk is omitted, because it is reported as part of the member's health.
+    with_disks = [m for m in facts.members if not _is_dead(facts, m) and _disk(facts, m) is not Disk.STALLED]
     warnings = [f"{copies.text} ({copies.advice})"] if copies.are_too_few else []
     warnings += _rule_warnings(facts.broken_rules)
-    reasons += warnings
-    non_voters = sorted(m.name for m in facts.members if m.joined and m.id not in facts.voters)
-    availability = "ok" if is_well else "degraded"
-    if not facts.has_quorum or facts.leader is None:
+    degradations = [
+        *_liveness_reasons(facts),
+        *facts.history_problems,
+        *partitions,
+        *_health_reasons(facts),
+        *lags,
+        *_missing_reasons(content.missing),
+        *shortages,
+    ]
+    disk_reasons = filter(None, (_disk_reason(facts, m) for m in with_disks))
+    reasons = [*outage, *degradations, *disk_reasons, *slow_lines, *_udp_reasons(facts), *warnings]
+
+    if outage:
         availability = "no-quorum"
-        if partitions and sum(facts.states.get(voter) == "alive" for voter in facts.voters) >= model.majority:
-            reasons.insert(0, "this member is cut off, but the other side may be serving (run raftmft status there)")
-        else:
-            reasons.insert(0, f"a majority of the {'voters' if non_voters else 'members'} is unreachable")
-    elif facts.is_blocked:
-        availability = "no-quorum"
-        reasons.insert(0, "nothing can be committed, although a majority of the voters answers")
+    elif degradations or any(_disk(facts, m) > Disk.FILLING for m in with_disks):
+        availability = "degraded"
+    else:
+        availability = "ok"
     lacks_protection = copies.are_too_few or any(rule.affects_inspection for rule in facts.broken_rules)
     verdict = "degraded" if availability == "ok" and lacks_protection else availability
-    voting = [m for m in facts.members if m.id in facts.voters]
-    disks = replicas - 1 if not under_replicated else max(0, model.usual_quorum - 1 - len(dead_storing))
-    disks = max(0, min(disks, model.proven_copies() - 1))
+
     tolerated = model.tolerance()
     names = {m.id: m.name for m in facts.members}
-    to_copy = _to_copy(facts, here)
+    loads = [facts.load_of(m) for m in content.living]
+    serving = _serving(facts)
+    scored = _scores(facts, [m for m in facts.members if serving[m.id]["serves"]])
     return {
         "cluster": facts.cluster,
         "verdict": verdict,
         "availability": availability,
         "reasons": reasons,
-        "member_problems": [*facts.history_problems, *partitions, *slow_lines, *_shortage_reasons(facts), *lags],
+        "member_problems": [*facts.history_problems, *partitions, *slow_lines, *shortages, *lags],
         "configuration_warnings": warnings,
         "copies": copies._asdict(),
         "broken_rules": [
             {"name": rule.name, "problems": rule.problems, "affects_inspection": rule.affects_inspection}
             for rule in facts.broken_rules
         ],
-        "leader": names.get(facts.leader or "", None),
+        "leader": names.get(facts.leader or ""),
         "term": facts.term,
         "commit_index": facts.commit_index,
-        "can_lose": {"members": tolerated.members, "disks": disks},
+        "can_lose": {"members": tolerated.members, "disks": _tolerated_disks(model, content)},
         "can_lose_note": tolerated.note,
         "voting": {
-            "voters": sorted(m.name for m in voting),
+            "voters": sorted(m.name for m in facts.members if m.id in facts.voters),
             "non_voters": non_voters,
             "quorum": model.majority,
             "limit": facts.voter_limit,
         },
-        "under_replicated": under_replicated,
+        "under_replicated": content.under_replicated,
         "feature_level": facts.level,
         "under_replicated_note": (
-            _dead_copies_note(facts, dead_storing, len(here), replicas)
-            or _cut_off_note(facts, cut_off)
-            or _full_disks_note(to_copy["chunks"] - missing)
+            _dead_copies_note(facts, content.dead, len(content.living), model.copies)
+            or _cut_off_note(facts, content.cut_off_names)
+            or _full_disks_note(sum(load.missing_chunks for load in loads) - content.missing)
         ),
         "zones": _zones(model),
-        "live_bytes": sum(_load(facts, m, "live_mib") for m in here) << 20,
-        "reclaimable_bytes": sum(_load(facts, m, "reclaimable_mib") for m in here) << 20,
-        "room_bytes": files_bytes([_room(facts, m) for m in here], min(replicas, len(here))),
-        "to_copy": to_copy,
+        "live_bytes": sum(load.live_mib for load in loads) << 20,
+        "reclaimable_bytes": sum(load.reclaimable_mib for load in loads) << 20,
+        "room_bytes": files_bytes([_room_bytes(load) for load in loads], min(model.copies, len(loads))),
+        "to_copy": _to_copy(facts, loads),
         "members": [
             _member(facts, m) | _health(facts, m) | _distance(facts, m) | serving[m.id] | scored[m.id]
             for m in sorted(facts.members, key=lambda m: m.name)
@@ -164,8 +148,72 @@ def hindrance(facts: Facts, member: MemberRow) -> str:
     return routing.hindrance(member, facts.load_of(member)) if member.joined else "joining"
 
 
-def _zones(model: ClusterModel) -> list[dict[str, Any]]:
-    zones = []
+def _is_dead(facts: Facts, member: MemberRow) -> bool:
+    return facts.states.get(member.id) == "dead"
+
+
+def _content_state(facts: Facts, model: ClusterModel, live: Members) -> _ContentState:
+    living = [m for m in facts.members if m.stores and not _is_dead(facts, m)]
+    dead = [m for m in facts.members if m.stores and _is_dead(facts, m)]
+    with_space = [m for m in living if _disk(facts, m).has_space]
+    needed = with_space if len(with_space) >= model.copies else living
+    missing = sum(facts.load_of(m).missing_chunks for m in needed)
+    cut_off = [m.name for m in live if m.stores and not m.is_working and not all(map(m.is_linked_to, live))]
+    # Assume the worst case: a member that is dead or cut off cannot report what it lacks.
+    under_replicated = max(missing, facts.chunk_count if dead or cut_off else 0)
+    return _ContentState(living, dead, cut_off, missing, under_replicated)
+
+
+def _tolerated_disks(model: ClusterModel, content: _ContentState) -> int:
+    """Returns how many more disks may be lost. An under-replicated chunk may have only its write quorum."""
+    copies = model.usual_quorum - len(content.dead) if content.under_replicated else model.copies
+    return max(0, min(copies, model.proven_copies()) - 1)
+
+
+def _outage_reasons(facts: Facts, model: ClusterModel, *, has_partitions: bool, has_non_voters: bool) -> list[str]:
+    """Returns the one reason why this member cannot commit, or none if it can."""
+    if facts.can_commit:
+        return []
+    if facts.has_quorum and facts.leader is not None:
+        return ["nothing can be committed, although a majority of the voters answers"]
+    if has_partitions and sum(facts.states.get(voter) == "alive" for voter in facts.voters) >= model.majority:
+        return ["this member is cut off, but the other side may be serving (run raftmft status there)"]
+    return [f"a majority of the {'voters' if has_non_voters else 'members'} is unreachable"]
+
+
+def _liveness_reasons(facts: Facts) -> list[str]:
+    dead = [f"member {m.name} is dead" for m in facts.members if _is_dead(facts, m)]
+    return dead + [f"member {m.name} is suspect" for m in facts.members if facts.states.get(m.id) == "suspect"]
+
+
+def _health_reasons(facts: Facts) -> list[str]:
+    return [
+        f"member {m.name} is {facts.condition_of(m)}: {facts.health_of(m).reason}"
+        for m in facts.members
+        if facts.states.get(m.id) == "alive" and not facts.is_working(m)
+    ]
+
+
+def _missing_reasons(chunks: int) -> list[str]:
+    if not chunks:
+        return []
+    return [
+        f"{counted(chunks, 'chunk')} still {'needs' if chunks == 1 else 'need'} to be copied (raftmft "
+        "file list --damaged lists the files)"
+    ]
+
+
+def _udp_reasons(facts: Facts) -> list[str]:
+    # The panel (web/pages/cluster.js) selects these reasons by the word "UDP".
+    return [
+        f"member {m.name} answers by TCP but not by UDP: firewall? (raftmft doctor)"
+        for m in facts.members
+        if m.id in facts.without_udp and not _is_dead(facts, m)
+    ]
+
+
+def _zones(model: ClusterModel) -> list[dict[str, object]]:
+    zones: list[dict[str, object]] = []
     for zone in sorted({member.zone for member in model.members} - {""}):
         names = sorted(member.name for member in model.members if member.zone == zone)
         reason = model.zone_obstacle(zone)
@@ -218,7 +266,7 @@ def _rule_warnings(rules: Sequence[BrokenRule]) -> list[str]:
     return lines
 
 
-def _serving(facts: Facts) -> dict[str, dict[str, Any]]:
+def _serving(facts: Facts) -> dict[str, dict[str, object]]:
     """Returns, by member id, whether the member receives new sessions and why."""
     ranks = {
         m.id: (not facts.is_working(m), routing.rank(m, facts.load_of(m)))
@@ -231,7 +279,8 @@ def _serving(facts: Facts) -> dict[str, dict[str, Any]]:
         if member.id not in ranks:
             return hindrance(facts, member)
         if not facts.is_working(member):
-            return facts.condition_of(member) + ", but no healthy member can serve" * (ranks[member.id] == best)
+            condition = facts.condition_of(member)
+            return f"{condition}, but no healthy member can serve" if ranks[member.id] == best else condition
         if ranks[member.id] != best:
             return "standby" if member.mode == "standby" else "its disk is full or does not respond"
         if member.mode == "standby":
@@ -241,59 +290,49 @@ def _serving(facts: Facts) -> dict[str, dict[str, Any]]:
     return {m.id: {"serves": m.id in ranks and ranks[m.id] == best, "why": why(m)} for m in facts.members}
 
 
-def _scores(facts: Facts, serving: Sequence[MemberRow]) -> dict[str, dict[str, Any]]:
+def _scores(facts: Facts, serving: Sequence[MemberRow]) -> dict[str, dict[str, object]]:
     """Returns each member's routing score by id. Only the members that receive new sessions have one."""
-    found = scores.scores(
-        {m.id: m.weight for m in serving}, {m.id: facts.load_of(m) for m in serving}, {}, facts.leader
-    )
-    return {
-        m.id: {"score": round(found[m.id].value, 1), "score_cause": found[m.id].cause}
-        if m.id in found
-        else {"score": None, "score_cause": ""}
-        for m in facts.members
-    }
+    weights = {m.id: m.weight for m in serving}
+    loads = {m.id: facts.load_of(m) for m in serving}
+    described: dict[str, dict[str, object]] = {m.id: {"score": None, "score_cause": ""} for m in facts.members}
+    for member, score in scores.scores(weights, loads, unreported={}, leader=facts.leader).items():
+        described[member] = {"score": round(score.value, 1), "score_cause": score.cause}
+    return described
 
 
-def _health(facts: Facts, member: MemberRow) -> dict[str, Any]:
+def _health(facts: Facts, member: MemberRow) -> dict[str, object]:
     health = facts.health_of(member)
-    times = {"log_sync_s": health.log_sync_s, "content_sync_s": health.content_sync_s, "lag_s": health.lag_s}
     return {
         "health": health.condition.value,
         "health_reason": health.reason,
         "has_share": facts.is_reporting(member) and (not member.stores or facts.has_share(member)),
-        **{key: None if seconds is None else round(float(seconds), 3) for key, seconds in times.items()},
+        "log_sync_s": _rounded(health.log_sync_s, 3),
+        "content_sync_s": _rounded(health.content_sync_s, 3),
+        "lag_s": _rounded(health.lag_s, 3),
     }
 
 
-def _distance(facts: Facts, member: MemberRow) -> dict[str, Any]:
-    distances = facts.distances
-    is_known = facts.is_reporting(member)
-    times = {"round_trip_s": distances.round_trips_s, "majority_round_trip_s": distances.to_majority_s}
+def _distance(facts: Facts, member: MemberRow) -> dict[str, object]:
+    distances = facts.distances if facts.is_reporting(member) else Distances()
     return {
-        "is_distant": is_known and member.id in distances.distant,
-        "distance_reason": distances.reason(member.id) if is_known else "",
-        **{
-            key: round(known_s[member.id], 6) if is_known and member.id in known_s else None
-            for key, known_s in times.items()
-        },
+        "is_distant": member.id in distances.distant,
+        "distance_reason": distances.reason(member.id),
+        "round_trip_s": _rounded(distances.round_trips_s.get(member.id), 6),
+        "majority_round_trip_s": _rounded(distances.to_majority_s.get(member.id), 6),
     }
 
 
-def _load(facts: Facts, member: MemberRow, what: str) -> int:
-    return int(facts.loads.get(member.id, {}).get(what, 0))
+def _rounded(seconds: float | None, digits: int) -> float | None:
+    return None if seconds is None else round(float(seconds), digits)
 
 
-def _room(facts: Facts, member: MemberRow) -> int:
+def _room_bytes(load: Load) -> int:
     """Returns the bytes available for content. Version 0.1.0 reports only the free space."""
-    return (
-        _load(facts, member, "room_mib") << 20
-        if _load(facts, member, "disk_mib")
-        else _load(facts, member, "disk_free")
-    )
+    return load.room_mib << 20 if load.disk_mib else load.disk_free
 
 
 def _disk(facts: Facts, member: MemberRow) -> Disk:
-    return Disk(_load(facts, member, "disk"))
+    return Disk(facts.load_of(member).disk)
 
 
 def _shortage_reasons(facts: Facts) -> list[str]:
@@ -320,29 +359,29 @@ def _slow_line_reasons(facts: Facts) -> list[str]:
 
 
 def _lag_reasons(facts: Facts) -> list[str]:
-    return [
-        f"copies on member {m.name} have lagged for {age_text(lag.seconds)} because of its line"
-        + (
-            f", now by {size_text(lag.size)}: recent uploads are only on other members"
-            if lag.size
-            else "; it is checking that it has caught up"
-        )
-        for m in facts.members
-        if (lag := facts.copy_lag_of(m))
-    ]
+    reasons = []
+    for member in facts.members:
+        if lag := facts.copy_lag_of(member):
+            text = f"copies on member {member.name} have lagged for {age_text(lag.seconds)} because of its line"
+            if lag.size:
+                text += f", now by {size_text(lag.size)}: recent uploads are only on other members"
+            else:
+                text += "; it is checking that it has caught up"
+            reasons.append(text)
+    return reasons
 
 
 def _disk_reason(facts: Facts, member: MemberRow) -> str:
-    size = _load(facts, member, "disk_mib") << 20
-    return describe_disk(member.name, _disk(facts, member), percent_full(size, _load(facts, member, "disk_free")))
+    load = facts.load_of(member)
+    return describe_disk(member.name, Disk(load.disk), percent_full(load.disk_mib << 20, load.disk_free))
 
 
-def _to_copy(facts: Facts, members: Sequence[MemberRow]) -> dict[str, Any]:
-    """Returns what these members lack, and how long the slowest will take at its current rate.
+def _to_copy(facts: Facts, loads: Sequence[Load]) -> dict[str, int | None]:
+    """Returns what the members with these loads lack, and how long the slowest will take at its current rate.
 
     The time is None without progress.
     """
-    loads = [load for load in map(facts.load_of, members) if load.missing_chunks]
+    loads = [load for load in loads if load.missing_chunks]
     unsized = sum(load.missing_chunks for load in loads if not load.missing_bytes)
     size = sum(load.missing_bytes for load in loads) + unsized * facts.content_bytes // max(1, facts.chunk_count)
     waits = [_remaining_s(load, facts.repair_bytes_per_s) for load in loads]
@@ -359,46 +398,46 @@ def _remaining_s(load: Load, limit_bytes_per_s: int) -> int | None:
         return None
     if not load.missing_bytes:
         return 60 * load.missing_chunks // load.copied_per_min
-    overhead = 0 if 0 < limit_bytes_per_s < 2 * load.copied_bytes_per_s else CHUNK_OVERHEAD_BYTES
+    is_near_limit = 0 < limit_bytes_per_s < 2 * load.copied_bytes_per_s
+    overhead = 0 if is_near_limit else CHUNK_OVERHEAD_BYTES
     per_s = load.copied_bytes_per_s + overhead * load.copied_per_min // 60
     at_limit_s = load.missing_bytes // limit_bytes_per_s if limit_bytes_per_s else 0
     return max(at_limit_s, (load.missing_bytes + overhead * load.missing_chunks) // per_s)
 
 
-def _member(facts: Facts, member: MemberRow) -> dict[str, Any]:
-    applied_index = _load(facts, member, "applied_index")  # the last known one, which remains a lower bound
-    version = facts.loads.get(member.id, {}).get("version") or member.version
-    if not (is_reporting := facts.is_reporting(member)):
-        facts = replace(facts, loads={})
-    load = facts.loads.get(member.id, {})
+def _role(facts: Facts, member: MemberRow) -> str:
     if member.id == facts.leader:
-        role = "leader"
-    elif member.id not in facts.voters:
-        role = "non-voter" if member.joined else "learner"
-    else:
-        role = "witness" if member.is_witness else "follower"
-    sessions = load.get("sessions")
+        return "leader"
+    if member.id not in facts.voters:
+        return "non-voter" if member.joined else "learner"
+    return "witness" if member.is_witness else "follower"
+
+
+def _member(facts: Facts, member: MemberRow) -> dict[str, object]:
+    is_reporting = facts.is_reporting(member)
+    last_load = facts.load_of(member)
+    load = last_load if is_reporting else Load()
+    reports_sessions = is_reporting and "sessions" in facts.loads[member.id]
+    lag = facts.copy_lag_of(member)
     return {
         "name": member.name,
         "zone": member.zone,
         "mode": member.mode,
-        "role": role,
+        "role": _role(facts, member),
         "state": facts.states.get(member.id, "dead"),
         "is_reporting": is_reporting,
-        "applied_index": applied_index,
-        "sessions": facts.recorded_sessions.get(member.id, 0) if sessions is None else sessions,
-        "load": round(float(load.get("cpu", 0.0)), 3),
-        "disk_free_bytes": load.get("disk_free", 0),
-        "version": version,
+        "applied_index": last_load.applied_index,  # the last known one remains a lower bound
+        "sessions": load.sessions if reports_sessions else facts.recorded_sessions.get(member.id, 0),
+        "load": round(float(load.cpu), 3),
+        "disk_free_bytes": load.disk_free,
+        "version": last_load.version or member.version,
         "feature_level": member.supports,
-        "is_wrapped": bool(load.get("is_wrapped")) if is_reporting else None,
-        "disk": _disk(facts, member).name.lower() if is_reporting else "unknown",
-        "disk_size_bytes": _load(facts, member, "disk_mib") << 20,
-        "room_bytes": _room(facts, member),
-        "live_bytes": _load(facts, member, "live_mib") << 20,
-        "reclaimable_bytes": _load(facts, member, "reclaimable_mib") << 20,
-        "missing_chunks": _load(facts, member, "missing_chunks"),
-        "copy_lag": {"bytes": lag.size, "seconds": lag.seconds, "is_growing": lag.is_growing}
-        if (lag := facts.copy_lag_of(member))
-        else None,
+        "is_wrapped": load.is_wrapped if is_reporting else None,
+        "disk": Disk(load.disk).name.lower() if is_reporting else "unknown",
+        "disk_size_bytes": load.disk_mib << 20,
+        "room_bytes": _room_bytes(load),
+        "live_bytes": load.live_mib << 20,
+        "reclaimable_bytes": load.reclaimable_mib << 20,
+        "missing_chunks": load.missing_chunks,
+        "copy_lag": {"bytes": lag.size, "seconds": lag.seconds, "is_growing": lag.is_growing} if lag else None,
     }
