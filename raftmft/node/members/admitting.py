@@ -26,7 +26,7 @@ from raftmft.wire.token import hash_of
 DEAD_WAIT_S = 4.5
 """How long to wait for a member that has just stopped to be declared dead. Less than joining.ANSWER_LIMIT_S."""
 LOOK_EVERY_S = 0.1
-_SPEC = ("id", "name", "host", "peer_port", "gossip_port", "sftp_port", "fingerprint", "mode", "weight")
+_SPEC_FIELDS = ("id", "name", "host", "peer_port", "gossip_port", "sftp_port", "fingerprint", "mode", "weight")
 
 
 class Admitting:
@@ -69,29 +69,29 @@ class Admitting:
         member = _id_of(request.public_key)
         certificate = sign_member(self._authority.for_members(), member, request.public_key)
         spec = MemberSpec(
-            member,
-            request.name,
-            request.host,
-            request.peer_port,
-            request.gossip_port,
-            request.sftp_port,
-            fingerprint_of_pem(certificate),
+            id=member,
+            name=request.name,
+            host=request.host,
+            peer_port=request.peer_port,
+            gossip_port=request.gossip_port,
+            sftp_port=request.sftp_port,
+            fingerprint=fingerprint_of_pem(certificate),
         )
-        replaces = await self._dead_one(request.name, member) if request.replace else ""
+        replaces = await self._await_dead_namesake(request.name, member) if request.replace else ""
         admitted = await self._epoch.value(
             MemberAdmit(
-                hash_of(request.secret),
-                hashlib.sha256(request.public_key).hexdigest(),
-                spec,
-                int(expires_at(certificate).timestamp() * 1000),
-                request.version,
-                request.supports,
-                replaces,
+                token=hash_of(request.secret),
+                key=hashlib.sha256(request.public_key).hexdigest(),
+                member=spec,
+                not_after_ms=_expiry_ms(certificate),
+                version=request.version,
+                supports=request.supports,
+                replaces=replaces,
             )
         )
-        return self._all(admitted["member"], admitted["mode"], certificate)
+        return self._admitted(admitted["member"], admitted["mode"], certificate)
 
-    async def _dead_one(self, name: str, member: str) -> str:
+    async def _await_dead_namesake(self, name: str, member: str) -> str:
         """Waits up to DEAD_WAIT_S for the member with this name to be dead, and returns its id.
 
         Returns "" if no other member has the name, and raises RaftmftError if that member stays alive.
@@ -121,8 +121,8 @@ class Admitting:
         await self._epoch.barrier()
         machine = self._state.machine
         authority = self._authority.file_content()
-        said = statement(machine.settings.cluster_id, request.member, request.public_key, request.clock_ms)
-        if not is_signed_by(request.certificate, authority, said, request.signature):
+        signed_text = statement(machine.settings.cluster_id, request.member, request.public_key, request.clock_ms)
+        if not is_signed_by(request.certificate, authority, signed_text, request.signature):
             raise RaftmftError("the renewal request is not signed by the key of a certificate of this cluster")
         listed = machine.certificates.listed().get(fingerprint_of_pem(request.certificate))
         member = machine.members.get(request.member)
@@ -132,12 +132,10 @@ class Admitting:
                 "and join this host again"
             )
         certificate = sign_member(self._authority.for_members(), member.id, request.public_key)
-        await self._epoch.value(
-            CertAdd(member.id, fingerprint_of_pem(certificate), int(expires_at(certificate).timestamp() * 1000))
-        )
-        # The request does not name its addressee, so a removed host may have forwarded it.
+        await self._epoch.value(CertAdd(member.id, fingerprint_of_pem(certificate), _expiry_ms(certificate)))
+        # Send no secrets: the request does not name its addressee, so a removed host may have forwarded it.
         return replace(
-            self._all(member.id, member.mode, certificate), cluster_key=b"", sealed_host_key=b"", sealed_ca_key=b""
+            self._admitted(member.id, member.mode, certificate), cluster_key=b"", sealed_host_key=b"", sealed_ca_key=b""
         )
 
     async def take_back(self, table: dict[str, Any], ensure_stopped: Callable[[str], Awaitable[None]]) -> Admitted:
@@ -148,69 +146,72 @@ class Admitting:
         """
         request = decode_return(table)
         check_clock(request.clock_ms, self._clock_ms(), "this cluster")
+        # The response contains the cluster key, so a removed host must not be able to forward the request.
         if request.asked != fingerprint_of_pem(self._files.certificate.read_bytes()):
             raise RaftmftError("the request was addressed to another member")
         await self._epoch.barrier()
         machine = self._state.machine
         authority = self._authority.file_content()
-        said = return_statement(machine.settings.cluster_id, request)
-        if not is_signed_by(request.certificate, authority, said, request.signature):
+        signed_text = return_statement(machine.settings.cluster_id, request)
+        if not is_signed_by(request.certificate, authority, signed_text, request.signature):
             raise RaftmftError("the rejoin request is not signed by the key of a certificate of this cluster")
-        member = f"{request.member.partition(HEIR)[0]}{HEIR}{_id_of(request.public_key)}"
-        shown = fingerprint_of_pem(request.certificate)
-        if machine.members.get(member) is None and machine.certificates.listed().get(shown) != request.member:
+        original_id, _, _ = request.member.partition(HEIR)
+        member = f"{original_id}{HEIR}{_id_of(request.public_key)}"
+        old_fingerprint = fingerprint_of_pem(request.certificate)
+        is_repeated = machine.members.get(member) is not None
+        if not is_repeated and machine.certificates.listed().get(old_fingerprint) != request.member:
             raise RaftmftError(NOT_LISTED)
         certificate = sign_member(self._authority.for_members(), member, request.public_key)
-        if not is_signed_by(certificate, authority, said, request.proof):
+        if not is_signed_by(certificate, authority, signed_text, request.proof):
             raise RaftmftError("the rejoin request is not signed by the new key")
         await ensure_stopped(request.member)
         spec = MemberSpec(
-            member,
-            "",
-            request.host,
-            request.peer_port,
-            request.gossip_port,
-            request.sftp_port,
-            fingerprint_of_pem(certificate),
+            id=member,
+            name="",
+            host=request.host,
+            peer_port=request.peer_port,
+            gossip_port=request.gossip_port,
+            sftp_port=request.sftp_port,
+            fingerprint=fingerprint_of_pem(certificate),
         )
         admitted = await self._epoch.value(
             MemberReturn(
-                request.member,
-                shown,
-                spec,
-                int(expires_at(certificate).timestamp() * 1000),
-                request.version,
-                request.supports,
+                member=request.member,
+                certificate=old_fingerprint,
+                spec=spec,
+                not_after_ms=_expiry_ms(certificate),
+                version=request.version,
+                supports=request.supports,
             )
         )
-        return self._all(admitted["member"], admitted["mode"], certificate)
+        return self._admitted(admitted["member"], admitted["mode"], certificate)
 
-    def _all(self, member: str, mode: str, certificate: bytes) -> Admitted:
+    def _admitted(self, member: str, mode: str, certificate: bytes) -> Admitted:
         settings = self._state.machine.settings
-        shown = self._shown()
+        fingerprints = self._member_fingerprints()
         members = [
-            {name: value for name, value in asdict(row).items() if name in _SPEC}
-            | {"fingerprint": shown.get(row.id, row.fingerprint)}
+            {name: value for name, value in asdict(row).items() if name in _SPEC_FIELDS}
+            | {"fingerprint": fingerprints.get(row.id, row.fingerprint)}
             for row in self._state.machine.members.list()
         ]
         # Read the key and the sealed secrets together, because the key may have been rotated since the signing.
         return Admitted(
-            member,
-            mode,
-            settings.cluster,
-            settings.cluster_id,
-            settings.replicas,
-            certificate,
-            settings.key,
-            self._cluster_key(),
-            settings.host_public_key,
-            settings.sealed_host_key,
-            settings.sealed_ca_key,
-            members,
-            settings.is_paused,
+            member=member,
+            mode=mode,
+            cluster=settings.cluster,
+            cluster_id=settings.cluster_id,
+            replicas=settings.replicas,
+            certificate=certificate,
+            key_name=settings.key,
+            cluster_key=self._cluster_key(),
+            host_public_key=settings.host_public_key,
+            sealed_host_key=settings.sealed_host_key,
+            sealed_ca_key=settings.sealed_ca_key,
+            members=members,
+            is_paused=settings.is_paused,
         )
 
-    def _shown(self) -> dict[str, str]:
+    def _member_fingerprints(self) -> dict[str, str]:
         """Returns, by member id, the fingerprint by which a new member will recognize each member.
 
         This is the oldest listed certificate that has not expired, because during a renewal it endorses the next one
@@ -218,11 +219,14 @@ class Admitting:
         be used, because it is retired at the first renewal.
         """
         now = self._clock_ms()
-        found = dict[str, str]()
         rows = [row for row in self._state.machine.certificates.list() if row.state == LISTED]
-        for row in [*rows, *(row for row in reversed(rows) if not 0 < row.not_after_ms <= now)]:
-            found[row.member] = row.fingerprint
-        return found
+        newest = {row.member: row.fingerprint for row in rows}
+        oldest_unexpired = {row.member: row.fingerprint for row in reversed(rows) if not 0 < row.not_after_ms <= now}
+        return newest | oldest_unexpired
+
+
+def _expiry_ms(certificate: bytes) -> int:
+    return int(expires_at(certificate).timestamp() * 1000)
 
 
 def _id_of(public_key: bytes) -> str:

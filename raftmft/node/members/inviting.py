@@ -41,9 +41,13 @@ class Inviting:
         secret = secrets.token_bytes(SECRET_BYTES)
         members = sorted(self._view.members(), key=lambda m: (m.id != self._seed.me, not self._view.alive(m.id)))
         addresses = tuple(address_text(m.host, m.peer_port) for m in members)[:MAX_ADDRESSES]
-        pinned = fingerprint_of_pem(self._authority.rows()[0].certificate.encode())
         token = JoinToken(
-            self._seed.cluster_id, pinned, secret, 0, addresses, proof_key(self._cluster_key(), hash_of(secret))
+            cluster_id=self._seed.cluster_id,
+            ca_fingerprint=fingerprint_of_pem(self._authority.rows()[0].certificate.encode()),
+            secret=secret,
+            expires_ms=0,  # known after the commit
+            addresses=addresses,
+            proof_key=proof_key(self._cluster_key(), hash_of(secret)),
         )
         made = await self._epoch.value(TokenCreate(token.hash, mode, ttl_s * 1000, actor))
         return replace(token, expires_ms=int(made["expires_ms"]))
@@ -54,4 +58,4 @@ class Inviting:
         if self._view.has_quorum():
             with trio.move_on_after(LIMIT_S / 2), suppress(RaftmftError):
                 token = encode_token(await self.token("active", BY_SECRET_TTL_S, "join secret"))
-        return DiscoveryReply(self._seed.member(self._seed.me).name, False, token)
+        return DiscoveryReply(self._seed.member(self._seed.me).name, is_blank=False, token=token)

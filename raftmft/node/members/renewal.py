@@ -23,8 +23,8 @@ from cryptography import x509
 from raftmft.cluster.authority_file import is_issued_by
 from raftmft.cluster.certificates import (
     CertificateFiles,
-    Issued,
     expires_at,
+    fingerprint_of_pem,
     issue_member,
     load_member,
     write_file,
@@ -85,7 +85,7 @@ class Renewal:
 
     async def step(self) -> None:
         """Renews the certificate if it is due, and retires unused ones. Raises RaftmftError or OSError."""
-        await self._tell()
+        await self._ensure_listed()
         if self._is_due(utc(self._clock_ms())) and self._is_due(await self._cluster_time()):
             await self.renew()
         async with self._one_at_a_time:  # a renewal in progress lists a certificate that is not in use yet
@@ -103,7 +103,7 @@ class Renewal:
         await self._epoch.barrier(timed=True)
         return utc(self._state.machine.stamp_ms or self._clock_ms())
 
-    def _load(self) -> None:
+    def _reload(self) -> None:
         for reload in self._reloads:
             reload(self._files)
 
@@ -117,11 +117,11 @@ class Renewal:
     async def _trust(self, content: bytes) -> None:
         if content != self._trusted:
             await trio.to_thread.run_sync(lambda: write_file(self._files.authority, content, mode=0o644))
-            self._load()
+            self._reload()
             self._trusted = content
 
     async def adopt(self) -> None:
-        """Gets a certificate of the current CA if necessary, and reports that. Raises RaftmftError or OSError."""
+        """Gets a certificate of the current CA if necessary, and commits that. Raises RaftmftError or OSError."""
         current = self._authority.rows()[0].certificate
         if not is_issued_by(
             x509.load_pem_x509_certificate(self._files.certificate.read_bytes()),
@@ -129,7 +129,7 @@ class Renewal:
         ):
             await self.renew()
         async with self._one_at_a_time:
-            self._load()  # an earlier attempt may have failed after it had replaced the files
+            self._reload()  # an earlier attempt may have failed after it had replaced the files
             await self._retire_others()
             await self._epoch.value(AuthorityAdopt(self._me, current))
 
@@ -151,9 +151,10 @@ class Renewal:
             issued = replace(issued, certificate=succeed(old, issued.certificate, self._cluster_id, self._me))
             await trio.to_thread.run_sync(archive_chain, self._files)
             await trio.to_thread.run_sync(prepare, self._files, issued)
+            # Commit before the switch, and retire after it: the certificate in use must always be a listed one.
             await self._add(issued.certificate, issued.fingerprint)
             await trio.to_thread.run_sync(take, self._files)
-            self._load()
+            self._reload()
             log.info(
                 "renewed this member's certificate: %s, valid until %s",
                 issued.fingerprint[:16],
@@ -162,10 +163,10 @@ class Renewal:
             await self._retire_others()
             return issued.fingerprint
 
-    async def _tell(self) -> None:
+    async def _ensure_listed(self) -> None:
         """Ensures that the replicated state lists the current certificate with its expiry time."""
         certificate = self._files.certificate.read_bytes()
-        used = Issued(certificate, b"").fingerprint
+        used = fingerprint_of_pem(certificate)
         row = self._state.machine.certificates.get(used)
         if row is None or row.not_after_ms == 0:
             await self._add(certificate, used)
@@ -181,7 +182,7 @@ class Renewal:
             await self._epoch.value(command)
 
     async def _retire_others(self) -> None:
-        used = Issued(self._files.certificate.read_bytes(), b"").fingerprint
+        used = fingerprint_of_pem(self._files.certificate.read_bytes())
         listed = self._state.machine.certificates.listed()
         if listed.get(used) != self._me:
             return

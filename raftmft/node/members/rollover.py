@@ -31,7 +31,7 @@ MARGIN_MS = DAY_MS
 LOOK_EVERY_S = 60.0
 RETRY_S = 2.0
 STAGGER_S = 1.0
-"""A renewal reopens the member's links, so members renew this far apart."""
+"""A renewal reopens the member's peer links, so members renew this far apart."""
 KEY_WAIT_S = 4.0
 KEY_POLL_S = 0.05
 _CHANGES = (
@@ -90,7 +90,7 @@ class Rollover:
 
     async def run(self) -> None:
         """Does whatever step is due, until cancelled. Start it once the boot epoch has begun."""
-        complaint = ""
+        last_error = ""
         while True:
             self._changed = trio.Event()
             deadline = next_beat(RETRY_S if self._is_due() else LOOK_EVERY_S)
@@ -99,11 +99,12 @@ class Rollover:
             self._on_change()
             try:
                 await self.step()
-                complaint = ""
+                last_error = ""
             except (RaftmftError, OSError) as error:
                 note_error(error)
-                if str(error) != complaint:
-                    log.warning("the rotation of the cluster's CA is postponed: %s", complaint := str(error))
+                if str(error) != last_error:
+                    last_error = str(error)
+                    log.warning("the rotation of the cluster's CA is postponed: %s", last_error)
                 await trio.sleep(RETRY_S)
                 continue
             note_run()
@@ -143,7 +144,7 @@ class Rollover:
                 await trio.sleep(KEY_POLL_S)
 
     async def _propose(self, overlap_ms: int, actor: str) -> None:
-        """Each attempt has a key of its own, because a removed host may be able to decrypt a rejected command."""
+        """Commits a new CA. Each attempt creates a new key, because a removed host may decrypt a rejected command."""
         base = self._authority.rows()[0].certificate
         keys = self._authority.keys()
         now_ms = max(self._clock_ms(), self._cluster_time_ms())  # a clock that is behind must not shorten the overlap
@@ -156,15 +157,15 @@ class Rollover:
         until_ms = min(now_ms + overlap_ms, self._authority.end_ms() - MARGIN_MS) if overlap_ms else 0
         await self._epoch.value(
             c.AuthorityRotate(
-                base,
-                new.certificate.decode(),
-                new.fingerprint,
-                cross.decode(),
-                self._machine.settings.key,
-                sealed,
-                now_ms,
-                until_ms,
-                actor,
+                base=base,
+                certificate=new.certificate.decode(),
+                fingerprint=new.fingerprint,
+                cross=cross.decode(),
+                key=self._machine.settings.key,
+                sealed_keys=sealed,
+                made_ms=now_ms,
+                until_ms=until_ms,
+                actor=actor,
             )
         )
         log.warning("rotated the cluster's CA to %s; see raftmft ca status", new.fingerprint[:16])
