@@ -15,7 +15,7 @@ import sqlite3
 import time
 from collections.abc import Callable
 from functools import partial
-from typing import Protocol
+from typing import NamedTuple, Protocol
 
 import trio
 
@@ -38,6 +38,8 @@ IDLE_DIGESTS = "idle-digests"
 
 REPEAT_S = 10.0
 IDLE_EVERY_S = 600.0
+MIN_PAUSE_S = 0.1
+"""The pause between two comparisons, because digests arrive in bursts."""
 
 
 class Raft(Protocol):
@@ -68,6 +70,15 @@ class Diverged(RaftmftError):
         self.what = what
 
 
+class _PinnedState(NamedTuple):
+    """An open read transaction on the state at the claim's point. `sliced` is as for `_timed_digest`."""
+
+    comparison: DigestComparison
+    claim: Claim
+    reader: sqlite3.Connection
+    sliced: Tables | None
+
+
 class Divergence:
     """Exchanges and compares digests. `run` must be running, and raises Diverged if this member is the outlier."""
 
@@ -77,14 +88,14 @@ class Divergence:
         self._raft = raft
         self._links = links
         self._comparison = DigestComparison(me)
-        self._pace = DigestSchedule()
+        self._schedule = DigestSchedule()
         self._idle = DigestComparison(me, kept_points=1)
         self._comparisons = {DIGESTS: self._comparison, IDLE_DIGESTS: self._idle}
         self._seen_index = 0
         self._idle_digest_at = trio.current_time()
-        self._pinned: tuple[DigestComparison, Claim, sqlite3.Connection, Tables | None] | None = None
+        self._pinned: _PinnedState | None = None
         self._news = trio.Event()
-        self._work = trio.Event()
+        self._has_pinned = trio.Event()
         self._limiter = trio.CapacityLimiter(1)
         state.machine.on_point = self._at_point
         for kind in self._comparisons:
@@ -93,7 +104,7 @@ class Divergence:
     def differing(self) -> set[str]:
         """Returns the voters whose state differed from this member's in a recent comparison."""
         differing = self._comparison.differing() | self._idle.differing()
-        return differing and differing.intersection(self._raft.status().configuration.voters)
+        return differing.intersection(self._raft.status().configuration.voters) if differing else differing
 
     # --- inputs -------------------------------------------------------------------------------------------------------
     def heard(self, member: str, body: bytes, kind: str = DIGESTS) -> None:
@@ -119,7 +130,7 @@ class Divergence:
             return
         machine = self._state.machine
         sliced = machine.tables if machine.settings.level >= RELEASE_0_4 else None
-        if sliced is not None or self._pace.is_due(point, trio.current_time()):
+        if sliced is not None or self._schedule.is_due(point, trio.current_time()):
             self._pin(self._comparison, claim, sliced)
 
     def _compare_if_idle(self) -> None:
@@ -133,16 +144,16 @@ class Divergence:
             self._pin(self._idle, Claim(machine.applied, machine.chain), machine.tables)
 
     def _pin(self, comparison: DigestComparison, claim: Claim, sliced: Tables | None) -> None:
-        """Has the digest of the current rows computed and added to the claim."""
+        """Holds the current rows in a read transaction, so that `_digest_rows` can add their digest to the claim."""
         try:
             reader = open_reader(self._state.machine.path)
             reader.execute("BEGIN")
-            reader.execute("SELECT applied FROM clock").fetchone()
+            reader.execute("SELECT applied FROM clock").fetchone()  # SQLite takes its snapshot at the first read
         except (sqlite3.Error, RaftmftError) as error:
-            self._no_digest(claim.point, error)
+            self._log_failed_digest(claim.point, error)
             return
-        self._pinned = (comparison, claim, reader, sliced)
-        self._work.set()
+        self._pinned = _PinnedState(comparison, claim, reader, sliced)
+        self._has_pinned.set()
 
     # --- background tasks ---------------------------------------------------------------------------------------------
     async def run(self) -> None:
@@ -161,17 +172,17 @@ class Divergence:
                         if member != self._me:
                             self.link_up(member)
                     for difference in (*self._comparison.judge(voters), *self._idle.judge(voters)):
-                        self._tell(difference)
+                        self._report_difference(difference)
                     if len(voters + configuration.learners) > 1:
                         self._compare_if_idle()
                     note_run()
-                    await trio.sleep(0.1)  # digests arrive in bursts
+                    await trio.sleep(MIN_PAUSE_S)
         finally:
             self._state.machine.on_point = None
             if self._pinned is not None:
-                self._pinned[2].close()
+                self._pinned.reader.close()
 
-    def _tell(self, difference: Difference) -> None:
+    def _report_difference(self, difference: Difference) -> None:
         what = "the outcomes of commands" if difference.what == "outcomes" else "the rows of the state"
         where = f"at entry {difference.point} {what} here differ from those of {', '.join(difference.differing)}"
         if difference.is_odd:
@@ -186,13 +197,13 @@ class Divergence:
         )
 
     @staticmethod
-    def _no_digest(point: int, error: Exception) -> None:
+    def _log_failed_digest(point: int, error: Exception) -> None:
         log.warning("cannot compute the digest of the state at entry %d: %s", point, error, extra=fields(index=point))
 
     async def _digest_rows(self) -> None:
         while True:
-            await self._work.wait()
-            self._work = trio.Event()
+            await self._has_pinned.wait()
+            self._has_pinned = trio.Event()
             assert self._pinned is not None
             comparison, claim, reader, sliced = self._pinned
             began = trio.current_time()
@@ -201,12 +212,12 @@ class Divergence:
                 # Cancellation waits for the thread, because it is using the reader.
                 rows, took_s = await trio.to_thread.run_sync(_timed_digest, reader, sliced, limiter=self._limiter)
             except sqlite3.Error as error:
-                self._no_digest(claim.point, error)
+                self._log_failed_digest(claim.point, error)
                 continue
             finally:
                 self._pinned = None
                 reader.close()
-                self._pace.ended(began, took_s)
+                self._schedule.ended(began, took_s)
             comparison.add(self._me, Claim(claim.point, claim.chain, rows))
             self._news.set()
 

@@ -1,4 +1,4 @@
-"""The members that this node may link with, and their addresses. It follows changes to the replicated member list.
+"""The members that may have a peer link to this node, and their addresses. It follows the replicated member list.
 
 Decisions that need agreement (placement, routing, votes) use only the replicated list. But a member whose state is
 outdated, or that has just joined and has no state, may not list the current leader yet. To make contact, it therefore
@@ -16,6 +16,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Sequence
 from dataclasses import replace
+from typing import NamedTuple
 
 import msgpack
 
@@ -41,6 +42,10 @@ FORMAT = 1
 INTRODUCTION = "roster"
 """The kind of control message that carries an introduction."""
 MAX_INTRODUCED = 2 * MAX_MEMBERS
+FINGERPRINT_CHARS = 64
+MAX_ID_CHARS = 64
+MAX_HOST_CHARS = 253
+MAX_PORT = 65535
 _CHANGES = (
     c.Bootstrap,
     c.MemberAdmit,
@@ -70,6 +75,16 @@ class Contact:
     gossip_port: int
 
 
+class _Introduction(NamedTuple):
+    """Another member's contacts as of the Raft index `applied`."""
+
+    applied: int
+    contacts: tuple[Contact, ...]
+
+
+_NO_INTRODUCTION = _Introduction(0, ())
+
+
 class Roster:
     """Tracks the members and their contacts.
 
@@ -81,7 +96,7 @@ class Roster:
         self._seed = seed
         self._state = state
         self._on_change = on_change
-        self._introduced: tuple[int, tuple[Contact, ...]] = (0, ())
+        self._introduced = _NO_INTRODUCTION
         self._endorsed: dict[str, tuple[bytes, Chain]] = {}
         self.is_cut_off = False
         """Simulates a partition in a drill: all peer ports are reported as 0, which cannot be reached."""
@@ -144,7 +159,7 @@ class Roster:
     def introduced(self, member: str, body: bytes) -> None:
         """Handles a linked member's introduction. Raises FrameError if it is malformed, and ignores a later format."""
         index, contacts = _decode(body)
-        if index <= self._state.applied or index <= self._introduced[0]:
+        if index <= self._state.applied or index <= self._introduced.applied:
             return
         if set(contacts) - set(self._contacts.values()):
             log.info(
@@ -152,7 +167,7 @@ class Roster:
                 member,
                 extra=fields(member=member, index=index),
             )
-        self._introduced = (index, contacts)
+        self._introduced = _Introduction(index, contacts)
         self._changed()
 
     def endorsed(self, member: str, certificate: bytes, chain: Chain) -> str:
@@ -161,7 +176,7 @@ class Roster:
         Returns "" if it is accepted, and otherwise a one-line reason. An accepted certificate is added to the
         directory, where it replaces any earlier endorsed certificate of that member.
         """
-        why_not = self._objection(member, certificate, chain, self._known_contacts())
+        why_not = self._why_not_endorsed(member, certificate, chain, self._known_contacts())
         if why_not:
             return why_not
         log.info(
@@ -176,10 +191,10 @@ class Roster:
 
     def recognizes(self, member: str, certificate: bytes, chain: Chain, later_ids: Sequence[str]) -> bool:
         """Returns whether a DER certificate is the member's, even if it was renewed in one of these later clusters."""
-        return not self._objection(member, certificate, chain, self._known_contacts(), later_ids)
+        return not self._why_not_endorsed(member, certificate, chain, self._known_contacts(), later_ids)
 
     # --- internals ----------------------------------------------------------------------------------------------------
-    def _objection(
+    def _why_not_endorsed(
         self, member: str, certificate: bytes, chain: Chain, known: dict[str, Contact], later_ids: Sequence[str] = ()
     ) -> str:
         machine = self._state.machine
@@ -187,6 +202,7 @@ class Roster:
             return WAS_REMOVED
 
         def standing(fingerprint: str) -> bool | None:
+            """Returns whether this is a valid certificate of the member, or None if it is unknown."""
             row = machine.certificates.get(fingerprint)
             if row is not None:
                 return row.state == LISTED and row.member == member and machine.members.get(member) is not None
@@ -218,27 +234,28 @@ class Roster:
                 m.fingerprint: Contact(m.fingerprint, m.id, m.host, m.peer_port, m.gossip_port)
                 for m in self._seed.members
             }
-        if self._introduced[0] > self._state.applied:
-            known |= {contact.fingerprint: contact for contact in self._introduced[1]}
+        if self._introduced.applied > self._state.applied:
+            known |= {contact.fingerprint: contact for contact in self._introduced.contacts}
         for contact in self._listed():  # last, so that the replicated list overrides introductions
             known[contact.fingerprint] = contact
         return known
 
     def _gather(self) -> dict[str, Contact]:
+        """Returns all contacts by fingerprint, and forgets the endorsements that are no longer needed or valid."""
         known = self._known_contacts()
-        found = {contact.member: contact for contact in known.values()}
+        by_member = {contact.member: contact for contact in known.values()}
         for member, (certificate, chain) in list(self._endorsed.items()):
             fingerprint = fingerprint_of(certificate)
-            if fingerprint in known or self._objection(member, certificate, chain, known):
+            if fingerprint in known or self._why_not_endorsed(member, certificate, chain, known):
                 del self._endorsed[member]
             else:
-                known[fingerprint] = replace(found[member], fingerprint=fingerprint)
+                known[fingerprint] = replace(by_member[member], fingerprint=fingerprint)
         return known
 
     def _end_introduction(self, *_: object) -> None:
         """Drops the introduced contacts once this member's own list is at least as recent."""
-        if 0 < self._introduced[0] <= self._state.applied:
-            self._introduced = (0, ())
+        if 0 < self._introduced.applied <= self._state.applied:
+            self._introduced = _NO_INTRODUCTION
             self._changed()
 
     def _applied(self, entries: Sequence[Entry], _: Sequence[Outcome]) -> None:
@@ -248,8 +265,8 @@ class Roster:
             self._rows = None  # the member's version may have changed, but the contacts have not
 
     def _installed(self) -> None:
-        if self._introduced[0] <= self._state.applied:
-            self._introduced = (0, ())
+        if self._introduced.applied <= self._state.applied:
+            self._introduced = _NO_INTRODUCTION
         self._changed()
 
     def _changed(self) -> None:
@@ -273,29 +290,26 @@ def _row(spec: MemberSpec) -> MemberRow:
     )
 
 
-def _decode(body: bytes) -> tuple[int, tuple[Contact, ...]]:
+def _decode(body: bytes) -> _Introduction:
     value = unpack(body)
     if type(value) is list and value and type(value[0]) is int and value[0] > FORMAT:
-        return 0, ()
-    if (
-        type(value) is not list
-        or len(value) != 3
-        or value[0] != FORMAT
-        or type(value[1]) is not int
-        or (type(value[2]) is not list or len(value[2]) > MAX_INTRODUCED)
-    ):
+        return _NO_INTRODUCTION
+    if type(value) is not list or len(value) != 3:
         raise FrameError("a malformed introduction")
-    contacts = []
-    for item in value[2]:
-        match item:
-            case [str(fingerprint), str(member), str(host), int(peer_port), int(gossip_port)] if (
-                len(fingerprint) == 64
-                and 0 < len(member) <= 64
-                and 0 < len(host) <= 253
-                and 0 < peer_port < 65536
-                and 0 < gossip_port < 65536
-            ):
-                contacts.append(Contact(fingerprint, member, host, peer_port, gossip_port))
-            case _:
-                raise FrameError("an introduction with a malformed contact")
-    return value[1], tuple(contacts)
+    version, index, items = value
+    if version != FORMAT or type(index) is not int or type(items) is not list or len(items) > MAX_INTRODUCED:
+        raise FrameError("a malformed introduction")
+    return _Introduction(index, tuple(map(_decode_contact, items)))
+
+
+def _decode_contact(item: object) -> Contact:
+    match item:
+        case [str(fingerprint), str(member), str(host), int(peer_port), int(gossip_port)] if (
+            len(fingerprint) == FINGERPRINT_CHARS
+            and 0 < len(member) <= MAX_ID_CHARS
+            and 0 < len(host) <= MAX_HOST_CHARS
+            and 0 < peer_port <= MAX_PORT
+            and 0 < gossip_port <= MAX_PORT
+        ):
+            return Contact(fingerprint, member, host, peer_port, gossip_port)
+    raise FrameError("an introduction with a malformed contact")
