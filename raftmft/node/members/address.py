@@ -40,13 +40,11 @@ class Address:
     def is_stale(self) -> bool:
         """Returns whether the member list has a different address or port for this member."""
         row = self._roster.mine()
+        if row is None:
+            return False
         here = self._settings
-        return row is not None and (row.host, row.peer_port, row.gossip_port, row.sftp_port) != (
-            here.advertise,
-            here.peer_port,
-            here.gossip_port,
-            here.sftp_port,
-        )
+        listed = row.host, row.peer_port, row.gossip_port, row.sftp_port
+        return listed != (here.advertise, here.peer_port, here.gossip_port, here.sftp_port)
 
     def is_other_host(self) -> bool:
         """Returns whether the member list has both another name and another address for this member."""
@@ -56,7 +54,7 @@ class Address:
     async def run(self) -> None:
         """Updates the member list whenever it is stale, until cancelled. Start it once the boot epoch has begun."""
         here = self._settings
-        has_zone_to_tell = bool(self._settings.zone)
+        must_register_zone = bool(self._settings.zone)
         while True:
             row = self._roster.mine()
             if row is not None and self.is_stale():
@@ -75,12 +73,12 @@ class Address:
                 except RaftmftError as error:
                     note_error(error)
                     log.warning("cannot register the new address with the cluster yet: %s", error)
-            if has_zone_to_tell and row is not None and self._level() >= ENCRYPTION:
+            if must_register_zone and row is not None and self._level() >= ENCRYPTION:
                 try:
                     await self._epoch.value(MemberZone(row.id, here.zone, is_first=not here.enforce_zone))
-                    has_zone_to_tell = False
+                    must_register_zone = False
                 except RaftmftError as error:
                     note_error(error)
                     log.info("cannot register the zone with the cluster yet: %s", error)
             note_run()
-            await (beat(LOOK_EVERY_S) if has_zone_to_tell else idle_until(self.is_stale, LOOK_EVERY_S))
+            await (beat(LOOK_EVERY_S) if must_register_zone else idle_until(self.is_stale, LOOK_EVERY_S))

@@ -1,4 +1,4 @@
-"""Connects the parts that keep the reported failure tolerance and the health checks true to this node's components."""
+"""Derives the inputs of the reported failure tolerance and of the health checks from this node's components."""
 
 from __future__ import annotations
 
@@ -42,11 +42,11 @@ class Assurance:
         """Returns this member's report about partitions and zones."""
         view = self._view
         return Reach(
-            tuple(map(member_tag, view.unreachable)),
-            tuple(map(member_tag, view.excluded)),
-            self.write_policy.single_zone.is_reported,
-            self.write_policy.few_copies.is_reported,
-            self._zone_line_rate() if view.lines.map.remote else 0,
+            unreachable=tuple(map(member_tag, view.unreachable)),
+            excluded=tuple(map(member_tag, view.excluded)),
+            has_single_zone_copies=self.write_policy.single_zone.is_reported,
+            is_short=self.write_policy.few_copies.is_reported,
+            zone_line_bytes_per_s=self._zone_line_rate() if view.lines.map.remote else 0,
         )
 
     def sample(self) -> None:
@@ -91,7 +91,7 @@ class Assurance:
         return health.is_working or (health.condition is not Condition.BEHIND and self._view.is_here(voter))
 
     def _zone_line_rate(self) -> int:
-        """Returns the rate of the best line on which uploads can reach a second zone if it is slow, and otherwise 0."""
+        """Returns the rate of the best line to a second zone if all such lines are slow, and otherwise 0."""
         view = self._view
         outside = filter(view.is_usable, view.layout().second_zone([self._me]))
         lines = [view.lines.map.line(member) for member in outside]

@@ -1,4 +1,4 @@
-"""Moves leadership away from a broken link.
+"""Moves leadership away from a broken peer link.
 
 If only the link between the leader and one member fails, the leader keeps its majority, so Raft elects no other. That
 member can then commit nothing. Its sessions, including those that healthy members relay to it, wait for the deadline of
@@ -97,6 +97,7 @@ class BrokenLinks:
                 if not self._view.is_avoided(voter):
                     nursery.start_soon(ask, voter)
         mine = await self._reached(lost)  # afterwards, because a member that was only paused now answers here too
+        # A strict superset, so that leadership cannot circle.
         better = [voter for voter, theirs in sorted(reached.items()) if theirs > mine and (theirs - mine) & lost]
         return max(better, key=lambda voter: len(reached[voter]), default=None)
 

@@ -13,16 +13,18 @@ MAX_STEP_S = 1.0
 
 
 class CommitWatch:
-    """`can_acknowledge(voter)` returns whether that member would store a new entry, however slowly.
+    """Measures for how long the cluster has been unable to commit.
 
-    An entry that stays uncommitted is direct evidence. An idle cluster has none, so its voters' health decides. Any
-    commit refutes both.
+    An entry that stays uncommitted is direct evidence. An idle cluster has none, so its voters' health decides:
+    `can_acknowledge(voter)` returns whether that member would store a new entry, however slowly. Any commit resets the
+    measurement.
     """
 
     def __init__(self, can_acknowledge: Callable[[str], bool]) -> None:
         self._can_acknowledge = can_acknowledge
         self._stuck_at_index: int | None = None
-        self._observed_at = self._stuck_s = 0.0
+        self._stuck_s = 0.0
+        self._observed_at = 0.0
 
     def observe(self, status: RaftStatus, now: float) -> None:
         """Takes a sample. It should be called at least once a second."""
@@ -30,7 +32,8 @@ class CommitWatch:
         self._observed_at = now
         voters = status.configuration.voters
         is_stuck = status.last_index > status.commit_index or 2 * sum(map(self._can_acknowledge, voters)) <= len(voters)
-        self._stuck_s = self._stuck_s + step_s if is_stuck and status.commit_index == self._stuck_at_index else 0.0
+        is_still_stuck = is_stuck and status.commit_index == self._stuck_at_index
+        self._stuck_s = self._stuck_s + step_s if is_still_stuck else 0.0
         self._stuck_at_index = status.commit_index if is_stuck else None
 
     def is_blocked(self, commit_index: int) -> bool:

@@ -31,9 +31,10 @@ class Copies(NamedTuple):
     @property
     def text(self) -> str:
         """A human-readable description of both numbers."""
-        return f"each file has {counted(self.kept, 'copy', 'copies')}" + (
-            f" instead of the configured {self.configured}" if self.are_too_few else ""
-        )
+        text = f"each file has {counted(self.kept, 'copy', 'copies')}"
+        if self.are_too_few:
+            text += f" instead of the configured {self.configured}"
+        return text
 
     @property
     def advice(self) -> str:

@@ -44,10 +44,12 @@ class Departure:
                 for start in range(0, len(addresses), MAX_ADDRESSES):
                     args = {"addresses": addresses[start : start + MAX_ADDRESSES]}
                     nursery.start_soon(partial(self._request.ask, member, args, ASK_LIMIT_S))
-        return await self._ask_workers(EndIdle(True, [])) + sum(map(len, self._relayed().values()))
+        served = await self._ask_workers(EndIdle(is_for_all=True, addresses=[]))
+        return served + sum(map(len, self._relayed().values()))
 
     async def _answer(self, _: str, args: dict[str, Any]) -> int:
-        return await self._ask_workers(EndIdle(False, [str(address) for address in args["addresses"][:MAX_ADDRESSES]]))
+        addresses = [str(address) for address in args["addresses"][:MAX_ADDRESSES]]
+        return await self._ask_workers(EndIdle(is_for_all=False, addresses=addresses))
 
     async def _ask_workers(self, request: EndIdle) -> int:
         remaining = 0

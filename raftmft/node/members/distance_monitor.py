@@ -5,7 +5,6 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Any
 
 import trio
 
@@ -27,13 +26,14 @@ log = logging.getLogger(__name__)
 
 KEEP_LEADING = "raft.keep_leading"
 LOOK_EVERY_S = 0.5
-ASK_LIMIT_S = HAND_OVER_LIMIT_S = 2.0
+ASK_LIMIT_S = 2.0
+HAND_OVER_LIMIT_S = 2.0
 
 
 class DistanceMonitor:
-    """Keeps `position` and the view's `distances` current. `on_change` is called when other members are distant.
+    """Keeps `position` and the view's `distances` current.
 
-    The constructor registers the request handler.
+    `on_change` is called when the set of distant members has changed. The constructor registers the request handler.
     """
 
     def __init__(
@@ -86,7 +86,7 @@ class DistanceMonitor:
         with suppress(RaftmftError):  # before version 0.5.0, it stays anyway
             await self._links.request(member, KEEP_LEADING, timeout_s=ASK_LIMIT_S)
 
-    async def _asked_to_keep(self, _: str, __: dict[str, Any]) -> None:
+    async def _asked_to_keep(self, _: str, __: object) -> None:
         mine = self._view.member(self._me)
         is_witness = mine is not None and mine.is_witness
         self._placement.keep(self._replica.engine.term(), self._view.distances, is_witness=is_witness)

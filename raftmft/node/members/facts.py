@@ -81,7 +81,7 @@ class Facts:
         members = []
         for row in self.members:
             load = self.load_of(row)
-            reach = load.reach or Reach(is_short=load.share is Share.SHORT)
+            reach = load.reach or Reach(is_short=load.share is Share.SHORT)  # there is none before version 0.6.0
             member = replace(
                 layout_of(row, self.voters),
                 serves=bool(row.joined) and row.mode in SERVING and load.mode in SERVING,
@@ -138,11 +138,19 @@ class Facts:
 
 def layout_of(row: MemberRow, voters: Collection[str]) -> Member:
     """Returns the model's description of a member, as if it were healthy."""
-    return Member(row.id, row.name, row.zone, row.weight, row.id in voters, row.stores, row.mode == "leaving")
+    return Member(
+        row.id,
+        row.name,
+        row.zone,
+        row.weight,
+        votes=row.id in voters,
+        stores=row.stores,
+        is_leaving=row.mode == "leaving",
+    )
 
 
 def _unreachable(load: Load, loads: Mapping[str, Load]) -> frozenset[str]:
-    if load.reach is None:  # version 0.5.0 does not report the other end of a broken link
+    if load.reach is None:  # version 0.5.0 does not report the other end of a broken peer link
         return frozenset(member for member, other in loads.items() if load.has_broken_link and other.has_broken_link)
     tags = load.reach.unreachable
     return frozenset(member for member in loads if tags and member_tag(member) in tags)

@@ -30,14 +30,13 @@ from raftmft.node.members.redundancy import why_needed
 
 log = logging.getLogger(__name__)
 
-KILL, RESTART, PAUSE, DISK_FULL, PARTITION, SLOW_DISK = KINDS = (
-    "kill",
-    "restart",
-    "pause",
-    "disk-full",
-    "partition",
-    "slow-disk",
-)
+KILL = "kill"
+RESTART = "restart"
+PAUSE = "pause"
+DISK_FULL = "disk-full"
+PARTITION = "partition"
+SLOW_DISK = "slow-disk"
+KINDS = (KILL, RESTART, PAUSE, DISK_FULL, PARTITION, SLOW_DISK)
 MAX_SECONDS = 60
 BEGIN = "drill.begin"
 STANDING = "drill.standing"
@@ -47,8 +46,10 @@ RELEASE = "drill.release"
 ANSWER_LIMIT_S = 2.0
 DECISION_LIMIT_S = 3 * ANSWER_LIMIT_S
 RESERVATION_S = DECISION_LIMIT_S + ANSWER_LIMIT_S
-ANSWER_LEAVES_S = 0.3
+START_DELAY_S = 0.3
+"""The time for the answer to leave this member before the fault begins."""
 Harm = Callable[[float], Awaitable[None]]
+"""Causes a fault for the given number of seconds."""
 
 
 def why_not(facts: Facts, member: str, kind: str = KILL) -> str:
@@ -103,9 +104,9 @@ class Faults:
         self._facts = facts
         self._injectors = injectors
         self._not_ready = not_ready
-        self._present = ""
+        self._current_kind = ""
         self._reservation: _Reservation | None = None
-        self._order, self._orders = trio.open_memory_channel[float](1)
+        self._accept, self._accepted_durations = trio.open_memory_channel[float](1)
         links.handle(BEGIN, self._begin)
         links.handle(STANDING, self._standing)
         self._steps = {RESERVE: self._reserve, START: self._start, RELEASE: self._release}
@@ -114,25 +115,21 @@ class Faults:
 
     async def run(self) -> None:
         """Executes the accepted faults until cancelled."""
-        async for seconds in self._orders:
-            await trio.sleep(ANSWER_LEAVES_S)
-            log.warning("drill: %s", self._present)
-            await self._injectors[self._present](seconds)
-            log.warning("drill: %s is over", self._present)
-            self._present = ""
+        async for seconds in self._accepted_durations:
+            await trio.sleep(START_DELAY_S)
+            log.warning("drill: %s", self._current_kind)
+            await self._injectors[self._current_kind](seconds)
+            log.warning("drill: %s is over", self._current_kind)
+            self._current_kind = ""
 
     async def begin(self, member: str, kind: str, seconds: int) -> str:
         """Asks a member to inject a fault. Returns its reason for refusing, or "" if the fault is about to begin."""
         if kind == SLOW_DISK and kind not in (await self.standing(member))["kinds"]:
             return "its version does not have this fault, so upgrade it to 0.5.0 or later"
         order = {"kind": kind, "seconds": seconds}
-        return str(
-            await (
-                self._begin(member, order)
-                if member == self._me
-                else self._links.request(member, BEGIN, order, timeout_s=DECISION_LIMIT_S)
-            )
-        )
+        if member == self._me:
+            return await self._begin(member, order)
+        return str(await self._links.request(member, BEGIN, order, timeout_s=DECISION_LIMIT_S))
 
     def members_of(self, zone: str) -> list[MemberRow]:
         """Returns the members of a zone."""
@@ -185,17 +182,13 @@ class Faults:
 
         A reservation counts as a fault, unless it is for `drill`. Raises RaftmftError if the member does not answer.
         """
-        return dict(
-            await (
-                self._standing(member, {"drill": drill})
-                if member == self._me
-                else self._links.request(member, STANDING, {"drill": drill}, timeout_s=ANSWER_LIMIT_S)
-            )
-        )
+        if member == self._me:
+            return await self._standing(member, {"drill": drill})
+        return dict(await self._links.request(member, STANDING, {"drill": drill}, timeout_s=ANSWER_LIMIT_S))
 
     async def _standing(self, _: str, asker: dict[str, Any]) -> dict[str, Any]:
         is_reserved = self._reserved_for() not in ("", asker.get("drill"))
-        fault = KILL if is_reserved else self._present
+        fault = KILL if is_reserved else self._current_kind
         return {"fault": fault, "not_ready": self._not_ready() or "", "kinds": list(self._injectors)}
 
     async def _begin(self, _: str, order: dict[str, Any]) -> str:
@@ -203,23 +196,24 @@ class Faults:
         seconds = _duration_s(order)
         if kind not in self._injectors:
             return "this fault is only available in clusters started by raftmft dev"
-        if self._present or self._reserved_for():
+        if self._current_kind or self._reserved_for():
             return "it is already in a drill"
-        self._present = kind
+        # Mark this member before asking the others, so that of two concurrent drills at least one backs off.
+        self._current_kind = kind
         refusal = "cancelled"
         try:
             refusal = why_not(self._facts(), self._me, kind) or await self._objection()
         finally:
             if refusal:
-                self._present = ""
+                self._current_kind = ""
         if not refusal:
-            self._order.send_nowait(seconds)
+            self._accept.send_nowait(seconds)
         return refusal
 
     async def _reserve(self, _: str, order: dict[str, Any]) -> str:
         zone = str(order["zone"])
         drill = str(order["drill"])
-        if self._present or self._reserved_for():
+        if self._current_kind or self._reserved_for():
             return "it is already in a drill"
         if all(member.id != self._me for member in self.members_of(zone)):
             return f"it is not in zone {zone}"
@@ -232,8 +226,8 @@ class Faults:
     async def _start(self, _: str, order: dict[str, Any]) -> str:
         if not order["drill"] or self._reserved_for() != order["drill"]:
             return "the request arrived too late"
-        self._order.send_nowait(_duration_s(order))
-        self._present = KILL
+        self._accept.send_nowait(_duration_s(order))
+        self._current_kind = KILL
         self._reservation = None
         return ""
 
@@ -247,6 +241,7 @@ class Faults:
         return reservation.drill if reservation and trio.current_time() < reservation.until else ""
 
     async def _objection(self, drill: str = "") -> str:
+        """Asks all other members, and returns why one of them rules out a fault, or ""."""
         for other in (member for member in self._facts().members if member.id != self._me):
             try:
                 reply = await self.standing(other.id, drill)

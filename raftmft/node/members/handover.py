@@ -23,6 +23,7 @@ from raftmft.raft.driver import RaftDriver
 HAND_OVER = "raft.hand_over"
 STANDING = "repair.standing"
 HAND_OVER_LIMIT_S = 4.0
+ATTEMPT_LIMIT_S = 1.0
 LOOK_EVERY_S = 0.05
 ANSWER_LIMIT_S = 2.0
 COPYING = "copying"
@@ -93,7 +94,7 @@ class Handover:
                 if leader is not None and (leader == member or (member is None and leader != other_than)):
                     return
                 if leader == self._me:
-                    with trio.move_on_after(1.0):
+                    with trio.move_on_after(ATTEMPT_LIMIT_S):
                         await self._hand_over(member)
                 elif leader is not None:
                     try:
@@ -176,6 +177,7 @@ class Handover:
         return silent
 
     async def _standing_of(self, member: str) -> Any:
+        """Returns a member's `_standing`. Another member's answer is unchecked, and its keys depend on its version."""
         if member == self._me:
             return self._standing()
         return await self._links.request(member, STANDING, timeout_s=ANSWER_LIMIT_S)
@@ -185,7 +187,7 @@ class Handover:
             self._nominate(to)
         await self._driver.hand_over(to)
 
-    async def _asked_to_hand_over(self, _: str, args: dict[str, Any]) -> dict[str, Any]:
+    async def _asked_to_hand_over(self, _: str, args: Mapping[str, object]) -> dict[str, object]:
         to = args.get("to")
         if to is not None and not isinstance(to, str):
             raise ValueError("`to` must be a member's id")
@@ -193,10 +195,10 @@ class Handover:
             await self._hand_over(to)
         return {}
 
-    async def _asked_for_standing(self, _: str, __: dict[str, Any]) -> dict[str, Any]:
+    async def _asked_for_standing(self, _: str, __: object) -> dict[str, int | bool]:
         return self._standing()
 
-    def _standing(self) -> dict[str, Any]:
+    def _standing(self) -> dict[str, int | bool]:
         repairer = self._repairer
         repairer.kick()
         is_stuck = 0 < repairer.lacking <= repairer.given_up

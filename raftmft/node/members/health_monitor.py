@@ -27,7 +27,7 @@ log = logging.getLogger(__name__)
 
 
 class HealthMonitor:
-    """Keeps `work` and the view's `assessment` current. `on_change` is called when other members are avoided."""
+    """Keeps `work` and the view's `assessment` current. `on_change` is called when the avoided members change."""
 
     def __init__(
         self,
@@ -64,31 +64,31 @@ class HealthMonitor:
                 due_s = await beat(SAMPLE_S)  # not `repeat`: the delay must be that of a task
                 now_s = time.monotonic()
                 late_s = trio.current_time() - due_s
+                log_sync = max(replica.last_sync, log_probe.last_sync)
+                log_pending_s = max(replica.persisting_s, log_probe.pending_s)
+                pause_s = max(late_s, self._view.assessment.pause_s)
                 self.work = Work(
-                    log_meter.sample(
-                        max(replica.last_sync, log_probe.last_sync), max(replica.persisting_s, log_probe.pending_s)
+                    log=log_meter.sample(log_sync, log_pending_s),
+                    content=content_meter.sample(
+                        content_probe.last_sync, content_probe.pending_s, bulk_s=self._chunks.syncing_s
                     ),
-                    content_meter.sample(content_probe.last_sync, content_probe.pending_s, self._chunks.syncing_s),
-                    engine.has_quorum(),
-                    pauses.sample(late_s),
-                    gaps.sample(
-                        engine.term(), engine.heard_leader_at, max(late_s, self._view.assessment.pause_s), now_s
-                    ),
+                    has_leader=engine.has_quorum(),
+                    pause_ms=pauses.sample(late_s),
+                    gaps=gaps.sample(engine.term(), engine.heard_leader_at, pause_s, now_s),
                 )
                 if log_meter.is_probe_due(now_s) or log_probe.pending_s:
                     log_probe.begin()
                 if content_meter.is_probe_due(now_s):
                     content_probe.begin()
-                self._adopt(
-                    judge.assess(
-                        self._gossip.view(),
-                        engine.configuration.voters,
-                        engine.contacts(),
-                        now_s,
-                        engine.leader(),
-                        self._view.excluded,
-                    )
+                assessment = judge.assess(
+                    seen=self._gossip.view(),
+                    voters=engine.configuration.voters,
+                    contacts=engine.contacts(),
+                    now_s=now_s,
+                    leader=engine.leader(),
+                    excluded=self._view.excluded,
                 )
+                self._adopt(assessment)
                 note_run()
 
     def _adopt(self, assessment: Assessment) -> None:

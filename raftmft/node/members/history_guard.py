@@ -1,6 +1,6 @@
 """Checks the history of each member that connects, and acts on the result (cluster/DESIGN.md).
 
-raft/history.py makes the decisions. This module exchanges the evidence, stores it, and asks over an existing link
+raft/history.py makes the decisions. This module exchanges the evidence, stores it, and asks over an existing peer link
 whether a member that connects again is a second process.
 """
 
@@ -127,10 +127,11 @@ class HistoryGuard:
         """See hello.HistoryCheck."""
         if member in self._checked and member in self._links.connected():
             self._history.observe(member)
+        # Read the sighting before the peer makes its account: a later one could be ahead of an honest account.
         return partial(self._check, member, self._record.sightings.get(member))
 
     async def _check(self, member: str, seen: Sighting | None, exchange: Exchange | None) -> None:
-        if exchange is None:
+        if exchange is None:  # the member runs a release before 0.5.0
             if member in self._contradicting:
                 raise PeerRefused(self._report(member, _FORKED))
             self._ensure_intact()
@@ -139,16 +140,17 @@ class HistoryGuard:
         nonce = secrets.token_bytes(ID_BYTES)
         self._nonces[member].append(nonce)
         account = decode_account(await exchange(self._history.account(nonce)))
-        finding = await self._compare_with_link(member, account) or (
-            Finding.FORKED if member in self._contradicting else self._history.judge(account, seen)
-        )
+        finding = await self._compare_with_link(member, account)
+        if finding is None:
+            finding = Finding.FORKED if member in self._contradicting else self._history.judge(account, seen)
         verdict = decode_verdict(await exchange(Verdict(finding, self._history.can_readmit(member))))
         action = decide(finding, verdict, has_quorum=self._engine.has_quorum())
         if action is not Action.LINK:
             raise PeerRefused(self._refuse(member, action))
         self._ensure_intact()
         latest = self._record.sightings.get(member)
-        if latest is not None and latest.run not in (account.runs[-1], seen and seen.run):
+        seen_run = seen.run if seen else None
+        if latest is not None and latest.run not in (account.runs[-1], seen_run):
             raise PeerRefused(self._refuse(member, Action.RETRY))  # another process has connected meanwhile
         self._history.accept(member, account.runs[-1])
         self._checked.add(member)
@@ -189,6 +191,7 @@ class HistoryGuard:
         return _SELF_REVERTED
 
     def _isolate(self, standing: Standing) -> None:
+        """Closes all peer links, and records the standing unless the recorded one is at least as bad."""
         order = list(Standing)
         if order.index(standing) > order.index(self._record.standing):
             self._record.standing = standing
@@ -232,7 +235,7 @@ class HistoryGuard:
 
     # --- requests to rejoin -------------------------------------------------------------------------------------------
     async def ensure_stopped(self, member: str) -> None:
-        """Raises RaftmftError if the member answers this one or the leader, and NotApplied if that is still open."""
+        """Raises RaftmftError if the member answers this one or the leader, and NotApplied if that is unknown."""
         is_running = await self._is_running(member)
         leader = self._engine.leader()
         if is_running is False and leader is not None and leader != self._engine.member:
@@ -249,10 +252,11 @@ class HistoryGuard:
 
     async def _is_running(self, member: str) -> bool | None:
         """Returns whether the member answers a request, or None if its link is open but silent."""
+        if member == self._engine.member:
+            return True
         try:
-            if member != self._engine.member:
-                with suppress(RequestFailed):
-                    await self._links.request(member, GREETED, {"nonce": b""}, timeout_s=self.ask_limit_s)
+            with suppress(RequestFailed):  # a refusal is an answer too
+                await self._links.request(member, GREETED, {"nonce": b""}, timeout_s=self.ask_limit_s)
         except RaftmftError:
             return None if member in self._links.connected() else False
         return True

@@ -5,9 +5,8 @@ lines") to this node's components, and exchanges their notices with the other me
 from __future__ import annotations
 
 import logging
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
-from typing import Any
 
 import trio
 
@@ -41,7 +40,7 @@ LATE_LOG_S = 1.0
 """A busy member measures its line to any member that is this late in the log."""
 LEADER_LOOKS = 40
 """A busy member measures its line to the leader once in this many looks."""
-MAX_ANNOUNCED = 1 << 48
+MAX_ANNOUNCED_BYTES = 1 << 48
 
 
 class LaggingCopies:
@@ -93,11 +92,11 @@ class LaggingCopies:
     async def run(self) -> None:
         """Runs until cancelled."""
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._meter.run, self._dial, self._linked, self._map)
+            nursery.start_soon(self._meter.run, self._dial, self._linked, self._update_line_map)
             await repeat(LOOK_EVERY_S, lambda: self._look(nursery))
 
     def _look(self, nursery: trio.Nursery) -> None:
-        self._map()
+        self._update_line_map()
         self._watch_log()
         self._update_lag()
         for member, flow in self._flows.to.items():
@@ -121,16 +120,17 @@ class LaggingCopies:
         loads = map(self._gossip.load_of, (self._me, member))
         return sum(load.activity.lag_ms for load in loads if load and load.activity) / 1000
 
-    def _map(self) -> None:
+    def _update_line_map(self) -> None:
         meter = self._meter
         distances = self._view.distances
         zones = {member.id: member.zone for member in self._view.members() if member.id != self._me}
         for member in meter.rates.keys() - zones.keys():
             del meter.rates[member]
         # Any member may forward copies over a line that another one has found to be slow.
-        reported = distances.slow - self._reported_slow
+        newly_slow = distances.slow - self._reported_slow
         self._reported_slow = distances.slow
-        for member in zones if self._me in reported else reported:
+        suspects = zones.keys() if self._me in newly_slow else newly_slow
+        for member in suspects:
             meter.suspect(member, is_urgent=True)
         before = meter.map
         meter.map = map_lines(zones, distances.round_trips_s, meter.rates)
@@ -149,7 +149,7 @@ class LaggingCopies:
         self._on_change()
 
     def _watch_log(self) -> None:
-        """Has the lines measured that may delay small files, whose content travels in the Raft log."""
+        """Requests a measurement of the lines that may delay small files, whose content travels in the Raft log."""
         load = self._gossip.load_of(self._me)
         if load is None or load.bytes_per_s < BUSY_BYTES_PER_S:
             return
@@ -199,10 +199,10 @@ class LaggingCopies:
             flow.deferred_bytes -= size
             self._notifying.remove(member)
 
-    async def _noticed(self, _: str, args: dict[str, Any]) -> None:
+    async def _noticed(self, _: str, args: Mapping[str, object]) -> None:
         chunks = args.get("chunks")
         size = args.get("bytes")
-        if not (isinstance(chunks, int) and isinstance(size, int) and 0 <= chunks <= size < MAX_ANNOUNCED):
+        if not (isinstance(chunks, int) and isinstance(size, int) and 0 <= chunks <= size < MAX_ANNOUNCED_BYTES):
             raise ValueError("chunks and bytes must be counts")
         if chunks:
             self.own.announce(chunks, size, trio.current_time())

@@ -88,6 +88,12 @@ class LeaderDuties:
                 return  # a joined member that leads has applied the bootstrap, or is about to
             await self._driver.propose(Envelope(self._bootstrap), timeout_s=ATTEMPT_S)
             return
+        await self._expire_dead_members()
+        await self._reconcile_members()
+        await self._raise_level()
+
+    async def _expire_dead_members(self) -> None:
+        machine = self._state.machine
         for member, silent_s in self._dead().items():
             if silent_s < SILENT_FOR_S:
                 continue
@@ -102,8 +108,6 @@ class LeaderDuties:
                 expiry = Envelope(ExpireMember(member, epoch))
                 while (await self._driver.propose(expiry, timeout_s=ATTEMPT_S)).value.get("more"):
                     pass
-        await self._walk_members()
-        await self._raise_level()
 
     async def _raise_level(self) -> None:
         """Activates the highest feature level that every listed member supports."""
@@ -115,7 +119,8 @@ class LeaderDuties:
             )
             await self._driver.propose(Envelope(FeatureRaise(level)), timeout_s=ATTEMPT_S)
 
-    async def _walk_members(self) -> None:
+    async def _reconcile_members(self) -> None:
+        """Takes the next step that brings the Raft configuration in line with the member list."""
         members = self._state.machine.members
         status = self._driver.status()
         rows = members.list()

@@ -26,7 +26,7 @@ log = logging.getLogger(__name__)
 
 LOOK_EVERY_S = 0.5
 BROKEN_SAMPLES = 6
-"""A link counts as broken once this many more samples have found it down than up."""
+"""A peer link counts as broken once this many more samples have found it down than up."""
 MAX_BROKEN_SAMPLES = 10
 """The limit up to which that difference is counted."""
 PROBE_EVERY_S = 4.0
@@ -53,7 +53,7 @@ class PartitionMonitor:
 
     @property
     def has_broken_link(self) -> bool:
-        """Whether the link to some live member that may serve is failing, so that this member should not lead."""
+        """Whether the peer link to some live member that may serve is failing, so that this member should not lead."""
         return any(self._view.alive(member) for member in self._broken_samples if member not in self._view.excluded)
 
     async def run(self) -> None:
@@ -114,7 +114,8 @@ class PartitionMonitor:
         if leader == self._me and has_partition:
             excluded = self._chooser.excluded(self._model(), view.excluded, leader, trio.current_time())
             # An earlier version would ignore its exclusion, and keep accepting clients.
-            return excluded if all(reports.get(member) for member in excluded - view.excluded) else view.excluded
+            all_would_comply = all(reports.get(member) is not None for member in excluded - view.excluded)
+            return excluded if all_would_comply else view.excluded
         self._chooser = SideChooser()
         if leader is None or leader == self._me or (load := self._gossip.load_of(leader)) is None:
             return view.excluded
@@ -128,12 +129,12 @@ class PartitionMonitor:
             member: "alive" if state == "suspect" or self._hears(member) else state
             for member, state in facts.states.items()
         }
-        disks = {
+        failed_disks = {
             member: health
             for member, health in facts.health.items()
             if health.condition in (Condition.SLOW, Condition.STALLED) and member in self._view.assessment.failed
         }
-        return replace(facts, states=states, health=disks, is_blocked=False).model
+        return replace(facts, states=states, health=failed_disks, is_blocked=False).model
 
     def _adopt(self, excluded: frozenset[str]) -> None:
         if added := excluded - self._view.excluded:

@@ -45,18 +45,21 @@ class RedundancyCheck:
         cli/server/pre_stop.py recognizes an unresponsive member by the item "its answer", so that text must not change.
         """
         facts = self._facts()
-        waiting = [counted(sessions, "session")] if (sessions := facts.recorded_sessions.get(member.id)) else []
+        waiting = []
+        if sessions := facts.recorded_sessions.get(member.id):
+            waiting.append(counted(sessions, "session"))
         try:
-            relays = (
-                self._relays()
-                if member.id == self._me
-                else await self._links.request(member.id, RELAYS, timeout_s=ANSWER_LIMIT_S)
-            )
-            waiting += [f"{counted(relays, 'relayed connection')}"] if relays else []
+            if member.id == self._me:
+                relays = self._relays()
+            else:
+                relays = await self._links.request(member.id, RELAYS, timeout_s=ANSWER_LIMIT_S)
+            if relays:
+                waiting.append(counted(relays, "relayed connection"))
         except RequestFailed:
             pass  # version 0.1.0 does not support this request
         except RaftmftError:
-            waiting += [] if facts.states.get(member.id) == "dead" else ["its answer"]
+            if facts.states.get(member.id) != "dead":
+                waiting.append("its answer")
         return {"needed": why_needed(facts, member.id), "waiting_for": waiting}
 
     def why_not_leader(self, member: MemberRow) -> str:
@@ -66,5 +69,5 @@ class RedundancyCheck:
             return ""
         return f"{member.name} is {facts.condition_of(member)}: {facts.health_of(member).reason}"
 
-    async def _answer(self, _: str, __: dict[str, Any]) -> int:
+    async def _answer(self, _: str, __: object) -> int:
         return self._relays()

@@ -43,7 +43,7 @@ log = logging.getLogger(__name__)
 MAGIC = b"RMFTSPAR"
 VERSION = 1
 LOOK_EVERY_S = 5.0
-MAX_FLIPPED = 8
+MAX_FLIPPED_BYTES = 8
 """A file that differs from its copy in at most this many bytes is damaged. A new cluster id alone changes more."""
 _HEAD = struct.Struct(">8sII")
 
@@ -167,7 +167,7 @@ def _seed_is_damaged(data_dir: DataDir, copy: bytes) -> bool:
 def _is_flipped(present: bytes, copy: bytes) -> bool:
     if present == copy or len(present) != len(copy):
         return False
-    return sum(a != b for a, b in zip(present, copy, strict=True)) <= MAX_FLIPPED
+    return sum(a != b for a, b in zip(present, copy, strict=True)) <= MAX_FLIPPED_BYTES
 
 
 def _certificates_match(data_dir: DataDir) -> bool:
@@ -181,6 +181,13 @@ def _certificates_match(data_dir: DataDir) -> bool:
         return authority_file.is_issued_by(x509.load_pem_x509_certificate(issued.certificate), trusted)
     except (RaftmftError, ValueError, TypeError, InvalidSignature, FileNotFoundError):
         return False
+
+
+def _identity_file_versions(data_dir: DataDir) -> list[tuple[int, int, int]]:
+    """Returns a value that changes whenever an identity file is written or replaced. Raises OSError."""
+    files = data_dir.certificates
+    infos = [path.stat() for path in (data_dir.seed, files.authority, files.certificate, files.key)]
+    return [(info.st_ino, info.st_mtime_ns, info.st_size) for info in infos]
 
 
 class SpareUpdater:
@@ -203,18 +210,9 @@ class SpareUpdater:
         """Checks for changes every LOOK_EVERY_S until cancelled. A failed write is logged and retried."""
         while True:
             self._kicked = trio.Event()
-            files = self._data_dir.certificates
             others = self._others()
             try:
-                present = (
-                    others,
-                    [
-                        (info.st_ino, info.st_mtime_ns, info.st_size)
-                        for info in (
-                            path.stat() for path in (self._data_dir.seed, files.authority, files.certificate, files.key)
-                        )
-                    ],
-                )
+                present = others, _identity_file_versions(self._data_dir)
                 if present != self._copied and await trio.to_thread.run_sync(write_spare, self._data_dir, others):
                     self._copied = present
             except OSError as error:

@@ -26,10 +26,10 @@ from raftmft.node.members.roster import Roster
 from raftmft.node.runtime.state import ReplicatedState
 from raftmft.raft.driver import RaftDriver
 
-BUSY_BYTES_S = 1 << 20
+BUSY_BYTES_PER_S = 1 << 20
 """A member is busy if its clients transfer more than this. It is low because delayed clients transfer little."""
 LINK_GRACE_S = 2.0
-"""How long after gossip has found a new or dead member alive its link may take to come up."""
+"""How long a peer link may take to come up after gossip has found a new or dead member alive."""
 
 
 class ClusterView:
@@ -44,7 +44,7 @@ class ClusterView:
         self.history_problems: Callable[[], list[str]] = list
         self.is_given_up: Callable[[], bool] = lambda: False
         self._router = routing.Router(seed.me, self.announce)
-        self._stored_in: tuple[MemberRow, ...] | None = None
+        self._storing_source: tuple[MemberRow, ...] | None = None
         self._storing: list[placement.StorageMember] = []
         self._layout_source: object = None
         self._layout = ClusterModel((), 1)
@@ -69,8 +69,8 @@ class ClusterView:
     def listen_to(self, gossip: Gossip, my_load: Callable[[], Load], hears: Callable[[str], bool]) -> None:
         """Connects the sources of liveness and load, which are created after this view.
 
-        `my_load` returns this node's current load rather than its last report. `hears` returns whether a member's link
-        has recently delivered data.
+        `my_load` returns this node's current load rather than its last report. `hears` returns whether the peer link to
+        a member has recently delivered data.
         """
         self._gossip = gossip
         self._my_load = my_load
@@ -95,8 +95,8 @@ class ClusterView:
     def storing(self) -> list[placement.StorageMember]:
         """Returns the members that store chunks."""
         rows = self._roster.rows()
-        if rows is not self._stored_in:  # cached, because this is called several times per chunk
-            self._stored_in = rows
+        if rows is not self._storing_source:  # cached, because this is called several times per chunk
+            self._storing_source = rows
             self._storing = [placement.StorageMember(m.id, m.weight, m.zone) for m in rows if m.stores]
             self._ownership.clear()
         return self._storing
@@ -118,12 +118,13 @@ class ClusterView:
         """Returns the model of the cluster as if all members were healthy, which has the rules of the write path."""
         source = self._roster.rows(), self.voters(), self._wanted_replicas()
         if source != self._layout_source:  # cached, because this is called for each chunk
-            rows, voters, replicas = self._layout_source = source
+            self._layout_source = source
+            rows, voters, replicas = source
             self._layout = ClusterModel(tuple(layout_of(row, voters) for row in rows), replicas)
         return self._layout
 
     def is_present(self, member_id: str) -> bool:
-        """Returns whether uploads must count on the member. Only a side with a Raft quorum can give one up."""
+        """Returns whether uploads must count on the member. Only a side with a Raft quorum may treat it as absent."""
         is_absent = member_id in self.excluded or member_id in self.assessment.failed or not self.is_here(member_id)
         return not (is_absent and self.has_quorum())
 
@@ -149,7 +150,7 @@ class ClusterView:
         return any(member.is_witness for member in self.members())
 
     def is_here(self, member_id: str) -> bool:
-        """Returns whether either gossip or its link indicates that the member is alive."""
+        """Returns whether either gossip or the peer link indicates that the member is alive."""
         return self.alive(member_id) or self._hears(member_id)
 
     def _wanted_replicas(self) -> int:
@@ -236,7 +237,7 @@ class ClusterView:
         return self._hears(member_id) or (self.has_quorum() and self.is_present(member_id))
 
     def is_link_broken(self, member_id: str) -> bool:
-        """Returns whether the member's link delivers nothing, although gossip does not report the member as dead."""
+        """Returns whether the peer link delivers nothing, although gossip does not report the member as dead."""
         since = self._alive_since.get(member_id)
         return since is not None and not self._hears(member_id) and trio.current_time() - since > LINK_GRACE_S
 
@@ -264,7 +265,7 @@ class ClusterView:
 
     def is_busy(self) -> bool:
         """Returns whether any member has significant client traffic, so that background work should slow down."""
-        return any(view.load is not None and view.load.bytes_per_s > BUSY_BYTES_S for view in self._seen().values())
+        return any(view.load is not None and view.load.bytes_per_s > BUSY_BYTES_PER_S for view in self._seen().values())
 
     def has_quorum(self) -> bool:
         """Returns whether this node has had recent contact with a majority, knows a leader, and is not excluded."""
@@ -285,10 +286,10 @@ class ClusterView:
         leader = self._driver.leader()
         delays_s = self.distances.relay_delays_s(loads, leader)
         reached = [member for member in joined if self.reaches(member.id) and member.id not in self.unreachable]
-        # A member that this one does not hear is the last resort: a relay to it will probably wait for its timeout.
-        chosen = self._router.route(reached, loads, leader, now, delays_s) or self._router.route(
-            joined, loads, leader, now, delays_s
-        )
+        chosen = self._router.route(reached, loads, leader, now, delays_s)
+        if chosen is None:
+            # A member that this one does not hear is the last resort: a relay to it will probably time out.
+            chosen = self._router.route(joined, loads, leader, now, delays_s)
         if chosen is not None and chosen != self._seed.me:
             self.relay_lines.used.add(chosen)
         return chosen

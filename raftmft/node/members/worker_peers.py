@@ -43,7 +43,7 @@ class WorkerPeers:
         self._linked = linked
         self._workers = workers
         self._credentials = credentials_of(files)
-        self._accepted = 0
+        self._turn = 0
         self._members: Members | None = None
         """What the workers were sent last, or None before the first one has started."""
         state.subscribe(self.refresh, [MemberBoot])  # the member's version may have changed
@@ -88,17 +88,26 @@ class WorkerPeers:
         magic, process, ticket = data.OPENING.unpack(opening)
         if magic != data.MAGIC:
             raise FrameError("opened a data connection of an unknown version")
-        # Workers take turns. Connections arrive in bursts before they cause any load, so a choice by load would give
-        # them all to one worker.
-        pool = self._workers()
-        workers = [one for one in pool.live.values() if one.process.pid == process] if process else pool.responsive()
-        self._accepted += not process
-        worker = workers[self._accepted % len(workers)] if workers else None
+        worker = self._choose_worker(process)
         if worker is not None and self._members is not None:
             try:
                 await worker.pass_file(NewDataConnection(address, ticket if process else b""), accepted.fileno())
             except (ConnectionError, trio.ClosedResourceError):
                 pass  # the worker is draining or has exited, so the peer asks this node instead
+
+    def _choose_worker(self, pid: int) -> Worker | None:
+        """Returns the worker with this process id or, if that is 0, the next responsive one.
+
+        Workers take turns. Connections arrive in bursts before they cause any load, so a choice by load would give them
+        all to one worker.
+        """
+        pool = self._workers()
+        if pid:
+            workers = [one for one in pool.live.values() if one.process.pid == pid]
+        else:
+            workers = pool.responsive()
+            self._turn += 1
+        return workers[self._turn % len(workers)] if workers else None
 
     def _broadcast(self, news: Members | Credentials) -> None:
         for worker in self._workers().live.values():
@@ -112,22 +121,22 @@ class WorkerPeers:
         peers = {
             row.id: Peer(
                 *addresses[row.id],
-                view.is_usable(row.id),
-                lines.tier(row.id),
-                lines.line(row.id).chunk_s,
-                lines.line(row.id).window_bytes,
+                is_alive=view.is_usable(row.id),
+                tier=lines.tier(row.id),
+                chunk_s=lines.line(row.id).chunk_s,
+                window_bytes=lines.line(row.id).window_bytes,
             )
             for row in view.members()
             if row.supports >= RELEASE_0_4 and row.id in linked and row.id in addresses
         }
         return Members(
-            self._seed.me,
-            self._seed.cluster_id,
-            view.replicas(),
-            view.storing(),
-            peers,
-            self._roster.directory(),
-            self._state.machine.options.get(TRANSPORT_KEY) == DIRECT,
+            me=self._seed.me,
+            cluster_id=self._seed.cluster_id,
+            replicas=view.replicas(),
+            storing=view.storing(),
+            peers=peers,
+            directory=self._roster.directory(),
+            is_direct=self._state.machine.options.get(TRANSPORT_KEY) == DIRECT,
         )
 
 
