@@ -20,16 +20,16 @@ class Confirmations:
     def __init__(self, engine: Engine, first: int) -> None:
         self._engine = engine
         self._latest = Confirm(0, first)
-        self._known: tuple[str, ...] = ()
+        self._implicit: tuple[str, ...] = ()
         self._confirmed: dict[str, int] = {}  # the latest round that each member has confirmed
-        self._quickest: dict[str, None] = {}
+        self._quickest: dict[str, None] = {}  # an ordered set: the members in the order in which they replied
         self._ranked_from = first  # only replies from this round on show who is quickest
         self._refresh_at = 0.0
 
-    def begin(self, known: tuple[str, ...], now: float) -> Confirm:
+    def begin(self, implicit: tuple[str, ...], now: float) -> Confirm:
         """Starts a round for the current term, and returns it.
 
-        The members in `known` confirm it in another way, and are not asked. They must be the same throughout a term.
+        The members in `implicit` confirm it in another way and are not asked. They must be the same throughout a term.
         """
         engine = self._engine
         term = engine.term()
@@ -37,11 +37,11 @@ class Confirmations:
         if term != self._latest.term:
             self._confirmed = {}
         round_ = self._latest = Confirm(term, self._latest.round + 1)
-        self._known = known
+        self._implicit = implicit
         missing = self.missing(round_, voters)
         if missing <= 0:
             return round_
-        chosen = [voter for voter in self._quickest if voter not in known and voter in voters][:missing]
+        chosen = [voter for voter in self._quickest if voter not in implicit and voter in voters][:missing]
         if now >= self._refresh_at or not all(map(engine.connected_to, chosen)):
             self.repeat(now)
         elif len(chosen) < missing:
@@ -68,7 +68,8 @@ class Confirmations:
         # Each follower begins with another voter, so that they do not all come to rely on the same ones.
         start = "" if engine.leader() == engine.member else engine.member
         for voter in sorted(engine.configuration.voters, key=lambda voter: voter < start):
-            if voter not in self._known and self._confirmed.get(voter) != latest.round and engine.connected_to(voter):
+            has_confirmed = voter in self._implicit or self._confirmed.get(voter) == latest.round
+            if not has_confirmed and engine.connected_to(voter):
                 engine.outbox.early(voter, latest)
 
     def receive(self, member: str, message: Confirmed) -> bool:
@@ -87,5 +88,6 @@ class Confirmations:
         confirmed = self._confirmed
         if round_.term == self._latest.term:
             for voter in voters:
-                missing -= voter in self._known or (voter in confirmed and confirmed[voter] >= round_.round)
+                if voter in self._implicit or (voter in confirmed and confirmed[voter] >= round_.round):
+                    missing -= 1
         return missing

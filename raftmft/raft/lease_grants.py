@@ -22,7 +22,7 @@ CLOCK_MARGIN = 1.1
 ROUNDS_PER_LEASE = 4
 SUSPENSION_LEASES = 5
 """A holder that has delayed commits for a whole round gets no lease for this many times `lease_s`."""
-UNKNOWN = ""
+UNREACHABLE_HOLDER = ""
 """A holder that this leader cannot reach, so that its lease has to expire."""
 
 
@@ -47,7 +47,7 @@ class LeaseGrants:
         self._replicated = 0  # the highest index that a majority has, whether or not the holders have it
         self._required_next = 0
         self._suspended_until_s: dict[str, float] = {}
-        engine.on_elected = self._inherit
+        engine.on_elected = self._inherit_leases
         engine.limit_commit = self._limit_commit
 
     # --- committing --------------------------------------------------------------------------------------------------
@@ -59,7 +59,7 @@ class LeaseGrants:
             index = min(index, progress[member].match if member in progress else 0)
         return index
 
-    def _inherit(self) -> None:
+    def _inherit_leases(self) -> None:
         """Treats every other member as a holder, because this new leader does not know what its predecessor granted."""
         engine = self._engine
         self._round = None
@@ -71,7 +71,9 @@ class LeaseGrants:
         holders = list(engine.progress)
         configurations = engine.journal.configurations
         if configurations and configurations[-1][0] > engine.commit_index():
-            holders.append(UNKNOWN)  # a member that is being removed keeps its lease until the removal is committed
+            holders.append(
+                UNREACHABLE_HOLDER
+            )  # a member that is being removed keeps its lease until the removal is committed
         engine.holders.update(dict.fromkeys(holders, self._lease.clock() + engine.timing.lease_s * CLOCK_MARGIN))
 
     def _may_have_leases(self) -> bool:
@@ -109,7 +111,8 @@ class LeaseGrants:
         number = 1 if previous is None else previous.number + 1
         # A member has one round to acknowledge what a majority has.
         is_continued = previous is not None and now_s - previous.began_s < engine.timing.lease_s
-        self._round = _Round(number, now_s, self._required_next if is_continued else engine.commit_index())
+        required = self._required_next if is_continued else engine.commit_index()
+        self._round = _Round(number, began_s=now_s, required=required)
         self._required_next = max(self._replicated, engine.commit_index())
         call = LeaseCall(engine.term(), number)
         for member in sorted(engine.progress):
@@ -132,7 +135,8 @@ class LeaseGrants:
         """Takes and grants the leases of this round if a majority of the voters has replied."""
         engine = self._engine
         voters = engine.configuration.voters
-        if 2 * len({engine.member, *round_.nonces}.intersection(voters)) <= len(voters):
+        confirming = {engine.member, *round_.nonces}.intersection(voters)
+        if 2 * len(confirming) <= len(voters):
             return
         round_.is_confirmed = True
         self._lease.extend(engine.commit_index(), round_.began_s + engine.timing.lease_s)
@@ -143,11 +147,11 @@ class LeaseGrants:
         engine = self._engine
         now_s = self._lease.clock()
         left_s = round_.began_s + engine.timing.lease_s - now_s
-        if round_.nonces[member] and left_s > 0 and self._is_eligible(round_, member, now_s):
+        nonce = round_.nonces[member]
+        if nonce and left_s > 0 and self._is_eligible(round_, member, now_s):
             engine.holders[member] = max(engine.holders.get(member, 0.0), now_s + left_s * CLOCK_MARGIN)
-            engine.outbox.early(
-                member, LeaseGrant(engine.term(), round_.nonces[member], engine.commit_index(), int(left_s * 1000))
-            )
+            grant = LeaseGrant(engine.term(), nonce, index=engine.commit_index(), duration_ms=int(left_s * 1000))
+            engine.outbox.early(member, grant)
 
     def _is_eligible(self, round_: _Round, member: str, now_s: float) -> bool:
         """Whether the member keeps up with the majority, and the next leader will know that it is a member."""

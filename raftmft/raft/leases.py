@@ -23,7 +23,7 @@ from raftmft.raft.barriers import MAX_WAITERS
 from raftmft.raft.base import LEADER
 from raftmft.raft.engine import Engine
 from raftmft.raft.journal import Journal
-from raftmft.raft.messages import LeaseCall, LeaseGrant, LeaseRequest
+from raftmft.raft.messages import RANDOM_BITS, LeaseCall, LeaseGrant, LeaseRequest
 
 MAX_BACKLOG = 4096
 """The limit for the unapplied entries that one step examines. A member with more of them does not begin a lease."""
@@ -76,11 +76,12 @@ class Lease:
         self.clock: Callable[[], float] = boot_time_s
         self.is_held = False
         """Whether there was a lease at the last `update`. While it is false, `update` need not be called."""
-        self._term = self._noted = 0
+        self._term = 0
+        self._noted_index = 0  # the host knows the entries up to this index
         self._expires_s = 0.0
         self._nonce = 0
         self._asked_at_s = 0.0
-        self._waiting: deque[tuple[int, Callable[[], None]]] = deque()
+        self._waiting: deque[tuple[int, Callable[[], None]]] = deque()  # the arguments of `when_applied`
 
     # --- reading -----------------------------------------------------------------------------------------------------
     def read_index(self) -> int:
@@ -118,13 +119,14 @@ class Lease:
             return
         applied = engine.applied()
         last = engine.journal.last_index
-        if self._noted < last:
-            for entry in commands_after(engine.journal, self._noted):
+        if self._noted_index < last:
+            for entry in commands_after(engine.journal, self._noted_index):
                 host.note(entry.index, entry.envelope.command)
-            self._noted = last
+            self._noted_index = last
         host.show(self._expires_s, applied)
         while self._waiting and self._waiting[0][0] <= applied:
-            self._waiting.popleft()[1]()
+            _, notify = self._waiting.popleft()
+            notify()
 
     def drop(self) -> None:
         """Ends the lease, if there is one."""
@@ -136,14 +138,17 @@ class Lease:
     # --- obtaining it ------------------------------------------------------------------------------------------------
     def on_call(self, leader: str, call: LeaseCall) -> None:
         """Confirms the leader's term, and asks for a lease if one is wanted. As in readindex.py, no sync is needed."""
-        # A random nonce cannot match a grant that was meant for an earlier request, even of an earlier process.
-        self._nonce = 1 + self._rng.getrandbits(48) if self._is_wanted() else 0
+        if self._is_wanted():
+            # A random nonce cannot match a grant that was meant for an earlier request, even of an earlier process.
+            self._nonce = 1 + self._rng.getrandbits(RANDOM_BITS)
+        else:
+            self._nonce = 0
         self._asked_at_s = self.clock()
         self._engine.outbox.early(leader, LeaseRequest(call.term, call.round, self._nonce))
 
     def on_grant(self, grant: LeaseGrant) -> None:
         """Takes the lease if the grant, which is of the current term, answers the latest request."""
-        if grant.nonce == self._nonce != 0:
+        if self._nonce and grant.nonce == self._nonce:
             self.extend(grant.index, self._asked_at_s + min(grant.duration_ms / 1000, self._engine.timing.lease_s))
 
     def extend(self, index: int, expires_s: float) -> None:
@@ -151,7 +156,7 @@ class Lease:
         waiting for this member.
         """
         engine = self._engine
-        journal = self._engine.journal
+        journal = engine.journal
         # The entry at `index` is of the current term. A log that has it is not truncated again in this term.
         if index > engine.applied() and journal.term_at(index) != engine.term():
             return
@@ -161,6 +166,6 @@ class Lease:
                 return
             self.is_held = True
             self._term = engine.term()
-            self._noted = engine.applied()
+            self._noted_index = engine.applied()
         self._expires_s = expires_s
         self.update()

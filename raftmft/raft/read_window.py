@@ -14,11 +14,13 @@ SPACING_S = 0.002
 """One round may be in progress for each such part of the round trip, which bounds the rate of messages."""
 MAX_ROUNDS = 32
 PERIOD_S = 1.0
+"""The quickest round is found again in each such period, so that an old record is forgotten."""
 LATE_S = 0.04
 """A round is late after this time plus twice the average duration."""
 MAX_LATE_S = 0.5
 """A round is always late after this time."""
 SMOOTHING = 0.125
+"""The weight of the latest round in the average duration."""
 
 
 class ReadWindow:
@@ -28,7 +30,8 @@ class ReadWindow:
         self.rounds = 1
         self.late_s = LATE_S
         self._best_s = self._previous_s = math.inf
-        self._period_ends_at = self._average_s = 0.0
+        self._period_ends_at = 0.0
+        self._average_s = 0.0
 
     def record(self, began_at: float, now: float) -> None:
         """Records a round that has just been answered."""
@@ -39,10 +42,12 @@ class ReadWindow:
         took_s = now - began_at
         if took_s < self._best_s:
             self._best_s = took_s
-        # This runs for every read, so the common case makes no calls.
+        # This runs for every read, so the common case makes no calls, not even of min() or max().
         round_trip_s = self._best_s if self._best_s < self._previous_s else self._previous_s
         average_s = self._average_s + SMOOTHING * (took_s - self._average_s)
-        self._average_s = average_s = average_s if average_s > round_trip_s else round_trip_s
+        if average_s < round_trip_s:
+            average_s = round_trip_s
+        self._average_s = average_s
         rounds = round_trip_s / (SPACING_S + average_s - round_trip_s)
         late_s = LATE_S + 2 * average_s
         self.rounds = min(int(rounds), MAX_ROUNDS) if rounds > 1 else 1

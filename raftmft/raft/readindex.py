@@ -61,6 +61,7 @@ class _Question:
     notify: Callable[[int], None]
     asked_at: float
     index: int = 0
+    """The leader's answer, or 0 until it arrives."""
     round: Confirm | None = None
     """This member's own round, until a majority of `voters` has confirmed it."""
     voters: tuple[str, ...] = ()
@@ -97,7 +98,7 @@ class ReadIndex:
         self._last_asked = self._last_sent = first
         self._delegates_until = 0.0
         # The leader's state.
-        self._waiting: dict[str, int] = {}
+        self._waiting: dict[str, int] = {}  # each member's latest question that no round covers yet
         self._rounds: list[_Round] = []
 
     # --- asking ------------------------------------------------------------------------------------------------------
@@ -114,12 +115,12 @@ class ReadIndex:
     def expire(self, asked_by: float) -> None:
         """Fails the questions that were asked at or before this time."""
         while self._open and self._open[0].asked_at <= asked_by:
-            self._end(self._open[0].number, 0)
+            self._end(self._open[0].number, index=0)
 
     def lost(self) -> None:
-        """Fails the questions that await replies, because the leader changed or the link to it was lost."""
+        """Fails the questions that await replies, because the leader changed or the peer link to it was lost."""
         if any(one.number <= self._last_sent and (one.round is not None or not one.index) for one in self._open):
-            self._end(self._last_sent, 0)
+            self._end(self._last_sent, index=0)
 
     def applied(self) -> None:
         """Completes the questions whose index has been applied. Call it after applying entries."""
@@ -131,10 +132,12 @@ class ReadIndex:
     @property
     def is_behind(self) -> bool:
         """Whether a question has been answered with an index that is not applied yet."""
-        return any(map(_INDEX, self._open)) if self._open else False
+        if not self._open:
+            return False
+        return any(map(_INDEX, self._open))  # a generator would cost a call for each question
 
     def _end(self, number: int, index: int) -> None:
-        """Ends a question and all earlier ones, for which its index is just as valid."""
+        """Ends a question and all earlier ones, for which its index is just as valid. Index 0 fails them."""
         while self._open and self._open[0].number <= number:
             question = self._open.pop(0)
             self.may_ask = not self._open or len(self._open) < self._window.rounds
@@ -150,7 +153,7 @@ class ReadIndex:
         if not leads and (self._waiting or self._rounds):
             self._refuse_all()
         elif self._rounds and self._rounds[0].confirm.term != engine.term():  # it leads again, in a later term
-            self._restart_rounds()
+            self._requeue_rounds()
         for question in self._open:
             if question.round is not None and patches.monotonic() >= question.late_at:
                 self._delegate()
@@ -159,7 +162,8 @@ class ReadIndex:
             self.applied()
         if self._open and self._last_sent < self._last_asked:
             if leads:
-                self._last_sent = self._waiting[engine.member] = self._last_asked
+                self._last_sent = self._last_asked
+                self._waiting[engine.member] = self._last_asked
             elif (leader := engine.leader()) is not None and engine.connected_to(leader):
                 self._send_question(leader, self._open[-1])
         if leads:
@@ -176,12 +180,12 @@ class ReadIndex:
             and self.may_confirm_itself()
         ):
             request = CommitIndexRequest(engine.term(), question.number, digest_of(voters))
-            engine.outbox.early(leader, request, self.lost)
+            engine.outbox.early(leader, request, lost=self.lost)
             question.voters = voters
             question.late_at = now + self._window.late_s
             question.round = self._confirmations.begin((engine.member, leader), now)  # the leader's reply confirms
         else:
-            engine.outbox.early(leader, ReadIndexRequest(engine.term(), question.number), self.lost)
+            engine.outbox.early(leader, ReadIndexRequest(engine.term(), question.number), lost=self.lost)
 
     def _delegate(self) -> None:
         """Leaves the rounds to the leader, beginning with a new question that covers all open ones."""
@@ -189,7 +193,7 @@ class ReadIndex:
         self._delegates_until = patches.monotonic() + DELEGATE_S
         for question in self._open:
             question.late_at = math.inf
-        self.ask(_nobody)
+        self.ask(_ignore_answer)
 
     def _lead(self) -> None:
         engine = self._engine
@@ -198,29 +202,35 @@ class ReadIndex:
         if rounds and now >= rounds[0].late_at:
             rounds[0].late_at = now + engine.timing.heartbeat_s
             self._confirmations.repeat(now)
-            self._judge()  # if a voter was removed meanwhile, no further reply may be needed, and none may come
+            # If a voter was removed meanwhile, no further reply may be needed, and none may come.
+            self._complete_rounds()
         if self._waiting and len(rounds) < self._window.rounds and self._knows_commit():
             confirm = self._confirmations.begin((engine.member,), now)
-            rounds.append(_Round(confirm, self._waiting, engine.commit_index(), now, now + self._window.late_s))
+            late_at = now + self._window.late_s
+            rounds.append(_Round(confirm, self._waiting, commit=engine.commit_index(), began_at=now, late_at=late_at))
             self._waiting = {}
-            self._judge()
+            self._complete_rounds()
 
     def _take_question(self, member: str, message: ReadIndexRequest | CommitIndexRequest) -> None:
         voters = self._engine.configuration.voters
         if type(message) is CommitIndexRequest:
             is_confirmed = message.voters_digest == digest_of(voters)
+        elif member in voters:
+            is_confirmed = self._engine.followers_needed <= 1  # a voter's request is itself one confirmation
         else:
-            is_confirmed = self._engine.followers_needed <= (1 if member in voters else 0)
+            is_confirmed = self._engine.followers_needed == 0
         if is_confirmed and self._knows_commit():
             self._answer(member, message.question, self._engine.commit_index())
         else:
+            # It waits for the next round: one in progress may have been confirmed before this read arrived.
             self._waiting[member] = message.question
 
     def _knows_commit(self) -> bool:
+        """Whether an entry of this leader's term is committed, so that its commit index covers all earlier terms."""
         engine = self._engine
         return engine.journal.term_at(engine.commit_index()) == engine.term()
 
-    def _judge(self) -> None:
+    def _complete_rounds(self) -> None:
         """Completes the rounds that a majority of the current voters has confirmed."""
         voters = self._engine.configuration.voters
         while self._rounds and self._confirmations.missing(self._rounds[0].confirm, voters) <= 0:
@@ -240,7 +250,7 @@ class ReadIndex:
     def _take_answer(self, number: int, index: int) -> _Question | None:
         """Handles the answer to one of this member's questions. Returns that question if it has got an index."""
         if not index:
-            self._end(number, 0)
+            self._end(number, index=0)
             return None
         for question in self._open:
             if question.number == number:
@@ -249,16 +259,17 @@ class ReadIndex:
                 return question
         return None
 
-    def _restart_rounds(self) -> None:
+    def _requeue_rounds(self) -> None:
+        """Abandons the leader's rounds. Their questions wait again, unless their member has asked a later one."""
         while self._rounds:
             self._waiting = self._rounds.pop().questions | self._waiting
 
     def _refuse_all(self) -> None:
-        self._restart_rounds()
+        self._requeue_rounds()
         refused = self._waiting
         self._waiting = {}
         for member, question in refused.items():
-            self._answer(member, question, 0)
+            self._answer(member, question, index=0)
 
     # --- messages ----------------------------------------------------------------------------------------------------
     def receive(self, member: str, message: ReadMessage) -> bool:
@@ -277,7 +288,7 @@ class ReadIndex:
             if leads and message.term == term:
                 self._take_question(member, message)
             else:
-                self._answer(member, message.question, 0)
+                self._answer(member, message.question, index=0)
         elif type(message) is Confirmed:
             if message.term == term and self._confirmations.receive(member, message):
                 self._on_confirmed(leads)
@@ -289,7 +300,7 @@ class ReadIndex:
 
     def _on_confirmed(self, leads: bool) -> None:
         if leads:
-            self._judge()
+            self._complete_rounds()
             return
         for question in self._open:
             if question.round is not None and self._confirmations.missing(question.round, question.voters) <= 0:
@@ -297,5 +308,5 @@ class ReadIndex:
         self.applied()
 
 
-def _nobody(_: int) -> None:
-    """Ignores the answer."""
+def _ignore_answer(index: int) -> None:
+    """The callback of a question for which no read waits."""
