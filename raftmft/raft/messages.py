@@ -23,15 +23,20 @@ FORMAT = 1
 MAX_PAYLOAD_BYTES = MAX_COMMAND
 """The limit for one encoded envelope. It is below half of MAX_BATCH_BYTES, so an entry always fits in one message."""
 MAX_COMMAND_BYTES = MAX_PAYLOAD_BYTES + 9
+"""An envelope with its kind and timestamp (stamped.py)."""
 MAX_BATCH_BYTES = 1 << 20
 """The limit for the total size of the commands in one AppendEntries or Forward."""
 MAX_BATCH_COUNT = 8192
 MAX_BODY_BYTES = 2 << 20
-CONFIGURATION = configuration.KIND[0]
+ROOT_BYTES = 32
+_CONFIGURATION_KIND = configuration.KIND[0]
 MAX_NUMBER = 1 << 53
 """The limit for terms, indexes and request ids. A correct cluster never reaches it."""
 RANDOM_BITS = 48
 """The size of random numbers in messages, such as nonces and first round numbers. They stay far below MAX_NUMBER."""
+_HEAD_ITEMS = 3
+"""The format, the kind and the term."""
+_MAX_ITEMS = 8
 _PACKER = msgpack.Packer(use_bin_type=True)
 """Reused, because each new Packer allocates a large buffer. Only the event loop's thread encodes messages."""
 
@@ -42,10 +47,10 @@ LogEntry = tuple[bytes, int, int]
 def within_bytes(entries: list[LogEntry], max_bytes: int) -> tuple[list[LogEntry], int]:
     """Returns the first entries whose commands fit in `max_bytes`, but at least one, and the size of those commands."""
     size_bytes = 0
-    for entry in entries:
-        grown = size_bytes + len(entry[0])
+    for count, (command, _, _) in enumerate(entries):
+        grown = size_bytes + len(command)
         if grown > max_bytes and size_bytes:
-            return entries[: entry[1] - entries[0][1]], size_bytes
+            return entries[:count], size_bytes
         size_bytes = grown
     return entries, size_bytes
 
@@ -249,15 +254,15 @@ Message = (
 
 
 def encode(message: Message) -> bytes:
-    """Returns the encoded body of a message."""
-    fields: list[Any]
+    """Returns the encoded body of a message. The first of its fields is its kind, as listed in _DECODERS."""
+    fields: list[object]
     if type(message) is AppendEntries:
-        runs: list[list[int]] = []
-        for entry in message.entries:
-            if runs and runs[-1][0] == entry[2]:
+        runs: list[list[int]] = []  # [term, number of consecutive entries with that term]
+        for _, _, term in message.entries:
+            if runs and runs[-1][0] == term:
                 runs[-1][1] += 1
             else:
-                runs.append([entry[2], 1])
+                runs.append([term, 1])
         fields = [
             1,
             message.term,
@@ -265,7 +270,7 @@ def encode(message: Message) -> bytes:
             message.prev_index,
             message.prev_term,
             runs,
-            [entry[0] for entry in message.entries],
+            [command for command, _, _ in message.entries],
         ]
     elif type(message) is AppendReply:
         fields = [2, message.term, message.ok, message.prev_index, message.next_index, message.clock_ms]
@@ -311,7 +316,7 @@ def decode(body: bytes) -> Message:
     if len(body) > MAX_BODY_BYTES:
         raise FrameError(f"a raft message of {len(body)} bytes is over the limit of {MAX_BODY_BYTES}")
     value = unpack(body)
-    if type(value) is not list or not 3 <= (count := len(value)) <= 8:
+    if type(value) is not list or not _HEAD_ITEMS <= (count := len(value)) <= _MAX_ITEMS:
         raise _invalid("not an array of 3 to 8")
     format_, kind, term, *fields = value
     if type(format_) is not int or format_ != FORMAT:
@@ -321,7 +326,7 @@ def decode(body: bytes) -> Message:
     if type(term) is not int or not 0 <= term < MAX_NUMBER:
         raise _invalid("a number out of range")
     arity, decoder = _DECODERS[kind]
-    if count - 3 != arity:
+    if count - _HEAD_ITEMS != arity:
         raise _invalid("a wrong number of fields")
     return decoder(term, *fields)
 
@@ -330,24 +335,20 @@ def _invalid(text: str) -> FrameError:
     return FrameError(f"a raft message has {text}")
 
 
-def _need(holds: bool, text: str) -> None:
-    if not holds:
-        raise _invalid(text)
-
-
-def _number(value: Any, least: int = 0) -> int:
+def _number(value: object, least: int = 0) -> int:
     if type(value) is not int or not least <= value < MAX_NUMBER:
         raise _invalid("a number out of range")
     return value
 
 
-def _check_numbers(*values: Any) -> None:
+def _check_numbers(*values: object) -> None:
+    """Like `_number`, but in one call, for frequent messages. It cannot narrow types, so their numbers are Any."""
     for value in values:
         if type(value) is not int or not 0 <= value < MAX_NUMBER:
             raise _invalid("a number out of range")
 
 
-def _append_entries(term: int, commit: Any, prev_index: Any, prev_term: Any, runs: Any, commands: Any) -> Message:
+def _append_entries(term: int, commit: Any, prev_index: Any, prev_term: Any, runs: object, commands: object) -> Message:
     _check_numbers(commit, prev_index, prev_term)
     if not prev_index:
         raise _invalid("a number out of range")
@@ -358,7 +359,7 @@ def _append_entries(term: int, commit: Any, prev_index: Any, prev_term: Any, run
     for command in commands:
         if type(command) is not bytes or not 0 < len(command) <= MAX_COMMAND_BYTES:
             raise _invalid("a command of the wrong type or size")
-        if command[0] == CONFIGURATION:
+        if command[0] == _CONFIGURATION_KIND:
             configuration.decode(command)  # an invalid configuration must not enter the log
     entries: list[LogEntry] = []
     newest = prev_term
@@ -375,13 +376,13 @@ def _append_entries(term: int, commit: Any, prev_index: Any, prev_term: Any, run
         first = prev_index + 1 + start
         entries += zip(commands[start : start + count], range(first, first + count), repeat(run_term), strict=False)
         newest = run_term
-        start = start + count
+        start += count
     if start != total:
         raise _invalid("more entries than terms")
     return AppendEntries(term, commit, prev_index, prev_term, entries)
 
 
-def _append_reply(term: int, ok: Any, prev_index: Any, next_index: Any, clock_ms: Any) -> Message:
+def _append_reply(term: int, ok: object, prev_index: Any, next_index: Any, clock_ms: Any) -> Message:
     if type(ok) is not bool:
         raise _invalid("a result that is not a boolean")
     _check_numbers(prev_index, next_index, clock_ms)
@@ -390,60 +391,70 @@ def _append_reply(term: int, ok: Any, prev_index: Any, next_index: Any, clock_ms
     return AppendReply(term, ok, prev_index, next_index, clock_ms)
 
 
-def _request_vote(term: int, last_index: Any, last_term: Any, handed_over: Any) -> Message:
-    _need(_number(last_term) < term, "a candidate whose log is newer than its term")
-    _need(type(handed_over) is bool, "a transfer flag that is not a boolean")
-    return RequestVote(term, _number(last_index, 1), last_term, handed_over)
+def _request_vote(term: int, last_index: object, last_term: object, handed_over: object) -> Message:
+    last_term = _number(last_term)
+    if last_term >= term:
+        raise _invalid("a candidate whose log is newer than its term")
+    if type(handed_over) is not bool:
+        raise _invalid("a transfer flag that is not a boolean")
+    return RequestVote(term, _number(last_index, least=1), last_term, handed_over)
 
 
-def _pre_vote(term: int, round_: Any, last_index: Any, last_term: Any) -> Message:
-    _need(_number(last_term) <= term, "a log that is newer than its member's term")
-    return PreVote(term, _number(round_), _number(last_index, 1), last_term)
+def _pre_vote(term: int, round_: object, last_index: object, last_term: object) -> Message:
+    last_term = _number(last_term)
+    if last_term > term:
+        raise _invalid("a log that is newer than its member's term")
+    return PreVote(term, _number(round_), _number(last_index, least=1), last_term)
 
 
-def _pre_vote_reply(term: int, round_: Any, granted: Any) -> Message:
-    _need(type(granted) is bool, "a vote that is not a boolean")
+def _pre_vote_reply(term: int, round_: object, granted: object) -> Message:
+    if type(granted) is not bool:
+        raise _invalid("a vote that is not a boolean")
     return PreVoteReply(term, _number(round_), granted)
 
 
-def _vote(term: int) -> Message:
-    return Vote(term)
-
-
-def _forward(term: int, boot: Any, commands: Any) -> Message:
-    _number(boot)
-    _need(type(commands) is list and 0 < len(commands) <= MAX_BATCH_COUNT, "too many or no commands")
+def _forward(term: int, boot: object, commands: object) -> Message:
+    boot = _number(boot)
+    if type(commands) is not list or not 0 < len(commands) <= MAX_BATCH_COUNT:
+        raise _invalid("too many or no commands")
     pairs: list[tuple[int, bytes]] = []
-    least = 0
+    previous = -1
     for pair in commands:
-        _need(type(pair) is list and len(pair) == 2, "a malformed command")
-        least = _number(pair[0], least) + 1
-        payload = pair[1]
+        if type(pair) is not list or len(pair) != 2:
+            raise _invalid("a malformed command")
+        request, payload = pair
+        previous = _number(request, least=previous + 1)
         if type(payload) is not bytes or not 0 < len(payload) <= MAX_PAYLOAD_BYTES:
-            raise FrameError("a raft message has a command of the wrong type or size")
-        pairs.append((least - 1, payload))
+            raise _invalid("a command of the wrong type or size")
+        pairs.append((request, payload))
     return Forward(term, boot, pairs)
 
 
-def _forward_reply(term: int, placed: Any) -> Message:
-    _need(type(placed) is list and 0 < len(placed) <= MAX_BATCH_COUNT, "too many or no log positions")
+def _forward_reply(term: int, placed: object) -> Message:
+    if type(placed) is not list or not 0 < len(placed) <= MAX_BATCH_COUNT:
+        raise _invalid("too many or no log positions")
     pairs: list[tuple[int, int]] = []
     for pair in placed:
-        _need(type(pair) is list and len(pair) == 2, "a malformed log position")
-        pairs.append((_number(pair[0]), _number(pair[1])))
+        if type(pair) is not list or len(pair) != 2:
+            raise _invalid("a malformed log position")
+        request, index = pair
+        pairs.append((_number(request), _number(index)))
     return ForwardReply(term, pairs)
 
 
-def _snapshot_offer(term: int, index: Any, index_term: Any, root: Any) -> Message:
-    _need(_number(index_term) <= term, "a snapshot newer than its leader")
-    _need(type(root) is bytes and len(root) == 32, "a malformed root")
-    return SnapshotOffer(term, _number(index, 1), index_term, root)
+def _snapshot_offer(term: int, index: object, index_term: object, root: object) -> Message:
+    index_term = _number(index_term)
+    if index_term > term:
+        raise _invalid("a snapshot newer than its leader")
+    if type(root) is not bytes or len(root) != ROOT_BYTES:
+        raise _invalid("a malformed root")
+    return SnapshotOffer(term, _number(index, least=1), index_term, root)
 
 
 def _numbers(kind: Callable[..., Message]) -> Callable[..., Message]:
     """Returns a decoder for a message whose fields are all numbers."""
 
-    def decoder(term: int, *values: Any) -> Message:
+    def decoder(term: int, *values: object) -> Message:
         _check_numbers(*values)
         return kind(term, *values)
 
@@ -454,7 +465,7 @@ _DECODERS: dict[int, tuple[int, Callable[..., Message]]] = {
     1: (5, _append_entries),
     2: (4, _append_reply),
     3: (3, _request_vote),
-    4: (0, _vote),
+    4: (0, Vote),
     5: (2, _forward),
     6: (1, _forward_reply),
     7: (0, TimeoutNow),

@@ -2,7 +2,7 @@
 
     entry = kind(u8) stamp in ms(u64, big-endian) envelope
 
-Kind 1, without further fields, is a leader's no-op. Kind 2 is a configuration (configuration.py).
+That is kind 0. Kind 1, without further fields, is a leader's no-op. Kind 2 is a configuration (configuration.py).
 """
 
 from __future__ import annotations
@@ -23,6 +23,7 @@ from raftmft.wire.commands import VERSION, decode_envelope, encode_envelope
 from raftmft.wire.frames import FrameError
 
 NO_OP = b"\x01"
+_ENVELOPE_KIND = 0
 _HEAD = struct.Struct(">BQ")
 
 
@@ -38,17 +39,17 @@ RULE_STEPS = prefixes([EventAction, EventAttempt, EventEntry, EventFileAttempt, 
 
 def is_routine(command: bytes) -> bool:
     """Whether the entry is client traffic, which a member may receive and apply late unless it waits for it."""
-    return command[0] == 0 and command.startswith(ROUTINE, _HEAD.size)
+    return command[0] == _ENVELOPE_KIND and command.startswith(ROUTINE, _HEAD.size)
 
 
 def is_among(command: bytes, kinds: tuple[bytes, ...]) -> bool:
     """Whether the entry is one of the commands with these `prefixes`."""
-    return command[0] == 0 and command.startswith(kinds, _HEAD.size)
+    return command[0] == _ENVELOPE_KIND and command.startswith(kinds, _HEAD.size)
 
 
 def head(stamp_ms: int) -> bytes:
     """Returns the bytes that precede an envelope with this timestamp."""
-    return _HEAD.pack(0, max(0, stamp_ms))
+    return _HEAD.pack(_ENVELOPE_KIND, max(0, stamp_ms))
 
 
 def command_of(envelope: Envelope, stamp_ms: int) -> bytes:
@@ -66,7 +67,7 @@ def stamp_of(command: bytes) -> int:
     if len(command) < _HEAD.size:
         raise FrameError("an entry is truncated")
     kind, stamp_ms = _HEAD.unpack_from(command)
-    if kind != 0:
+    if kind != _ENVELOPE_KIND:
         raise FrameError("unknown kind of entry")
     return int(stamp_ms)
 

@@ -10,6 +10,7 @@ with the state. The receiver skips parts that it has, so a transfer also resumes
 
 from __future__ import annotations
 
+import math
 import os
 import zlib
 from collections.abc import Callable, Iterable
@@ -59,13 +60,13 @@ class Stream:
     @property
     def sum_parts(self) -> range:
         """The numbers of the parts that contain sums."""
-        return range(len(blocks_in(self.size_bytes)[::SUMS_PER_PART]))
+        return range(math.ceil(len(blocks_in(self.size_bytes)) / SUMS_PER_PART))
 
     @property
     def block_parts(self) -> range:
         """The numbers of the parts that contain blocks."""
         first = len(self.sum_parts)
-        return range(first, first + len(blocks_in(self.size_bytes)[::PART_BLOCKS]))
+        return range(first, first + math.ceil(len(blocks_in(self.size_bytes)) / PART_BLOCKS))
 
     def id_of(self, part: int) -> bytes:
         """Returns the id by which a part is requested."""
@@ -131,7 +132,7 @@ def read_stream(header: bytes | bytearray) -> Stream | None:
     """Decodes a header. Returns None for that of a snapshot file, and raises FrameError if it is malformed."""
     if not header.startswith(MAGIC):
         return None
-    value = unpack(bytes(header[len(MAGIC) :]), len(header))
+    value = unpack(bytes(header[len(MAGIC) :]), max_bytes=len(header))
     if type(value) is not list or [type(item) for item in value] != [int, int, bytes, int, bytes]:
         raise FrameError("a malformed snapshot header")
     stream = Stream(*value)
