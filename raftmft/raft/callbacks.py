@@ -24,7 +24,7 @@ class Callbacks:
 
     def __init__(self) -> None:
         self.due: deque[tuple[Callable[[Any], None], object]] = deque()
-        """(callback, result). It has at most one item for each proposal or read that was accepted."""
+        """(callback, result), whose types differ from item to item. Each accepted proposal or read has at most one."""
         self.is_running = False
 
     def run(self) -> None:

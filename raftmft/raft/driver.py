@@ -1,4 +1,4 @@
-"""Drives a Replica with trio: ticks, journal syncs in a thread, links, proposals with deadlines, and read barriers.
+"""Drives a Replica with trio: ticks, journal syncs in a thread, messages, proposals with deadlines, and reads.
 
 In one *round*, the driver steps the replica (or ticks it, once every tick_s), sends the messages that need no sync,
 starts one sync for everything that was written, and sends the remaining messages when the sync has finished. Everything
@@ -47,7 +47,7 @@ from raftmft.wire.frames import FrameError
 logger = logging.getLogger(__name__)
 T = TypeVar("T")
 
-HAND_OVER_AGAIN_S = 0.1
+HAND_OVER_RETRY_S = 0.1
 """A leadership transfer that has had no effect after this time is repeated, possibly to another follower."""
 MAX_PASSES = 8
 """How often one `flush` continues with work that its callbacks have added, before it lets other tasks run."""
@@ -56,7 +56,7 @@ MAX_PASSES = 8
 class RaftDriver:
     """Runs one member's Raft as a trio task.
 
-    `send(member, body)` queues a message on the control link without blocking, and returns False if the message will
+    `send(member, body)` queues a message on the peer link without blocking, and returns False if the message will
     certainly not be sent. Messages that are sent inside `together()` may share one write. `poller` should be the
     one whose callbacks call this driver.
     """
@@ -164,7 +164,7 @@ class RaftDriver:
         try:
             for _ in range(MAX_PASSES):
                 self._is_flush_due = False
-                self._go_on()
+                self._do_due_work()
                 if self._callbacks.due:
                     self._callbacks.run()
                 if not self._is_flush_due:
@@ -174,12 +174,12 @@ class RaftDriver:
             self._is_flushing = False
 
     def peer_connected(self, member_id: str) -> None:
-        """Records that a control link to the member was established."""
+        """Records that a peer link to the member was established."""
         self._guard(partial(self._replica.connected, member_id))
         self._wake.set()
 
     def peer_disconnected(self, member_id: str) -> None:
-        """Records that the control link was lost. Commands that were forwarded over it fail with OutcomeUnknown, unless
+        """Records that the peer link was lost. Commands that were forwarded over it fail with OutcomeUnknown, unless
         their log position is known.
         """
         self._guard(partial(self._replica.disconnected, member_id))
@@ -206,7 +206,8 @@ class RaftDriver:
         """Returns the role, leader, term, indexes and contact times."""
         status = self._replica.status()
         if status.leader is not None and status.leader != self._last_leader:
-            self.leader_changes += self._last_leader is not None
+            if self._last_leader is not None:
+                self.leader_changes += 1
             self._last_leader = status.leader
         return status
 
@@ -270,7 +271,7 @@ class RaftDriver:
             )
             self._replica.propose(proposal)
         except FrameError as error:
-            self._refuse(done, Outcome(0, rejection=Rejection(Code.INVALID, str(error))))
+            self._refuse(done, Outcome(index=0, rejection=Rejection(Code.INVALID, str(error))))
             return None
         except NotApplied as error:
             self._refuse(done, error)
@@ -304,7 +305,7 @@ class RaftDriver:
             self._replica.pause_appending()
             self._replica.engine.hand_over(to)
             self._wake.set()
-            await trio.sleep(HAND_OVER_AGAIN_S)
+            await trio.sleep(HAND_OVER_RETRY_S)
 
     def read_then(
         self, timeout_s: float, done: Callable[[int | RaftmftError], None], *, timed: bool = False
@@ -328,7 +329,8 @@ class RaftDriver:
                 self._callbacks.due.append((done, leased_index))
                 self._callbacks.run()
                 return None
-            waiter: Waiter = (self._timed_barriers if timed else self._barriers).add(lambda: self._end_read(waiter))
+            barriers = self._timed_barriers if timed else self._barriers
+            waiter: Waiter = barriers.add(lambda: self._end_read(waiter))
         except NotApplied as error:
             self._refuse(done, error)
             return None
@@ -356,12 +358,12 @@ class RaftDriver:
         return await reply.wait(partial(self.withdraw_read, self.read_then(timeout_s, reply.set, timed=timed)))
 
     # --- the loop ----------------------------------------------------------------------------------------------------
-    def _go_on(self) -> None:
+    def _do_due_work(self) -> None:
         """Does all work that is possible now. The rest waits for the end of the sync or the next loop iteration."""
         if self._thread is None or self._fatal is not None:
             return
         replica = self._replica
-        pacer = self._replica.pacer
+        pacer = replica.pacer
         began = patches.monotonic()
         rounds = pacer.rounds
         has_committed = replica.engine.is_replication_due
@@ -373,8 +375,10 @@ class RaftDriver:
                 self._set_alarm()
             if has_committed or pacer.rounds != rounds:
                 self._governor.overhead_s += patches.monotonic() - began
-            if not self._catch_up.is_resting and replica.is_apply_due() and replica.apply():
-                self._catch_up.more_waiting(patches.monotonic() - began)
+            if not self._catch_up.is_resting and replica.is_apply_due():
+                has_more = replica.apply()
+                if has_more:
+                    self._catch_up.more_waiting(patches.monotonic() - began)
         except Exception as error:
             self._stop(error)
 
@@ -387,12 +391,12 @@ class RaftDriver:
         else:
             replica.step()
         work = replica.collect()
-        self._release(work.early)
+        self._send_all(work.early)
         if work.batch is not None:
             self._syncing = work
             thread.begin(partial(replica.persist, work.batch))
             return
-        self._release(work.late)
+        self._send_all(work.late)
         if replica.wants_tick():
             self._wake.set()
 
@@ -402,10 +406,10 @@ class RaftDriver:
         work = self._syncing
         self._syncing = None
         try:
-            thread.finish()
+            thread.finish()  # raises if the sync has failed, so that nothing in the batch is acknowledged
             if self._fatal is None and work is not None and work.batch is not None:
                 replica.persisted(work.batch)
-                self._release(work.late)
+                self._send_all(work.late)
         except Exception as error:
             self._stop(error)
         self._is_round_due |= replica.wants_tick()
@@ -432,14 +436,14 @@ class RaftDriver:
             await repeat(2 * tick_s if is_skipping else tick_s, partial(self._tick, thread, is_skipping))
 
     def _tick(self, thread: SyncThread, is_skipping: bool) -> bool:
-        """Does the work of one tick, and returns whether the next one needs another period."""
+        """Does the work of one tick, and returns whether the period of the ticks must change."""
         replica = self._replica
         self._expire()
         self._guard(replica.tick_leases)
         self._guard(self._governor.tick)
         if replica.persisting_s >= replica.engine.timing.tick_s:  # a slow sync must not stop the work without a disk
             self._guard(thread.check)
-            self._guard(lambda: self._release(replica.beat()))
+            self._guard(lambda: self._send_all(replica.beat()))
         self._is_tick_due = self._is_round_due = self._is_flush_due = True
         self.flush()
         return replica.may_skip_tick() != is_skipping
@@ -461,7 +465,7 @@ class RaftDriver:
             self._is_round_due = self._is_flush_due = True
             self.flush()
 
-    def _release(self, box: list[Outgoing]) -> None:
+    def _send_all(self, box: list[Outgoing]) -> None:
         if box:
             with self._together():
                 for out in box:
@@ -497,24 +501,21 @@ class RaftDriver:
     def _serve_reads(self) -> None:
         """Starts a round for the waiting reads if the window allows it, and sends the messages that need no sync."""
         reads = self._replica.reads
-        if (
-            self._barriers.waiting
-            and reads.may_ask
-            and patches.monotonic() >= self._ask_again_at
-            and (round_ := self._barriers.begin())
-        ):
-            reads.ask(partial(self._told, round_))
+        if self._barriers.waiting and reads.may_ask and patches.monotonic() >= self._ask_again_at:
+            if round_ := self._barriers.begin():
+                reads.ask(partial(self._on_read_index, round_))
         if box := self._replica.hurry():
-            self._release(box)
+            self._send_all(box)
 
     def _end_read(self, waiter: Waiter) -> None:
         """Makes the read's callback due, with its index or, if it has none, with NoQuorum."""
         waiter.gone = True
         if waiting := self._deadlines.pop(waiter, None):
+            _, done = waiting
             result = waiter.index or NoQuorum("no quorum: no majority confirmed the read in time")
-            self._callbacks.due.append((waiting[1], result))
+            self._callbacks.due.append((done, result))
 
-    def _told(self, round_: list[Waiter], index: int) -> None:
+    def _on_read_index(self, round_: list[Waiter], index: int) -> None:
         """Receives the result of ReadIndex.ask."""
         if index:
             self._barriers.passed(round_, index)
@@ -531,14 +532,14 @@ class RaftDriver:
             await self._timed_wake.wait()
             self._timed_wake = trio.Event()
             while round_ := barriers.begin():
-                if index := await self._pass_log():
+                if index := await self._commit_no_op():
                     barriers.passed(round_, index)
                     self._callbacks.run()
                 else:
                     barriers.failed(round_)
                     await trio.sleep(PAUSE_S)
 
-    async def _pass_log(self) -> int:
+    async def _commit_no_op(self) -> int:
         """Proposes a no-op and returns its index once it is applied locally, or 0 if that fails within ROUND_S."""
         try:
             return (await self.propose(Envelope(NoOp()), timeout_s=ROUND_S)).index

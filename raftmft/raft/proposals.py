@@ -21,6 +21,8 @@ MAX_PENDING_BYTES = 64 << 20
 MAX_FORWARDED_QUEUE = 16384
 MAX_FORWARDED_BYTES = 64 << 20
 """The limits for commands from other members in the leader's queue."""
+MAX_FINISHED_IN_QUEUE = 1024
+"""Finished proposals stay in the queue until it is drained, or is this much longer than twice the unfinished items."""
 
 
 class Stage(IntEnum):
@@ -49,7 +51,7 @@ class Proposal:
         self.request = self.index = 0
         self._notify = notify
 
-    def _end(self, outcome: Outcome | None, error: RaftmftError | None) -> None:
+    def _end(self, *, outcome: Outcome | None = None, error: RaftmftError | None = None) -> None:
         self.stage = Stage.DONE
         self.outcome = outcome
         self.error = error
@@ -65,11 +67,11 @@ class ProposalTable:
 
     def __init__(self) -> None:
         self._queue: deque[Proposal | Remote] = deque()
-        self._live: dict[Proposal, None] = {}
+        self._live: dict[Proposal, None] = {}  # an ordered set of the unfinished proposals
         self._live_bytes = 0
-        self._remote = self._remote_bytes = 0
-        self._forwarded: dict[int, Proposal] = {}
-        self._placed: dict[int, list[tuple[int, Proposal]]] = {}
+        self._remote_count = self._remote_bytes = 0
+        self._forwarded: dict[int, Proposal] = {}  # by request id
+        self._placed: dict[int, list[tuple[int, Proposal]]] = {}  # (term, proposal) by index
         self._last_request = 0
 
     def __len__(self) -> int:
@@ -93,9 +95,9 @@ class ProposalTable:
     def add_remote(self, member: str, request: int, payload: bytes) -> bool:
         """Queues a forwarded command. Returns False if the queue is full."""
         grown = self._remote_bytes + len(payload)
-        if self._remote >= MAX_FORWARDED_QUEUE or grown > MAX_FORWARDED_BYTES:
+        if self._remote_count >= MAX_FORWARDED_QUEUE or grown > MAX_FORWARDED_BYTES:
             return False
-        self._remote += 1
+        self._remote_count += 1
         self._remote_bytes = grown
         self._queue.append((member, request, payload))
         return True
@@ -105,8 +107,9 @@ class ProposalTable:
         while self._queue and max_count > 0 and max_bytes > 0:
             item = self._queue.popleft()
             if type(item) is tuple:
-                size = len(item[2])
-                self._remote -= 1
+                _, _, payload = item
+                size = len(payload)
+                self._remote_count -= 1
                 self._remote_bytes -= size
                 max_bytes -= size
             else:
@@ -119,11 +122,11 @@ class ProposalTable:
 
     def drain_remote(self) -> list[Remote]:
         """Removes and returns all forwarded commands, for when this member is not the leader."""
-        if not self._remote:
+        if not self._remote_count:
             return []
         remote = [item for item in self._queue if type(item) is tuple]
         self._queue = deque(item for item in self._queue if type(item) is not tuple)
-        self._remote = self._remote_bytes = 0
+        self._remote_count = self._remote_bytes = 0
         return remote
 
     # --- in progress -------------------------------------------------------------------------------------------------
@@ -147,9 +150,9 @@ class ProposalTable:
         if proposal is None:
             return
         if index == 0:
-            self._finish(proposal, None, NotApplied("the leader refused the command: try again"))
+            self._fail(proposal, NotApplied("the leader refused the command: try again"))
         elif index <= applied:
-            self._finish(proposal, None, OutcomeUnknown("outcome unknown: the leader's answer came too late"))
+            self._fail(proposal, OutcomeUnknown("outcome unknown: the leader's answer came too late"))
         else:
             self.place(proposal, index, term)
 
@@ -158,9 +161,10 @@ class ProposalTable:
         """Finishes the proposals that were placed at `index`, given the term and outcome of the entry applied there."""
         for placed_term, proposal in self._placed.pop(index, ()):
             if placed_term == term and outcome is not None:
-                self._finish(proposal, outcome, None)
+                self._forget(proposal)
+                proposal._end(outcome=outcome)
             else:
-                self._finish(proposal, None, NotApplied("another leader's entry replaced the command: try again"))
+                self._fail(proposal, NotApplied("another leader's entry replaced the command: try again"))
 
     def any_placed(self) -> bool:
         """Whether any proposal has a known log position."""
@@ -168,17 +172,20 @@ class ProposalTable:
 
     def placed_at(self, index: int) -> Proposal | None:
         """Returns the latest proposal that was placed at `index`, if any."""
-        return self._placed[index][-1][1] if index in self._placed else None
+        if index not in self._placed:
+            return None
+        _, proposal = self._placed[index][-1]
+        return proposal
 
     def awaits_any(self, last_index: int) -> bool:
         """Whether any proposal was placed at `last_index` or before."""
         return bool(self._placed) and min(self._placed) <= last_index
 
     def not_sent(self, requests: list[int]) -> None:
-        """Fails these forwarded proposals with NotApplied, because the link did not accept the message."""
+        """Fails these forwarded proposals with NotApplied, because the peer link did not accept the message."""
         for request in requests:
             if proposal := self._forwarded.pop(request, None):
-                self._finish(proposal, None, NotApplied("the link to the leader is congested or down: try again"))
+                self._fail(proposal, NotApplied("the link to the leader is congested or down: try again"))
 
     def uncertain(self, first_index: int | None) -> None:
         """Fails proposals with OutcomeUnknown: those at `first_index` and above, after a truncation, or, with None,
@@ -187,20 +194,21 @@ class ProposalTable:
         error = "outcome unknown: the leader changed"
         if first_index is None:
             for proposal in list(self._forwarded.values()):
-                self._finish(proposal, None, OutcomeUnknown(error))
+                self._fail(proposal, OutcomeUnknown(error))
         else:
             for index in [i for i in self._placed if i >= first_index]:
                 for _, proposal in self._placed.pop(index):
-                    self._finish(proposal, None, OutcomeUnknown(error))
+                    self._fail(proposal, OutcomeUnknown(error))
 
     def expire(self, now: float) -> None:
         """Fails every proposal whose deadline has passed."""
         for proposal in [p for p in self._live if p.deadline <= now]:
+            # NoQuorum promises that the command is never applied, which is certain only while it is queued.
             if proposal.stage == Stage.QUEUED:
-                self._finish(proposal, None, NoQuorum("no quorum: no leader accepted the command in time"))
+                self._fail(proposal, NoQuorum("no quorum: no leader accepted the command in time"))
             else:
-                self._finish(proposal, None, OutcomeUnknown("outcome unknown: no majority confirmed it in time"))
-        if len(self._queue) > 2 * (len(self._live) + self._remote) + 1024:
+                self._fail(proposal, OutcomeUnknown("outcome unknown: no majority confirmed it in time"))
+        if len(self._queue) > 2 * (len(self._live) + self._remote_count) + MAX_FINISHED_IN_QUEUE:
             self._queue = deque(i for i in self._queue if not isinstance(i, Proposal) or i.stage != Stage.DONE)
 
     def withdraw(self, proposal: Proposal) -> None:
@@ -211,14 +219,16 @@ class ProposalTable:
     def stop(self, text: str) -> None:
         """Fails all proposals, because the node is stopping."""
         for proposal in list(self._live):
-            error = NotApplied if proposal.stage == Stage.QUEUED else OutcomeUnknown
-            self._finish(proposal, None, error(text if error is NotApplied else f"outcome unknown: {text}"))
+            if proposal.stage == Stage.QUEUED:
+                self._fail(proposal, NotApplied(text))
+            else:
+                self._fail(proposal, OutcomeUnknown(f"outcome unknown: {text}"))
         self._queue.clear()
-        self._remote = self._remote_bytes = 0
+        self._remote_count = self._remote_bytes = 0
 
-    def _finish(self, proposal: Proposal, outcome: Outcome | None, error: RaftmftError | None) -> None:
+    def _fail(self, proposal: Proposal, error: RaftmftError) -> None:
         self._forget(proposal)
-        proposal._end(outcome, error)
+        proposal._end(error=error)
 
     def _forget(self, proposal: Proposal) -> None:
         if proposal in self._live:
@@ -227,6 +237,6 @@ class ProposalTable:
         if proposal.stage == Stage.FORWARDED:
             self._forwarded.pop(proposal.request, None)
         elif proposal.stage == Stage.PLACED and (placed := self._placed.get(proposal.index)):
-            placed[:] = [pair for pair in placed if pair[1] is not proposal]
+            placed[:] = [(term, other) for term, other in placed if other is not proposal]
             if not placed:
                 del self._placed[proposal.index]

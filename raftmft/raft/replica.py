@@ -39,6 +39,7 @@ from raftmft.raft.leases import Lease
 from raftmft.raft.messages import (
     MAX_BATCH_BYTES,
     MAX_BATCH_COUNT,
+    RANDOM_BITS,
     AppendEntries,
     AppendReply,
     Forward,
@@ -67,8 +68,9 @@ MAX_UNCOMMITTED_BYTES = 32 << 20
 """Above this limit, a leader leaves commands in the queue until a majority has caught up."""
 APPLY_SLICE_S = 0.005
 
-# The bounds for the number of entries in one apply batch, which is adjusted to take about APPLY_SLICE_S.
+# The number of entries in one apply batch, which is adjusted to take about APPLY_SLICE_S.
 MIN_APPLY = 16
+FIRST_APPLY = 64
 MAX_APPLY = 1024
 
 MIN_LIGHT_APPLY = 64
@@ -79,6 +81,12 @@ MAX_APPLY_BYTES = 4 << 20
 """The limit for the commands in one apply batch, because entries may contain file content."""
 _ENDS_BATCH = frozenset({PlanStep, ExpireMember, MemberBoot, ClusterResume, EventRetry})
 """Commands that are repeated to divide long work. A member that catches up must not join them into one step again."""
+ELECTION_MARGIN_TICKS = 4
+"""A follower skips ticks only while its election is more than this many ticks away."""
+DROP_LOG_INTERVAL_S = 10.0
+_REFUSED = 0
+"""The index in a ForwardReply for a command that was not appended."""
+_ROLES = {LEADER: "leader", CANDIDATE: "candidate", FOLLOWER: "follower"}
 
 
 @dataclass(frozen=True, slots=True)
@@ -146,7 +154,7 @@ class Replica:
             on_uncertain=self._uncertain,
         )
         self.pacer = Pacer(self.engine)
-        self.reads = ReadIndex(self.engine, rng.getrandbits(48))
+        self.reads = ReadIndex(self.engine, first=rng.getrandbits(RANDOM_BITS))
         self.lease = Lease(self.engine, rng)
         self._grants = LeaseGrants(self.engine, self.lease)
         if machine.applied > journal.last_index:
@@ -158,19 +166,21 @@ class Replica:
         self.compaction = Compaction(self.engine, journal, machine, snapshots)
         self.clocks = Clocks(wall_ms)
         self.engine.outbox.clock_ms = self.clocks.own_ms
-        self._boot = rng.getrandbits(48)
-        self._seen: dict[str, tuple[int, int, int]] = {}
+        self._boot = rng.getrandbits(RANDOM_BITS)
+        self._last_forwarded: dict[str, tuple[int, int, int]] = {}
+        """(term, boot, request id) of the last command that each member has forwarded."""
         self._paused_until = float("-inf")
         self._uncommitted: deque[tuple[int, int]] = deque()
+        """(last index, size in bytes) of each round that this leader has appended and not yet seen committed."""
         self._uncommitted_bytes = 0
-        self._apply_count = 64
+        self._apply_count = FIRST_APPLY
         self._apply_to = 0  # the end of the committed log at the last tick
         self._is_apply_paused = False
         self._more_commands = False
         self._persisting_since = 0.0
         self.last_sync = (float("-inf"), 0.0)
         """When `persist` last returned, and how many seconds it took."""
-        self._wanted: tuple[Collection[str], Collection[str], Collection[str]] | None = None
+        self._wanted_members: tuple[Collection[str], Collection[str], Collection[str]] | None = None
         self._dropped = 0
         self._dropped_logged_at = float("-inf")
 
@@ -190,10 +200,10 @@ class Replica:
 
     def collect(self) -> Work:
         """Takes the messages and journal records that were produced since the last call."""
-        outbox = self.engine.outbox
         engine = self.engine
+        outbox = engine.outbox
         if self.lease.is_held:
-            self.lease.update()
+            self.lease.update()  # workers that read under the lease must know of an entry before it is acknowledged
         batch = self.journal.take()
         engine.taken()
         if batch is None:
@@ -250,11 +260,12 @@ class Replica:
     def may_skip_tick(self) -> bool:
         """Whether this is a follower without a lease whose election cannot become due during the next ticks."""
         engine = self.engine
-        timing = self.engine.timing
+        timing = engine.timing
+        max_silence_s = timing.election_min_s - ELECTION_MARGIN_TICKS * timing.tick_s
         return (
             engine.state() == FOLLOWER
             and not self.lease.is_held
-            and patches.monotonic() - engine.heard_leader_at < timing.election_min_s - 4 * timing.tick_s
+            and patches.monotonic() - engine.heard_leader_at < max_silence_s
         )
 
     def can_apply(self) -> bool:
@@ -291,7 +302,7 @@ class Replica:
 
         The leader takes the step in its next tick, if it may. The request is then dropped, so it must be repeated.
         """
-        self._wanted = (listed, ready, surplus)
+        self._wanted_members = (listed, ready, surplus)
 
     def install(self, snapshot: SnapshotPoint, load: Callable[[], None]) -> bool:
         """See Compaction.install."""
@@ -299,11 +310,11 @@ class Replica:
         return self.compaction.install(snapshot, load)
 
     def connected(self, member: str) -> None:
-        """Records that a link to `member` was established."""
+        """Records that a peer link to `member` was established."""
         self.engine.outbox.connected(member)
 
     def disconnected(self, member: str) -> None:
-        """Records that the link to `member` was lost, possibly with messages in transit."""
+        """Records that the peer link to `member` was lost, possibly with messages in transit."""
         self.engine.outbox.disconnected(member)
 
     def receive(self, member: str, body: bytes) -> bool:
@@ -312,7 +323,7 @@ class Replica:
         Returns whether a round is needed now. If not, `hurry` and `apply` do all the urgent work. That is the case for
         reads, for commit announcements, and for acknowledgments unless commands are waiting for a commit.
 
-        Raises Contradicted if a member contradicts a committed entry. Its link must then be closed.
+        Raises Contradicted if a member contradicts a committed entry. Its peer link must then be closed.
         """
         try:
             message = decode(body)
@@ -359,7 +370,7 @@ class Replica:
     def _drop(self, member: str, reason: str) -> None:
         self._dropped += 1
         now = patches.monotonic()
-        if now - self._dropped_logged_at >= 10.0:
+        if now - self._dropped_logged_at >= DROP_LOG_INTERVAL_S:
             self._dropped_logged_at = now
             logger.warning(
                 "dropped a raft message from %.64r: %s (%d so far)",
@@ -372,23 +383,21 @@ class Replica:
     def status(self) -> RaftStatus:
         """Returns this member's current view of the cluster."""
         engine = self.engine
-        state = engine.state()
-        role = "leader" if state == LEADER else "candidate" if state == CANDIDATE else "follower"
         return RaftStatus(
-            self.member,
-            role,
-            engine.leader(),
-            engine.term(),
-            engine.commit_index(),
-            engine.applied(),
-            self.journal.last_index,
-            engine.has_quorum(),
-            engine.contacts(),
-            {member: progress.match for member, progress in engine.progress.items()},
-            self._dropped,
-            engine.configuration,
-            engine.is_settled(),
-            bool(self.lease.read_index()),
+            member=self.member,
+            role=_ROLES[engine.state()],
+            leader=engine.leader(),
+            term=engine.term(),
+            commit_index=engine.commit_index(),
+            applied_index=engine.applied(),
+            last_index=self.journal.last_index,
+            has_quorum=engine.has_quorum(),
+            contacts=engine.contacts(),
+            matched={member: progress.match for member, progress in engine.progress.items()},
+            dropped_messages=self._dropped,
+            configuration=engine.configuration,
+            is_settled=engine.is_settled(),
+            has_lease=bool(self.lease.read_index()),
         )
 
     def close(self) -> None:
@@ -414,13 +423,13 @@ class Replica:
         if self._uncommitted:
             self._uncommitted.clear()
             self._uncommitted_bytes = 0
-        self._wanted = None
+        self._wanted_members = None
         if not self.table.has_queued():
             return
         refused: dict[str, list[tuple[int, int]]] = {}
         for member, request, _ in self.table.drain_remote():
-            refused.setdefault(member, []).append((request, 0))
-        self._answer(refused)
+            refused.setdefault(member, []).append((request, _REFUSED))
+        self._answer_forwarded(refused)
         if (leader := engine.leader()) is not None and engine.connected_to(leader):
             self._forward_commands(leader)
 
@@ -434,8 +443,8 @@ class Replica:
             self._paused_until = now + pause_s
 
     def _append_commands(self) -> None:
-        wanted = self._wanted
-        self._wanted = None
+        wanted = self._wanted_members
+        self._wanted_members = None
         if wanted is not None:
             self.engine.step_towards(*wanted)
         if not self.table.has_queued() or patches.monotonic() < self._paused_until:
@@ -443,7 +452,8 @@ class Replica:
         commit = self.engine.commit_index()
         term = self.engine.term()
         while self._uncommitted and self._uncommitted[0][0] <= commit:
-            self._uncommitted_bytes -= self._uncommitted.popleft()[1]
+            _, committed_bytes = self._uncommitted.popleft()
+            self._uncommitted_bytes -= committed_bytes
         if self._uncommitted_bytes >= MAX_UNCOMMITTED_BYTES or not self.pacer.is_open():
             return
         stamp_ms = self.clocks.stamp_ms(self.engine.configuration.voters, self.member, patches.monotonic())
@@ -462,8 +472,9 @@ class Replica:
                 command = head + item.payload
                 self.table.place(item, index, term)
             else:
-                command = head + item[2]
-                placed.setdefault(item[0], []).append((item[1], index))
+                member, request, payload = item
+                command = head + payload
+                placed.setdefault(member, []).append((request, index))
             entries.append((command, index, term))
             size += len(command)
         self.engine.append(entries)
@@ -471,8 +482,10 @@ class Replica:
         self._uncommitted.append((index, size))
         self._uncommitted_bytes += size
         for member, pairs in placed.items():
-            self.engine.awaited(member, pairs[0][1], pairs[-1][1])
-        self._answer(placed, is_held=self.engine.is_paced)
+            _, first = pairs[0]
+            _, last = pairs[-1]
+            self.engine.awaited(member, first, last)
+        self._answer_forwarded(placed, is_held=self.engine.is_paced)
         self._more_commands = self.table.has_queued()
 
     def _forward_commands(self, leader: str) -> None:
@@ -503,7 +516,7 @@ class Replica:
         term = self.engine.term()
         if message.term != term:
             return
-        seen_term, seen_boot, last = self._seen.get(member, (0, 0, 0))
+        seen_term, seen_boot, last = self._last_forwarded.get(member, (0, 0, 0))
         if (seen_term, seen_boot) != (term, message.boot):
             last = 0
         leads = self.engine.state() == LEADER
@@ -513,12 +526,12 @@ class Replica:
                 continue
             last = request
             if not (leads and self.table.add_remote(member, request, payload)):
-                refused.append((request, 0))
-        self._seen[member] = (term, message.boot, last)
+                refused.append((request, _REFUSED))
+        self._last_forwarded[member] = (term, message.boot, last)
         if refused:
-            self._answer({member: refused})
+            self._answer_forwarded({member: refused})
 
-    def _answer(self, placed: dict[str, list[tuple[int, int]]], *, is_held: bool = False) -> None:
+    def _answer_forwarded(self, placed: dict[str, list[tuple[int, int]]], *, is_held: bool = False) -> None:
         term = self.engine.term()
         send = self.engine.outbox.hold if is_held else self.engine.outbox.early
         for member, pairs in placed.items():
@@ -534,15 +547,21 @@ class Replica:
         engine = self.engine
         journal = self.journal
         started = patches.monotonic()  # the simulation's clock, so that a seed does not depend on the host's speed
-        while (first := engine.applied() + 1) <= (limit := min(engine.commit_index(), journal.durable_index)):
-            begun = patches.monotonic()
-            log = self._next_batch(first, limit)
-            self._apply_entries(log)
+        while True:
+            first = engine.applied() + 1
+            # Only durable entries are applied, so that the state is never ahead of the journal after a crash.
+            limit = min(engine.commit_index(), journal.durable_index)
+            if first > limit:
+                break
+            batch_started = patches.monotonic()
+            last = self._apply_entries(self._next_batch(first, limit))
             now = patches.monotonic()
-            self.compaction.work_s += now - begun
-            if now - begun > APPLY_SLICE_S:
+            took_s = now - batch_started
+            self.compaction.work_s += took_s
+            was_full = last - first + 1 >= self._apply_count
+            if took_s > APPLY_SLICE_S:
                 self._apply_count = max(MIN_APPLY, self._apply_count // 2)
-            elif log[-1][1] - first + 1 >= self._apply_count and now - begun < APPLY_SLICE_S / 2:
+            elif was_full and took_s < APPLY_SLICE_S / 2:
                 self._apply_count = min(MAX_APPLY, self._apply_count * 2)
             if now - started > APPLY_SLICE_S:
                 break
@@ -550,14 +569,16 @@ class Replica:
         return self.can_apply()
 
     def _next_batch(self, first: int, limit: int) -> list[LogEntry]:
+        """Returns the next entries to apply. At most `_apply_count` of them are not in _LIGHT."""
         count = self._apply_count
         log = self.journal.slice(first, min(limit, first + max(count, MIN_LIGHT_APPLY) - 1))
-        if len(log) > count and sum(not stamped.is_among(entry[0], _LIGHT) for entry in log) > count:
+        if len(log) > count and sum(not stamped.is_among(command, _LIGHT) for command, _, _ in log) > count:
             del log[count:]
-        return within_bytes(log, MAX_APPLY_BYTES)[0]
+        batch, _ = within_bytes(log, MAX_APPLY_BYTES)
+        return batch
 
-    def _apply_entries(self, log: list[LogEntry]) -> None:
-        """Applies a batch. If a command ends it early, the entries after that are removed from `log`."""
+    def _apply_entries(self, log: list[LogEntry]) -> int:
+        """Applies a batch, or its beginning up to a command in _ENDS_BATCH. Returns the last applied index."""
         entries: list[Entry] = []
         outcomes: dict[int, Outcome] = {}
         newer_than = self.machine.applied
@@ -575,7 +596,8 @@ class Replica:
                 outcomes[index] = Outcome(index, rejection=Rejection(Code.INVALID, f"not a command: {error}"))
                 continue
             if type(entries[-1].envelope.command) in _ENDS_BATCH:
-                del log[index - log[0][1] + 1 :]
+                _, first, _ = log[0]
+                log = log[: index - first + 1]
                 self._apply_count = MIN_APPLY
                 break
         if entries:
@@ -584,9 +606,11 @@ class Replica:
             if self.table.any_placed():
                 for entry, outcome in zip(entries, results, strict=True):
                     outcomes[entry.index] = outcome
-        self.engine.set_applied(log[-1][1])
+        _, last, _ = log[-1]
+        self.engine.set_applied(last)
         if self.lease.is_held:
             self.lease.update()
         if self.table.any_placed():
             for _, index, term in log:
                 self.table.applied(index, term, outcomes.get(index))
+        return last
