@@ -20,6 +20,7 @@ class Clocks:
     def __init__(self, wall_ms: Callable[[], int]) -> None:
         self._wall_ms = wall_ms
         self._heard: dict[str, tuple[float, float]] = {}
+        """For each member, when it last reported its clock, and that clock's offset from the monotonic one in ms."""
 
     def heard(self, member: str, clock_ms: int, now_s: float) -> None:
         """Records that `member` reported the time `clock_ms`. `now_s` is the local monotonic clock."""
@@ -28,9 +29,9 @@ class Clocks:
     def stamp_ms(self, voters: Collection[str], me: str, now_s: float) -> int | None:
         """Returns the median of the voters' clocks, or None unless a majority of them is known."""
         fresh = [
-            1000 * now_s + ahead
-            for member, (at, ahead) in self._heard.items()
-            if member in voters and now_s - at <= HEARD_WITHIN_S
+            1000 * now_s + offset_ms
+            for member, (heard_s, offset_ms) in self._heard.items()
+            if member in voters and now_s - heard_s <= HEARD_WITHIN_S
         ]
         if me in voters:
             fresh.append(self._wall_ms())

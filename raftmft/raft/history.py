@@ -31,7 +31,7 @@ COMMITTED_SAMPLES = 3
 
 
 class Standing(Enum):
-    """What a member has learned about itself. Only an INTACT member opens links."""
+    """What a member has learned about itself. Only an INTACT member opens peer links."""
 
     INTACT = "intact"
     REVERTED = "reverted"
@@ -69,18 +69,20 @@ class Record:
 
     def begin_run(self, run_id: bytes, journal: Journal) -> None:
         """Adds a run with a random id. The record must be durable before the member connects to another."""
-        origin, number = (self.runs[-1].origin, self.runs[-1].number + 1) if self.runs else (run_id, 1)
-        self.runs = (*self.runs, Run(origin, number, run_id, journal.getCurrentTerm(), journal.last_index))[-MAX_RUNS:]
+        origin = self.runs[-1].origin if self.runs else run_id
+        number = self.runs[-1].number + 1 if self.runs else 1
+        run = Run(origin, number, id=run_id, term=journal.getCurrentTerm(), entry=journal.last_index)
+        self.runs = (*self.runs, run)[-MAX_RUNS:]
 
 
 def has_gone_back(account: Account, seen: Sighting) -> bool:
     """Returns whether the member lacks something that it had when it was seen, which must be before its account."""
     runs = account.runs
-    oldest = account.runs[0]
+    oldest = runs[0]
     if seen.run in runs:
         later = runs[runs.index(seen.run) + 1 :]
     elif seen.run.origin == oldest.origin and seen.run.number >= oldest.number:
-        return True
+        return True  # the member has forgotten a run that its record would still list
     else:  # the run is too old to be listed, or the member has begun a new record
         later = runs
     reached = Position(later[0].term, later[0].entry) if later else Position(account.term, account.last)
@@ -112,7 +114,7 @@ class History:
         self._read_timeline = read_timeline
         self._engine = replica.engine
         self._journal = replica.journal
-        self._replays_to = self.position().entry
+        self._replays_to = self.position().entry  # the committed entry at the start
 
     def position(self) -> Position:
         """Returns the term and the committed entry that are on this member's disk."""
@@ -124,16 +126,16 @@ class History:
         commit = self._engine.commit_index()
         indexes = sorted({journal.last_index, *range(commit, commit - COMMITTED_SAMPLES, -1)})
         return Account(
-            nonce,
-            self.record.standing is not Standing.INTACT,
-            self._engine.term(),
-            journal.base_index,
-            commit,
-            journal.last_index,
-            self._replica.machine.applied,
-            self._read_timeline(),
-            self.record.runs,
-            tuple(filter(None, map(self._sample, indexes))),
+            nonce=nonce,
+            is_reverted=self.record.standing is not Standing.INTACT,
+            term=self._engine.term(),
+            base=journal.base_index,
+            commit=commit,
+            last=journal.last_index,
+            applied=self._replica.machine.applied,
+            timeline=self._read_timeline(),
+            runs=self.record.runs,
+            samples=tuple(filter(None, map(self._sample, indexes))),
         )
 
     def judge(self, account: Account, seen: Sighting | None) -> Finding:
@@ -148,6 +150,7 @@ class History:
         if any(own.entry <= committed for own, _ in differing):
             return Finding.FORKED
         if committed - COMMITTED_SAMPLES < max(self._journal.base_index, account.base):
+            # One side may have compacted the sampled entries, so the timelines of the states are compared too.
             applied = self._replica.machine.applied
             if timeline.differ(self._read_timeline(), account.timeline, min(applied, account.applied)):
                 return Finding.FORKED
@@ -158,14 +161,14 @@ class History:
         return Finding.MISMATCH if any(own.term == sample.term for own, sample in differing) else Finding.CONSISTENT
 
     def can_readmit(self, member: str) -> bool:
-        """Returns whether this member has a leader, and links to a majority of the voters apart from `member`."""
+        """Returns whether this member has a leader, and peer links to a majority of the voters apart from `member`."""
         engine = self._engine
         voters = engine.configuration.voters
         present = sum(voter == engine.member or engine.connected_to(voter) for voter in voters if voter != member)
         return engine.has_quorum() and engine.leader() != member and 2 * present > len(voters)
 
     def accept(self, member: str, run: Run) -> None:
-        """Records the run with which a link is opened."""
+        """Records the run with which a peer link is opened."""
         seen = self.record.sightings.get(member)
         self.record.sightings[member] = Sighting(run, seen.position if seen else Position(0, 0))
 

@@ -36,6 +36,7 @@ RELIEVED = 0.8
 SATURATED = 0.92
 """The busy share at which the interval grows."""
 STEP = 1.25
+"""The factor by which the interval grows or shrinks in one window."""
 
 # The range of the interval, and its first value, as multiples of the leader's overhead for one round.
 LEAST_COSTS = 1.5
@@ -54,7 +55,7 @@ class Pacer:
         """New commands wait until this time."""
         self._began_at: float | None = None  # set until the paced round is committed
         self.rounds = self.most_entries = 0
-        """The number of rounds, and the most uncommitted entries, since the Governor has last looked."""
+        """The number of rounds, and the most uncommitted entries, in the Governor's current window."""
 
     def is_open(self) -> bool:
         """Whether new commands may be appended now."""
@@ -98,7 +99,8 @@ def thread_busy_s() -> float:
     """Returns how long this thread has run or has waited for a CPU, which includes throttling by a cgroup's quota."""
     try:
         with open("/proc/thread-self/schedstat", "rb", buffering=0) as file:
-            waited_s = int(file.read(128).split()[1]) / 1e9
+            fields = file.read(128).split()  # nanoseconds on a CPU, nanoseconds waiting for one, time slices
+        waited_s = int(fields[1]) / 1e9
     except (OSError, ValueError, IndexError):
         waited_s = 0.0
     return time.thread_time() + waited_s
@@ -118,24 +120,25 @@ class Governor:
         self._busy_s = busy_s
         self.window_s = window_s
         self.overhead_s = self._round_cost_s = 0.0
-        self._looked_at = -math.inf
-        self._was_busy_s: float | None = None
+        self._window_began_at = -math.inf
+        self._busy_before_s: float | None = None
 
     def tick(self) -> None:
         """Adjusts the interval once per window. Call it about every tick_s, also during a sync."""
         pacer = self._pacer
         now = patches.monotonic()
-        if now - self._looked_at < self.window_s:
+        if now - self._window_began_at < self.window_s:
             return
         busy_s = self._busy_s() if pacer.rounds else None
-        if busy_s is None or self._was_busy_s is None or pacer.most_entries < MIN_ENTRIES:
+        if busy_s is None or self._busy_before_s is None or pacer.most_entries < MIN_ENTRIES:
             pacer.set_interval(0.0)
         else:
-            busy_share = (busy_s - self._was_busy_s) / (now - self._looked_at)
-            self._round_cost_s += (self.overhead_s / pacer.rounds - self._round_cost_s) / (2 if pacer.interval_s else 1)
+            busy_share = (busy_s - self._busy_before_s) / (now - self._window_began_at)
+            weight = 0.5 if pacer.interval_s else 1.0  # the average starts again unless rounds are paced
+            self._round_cost_s += weight * (self.overhead_s / pacer.rounds - self._round_cost_s)
             pacer.set_interval(next_interval_s(pacer.interval_s, busy_share, self._round_cost_s))
-        self._looked_at = now
-        self._was_busy_s = busy_s
+        self._window_began_at = now
+        self._busy_before_s = busy_s
         self.overhead_s = 0.0
         pacer.rounds = pacer.most_entries = 0
 

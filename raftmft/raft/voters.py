@@ -69,6 +69,7 @@ class _Cost(NamedTuple):
     """By how many voters the fullest zone exceeds what the cluster can lose."""
     retiring: int
     concentration: int
+    """The sum of the squares of the zones' votes, which is lowest if they are spread evenly."""
     outlying: int
     non_witnesses: int
     """Voting is a witness's only purpose."""
@@ -87,7 +88,7 @@ class VoterPolicy:
         self._probation_s = probation_s
         self._term = 0
         self._leads_since_s = 0.0
-        self._commits: deque[tuple[float, int]] = deque()
+        self._commits: deque[tuple[float, int]] = deque()  # (time, commit index) during the last FRESH_S
         self._caught_up_since_s: dict[str, float] = {}
         self._behind_since_s: dict[str, float] = {}
         self._on_probation: set[str] = set()
@@ -117,19 +118,21 @@ class VoterPolicy:
         behind = voters.intersection(self._behind_since_s)
 
         if not limit or len(voters) < limit:
-            return Plan(_best_change(everyone, voters, ready & stable or ready), (), voters)
+            choices = (ready & stable) or ready
+            return Plan(promote=_best_change(everyone, voters, choices), demote=(), in_place=voters)
         promote: tuple[str, ...] = ()
         demote: tuple[str, ...] = ()
         if nominee in ready:
             promote = (nominee,)
         elif len(voters) > limit:
             if now_s - self._leads_since_s >= FRESH_S:  # until then, a working voter may not have answered yet
-                demote = _best_change(everyone, voters, voters & failed or behind or replaceable)
+                # Failed voters are demoted first, then those that are behind, and only then working ones.
+                demote = _best_change(everyone, voters, (voters & failed) or behind or replaceable)
         elif not behind:
             promote = _best_successor(everyone, voters, ready & stable, replaceable)
         elif ready:
             demote = _best_change(everyone, voters, voters & failed)
-        return Plan(promote, demote, voters | ready)
+        return Plan(promote, demote, in_place=voters | ready)
 
     def _observe(self, status: RaftStatus, members: Sequence[Candidate], now_s: float) -> None:
         """Records since when each other member has been caught up, or behind."""
@@ -144,7 +147,11 @@ class VoterPolicy:
             commits.append((now_s, status.commit_index))
         while commits and now_s - commits[0][0] > FRESH_S:
             commits.popleft()
-        required = max(1, min(status.last_index - CAUGHT_UP_ENTRIES, commits[0][1] if commits else math.inf))
+        required = status.last_index - CAUGHT_UP_ENTRIES
+        if commits:
+            _, earlier_commit = commits[0]
+            required = min(required, earlier_commit)
+        required = max(1, required)
         others = {member.id for member in members} - {status.member}
         members = [member for member in members if not member.is_avoided]
         answering = {m.id for m in members if m.has_booted and status.contacts.get(m.id, math.inf) < FRESH_S}
@@ -156,9 +163,12 @@ class VoterPolicy:
 
 def _best_change(members: tuple[Candidate, ...], voters: frozenset[str], choices: frozenset[str]) -> tuple[str, ...]:
     """Returns the one of `choices` whose promotion or demotion leaves the best voters, or () if there are none."""
-    # Among equals, the members with the lowest ids vote.
-    ordered = sorted(choices, reverse=choices <= voters)
-    return tuple(sorted(ordered, key=lambda member: _cost(members, voters ^ {member}))[:1])
+    if not choices:
+        return ()
+    is_demotion = choices <= voters
+    # Among equals, the members with the lowest ids vote. `^` removes a voter, and adds any other member.
+    ordered = sorted(choices, reverse=is_demotion)
+    return (min(ordered, key=lambda member: _cost(members, voters ^ {member})),)
 
 
 @lru_cache(maxsize=1)  # the arguments rarely change
@@ -166,9 +176,11 @@ def _best_successor(
     members: tuple[Candidate, ...], voters: frozenset[str], successors: frozenset[str], replaceable: frozenset[str]
 ) -> tuple[str, ...]:
     """Returns the successor whose exchange for a replaceable voter gains the most, or () if none gains anything."""
-    exchanges = [(_cost(members, voters ^ {new, old}), (new,)) for new in successors for old in replaceable]
-    unchanged: tuple[_Cost, tuple[str, ...]] = (_cost(members, voters), ())
-    return min([unchanged, *exchanges])[1]
+    exchanges = [(_cost(members, voters ^ {new, old}), new) for new in successors for old in replaceable]
+    if not exchanges:
+        return ()
+    cost, successor = min(exchanges)
+    return (successor,) if cost < _cost(members, voters) else ()
 
 
 def _cost(members: tuple[Candidate, ...], voters: frozenset[str]) -> _Cost:
