@@ -62,7 +62,8 @@ class Numbers:
         """Returns an envelope with the command and the next id. The caller must pass it to `end` later."""
         self._last_seq += 1
         self._open.append(self._last_seq)
-        mark = 0 if type(command) is Checkpoint and self._last_seq % CHECKPOINTS_PER_MARK else self.acked_below
+        omits_mark = type(command) is Checkpoint and self._last_seq % CHECKPOINTS_PER_MARK != 0
+        mark = 0 if omits_mark else self.acked_below
         return Envelope(command, CommandId(self._member, self._epoch, self._last_seq), mark, after)
 
     def end(self, envelope: Envelope) -> None:
@@ -85,7 +86,7 @@ class Attempts:
     def judge(self, result: Outcome | RaftmftError) -> Outcome | RaftmftError | None:
         """Returns the command's final result, or None if it should be retried after `pause_s`."""
         if isinstance(result, Outcome):
-            code = result.rejection and result.rejection.code
+            code = None if result.rejection is None else result.rejection.code
             if code == Code.STALE_COMMAND:
                 self._maybe_applied = True  # an earlier attempt was applied, and its outcome has been dropped
                 return self.given_up()
@@ -194,16 +195,17 @@ class Submission:
     def _attempted(self, result: Outcome | RaftmftError) -> None:
         if self._done is None:
             return
-        pause_s = self._attempts.pause_s
-        end = self._attempts.judge(result)
-        if end is None:
+        pause_s = self._attempts.pause_s  # before `judge` doubles it
+        final = self._attempts.judge(result)
+        if final is None:
             trio.lowlevel.spawn_system_task(self._retry_after, pause_s)
         else:
-            self._end(end)
+            self._end(final)
 
     async def _retry_after(self, pause_s: float) -> None:
         await trio.sleep_until(min(self._proposer._now() + pause_s, self._deadline))
         if self._done is not None and self._envelope is not None:
+            # The same envelope, and so the same id: an earlier attempt may have been applied.
             self._attempt(self._envelope, self._deadline - self._proposer._now())
 
     def _end(self, result: Outcome | RaftmftError) -> None:

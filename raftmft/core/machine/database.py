@@ -23,6 +23,7 @@ from raftmft.errors import CorruptFile, ProgramTooOld, RaftmftError
 
 APPLICATION_ID = 0x724D4654  # "rMFT" in the SQLite header
 FORMAT_VERSION = 7
+CACHE_KIB = 32768
 MAX_FREE_PAGES = 1024
 """`copy_if_sparse` omits the free pages if there are more than this and they make up more than half of the file."""
 
@@ -45,7 +46,7 @@ def open_state(path: str, known: Features | None = None) -> sqlite3.Connection:
         db.execute("PRAGMA journal_mode=WAL")
         db.execute("PRAGMA synchronous=OFF")
         db.execute("PRAGMA temp_store=MEMORY")  # keeps the statement journals of savepoints off the disk
-        db.execute("PRAGMA cache_size=-32768")
+        db.execute(f"PRAGMA cache_size=-{CACHE_KIB}")
     except sqlite3.DatabaseError as error:
         db.close()
         raise _open_failure(path, error) from None
@@ -92,8 +93,8 @@ def copy_if_sparse(path: str, target: str) -> bool:
 
 def check_format(path: str, known: Features | None = None) -> None:
     """Raises the errors of `open_state`, without changing the file or creating side files."""
-    still = "" if os.path.exists(path + "-wal") else "&immutable=1"  # a leftover WAL must be read too
-    db = sqlite3.connect(f"file:{_uri_path(path)}?mode=ro{still}", uri=True)
+    immutable = "" if os.path.exists(path + "-wal") else "&immutable=1"  # a leftover WAL must be read too
+    db = sqlite3.connect(f"file:{_uri_path(path)}?mode=ro{immutable}", uri=True)
     try:
         application, version, tables = _identify(db)
         if tables or application or version:

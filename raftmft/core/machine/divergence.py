@@ -27,6 +27,7 @@ MAX_MEMBERS = 256
 DUTY = 50
 """Digests of all rows may use at most 1/DUTY of the elapsed time."""
 MAX_STRIDE = 1 << 20
+_DIGESTS = ("outcomes", "rows")
 
 
 @immutable
@@ -59,7 +60,7 @@ class DigestComparison:
         self._me = me
         self._kept_points = kept_points
         self._claims: dict[str, dict[int, Claim]] = {me: {}}
-        self._told: set[tuple[int, str, tuple[str, ...]]] = set()
+        self._reported: set[tuple[int, str, tuple[str, ...]]] = set()
 
     def add(self, member: str, claim: Claim) -> bool:
         """Stores a claim, replacing any earlier one for its point. Keeps the newest `kept_points` of each member.
@@ -85,14 +86,14 @@ class DigestComparison:
             del self._claims[member]
         found: list[Difference] = []
         for claim in self.own():
-            for what in ("outcomes", "rows"):
+            for what in _DIGESTS:
                 if (difference := self._compare(claim, what, voters)) is not None:
                     key = (claim.point, what, difference.differing)
-                    if difference.is_odd or key not in self._told:
-                        self._told.add(key)
+                    if difference.is_odd or key not in self._reported:
+                        self._reported.add(key)
                         found.append(difference)
         points = self._claims[self._me]
-        self._told = {key for key in self._told if key[0] in points}
+        self._reported = {key for key in self._reported if key[0] in points}
         return found
 
     def differing(self) -> set[str]:
@@ -100,7 +101,7 @@ class DigestComparison:
         return {
             member
             for claim in self.own()
-            for what in ("outcomes", "rows")
+            for what in _DIGESTS
             if (difference := self._compare(claim, what, ())) is not None
             for member in difference.differing
         }
@@ -119,9 +120,9 @@ class DigestComparison:
         if not own_value or len(groups) < 2:
             return None
         agreeing = groups.pop(own_value)
-        most = max(sum(member in voters for member in group) for group in groups.values())
+        most_voters = max(len(set(group).intersection(voters)) for group in groups.values())
         differing = tuple(sorted(member for group in groups.values() for member in group))
-        return Difference(mine.point, what, differing, tuple(agreeing), 2 * most > len(voters))
+        return Difference(mine.point, what, differing, tuple(agreeing), is_odd=2 * most_voters > len(voters))
 
 
 def _value(claim: Claim, what: str) -> bytes:
@@ -147,14 +148,14 @@ class DigestSchedule:
 
     def is_due(self, point: int, now_s: float) -> bool:
         """Returns whether to compute a digest at `point`."""
-        if point // POINT_EVERY % self.stride:
+        if (point // POINT_EVERY) % self.stride:
             return False
-        rested = now_s - self._began_s
-        wanted = DUTY * self._took_s
-        if rested < wanted:
+        elapsed_s = now_s - self._began_s
+        interval_s = DUTY * self._took_s
+        if elapsed_s < interval_s:
             self.stride = min(2 * self.stride, MAX_STRIDE)
             return False
-        if rested > 4 * wanted:
+        if elapsed_s > 4 * interval_s:  # half the stride then still leaves twice the interval
             self.stride = max(1, self.stride // 2)
         return True
 

@@ -227,6 +227,7 @@ class Domains:
         }
         self._open_series: Series | None = None
 
+        # The components that the node reads.
         self.blocked_symlinks = fs.blocked_symlinks
         self.password_ages = self._password_reviews.ages
         self.descriptions = Descriptions(state, fs.namespace, fs.partials, fs.reservations)
@@ -330,7 +331,10 @@ class Domains:
         self._password_reviews.restored()
 
     def _sweep_domains(self) -> bool:
-        """Removes a bounded number of expired rows, and returns True if there may be more."""
+        """Removes a bounded number of expired rows, and returns True if there may be more.
+
+        Every step runs, whatever the others return. Some write audit records, so their order is replicated behavior.
+        """
         more = [self.partials.expire(), self.opens.sweep(), self.admission.sweep(), self.bans.sweep()]
         if self._state.access_ms < self._state.now_ms:
             more.append(move_back_deadlines(self._state, self.options))
@@ -353,15 +357,17 @@ class Domains:
                 self.mail.limits.sweep(),
                 self.password_tokens.sweep(),
                 self.sessions.end_revoked(),
+                self.imports.records.sweep(),
             ]
-            more.append(self.imports.records.sweep())
         if self.settings.level >= levels.RELEASE_0_5:
-            more.append(self.uploads.attempts.sweep())
-            more += [self.deliveries.sweep(), self.as2.outbox.sweep()]
-            more.append(self.renaming.leftovers.step())
-            more.append(removed_senders.sweep(self._state))
-        more += [self.namespace.symlinks.scan(), self.namespace.fresh.blocks.sweep()]
-        more.append(self.namespace.sent_names.sweep())
+            more += [
+                self.uploads.attempts.sweep(),
+                self.deliveries.sweep(),
+                self.as2.outbox.sweep(),
+                self.renaming.leftovers.step(),
+                removed_senders.sweep(self._state),
+            ]
+        more += [self.namespace.symlinks.scan(), self.namespace.fresh.blocks.sweep(), self.namespace.sent_names.sweep()]
         if self.triggers.observer:
             more.append(self.expectations.sweep())
         return any(more)

@@ -21,7 +21,10 @@ MAX_KEPT = 8192
 
 
 class _Member:
-    """One member's sequence numbers. `top` is the highest one stored, and `fresh` has this batch's outcomes."""
+    """One member's sequence numbers.
+
+    `top` is the highest one stored, and `pruned` the mark as last saved. `fresh` has this batch's outcomes.
+    """
 
     __slots__ = ("epoch", "fresh", "mark", "pruned", "top")
 

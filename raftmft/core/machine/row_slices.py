@@ -14,7 +14,6 @@ from __future__ import annotations
 import hashlib
 import sqlite3
 from collections.abc import Mapping, Sequence
-from typing import Any
 
 HEAD_ROWS = 1000
 MAX_SLICE_ROWS = 16_000
@@ -26,15 +25,19 @@ _ROWS_PER_UPDATE = 100
 
 Tables = Mapping[str, str]
 """The key columns of each table, as returned by `Features.tables`."""
+_Range = tuple[int, Sequence[object]]
+"""A number of rows, and the key of the first one. The empty key stands for the highest."""
 
 
 def digest_slices(db: sqlite3.Connection, tables: Tables) -> bytes:
     """Returns the SHA-256 of the head and the current slice of each table. Call it in a read transaction."""
     sha = hashlib.sha256()
+    head: _Range = (HEAD_ROWS, ())
     cursors = _cursors(db)
     for table, key in tables.items():
         sha.update(b"%s\n" % table.encode())
-        for count, start in filter(None, [(HEAD_ROWS, ()), cursors.get(table)]):
+        ranges = [head, cursors[table]] if table in cursors else [head]
+        for count, start in ranges:
             rows = _descend(db, table, key, start, "*", _rows(table, count))
             while page := rows.fetchmany(_rows(table, _ROWS_PER_UPDATE)):
                 sha.update(ascii(page).encode())  # repr() depends on the Unicode tables of the Python version
@@ -43,11 +46,14 @@ def digest_slices(db: sqlite3.Connection, tables: Tables) -> bytes:
 
 def advance_slices(db: sqlite3.Connection, tables: Tables) -> None:
     """Moves each cursor to the next slice of its table. This is part of `apply`."""
+    head: _Range = (HEAD_ROWS, ())
     cursors = _cursors(db)
     db.execute("DELETE FROM digest_cursors")
     for table, key in tables.items():
-        for count, start in filter(None, [cursors.get(table), (HEAD_ROWS, ())]):
-            if following := _descend(db, table, key, start, key, 1, skip=_rows(table, count)).fetchone():
+        # The next slice follows the current one or, if that reaches the end of the table, the head.
+        ranges = [cursors[table], head] if table in cursors else [head]
+        for count, start in ranges:
+            if following := _descend(db, table, key, start, key, count=1, skip=_rows(table, count)).fetchone():
                 padding = [None] * (MAX_KEY_COLUMNS - len(following))
                 db.execute(
                     "INSERT INTO digest_cursors VALUES (?,?,?,?,?,?)",
@@ -60,8 +66,8 @@ def _rows(table: str, count: int) -> int:
     return max(1, count // ROW_WEIGHTS.get(table, 1))
 
 
-def _cursors(db: sqlite3.Connection) -> dict[str, tuple[int, Sequence[Any]]]:
-    """Returns the number of rows and the first key of each slice, by table."""
+def _cursors(db: sqlite3.Connection) -> dict[str, _Range]:
+    """Returns the current slice of each table that has one."""
     return {
         table: (count, [value for value in key if value is not None])
         for table, count, *key in db.execute("SELECT * FROM digest_cursors")
@@ -69,7 +75,7 @@ def _cursors(db: sqlite3.Connection) -> dict[str, tuple[int, Sequence[Any]]]:
 
 
 def _descend(
-    db: sqlite3.Connection, table: str, key: str, start: Sequence[Any], columns: str, count: int, skip: int = 0
+    db: sqlite3.Connection, table: str, key: str, start: Sequence[object], columns: str, count: int, skip: int = 0
 ) -> sqlite3.Cursor:
     """Selects rows in descending order, from the key `start`, or from the highest key if `start` is empty."""
     condition = f"({key}) <= ({','.join('?' * len(start))})" if start else "1"

@@ -214,18 +214,18 @@ class Machine(Domains):
         program supports.
         """
         del self.nested[:]
-        known = self._state.index // POINT_EVERY
-        first = 0
-        if not entries or entries[-1].index // POINT_EVERY == known:
+        points_passed = self._state.index // POINT_EVERY
+        if not entries or entries[-1].index // POINT_EVERY == points_passed:
             return self._transact(entries)
         outcomes: list[Outcome] = []
+        first = 0
         for at, entry in enumerate(entries):
-            if (passed := entry.index // POINT_EVERY) > known:
+            if entry.index // POINT_EVERY > points_passed:
                 outcomes += self._transact(entries[first:at])
-                known = passed
+                points_passed = entry.index // POINT_EVERY
                 first = at
                 if self.on_point is not None:
-                    self.on_point(passed * POINT_EVERY, self._state.chain)
+                    self.on_point(points_passed * POINT_EVERY, self._state.chain)
         return outcomes + self._transact(entries[first:])
 
     def _transact(self, entries: Sequence[Entry]) -> list[Outcome]:
@@ -243,7 +243,7 @@ class Machine(Domains):
             db.execute("BEGIN IMMEDIATE")
             outcomes = [self._apply(entry) if entry.index > state.index else self._skipped(entry) for entry in entries]
             self._end_series()
-            self._outcomes.save()
+            self._outcomes.save()  # in the transaction of the changes, so that no restart applies a command twice
             state.save()
             db.execute("COMMIT")
         except BaseException as error:
@@ -265,6 +265,7 @@ class Machine(Domains):
         return outcomes
 
     def _apply(self, entry: Entry) -> Outcome:
+        """Advances the index and the time, does the periodic work that is due, and applies the command at most once."""
         state = self._state
         level = entry.envelope.command.feature_level
         if level > self.settings.level:
@@ -274,12 +275,12 @@ class Machine(Domains):
         if type(entry.envelope.command) is AuditPack:
             state.save_audit()  # on a member that is catching up, the packed records may be from this batch
         half = POINT_EVERY // 2
-        if (entry.index + half) // POINT_EVERY > (
-            state.index + half
-        ) // POINT_EVERY and self.settings.level >= levels.RELEASE_0_4:
+        is_halfway_to_point = (entry.index + half) // POINT_EVERY > (state.index + half) // POINT_EVERY
+        if is_halfway_to_point and self.settings.level >= levels.RELEASE_0_4:
             self._outcomes.save()  # the cursors must not depend on how entries are batched
             self._end_series()
             advance_slices(self._db, self.tables)
+
         state.index = entry.index
         state.stamp_ms = entry.stamp_ms if entry.stamp_ms < MAX_TIME_MS else MAX_TIME_MS
         if state.stamp_ms > state.now_ms:
@@ -288,11 +289,11 @@ class Machine(Domains):
             EARLIEST_MS <= state.stamp_ms < state.now_ms - MAX_LEAD_MS and self.settings.level >= levels.RELEASE_0_5
         )
         state.access_ms = state.stamp_ms if is_set_back else state.now_ms
-        if state.access_ms >= state.next_sweep_ms or (
-            is_set_back and state.next_sweep_ms - state.access_ms > MAX_LEAD_MS
-        ):
+        is_sweep_far_ahead = is_set_back and state.next_sweep_ms - state.access_ms > MAX_LEAD_MS
+        if state.access_ms >= state.next_sweep_ms or is_sweep_far_ahead:
             self._end_series()
             self._sweep()
+
         envelope = entry.envelope
         command = envelope.command
         identity = envelope.id
@@ -302,19 +303,19 @@ class Machine(Domains):
             if kind is NoOp:
                 return Outcome(entry.index)
             outcome, encoded = self._run(entry.index, command)
-        elif (known := self._outcomes.look_up(identity, envelope.acked_below)) is None:
+        elif (cached := self._outcomes.look_up(identity, envelope.acked_below)) is None:
             if envelope.after and not self._is_final(self._outcomes.earlier(identity, envelope.after)):
                 outcome = Outcome(entry.index, {}, OUT_OF_ORDER)
                 encoded = self._encode(outcome)
             else:
                 outcome, encoded = self._run(entry.index, command)
             self._outcomes.store(identity, encoded)
-        elif isinstance(known, Rejection):
-            outcome = Outcome(entry.index, {}, known)
+        elif isinstance(cached, Rejection):
+            outcome = Outcome(entry.index, {}, cached)
             encoded = self._encode(outcome)
-        else:
-            outcome = self._decode(known)
-            encoded = known
+        else:  # a retry gets the outcome of the first attempt
+            outcome = self._decode(cached)
+            encoded = cached
         state.extend_chain(encoded)
         return outcome
 
@@ -337,14 +338,16 @@ class Machine(Domains):
         self._end_series()
         db = self._db
         mark = self._state.mark()
-        fragments = self.namespace.fresh.blocks.failed
-        fragments.clear()  # a dry run on this member may have left some
+        files_with_failed_blocks = self.namespace.fresh.blocks.failed
+        files_with_failed_blocks.clear()  # a dry run on this member may have left some
         may_end_epoch = kind in _MAY_END_EPOCH
-        epoch = self.members.epoch(command.member) if may_end_epoch and isinstance(command, _ENDS_EPOCH) else 0
+        epoch_before = 0
+        if may_end_epoch and isinstance(command, _ENDS_EPOCH):
+            epoch_before = self.members.epoch(command.member)
         db.execute("SAVEPOINT entry")
         try:
             outcome = Outcome(index, self._handlers[kind](command))
-            encoded = self._encode(outcome)
+            encoded = self._encode(outcome)  # inside the savepoint, so that a value that cannot be sent is undone
         except Refuse as refusal:
             outcome = Outcome(index, {}, refusal.rejection)
             self._undo(mark)
@@ -372,8 +375,8 @@ class Machine(Domains):
         else:
             db.execute("RELEASE entry")
             if may_end_epoch:
-                self._forget_outcomes(command, epoch)
-        for file in fragments:
+                self._forget_outcomes(command, epoch_before)
+        for file in files_with_failed_blocks:
             self._contain("the rollback", partial(self._block_rollback.run, file))
         return outcome, encoded
 
