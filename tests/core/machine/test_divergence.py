@@ -112,7 +112,7 @@ def test_the_number_of_stored_digests_is_bounded() -> None:
         made.add("a", Claim(at * POINT_EVERY, A))
         made.add("b", Claim(at * POINT_EVERY, B))
         assert len(made.judge("abc")) == 1
-    assert len(made.own()) == KEPT_POINTS and len(made._told) <= KEPT_POINTS
+    assert len(made.own()) == KEPT_POINTS and len(made._reported) <= KEPT_POINTS
     for number in range(2 * MAX_MEMBERS):
         made.add(f"m{number}", Claim(1, A))
     assert len(made._claims) == MAX_MEMBERS
