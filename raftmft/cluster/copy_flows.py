@@ -18,7 +18,7 @@ TOGETHER_S = 0.005
 CLEARED_S = 1.0
 """How long a line stays cleared of suspicion."""
 STUCK_BYTES = 16 << 20
-"""A member that pauses with this much on its way is holding uploads up, so its line is measured again soon."""
+"""A member that pauses with this much in flight delays uploads, so its line is measured again soon."""
 SENT_AHEAD_S = 0.5
 """How much traffic may wait for a slow line. It must arrive before the owner's repairer looks for it."""
 OVERFLOW_S = 1.0
@@ -61,7 +61,9 @@ class CopyFlows:
             flow.cleared_at = now
         flow.acknowledged_at = now
         flow.acknowledged_start_at = started_at
-        if now - started_at >= LATE_S and now - started_at >= LATE_S + self.meter.map.line(member).round_trip_s:
+        took_s = now - started_at
+        # The first comparison saves two calls for each copy that is on time.
+        if took_s >= LATE_S and took_s >= LATE_S + self.meter.map.line(member).round_trip_s:
             self.waits_for(member, now)
 
     def waits_for(self, member: str, now: float) -> None:
@@ -74,15 +76,17 @@ class CopyFlows:
     def silent_s(self, member: str, started_at: float, now: float) -> float:
         """Returns the age of a copy, without the time that a slow line explains."""
         allowance_s = self.meter.allowance_s(member)
-        return now - max(started_at, self.to[member].acknowledged_at) - allowance_s if allowance_s else now - started_at
+        if not allowance_s:
+            return now - started_at
+        return now - max(started_at, self.to[member].acknowledged_at) - allowance_s
 
-    def defers(self, member: str, size: int, most_bytes: int) -> bool:
+    def defers(self, member: str, size: int, limit_bytes: int) -> bool:
         """Returns whether a copy that may lag should be left to the member's repairer."""
         flow = self.to[member]
         now = trio.current_time()
         line = self.meter.map.line(member)
-        if not line.chunk_s:
-            return flow.sending_bytes + size > most_bytes
+        if not line.chunk_s:  # the line is long but fast
+            return flow.sending_bytes + size > limit_bytes
         if flow.sending_bytes > SENT_AHEAD_S * line.bytes_per_s:
             flow.full_at = now
         return now - flow.full_at < OVERFLOW_S or self.lag_bytes(member) > MAX_LAG_S * line.bytes_per_s

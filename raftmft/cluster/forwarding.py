@@ -52,19 +52,19 @@ class Forwarding:
 
         After cancellation, some results may be missing and the chunk may still be sent, so `data` must not change.
         """
-        left = set(put.then)
-        why = ""
+        pending = set(put.then)
+        failure = ""
 
-        def one(member: str, refusal: str) -> None:
-            left.discard(member)
+        def report(member: str, refusal: str) -> None:
+            pending.discard(member)
             on_result(member, refusal)
 
         try:
-            await self._chain(put.then, put.chunk_id, data, one)
+            await self._chain(put.then, put.chunk_id, data, report)
             self.counts["passed_on"] += 1
         except RaftmftError as error:
-            why = str(error)
+            failure = str(error)
         finally:
             self.held_bytes -= peer.MAX_BULK_BODY
-        for member in tuple(left):
-            on_result(member, why or "the chunk could not be forwarded")
+        for member in tuple(pending):
+            on_result(member, failure or "the chunk could not be forwarded")

@@ -30,11 +30,14 @@ PROBES = 2
 MIN_TRAINS = 3
 MIN_SLOW_S = 0.6
 
+SAME_RATE_FACTOR = 1.25
+"""A single train confirms the known rate of a slow line only if it is at most this many times as fast."""
 LIMIT_S = 60.0
 SUSPECT_AGAIN_S = 3.0
 """The shortest pause between measurements of a fast line. It grows, because all copies are late under overload."""
 MAX_SUSPECT_AGAIN_S = 120.0
 """The limit to which that pause grows."""
+PAUSE_GROWTH = 4
 CHECK_AGAIN_S = 15.0
 """The pause between measurements of a slow line. It doubles without traffic, up to MAX_CHECK_AGAIN_S."""
 MAX_CHECK_AGAIN_S = 300.0
@@ -66,9 +69,12 @@ class LineMeter:
     def suspect(self, member: str, *, is_urgent: bool = False) -> None:
         """Has the line to a member measured, unless that was done recently."""
         now = trio.current_time()
-        pause_s = SUSPECT_AGAIN_S if is_urgent else self._pauses_s.get(member, 0.0)
         if self._is_limited(member):
             pause_s = CHECK_AGAIN_S
+        elif is_urgent:
+            pause_s = SUSPECT_AGAIN_S
+        else:
+            pause_s = self._pauses_s.get(member, 0.0)
         if self._measured_at.get(member, -math.inf) + pause_s <= now < self._due_at.get(member, math.inf):
             self._due_at[member] = now
             self._wake.set()
@@ -83,7 +89,9 @@ class LineMeter:
 
     def allowance_s(self, member: str) -> float:
         """Returns how much longer than usual the member may stay silent because of its line."""
-        return SILENT_CHUNKS * self.map.line(member).chunk_s or UNDECIDED_S * (member == self.undecided)
+        if chunk_s := self.map.line(member).chunk_s:
+            return SILENT_CHUNKS * chunk_s
+        return UNDECIDED_S if member == self.undecided else 0.0
 
     async def run(
         self,
@@ -95,7 +103,8 @@ class LineMeter:
         while True:
             self._wake = trio.Event()
             member = min(self._due_at, key=self._due_at.__getitem__, default="")
-            if (due_at := self._due_at.get(member, math.inf)) > trio.current_time():
+            due_at = self._due_at.get(member, math.inf)
+            if due_at > trio.current_time():
                 with trio.move_on_at(due_at):
                     await self._wake.wait()
                 continue
@@ -108,7 +117,8 @@ class LineMeter:
                 pause_s = 2 * (now - self._measured_at[member]) if was_limited else CHECK_AGAIN_S
                 self._due_at[member] = now + min(pause_s, MAX_CHECK_AGAIN_S)
             self._measured_at[member] = now
-            self._pauses_s[member] = min(4 * self._pauses_s.get(member, 0.0) or SUSPECT_AGAIN_S, MAX_SUSPECT_AGAIN_S)
+            next_pause_s = PAUSE_GROWTH * self._pauses_s[member] if member in self._pauses_s else SUSPECT_AGAIN_S
+            self._pauses_s[member] = min(next_pause_s, MAX_SUSPECT_AGAIN_S)
             if self._is_limited(member) != was_limited:  # the cause may be at this end
                 self._due_at.update({other: now for other in linked() if self._is_limited(other) == was_limited})
             on_change()
@@ -125,9 +135,11 @@ class LineMeter:
                 began = trio.current_time()
                 while not (rate := conclude(samples, trio.current_time() - began, self.rates.get(member, math.inf))):
                     samples.append(await _send_train(stream))
-                if rate >= FAST_BYTES_PER_S or PROBES * PROBE_BYTES / rate > LOOP_TURNS * self.loop_lag_s(member):
+                train_s = PROBES * PROBE_BYTES / rate
+                if rate >= FAST_BYTES_PER_S or train_s > LOOP_TURNS * self.loop_lag_s(member):
                     self.rates[member] = rate
                 elif not self._is_limited(member) or rate > SLOW_FACTOR * self.rates[member]:
+                    # The lag explains the result. A slow line keeps its rate unless it has become much faster.
                     self.rates[member] = FAST_BYTES_PER_S
         except (RaftmftError, FrameError, trio.BrokenResourceError) as error:
             log.debug("cannot measure the line to %s: %s", member, error, extra=fields(member=member))
@@ -140,7 +152,7 @@ def conclude(samples: list[float], took_s: float, known: float) -> float | None:
     if len(samples) == 1:
         if min(samples[0], SLOW_FACTOR * known) >= SLOW_FACTOR * FAST_BYTES_PER_S:
             return samples[0]
-        if known < FAST_BYTES_PER_S and known / SLOW_FACTOR <= samples[0] <= 1.25 * known:
+        if known < FAST_BYTES_PER_S and known / SLOW_FACTOR <= samples[0] <= SAME_RATE_FACTOR * known:
             return known  # the train may have shared the line with content
     if len(samples) < MIN_TRAINS:
         return None
@@ -150,7 +162,7 @@ def conclude(samples: list[float], took_s: float, known: float) -> float | None:
 
 async def _send_train(stream: TlsStream) -> float:
     """Returns the rate at which a train was answered. Raises BrokenResourceError or FrameError."""
-    bodies = [b"", *[bytes(PROBE_BYTES)] * PROBES]
+    bodies = [b""] + [bytes(PROBE_BYTES)] * PROBES
     train = [peer.encode_bulk(peer.Probe(seq), len(body)) + body for seq, body in enumerate(bodies)]
     answered_at: list[float] = []
     try:

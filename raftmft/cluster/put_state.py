@@ -76,12 +76,12 @@ class Demand:
 
 
 class Route:
-    """The path of a chunk to one member or along a chain. `left` contains the members without a result yet."""
+    """The path of a chunk to one member or along a chain. `pending` contains the members without a result yet."""
 
     def __init__(self, members: tuple[str, ...], started_at: float) -> None:
         self.members = members
         self.started_at = started_at
-        self.left = set(members)
+        self.pending = set(members)
         self.scope: trio.CancelScope | None = None
         """Cancels the step that runs in a task."""
 
@@ -111,14 +111,18 @@ class Job:
         self.need = demand.copies()
         self._retry_s = retry_s
         self.spare_owners = spare_owners
+        """The number of owners beyond the write quorum."""
         self.targets: list[str] = []
-        """The other owners that work, and the stand-ins for full ones."""
+        """The other owners that are alive and not avoided, and the stand-ins for full ones."""
         self.deferred: list[str] = []
+        """The targets whose copies are left to their repairers."""
         self.copies: dict[str, Copy] = {}
         self.stored_by: dict[str, None] = {}
         self.unreachable: dict[str, str] = {}
         self.refusals: dict[str, str] = {}
-        self.is_refused = self.is_verified = False
+        self.is_refused = False
+        """Whether a member refused a copy that this member had sent to it directly."""
+        self.is_verified = False
         self.changed: trio.Event | None = None
 
     @property
@@ -134,13 +138,13 @@ class Job:
         """Returns whether the chunk may be acknowledged."""
         return self.is_met_by(self.stored_by)
 
-    def progress(self) -> str:
+    def shortfall(self) -> str:
         """Describes which copies are missing, for an error message."""
         if len(self.stored_by) >= self.need:
             return "no members in a second zone stored the chunk"
         return f"{len(self.stored_by)} of {self.need} other members stored the chunk"
 
-    async def change(self) -> None:
+    async def wait_for_change(self) -> None:
         """Waits until a member answers or fails, or for RETRY_S."""
         self.changed = trio.Event()
         with trio.move_on_after(self._retry_s):
@@ -149,7 +153,9 @@ class Job:
     def may_start(self, member: str, now: float) -> bool:
         """Returns False if the member's copy is in progress, is stored, or failed less than RETRY_S ago."""
         copy = self.copies.get(member)
-        return copy is None or not (copy.running or member in self.stored_by or now - copy.failed_at < self._retry_s)
+        if copy is None:
+            return True
+        return not (copy.running or member in self.stored_by or now - copy.failed_at < self._retry_s)
 
     def answered(self, member: str, refusal: str = "") -> None:
         """Records the member's result, which replaces any earlier error."""
@@ -160,12 +166,12 @@ class Job:
         else:
             self.stored_by[member] = None
 
-    def let_go(self) -> None:
+    def release_if_idle(self) -> None:
         """Frees the data if no copy is in progress. Called after the put has ended. Late results may still arrive."""
         if not any(copy.running for copy in self.copies.values()):
             self.source.release()
 
-    def complaints(self) -> str:
+    def errors_suffix(self) -> str:
         """Returns the members' errors, formatted as a suffix for a one-line error message."""
-        said = {**self.unreachable, **self.refusals}
-        return f" ({'; '.join(said[member] for member in sorted(said))})" if said else ""
+        errors = {**self.unreachable, **self.refusals}
+        return f" ({'; '.join(errors[member] for member in sorted(errors))})" if errors else ""

@@ -87,11 +87,14 @@ USUAL_COPY_S = 0.25
 """If the fastest copies take longer than this, the waits before further copies grow in proportion."""
 MAX_SLOWDOWN = 4.0
 """The largest factor by which those waits grow."""
+
+# That factor follows from the fastest copies of at most this many chunks, for this long.
 LATENCY_SAMPLES = 16
 LATENCY_KEPT_S = 10.0
-TOLD_S = 10.0
+
+OWED_S = 10.0
 """How long a copy that was left to its owner's repairer counts as `owed`. Then the repairer reports it itself."""
-MAX_TOLD = 10_000
+MAX_OWED_COPIES = 10_000
 """How many such copies are tracked."""
 
 
@@ -116,7 +119,7 @@ class PutTimings:
     stall_s: float = STALL_S
     room_wait_s: float = ROOM_WAIT_S
     chain_patience_s: float = CHAIN_PATIENCE_S
-    told_s: float = TOLD_S
+    owed_s: float = OWED_S
 
 
 class Replicator:
@@ -158,14 +161,14 @@ class Replicator:
         self._has_space = has_space
         self._nursery: trio.Nursery | None = None
         self._background: Counter[str] = Counter()
-        self._shrank = trio.lowlevel.ParkingLot()
+        self._backlog_shrank = trio.lowlevel.ParkingLot()
         self._watched: dict[Job, Callable[[bool], None]] = {}  # the oldest first
         self._has_timer = False
-        self._moved_at: dict[str, float] = {}  # when a copy last succeeded, or the backlog began
+        self._progress_at: dict[str, float] = {}  # when a copy last succeeded, or the backlog began
         self._slow_until: dict[str, float] = {}
         self._latencies: deque[tuple[float, float]] = deque(maxlen=LATENCY_SAMPLES)  # when, and how many seconds
         self.chains = True
-        self._left_at: deque[float] = deque(maxlen=MAX_TOLD)
+        self._left_to_repair_at: deque[float] = deque(maxlen=MAX_OWED_COPIES)
         self.counts: Counter[str] = Counter()
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
@@ -181,11 +184,13 @@ class Replicator:
     @property
     def owed(self) -> int:
         """The number of copies recently left to their owners' repairers, which may not have noticed them yet."""
-        late = trio.current_time() - self.timings.told_s
-        while self._left_at and self._left_at[0] < late:
-            self._left_at.popleft()
-        # Deferred copies are announced to their owners, which count them.
-        return len(self._left_at) or int(self.flows.deferred_at >= late)
+        since = trio.current_time() - self.timings.owed_s
+        while self._left_to_repair_at and self._left_to_repair_at[0] < since:
+            self._left_to_repair_at.popleft()
+        if self._left_to_repair_at:
+            return len(self._left_to_repair_at)
+        # Deferred copies are announced to their owners, which count them, so here they count as one in total.
+        return 1 if self.flows.deferred_at >= since else 0
 
     def background_bytes(self, member: str) -> int:
         """Returns the size of the member's copies that are in progress although their puts have ended."""
@@ -236,7 +241,8 @@ class Replicator:
         if self._nursery is None:
             raise NotEnoughHolders("this member is stopping; upload again through another member")
         remote = [owner for owner in owners if owner != self._me]
-        job = Job(source, demand, remote, self.timings.retry_s, len(owners) - write_quorum(len(owners)))
+        spare_owners = len(owners) - write_quorum(len(owners))
+        job = Job(source, demand, remote, retry_s=self.timings.retry_s, spare_owners=spare_owners)
         if remote or job.need > 0:
             job.targets = [
                 owner
@@ -249,7 +255,9 @@ class Replicator:
     def _watch(self, job: Job, wake: Callable[[bool], None]) -> None:
         """Calls `wake` once, with True if the put is complete, or with False if it needs `_finish`."""
         if not (job.owners and job.has_all_owners):
-            return wake(not job.owners and job.need <= 0)
+            is_complete = not job.owners and job.need <= 0
+            wake(is_complete)
+            return
         self._watched[job] = wake
         if not self._has_timer:
             assert self._nursery is not None
@@ -257,20 +265,23 @@ class Replicator:
             self._nursery.start_soon(self._wake_late_puts)
 
     async def _wake_late_puts(self) -> None:
-        """Is the timer of all watched puts, for as long as there are any."""
+        """Wakes each watched put once it is RETRY_S old. This one timer runs for as long as any put is watched."""
         try:
             while self._watched:
                 oldest = next(iter(self._watched))
-                if trio.current_time() < (due := oldest.started_at + self.timings.retry_s):
+                due = oldest.started_at + self.timings.retry_s
+                if trio.current_time() < due:
                     await trio.sleep_until(due)
                 else:
-                    self._watched.pop(oldest)(False)
+                    wake = self._watched.pop(oldest)
+                    wake(False)
         finally:
             self._has_timer = False
             while self._watched:  # this member is stopping
-                self._watched.popitem()[1](False)
+                _, wake = self._watched.popitem()
+                wake(False)
 
-    def _changed(self, job: Job) -> None:
+    def _on_copy_ended(self, job: Job) -> None:
         """Lets the put react to the end of a copy."""
         if job.changed is not None:
             job.changed.set()
@@ -278,23 +289,25 @@ class Replicator:
             if len(job.stored_by) >= job.need:
                 job.need = job.demand.copies()
             if job.is_done():
-                self._watched.pop(job)(not (job.deferred or self._behind(job)))
+                wake = self._watched.pop(job)
+                is_complete = not job.deferred and not self._full_backlogs(job)
+                wake(is_complete)
             elif not self._goes_as_planned(job):
-                self._watched.pop(job)(False)
+                wake = self._watched.pop(job)
+                wake(False)
 
     async def _finish(self, job: Job) -> None:
         if job.owners or job.need > 0:
             await self._gather(job)
-        await self._find_space(job)
+        await self._await_backlogs(job)
         for member in job.deferred:
             if member not in job.copies:
                 self.flows.deferred(member, job.size)
 
     async def _gather(self, job: Job) -> None:
         """Starts copies, to stand-ins if necessary, until enough are stored. This method makes the put's decisions."""
-        started = job.started_at
-        alone = ShortageTimer(started)
-        full = ShortageTimer(started)
+        member_shortage = ShortageTimer(job.started_at)
+        space_shortage = ShortageTimer(job.started_at)
         if job.has_all_owners:
             await self._await_owners(job)
             job.need = job.demand.copies()
@@ -307,34 +320,37 @@ class Replicator:
             now = trio.current_time()
             candidates = [m for m in self._ranking(job.chunk_id) if m != self._me or job.demand.may_stand_in]
             reachable = {m for m in candidates if m == self._me or self._reachable(m)}
-            alone_s = alone.look(now, not job.is_met_by(reachable | job.stored_by.keys()))
-            roomy = {m for m in reachable if self._has_space(m)}
-            full_s = full.look(
-                now, len(reachable | job.stored_by.keys()) >= job.need > len(roomy | job.stored_by.keys())
-            )
+            possible_holders = reachable | job.stored_by.keys()
+            unreachable_s = member_shortage.look(now, is_short=not job.is_met_by(possible_holders))
+            holders_with_space = {m for m in reachable if self._has_space(m)} | job.stored_by.keys()
+            full_s = space_shortage.look(now, is_short=len(possible_holders) >= job.need > len(holders_with_space))
             slowdown = self._slowdown(now)
-            self._look_at_chains(job, now, self.timings.chain_patience_s * slowdown)
-            self._start_stand_ins(job, job.owners, candidates, self.timings.stall_s * slowdown)
-            if alone_s > self.timings.unreachable_deadline_s:
-                raise NotEnoughHolders(f"no quorum: {job.progress()}; check `raftmft status`{job.complaints()}")
+            self._check_chains(job, now, self.timings.chain_patience_s * slowdown)
+            self._start_stand_ins(job, candidates, self.timings.stall_s * slowdown)
+            if unreachable_s > self.timings.unreachable_deadline_s:
+                raise NotEnoughHolders(f"no quorum: {job.shortfall()}; check `raftmft status`{job.errors_suffix()}")
             if full_s > NO_ROOM_S:
                 raise NoSpaceLeft(
                     f"No space left: {len(job.stored_by)} of {job.need} other members could store a "
                     "chunk, and the disks of the rest are full"
                 )
-            if now - started > self.timings.put_deadline_s * (SLOW_LINE_DEADLINES if self._trickles(job, now) else 1):
+            deadline_s = self.timings.put_deadline_s
+            if self._awaits_slow_line(job, now):
+                deadline_s *= SLOW_LINE_DEADLINES
+            if now - job.started_at > deadline_s:
                 raise NotEnoughHolders(
-                    f"{job.progress()} within {self.timings.put_deadline_s:g} s; check their disks{job.complaints()}"
+                    f"{job.shortfall()} within {self.timings.put_deadline_s:g} s; "
+                    f"check their disks{job.errors_suffix()}"
                 )
             if self._nursery is None:
                 raise NotEnoughHolders("this member is stopping; upload again through another member")
-            await job.change()
+            await job.wait_for_change()
             job.need = job.demand.copies()
 
-    def _start_stand_ins(self, job: Job, owners: list[str], candidates: list[str], stall_s: float) -> None:
+    def _start_stand_ins(self, job: Job, candidates: list[str], stall_s: float) -> None:
         """Sends the chunk to the next members in rank, in place of those that are dead, have failed or have stalled."""
         now = trio.current_time()
-        hopeful = [
+        expected = [
             member
             for member, copy in job.copies.items()
             if member in job.stored_by or (copy.running and not self._is_stalled(job, member, stall_s))
@@ -343,13 +359,14 @@ class Replicator:
         for member in sorted(candidates, key=lambda m: (self._is_avoided(m), m in delayed, m == self._me)):
             if not (self._alive(member) and self._has_space(member) and job.may_start(member, now)):
                 continue
+            # A last resort gets only a copy that the put needs. Others also replace the owners beyond that number.
             is_last_resort = member in delayed or member == self._me
-            wanted = job.need if is_last_resort else max(job.need, len(owners) - len(job.deferred))
-            if len(hopeful) < wanted or member in job.demand.second_zone(hopeful):
-                if member not in owners:
+            wanted = job.need if is_last_resort else max(job.need, len(job.owners) - len(job.deferred))
+            if len(expected) < wanted or member in job.demand.second_zone(expected):
+                if member not in job.owners:
                     self.counts["stood_in"] += 1
                 self._start(job, (member,))
-                hopeful.append(member)
+                expected.append(member)
 
     async def _await_owners(self, job: Job) -> None:
         """Waits until enough copies are stored, or one of them may need a stand-in.
@@ -362,8 +379,8 @@ class Replicator:
             slowdown = self._slowdown(now)
             if now - job.started_at >= patience_s * slowdown:
                 return
-            self._look_at_chains(job, now, self.timings.chain_patience_s * slowdown)
-            await job.change()
+            self._check_chains(job, now, self.timings.chain_patience_s * slowdown)
+            await job.wait_for_change()
 
     def _goes_as_planned(self, job: Job) -> bool:
         """Returns whether the copies that were started are enough, and all of them are stored or still likely to be."""
@@ -384,6 +401,7 @@ class Replicator:
         return [member for member in job.targets if member not in job.deferred] + stand_ins
 
     def _may_lag(self, job: Job) -> tuple[list[str], list[str]]:
+        """Returns the targets whose copies may lag, and the stand-ins that the put needs in their place."""
         others = [
             m
             for m in self._ranking(job.chunk_id)
@@ -395,11 +413,12 @@ class Replicator:
         ]
         lagging, stand_ins = self.flows.meter.map.may_lag(job.targets, others, job.need, job.spare_owners)
         awaited = [member for member in job.targets if member not in lagging] + stand_ins
+        # No copy lags if the awaited ones would all be in a protected zone: it may fail right after the put.
         if not all(map(self.flows.catches_up, lagging)) or job.demand.second_zone(awaited):
             return [], []
         return lagging, stand_ins
 
-    def _elsewhere(self, job: Job) -> Collection[str]:
+    def _in_other_zones(self, job: Job) -> Collection[str]:
         """Returns the members in other zones, if the chunk has to leave the zone of this one."""
         return job.demand.second_zone([self._me])
 
@@ -407,41 +426,45 @@ class Replicator:
         """Returns whether a running copy has been silent for so long that another should be sent."""
         if self.flows.silent_s(member, job.copies[member].started_at, trio.current_time()) < limit_s:
             return False
-        if member not in self._elsewhere(job) or not self._alive(member) or self._is_avoided(member):
+        if member not in self._in_other_zones(job) or not self._alive(member) or self._is_avoided(member):
             return True
         # If the line between the zones is the cause, another copy would only halve its rate.
         self.flows.meter.suspect(member, is_urgent=True)
         return not self.flows.meter.is_measuring(member)
 
-    def _trickles(self, job: Job, now: float) -> bool:
+    def _awaits_slow_line(self, job: Job, now: float) -> bool:
         """Returns whether one of the copies waits for a slow line that makes progress."""
         return any(copy.running and self.flows.silent_s(m, copy.started_at, now) < 0 for m, copy in job.copies.items())
 
     def _slowdown(self, now: float) -> float:
         """Returns how many times longer than usual the first copies of recent chunks took, as their median."""
         recent = sorted(took_s for at, took_s in self._latencies if now - at < LATENCY_KEPT_S)
-        return min(MAX_SLOWDOWN, max(1.0, recent[(len(recent) - 1) // 2] / USUAL_COPY_S)) if recent else 1.0
+        if not recent:
+            return 1.0
+        median_s = recent[(len(recent) - 1) // 2]
+        return min(MAX_SLOWDOWN, max(1.0, median_s / USUAL_COPY_S))
 
     def _with_space(self, chunk_id: bytes, owners: list[str]) -> list[str]:
         """Returns the owners, replacing those whose disks are full with the next members in rank that have space."""
-        roomy = [owner for owner in owners if self._has_space(owner)]
-        if len(roomy) < len(owners):
-            next_ones = (
+        chosen = [owner for owner in owners if self._has_space(owner)]
+        if len(chosen) < len(owners):
+            stand_ins = (
                 m
                 for m in self._ranking(chunk_id)
                 if m != self._me and m not in owners and self._alive(m) and self._has_space(m)
             )
-            roomy += islice(next_ones, len(owners) - len(roomy))
+            chosen += islice(stand_ins, len(owners) - len(chosen))
             self.counts["stood_in_for_full"] += 1
-        return roomy
+        return chosen
 
     def _start_all(self, job: Job, owners: Sequence[str]) -> None:
         """Starts the first copies, either along a chain or directly to each owner."""
         # A chain leaves this zone only once. A member with a backlog goes last, so that no other member waits for it.
-        elsewhere = self._elsewhere(job)
-        owners = sorted(owners, key=lambda owner: (owner in elsewhere, self._background[owner] // BEHIND_BYTES))
+        other_zones = self._in_other_zones(job)
+        owners = sorted(owners, key=lambda owner: (owner in other_zones, self._background[owner] // BEHIND_BYTES))
         chained = owners if job.size >= CHUNK_SIZE else []
-        if (lines := self.flows.meter.map).remote:
+        lines = self.flows.meter.map
+        if lines.remote:
             owners = lines.in_order(owners)
             chained = owners if chained else lines.small_chain(owners, job.need)
         if self.chains and len(chained) > 1 and self._slow_until.get(chained[0], 0.0) <= trio.current_time():
@@ -451,24 +474,25 @@ class Replicator:
             if owner not in job.copies:
                 self._start(job, (owner,))
 
-    def _look_at_chains(self, job: Job, now: float, patience_s: float) -> None:
+    def _check_chains(self, job: Job, now: float, patience_s: float) -> None:
         """Sends copies directly to the later members of any chain whose first member is silent or proves slow."""
         lines = self.flows.meter.map
         for route in {copy.route for copy in job.copies.values() if copy.running}:
             first, *then = route.members
             if now - route.started_at >= LATE_S:
-                self.flows.waits_for(next(m for m in route.members if m in route.left), now)
-            if not then or first not in route.left:
+                self.flows.waits_for(next(m for m in route.members if m in route.pending), now)
+            if not then or first not in route.pending:
                 continue
             factor = REMOTE_PATIENCE if lines.tier(then[0]) > lines.tier(first) else 1
-            blocks_faster = first in lines.slow and not lines.slow.union(self._elsewhere(job)).issuperset(then)
+            blocks_faster = first in lines.slow and not lines.slow.union(self._in_other_zones(job)).issuperset(then)
             if blocks_faster or self._is_stalled(job, first, factor * patience_s):
                 self._slow_until[first] = now + SLOW_FIRST_S
-                for member in [m for m in then if m in route.left]:
-                    self._leave(job, member)
+                for member in [m for m in then if m in route.pending]:
+                    self._mark_ended(job, member)
                     self._start(job, (member,))
 
     def _start(self, job: Job, members: tuple[str, ...]) -> None:
+        """Starts the copies for one member, or for the members of a chain."""
         route = Route(members, trio.current_time())
         for member in members:
             job.copies[member] = Copy(route)
@@ -480,24 +504,25 @@ class Replicator:
             job.source.send(members, on_result, partial(self._in_task, job, route))
 
     def _in_task(self, job: Job, route: Route, step: Callable[[], Awaitable[None]]) -> None:
-        if self._nursery is not None and route.left:
+        if self._nursery is not None and route.pending:
             route.scope = trio.CancelScope()
             self._nursery.start_soon(self._deliver, job, route, route.scope, step)
 
     async def _deliver(
         self, job: Job, route: Route, scope: trio.CancelScope, step: Callable[[], Awaitable[None]]
     ) -> None:
+        """Runs a step of a route's `Source`. If its connection fails, ends all pending copies of the route."""
         try:
             with scope:
                 await step()
         except (PeerUnreachable, PeerRefused) as error:
             first = route.members[0]
-            for member in sorted(route.left):
+            for member in sorted(route.pending):
                 if member == first:
                     job.unreachable[member] = str(error)
                     job.copies[member].failed_at = trio.current_time()
-                self._over(job, route, member, is_own=member == first)
-            self._changed(job)
+                self._end_attempt(job, member, is_indirect_failure=member != first)
+            self._on_copy_ended(job)
 
     async def _store_here(self, job: Job, on_result: OnResult) -> None:
         """Makes this member's copy as a stand-in."""
@@ -513,95 +538,102 @@ class Replicator:
         """Handles the result for one member of a route, reported by that member or by an earlier one."""
         if not refusal:
             self.counts["copies"] += 1
-            self._moved_at[member] = now = trio.current_time()
+            self._progress_at[member] = now = trio.current_time()
             self.flows.acknowledged(member, job.size, route.started_at, now)
             if not job.stored_by:
                 self._latencies.append((now, now - route.started_at))
             job.answered(member)
-        elif member in route.left:
+        elif member in route.pending:
             job.answered(member, f"{member}: {refusal}")
-        if member in route.left:
-            if refusal and member == route.members[0]:
+        if member in route.pending:
+            is_first = member == route.members[0]
+            if refusal and is_first:
                 job.is_refused = True
                 job.copies[member].failed_at = trio.current_time()
-            self._over(job, route, member, is_own=not refusal or member == route.members[0])
-        self._changed(job)
+            self._end_attempt(job, member, is_indirect_failure=refusal != "" and not is_first)
+        self._on_copy_ended(job)
 
-    def _over(self, job: Job, route: Route, member: str, *, is_own: bool) -> None:
-        """Ends an attempt. If an earlier member caused its failure (not `is_own`), sends the copy directly."""
-        background = self._leave(job, member)
-        if not is_own and self._nursery is not None and self._alive(member):
+    def _end_attempt(self, job: Job, member: str, *, is_indirect_failure: bool) -> None:
+        """Ends an attempt. If it failed behind another member of its chain, sends the copy directly."""
+        background = self._mark_ended(job, member)
+        if is_indirect_failure and self._nursery is not None and self._alive(member):
             self.counts["sent_instead"] += 1
             self._start(job, (member,))
             if background:
-                self._put_behind(job, member)
+                self._move_to_background(job, member)
         elif background and member not in job.stored_by:
             self._leave_to_repair()
         if background:
-            job.let_go()
+            job.release_if_idle()
 
-    def _leave(self, job: Job, member: str) -> bool:
+    def _mark_ended(self, job: Job, member: str) -> bool:
         """Marks the member's copy as not in progress, and returns whether it was a background copy."""
         copy = job.copies[member]
-        copy.route.left.discard(member)
+        copy.route.pending.discard(member)
         copy.running = False
         self.flows.to[member].sending_bytes -= job.size
         if copy.background:
             copy.background = False
             self._background[member] -= job.size
-            if self._shrank:
-                self._shrank.unpark_all()
+            if self._backlog_shrank:
+                self._backlog_shrank.unpark_all()
             return True
         return False
 
     def _leave_to_repair(self) -> None:
         self.counts["left_to_repair"] += 1
-        self._left_at.append(trio.current_time())
+        self._left_to_repair_at.append(trio.current_time())
 
-    async def _find_space(self, job: Job) -> None:
+    async def _await_backlogs(self, job: Job) -> None:
         """Waits until the unfinished copies fit into their members' backlogs, unless those stall or time runs out."""
         give_up = trio.current_time() + self.timings.room_wait_s
-        while (now := trio.current_time()) < give_up and (behind := self._behind(job)):
+        while (now := trio.current_time()) < give_up and (behind := self._full_backlogs(job)):
             for member in behind:
                 self.flows.waits_for(member, now)
             self.counts["held_up"] += 1
             with trio.move_on_after(self.timings.retry_s):
-                await self._shrank.park()
+                await self._backlog_shrank.park()
 
-    def _behind(self, job: Job) -> list[str]:
+    def _full_backlogs(self, job: Job) -> list[str]:
         """Returns the members that make progress, but whose backlogs have no space for their unfinished copies."""
         return [
             member
             for member, copy in job.copies.items()
             if copy.running
             and self._background[member] + job.size > MAX_BACKGROUND_BYTES
-            and trio.current_time() - self._moved_at.get(member, 0.0) < self.timings.stall_s
+            and trio.current_time() - self._progress_at.get(member, 0.0) < self.timings.stall_s
             and not self._lags(job, member)
         ]
 
     def _lags(self, job: Job, member: str) -> bool:
-        return member in self.flows.meter.map.tiers and member in self._may_lag(job)[0]
+        if member not in self.flows.meter.map.tiers:
+            return False
+        lagging, _ = self._may_lag(job)
+        return member in lagging
 
     def _settle(self, job: Job) -> None:
         """Moves the unfinished copies to the background when the put ends, within MAX_BACKGROUND_BYTES."""
         self._watched.pop(job, None)
         for member, copy in list(job.copies.items()):
             if copy.running:
-                self._put_behind(job, member)
-        job.let_go()
+                self._move_to_background(job, member)
+        job.release_if_idle()
 
-    def _put_behind(self, job: Job, member: str) -> None:
+    def _move_to_background(self, job: Job, member: str) -> None:
         copy = job.copies[member]
         copy.background = True
         if not self._background[member]:
-            self._moved_at[member] = trio.current_time()
+            self._progress_at[member] = trio.current_time()
         self._background[member] += job.size
-        # Copies that were sent before their line proved slow cannot be recalled, and no further ones follow them.
-        if self._background[member] > MAX_BACKGROUND_BYTES * (2 if member in self.flows.meter.map.tiers else 1):
+        limit_bytes = MAX_BACKGROUND_BYTES
+        if member in self.flows.meter.map.tiers:
+            # Copies that were sent before their line proved slow cannot be recalled, and no further ones follow them.
+            limit_bytes *= 2
+        if self._background[member] > limit_bytes:
             route = copy.route
-            self._leave(job, member)
+            self._mark_ended(job, member)
             self._leave_to_repair()
-            if not route.left and route.scope is not None:
+            if not route.pending and route.scope is not None:
                 route.scope.cancel()
 
 
@@ -610,11 +642,11 @@ class ShortageTimer:
 
     def __init__(self, now: float) -> None:
         self._looked_at = now
-        self._alone_s = 0.0
+        self._shortage_s = 0.0
 
-    def look(self, now: float, is_alone: bool) -> float:
-        """Returns that time in seconds, or 0.0 if `is_alone` is false. Each call adds at most MAX_LOOK_S."""
+    def look(self, now: float, is_short: bool) -> float:
+        """Returns that time in seconds, or 0.0 if `is_short` is false. Each call adds at most MAX_LOOK_S."""
         step = min(now - self._looked_at, MAX_LOOK_S)
         self._looked_at = now
-        self._alone_s = self._alone_s + step if is_alone else 0.0
-        return self._alone_s
+        self._shortage_s = self._shortage_s + step if is_short else 0.0
+        return self._shortage_s

@@ -312,7 +312,7 @@ async def test_chunk_data_is_freed_once_every_copy_is_acknowledged_or_abandoned(
             await put(n1, chunk()[1], 1)
         assert [len(job.source._data) for job in jobs] == [MIB, MIB, 0, 0, 0]
         assert n1.replicator.counts["left_to_repair"] == n1.replicator.owed == 3
-        n1.replicator.timings = replace(n1.replicator.timings, told_s=0.0)
+        n1.replicator.timings = replace(n1.replicator.timings, owed_s=0.0)
         assert n1.replicator.owed == 0, "their owners' repairers have looked since"
         gate.set()
         await until(lambda: n1.replicator._background["n3"] == 0)
