@@ -12,7 +12,7 @@ from raftmft.cluster.repair_queue import RepairQueue, Wanted
 MAX_ASKED = 2048
 """Missing chunks per request for the number of their copies."""
 MAX_REQUESTS = 2
-"""One request travels while the other is answered. More would delay Raft's messages, which share the link."""
+"""One request travels while the other is answered. More would delay Raft's messages, which share the peer link."""
 
 Copies = Callable[[list[bytes]], Awaitable[Sequence[int]]]
 """Returns how many other members store each of the given chunks (at most MAX_ASKED)."""
@@ -41,14 +41,14 @@ class RepairIntake:
 
     async def add(self, wanted: list[Wanted]) -> None:
         """Accepts missing chunks. Waits only if too many requests are unanswered, and accepts none if cancelled."""
-        await self._ask_while(MAX_ASKED)
+        await self._start_requests(min_chunks=MAX_ASKED)
         self._found += wanted
         self.chunks += len(wanted)
 
     async def flush(self) -> None:
         """Waits until all chunks are queued."""
         while self.chunks:
-            await self._ask_while(1)
+            await self._start_requests(min_chunks=1)
             await self._answered.park()
 
     def clear(self) -> None:
@@ -57,8 +57,9 @@ class RepairIntake:
         self._found = []
         self.chunks = 0
 
-    async def _ask_while(self, least: int) -> None:
-        while len(self._found) >= least:
+    async def _start_requests(self, min_chunks: int) -> None:
+        """Starts requests for as long as at least `min_chunks` chunks are not part of any."""
+        while len(self._found) >= min_chunks:
             while self._requests >= MAX_REQUESTS:
                 await self._answered.park()
             self._requests += 1

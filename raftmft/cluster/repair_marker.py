@@ -22,6 +22,7 @@ class Marker:
     """
 
     _LAYOUT = struct.Struct(">8sHQQ")
+    _CRC = struct.Struct(">I")
     _MAGIC = b"RMFTHELD"
     _VERSION = 1
 
@@ -58,7 +59,7 @@ class Marker:
 
     def _write(self, index: int, placement: int) -> None:
         body = self._LAYOUT.pack(self._MAGIC, self._VERSION, index, placement)
-        write_file(self._path, body + struct.pack(">I", crc32(body)))
+        write_file(self._path, body + self._CRC.pack(crc32(body)))
         self.index = index
         self.placement = placement
 
@@ -67,9 +68,9 @@ class Marker:
             data = self._path.read_bytes()
         except FileNotFoundError:
             return 0, 0
-        size = self._LAYOUT.size
-        if len(data) == size + 4 and crc32(data[:size]) == int.from_bytes(data[size:], "big"):
-            magic, version, index, placement = self._LAYOUT.unpack(data[:size])
+        body = data[: self._LAYOUT.size]
+        if data[self._LAYOUT.size :] == self._CRC.pack(crc32(body)):
+            magic, version, index, placement = self._LAYOUT.unpack(body)
             if (magic, version) == (self._MAGIC, self._VERSION):
                 return int(index), int(placement)
         # Losing the marker only causes a full walk. No chunk is lost.

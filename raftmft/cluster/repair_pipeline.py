@@ -34,6 +34,7 @@ LONGEST_REST_S = 5.0
 BURST_S = 0.5
 """How long batches are started between two rests. Each burst loses a round trip, so it must last for many of them."""
 MAX_HOLD_S = 60.0
+"""The longest that a batch waits for copies that are on their way over a slow line."""
 LOOK_EVERY_S = 0.5
 """How soon a wait for the budget notices a new rate."""
 
@@ -44,7 +45,7 @@ class RateBudget:
     def __init__(self, rate: Callable[[], int] = lambda: 0) -> None:
         self._rate = rate
         self._debt = 0.0
-        self._at = float("-inf")
+        self._debt_at = float("-inf")
         self._turn = trio.Lock()
         self.held_until = float("-inf")
         """The trio time until which copies are known to be on their way over a slow line."""
@@ -60,8 +61,8 @@ class RateBudget:
         async with self._turn:
             while rate := self._rate():
                 now = trio.current_time()
-                self._debt = max(0.0, self._debt - (now - self._at) * rate)
-                self._at = now
+                self._debt = max(0.0, self._debt - (now - self._debt_at) * rate)
+                self._debt_at = now
                 if self._debt < 1:
                     self._debt += size
                     return
@@ -100,13 +101,14 @@ class RepairPipeline:
         if worked_s < SHORTEST_WORK_S:
             await trio.lowlevel.checkpoint()
         else:
-            await trio.sleep(min(LONGEST_REST_S, BUSY_REST * worked_s) if self._is_busy() else 0)
+            rest_s = min(LONGEST_REST_S, BUSY_REST * worked_s) if self._is_busy() else 0
+            await trio.sleep(rest_s)
             self.begin()
 
     async def absent(self, ids: list[bytes]) -> list[bytes]:
         """Returns those of the chunks that are not stored here. The next `sync` makes the others durable."""
         places = await self._local_chunks.find_many(ids)
-        self._keep([place for place in places if place is not None])
+        self._note_unsynced([place for place in places if place is not None])
         return [chunk_id for chunk_id, place in zip(ids, places, strict=True) if place is None]
 
     async def sync(self) -> None:
@@ -125,7 +127,7 @@ class RepairPipeline:
         async def run(ids: list[bytes], charged: int) -> None:
             places = await self._fetch_batch(ids, is_obsolete)
             size = sum([place.length for place in places.values()])
-            self._keep(list(places.values()))
+            self._note_unsynced(list(places.values()))
             if self.fetched_bytes % SYNC_BYTES + size >= SYNC_BYTES:
                 self._local_chunks.request_sync()
             self.fetched += len(places)
@@ -146,7 +148,8 @@ class RepairPipeline:
                     ids = await self.absent(batch)
                     if len(ids) < len(batch):
                         absent -= set(batch).difference(ids)
-                    await self._take(size := sum([sizes[chunk_id] for chunk_id in ids]))
+                    size = sum([sizes[chunk_id] for chunk_id in ids])
+                    await self._charge_budget(size)
                     nursery.start_soon(run, ids, size)
                     batch = next(batches, None)
             await self.rest()
@@ -155,7 +158,7 @@ class RepairPipeline:
     def _is_rest_due(self) -> bool:
         return trio.current_time() - self._working_since >= BURST_S and self._is_busy()
 
-    async def _take(self, size: int) -> None:
+    async def _charge_budget(self, size: int) -> None:
         began = trio.current_time()
         await self._budget.take(size)
         self._working_since += trio.current_time() - began  # waiting for the budget is a pause already
@@ -164,7 +167,8 @@ class RepairPipeline:
         try:
             places, singles = await self._fetcher.fetch_many(ids)
         except (RaftmftError, OSError) as error:
-            self.lacked_space |= isinstance(error, StoreFull)
+            if isinstance(error, StoreFull):
+                self.lacked_space = True
             log.debug("%d chunks cannot be stored: %s", len(ids), error, extra=fields(count=len(ids)))
             return {}
 
@@ -175,15 +179,16 @@ class RepairPipeline:
                     try:
                         places[chunk_id] = await self._fetcher.fetch(chunk_id)
                     except (RaftmftError, OSError) as error:
-                        self.lacked_space |= isinstance(error, StoreFull)
+                        if isinstance(error, StoreFull):
+                            self.lacked_space = True
                         log.debug("chunk %s is missing: %s", chunk_id.hex()[:16], error, extra=fields(chunk=chunk_id))
 
         async with trio.open_nursery() as nursery:
-            for _ in singles[:MAX_BATCHES]:
+            for _ in range(min(len(singles), MAX_BATCHES)):
                 nursery.start_soon(fetch_singly)
         return places
 
-    def _keep(self, places: list[Place]) -> None:
+    def _note_unsynced(self, places: list[Place]) -> None:
         for place in places:
             last = self._unsynced.get(place.segment)
             if last is None or last.offset < place.offset:
@@ -192,7 +197,7 @@ class RepairPipeline:
 
 def _batches(sizes: Mapping[bytes, int]) -> Iterator[list[bytes]]:
     """Splits the chunks into batches that each fit into one response."""
-    batch = list[bytes]()
+    batch: list[bytes] = []
     total = 0
     overhead = ENCRYPTION_BYTES + peer.CHUNK_LENGTH.size
     for chunk_id, size in sizes.items():

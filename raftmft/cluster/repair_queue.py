@@ -38,9 +38,9 @@ MAX_UNSAVED_CHUNKS = 1 << 16
 """The number of chunks (44 bytes each) from which the queue must be saved or drained before it grows."""
 HEAD = "head"
 _WANTED = struct.Struct(">Q32sI")
-_BLOCK = struct.Struct(">6Q")
-_OWED = struct.Struct(">QQ")
-_HEAD = struct.Struct(">QqQQI")
+_BLOCK = struct.Struct(">6Q")  # the fields of a Block, up to `size`
+_OWED = struct.Struct(">QQ")  # a position, and the number of its chunks
+_HEAD = struct.Struct(">QqQQI")  # the stamp, placement and position of the Progress, and the number of blocks
 
 Wanted = tuple[int, bytes, int]
 """The position of a reference, the id of a chunk, and the chunk's approximate size."""
@@ -82,7 +82,9 @@ class RepairQueue:
         self._directory = directory
         self._blocks: list[Block] = []
         self._open: dict[int, Block] = {}
-        self._number = self._unsaved = 0
+        """The newest block for each number of copies."""
+        self._last_number = 0
+        self._unsaved_chunks = 0
         self.chunks = self.bytes = 0
         """The totals. A chunk that several files share is counted once per file."""
         self.has_files = directory is not None and directory.exists()
@@ -90,7 +92,7 @@ class RepairQueue:
     @property
     def is_full(self) -> bool:
         """Whether the queue has used up its memory."""
-        return self._unsaved >= MAX_UNSAVED_CHUNKS
+        return self._unsaved_chunks >= MAX_UNSAVED_CHUNKS
 
     def positions(self) -> list[int]:
         """Returns the lowest position of each block."""
@@ -105,9 +107,10 @@ class RepairQueue:
         for (position, chunk_id, size), count in zip(wanted, copies, strict=True):
             block = self._open.get(count)
             if block is None or block.unsaved is None or block.chunks >= BLOCK_CHUNKS:
-                self._number += 1
-                block = self._open[count] = Block(self._number, count, position, int(time.time()))
+                self._last_number += 1
+                block = Block(self._last_number, copies=count, first=position, since_s=int(time.time()))
                 block.unsaved = bytearray()
+                self._open[count] = block
                 self._blocks.append(block)
             block.unsaved += _WANTED.pack(position, chunk_id, size)
             if position < block.first:
@@ -116,7 +119,7 @@ class RepairQueue:
             block.size += size
             self.chunks += 1
             self.bytes += size
-            self._unsaved += 1
+            self._unsaved_chunks += 1
 
     async def peek(self) -> dict[Block, list[Wanted]]:
         """Returns the oldest blocks with the fewest copies, and their chunks. Raises QueueDamaged.
@@ -124,13 +127,18 @@ class RepairQueue:
         Chunks without a known copy come last, and a block at a time, because fetching them will probably fail.
         """
         copies = min({block.copies for block in self._blocks} - {0}, default=0)
-        blocks = [block for block in self._blocks if block.copies == copies][: MAX_PEEKED_BLOCKS if copies else 1]
-        while blocks[1:] and sum(block.size for block in blocks) > MAX_PEEKED_BYTES:
+        limit = MAX_PEEKED_BLOCKS if copies else 1
+        blocks = [block for block in self._blocks if block.copies == copies][:limit]
+        while len(blocks) > 1 and sum(block.size for block in blocks) > MAX_PEEKED_BYTES:
             blocks.pop()
         peeked = {}
         for block in blocks:
-            saved = b"" if block.unsaved else await trio.to_thread.run_sync(self._read, str(block.number))
-            peeked[block] = list(_WANTED.iter_unpack(block.unsaved or saved))
+            data: bytearray | memoryview
+            if block.unsaved:
+                data = block.unsaved
+            else:
+                data = await trio.to_thread.run_sync(self._read, str(block.number))
+            peeked[block] = list(_WANTED.iter_unpack(data))
         return peeked
 
     def remove(self, block: Block) -> None:
@@ -139,14 +147,14 @@ class RepairQueue:
         self.chunks -= block.chunks
         self.bytes -= block.size
         if block.unsaved is not None:
-            self._unsaved -= block.chunks
+            self._unsaved_chunks -= block.chunks
             block.unsaved = None
 
     def clear(self) -> None:
         """Removes all blocks."""
         self._blocks = []
         self._open = {}
-        self.chunks = self.bytes = self._unsaved = 0
+        self.chunks = self.bytes = self._unsaved_chunks = 0
 
     async def load(self) -> Progress | None:
         """Restores the saved blocks and returns the saved progress, or None if there is none. Raises QueueDamaged."""
@@ -156,7 +164,7 @@ class RepairQueue:
         inode, mtime_ns, placement, position, blocks = _HEAD.unpack_from(data)
         end = _HEAD.size + blocks * _BLOCK.size
         self._blocks = list(starmap(Block, _BLOCK.iter_unpack(data[_HEAD.size : end])))
-        self._number = max((block.number for block in self._blocks), default=0)
+        self._last_number = max((block.number for block in self._blocks), default=0)
         self.chunks = sum(block.chunks for block in self._blocks)
         self.bytes = sum(block.size for block in self._blocks)
         return Progress((inode, mtime_ns), placement, position, dict(_OWED.iter_unpack(data[end:])))
@@ -173,7 +181,7 @@ class RepairQueue:
             return
         for block in self._blocks:
             block.unsaved = None
-        self._unsaved = 0
+        self._unsaved_chunks = 0
 
     async def delete(self) -> None:
         """Empties the queue and deletes its files."""
@@ -193,7 +201,7 @@ class RepairQueue:
                 *starmap(_OWED.pack, progress.owed.items()),
             ]
         )
-        for name, data in files.items():
+        for name, data in files.items():  # the head comes last, so that it never lists a block that is not durable
             write_file(directory / name, _header(data) + data)
         needed = {HEAD, *(str(block.number) for block in self._blocks)}
         for path in directory.iterdir():

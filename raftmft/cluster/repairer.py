@@ -40,7 +40,7 @@ import time
 from collections import Counter
 from collections.abc import Awaitable, Callable, Collection, Sequence
 from contextlib import suppress
-from typing import Protocol
+from typing import NamedTuple, Protocol
 
 import trio
 
@@ -67,13 +67,16 @@ MAX_TAIL_PAGES = 16
 SAVE_EVERY_S = 5.0
 MAX_UNSAVED_BYTES = 16 << 20
 """A queue with more content than this is saved before it is drained."""
-SAMPLES = 32
+
+# The check at startup reads this many references at this many evenly spaced positions, and at some recent ones.
 SAMPLE_REFERENCES = 8
+SAMPLES = 32
+
 MAX_OWED = 10_000
 MAX_DAMAGED = 10_000
 """The number of damaged copies that are tracked individually. Beyond it, a full walk finds the missing chunks."""
 POLL_S = 0.05
-MAX_WHOLE = 4096
+MAX_COMPLETE_INDEXES = 4096
 """The number of index chunks that are remembered as referencing no missing chunk."""
 
 log = logging.getLogger(__name__)
@@ -91,6 +94,11 @@ class Logged(Protocol):
 
     async def sync(self) -> None:
         """Makes the chunks durable that were stored when their entries were applied."""
+
+
+class _RepairTotals(NamedTuple):
+    chunks: int
+    size: int
 
 
 class Repairer:
@@ -143,33 +151,38 @@ class Repairer:
         self._queue = queue or RepairQueue()
         self._pipeline = RepairPipeline(local_chunks, fetcher, budget or RateBudget(), is_busy)
         self._intake = RepairIntake(self._queue, copies)
-        self._fetched_before: tuple[int, int] | None = None
+        self._fetched_before: _RepairTotals | None = None
         """While blocks of the queue are being fetched, `repaired` and `repaired_bytes` at their start."""
-        self._saved_at = self._owed_since_s = 0.0
+        self._saved_at = 0.0
+        self._owed_since_s = 0.0
         self._period_s = period_s
         self._settle_s = settle_s
         self._retry_s = retry_s
         self._position = self._marker.index
-        self._walked = self._marker.placement
+        self._walked_placement = self._marker.placement
         self._owed: dict[int, int] = {}
+        """The number of chunks that could not be fetched, by position."""
         self._damaged: dict[bytes, None] = {}
-        self._nowhere: dict[bytes, None] = {}
-        self._is_from_start = self._has_resumed = False
+        self._unavailable: dict[bytes, None] = {}
+        """The damaged chunks that could not be replaced, and have been logged."""
+        self._must_start_over = False
+        self._has_resumed = False
         self._must_reach_end = True
         """Whether content that is missing on this node may have moved beyond the horizon."""
         self._logged = logged
         self._walked_gap = -1
         """The latest `last_gap` after which a walk has reached the last reference."""
-        self._asked: list[trio.Event] = []
-        self._whole: dict[bytes, None] = {}
-        self._dropped = 0
-        self._losses = marker.losses
+        self._check_requests: list[trio.Event] = []
+        self._complete_indexes: dict[bytes, None] = {}
+        self._seen_drops = 0
+        self._seen_losses = marker.losses
         self._wake = trio.Event()
-        self._stayed = 0
+        self._still_missing = 0
         self.lacks_space = False
         """Whether the last pass could not store a chunk. `missing` then says nothing about other members' copies."""
         self._walk = Walk()
         self._checked: tuple[int, int] | None = None
+        """The placement epoch and the `losses` of the last complete check."""
         self._found_losses = 0
         self.looking_since = math.inf
         """The trio time at which the current pass began, or infinity between passes."""
@@ -206,14 +219,14 @@ class Repairer:
     @property
     def lacking(self) -> int:
         """The number of chunks that this member is known to lack: those that are queued or `missing`."""
-        fetched = 0 if self._fetched_before is None else self.repaired - self._fetched_before[0]
+        fetched = 0 if self._fetched_before is None else self.repaired - self._fetched_before.chunks
         return self.missing + self._intake.chunks + self._queue.chunks - fetched
 
     @property
     def lacking_bytes(self) -> int:
         """An estimate of the size of the `lacking` chunks."""
         queue = self._queue
-        fetched = 0 if self._fetched_before is None else self.repaired_bytes - self._fetched_before[1]
+        fetched = 0 if self._fetched_before is None else self.repaired_bytes - self._fetched_before.size
         average = queue.bytes // queue.chunks if queue.chunks else CHUNK_SIZE
         return max(0, queue.bytes - fetched) + (self.missing + self._intake.chunks) * average
 
@@ -225,12 +238,14 @@ class Repairer:
     @property
     def age_s(self) -> float:
         """How long the oldest chunk has been queued, or how long chunks have been owed without interruption."""
-        return max(self._queue.age_s(), time.time() - self._owed_since_s if self._owed else 0.0)
+        queued_s = self._queue.age_s()
+        owed_s = time.time() - self._owed_since_s if self._owed else 0.0
+        return max(queued_s, owed_s)
 
     @property
     def overdue(self) -> int:
         """The number of chunks that stayed `missing` in two or more passes, for any reason."""
-        return min(self._stayed, self.missing)
+        return min(self._still_missing, self.missing)
 
     @property
     def given_up(self) -> int:
@@ -257,31 +272,37 @@ class Repairer:
         if len(self._damaged) < MAX_DAMAGED:
             self._damaged[chunk_id] = None
         else:
-            self._is_from_start = True
-        self._whole.clear()
+            self._must_start_over = True
+        self._complete_indexes.clear()
         self.kick()
 
     def lacks(self, chunk_id: bytes) -> None:
         """Schedules the repair of a chunk that, according to another member, this member should store but lacks."""
-        if chunk_id in self._nowhere:
+        if chunk_id in self._unavailable:
             self.kick()
         else:
             self.damaged(chunk_id)
 
     async def owed(self) -> list[int]:
-        """The positions of content that lacks chunks here which no member could provide. Waits for the end of a pass
-        under the current placement, and until damaged copies have been traced to their references.
+        """Returns the positions of content with chunks that are missing here and that no member could provide.
+
+        Waits for a pass under the current placement to end, and until damaged copies are traced to their references.
         """
-        while self._damaged or self.looking_since < math.inf or not self.caught_up or self._walked != self._placement():
+        while (
+            self._damaged
+            or self.looking_since < math.inf
+            or not self.caught_up
+            or self._walked_placement != self._placement()
+        ):
             await trio.sleep(POLL_S)
         return sorted(self._owed)
 
     async def check_all(self) -> None:
         """Requests a full walk that ignores the marker, and waits until such a walk has been completed."""
-        over = trio.Event()
-        self._asked.append(over)
+        done = trio.Event()
+        self._check_requests.append(done)
         self.kick()
-        await over.wait()
+        await done.wait()
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Runs a pass after each `kick`, and periodically in the absence of one, until cancelled."""
@@ -306,57 +327,81 @@ class Repairer:
         the pass is abandoned or cancelled, the marker does not advance.
         """
         placement = self._placement()
-        self._walk = Walk(is_obsolete or (lambda: self._placement() != placement), self._pipeline.rest)
+        self._walk = Walk(is_obsolete or (lambda: self._placement() != placement), pause=self._pipeline.rest)
         self._pipeline.begin()
         self._saved_at = self.looking_since = trio.current_time()
         try:
             async with self._intake.running():
-                await self._try_to_look(horizon)
+                await self._try_pass(horizon)
         finally:
             self.looking_since = math.inf
 
-    async def _try_to_look(self, horizon: int) -> None:
+    async def _try_pass(self, horizon: int) -> None:
         try:
             try:
-                await self._look(horizon)
+                await self._run_pass(horizon)
             except WalkObsolete:
                 await self._pipeline.sync()
                 self.kick()
         except QueueDamaged as error:
             log.warning("%s: checking all content from the start", error)
-            self._is_from_start = True
+            self._must_start_over = True
             self.kick()
         except RaftmftError as error:
             log.error("chunks were not made durable: %s", error)
             self._position = self._marker.index
             self._must_reach_end = True
 
-    async def _look(self, horizon: int) -> None:
+    async def _run_pass(self, horizon: int) -> None:
         if not self._has_resumed:
             self._has_resumed = True
             await self._resume()
         placement = self._placement()
         losses = self._marker.losses
-        before = self.missing
+        missing_before = self.missing
         self._pipeline.lacked_space = False
-        asked = list(self._asked)
-        if placement != self._walked or losses != self._losses:
-            self._walked = placement
-            self._losses = losses
+        check_requests = list(self._check_requests)
+        if placement != self._walked_placement or losses != self._seen_losses:
+            self._walked_placement = placement
+            self._seen_losses = losses
             self._owed.clear()
             self._start_over()
-        if self._dropped != self._local_chunks.dropped:  # a copy was damaged or deleted
-            self._dropped = self._local_chunks.dropped
-            self._whole.clear()
-        nowhere = await self._replace_damaged()
-        if nowhere or asked or self._is_from_start:
-            self._is_from_start = False
+        if self._seen_drops != self._local_chunks.dropped:  # a copy was damaged or deleted
+            self._seen_drops = self._local_chunks.dropped
+            self._complete_indexes.clear()
+        not_replaced = await self._replace_damaged()
+        if not_replaced or check_requests or self._must_start_over:
+            self._must_start_over = False
             self._start_over()
+
         await self._retry_owed()
-        self._must_reach_end |= not self._position
+        await self._walk_and_fetch(horizon)
+        is_complete = self._position >= horizon and not self._queue.chunks
+        if is_complete:
+            for chunk_id in not_replaced:
+                self._damaged.pop(chunk_id, None)  # if any file references the chunk, that file is owed
+        if not self._owed:
+            self._unavailable.clear()
+        is_valid = await self._record_progress(placement, losses)
+
+        self._still_missing = min(missing_before, self.missing)
+        self.lacks_space = self._pipeline.lacked_space
+        if is_complete:
+            self.caught_up = True
+            if is_valid and not self._must_start_over:
+                self._checked = placement, losses + self._found_losses
+        for done in check_requests:
+            self._check_requests.remove(done)
+            done.set()
+
+    async def _walk_and_fetch(self, horizon: int) -> None:
+        """Fetches the missing chunks up to the horizon, and up to the last reference if content may have moved."""
+        if self._position == 0:
+            self._must_reach_end = True
         gap = self._skip_logged(horizon)
         while self._position < horizon and len(self._owed) < MAX_OWED:
-            page = [found for found in self._page(self._position, PAGE) if found[0] <= horizon]
+            references = self._page(self._position, PAGE)
+            page = [(position, manifest) for position, manifest in references if position <= horizon]
             await self._scan(page)
             if not page:
                 self._position = horizon
@@ -365,19 +410,21 @@ class Repairer:
             await self._walk_to_end()
             await self._drain()
         if self._must_reach_end and len(self._owed) < MAX_OWED:
-            self.kick()
+            self.kick()  # the next pass continues
         if gap <= horizon and not self._must_reach_end and not self._owed:
             self._walked_gap = gap
-        is_complete = self._position >= horizon and not self._queue.chunks
-        if is_complete:
-            for chunk_id in nowhere:
-                self._damaged.pop(chunk_id, None)  # if any file references the chunk, that file is owed
-        if not self._owed:
-            self._nowhere.clear()
+
+    async def _record_progress(self, placement: int, losses: int) -> bool:
+        """Moves the marker, and saves or deletes the queue. Returns whether the pass was valid for the marker.
+
+        `placement` and `losses` are the values from the start of the pass.
+        """
+        # Sync before the marker moves: the removal of another member relies on these copies being durable.
         await self._sync()
         self._walk.check()
         through = min([self._position + 1, *self._owed, *self._queue.positions()]) - 1
-        # If the placement changed during the pass, its earlier part is invalid and the marker must not advance.
+        # If the placement changed during the pass, its earlier part is invalid and the marker must not advance. Nor
+        # may it while missing content may have moved beyond the walk, unless an owed position holds it back anyway.
         is_valid = self._placement() == placement and (bool(self._owed) or not self._must_reach_end)
         if is_valid and (through, placement) != (self._marker.index, self._marker.placement):
             try:
@@ -388,18 +435,11 @@ class Repairer:
             await self._save()
         elif is_valid:
             await self._queue.delete()
-        self._stayed = min(before, self.missing)
-        self.lacks_space = self._pipeline.lacked_space
-        self.caught_up = self.caught_up or is_complete
-        if is_complete and is_valid and not self._is_from_start:
-            self._checked = placement, losses + self._found_losses
-        for over in asked:
-            self._asked.remove(over)
-            over.set()
+        return is_valid
 
     def _start_over(self) -> None:
         self._position = 0
-        self._whole.clear()
+        self._complete_indexes.clear()
         self._intake.clear()
         self._queue.clear()
 
@@ -407,12 +447,12 @@ class Repairer:
         """Continues from the saved progress if that still applies, and otherwise from the marker."""
         saved = await self._queue.load()
         if saved is not None and (saved.stamp, saved.placement) == (self._marker.stamp(), self._placement()):
-            self._walked = saved.placement
+            self._walked_placement = saved.placement
             self._position = saved.position
             self._owe(saved.owed)
         else:
             await self._queue.delete()
-        if self._walked == self._placement() and await self._has_lost_sample():
+        if self._walked_placement == self._placement() and await self._has_lost_sample():
             log.warning("chunks have disappeared from this member's disk: checking all content from the start")
             with suppress(OSError):  # the loss is still recorded in memory
                 await trio.to_thread.run_sync(self._marker.reset)
@@ -426,11 +466,9 @@ class Repairer:
         starts.update(through - (1 << power) for power in range(through.bit_length()))
         async for start in self._walk.over(starts if through else (), QUERY_COST):
             async for position, manifest in self._walk.manifests(self._page(start, SAMPLE_REFERENCES)):
-                if (
-                    position <= through
-                    and position not in self._owed
-                    and await self._pipeline.absent([*manifest.index_ids(), *filter(self._owned, manifest.data_ids())])
-                ):
+                if position > through or position in self._owed:
+                    continue
+                if await self._pipeline.absent([*manifest.index_ids(), *filter(self._owned, manifest.data_ids())]):
                     return True
         return False
 
@@ -444,18 +482,19 @@ class Repairer:
             return horizon + 1
         gap = self._logged.last_gap
         if gap != self._walked_gap:
-            self._must_reach_end |= gap <= horizon
+            if gap <= horizon:
+                self._must_reach_end = True
         elif not self._must_reach_end and not self._owed:
             self._position = max(self._position, horizon)
         return gap
 
     async def _walk_to_end(self) -> None:
-        """Continues until a page has been the last one at the moment when it was read."""
+        """Continues until it has scanned a page that was the last one when it was read, or for MAX_TAIL_PAGES."""
         for _ in range(MAX_TAIL_PAGES):
             if len(self._owed) >= MAX_OWED:
                 return
             page = self._page(self._position, PAGE)
-            is_last = not page or not self._page(page[-1][0], 1)
+            is_last = not page or not self._page(_last_position(page), limit=1)
             self._must_reach_end = not is_last
             try:
                 await self._scan(page)
@@ -467,19 +506,19 @@ class Repairer:
 
     async def _replace_damaged(self) -> list[bytes]:
         """Fetches damaged chunks again, and returns those that no member can currently supply."""
-        nowhere: list[bytes] = []
+        not_replaced: list[bytes] = []
         damaged = list(self._damaged)
-        async for at in self._walk.over(range(0, len(damaged), SLICE), SLICE):
-            some = damaged[at : at + SLICE]
+        async for start in self._walk.over(range(0, len(damaged), SLICE), cost=SLICE):
+            some = damaged[start : start + SLICE]
             absent = await self._fetch(dict.fromkeys(some, CHUNK_SIZE))
             for chunk_id in some:
                 if chunk_id in absent:
-                    nowhere.append(chunk_id)
+                    not_replaced.append(chunk_id)
                 else:
                     del self._damaged[chunk_id]
-        new = [chunk_id for chunk_id in nowhere if chunk_id not in self._nowhere]
+        new = [chunk_id for chunk_id in not_replaced if chunk_id not in self._unavailable]
         if new:
-            self._nowhere.update(dict.fromkeys(new[: MAX_DAMAGED - len(self._nowhere)]))
+            self._unavailable.update(dict.fromkeys(new[: MAX_DAMAGED - len(self._unavailable)]))
             cause = "currently not available from any member; see raftmft file list --damaged"
             if self._pipeline.lacked_space:
                 cause = "cannot be copied because the disk is full; free space or add a member"
@@ -489,14 +528,15 @@ class Repairer:
                 cause,
                 extra=fields(count=len(new)),
             )
-        return nowhere
+        return not_replaced
 
     # --- finding missing chunks ------------------------------------------------------------------------------------
     async def _scan(self, page: Page) -> None:
         """Queues the missing chunks of the walk's next page. Owed positions are left to `_retry_owed`."""
         if page:
-            self._owe(await self._examine([found for found in page if found[0] not in self._owed], self._enqueue))
-            self._position = page[-1][0]
+            not_owed = [(position, manifest) for position, manifest in page if position not in self._owed]
+            self._owe(await self._examine(not_owed, self._enqueue))
+            self._position = _last_position(page)
             await self._save_if_due()
 
     async def _examine(self, page: Page, take: Callable[[list[Wanted]], Awaitable[None]]) -> Counter[int]:
@@ -529,25 +569,28 @@ class Repairer:
     async def _examine_index(
         self, position: int, index_id: bytes, take: Callable[[list[Wanted]], Awaitable[None]]
     ) -> bool:
+        """Passes the missing data chunks of an index chunk to `take`. Returns False if the index is unavailable."""
         await self._walk.charge(QUERY_COST)
-        if await self._pipeline.absent([index_id]) and await self._fetch({index_id: CHUNK_SIZE}):
-            return False
-        if index_id in self._whole:
+        if await self._pipeline.absent([index_id]):
+            still_absent = await self._fetch({index_id: CHUNK_SIZE})
+            if still_absent:
+                return False
+        if index_id in self._complete_indexes:
             return True
         try:
             ids = bytes(await self._fetcher.read(index_id))
         except (RaftmftError, OSError) as error:
             log.error("index chunk %s cannot be read: %s", index_id.hex()[:16], error, extra=fields(chunk=index_id))
             return False
-        is_whole = True
+        is_all_stored = True
         async for some in self._walk.chunk_ids(ids):
             if wanted := await self._absent([(position, chunk_id, CHUNK_SIZE) for chunk_id in some]):
-                is_whole = False
+                is_all_stored = False
                 await take(wanted)
-        if is_whole:
-            self._whole[index_id] = None
-            if len(self._whole) > MAX_WHOLE:
-                del self._whole[next(iter(self._whole))]
+        if is_all_stored:
+            self._complete_indexes[index_id] = None
+            if len(self._complete_indexes) > MAX_COMPLETE_INDEXES:
+                del self._complete_indexes[next(iter(self._complete_indexes))]
         return True
 
     async def _absent(self, listed: list[Wanted]) -> list[Wanted]:
@@ -556,12 +599,14 @@ class Repairer:
         absent = set(await self._pipeline.absent(owned))
         if absent and self._left_to_restore is not None:
             absent.difference_update(await self._left_to_restore(list(absent)))
-        return [wanted for wanted in listed if wanted[1] in absent]
+        return [(position, chunk_id, size) for position, chunk_id, size in listed if chunk_id in absent]
 
     # --- the queue -------------------------------------------------------------------------------------------------
     async def _enqueue(self, wanted: list[Wanted]) -> None:
-        if wanted and wanted[0][0] <= self._marker.index and self._walked == self._marker.placement:
-            self._found_losses += 1
+        if wanted:
+            first_position, _, _ = wanted[0]
+            if first_position <= self._marker.index and self._walked_placement == self._marker.placement:
+                self._found_losses += 1  # according to the marker, this chunk was stored
         await self._intake.add(wanted)
         if self._queue.is_full:
             await self._save()
@@ -578,7 +623,7 @@ class Repairer:
 
     async def _fetch_blocks(self) -> None:
         blocks = await self._queue.peek()
-        self._fetched_before = self.repaired, self.repaired_bytes
+        self._fetched_before = _RepairTotals(self.repaired, self.repaired_bytes)
         try:
             absent = await self._fetch({chunk_id: size for wanted in blocks.values() for _, chunk_id, size in wanted})
         finally:
@@ -586,7 +631,7 @@ class Repairer:
         for block, wanted in blocks.items():
             failed = Counter(position for position, chunk_id, _ in wanted if chunk_id in absent)
             async for position in self._walk.over(list(failed), QUERY_COST):
-                if not self._at(position):
+                if not self._references_at(position):
                     del failed[position]
                     self._must_reach_end = True  # the content was removed, or it has moved
             self._owe(failed)
@@ -605,7 +650,9 @@ class Repairer:
         owed = sorted(self._owed)
         for start in range(0, len(owed), PAGE):
             some = owed[start : start + PAGE]
-            page = [found async for position in self._walk.over(some, QUERY_COST) for found in self._at(position)]
+            page = [
+                found async for position in self._walk.over(some, QUERY_COST) for found in self._references_at(position)
+            ]
             failed.update(await self._examine(page, fetch))
             for position in some:
                 self._owed[position] = failed[position]
@@ -613,8 +660,8 @@ class Repairer:
                     del self._owed[position]
                     self._must_reach_end = True  # the content may have moved instead of arriving
 
-    def _at(self, position: int) -> Page:
-        return [found for found in self._page(position - 1, 1) if found[0] == position]
+    def _references_at(self, position: int) -> Page:
+        return [(at, manifest) for at, manifest in self._page(position - 1, limit=1) if at == position]
 
     def _owe(self, chunks_by_position: dict[int, int]) -> None:
         if not self._owed:
@@ -623,6 +670,7 @@ class Repairer:
             self._owed[position] = self._owed.get(position, 0) + chunks
 
     async def _fetch(self, sizes: dict[bytes, int]) -> set[bytes]:
+        """Fetches chunks, given their approximate sizes, and returns those that remain absent. Raises WalkObsolete."""
         absent = await self._pipeline.fetch(sizes, self._walk.is_obsolete)
         self._walk.check()
         return absent
@@ -634,13 +682,19 @@ class Repairer:
     async def _save(self) -> None:
         """Saves the queue and the progress, unless the disk is full or the walk has to start over anyway."""
         await self._intake.flush()
-        await self._sync()
+        await self._sync()  # after a restart, the saved progress is trusted to describe durable chunks
         stamp = self._marker.stamp()  # before the check, so that a concurrent reset invalidates one or the other
-        if (self._walked, self._losses) == (self._placement(), self._marker.losses) and self._fetcher.has_space():
-            await self._queue.save(Progress(stamp, self._walked, self._position, self._owed))
+        is_current = (self._walked_placement, self._seen_losses) == (self._placement(), self._marker.losses)
+        if is_current and self._fetcher.has_space():
+            await self._queue.save(Progress(stamp, self._walked_placement, self._position, self._owed))
         self._saved_at = trio.current_time()
 
     async def _sync(self) -> None:
         await self._pipeline.sync()
         if self._logged is not None:
             await self._logged.sync()
+
+
+def _last_position(page: Page) -> int:
+    position, _ = page[-1]
+    return position
