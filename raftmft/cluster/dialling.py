@@ -1,4 +1,4 @@
-"""Decides which member of a pair opens the link. Pure: the caller supplies the time.
+"""Decides which member of a pair opens their peer link. Pure: the caller supplies the time.
 
 Normally, the member with the greater id dials. That is not enough for a member that was removed, or whose certificate
 was revoked, while it was offline. The others never dial it, so it would never learn that it is not listed. A member
@@ -28,7 +28,7 @@ class DialSchedule:
         self._voters = voters
         self.alone_s = alone_s
         self._alone_since: float | None = None
-        self._is_told = False
+        self._has_logged = False
 
     def is_mine(self, member: str) -> bool:
         """Returns whether `me` is the one that normally dials `member`."""
@@ -41,14 +41,16 @@ class DialSchedule:
         others = set(known) - {self._me}
         up = set(linked)
         groups = (others | {self._me}, set(self._voters()))
-        if all(2 * len(group & (up | {self._me})) > len(group) for group in groups if group):
+        reached = up | {self._me}
+        has_majorities = all(2 * len(group & reached) > len(group) for group in groups if group)
+        if has_majorities:
             self._alone_since = None
-            self._is_told = False
+            self._has_logged = False
         elif self._alone_since is None:
             self._alone_since = now
         is_alone = self._alone_since is not None and now - self._alone_since >= self.alone_s
-        if is_alone and not self._is_told:
-            self._is_told = True
+        if is_alone and not self._has_logged:
+            self._has_logged = True
             log.info("no links to a majority for %g s: dialing all known members", self.alone_s)
         return {m for m in others if self.is_mine(m) or ((is_alone or is_moved) and m not in up)}
 

@@ -1,4 +1,4 @@
-"""Control links: one TLS connection per pair of members, for small, latency-sensitive messages.
+"""Peer links for control traffic: one TLS connection per pair of members, for small, latency-sensitive messages.
 
 The member with the greater id dials. A newer connection replaces an older one, unless its greeting reveals a clone. An
 isolated member also dials out of turn (dialling.py). If two members dial each other at the same time, both keep the
@@ -29,6 +29,7 @@ import logging
 import random
 from collections import Counter, deque
 from collections.abc import Awaitable, Callable, Mapping
+from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
@@ -67,7 +68,9 @@ MAX_WRITE_BYTES = 1 << 20
 BACKOFF_MIN_S = 0.05
 MEMBERS_PERIOD_S = 0.5
 MAX_REQUESTS = 64
+REQUEST_TIMEOUT_S = 5.0
 LOOK_AT_KEYS_S = 5.0
+"""How often the dialing member checks whether a link has carried RETIRE_BYTES."""
 WORN_OUT_BYTES = 2 * RETIRE_BYTES
 """A link that could not be replaced is dropped after this much data."""
 LINGER_S = 30.0
@@ -77,7 +80,7 @@ SUCCEED = "link.succeed"
 log = logging.getLogger(__name__)
 
 OnMessage = Callable[[str, bytes], None]
-Handler = Callable[[str, dict[str, Any]], Awaitable[Any]]
+Handler = Callable[[str, dict[str, Any]], Awaitable[object]]
 Addresses = Callable[[], Mapping[str, tuple[str, int]]]
 """Returns the other members' peer addresses, as a mapping from member id to (host, port)."""
 
@@ -136,9 +139,9 @@ class PeerLinks:
         self._dialling: dict[str, trio.CancelScope] = {}
         self._callbacks: dict[str, OnMessage] = {}
         self._handlers: dict[str, Handler] = {SUCCEED: self._expect_successor}
-        self._asked: dict[int, tuple[_Link, trio.Event, list[Any]]] = {}
+        self._asked: dict[int, _OpenRequest] = {}
         self._next_seq = 0
-        self._turns = DialSchedule(me.member, voters, alone_s=alone_s)
+        self._schedule = DialSchedule(me.member, voters, alone_s=alone_s)
         self._changed = trio.Event()
         self.together = _Together()
         self.counts: Counter[str] = Counter()
@@ -181,7 +184,9 @@ class PeerLinks:
         self.together.links[link] = None
         return link.add(self.together.frame(kind, body))
 
-    async def request(self, member: str, op: str, args: dict[str, Any] | None = None, *, timeout_s: float = 5.0) -> Any:
+    async def request(
+        self, member: str, op: str, args: dict[str, Any] | None = None, *, timeout_s: float = REQUEST_TIMEOUT_S
+    ) -> Any:
         """Sends a request to `member`, and returns the result of its handler for `op`.
 
         Raises PeerUnreachable if the request was not sent, RequestFailed if the peer refused it or failed, and
@@ -190,25 +195,21 @@ class PeerLinks:
         """
         link = self._links.get(member)
         seq = self._next_seq
-        self._next_seq = self._next_seq + 1
+        self._next_seq += 1
         if link is None or not link.send(peer.encode_control(peer.ASK, peer.encode_ask(seq, op, args or {}))):
             problem = "behind a congested link" if link is not None and link.is_congested else "not connected"
             raise PeerUnreachable(f"{member} is {problem}: see `raftmft status`")
-        done = trio.Event()
-        answer = list[Any]()
-        self._asked[seq] = (link, done, answer)
+        request = self._asked[seq] = _OpenRequest(link, done=trio.Event())
         try:
             with trio.move_on_after(timeout_s):
-                await done.wait()
+                await request.done.wait()
         finally:
             del self._asked[seq]
-        if not answer:
-            raise RequestLost(
-                f"{member} did not answer {op} in {timeout_s:g} s"
-                if not link.down
-                else f"the link to {member} broke during the request {op}"
-            )
-        status, value = answer
+        if request.answer is None:
+            if link.down:
+                raise RequestLost(f"the link to {member} broke during the request {op}")
+            raise RequestLost(f"{member} did not answer {op} in {timeout_s:g} s")
+        status, value = request.answer
         if status != peer.OK:
             raise RequestFailed(f"{member}: {value}")
         return value
@@ -235,7 +236,7 @@ class PeerLinks:
                 task_status.started()
                 while True:
                     self._changed = trio.Event()
-                    wanted = self._turns.wanted(
+                    wanted = self._schedule.wanted(
                         trio.current_time(), self._addresses(), self._links, is_moved=self._dial_all()
                     )
                     for member in wanted - set(self._dialling):
@@ -251,14 +252,14 @@ class PeerLinks:
 
     async def serve(self, member: str, stream: TlsStream) -> None:
         """Serves `stream`, which `member` opened, as the link to that member. Closes it when the link goes down."""
-        await self._serve(member, stream, is_in_turn=not self._turns.is_mine(member))
+        await self._serve(member, stream, is_in_turn=not self._schedule.is_mine(member))
 
     # --- internals ----------------------------------------------------------------------------------------------------
     async def _serve(self, member: str, stream: TlsStream, *, is_in_turn: bool) -> None:
         if older := self._links.get(member):
             if older.is_in_turn and not is_in_turn and trio.current_time() - older.opened_at < self.dial_timeout_s:
                 return  # both sides dialed at the same time, and the peer keeps the same link
-            if trio.current_time() > older.expects_until:
+            if trio.current_time() > older.successor_expected_until:
                 self._drop(older, "replaced by a newer connection")
         link = _Link(member, stream, is_in_turn)
         try:
@@ -277,10 +278,10 @@ class PeerLinks:
             self._drop(link, "closed")
 
     async def _keep_dialling(self, member: str, scope: trio.CancelScope) -> None:
-        is_in_turn = self._turns.is_mine(member)
+        is_in_turn = self._schedule.is_mine(member)
         with scope:
             backoff_s = BACKOFF_MIN_S
-            complaint = ""
+            last_error = ""
             try:
                 while (address := self._addresses().get(member)) is not None:
                     if member in self._links:  # already linked, so there is no need to dial
@@ -294,14 +295,14 @@ class PeerLinks:
                         self.counts["dial_failed"] += 1
                         if isinstance(error, PeerRemovedUs):
                             self._on_removed()
-                        if str(error) != complaint:  # once per reason, not once per attempt
-                            complaint = str(error)
-                            log.warning("%s", complaint, extra=fields(member=member, address=address_text(*address)))
+                        if str(error) != last_error:  # once per reason, not once per attempt
+                            last_error = str(error)
+                            log.warning("%s", last_error, extra=fields(member=member, address=address_text(*address)))
                         await trio.sleep(backoff_s * random.uniform(0.5, 1.0))
-                        backoff_s = min(backoff_s * 2, self._turns.backoff_max_s(member, is_moved=self._dial_all()))
+                        backoff_s = min(backoff_s * 2, self._schedule.backoff_max_s(member, is_moved=self._dial_all()))
                         continue
                     backoff_s = BACKOFF_MIN_S
-                    complaint = ""
+                    last_error = ""
                     await self._serve_dialled(member, stream, is_in_turn)
                     if not is_in_turn:
                         return  # `run` restarts this task if it is still needed
@@ -324,20 +325,18 @@ class PeerLinks:
             while stream is not None:
                 is_over = trio.Event()
                 nursery.start_soon(serve, stream, is_over)
-                stream = await self._successor(member, stream, is_over)
+                stream = await self._dial_successor(member, stream, is_over)
 
-    async def _successor(self, member: str, stream: TlsStream, is_over: trio.Event) -> TlsStream | None:
+    async def _dial_successor(self, member: str, stream: TlsStream, is_over: trio.Event) -> TlsStream | None:
         """Dials a successor once the stream has carried RETIRE_BYTES. Returns None if the stream ends first."""
         while not is_over.is_set():
             with trio.move_on_at(next_beat(self.look_at_keys_s)):
                 await is_over.wait()
             link = self._links.get(member)
             address = self._addresses().get(member)
-            if (
-                is_over.is_set()
-                or stream.moved_bytes < RETIRE_BYTES
-                or (link is None or link.stream is not stream or address is None)
-            ):
+            if is_over.is_set() or stream.moved_bytes < RETIRE_BYTES:
+                continue
+            if link is None or link.stream is not stream or address is None:
                 continue
             if stream.moved_bytes > WORN_OUT_BYTES:
                 self._drop(link, "its TLS keys reached their usage limit, and no replacement link could be opened")
@@ -360,7 +359,7 @@ class PeerLinks:
 
     async def _expect_successor(self, member: str, _: dict[str, Any]) -> None:
         if link := self._links.get(member):
-            link.expects_until = trio.current_time() + 2 * self.dial_timeout_s
+            link.successor_expected_until = trio.current_time() + 2 * self.dial_timeout_s
 
     async def _guarded(self, link: _Link, part: Callable[[], Awaitable[None]]) -> None:
         """Runs one of a link's tasks. Connection and protocol errors end only the link."""
@@ -377,22 +376,22 @@ class PeerLinks:
         link.scope.cancel()
         self.counts["dropped"] += 1
         log.info("link to %s is down: %s", link.member, reason, extra=fields(member=link.member, reason=reason))
-        for owner, done, _ in self._asked.values():
-            if owner is link:
-                done.set()
+        for request in self._asked.values():
+            if request.link is link:
+                request.done.set()
         if link.older is not None:
             self._drop(link.older, reason)
-        if link.heir is not None:
-            link.heir.older = None
+        if link.successor is not None:
+            link.successor.older = None
             if not link.is_read.is_set():
-                self._drop(link.heir, "messages on the link that it replaced were lost")
+                self._drop(link.successor, "messages on the link that it replaced were lost")
         if self._links.get(link.member) is link:
             del self._links[link.member]
             self._on_down(link.member)
 
     async def _read(self, link: _Link, nursery: trio.Nursery) -> None:
-        """Has the link's messages handled as they arrive, and raises the error that ends that."""
-        if link.older is not None:
+        """Handles the link's messages as they arrive, until it raises the error that ends the connection."""
+        if link.older is not None:  # its messages were sent earlier, and must be handled first
             await link.older.is_read.wait()
         receive = partial(self._receive, link, FrameReader(peer.MAX_CONTROL), nursery)
         watch = link.stream.watch(self._poller, receive)
@@ -407,8 +406,8 @@ class PeerLinks:
         if not data:
             return
         link.heard_at = link.clock.current_time()
-        if link.heir is not None:
-            link.heir.heard_at = link.heard_at
+        if link.successor is not None:
+            link.successor.heard_at = link.heard_at
         for value in reader.feed(data):
             kind, body = peer.decode_control(value)
             if kind in self._callbacks:
@@ -426,18 +425,21 @@ class PeerLinks:
 
     def _take_answer(self, link: _Link, body: bytes) -> None:
         seq, status, value = peer.decode_answer(body)
-        owner, done, answer = self._asked.get(seq, (None, None, None))
-        # Ignore late responses, and responses on a link other than the request's.
-        if owner is link and done is not None and answer is not None and not answer:
-            answer += (status, value)
-            done.set()
+        if seq not in self._asked:
+            return  # the request has timed out or was cancelled
+        request = self._asked[seq]
+        if request.link is link and request.answer is None:  # only the link that carried a request may answer it
+            request.answer = status, value
+            request.done.set()
 
     def _take_request(self, link: _Link, body: bytes, nursery: trio.Nursery) -> None:
         seq, op, args = peer.decode_ask(body)
         handler = self._handlers.get(op)
+        # SUCCEED may exceed the limit by one, because refusing it would interrupt the link.
+        limit = MAX_REQUESTS + 1 if op == SUCCEED else MAX_REQUESTS
         if handler is None:
             self._answer(link, seq, peer.FAILED, f"{UNKNOWN_REQUEST} {op!r}")
-        elif link.requests >= MAX_REQUESTS + (op == SUCCEED):  # refusing that one would interrupt the link
+        elif link.requests >= limit:
             self.counts["busy"] += 1
             self._answer(link, seq, peer.BUSY, "too many concurrent requests; try again")
         else:
@@ -457,10 +459,19 @@ class PeerLinks:
             link.requests -= 1
 
     @staticmethod
-    def _answer(link: _Link, seq: int, status: str, value: Any) -> None:
+    def _answer(link: _Link, seq: int, status: str, value: object) -> None:
         if not link.send(peer.encode_control(peer.ANSWER, peer.encode_answer(seq, status, value))):
             refusal = peer.encode_answer(seq, peer.FAILED, "the link is too congested for the response; try again")
             link.send(peer.encode_control(peer.ANSWER, refusal))
+
+
+@dataclass(slots=True)
+class _OpenRequest:
+    """A request of this member. `done` is set when its `answer` (status, value) arrives, or its link goes down."""
+
+    link: _Link
+    done: trio.Event
+    answer: tuple[str, Any] | None = None
 
 
 class _Together:
@@ -476,7 +487,8 @@ class _Together:
         key = kind, id(body)
         if key not in self._frames:
             self._frames[key] = peer.encode_control(kind, body), body  # keeping the body keeps its id unique
-        return self._frames[key][0]
+        frame, _ = self._frames[key]
+        return frame
 
     def __enter__(self) -> None:
         assert self.links is None, "batches cannot be nested"
@@ -501,11 +513,12 @@ class _Link:
         self.scope = trio.CancelScope()
         self.clock = trio.lowlevel.current_clock()
         self.opened_at = self.heard_at = self._sent_at = self.clock.current_time()
-        self.down = self._failing = False
+        self.down = False
+        self._failing = False
         self.requests = 0
-        self.expects_until = float("-inf")  # a connection that arrives before this time is the link's successor
+        self.successor_expected_until = float("-inf")
         self.older: _Link | None = None
-        self.heir: _Link | None = None
+        self.successor: _Link | None = None
         self.retire_at = float("inf")
         self.is_read = trio.Event()  # set once everything that the peer sent before switching links has been read
         self._queue: deque[bytes] = deque()
@@ -516,10 +529,10 @@ class _Link:
     def is_congested(self) -> bool:
         return self._queued_bytes > CONGESTED_BYTES
 
-    def hand_over(self, heir: _Link, linger_s: float) -> None:
-        """Switches to the successor `heir`. Only responses and pings continue to use this link."""
-        self.heir = heir
-        heir.older = self
+    def hand_over(self, successor: _Link, linger_s: float) -> None:
+        """Switches to the successor. Only responses and pings continue to use this link."""
+        self.successor = successor
+        successor.older = self
         self.retire_at = trio.current_time() + linger_s
         self.send(_LAST)
 
@@ -538,6 +551,7 @@ class _Link:
         return True
 
     def add(self, frame: bytes) -> bool:
+        """Queues a frame until the next `flush`. Returns False if it is refused, or overflows the queue."""
         if self.down or self._failing or (len(frame) > SMALL_BYTES and self.is_congested):
             return False
         self._queued_bytes += len(frame)
@@ -582,14 +596,14 @@ class _Link:
 
     async def watch(self) -> None:
         """Sends pings, and breaks the link if nothing has been received for SILENCE_LIMIT_S."""
-        slept_at = trio.current_time()
+        checked_at = trio.current_time()
 
-        def look() -> None:
-            nonlocal slept_at
+        def check() -> None:
+            nonlocal checked_at
             now = trio.current_time()
-            if now - slept_at > 2 * PING_PERIOD_S:
+            if now - checked_at > 2 * PING_PERIOD_S:  # this process was paused, so pings may be waiting unread
                 self.heard_at = now
-            slept_at = now
+            checked_at = now
             if now - self.heard_at > SILENCE_LIMIT_S:
                 raise trio.BrokenResourceError(f"nothing received for {SILENCE_LIMIT_S:g} s")
             if now > self.retire_at:
@@ -597,7 +611,7 @@ class _Link:
             if now - self._sent_at > PING_PERIOD_S / 2:
                 self.send(_PING)
 
-        await repeat(PING_PERIOD_S, look)
+        await repeat(PING_PERIOD_S, check)
 
 
 __all__ = ["PeerLinks", "PeerRefused", "PeerUnreachable", "RequestFailed", "RequestLost"]

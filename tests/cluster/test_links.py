@@ -376,7 +376,7 @@ async def test_rekeying_loses_and_reorders_nothing_and_reports_no_link_change(tm
                 current = n1.links._links["n2"]
                 monkeypatch.setattr(links, "RETIRE_BYTES", current.stream.moved_bytes)
                 with trio.fail_after(GUARD_S):
-                    while current.heir is None:
+                    while current.successor is None:
                         for _ in range(20):
                             body = b"%d " % sent + bytes(sent * 37 % 3000)
                             assert n1.links.send("n2", "raft", body) and n2.links.send("n1", "raft", body)
@@ -401,7 +401,7 @@ async def test_a_superseded_link_closes_without_a_link_down_event(tmp_path, monk
         n1, n2 = cluster.nodes.values()
         first = n2.links._links["n1"]
         monkeypatch.setattr(links, "RETIRE_BYTES", first.stream.moved_bytes)
-        await until(lambda: first.heir)
+        await until(lambda: first.successor)
         monkeypatch.setattr(links, "RETIRE_BYTES", 1 << 40)
         await until(lambda: first.down and len(n1.listener._members["n2"]) == 1)
         assert n2.links._links["n1"].older is None
@@ -415,14 +415,14 @@ async def test_a_request_that_is_pending_when_its_superseded_link_closes_is_lost
 
         async def rekey_without_answering(member, args):
             monkeypatch.setattr(links, "RETIRE_BYTES", first.stream.moved_bytes)
-            await until(lambda: first.heir)
+            await until(lambda: first.successor)
             monkeypatch.setattr(links, "RETIRE_BYTES", 1 << 40)
             await trio.sleep_forever()
 
         n1.links.handle("hang", rekey_without_answering)
         with trio.fail_after(GUARD_S), pytest.raises(RequestLost, match="broke during the request"):
             await n2.links.request("n1", "hang", {}, timeout_s=NEVER_S)
-        assert first.heir and n2.events == [("up", "n1")]
+        assert first.successor and n2.events == [("up", "n1")]
 
 
 async def test_messages_that_arrive_with_the_hello_are_handled_without_further_data(tmp_path, monkeypatch):
@@ -447,7 +447,7 @@ async def test_a_successor_link_is_read_only_after_the_last_message_of_the_old_l
         await n1.links._expect_successor("n2", {})
         stream = await hello.dial(n2.me, "n1", n1.address, peer.CONTROL, lambda: cluster.directory)
         await stream.send_all(peer.encode_control("raft", b"second"))
-        await until(lambda: old.heir)
+        await until(lambda: old.successor)
         await trio.testing.wait_all_tasks_blocked(0.05)
         n2.links.send("n1", "raft", b"first")
         await until(lambda: got)
@@ -466,7 +466,7 @@ async def test_a_loss_on_the_old_link_is_reported_as_a_link_that_went_down(tmp_p
         old = n1.links._links["n2"]
         await n1.links._expect_successor("n2", {})
         stream = await hello.dial(n2.me, "n1", n1.address, peer.CONTROL, lambda: cluster.directory)
-        await until(lambda: old.heir)
+        await until(lambda: old.successor)
         assert n1.events == []
         n2.links.cut_off("n1")  # the old one breaks before it has said its last word
         await until(lambda: ("down", "n2") in n1.events)
