@@ -56,6 +56,8 @@ Buffer = bytes | bytearray | memoryview
 Request = peer.Put | peer.Get | peer.GetMany
 OnResult = Callable[[str, str], None]
 """Called with the member and "" if the chunk is durable there, or a one-line reason if it is not."""
+_NO_SEQ = 0
+"""A placeholder. The connection that sends a request gives it its number."""
 _RESPONSES: dict[type, tuple[type, ...]] = {
     peer.Put: (peer.Ack, peer.Passed),
     peer.Get: (peer.Found,),
@@ -122,21 +124,21 @@ class BulkPool:
         `on_result` may still be called.
         """
         first, *then = members
-        await self._ask(first, peer.Put(0, chunk_id, tuple(then)), data, len(data), on_result)
+        await self._ask(first, peer.Put(_NO_SEQ, chunk_id, tuple(then)), data, cost=len(data), on_result=on_result)
 
     async def get(self, member: str, chunk_id: bytes) -> bytearray | None:
         """Returns the unverified data that `member` sends for the chunk, or None if it has no copy.
 
         Raises PeerUnreachable as `put` does. After cancellation, the response is discarded when it arrives.
         """
-        return await self._ask(member, peer.Get(0, chunk_id), b"", MAX_STORED) or None
+        return await self._ask(member, peer.Get(_NO_SEQ, chunk_id), body=b"", cost=MAX_STORED) or None
 
     async def get_many(self, member: str, ids: Sequence[bytes]) -> list[memoryview]:
         """Like `get`, for as many of the first chunks as fit into one response. A chunk without a copy is empty.
 
         Returns no chunks if the member's version does not support this request.
         """
-        body = await self._ask(member, peer.GetMany(0, tuple(ids)), b"", MAX_STORED)
+        body = await self._ask(member, peer.GetMany(_NO_SEQ, tuple(ids)), body=b"", cost=MAX_STORED)
         try:
             return peer.decode_chunks(body, len(ids))
         except FrameError as error:
@@ -144,69 +146,76 @@ class BulkPool:
 
     def cut_off(self, member: str) -> None:
         """Closes all connections to `member` immediately, because it was unlisted or declared dead."""
-        if known := self._peers.get(member):
-            for connection in list(known.connections):
+        if target := self._peers.get(member):
+            for connection in list(target.connections):
                 connection.fail(f"{member} was disconnected")
 
     def in_flight_bytes(self, member: str) -> int:
         """Returns the bytes charged for the requests that `member` has not answered yet."""
-        known = self._peers.get(member)
-        return known.budget.used if known else 0
+        target = self._peers.get(member)
+        return target.budget.used if target else 0
 
     def trickled_bytes(self, member: str) -> int:
         """Returns a number that changes while responses of `member` arrive slowly."""
-        known = self._peers.get(member)
-        return sum(connection.trickled_bytes for connection in known.connections) if known else 0
+        target = self._peers.get(member)
+        return sum(connection.trickled_bytes for connection in target.connections) if target else 0
 
     async def _ask(
         self, member: str, message: Request, body: Buffer, cost: int, on_result: OnResult = lambda member, refusal: None
     ) -> bytearray:
-        known = self._peers.setdefault(member, _Peer())
+        """Sends a request and returns the body of its response. `cost` bytes are charged to the member's budget."""
+        target = self._peers.setdefault(member, _Peer())
         cost += REQUEST_COST_BYTES
-        await known.budget.take(cost)
+        await target.budget.take(cost)
         try:
-            connection = await self._connection(member, known)
-            request = connection.start(message, body, lambda: known.budget.give(cost), on_result)
+            connection = await self._connection(member, target)
+            request = connection.start(message, body, lambda: target.budget.give(cost), on_result)
         except BaseException:
-            known.budget.give(cost)
+            target.budget.give(cost)
             raise
         await request.done.wait()
         if request.error is not None:
             raise request.error
         return request.body
 
-    async def _connection(self, member: str, known: _Peer) -> _Connection:
+    async def _connection(self, member: str, target: _Peer) -> _Connection:
         """Returns the least busy connection. Dials if there is none, or if all are busy and more are allowed."""
-        least, will_do = known.least_busy()
-        if least is not None and will_do:
-            return least
-        async with known.dialling:
-            least, will_do = known.least_busy()  # another task may have dialed in the meantime
-            if least is not None and will_do:
-                return least
-            if trio.current_time() >= known.dial_again_at and not self._is_link_broken(member):
+        connection, is_sufficient = target.least_busy()
+        if connection is not None and is_sufficient:
+            return connection
+        async with target.dialling:
+            connection, is_sufficient = target.least_busy()  # another task may have dialed in the meantime
+            if connection is not None and is_sufficient:
+                return connection
+            if trio.current_time() >= target.dial_again_at and not self._is_link_broken(member):
                 try:
                     stream = await self._dial(member)
                 except (PeerUnreachable, PeerRefused) as error:
-                    known.dial_again_at = trio.current_time() + DIAL_PAUSE_S
-                    known.complaint = str(error)
+                    target.dial_again_at = trio.current_time() + DIAL_PAUSE_S
+                    target.dial_error = str(error)
                 else:
                     if self._nursery is None:
                         stream.close()
                         raise PeerUnreachable("this member is stopping")
-                    least = _Connection(member, stream, self.progress_limit_s, self.progress_look_s, self._window_bytes)
-                    known.connections.append(least)
-                    self._nursery.start_soon(self._run_connection, known, least)
-            if least is None or not least.usable:
-                raise PeerUnreachable(known.complaint or f"{member} is not reachable")
-            return least
+                    connection = _Connection(
+                        member,
+                        stream,
+                        limit_s=self.progress_limit_s,
+                        look_s=self.progress_look_s,
+                        window_bytes=self._window_bytes,
+                    )
+                    target.connections.append(connection)
+                    self._nursery.start_soon(self._run_connection, target, connection)
+            if connection is None or not connection.usable:
+                raise PeerUnreachable(target.dial_error or f"{member} is not reachable")
+            return connection
 
     @staticmethod
-    async def _run_connection(known: _Peer, connection: _Connection) -> None:
+    async def _run_connection(target: _Peer, connection: _Connection) -> None:
         try:
             await connection.run()
         finally:
-            known.connections.remove(connection)
+            target.connections.remove(connection)
             connection.fail("this member is stopping")
 
 
@@ -216,15 +225,15 @@ class _Peer:
         self.dialling = trio.Lock()
         self.connections: list[_Connection] = []
         self.dial_again_at = float("-inf")
-        self.complaint = ""
+        self.dial_error = ""
 
     def least_busy(self) -> tuple[_Connection | None, bool]:
         """Returns the least busy connection, and whether to use it instead of dialing another one."""
         usable = [c for c in self.connections if c.usable]
-        least = min(usable, key=lambda c: c.waiting_bytes, default=None)
-        return least, least is not None and (
-            len(usable) >= CONNECTIONS_PER_PEER or least.waiting_bytes <= SECOND_CONNECTION_BYTES
-        )
+        connection = min(usable, key=lambda c: c.waiting_bytes, default=None)
+        if connection is None:
+            return None, False
+        return connection, len(usable) >= CONNECTIONS_PER_PEER or connection.waiting_bytes <= SECOND_CONNECTION_BYTES
 
 
 class _Request:
@@ -283,13 +292,16 @@ class _Connection:
         self._window_bytes = window_bytes
         self._window = 0
         self._is_outgrown = False
+        """Whether the line no longer needs the limit on the socket's buffers, which cannot be lifted."""
         self._trickled_bytes = 0
         self._moved_before_body: int | None = None
 
     @property
     def trickled_bytes(self) -> int:
-        before = self._moved_before_body
-        return self._trickled_bytes + (0 if before is None else self._stream.moved_bytes - before)
+        """The size of the bodies that arrived slowly, plus the data moved since the current body began."""
+        if self._moved_before_body is None:
+            return self._trickled_bytes
+        return self._trickled_bytes + self._stream.moved_bytes - self._moved_before_body
 
     @property
     def usable(self) -> bool:
@@ -299,13 +311,14 @@ class _Connection:
         if self._failed:
             raise PeerUnreachable(f"the connection to {self.member} broke")
         seq = self._next_seq
-        self._next_seq = self._next_seq + 1
+        self._next_seq += 1
         request = _Request(self.member, message, len(body), release, on_result)
         self._requests[seq] = request
         self._unanswered += 1
         self.waiting_bytes += request.size
         head = peer.encode_bulk(replace(message, seq=seq), len(body))
-        if self._queue or len(body) > SMALL_BYTES or not self._stream.try_send(head + body):
+        is_sent = not self._queue and len(body) <= SMALL_BYTES and self._stream.try_send(head + body)
+        if not is_sent:
             self._queue.append((head, body))
         if self._queue or not self._stream.idle:
             self._wake.set()
@@ -356,8 +369,10 @@ class _Connection:
                 size = 0
                 while self._queue and size < MAX_WRITE_BYTES:
                     head, body = self._queue.popleft()
-                    # Small messages share a TLS record. A large body is not copied.
-                    batch += (head, body) if len(body) > SMALL_BYTES else (b"".join((head, body)),)
+                    if len(body) > SMALL_BYTES:
+                        batch += (head, body)  # a large body is not copied
+                    else:
+                        batch += (b"".join((head, body)),)  # a small one shares a TLS record with its header
                     size += len(body)
                 await self._stream.send_all(*batch)
                 # An idle connection must not keep the buffers in use.
@@ -365,6 +380,7 @@ class _Connection:
                 body = b""
 
     async def _watch(self) -> None:
+        """Breaks the connection if it makes no progress, and adapts its window. Returns if it is outgrown and idle."""
         moved = -1
         moved_at = 0.0
         while True:
@@ -374,7 +390,8 @@ class _Connection:
                 moved_at = now
             elif now - moved_at > self.limit_s:
                 raise trio.BrokenResourceError(f"no progress for {self.limit_s:g} s")
-            if (window := self._window_bytes(self.member)) != self._window and not self._failed:
+            window = self._window_bytes(self.member)
+            if window != self._window and not self._failed:
                 self._window = window
                 self._is_outgrown = not window
                 if window:
@@ -399,9 +416,10 @@ class _Connection:
             header_length, body_length = peer.bulk_lengths(prefix)
             header = bytearray(header_length)
             body = bytearray(body_length)
-            if not (
-                await stream.receive_exactly_into(memoryview(header)) and (not body or await self._receive_body(body))
-            ):
+            is_complete = await stream.receive_exactly_into(memoryview(header))
+            if is_complete and body:
+                is_complete = await self._receive_body(body)
+            if not is_complete:
                 raise FrameError("the peer closed the connection in the middle of a response")
             message = peer.decode_bulk(header, body_length)
             request = self._requests.get(message.seq)
@@ -409,9 +427,9 @@ class _Connection:
             if (
                 request is None
                 or member not in request.waits_for
-                or (member == self.member) is isinstance(message, peer.Passed)
-                or (type(message) not in request.responses)
-                or (not isinstance(message, peer.Ack | peer.Found | peer.Passed))
+                or (isinstance(message, peer.Passed) and member == self.member)  # its own result must be an Ack
+                or type(message) not in request.responses
+                or not isinstance(message, peer.Ack | peer.Found | peer.Passed)  # only narrows the type
             ):
                 raise FrameError(f"{self.member} sent an invalid response")
             if member == self.member:
@@ -441,12 +459,13 @@ class ByteBudget:
         await trio.lowlevel.checkpoint_if_cancelled()
         if self.try_take(size):
             return
-        entry = (size, trio.Event())
+        granted = trio.Event()
+        entry = (size, granted)
         self._queue.append(entry)
         try:
-            await entry[1].wait()
+            await granted.wait()
         except BaseException:
-            if entry[1].is_set():
+            if granted.is_set():
                 self.give(size)
             else:
                 self._queue.remove(entry)
@@ -471,6 +490,6 @@ class ByteBudget:
 
     def _admit(self) -> None:
         while self._queue and self._fits(self._queue[0][0]):
-            size, event = self._queue.popleft()
+            size, granted = self._queue.popleft()
             self.used += size
-            event.set()
+            granted.set()

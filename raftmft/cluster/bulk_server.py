@@ -84,6 +84,7 @@ class BulkServer:
             acknowledge(str(error) or "the chunk could not be stored")
             return
         self.counts["kept"] += 1
+        # Sync before the reply: the sender counts this copy toward the write quorum.
         self._local_chunks.when_durable(place, acknowledge)
 
     async def find(self, get: peer.Get) -> bytes:
@@ -107,8 +108,9 @@ class BulkServer:
 
     async def find_many(self, get: peer.GetMany) -> bytes:
         """Returns the response with as many of the first chunks as fit."""
-        read = await self._local_chunks.read_many(get.ids, peer.MAX_BULK_BODY - len(get.ids) * peer.CHUNK_LENGTH.size)
-        self.counts["served"] += sum(map(bool, read))
+        space_bytes = peer.MAX_BULK_BODY - len(get.ids) * peer.CHUNK_LENGTH.size
+        read = await self._local_chunks.read_many(get.ids, space_bytes)
+        self.counts["served"] += len([data for data in read if data])
         return peer.encode_chunks(
             [
                 await self.find(peer.Get(get.seq, chunk_id)) if data is None else data
@@ -167,7 +169,7 @@ class _Served:
         while await stream.receive_exactly_into(prefix):
             header_length, body_length = peer.bulk_lengths(prefix)
             header = memoryview(bytearray(header_length))
-            await self._exactly(header)
+            await self._receive_exactly(header)
             message = peer.decode_bulk(header, body_length)
             if isinstance(message, peer.Put):
                 await self._take_put(message, body_length, nursery)
@@ -191,41 +193,41 @@ class _Served:
         else:
             await self._buffers.acquire()
         body = memoryview(bytearray(size)) if size <= INLINE_BYTES else CHUNK_MEMORY.take()[:size]
-        await self._exactly(body)
+        await self._receive_exactly(body)
         self._unsynced_bytes += size
-        if put.then and await self._passes_on(put):
-            nursery.start_soon(self._pass_on, put, body)
+        if put.then and await self._begin_forwarding(put):
+            nursery.start_soon(self._forward, put, body)
         if size <= INLINE_BYTES:
             await self._keep(put, body)
         else:
             nursery.start_soon(self._keep, put, body)
 
-    async def _passes_on(self, put: peer.Put) -> bool:
+    async def _begin_forwarding(self, put: peer.Put) -> bool:
+        """Returns whether the chunk can be forwarded. If not, sends a refusal for each further member."""
         forwarding = self._server.forwarding
-        why_not = forwarding.begin(self._member, put.then) if forwarding else "this member does not forward chunks"
-        if why_not:
+        refusal = forwarding.begin(self._member, put.then) if forwarding else "this member does not forward chunks"
+        if refusal:
             sent = trio.Event()
             for number, member in enumerate(put.then, 1):
-                self._send(
-                    peer.encode_bulk(peer.Passed(put.seq, member, why_not)),
-                    b"",
-                    sent if number == len(put.then) else None,
-                )
+                is_last = number == len(put.then)
+                self._send(peer.encode_bulk(peer.Passed(put.seq, member, refusal)), sent=sent if is_last else None)
             await sent.wait()  # stop reading, so that a peer that never reads cannot use up memory
-        return not why_not
+        return not refusal
 
     async def _skip(self, size: int, answer: peer.Ack) -> None:
-        await self._exactly(memoryview(bytearray(size)))
+        """Discards a body of `size` bytes, and sends the answer."""
+        await self._receive_exactly(memoryview(bytearray(size)))
         self._send(peer.encode_bulk(answer))
         if self._out:
-            self._send(b"", b"", sent := trio.Event())
-            await sent.wait()  # as in _passes_on
+            sent = trio.Event()
+            self._send(head=b"", sent=sent)
+            await sent.wait()  # as in _begin_forwarding
 
     async def _keep(self, put: peer.Put, body: memoryview) -> None:
         await self._server.keep(self, put, body)
         self._buffers.release()
 
-    async def _pass_on(self, put: peer.Put, body: memoryview) -> None:
+    async def _forward(self, put: peer.Put, body: memoryview) -> None:
         assert self._server.forwarding is not None
         await self._server.forwarding.run(
             put, body, lambda member, refusal: self._send(peer.encode_bulk(peer.Passed(put.seq, member, refusal)))
@@ -239,13 +241,13 @@ class _Served:
         await sent.wait()
         self._gets.release()
 
-    async def _exactly(self, view: memoryview) -> None:
+    async def _receive_exactly(self, view: memoryview) -> None:
         if not await self._stream.receive_exactly_into(view):
             raise FrameError("the peer closed the connection in the middle of a message")
 
     def _send(self, head: bytes, body: bytes = b"", sent: trio.Event | None = None) -> None:
-        is_plain = not body and sent is None
-        if not (is_plain and not self._out and self._stream.try_send(head)):
+        may_bypass_queue = not body and sent is None and not self._out
+        if not (may_bypass_queue and self._stream.try_send(head)):
             self._out.append((head, body, sent))
         if self._out or not self._stream.idle:
             self._wake.set()

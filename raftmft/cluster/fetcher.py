@@ -37,6 +37,7 @@ BATCH_TIMEOUT_S = 10.0
 DEMOTED_S = 120.0
 """For how long a member is asked last after it has exceeded BATCH_TIMEOUT_S."""
 DIAL_ROUND_TRIPS = 4
+"""The round trips that are added to each time limit."""
 MAX_TRICKLE_S = 600.0
 """The longest that a slow line extends any of these times."""
 MAX_FETCHES = 16
@@ -103,7 +104,7 @@ class Fetcher:
         self._on_damaged = on_damaged
         self.has_space = has_space
         self._limit = trio.CapacityLimiter(MAX_FETCHES)
-        self._under_way: dict[bytes, _Transfer] = {}
+        self._transfers: dict[bytes, _Transfer] = {}
         self._backup = backup
         self.counts: Counter[str] = Counter()
         self.expect: Callable[[Sequence[bytes]], None] = lambda ids: None
@@ -121,9 +122,9 @@ class Fetcher:
         while (place := self._local_chunks.find(chunk_id)) is None:
             if not self.has_space():
                 raise StoreFull("the disk of this member is full")
-            transfer = self._under_way.get(chunk_id)
+            transfer = self._transfers.get(chunk_id)
             if transfer is None:
-                return await self._begin(chunk_id)
+                return await self._transfer_and_store(chunk_id)
             await transfer.done.wait()
             if transfer.failure:
                 raise ChunkUnavailable(transfer.failure)
@@ -139,13 +140,13 @@ class Fetcher:
             raise StoreFull("the disk of this member is full")
         if self._get_many is None or len(ids) < 2:
             return {}, list(ids)
-        order = cache(self._order)
-        # Files that follow each other are neighbors on a member's disk, so one source is cheaper than several.
-        sources = (
-            dict.fromkeys(ids, self._order(self._ranking(ids[0])))
-            if self._all_own_all()
-            else {chunk_id: order(tuple(self._ranking(chunk_id))) for chunk_id in ids}
-        )
+        # For each chunk, `sources` lists the members that have yet to be asked.
+        if self._all_own_all():
+            # Files that follow each other are neighbors on a member's disk, so one source is cheaper than several.
+            sources = dict.fromkeys(ids, self._order(self._ranking(ids[0])))
+        else:
+            order = cache(self._order)
+            sources = {chunk_id: order(tuple(self._ranking(chunk_id))) for chunk_id in ids}
         places: dict[bytes, Place] = {}
         singles: list[bytes] = []
         while sources:
@@ -166,7 +167,8 @@ class Fetcher:
                 elif data:
                     singles.append(chunk_id)  # the member verifies a single chunk, and so finds its damaged copy
             if intact:
-                places.update(zip(intact, await self._local_chunks.add_many(list(intact.items())), strict=True))
+                added = await self._local_chunks.add_many(list(intact.items()))
+                places.update(zip(intact, added, strict=True))
             sources = {chunk_id: sources[chunk_id][1:] for chunk_id, data in answers.items() if not data}
         self.counts["fetched"] += len(places)
         return places, singles
@@ -191,8 +193,8 @@ class Fetcher:
             raise ChunkUnavailable(f"chunk {chunk_id.hex()[:16]} was dropped while it was read: try again")
         return data
 
-    async def _begin(self, chunk_id: bytes) -> Place:
-        transfer = self._under_way[chunk_id] = _Transfer()
+    async def _transfer_and_store(self, chunk_id: bytes) -> Place:
+        transfer = self._transfers[chunk_id] = _Transfer()
         try:
             async with self._limit:
                 logged = self._local_chunks.from_log(chunk_id)
@@ -202,10 +204,11 @@ class Fetcher:
             transfer.failure = str(error)
             raise
         finally:
-            del self._under_way[chunk_id]
+            del self._transfers[chunk_id]
             transfer.done.set()
 
     async def _obtain(self, chunk_id: bytes) -> bytes | bytearray:
+        """Returns the verified chunk from a member or, during a restore, from the backup. Raises ChunkUnavailable."""
         backup = self._backup
         if backup is None or not backup.is_active:
             return await self._ask_all(chunk_id)
@@ -226,39 +229,39 @@ class Fetcher:
 
     async def _ask_all(self, chunk_id: bytes) -> bytearray:
         members = self._order(self._ranking(chunk_id))
-        complaints: list[str] = []
+        failures: list[str] = []
         found: list[bytearray] = []
         async with trio.open_nursery() as nursery:
 
-            async def one(member: str, over: trio.Event) -> None:
-                if (data := await self._ask(member, chunk_id, complaints)) is not None:
+            async def ask_one(member: str, done: trio.Event) -> None:
+                if (data := await self._ask(member, chunk_id, failures)) is not None:
                     found.append(data)
                     nursery.cancel_scope.cancel()
-                over.set()
+                done.set()
 
             for member in members:
-                over = trio.Event()
-                nursery.start_soon(one, member, over)
-                await self._wait_for(member, over, PATIENCE_S)
+                done = trio.Event()
+                nursery.start_soon(ask_one, member, done)
+                await self._wait_for(member, done, PATIENCE_S)
         if found:
             self.counts["fetched"] += 1
             return found[0]
         self.counts["unavailable"] += 1
-        detail = f" ({'; '.join(complaints)})" if complaints else ""
+        detail = f" ({'; '.join(failures)})" if failures else ""
         raise ChunkUnavailable(
             f"none of {len(members)} reachable members has an intact copy of chunk {chunk_id.hex()[:16]}{detail}"
         )
 
-    async def _ask(self, member: str, chunk_id: bytes, complaints: list[str]) -> bytearray | None:
+    async def _ask(self, member: str, chunk_id: bytes, failures: list[str]) -> bytearray | None:
         """Requests the chunk from one member. Returns the verified data, or None."""
         data: bytearray | None = None
         async with self._time_limit(member, ANSWER_TIMEOUT_S) as timeout:
             try:
                 data = await self._get_from(member, chunk_id)
             except (PeerUnreachable, PeerRefused) as error:
-                complaints.append(str(error))
+                failures.append(str(error))
         if timeout.cancelled_caught:
-            complaints.append(f"{member} did not answer in {ANSWER_TIMEOUT_S:g} s")
+            failures.append(f"{member} did not answer in {ANSWER_TIMEOUT_S:g} s")
         if data is None or await is_intact(chunk_id, data):
             return data
         self.counts["wrong"] += 1
@@ -271,35 +274,36 @@ class Fetcher:
         self._on_damaged(member, chunk_id)
         return None
 
-    async def _wait_for(self, member: str, over: trio.Event, limit_s: float) -> None:
+    async def _wait_for(self, member: str, done: trio.Event, limit_s: float) -> None:
         """Waits for the event, or for a period of `limit_s` in which no response of the member has trickled in."""
         give_up = trio.current_time() + MAX_TRICKLE_S
         line = self._lines.map.line(member)
         while trio.current_time() < give_up:
             before = self._trickled_bytes(member)
             with trio.move_on_after(limit_s + DIAL_ROUND_TRIPS * line.round_trip_s + line.chunk_s):
-                await over.wait()
-            if over.is_set() or self._trickled_bytes(member) == before:
+                await done.wait()
+            if done.is_set() or self._trickled_bytes(member) == before:
                 return
             self._lines.suspect(member)
 
     @asynccontextmanager
     async def _time_limit(self, member: str, limit_s: float) -> AsyncIterator[trio.CancelScope]:
         """Like trio.move_on_after, with the limit of `_wait_for`."""
-        over = trio.Event()
+        done = trio.Event()
         scope = trio.CancelScope()
 
         async def watch() -> None:
-            await self._wait_for(member, over, limit_s)
+            await self._wait_for(member, done, limit_s)
             scope.cancel()
 
         async with trio.open_nursery() as nursery:
             nursery.start_soon(watch)
             with scope:
                 yield scope
-            over.set()
+            done.set()
 
     def _order(self, ranking: Sequence[str]) -> list[str]:
+        """Returns the other live members in the order of `ranking`, but with the demoted ones last."""
         now = trio.current_time()
         return sorted(
             (member for member in ranking if member != self._me and self._alive(member)),

@@ -111,7 +111,7 @@ class LocalChunks:
         return sum(size for _, size in self._delays.values())
 
     def note_delay(self, writer: str, waited_s: float, unsynced_bytes: int) -> None:
-        """Records for how long a worker has been waiting for the disk to store copies, or with 0 that it is not."""
+        """Records how long a worker has been waiting for the disk to store copies. 0 means that it is not waiting."""
         if waited_s > 0:
             self._delays[writer] = waited_s, unsynced_bytes
         else:
@@ -167,11 +167,11 @@ class LocalChunks:
         """
         append = self._storage.append if is_verified else self._verify_and_append
         if again:
-            return await _sized(append, chunk_id, data)
-        if (held := self.find(chunk_id)) is not None:
-            return held
+            return await _run_by_size(append, chunk_id, data)
+        if (place := self.find(chunk_id)) is not None:
+            return place
         async with self._appending:  # concurrent adds of the same chunk append it once
-            return self.find(chunk_id) or await _sized(append, chunk_id, data)
+            return self.find(chunk_id) or await _run_by_size(append, chunk_id, data)
 
     async def add_many(self, chunks: Sequence[tuple[bytes, Buffer]]) -> Sequence[Place]:
         """Like `add` with `again` and `is_verified` for each (id, data), with one thread call.
@@ -197,19 +197,19 @@ class LocalChunks:
 
     async def durable(self, *places: Place) -> None:
         """Waits until all `places` are durable, or raises RaftmftError. Cancellation does not stop the sync."""
-        left = len(places)
+        pending = len(places)
         refusal = ""
         done = trio.Event()
 
-        def one(text: str) -> None:
-            nonlocal left, refusal
-            left = left - 1
-            refusal = refusal or text
-            if not left:
+        def on_result(reason: str) -> None:
+            nonlocal pending, refusal
+            pending -= 1
+            refusal = refusal or reason
+            if not pending:
                 done.set()
 
         for place in places:
-            self.when_durable(place, one)
+            self.when_durable(place, on_result)
         if places:
             await done.wait()
         if refusal:
@@ -238,13 +238,17 @@ class LocalChunks:
         A chunk that is not here is empty. One that could not be read is None, and `read` then finds the reason.
         """
         places: list[Place] = []
-        logged: list[bytes | None] = []
+        logged: list[bytes | None] = []  # None stands for the next of `places`
         for chunk_id, place in zip(ids, await look_up(self._storage.find_many, ids), strict=True):
-            data = b"" if place else self.from_log(chunk_id) or b""
-            most_bytes -= place.length if place else len(data)
+            if place:
+                data = None
+                most_bytes -= place.length
+            else:
+                data = self.from_log(chunk_id) or b""
+                most_bytes -= len(data)
             if most_bytes < 0:
                 break
-            logged.append(None if place else data)
+            logged.append(data)
             if place:
                 places.append(place)
         stored = iter(await trio.to_thread.run_sync(self._storage.read_many, places, limiter=self._reading))
@@ -266,6 +270,7 @@ class LocalChunks:
             while True:
                 await self._wake.wait()
                 self._wake = trio.Event()
+                # A chunk that is appended during this sync may not be covered by it, and waits for the next one.
                 batch = self._waiting
                 self._waiting = []
                 segments = tuple(dict.fromkeys(place.segment for place, _ in batch))
@@ -303,12 +308,14 @@ async def look_up(find_many: Callable[[Sequence[bytes]], Sequence[T]], ids: Sequ
 
 async def is_intact(chunk_id: bytes, data: Buffer) -> bool:
     """Returns whether the data matches the chunk's id. A large chunk is hashed in a thread."""
-    return await _sized(_matches, chunk_id, data)
+    return await _run_by_size(_matches, chunk_id, data)
 
 
-async def _sized(work: Callable[[bytes, Buffer], T], chunk_id: bytes, data: Buffer) -> T:
+async def _run_by_size(work: Callable[[bytes, Buffer], T], chunk_id: bytes, data: Buffer) -> T:
     """Calls `work` on the event loop for a small chunk, and in a thread for a large one."""
-    return work(chunk_id, data) if len(data) <= INLINE_BYTES else await trio.to_thread.run_sync(work, chunk_id, data)
+    if len(data) <= INLINE_BYTES:
+        return work(chunk_id, data)
+    return await trio.to_thread.run_sync(work, chunk_id, data)
 
 
 def _matches(chunk_id: bytes, data: Buffer) -> bool:
