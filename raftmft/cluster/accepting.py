@@ -10,7 +10,6 @@ from __future__ import annotations
 import errno
 import select
 import socket
-from typing import Any
 
 import trio
 
@@ -20,16 +19,19 @@ PAUSE_S = 0.005
 """The pause after an error of a single connection. It is short because other connections are waiting."""
 EXHAUSTED_PAUSE_S = 0.1
 """The pause when the process is out of file descriptors or memory."""
-VANISHED = ((socket.TCP_KEEPIDLE, 60), (socket.TCP_KEEPINTVL, 60), (socket.TCP_KEEPCNT, 15))
+KEEPALIVE_OPTIONS = ((socket.TCP_KEEPIDLE, 60), (socket.TCP_KEEPINTVL, 60), (socket.TCP_KEEPCNT, 15))
 """Keepalive settings that detect a vanished peer after about 15 minutes, roughly as long as TCP retransmits."""
 EXHAUSTED = {errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM}
 _UNUSABLE = {errno.EBADF, errno.EINVAL, errno.ENOTSOCK, errno.EFAULT}
+
+PeerAddress = tuple[str, int] | tuple[str, int, int, int]
+"""The host and the port, followed by two more fields for IPv6."""
 
 
 def keep_alive(sock: socket.socket) -> None:
     """Enables TCP keepalive. Connections accepted from a listening socket inherit the setting."""
     sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-    for option, value in VANISHED:
+    for option, value in KEEPALIVE_OPTIONS:
         sock.setsockopt(socket.IPPROTO_TCP, option, value)
 
 
@@ -40,7 +42,9 @@ def has_left(connection: socket.socket) -> bool:
     return bool(poll.poll(0))
 
 
-async def accept(listening: trio.socket.SocketType, says: LimitedLog, where: str) -> tuple[socket.socket, Any]:
+async def accept(
+    listening: trio.socket.SocketType, error_log: LimitedLog, where: str
+) -> tuple[socket.socket, PeerAddress]:
     """Returns the next connection, in non-blocking mode, and the peer's address.
 
     Recoverable errors are logged with the prefix `where`. Raises OSError if `listening` itself is unusable. On
@@ -52,7 +56,7 @@ async def accept(listening: trio.socket.SocketType, says: LimitedLog, where: str
         except OSError as error:
             if error.errno in _UNUSABLE:
                 raise
-            says.say("%s: cannot accept a connection: %s", where, error.strerror)
+            error_log.say("%s: cannot accept a connection: %s", where, error.strerror)
             await trio.sleep(EXHAUSTED_PAUSE_S if error.errno in EXHAUSTED else PAUSE_S)
             continue
         bare = socket.socket(connection.family, connection.type, fileno=connection.detach())
@@ -63,14 +67,14 @@ async def accept(listening: trio.socket.SocketType, says: LimitedLog, where: str
 class Listener(trio.abc.Listener[trio.SocketStream]):
     """Adapts `accept` for `trio.serve_listeners`."""
 
-    def __init__(self, listening: socket.socket, says: LimitedLog, where: str) -> None:
+    def __init__(self, listening: socket.socket, error_log: LimitedLog, where: str) -> None:
         self._listening = trio.socket.from_stdlib_socket(listening)
-        self._says = says
+        self._error_log = error_log
         self._where = where
 
     async def accept(self) -> trio.SocketStream:
         """Returns the next connection."""
-        connection, _ = await accept(self._listening, self._says, self._where)
+        connection, _ = await accept(self._listening, self._error_log, self._where)
         return trio.SocketStream(trio.socket.from_stdlib_socket(connection))
 
     async def aclose(self) -> None:

@@ -48,41 +48,44 @@ class Discovery:
     def __init__(self, secret: str) -> None:
         self._key = blake3(secret.encode(), derive_key_context="raftmft 2026-12 join secret v1").digest()
 
-    async def answer(self, standing: Callable[[], Awaitable[DiscoveryReply]], sock: socket.socket) -> None:
+    async def answer(self, make_reply: Callable[[], Awaitable[DiscoveryReply]], sock: socket.socket) -> None:
         """Answers one connection and closes it."""
         async with trio.SocketStream(trio.socket.from_stdlib_socket(sock)) as stream:
             with trio.fail_after(LIMIT_S):
                 if await _read(stream, len(MAGIC)) != MAGIC:
                     raise FrameError("the request uses a different protocol")
-                await stream.send_all(mine := secrets.token_bytes(NONCE_BYTES))
-                theirs = self._open(f"question {mine.hex()}", await _read(stream, MAX_BYTES))
-                said = msgpack.packb(astuple(await standing()))
-                await stream.send_all(seal(self._key, f"answer {theirs.hex()}", said))
+                own_nonce = secrets.token_bytes(NONCE_BYTES)
+                await stream.send_all(own_nonce)
+                peer_nonce = self._unseal(f"question {own_nonce.hex()}", await _read(stream, MAX_BYTES))
+                body = msgpack.packb(astuple(await make_reply()))
+                await stream.send_all(seal(self._key, f"answer {peer_nonce.hex()}", body))
 
     async def ask(self, host: str, port: int) -> DiscoveryReply:
         """Returns the reply of the host at this peer address."""
-        mine = secrets.token_bytes(NONCE_BYTES)
+        own_nonce = secrets.token_bytes(NONCE_BYTES)
         with trio.fail_after(LIMIT_S):
             async with await trio.open_tcp_stream(host, port) as stream:
                 await stream.send_all(MAGIC)
-                if len(theirs := await _read(stream, NONCE_BYTES)) < NONCE_BYTES:
+                peer_nonce = await _read(stream, NONCE_BYTES)
+                if len(peer_nonce) < NONCE_BYTES:
                     raise ConnectionError("it does not accept discovery requests")
-                await stream.send_all(seal(self._key, f"question {theirs.hex()}", mine))
+                await stream.send_all(seal(self._key, f"question {peer_nonce.hex()}", own_nonce))
                 await stream.send_eof()
-                match unpack(self._open(f"answer {mine.hex()}", await _read(stream, MAX_BYTES))):
+                match unpack(self._unseal(f"answer {own_nonce.hex()}", await _read(stream, MAX_BYTES))):
                     case [str(name), bool(is_blank), str(token), *_]:
                         return DiscoveryReply(name, is_blank, token)
         raise FrameError("sent a malformed response")
 
-    def _open(self, name: str, sealed: bytes) -> bytes:
+    def _unseal(self, name: str, sealed: bytes) -> bytes:
         try:
             return unseal(self._key, name, sealed)
         except SealBroken:
             raise FrameError("does not have the same join secret") from None
 
 
-async def _read(stream: trio.SocketStream, most: int) -> bytes:
+async def _read(stream: trio.SocketStream, size: int) -> bytes:
+    """Reads `size` bytes, or fewer if the stream ends."""
     data = b""
-    while len(data) < most and (piece := await stream.receive_some(most - len(data))):
+    while len(data) < size and (piece := await stream.receive_some(size - len(data))):
         data += piece
     return data

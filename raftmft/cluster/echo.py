@@ -20,8 +20,10 @@ async def say(listening: socket.socket, word: bytes) -> NoReturn:
     """Runs on the joining host: sends `word` to everyone who connects, until cancelled."""
     while True:
         await trio.lowlevel.wait_readable(listening)
-        with suppress(OSError), listening.accept()[0] as connection:
-            connection.send(word, socket.MSG_DONTWAIT)
+        with suppress(OSError):
+            connection, _ = listening.accept()
+            with connection:
+                connection.send(word, socket.MSG_DONTWAIT)
         await trio.sleep(PAUSE_S)
 
 

@@ -47,7 +47,7 @@ BURST = 64
 ERROR_PAUSE_S = 0.05
 BUFFER_BYTES = 1 << 20
 MAX_WAITED_S = 5.0
-"""A datagram that seems older is assumed to show a step of the clock."""
+"""If a datagram seems to have waited longer, the clock has probably been set, and its timestamp is ignored."""
 _SO_TIMESTAMP = 29  # Python does not export Linux's constant
 _TIMEVAL = struct.Struct("ll")
 _STAMP_BYTES = socket.CMSG_SPACE(_TIMEVAL.size)
@@ -85,6 +85,7 @@ class Gossip:
         self.resolve_failed_every_s = resolve_failed_every_s
         self.is_cut_off = False  # in a drill
         self._unanswered: set[str] = set()
+        """The members whose last ping has not been answered over UDP."""
         self._answers_by_link: Counter[str] = Counter()
         self._membership = Membership(
             me,
@@ -167,11 +168,11 @@ class Gossip:
         """Calls `watcher`, which must not raise or block, on every change. Returns a function that unsubscribes."""
         self._watchers.append(watcher)
 
-        def end() -> None:
+        def unsubscribe() -> None:
             if watcher in self._watchers:
                 self._watchers.remove(watcher)
 
-        return end
+        return unsubscribe
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Gossips until cancelled, and then closes the socket. Raises OSError if the port cannot be bound."""
@@ -233,15 +234,17 @@ class Gossip:
         received = self._codec.decode(datagram, self._addresses, now)
         for to, reply in received.replies:
             send(to, reply)
-        if received.message is None:
+        sender = received.sender
+        message = received.message
+        if message is None:
             return
-        if received.message.kind is Kind.ACK:
-            self._answered(received.sender, by_link)
-            if received.message.subject == received.sender:
-                self.round_trips.answered(received.sender, received.message.number, now, waited_s + received.held_s)
-        for to, message in self._membership.receive(received.sender, received.message, now):
-            held_s = waited_s + trio.current_time() - now if received.message.kind is Kind.PING else 0.0
-            send(to, self._codec.encode(to, message, held_s))
+        if message.kind is Kind.ACK:
+            self._answered(sender, by_link)
+            if message.subject == sender:
+                self.round_trips.answered(sender, message.number, now, waited_s + received.held_s)
+        for to, response in self._membership.receive(sender, message, now):
+            held_s = waited_s + trio.current_time() - now if message.kind is Kind.PING else 0.0
+            send(to, self._codec.encode(to, response, held_s))
         self._publish()
 
     def _answered(self, member: str, by_link: bool) -> None:
@@ -274,10 +277,11 @@ class Gossip:
         if address is None or self._socket is None or self.is_cut_off:
             self.lost["unresolved"] += 1
             return
+        host, port = address
         try:
-            # A socket on "::" reaches IPv4 members under their mapped addresses.
-            mapped = self._socket.family == socket.AF_INET6 and ":" not in address[0]
-            self._socket.sendto(datagram, (f"::ffff:{address[0]}", address[1]) if mapped else address)
+            if self._socket.family == socket.AF_INET6 and ":" not in host:
+                host = f"::ffff:{host}"  # a socket on "::" reaches IPv4 members under their mapped addresses
+            self._socket.sendto(datagram, (host, port))
         except OSError as error:
             self._lose(error)
 
@@ -314,7 +318,7 @@ class Gossip:
             self._unanswered.discard(member)
             del self._answers_by_link[member]
         self._addresses = addresses
-        self._named = {address for address in addresses.values() if not _is_numeric(address[0])}
+        self._named = {(host, port) for host, port in addresses.values() if not _is_numeric(host)}
         self._resolved |= {address: address for address in addresses.values() if address not in self._named}
         for gone in self._resolved.keys() - set(addresses.values()):
             del self._resolved[gone]
@@ -326,9 +330,10 @@ class Gossip:
         due: dict[tuple[str, int], float] = {}
         while True:
             due = {address: due.get(address, 0.0) for address in self._named}
-            moved = {self._addresses.get(member) for member in self._answers_by_link}  # they may have moved
+            # A member that answers only over its control link may have a new address.
+            doubtful = {self._addresses.get(member) for member in self._answers_by_link}
             for address, at in due.items():
-                if trio.current_time() >= at or address in moved:
+                if trio.current_time() >= at or address in doubtful:
                     found = await self._resolve(address)
                     due[address] = trio.current_time() + (RESOLVE_EVERY_S if found else self.resolve_failed_every_s)
             await repeat(self.resolve_failed_every_s, lambda: bool(self._named))
@@ -354,21 +359,27 @@ class Gossip:
             return address in self._resolved
         self._unresolvable.discard(host)
         if address in self._addresses.values():
-            self._resolved[address] = (str(found[0][4][0]), port)
+            _, _, _, _, (numeric_host, *_) = found[0]
+            self._resolved[address] = (str(numeric_host), port)
         return True
 
 
 async def _resolve_bind(bind: tuple[str, int]) -> tuple[socket.AddressFamily, tuple[str, int]]:
     """Returns the address family and numeric address to bind to. Raises OSError."""
-    found = await trio.socket.getaddrinfo(*bind, type=socket.SOCK_DGRAM, flags=socket.AI_PASSIVE)
-    return found[0][0], (str(found[0][4][0]), bind[1])
+    host, port = bind
+    found = await trio.socket.getaddrinfo(host, port, type=socket.SOCK_DGRAM, flags=socket.AI_PASSIVE)
+    family, _, _, _, (numeric_host, *_) = found[0]
+    return family, (str(numeric_host), port)
 
 
 def _waited_s(stamps: list[tuple[int, int, bytes]]) -> float:
     """Returns how long ago the datagram with this ancillary data arrived, or 0.0 if that is unknown."""
-    if not stamps or len(stamps[0][2]) != _TIMEVAL.size:
+    if not stamps:
         return 0.0
-    seconds, microseconds = _TIMEVAL.unpack(stamps[0][2])
+    _, _, timeval = stamps[0]
+    if len(timeval) != _TIMEVAL.size:
+        return 0.0
+    seconds, microseconds = _TIMEVAL.unpack(timeval)
     waited_s: float = time.time() - seconds - microseconds / 1e6
     return waited_s if 0 < waited_s < MAX_WAITED_S else 0.0
 

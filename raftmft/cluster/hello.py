@@ -103,11 +103,11 @@ class LocalIdentity:
         return cls(
             member,
             cluster_id,
-            server_context(files),
-            client_context(files),
-            lambda: chain_of(files.certificate.read_bytes()),
-            judge,
-            lambda: full_chain(files),
+            server=server_context(files),
+            client=client_context(files),
+            chain=lambda: chain_of(files.certificate.read_bytes()),
+            judge=judge,
+            full_chain=lambda: full_chain(files),
         )
 
     def reload(self, files: CertificateFiles) -> None:
@@ -134,24 +134,25 @@ async def dial(
             connection = await trio.open_tcp_stream(*address)
             stream = TlsStream(_take_socket(connection), me.client, server_side=False)
             await stream.handshake(timeout_s)
-            known = directory().get(stream.peer_fingerprint())
-            who = f"{address_text(*address)} is not {member}: its certificate is"
-            if known is None and channel == peer.CONTROL:
+            listed_as = directory().get(stream.peer_fingerprint())
+            mismatch = f"{address_text(*address)} is not {member}: its certificate is"
+            if listed_as is None and channel == peer.CONTROL:
                 welcome = await _say_hello(me, stream, peer.LINEAGE, member)
                 if objection := me.judge(member, stream.peer_certificate(), welcome.chain):
                     raise PeerRefused(
-                        f"{who} not listed: {objection}; if this host was reverted to a snapshot and "
+                        f"{mismatch} not listed: {objection}; if this host was reverted to a snapshot and "
                         "only the others have a quorum, run raftmft join --replace here"
                     )
-            elif known != member:
-                raise PeerRefused(f"{who} {f'that of {known}' if known else 'not listed'}; check the member's address")
+            elif listed_as != member:
+                whose = f"that of {listed_as}" if listed_as else "not listed"
+                raise PeerRefused(f"{mismatch} {whose}; check the member's address")
             check = me.check_history(member) if me.check_history and channel == peer.CONTROL else None
             welcome = await _say_hello(me, stream, channel, member)
             if check is not None:
                 await check(partial(_exchange, stream) if welcome.checks_history else None)
-            _suit(stream, channel)
+            _tune_for_channel(stream, channel)
         opened = stream
-        stream = None
+        stream = None  # so that it is not closed below
         return opened
     except trio.TooSlowError:
         raise PeerUnreachable(f"{member} at {address_text(*address)} did not answer in {timeout_s:g} s") from None
@@ -206,12 +207,11 @@ async def answer(me: LocalIdentity, stream: TlsStream, directory: Directory) -> 
         except PeerRefused as refusal:
             await _refuse(me, stream, str(refusal))
             raise
-    await stream.send_all(
-        peer.encode_welcome(peer.Welcome(min(peer.VERSION, hello.version), me.member, checks_history=check is not None))
-    )
+    welcome = peer.Welcome(min(peer.VERSION, hello.version), me.member, checks_history=check is not None)
+    await stream.send_all(peer.encode_welcome(welcome))
     if check is not None and hello.checks_history:
         await check(partial(_exchange, stream))
-    _suit(stream, hello.channel)
+    _tune_for_channel(stream, hello.channel)
     return member, hello.channel
 
 
@@ -232,8 +232,8 @@ async def _say_hello(me: LocalIdentity, stream: TlsStream, channel: str, member:
     if welcome.refusal:
         # The peer is not authenticated until its chain has been evaluated. A recovery is left to the inquiries.
         is_removed = welcome.is_removed and channel != peer.LINEAGE and welcome.recovery is None
-        believed = PeerRemovedUs if is_removed else PeerRefused
-        raise believed(f"{member} refused the link: {welcome.refusal}")
+        error_class = PeerRemovedUs if is_removed else PeerRefused
+        raise error_class(f"{member} refused the link: {welcome.refusal}")
     if welcome.version < peer.OLDEST:
         raise PeerRefused(
             f"{member} speaks peer protocol {welcome.version}, but this member requires {peer.OLDEST} or "
@@ -250,11 +250,10 @@ async def _identify(me: LocalIdentity, stream: TlsStream, directory: Directory) 
         raise Intercepted(welcome.refusal)
     member = directory().get(stream.peer_fingerprint())
     if member is None:
-        objection = (
-            nobody_else(hello.member, b"", ())
-            if hello.channel == peer.BULK
-            else (me.judge(hello.member, stream.peer_certificate(), hello.chain))
-        )
+        if hello.channel == peer.BULK:  # endorsements open only control links
+            objection = nobody_else(hello.member, certificate=b"", chain=())
+        else:
+            objection = me.judge(hello.member, stream.peer_certificate(), hello.chain)
         if objection:
             await _refuse(
                 me,
@@ -306,7 +305,7 @@ async def _read_greeting(stream: TlsStream, limit: int = peer.MAX_HELLO) -> obje
     return frames.unpack(bytes(body))
 
 
-def _suit(stream: TlsStream, channel: str) -> None:
+def _tune_for_channel(stream: TlsStream, channel: str) -> None:
     """Sets the channel's buffer size and timeout, once the peer is authenticated."""
     if channel == peer.CONTROL:
         stream.tune(CONTROL_BUFFER_BYTES, user_timeout_s=CONTROL_USER_TIMEOUT_S)

@@ -89,11 +89,14 @@ class JoinServer:
         stream = TlsStream(sock, self._context, server_side=True)
         await stream.handshake(HANDSHAKE_TIMEOUT_S)
         challenge = joining.decode_challenge(await _read_frame(stream))
-        await stream.send_all(
-            joining.encode_greeting(
-                Greeting(joining.VERSION, self._cluster_id, self._authority, _now_ms(), self._proof(challenge))
-            )
+        greeting = Greeting(
+            version=joining.VERSION,
+            cluster_id=self._cluster_id,
+            authority=self._authority,
+            clock_ms=_now_ms(),
+            proof=self._proof(challenge),
         )
+        await stream.send_all(joining.encode_greeting(greeting))
         return stream, joining.decode_request(await _read_frame(stream))
 
     def _proof(self, challenge: Challenge) -> bytes:
@@ -111,7 +114,8 @@ class JoinServer:
         self._answering += 1
         try:
             with trio.move_on_after(ANSWER_LIMIT_S):
-                await stream.send_all(joining.encode_answer(*await self._decide(request)))
+                status, value = await self._decide(request)
+                await stream.send_all(joining.encode_answer(status, value))
         finally:
             self._answering -= 1
 
@@ -148,7 +152,8 @@ async def ask_to_join(
     because the host is admitted only once.
     """
 
-    def made(address: str, _: bytes, proved: Callable[[bytes], bool]) -> JoinRequest:
+    def build_request(address: str, _: bytes, proved: Callable[[bytes], bool]) -> JoinRequest:
+        # The request contains the token's secret, which only a current member may see.
         if not proved(token.proof_key):
             raise ConfigError(
                 f"{address} could not prove that it is a current member: the token is forged or was "
@@ -157,24 +162,25 @@ async def ask_to_join(
             )
         return request()
 
-    addresses = list(dict.fromkeys(([first] if first else []) + list(token.addresses)))
+    addresses = dict.fromkeys([first, *token.addresses] if first else token.addresses)
     began = trio.current_time()
+    # The latest failure of each kind, for the error message.
     unknown = ""
-    lacking = ""
+    no_quorum = ""
     unreachable = ""
     while True:
         reached = False
         for address in addresses:
             try:
                 status, value, authority = await ask(
-                    token, address, partial(made, address), clock_ms or _now_ms, answer_wait_s=answer_wait_s
+                    token, address, partial(build_request, address), clock_ms or _now_ms, answer_wait_s=answer_wait_s
                 )
-            except (OSError, trio.BrokenResourceError, trio.TooSlowError, Lost) as error:
-                if isinstance(error, Lost):
-                    unknown = f"{address} did not answer the request"
-                    reached = True
-                else:
-                    unreachable = f"{address}: {getattr(error, 'strerror', None) or error or 'no answer in time'}"
+            except Lost:
+                unknown = f"{address} did not answer the request"
+                reached = True
+                continue
+            except (OSError, trio.BrokenResourceError, trio.TooSlowError) as error:
+                unreachable = f"{address}: {getattr(error, 'strerror', None) or error or 'no answer in time'}"
                 continue
             except FrameError as error:
                 raise RaftmftError(f"{address} does not speak the raftmft join protocol: {error}") from None
@@ -183,9 +189,10 @@ async def ask_to_join(
                 return value, authority
             if status == joining.REFUSED:
                 raise RaftmftError(f"{value}")
-            unknown = value if status == joining.UNKNOWN else unknown
-            lacking = f"{address}: {value}"
-        if not (reached or unknown or lacking):
+            if status == joining.UNKNOWN:
+                unknown = value
+            no_quorum = f"{address}: {value}"
+        if not (reached or unknown or no_quorum):
             raise NodeUnreachable(
                 f"no member answers ({unreachable}); check that the members are running and that "
                 "this host can reach their peer port"
@@ -197,7 +204,7 @@ async def ask_to_join(
                     "member list shows it, remove it before you join again"
                 )
             raise NoQuorum(
-                f"no quorum: none of the members that answered has a quorum ({lacking}); run raftmft status "
+                f"no quorum: none of the members that answered has a quorum ({no_quorum}); run raftmft status "
                 "on one of them"
             )
         await trio.sleep(pause_s)
@@ -239,8 +246,8 @@ async def ask(
             nonce = secrets.token_bytes(joining.NONCE_BYTES)
             await stream.send_all(joining.encode_challenge(Challenge(token.hash, nonce)))
             greeting = joining.decode_greeting(await _read_frame(stream))
-        check_member(token, greeting, stream.peer_certificate(), address, clock_ms())
         leaf = stream.peer_certificate()
+        check_member(token, greeting, leaf, address, clock_ms())
         asked = request(leaf, lambda key: compare_digest(greeting.proof, joining.proof(key, nonce, leaf)))
         try:  # from here on, the request may have been executed
             with trio.fail_after(answer_wait_s):
@@ -258,7 +265,7 @@ def check_member(token: JoinToken, greeting: Greeting, leaf_der: bytes, address:
 
     A successor of the token's CA is accepted too, for a member that was offline during a rotation.
     """
-    other = ConfigError(
+    other_cluster = ConfigError(
         f"{address} belongs to a different cluster than the token; create a token in that cluster, or "
         "give the address of a member of the token's cluster"
     )
@@ -268,9 +275,9 @@ def check_member(token: JoinToken, greeting: Greeting, leaf_der: bytes, address:
         pinned = [one for one in trusted if fingerprint_of_pem(certificate_pem(one)) == token.ca_fingerprint]
         issuers = authority_file.with_successors(pinned[0], greeting.authority) if pinned else []
     except (ValueError, TypeError):
-        raise other from None
+        raise other_cluster from None
     if greeting.cluster_id != token.cluster_id:
-        raise other
+        raise other_cluster
     if not authority_file.is_issued_by(leaf, issuers):
         raise ConfigError(
             f"{address} belongs to a different cluster than the token, or the cluster's CA has been "
@@ -298,7 +305,7 @@ async def _take_magic(sock: socket.socket) -> None:
             raise FrameError("the join request uses a different protocol")
 
 
-async def _read_frame(stream: TlsStream) -> Any:
+async def _read_frame(stream: TlsStream) -> object:
     head = bytearray(4)
     if not await stream.receive_exactly_into(memoryview(head)):
         raise trio.BrokenResourceError("the peer closed the connection")

@@ -28,7 +28,7 @@ from raftmft.wire import data, joining, peer, preface
 from raftmft.wire.frames import FrameError
 
 MAX_HANDSHAKES = 128
-HANDSHAKES_LEAST = 8
+REDUCED_MAX_HANDSHAKES = 8
 """Replaces MAX_HANDSHAKES while this process is nearly out of file descriptors."""
 CONNECTIONS_PER_MEMBER = 32
 BACKLOG = 4096
@@ -52,8 +52,8 @@ def open_port(
     Port 0 selects any free port. A socket on "::" accepts IPv4 too. Raises OSError if the address cannot be bound.
     Without `listens`, a TCP socket refuses connections until its `listen` method is called.
     """
-    family, kind_, _, _, address = socket.getaddrinfo(host, port, type=kind, flags=socket.AI_PASSIVE)[0]
-    opened = socket.socket(family, kind_)
+    family, socket_type, _, _, address = socket.getaddrinfo(host, port, type=kind, flags=socket.AI_PASSIVE)[0]
+    opened = socket.socket(family, socket_type)
     try:
         if family == socket.AF_INET6:
             opened.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 0)
@@ -91,7 +91,7 @@ class PeerListener:
     ownership of a raw socket with the preface unread, and must hand it over or close it within HANDSHAKE_TIMEOUT_S.
     It calls its second argument once the preface is verified.
 
-    `directory` is called for each connection. `join_door` answers joining hosts, and `on_secret` answers hosts that
+    `directory` is called for each connection. `join_server` answers joining hosts, and `on_secret` answers hosts that
     present a join secret. `on_data` passes a copy of a data connection's socket to a worker.
     """
 
@@ -129,12 +129,12 @@ class PeerListener:
         self, listening: socket.socket, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED
     ) -> None:
         """Accepts connections until cancelled, and then closes all of them and the listening socket."""
-        taking = trio.socket.from_stdlib_socket(listening)
+        acceptor = trio.socket.from_stdlib_socket(listening)
         try:
             async with trio.open_nursery() as nursery:
                 task_status.started()
                 while True:
-                    sock, address = await accept(taking, self._unaccepted, "the peer port")
+                    sock, address = await accept(acceptor, self._unaccepted, "the peer port")
                     if self.is_cut_off:
                         sock.close()
                     else:
@@ -160,16 +160,16 @@ class PeerListener:
     async def _handle(self, sock: socket.socket, address: str) -> None:
         stream: TlsStream | None = None
         request: Request | None = None
-        ours = True
+        owns_socket = True
         try:
-            with self._deciding(sock) as scope:
+            with self._unidentified(sock) as scope:
                 first = await _first_byte(sock)
                 if first == PROBE:
                     sock.recv(len(PROBE))  # unread input would turn the close into a reset
                     return
                 if first == preface.MAGIC[:1]:
                     self.counts["relay"] += 1
-                    ours = False
+                    owns_socket = False
                     await self._on_relay(sock, lambda: self._identified(sock, scope))
                     return
                 if first == data.MAGIC[:1] and self._on_data is not None:
@@ -182,18 +182,15 @@ class PeerListener:
                 if first == joining.MAGIC[:1] and self._join_server is not None:
                     self.counts["join"] += 1
                     stream, request = await self._join_server.listen(sock)
-                elif first != _TLS_RECORD:
-                    self._refused(
-                        "stranger",
-                        address,
-                        "spoke neither TLS nor the relay preface"
-                        if first
-                        else "closed the connection without sending data",
-                    )
-                    return
-                else:
+                elif first == _TLS_RECORD:
                     stream = TlsStream(sock, self._me.server, server_side=True)
                     member, channel = await hello.answer(self._me, stream, self._directory)
+                elif first:
+                    self._refused("stranger", address, "spoke neither TLS nor the relay preface")
+                    return
+                else:
+                    self._refused("stranger", address, "closed the connection without sending data")
+                    return
             if scope.cancelled_caught:
                 self._refused("slow", address, "did not identify itself in time")
             elif request is not None and self._join_server is not None:
@@ -207,14 +204,14 @@ class PeerListener:
         finally:
             if stream is not None:
                 stream.close()
-            elif ours:
+            elif owns_socket:
                 sock.close()
 
     @contextmanager
-    def _deciding(self, sock: socket.socket) -> Iterator[trio.CancelScope]:
+    def _unidentified(self, sock: socket.socket) -> Iterator[trio.CancelScope]:
         """Tracks a connection until it is identified or times out. At the limit, the oldest one is closed first."""
-        most = HANDSHAKES_LEAST if descriptors.are_few(sock.fileno()) else MAX_HANDSHAKES
-        while len(self._undecided) >= most:
+        limit = REDUCED_MAX_HANDSHAKES if descriptors.are_few(sock.fileno()) else MAX_HANDSHAKES
+        while len(self._undecided) >= limit:
             oldest = next(iter(self._undecided))
             del self._undecided[oldest]
             oldest.cancel()
@@ -239,13 +236,14 @@ class PeerListener:
         with trio.CancelScope() as scope:
             scopes[scope] = stream.peer_fingerprint()
             try:
-                await (self._on_control if channel == peer.CONTROL else self._on_bulk)(member, stream)
+                serve = self._on_control if channel == peer.CONTROL else self._on_bulk
+                await serve(member, stream)
             finally:
                 del scopes[scope]
 
-    def _refused(self, count: str, address: str, reason: str) -> None:
+    def _refused(self, counter: str, address: str, reason: str) -> None:
         """Counts a refusal. Logs at most one line per LOG_PERIOD_S, so that clients cannot flood the log."""
-        self.counts[count] += 1
+        self.counts[counter] += 1
         now = trio.current_time()
         if now - self._logged_at < LOG_PERIOD_S:
             self._unlogged += 1

@@ -70,21 +70,19 @@ class PrefaceGuard:
         `limit_s` is the time that the client has left to log in.
         """
         limit_ms = min(LIMIT_MOST_MS, max(0, int(limit_s * 1000)))
-        return wire.encode_preface(
-            self._key,
-            Preface(
-                address,
-                port,
-                self._member,
-                target,
-                self._clock_ms(),
-                secrets.token_bytes(NONCE_SIZE),
-                limit_ms,
-                protocol,
-                audience,
-                ftp,
-            ),
+        preface = Preface(
+            address=address,
+            port=port,
+            source=self._member,
+            target=target,
+            stamp_ms=self._clock_ms(),
+            nonce=secrets.token_bytes(NONCE_SIZE),
+            limit_ms=limit_ms,
+            protocol=protocol,
+            audience=audience,
+            ftp=ftp,
         )
+        return wire.encode_preface(self._key, preface)
 
     def check(self, data: bytes | bytearray) -> Preface:
         """Verifies and returns a preface. Raises FrameError if it is forged, stale, replayed or for another member."""
@@ -98,7 +96,10 @@ class PrefaceGuard:
             raise FrameError("a replayed relay preface")
         # A preface older than FRESH_S is refused as stale, so its nonce can be forgotten. The same applies to one
         # from before the clock was set back, which would otherwise keep all later nonces from being forgotten.
-        while self._seen and not -2 * FRESH_S <= (now - next(iter(self._seen.values()))) / 1000 <= FRESH_S:
+        while self._seen:
+            oldest_age_s = (now - next(iter(self._seen.values()))) / 1000
+            if -2 * FRESH_S <= oldest_age_s <= FRESH_S:
+                break
             self._seen.popitem(last=False)
         if len(self._seen) >= MAX_NONCES:
             raise FrameError("too many relayed connections within half a minute")
@@ -152,12 +153,15 @@ async def reach(
         with trio.move_on_after(first_word_s):
             target.sendall(make_preface())  # A new connection has buffer space for it.
             await trio.lowlevel.wait_readable(target)
+            # An SSH banner is left in the socket for the client.
             first = target.recv(1, socket.MSG_PEEK if protocol == SFTP else 0)
             if not first:
                 raise ConnectionError("it closed the connection without sending data")
             if protocol != SFTP and first != wire.ACCEPTED:
                 raise ConnectionError("it refused the connection")
-            return target, int.from_bytes(await _read_exactly(target, wire.WORKER_SIZE)) if protocol == FTPS else 0
+            if protocol == FTPS:
+                return target, int.from_bytes(await _read_exactly(target, wire.WORKER_SIZE))
+            return target, 0
         raise TimeoutError(f"it sent nothing for {first_word_s:g} s")
     except BaseException:
         target.close()

@@ -40,7 +40,8 @@ class SocketThreads:
         """Calls `work` in a thread and returns its result. Once the thread has started, cancellation waits for it."""
         limiter = _limiter.get()
         if limiter is None:
-            _limiter.set(limiter := trio.CapacityLimiter(MAX_THREADS))
+            limiter = trio.CapacityLimiter(MAX_THREADS)
+            _limiter.set(limiter)
         self._turns += 1
         try:
             return await trio.to_thread.run_sync(self._run, work, limiter=limiter)

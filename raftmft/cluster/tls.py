@@ -59,7 +59,10 @@ class TlsStream:
         self._tls = context.wrap_bio(self._incoming, self._outgoing, server_side=server_side)
         self._ciphertext = memoryview(bytearray(HANDSHAKE_BUFFER_BYTES))
         self._unsent = memoryview(b"")
-        self._sending = self._receiving = self._broken = self._closed = False
+        self._sending = False
+        self._receiving = False
+        self._broken = False
+        self._closed = False
         self._is_drained = False  # the last read emptied the socket, so wait before reading again
         self._watch: Watch | None = None
         self._lock = threading.Lock()
@@ -132,7 +135,7 @@ class TlsStream:
             raise trio.BusyResourceError("another task is sending on this stream")
         await trio.lowlevel.checkpoint_if_cancelled()
         self._sending = True
-        whole = False
+        is_complete = False
         try:
             if self._unsent or self._outgoing.pending:
                 await self._drain()
@@ -145,10 +148,10 @@ class TlsStream:
                     self._encrypt_piece(views)
                 if self._unsent or self._outgoing.pending:
                     await self._drain()
-            whole = True
+            is_complete = True
         finally:
             self._sending = False
-            if not whole:
+            if not is_complete:
                 self._broken = True
 
     def send_now(self, data: Buffer) -> bool:
@@ -217,11 +220,12 @@ class TlsStream:
         try:
             has_more = self._incoming.pending or self._tls.pending()
             while has_more:
-                if not (piece := self._tls.read(RECORD_BYTES)):
+                piece = self._tls.read(RECORD_BYTES)
+                if not piece:
                     is_at_end = True
                     break
                 pieces.append(piece)
-                has_more = self._incoming.pending  # such a read leaves nothing of its record
+                has_more = self._incoming.pending  # a read of RECORD_BYTES leaves nothing in `_tls`
         except ssl.SSLWantReadError:
             pass
         except ssl.SSLError as error:
@@ -242,8 +246,9 @@ class TlsStream:
         length = len(view)
         while offset < length:
             if self.uses_threads and length - offset > THREAD_BYTES:
-                # If the thread gets nothing, the loop waits for one byte and also detects the end of the stream.
-                count = await self._receive_in_thread(view[offset:]) or await self.receive_into(view[offset:][:1])
+                count = await self._receive_in_thread(view[offset:])
+                if not count:  # the event loop waits for one byte, and also detects the end of the stream
+                    count = await self.receive_into(view[offset : offset + 1])
             else:
                 count = await self.receive_into(view[offset:] if offset else view)
             if not count:
@@ -316,7 +321,7 @@ class TlsStream:
                     count = tls_read(length - offset, view[offset:])
                     if not count:
                         break
-                    offset += count  # type: ignore[operator]
+                    offset += count  # type: ignore[operator]  # with a buffer, `read` returns a count
             except ssl.SSLWantReadError:
                 return offset or None
             except ssl.SSLError as error:
@@ -341,9 +346,14 @@ class TlsStream:
         """Receives into `view` in a thread, until it is full or the turn or the stream ends. Returns the byte count."""
         offset = 0
         while (count := self._decrypt(view[offset:])) != 0:
-            offset += count or 0
-            if offset == len(view) or (self._is_drained and not wait(select.POLLIN)) or self._read_socket() == 0:
+            if count is not None:
+                offset += count
+            if offset == len(view):
                 break
+            if self._is_drained and not wait(select.POLLIN):
+                break  # the turn has ended
+            if self._read_socket() == 0:
+                break  # the stream has ended
         return offset
 
     def _read_socket(self) -> int | None:
@@ -361,8 +371,10 @@ class TlsStream:
         return count
 
     async def _receive_ciphertext(self) -> int:
+        """Waits for ciphertext and returns its size, or 0 at end of stream. Always yields to other tasks."""
         while True:
-            if waited := self._is_drained:
+            waited = self._is_drained
+            if waited:
                 await trio.lowlevel.wait_readable(self._sock)
                 self._check_usable()
             if (count := self._read_socket()) is not None:
@@ -373,6 +385,7 @@ class TlsStream:
         return count
 
     async def _drain(self) -> None:
+        """Passes all ciphertext to the kernel. Always yields to other tasks."""
         waited = False
         while self._unsent or self._outgoing.pending:
             if not self._unsent:
@@ -391,6 +404,7 @@ class TlsStream:
             self._check_usable()
 
     def _flush_now(self) -> None:
+        """Passes as much ciphertext to the kernel as it accepts without waiting."""
         if not self._unsent:
             with self._lock:
                 self._unsent = memoryview(self._outgoing.read())

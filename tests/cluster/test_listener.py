@@ -14,7 +14,7 @@ import pytest
 import trio
 
 from raftmft.cluster import certificates, hello, listener
-from raftmft.cluster.accepting import VANISHED, accept
+from raftmft.cluster.accepting import KEEPALIVE_OPTIONS, accept
 from raftmft.cluster.hello import PeerRefused, PeerUnreachable
 from raftmft.cluster.limited_log import LimitedLog
 from raftmft.cluster.relay import PrefaceGuard, RelayServer
@@ -310,5 +310,5 @@ async def test_the_kernel_probes_whether_a_connected_peer_is_alive():
         taken, _ = await accept(trio.socket.from_stdlib_socket(listening), LimitedLog(logging.getLogger()), "here")
         with taken:
             assert taken.getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE)
-            times = [taken.getsockopt(socket.IPPROTO_TCP, option) for option, _ in VANISHED]
-            assert times == [value for _, value in VANISHED] and times[0] + times[1] * times[2] < 1000
+            times = [taken.getsockopt(socket.IPPROTO_TCP, option) for option, _ in KEEPALIVE_OPTIONS]
+            assert times == [value for _, value in KEEPALIVE_OPTIONS] and times[0] + times[1] * times[2] < 1000
