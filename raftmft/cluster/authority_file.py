@@ -1,9 +1,9 @@
 """The format of keys/ca.crt, which tells a member whom to trust before it has a state or a quorum.
 
 The first certificate is the current CA. Further certificates are those that clients of the admin port need during an
-overlap; links ignore them. While a member may still have a certificate of a *former* CA, the file also has that CA and
-the *cross-certificate* that it issued for its successor's key. They are PEM blocks that other readers ignore, so that a
-copy of the file never makes a client trust a CA whose overlap has ended.
+overlap; peer links ignore them. While a member may still have a certificate of a *former* CA, the file also has that CA
+and the *cross-certificate* that it issued for its successor's key. They are PEM blocks that other readers ignore, so
+that a copy of the file never makes a client trust a CA whose overlap has ended.
 """
 
 from __future__ import annotations

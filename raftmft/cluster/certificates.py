@@ -78,8 +78,8 @@ def make_authority(cluster: str, *, now: datetime | None = None) -> Issued:
     """Creates a self-signed CA for the named cluster."""
     key = ec.generate_private_key(ec.SECP256R1())
     name = common_name(f"raftmft CA {cluster}".encode()[:MAX_COMMON_NAME_BYTES].decode(errors="ignore"))
-    period = _authority_period(now or datetime.now(timezone.utc))
-    return Issued(_sign_authority(name, key.public_key(), *period, key.public_key(), key), key_pem(key))
+    begin, days = _authority_period(now or datetime.now(timezone.utc))
+    return Issued(_sign_authority(name, key.public_key(), begin, days, signer=key), key_pem(key))
 
 
 def succeed_authority(old: Issued, now: datetime) -> tuple[Issued, bytes]:
@@ -87,11 +87,10 @@ def succeed_authority(old: Issued, now: datetime) -> tuple[Issued, bytes]:
     former = x509.load_pem_x509_certificate(old.certificate)
     signer = load_key(old.key)
     key = ec.generate_private_key(ec.SECP256R1())
-    fields = former.subject, key.public_key(), *_authority_period(now)
-    return (
-        Issued(_sign_authority(*fields, key.public_key(), key), key_pem(key)),
-        _sign_authority(*fields, signer.public_key(), signer),
-    )
+    begin, days = _authority_period(now)
+    self_signed = _sign_authority(former.subject, key.public_key(), begin, days, signer=key)
+    cross = _sign_authority(former.subject, key.public_key(), begin, days, signer=signer)
+    return Issued(self_signed, key_pem(key)), cross
 
 
 def _authority_period(now: datetime) -> tuple[datetime, float]:
@@ -101,15 +100,10 @@ def _authority_period(now: datetime) -> tuple[datetime, float]:
 
 
 def _sign_authority(
-    name: x509.Name,
-    key: ec.EllipticCurvePublicKey,
-    begin: datetime,
-    days: float,
-    issuer: ec.EllipticCurvePublicKey,
-    signer: ec.EllipticCurvePrivateKey,
+    name: x509.Name, key: ec.EllipticCurvePublicKey, begin: datetime, days: float, signer: ec.EllipticCurvePrivateKey
 ) -> bytes:
     return certificate_pem(
-        certificate_builder(name, name, key, begin, days, issuer)
+        certificate_builder(subject=name, issuer=name, key=key, begin=begin, days=days, signer=signer.public_key())
         .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
         .add_extension(key_usage(signs_certificates=True), critical=True)
         .sign(signer, hashes.SHA256())
@@ -145,7 +139,14 @@ def sign_member(authority: Issued, member: str, public_key: bytes, *, now: datet
     issuer = x509.load_pem_x509_certificate(authority.certificate)
     days = ((now or datetime.now(timezone.utc)) - _MEMBERS_BEGIN) / _DAY + NODE_DAYS
     certificate = (
-        certificate_builder(common_name(member), issuer.subject, subject_key, _MEMBERS_BEGIN, days, signer.public_key())
+        certificate_builder(
+            subject=common_name(member),
+            issuer=issuer.subject,
+            key=subject_key,
+            begin=_MEMBERS_BEGIN,
+            days=days,
+            signer=signer.public_key(),
+        )
         .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
         .add_extension(key_usage(signs_certificates=False), critical=True)
         .add_extension(
@@ -162,12 +163,12 @@ def sign_server(authority: Issued, key: bytes, names: list[x509.GeneralName]) ->
     issuer = x509.load_pem_x509_certificate(authority.certificate)
     certificate = (
         certificate_builder(
-            common_name("raftmft admin port"),
-            issuer.subject,
-            load_key(key).public_key(),
-            datetime.now(timezone.utc) - BACKDATED,
-            NODE_DAYS + BACKDATED.days,
-            signer.public_key(),
+            subject=common_name("raftmft admin port"),
+            issuer=issuer.subject,
+            key=load_key(key).public_key(),
+            begin=datetime.now(timezone.utc) - BACKDATED,
+            days=NODE_DAYS + BACKDATED.days,
+            signer=signer.public_key(),
         )
         .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
         .add_extension(key_usage(signs_certificates=False), critical=True)
@@ -274,7 +275,7 @@ def load_member(files: CertificateFiles) -> Issued:
 
 
 def server_context(files: CertificateFiles) -> ssl.SSLContext:
-    """Returns the TLS context for incoming links. It requires TLS 1.3 and a certificate from this cluster's CA.
+    """Returns the TLS context for incoming peer links. It requires TLS 1.3 and a certificate from this cluster's CA.
 
     Session tickets are disabled, because a resumed session would skip the certificate check.
     """
@@ -284,7 +285,7 @@ def server_context(files: CertificateFiles) -> ssl.SSLContext:
 
 
 def client_context(files: CertificateFiles) -> ssl.SSLContext:
-    """Returns the TLS context for outgoing links. Peers are identified by fingerprint, so host names are ignored."""
+    """Returns the TLS context for outgoing peer links. Fingerprints identify peers, so host names are ignored."""
     return _harden(ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT), files)
 
 
@@ -321,9 +322,9 @@ def unseal(cluster_key: bytes, name: str, sealed: bytes) -> bytes:
     """Decrypts a sealed secret. Raises SealBroken if the key or the name is wrong, or the data was modified."""
     if sealed[:1] == _SEAL_VERSION and len(sealed) > 1 + _NONCE_SIZE:
         nonce = sealed[1 : 1 + _NONCE_SIZE]
-        text = sealed[1 + _NONCE_SIZE :]
+        ciphertext = sealed[1 + _NONCE_SIZE :]
         try:
-            return _cipher(cluster_key).decrypt(nonce, text, name.encode())
+            return _cipher(cluster_key).decrypt(nonce, ciphertext, name.encode())
         except InvalidTag:
             pass
     raise SealBroken(

@@ -1,7 +1,7 @@
 """The default certificate of the HTTPS port, and the certificate authority (CA) that issues it.
 
 Workers face the internet and get this certificate's private key. It therefore has a CA of its own, which no member
-trusts: the certificate is useless on a link between members, to a joining host, and to a client of the admin port.
+trusts: the certificate is useless on a peer link, to a joining host, and to a client of the admin port.
 
 Both ECDSA keys are derived from the key of the cluster's CA, and signatures are deterministic (RFC 6979),
 so every member computes the same bytes. A client sees one certificate whichever member serves it, and an exception that
@@ -36,10 +36,13 @@ from raftmft.immutable import immutable
 
 PERIOD = timedelta(days=30)
 RSA_BITS = 2048
+RSA_EXPONENT = 65537
 ServerKey = ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey
 _EPOCH = datetime.fromtimestamp(0, UTC)
 _KEY_CONTEXT = "raftmft 2026-12 https key v1"
 _SERIAL_BYTES = 16
+_AUTHORITY_NAME_CHARS = 25
+_P256_BYTES = 32
 _P256_ORDER = 0xFFFFFFFF00000000FFFFFFFFFFFFFFFFBCE6FAADA7179E84F3B9CAC2FC632551
 
 
@@ -62,12 +65,19 @@ def https_authority(cluster_authority: Issued) -> Issued:
     """Returns the CA of the HTTPS port. It is valid for the same period as the cluster's CA."""
     parent = x509.load_pem_x509_certificate(cluster_authority.certificate)
     key = derive_key(cluster_authority.key, b"authority")
-    serial = serial_of(key, [])
-    name = common_name(f"raftmft HTTPS CA {serial:x}"[:25])  # Trust stores need distinct names for distinct clusters.
+    serial = serial_of(key, names=[])
+    # Trust stores need distinct names for distinct clusters, so the name ends with the first digits of the serial.
+    name = common_name(f"raftmft HTTPS CA {serial:x}"[:_AUTHORITY_NAME_CHARS])
     begin = parent.not_valid_before_utc
     certificate = (
         certificate_builder(
-            name, name, key.public_key(), begin, (parent.not_valid_after_utc - begin).days, key.public_key(), serial
+            subject=name,
+            issuer=name,
+            key=key.public_key(),
+            begin=begin,
+            days=(parent.not_valid_after_utc - begin).days,
+            signer=key.public_key(),
+            serial=serial,
         )
         .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
         .add_extension(key_usage(signs_certificates=True), critical=True)
@@ -89,12 +99,12 @@ def issue_https(template: Template) -> Issued:
 
 def make_rsa_key() -> bytes:
     """Returns a new key in PEM format. It blocks for some tenths of a second."""
-    return key_pem(rsa.generate_private_key(65537, RSA_BITS))
+    return key_pem(rsa.generate_private_key(RSA_EXPONENT, RSA_BITS))
 
 
 def issue_rsa(template: Template, pem: bytes) -> Issued:
     """Returns the certificate for a key of `make_rsa_key`, which therefore needs no slow validation."""
-    key = serialization.load_pem_private_key(pem, None, unsafe_skip_rsa_key_validation=True)
+    key = serialization.load_pem_private_key(pem, password=None, unsafe_skip_rsa_key_validation=True)
     assert isinstance(key, rsa.RSAPrivateKey)
     return issue_for(template, key, serial_of(key, template.names))
 
@@ -108,13 +118,13 @@ def issue_for(template: Template, key: ServerKey, serial: int) -> Issued:
     issuer = x509.load_pem_x509_certificate(authority.certificate).subject
     certificate = (
         certificate_builder(
-            common_name("raftmft HTTPS port"),
-            issuer,
-            key.public_key(),
-            template.begin - BACKDATED,
-            NODE_DAYS + BACKDATED.days,
-            signer.public_key(),
-            serial,
+            subject=common_name("raftmft HTTPS port"),
+            issuer=issuer,
+            key=key.public_key(),
+            begin=template.begin - BACKDATED,
+            days=NODE_DAYS + BACKDATED.days,
+            signer=signer.public_key(),
+            serial=serial,
         )
         .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
         .add_extension(key_usage(signs_certificates=False, enciphers_keys=is_rsa), critical=True)
@@ -127,13 +137,13 @@ def issue_for(template: Template, key: ServerKey, serial: int) -> Issued:
 
 def derive_key(parent_key: bytes, purpose: bytes) -> ec.EllipticCurvePrivateKey:
     """Derives a P-256 key. The 128 extra bits make the bias of the reduction negligible (FIPS 186-5, A.2.1)."""
-    secret = load_key(parent_key).private_numbers().private_value.to_bytes(32)
-    number = int.from_bytes(blake3(secret + purpose, derive_key_context=_KEY_CONTEXT).digest(48))
+    secret = load_key(parent_key).private_numbers().private_value.to_bytes(_P256_BYTES)
+    number = int.from_bytes(blake3(secret + purpose, derive_key_context=_KEY_CONTEXT).digest(_P256_BYTES + 128 // 8))
     return ec.derive_private_key(number % (_P256_ORDER - 1) + 1, ec.SECP256R1())
 
 
 def serial_of(key: ServerKey, names: Sequence[x509.GeneralName]) -> int:
-    """Firefox rejects two different certificates of one issuer that have the same serial number."""
+    """Derives a serial number. Firefox rejects two different certificates of one issuer that have the same one."""
     if isinstance(key, rsa.RSAPrivateKey):
         public = key.public_key().public_bytes(serialization.Encoding.DER, serialization.PublicFormat.PKCS1)
     else:

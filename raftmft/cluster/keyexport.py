@@ -43,6 +43,7 @@ MAX_PASSPHRASE_BYTES = 1 << 12
 MAX_FILE_BYTES = 1 << 16
 _HEAD = struct.Struct(">8sI")
 _CRC = struct.Struct(">I")
+_KEY_SIZE = 32
 _SALT_SIZE = 16
 _NONCE_SIZE = 12
 _TAG_SIZE = 16
@@ -161,7 +162,7 @@ def decode_export(name: str, data: bytes, passphrase: str) -> KeyExport:
         or data[_HEAD.size : _HEAD.size + _CRC.size] != _CRC.pack(zlib.crc32(rest))
     ):
         raise damaged
-    body = _opened(passphrase, head, rest)
+    body = _decrypt(passphrase, head, rest)
     if body is None:
         raise WrongPassphrase(
             f"{name} cannot be decrypted with this passphrase; use the passphrase that it was exported with"
@@ -176,7 +177,7 @@ def decode_export(name: str, data: bytes, passphrase: str) -> KeyExport:
         raise damaged from None
 
 
-def _opened(passphrase: str, head: bytes, rest: bytes) -> bytes | None:
+def _decrypt(passphrase: str, head: bytes, rest: bytes) -> bytes | None:
     """Decrypts the body with each form of the passphrase in turn. Returns None if the passphrase is wrong.
 
     The last form covers exports by earlier versions, which included a file's byte order mark in the passphrase.
@@ -192,4 +193,5 @@ def _opened(passphrase: str, head: bytes, rest: bytes) -> bytes | None:
 
 
 def _cipher(passphrase: str, salt: bytes) -> ChaCha20Poly1305:
-    return ChaCha20Poly1305(Scrypt(salt, 32, SCRYPT_N, SCRYPT_R, SCRYPT_P).derive(passphrase.encode()))
+    scrypt = Scrypt(salt, length=_KEY_SIZE, n=SCRYPT_N, r=SCRYPT_R, p=SCRYPT_P)
+    return ChaCha20Poly1305(scrypt.derive(passphrase.encode()))

@@ -102,7 +102,9 @@ class KeyRing:
         While the state is being rebuilt from the journal, it may name a key that has already been erased. The ring's
         own current key is returned in that case.
         """
-        return self._keys.get(name) or next((key for key in self._keys.values() if key.base not in self._keys), None)
+        if name in self._keys:
+            return self._keys[name]
+        return next((key for key in self._keys.values() if key.base not in self._keys), None)
 
     def present(self, name: str) -> bytes:
         """Returns the key with this name, or raises KeyMissing."""
@@ -134,7 +136,8 @@ class KeyRing:
             return
         offers = [held for held in self._keys.values() if held.base in self._keys]
         dropped = offers[: max(0, len(self._keys) + 1 - MAX_KEYS)]
-        self._replace([*(held for held in self._keys.values() if held not in dropped), RingKey(name, base, key)])
+        kept = [held for held in self._keys.values() if held not in dropped]
+        self._replace([*kept, RingKey(name, base, key)])
 
     def rotated(self, base: str, name: str) -> None:
         """Records that `name` has replaced `base`, and erases `base` and the other keys offered for it."""

@@ -49,18 +49,18 @@ def take(files: CertificateFiles) -> None:
     certificate, key = next_to(files)
     if key.exists():
         os.rename(key, files.key)
-        _sync(files.key.parent)
+        _sync_directory(files.key.parent)
     os.rename(certificate, files.certificate)
-    _sync(files.certificate.parent)
+    _sync_directory(files.certificate.parent)
 
 
 def settle(files: CertificateFiles) -> None:
     """Completes or discards a renewal that a crash interrupted. Call it at startup, before loading the pair."""
     certificate, key = next_to(files)
-    if certificate.exists() and not key.exists() and _fit(certificate, files.key):
+    if certificate.exists() and not key.exists() and _is_matching_pair(certificate, files.key):
         take(files)
-    for left in (certificate, key):
-        left.unlink(missing_ok=True)
+    for leftover in (certificate, key):
+        leftover.unlink(missing_ok=True)
 
 
 def is_due(certificate: bytes, now: datetime, *, may_shorten: bool = True) -> bool:
@@ -68,8 +68,9 @@ def is_due(certificate: bytes, now: datetime, *, may_shorten: bool = True) -> bo
 
     Without `may_shorten`, an expiry that is too late is no reason for a renewal.
     """
-    left = expires_at(certificate) - now
-    return left <= RENEW_BEFORE or now < begins_at(certificate) or (may_shorten and left > LIFETIME + BACKDATED)
+    remaining = expires_at(certificate) - now
+    expires_too_late = remaining > LIFETIME + BACKDATED
+    return remaining <= RENEW_BEFORE or now < begins_at(certificate) or (may_shorten and expires_too_late)
 
 
 def utc(now_ms: int) -> datetime:
@@ -77,7 +78,7 @@ def utc(now_ms: int) -> datetime:
     return datetime.fromtimestamp(now_ms / 1000, timezone.utc)
 
 
-def _fit(certificate: Path, key: Path) -> bool:
+def _is_matching_pair(certificate: Path, key: Path) -> bool:
     try:
         public = x509.load_pem_x509_certificate(certificate.read_bytes()).public_key()
         private = serialization.load_pem_private_key(read_key_file(key), password=None)
@@ -87,7 +88,7 @@ def _fit(certificate: Path, key: Path) -> bool:
         return False
 
 
-def _sync(folder: Path) -> None:
+def _sync_directory(folder: Path) -> None:
     fd = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
         os.fsync(fd)

@@ -39,7 +39,7 @@ class Rotation:
 
     def to_ask(self, members: Collection[str], reachable: Collection[str]) -> list[str]:
         """Returns the reachable members that do not have the key yet."""
-        return sorted(set(members) & set(reachable) - self.holders)
+        return sorted((set(members) & set(reachable)) - self.holders)
 
     def may_commit(self, voters: Collection[str]) -> bool:
         """Returns whether a majority of the voters has the key on disk."""

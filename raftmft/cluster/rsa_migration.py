@@ -26,6 +26,8 @@ PRIME_BITS = 1024
 EXPONENT = 65537
 _CONTEXT = "raftmft 2026-12 rsa key v1"
 _SIEVE_LIMIT = 10_000
+_FIXED_BITS = (0b11 << (PRIME_BITS - 2)) | 1
+"""These bits make a candidate odd, and give the product of two candidates its full length."""
 _PAUSE_S = 0.005
 """`pow` holds the interpreter lock for about this long. A pause after each leaves the event loop half of the time."""
 
@@ -52,23 +54,23 @@ def _key_of(secret: bytes) -> rsa.RSAPrivateKey:
     q = next(primes)
     d = pow(EXPONENT, -1, math.lcm(p - 1, q - 1))
     return rsa.RSAPrivateNumbers(
-        p,
-        q,
-        d,
-        rsa.rsa_crt_dmp1(d, p),
-        rsa.rsa_crt_dmq1(d, q),
-        rsa.rsa_crt_iqmp(p, q),
-        rsa.RSAPublicNumbers(EXPONENT, p * q),
+        p=p,
+        q=q,
+        d=d,
+        dmp1=rsa.rsa_crt_dmp1(d, p),
+        dmq1=rsa.rsa_crt_dmq1(d, q),
+        iqmp=rsa.rsa_crt_iqmp(p, q),
+        public_numbers=rsa.RSAPublicNumbers(EXPONENT, p * q),
     ).private_key()
 
 
 def _probable_primes(secret: bytes) -> Iterator[int]:
-    """The candidates are independent of each other, so the duration of the search reveals nothing about its result."""
+    """Yields primes. The candidates are independent, so the duration of the search reveals nothing about the result."""
     stream = blake3(secret, derive_key_context=_CONTEXT)
     size = PRIME_BITS // 8
     small_factors = math.lcm(*range(3, _SIEVE_LIMIT, 2))
     for offset in count(0, size):
-        candidate = int.from_bytes(stream.digest(size, seek=offset)) | 3 << PRIME_BITS - 2 | 1
+        candidate = int.from_bytes(stream.digest(size, seek=offset)) | _FIXED_BITS
         if candidate % EXPONENT != 1 and math.gcd(candidate, small_factors) == 1:
             if pow(2, candidate - 1, candidate) == 1:
                 yield candidate

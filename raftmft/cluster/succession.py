@@ -72,13 +72,14 @@ def succeed(old: Issued, certificate: bytes, cluster_id: str, member: str) -> by
     old_der = der_of_pem(old.certificate)
     signature = sign(old.key, _statement(cluster_id, member, fingerprint(old_der), fingerprint_of_pem(certificate)))
     chain = [*chain_of(old.certificate), (old_der, signature)]
-    return certificate + b"".join(_block(*link) for link in chain[-MAX_ENDORSEMENTS:])
+    return certificate + b"".join(_block(*endorsement) for endorsement in chain[-MAX_ENDORSEMENTS:])
 
 
 def archive_chain(files: CertificateFiles) -> None:
     """Saves the endorsements that the next renewal would drop from the certificate's file. Raises OSError."""
-    if len(chain := full_chain(files)) >= MAX_ENDORSEMENTS:
-        write_file(_archive(files), b"".join(_block(*link) for link in chain), mode=0o644)
+    chain = full_chain(files)
+    if len(chain) >= MAX_ENDORSEMENTS:
+        write_file(_archive(files), b"".join(_block(*endorsement) for endorsement in chain), mode=0o644)
 
 
 def full_chain(files: CertificateFiles) -> Chain:
@@ -102,7 +103,7 @@ def chain_of(certificate: bytes, limit: int = MAX_ENDORSEMENTS) -> Chain:
 
     A chain is optional, so a damaged or overlong one is treated as empty.
     """
-    links: list[tuple[bytes, bytes]] = []
+    endorsements: list[tuple[bytes, bytes]] = []
     for text in _BLOCK.findall(certificate):
         try:
             der, signature = unpack(base64.b64decode(b"".join(text.split()), validate=True))
@@ -111,8 +112,8 @@ def chain_of(certificate: bytes, limit: int = MAX_ENDORSEMENTS) -> Chain:
             return ()
         if type(signature) is not bytes or len(der) > MAX_CERTIFICATE or len(signature) > MAX_SIGNATURE:
             return ()
-        links.append((der, signature))
-    return tuple(links) if len(links) <= limit else ()
+        endorsements.append((der, signature))
+    return tuple(endorsements) if len(endorsements) <= limit else ()
 
 
 def objection(

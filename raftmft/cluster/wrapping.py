@@ -85,14 +85,15 @@ def key_id_of(path: Path) -> bytes | None:
 
 
 def read_key_file(path: Path) -> bytes:
-    """Returns the content of a plain or wrapped key file. That of a damaged wrapped file is empty.
+    """Returns the content of a plain or wrapped key file, or b"" if it is wrapped and damaged.
 
     Raises KeysLocked if this process lacks the file's secret, and otherwise like `key_id_of`.
     """
     data = path.read_bytes()
     if not data.startswith(MAGIC):
         return data
-    if not (body := _intact_body(path, data)):
+    body = _intact_body(path, data)
+    if not body:
         return b""
     key = _for_reading.get(body[:_ID_SIZE])
     if key is None:
@@ -105,6 +106,7 @@ def read_key_file(path: Path) -> bytes:
 
 
 def _intact_body(path: Path, data: bytes) -> bytes:
+    """Returns the body of a wrapped file, or b"" if the file is plain or damaged."""
     if not data.startswith(MAGIC) or len(data) < _HEAD.size + _ID_SIZE + _NONCE_SIZE:
         return b""
     _, version, checksum = _HEAD.unpack_from(data)
