@@ -31,6 +31,7 @@ from raftmft.as2.signatures import Signature, sign
 from raftmft.as2.signed_parts import SignedFrame, signature_in
 from raftmft.immutable import immutable
 from raftmft.text.display import clipped, one_line
+from raftmft.text.wording import PARTNER_REFUSED
 
 MAX_MDN_BYTES = 256 << 10
 MDN_SNIFF_BYTES = 4096
@@ -283,7 +284,7 @@ def judge_mdn(
     if message_key(mdn.original_message_id) != message_key(message_id):
         return Verdict(Outcome.UNTRUSTED, f"the MDN is for another message, {clipped(mdn.original_message_id)}")
     if not is_positive(mdn):
-        return Verdict(Outcome.REFUSED, f"the partner refused the message: {statement}", certificate)
+        return Verdict(Outcome.REFUSED, f"{PARTNER_REFUSED} the message: {statement}", certificate)
     warnings = [f"the partner reports {statement}"] if "/" in mdn.disposition else []
     if mdn.mic is None:
         if "duplicate" in mdn.disposition.lower():

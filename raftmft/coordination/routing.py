@@ -45,6 +45,9 @@ TURN_S = 0.005
 """How long each active session of a saturated member is assumed to delay a request of another session."""
 DISTANT_SCORE = 1e6
 """Added to the score that a distant member offers to a gateway, so that it comes last within its rank."""
+STOPPING = "stopping"
+STARTING = "starting"
+"""A `hindrance` that will pass begins with one of these. The CLI of any version reads them, so they cannot change."""
 
 
 class Standing(NamedTuple):
@@ -177,8 +180,8 @@ def hindrance(member: Candidate, load: Load) -> str:
     if member.mode not in SERVING:
         return member.mode or "unknown mode"
     if load.mode not in SERVING:
-        return "stopping"
-    return "" if load.has_quorum else "starting, or without a quorum"
+        return STOPPING
+    return "" if load.has_quorum else f"{STARTING}, or without a quorum"
 
 
 def rank(member: Candidate, load: Load) -> tuple[bool, bool, Disk]:

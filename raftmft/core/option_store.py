@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
+from raftmft.core.audit.kinds import CONFIG_SET
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.identity.credentials.host_keys import ALGORITHMS_KEY, check_algorithms, check_users, listed
 from raftmft.core.levels import RELEASE_0_4, RELEASE_0_5, SMALL_FILES
@@ -171,7 +172,7 @@ class Options:
                 "UPDATE members SET reads_from = ? WHERE reads_from = 0 AND epoch > 0 AND epoch = nonce_epoch",
                 (self._state.index,),
             )
-        self._audit.admin(clipped(f"config set {key}={option.shown(text)}", MAX_VALUE_CHARS), actor=command.actor)
+        self._audit.admin(clipped(f"{CONFIG_SET}{key}={option.shown(text)}", MAX_VALUE_CHARS), actor=command.actor)
         return {"value": self._text(key)} | self.observers.get(key, dict)()
 
     def _text(self, key: str) -> str:

@@ -22,6 +22,8 @@ MAX_NETWORKS = 256
 MAX_VOTERS = 63
 MAX_SITE_NAME_CHARS = 80
 
+ON_OR_OFF = "on or off"
+"""The `allowed` of a switch. It is part of the replicated format, and cannot be reworded."""
 Network = ipaddress.IPv4Network | ipaddress.IPv6Network
 
 
@@ -68,7 +70,7 @@ def number_option(key: str, default: str, bounds: tuple[int, int], help: str, le
 
 def switch_option(key: str, default: str, help: str, level: int) -> Option:
     """Defines an option that is on or off."""
-    return Option(key, "word", default, "on or off", help, one_of("on", "off"), level=level)
+    return Option(key, "word", default, ON_OR_OFF, help, one_of("on", "off"), level=level)
 
 
 def whole_number(low: int, high: int) -> Callable[[str], int]:

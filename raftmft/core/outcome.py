@@ -69,3 +69,25 @@ class Outcome:
     def ok(self) -> bool:
         """True if the command was not rejected."""
         return self.rejection is None
+
+
+# Some codes stand for several causes, which only the texts of their rejections distinguish. These texts are part of the
+# replicated format, and cannot be reworded.
+FILE_TOO_LARGE = "File too large"
+"""Begins the text of a LIMIT on the size of one file."""
+NO_SPACE_LEFT = "No space left"
+"""Begins the text of a LIMIT that a full disk has caused."""
+EXISTS_SUFFIX = " exists"
+"""Follows the name in the text of an EXISTS. The audit record of a refused rename has only the text."""
+_BEFORE_NAME = "the name "
+_AFTER_NAME = " is not allowed"
+
+
+def forbidden_name_text(name: str) -> str:
+    """Returns the text of the PERMISSION for a name that the user's patterns forbid."""
+    return f"{_BEFORE_NAME}{name}{_AFTER_NAME}"
+
+
+def is_forbidden_name_text(text: str) -> bool:
+    """Returns whether this is a result of `forbidden_name_text`."""
+    return text.startswith(_BEFORE_NAME) and text.endswith(_AFTER_NAME)

@@ -22,6 +22,7 @@ ALL = "all"
 """In a list of allowed protocols, this stands for every protocol, including those that later versions add."""
 NOT_ALLOWED = "protocol not allowed"
 OUTSIDE_HOURS = "outside the allowed hours"
+"""It is part of the stored format, and cannot be reworded."""
 _LEVELS = {FTPS: PULL_JOBS, PULL: PULL_JOBS, AS2: RELEASE_0_5}
 
 

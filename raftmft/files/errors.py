@@ -12,7 +12,7 @@ from __future__ import annotations
 from enum import Enum
 
 from raftmft.core.inspection.commands import IN_DOUBT
-from raftmft.core.outcome import Code
+from raftmft.core.outcome import Code, is_forbidden_name_text
 from raftmft.errors import NoQuorum, OutcomeUnknown, RaftmftError
 from raftmft.files.paths import BadPath
 from raftmft.store.errors import ChunkCorrupt, StoreFull
@@ -102,13 +102,8 @@ def describe(error: Exception) -> tuple[Reason, str]:
 
 
 def is_forbidden_name(error: Exception) -> bool:
-    """Returns whether a name was refused by the user's patterns. The text of that rejection never changes."""
-    return (
-        isinstance(error, Refused)
-        and error.code == Code.PERMISSION
-        and str(error).startswith("the name ")
-        and str(error).endswith(" is not allowed")
-    )
+    """Returns whether a name was refused by the user's patterns."""
+    return isinstance(error, Refused) and error.code == Code.PERMISSION and is_forbidden_name_text(str(error))
 
 
 def is_scanner_outage(error: Exception) -> bool:

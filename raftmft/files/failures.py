@@ -12,9 +12,10 @@ from __future__ import annotations
 from contextlib import suppress
 from dataclasses import dataclass
 
+from raftmft.core.audit.kinds import with_target
 from raftmft.core.manifest import MAX_FILE_SIZE
 from raftmft.core.names import MAX_PATH_BYTES, path_text
-from raftmft.core.outcome import Code
+from raftmft.core.outcome import FILE_TOO_LARGE, NO_SPACE_LEFT, Code
 from raftmft.core.retention.enforcement.gate import HELD, WRITTEN
 from raftmft.errors import NotApplied, OutcomeUnknown, Overloaded, RaftmftError
 from raftmft.files.errors import FILE_ERRORS, FileError, Reason, Refused, SessionOver, describe, is_forbidden_name
@@ -76,9 +77,9 @@ def reason_of(error: Exception) -> str:
             return "retention"
         if is_forbidden_name(error):
             return "name not allowed"
-        if error.code == Code.LIMIT and text.startswith("File too large"):
+        if error.code == Code.LIMIT and text.startswith(FILE_TOO_LARGE):
             return "too large"
-        if text.startswith("No space left"):
+        if text.startswith(NO_SPACE_LEFT):
             return "no space"
         return _BY_CODE.get(error.code, "error")
     if isinstance(error, BadPath):
@@ -164,7 +165,7 @@ class FailureReporter:
                 error = FileError(Reason.INVALID, "the file is not open for this operation")
         size = 0 if operation == UPLOAD else None
         if target is not None:
-            operation += f" to {clipped(path_text(names_of(target)))}"
+            operation = with_target(operation, clipped(path_text(names_of(target))))
         await self.send(OperationFailed(self._user.id, operation, path, reason_of(error), message_of(error), size))
 
     def of_upload(

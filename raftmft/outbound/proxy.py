@@ -43,6 +43,8 @@ _SOCKS_CAUSES = {
     6: "{} does not answer; check that firewalls admit the proxy's address",
     8: "it does not support the kind of address of {}; give another one",
 }
+ANSWERED = " answered "
+"""Precedes an HTTP status in an error. A member's stored failure has only that text, so it cannot be reworded."""
 
 
 class ProxyError(OSError):
@@ -99,7 +101,7 @@ class Proxy:
             cause = f"it cannot reach {target}; check that address and the proxy's log"
         else:
             cause = f"it did not open a tunnel to {target}; see the proxy's log"
-        return ProxyError(f"{self} answered {status}: {cause}", headers, is_lasting=status in (401, 403, 407))
+        return ProxyError(f"{self}{ANSWERED}{status}: {cause}", headers, is_lasting=status in (401, 403, 407))
 
     def broken(self, target: str, *, is_silent: bool = False) -> ProxyError:
         """Returns the error for a handshake that timed out, was cut off, or was answered in another protocol."""

@@ -34,7 +34,9 @@ from raftmft.immutable import immutable
 from raftmft.text.display import clipped
 
 CONFLICT_REMEDY = "remove it, or set overwrite=yes"
-UNKNOWN_OUTCOME = "the outcome is unknown; ask the partner, and retry the event, with --delivered if it has the file"
+ASK_PARTNER = "ask the partner"
+"""Marks the error of an event that needs a decision. It is part of the stored format, and cannot be reworded."""
+UNKNOWN_OUTCOME = f"the outcome is unknown; {ASK_PARTNER}, and retry the event, with --delivered if it has the file"
 SKIP_BYTES = 4 << 20
 READ_BACK_SHARE = 1 / 6
 """The share of the action's timeout after which the saved progress replaces reading back."""

@@ -20,6 +20,7 @@ from typing import Any
 from blake3 import blake3
 
 from raftmft.immutable import immutable
+from raftmft.repository import THIS_AFFECTS
 from raftmft.repository.errors import NoSnapshot, ObjectDamaged
 from raftmft.repository.idlists import IdList, read_list
 from raftmft.repository.parallel import in_parallel
@@ -228,7 +229,7 @@ def loss_text(snapshot: Snapshot) -> str:
     """Says what a good snapshot lacks, or returns "" if it lacks nothing."""
     if not snapshot.lost:
         return ""
-    examples = f"; this affects at least {', '.join(snapshot.lost_examples)}" if snapshot.lost_examples else ""
+    examples = f"; {THIS_AFFECTS} at least {', '.join(snapshot.lost_examples)}" if snapshot.lost_examples else ""
     return (
         f"the snapshot has all current files, but lacks {counted(snapshot.lost, 'chunk')} of other content that "
         f"the cluster had lost{examples}"

@@ -13,7 +13,7 @@ from collections.abc import Callable, Collection, Iterator
 from contextlib import closing
 from dataclasses import dataclass, field
 
-from raftmft.repository import damage, keys, packs
+from raftmft.repository import THIS_AFFECTS, damage, keys, packs
 from raftmft.repository.cache import Cache, number_of
 from raftmft.repository.configs import REPEAT, is_config_of, write_config
 from raftmft.repository.errors import ObjectDamaged
@@ -327,7 +327,7 @@ class _Verification:
             advice = "run a backup, which sends again what the cluster still has"
         else:
             advice = "run raftmft backup verify on the cluster that owns it, and then a backup"
-        return f"this affects {counted(len(affected), 'snapshot')} ({named}{older}); {advice}"
+        return f"{THIS_AFFECTS} {counted(len(affected), 'snapshot')} ({named}{older}); {advice}"
 
     def _check_indexes(self) -> bool:
         """Reports damaged and missing indexes. Returns whether there are any."""

@@ -8,6 +8,11 @@ the program: in the admin API, in the CLI, and in replies to file transfer clien
 
 from __future__ import annotations
 
+PARTNER_REFUSED = "the partner refused"
+"""Begins the detail of a refused AS2 message, which is all that feature level 14 has stored of that outcome.
+
+It cannot be reworded. It is here because as2/mdn.py writes it and core/as2/ reads it, and neither may import the other.
+"""
 REWORDED = {
     # Files and directories
     "no rule gives the right: {}": "no grant gives the right: {}",

@@ -19,9 +19,11 @@ from raftmft.cli.common.client import Client, NotFound
 from raftmft.cli.common.member_health import is_working
 from raftmft.cli.common.output import output_option, say
 from raftmft.cli.server.stateful_set import StatefulSet
+from raftmft.coordination.routing import STARTING, STOPPING
 from raftmft.errors import NodeUnreachable, RaftmftError
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.settings import load
+from raftmft.node.members.redundancy import ITS_ANSWER
 from raftmft.outbound.kubernetes import ACCOUNT, AccessDenied
 from raftmft.server.auto.environment import LEAST_REPLICAS, numbered
 from raftmft.server.auto.leaving import running_hook
@@ -151,10 +153,10 @@ def _why_wait(client: Client, pods: StatefulSet, name: str, status: Document) ->
 
 
 def _is_available(client: Client, member: Document) -> bool:
-    if not is_working(member) or member["why"].startswith(("stopping", "starting")):
+    if not is_working(member) or member["why"].startswith((STOPPING, STARTING)):
         return False
     # Gossip takes seconds to notice a failure. This route makes the node ask the member directly.
-    return "its answer" not in client.get(f"{_path(member['name'])}/stopping")["waiting_for"]
+    return ITS_ANSWER not in client.get(f"{_path(member['name'])}/stopping")["waiting_for"]
 
 
 def _is_shut_down(pods: StatefulSet) -> bool:

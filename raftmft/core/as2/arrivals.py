@@ -37,6 +37,7 @@ MAX_NUMBERED_NAMES = 20
 """After this many names with consecutive numbers, a file gets the entry's index as its number."""
 FINAL_SUFFIX = b".as2"
 KNOWN = "a message with this Message-ID was already received"
+"""Callers recognize the rejection by this replicated text, so it cannot be reworded."""
 _CHANGED = "the settings of the AS2 partner were changed meanwhile; send the message again"
 
 

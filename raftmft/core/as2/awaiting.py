@@ -8,7 +8,7 @@ from __future__ import annotations
 from typing import Any
 
 from raftmft.core.as2.commands import As2Await, As2MdnIgnored
-from raftmft.core.as2.messages import AWAITING, DELIVERED, FAILED, SENDING, Message, MessageStore
+from raftmft.core.as2.messages import AWAITING, DELIVERED, FAILED, MESSAGE_LABEL, SENDING, Message, MessageStore
 from raftmft.core.command import Handlers
 from raftmft.core.outcome import Code
 from raftmft.core.rules.event import Wait
@@ -42,7 +42,7 @@ class AwaitedMdns:
             raise Refuse(Code.NOT_FOUND, f"event {event.id} has no AS2 message {command.message}")
         if message.state == SENDING:
             message = self._messages.set_state(message, AWAITING)
-        text = f"the receipt (MDN) of {message.partner} for AS2 message {message.id}"
+        text = f"the receipt (MDN) of {message.partner} for {MESSAGE_LABEL}{message.id}"
         self._waits.begin(event, Wait(message.id, text, command.action, command.result), command.timeout_ms)
         self.settle(message)
         return {}

@@ -23,6 +23,7 @@ from raftmft.core.options import AS2_KEEP_CONTENT_KEY
 from raftmft.core.retention.enforcement.policies import Policies
 from raftmft.core.wiring import Context
 from raftmft.text.display import clipped
+from raftmft.text.wording import PARTNER_REFUSED
 
 IN = "in"
 OUT = "out"
@@ -52,8 +53,12 @@ CONTENT_STATES = {
 MAX_DETAIL_CHARS = 500
 MAX_RECALLED = 1000
 MAX_RESEND_GAP_MS = 30 * 60_000
+MESSAGE_LABEL = "AS2 message "
+"""Precedes the ID in the audit record of an action. It is part of the stored format, and cannot be reworded."""
 OTHER_MIC = "MIC requested in "
-"""Precedes a digest at the end of `protection`, if the sender has requested another one than our MIC has."""
+"""Precedes a digest at the end of `protection`, if the sender has requested another one than our MIC has. It is part of
+the stored format, and cannot be reworded.
+"""
 MAX_SEARCHED = 10_000
 
 
@@ -376,7 +381,7 @@ def _with_outcome(message: Message) -> Message:
     if message.outcome or message.direction == IN:
         return message
     is_in_doubt = bool(message.repeats or SEEN_BEFORE.search(message.detail))
-    is_refused = message.detail.startswith("the partner refused") and not is_in_doubt
+    is_refused = message.detail.startswith(PARTNER_REFUSED) and not is_in_doubt
     outcome = MADE if message.state in DELIVERED else REFUSED if is_refused else UNKNOWN
     return message._replace(outcome=outcome, is_in_doubt=is_in_doubt, was_refused=bool(message.mdn))
 

@@ -119,6 +119,40 @@ REMOVED = "removed"
 MOVED = "moved"
 HIDDEN = "hidden"
 
+# The following texts are parts of stored records, which readers of the log recognize. They cannot be reworded.
+# The outcomes of `open`, or how they begin.
+TO_WRITE = "ok, to write"
+FOR_CHECKSUM = "ok, for a checksum"
+AS_OF_INDEX = "ok, as of index "
+# How the outcomes of `remove` begin.
+NO_EFFECT = "no effect"
+FINAL_RENAME_REFUSED = "its final rename was refused"
+# How the outcomes of `retention` begin.
+REFUSED_COMMAND = "refused "
+RESTORED = "restored"
+REMOVED_BY_RESTORE = "removed by a restore"
+KEPT_VERSION = "kept version "
+PURGED_VERSION = "purged version "
+# How the outcomes of `inspect` begin.
+HELD_AS = "held as "
+STILL_HELD = "still held: "
+ACCEPTED = "accepted"
+RELEASED = "released"
+REFUSED_BY = "refused by "
+QUARANTINED_BY = "quarantined by "
+NOT_INSPECTED_BY = "not inspected by "
+DROPPED_BY = "dropped by "
+# The outcomes of `inspect` for what a client does to its pending file.
+WHILE_HELD = " while held"
+RENAMED_WHILE_HELD = f"renamed{WHILE_HELD}"
+REMOVED_WHILE_HELD = f"removed{WHILE_HELD}"
+ATTRIBUTES_SET_WHILE_HELD = f"attributes set{WHILE_HELD}"
+# How the targets of `admin` begin.
+FEATURE_LEVEL = "feature level "
+CONFIG_SET = "config set "
+USER_ADD = "user add "
+RULE_RUN = "rule run "
+
 _RECALL = re.compile(r"(removed|moved|hidden) by an administrator(?:: (.*))?", re.DOTALL)
 _BATCH = re.compile(r"batch (\d+), index (\d+): (.*)")
 _FAILURE = re.compile(r"(?P<reason>[a-z ]+?)(?: \((?P<count>\d+) times\))?(?:: (?P<detail>.*))?", re.DOTALL)
@@ -129,6 +163,11 @@ _RENAMED = re.compile(r"user rename ([^:]+): to ([^:]+)")
 _ORIGIN = re.compile(r"job ([^ ,]+), connection ([^ :]+): (.*)", re.DOTALL)
 SENDING_REMOVED = "removed with the"
 """Begins the outcome of a `retention` record for a file whose sending is deleted without having expired."""
+
+
+def with_target(operation: str, target: str) -> str:
+    """Returns how the detail of an `operation_failed` record begins if the operation has a second path."""
+    return f"{operation} to {target}"
 
 
 class Failure(NamedTuple):

@@ -15,6 +15,7 @@ late or could be early for the next deadline:
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from typing import Any
 
@@ -47,6 +48,9 @@ MAX_DOUBTFUL_MISSES = 2
 MAX_SETTLED = 500
 """The most provisional uploads that one ExpectationsTick counts."""
 _COLUMNS = ", ".join(Arrival._fields)
+_TOO_FEW = "only {} of {} files "
+TOO_FEW_FILES = re.compile(_TOO_FEW.format(r"\d+", r"\d+"))
+"""Begins the text of a miss if several files were expected. It is part of the stored format, and cannot be reworded."""
 
 
 class Deadlines:
@@ -385,7 +389,7 @@ def _miss_text(terms: Terms, progress: Progress, ends_chain: bool) -> str:
     parts = [
         f"{what} did not arrive by {progress.label}"
         if terms.min_count == 1
-        else f"only {progress.files} of {terms.min_count} files {what} arrived by {progress.label}"
+        else f"{_TOO_FEW.format(progress.files, terms.min_count)}{what} arrived by {progress.label}"
     ]
     if progress.too_small:
         parts.append(progress.too_small)

@@ -24,7 +24,7 @@ from raftmft.core.identity.access.removed_senders import sender_of
 from raftmft.core.identity.access.rights import WRITE, need
 from raftmft.core.manifest import Manifest
 from raftmft.core.names import text_of
-from raftmft.core.outcome import Code
+from raftmft.core.outcome import FILE_TOO_LARGE, Code, forbidden_name_text
 from raftmft.core.state import Refuse, State
 from raftmft.text.display import clipped
 
@@ -83,13 +83,13 @@ def check_name(sender: Profile, name: bytes, origin: Origin = UPLOAD) -> None:
         if (ALLOWED_NAMES not in origin.exempt and not patterns.allows(name)) or (
             EXCLUDED_NAMES not in origin.exempt and patterns.excludes(name)
         ):
-            raise Refuse(Code.PERMISSION, f"the name {text_of(name)} is not allowed")
+            raise Refuse(Code.PERMISSION, forbidden_name_text(text_of(name)))
 
 
 def check_size(sender: Profile, size: int, origin: Origin = UPLOAD) -> None:
     """Raises Refuse(LIMIT) unless a user may write a file of this size."""
     if 0 < sender.max_upload_bytes < size and SIZE not in origin.exempt:
-        raise Refuse(Code.LIMIT, f"File too large: at most {sender.max_upload_bytes} bytes")
+        raise Refuse(Code.LIMIT, f"{FILE_TOO_LARGE}: at most {sender.max_upload_bytes} bytes")
 
 
 def check_space(space: Space, origin: Origin = UPLOAD) -> None:

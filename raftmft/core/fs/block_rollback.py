@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
+from raftmft.core.audit.kinds import RESTORED
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.fs import origins
 from raftmft.core.fs.admission import Admission, Source, Version
@@ -23,6 +24,7 @@ from raftmft.core.names import path_text
 from raftmft.core.state import State
 
 ROLLED_BACK = "rolled back: "
+"""It is part of the stored format, and cannot be reworded."""
 
 
 class Replaced(NamedTuple):
@@ -71,9 +73,8 @@ class BlockRollback:
         (user,) = db.execute("SELECT name FROM users WHERE uid = ?", (sent.uid,)).fetchone() or ("",)
         quota = self._admission.quota(tree)
         location = self._gate.policies.path_of(tree) + path_text(self._gate.path_of(file))
-        result = self._unpublish(sent, user, quota) if old is None else self._restore(sent, old, quota)
-        if namespace.profiles.is_private(location):  # a draft has no trash
-            result = result.replace("in the trash", "deleted")
+        fate = "deleted" if namespace.profiles.is_private(location) else "in the trash"  # a draft has no trash
+        result = self._unpublish(sent, user, quota, fate) if old is None else self._restore(sent, old, quota, fate)
         self._blocks.rolled_back(sent)
         namespace.fresh.forget(file)
         self._audit.record(
@@ -92,17 +93,17 @@ class BlockRollback:
                 target=location,
                 size=old.size,
                 digest=old.digest,
-                outcome=f"restored version {old.version}",
+                outcome=f"{RESTORED} version {old.version}",
             )
 
     def _released(self) -> None:
         self._namespace.releases += 1
 
-    def _unpublish(self, sent: Sent, user: str, quota: Quota) -> str:
+    def _unpublish(self, sent: Sent, user: str, quota: Quota, fate: str) -> str:
         if not (user and sent.size) or self._uploads.is_written(sent.file):  # a resume could mix two uploads
             self._trash(sent, quota)
             self._remove(sent)
-            return "the blocks are in the trash"
+            return f"the blocks are {fate}"
         mode, *content = self._state.db.execute(
             "SELECT mode, size, depth, ids FROM inodes WHERE id = ?", (sent.file,)
         ).fetchone()
@@ -111,7 +112,7 @@ class BlockRollback:
         self._uploads.partials.release(sent.version)
         return "the blocks are a partial upload"
 
-    def _restore(self, sent: Sent, old: Replaced, quota: Quota) -> str:
+    def _restore(self, sent: Sent, old: Replaced, quota: Quota, fate: str) -> str:
         self._trash(sent, quota)
         self._gate.reverting(sent.file, old.version, sent.undo, old.since_ms, old.author)
         tree, mode, atime = self._state.db.execute(
@@ -134,9 +135,9 @@ class BlockRollback:
         if old.size > sent.size and 0 < quota.quota_bytes < quota.used_bytes - sent.size:
             self._gate.protect(sent.file, sent.parent, sent.name, RESUMABLE_MS)
             self._remove(sent)
-            return "the blocks and the old content are in the trash, because other files exceed the quota"
+            return f"the blocks and the old content are {fate}, because other files exceed the quota"
         self._uploads.overwrites.rolled_back(sent.uid, sent.session, sent.version, sent.file, sent.parent, sent.name)
-        return "the old content is back, and the blocks are in the trash"
+        return f"the old content is back, and the blocks are {fate}"
 
     def _trash(self, sent: Sent, quota: Quota) -> None:
         """Keeps the blocks. Trash uses no quota, so they are not protected once it is larger than the quota."""

@@ -51,6 +51,7 @@ LEAST_BLOCK_BYTES = 1024
 LEAST_FIRST_BLOCK_BYTES = 65_536
 """After REST 0, less is taken for a whole file."""
 TOO_LATE = "the beginning of this file has already been delivered; upload the whole file again with STOR"
+"""Callers recognize the rejection by this replicated text, so it cannot be reworded."""
 
 
 class Sent(NamedTuple):

@@ -14,6 +14,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, Protocol
 
+from raftmft.core.audit.kinds import TO_WRITE
 from raftmft.core.fs import origins
 from raftmft.core.fs.admission import Batch, Source, Space, Version
 from raftmft.core.fs.blocks import Opening
@@ -135,7 +136,7 @@ class NewFiles:
             address=address,
             session=session,
             size=0,
-            outcome="ok, to write",
+            outcome=TO_WRITE,
         )
         record(
             "publish",

@@ -18,7 +18,7 @@ from raftmft.core.identity.access.permissions import Principal, reader, visitor_
 from raftmft.core.identity.access.private_storage import REQUEST_RIGHTS
 from raftmft.core.identity.access.rights import LIST, OVERWRITE, READ, WRITE, need
 from raftmft.core.manifest import MAX_FILE_SIZE
-from raftmft.core.outcome import Code, Rejection
+from raftmft.core.outcome import FILE_TOO_LARGE, Code, Rejection
 from raftmft.core.state import Refuse, State
 
 
@@ -74,7 +74,7 @@ class Descriptions:
         check_name(profile, resolved.name)
         check_size(profile, size)
         if size > MAX_FILE_SIZE:
-            raise Refuse(Code.LIMIT, f"File too large: at most {MAX_FILE_SIZE} bytes")
+            raise Refuse(Code.LIMIT, f"{FILE_TOO_LARGE}: at most {MAX_FILE_SIZE} bytes")
         partial = self._partials.get(principal.uid, resolved.parent, resolved.name)
         saved = partial.size if partial else 0
         replaced = entry["size"] if entry else 0

@@ -26,6 +26,7 @@ from dataclasses import astuple
 from functools import partial
 from typing import NamedTuple
 
+from raftmft.core.audit.kinds import TO_WRITE
 from raftmft.core.command import RELEASE_0_5, Handlers, Path, TypedHandler, TypedHandlers
 from raftmft.core.fs.commands import (
     BeginUpload,
@@ -272,7 +273,7 @@ class InlineUploads:
             address=principal.address,
             session=session,
             size=0,
-            outcome="ok, to write",
+            outcome=TO_WRITE,
             target=target.label,
         )
         return self._bound(principal, target)

@@ -37,7 +37,7 @@ from raftmft.core.fs.uploads import Uploads
 from raftmft.core.identity.access.permissions import Principal, writer
 from raftmft.core.identity.access.rights import ATTRIBUTES, DELETE, MKDIR, READ, WRITE, need
 from raftmft.core.names import MAX_PATH_BYTES, path_text, text_of
-from raftmft.core.outcome import Code
+from raftmft.core.outcome import EXISTS_SUFFIX, Code
 from raftmft.core.state import Refuse, State
 from raftmft.core.values import InspectedValue, NoValue, RemoveValue
 
@@ -392,7 +392,7 @@ class NameChanges:
 
     def _check_free(self, resolved: Resolved) -> None:
         if resolved.kind is not None:
-            raise Refuse(Code.EXISTS, f"{text_of(resolved.name)} exists")
+            raise Refuse(Code.EXISTS, text_of(resolved.name) + EXISTS_SUFFIX)
         self._uploads.check_not_pending(resolved.parent, resolved.name)
 
     def _place_of_file(self, principal: Principal, command: SetStat) -> Place:

@@ -26,6 +26,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from raftmft.core.audit.formats import iso
+from raftmft.core.audit.kinds import AS_OF_INDEX
 from raftmft.core.audit.log import AuditWriter, Subject
 from raftmft.core.command import Handlers, Path
 from raftmft.core.fs import downloads
@@ -48,6 +49,10 @@ MAX_RECORDS = 10_000
 MAX_UNKNOWN_ENDS = 10_000
 REPORT_LIMIT_MS = 60_000
 SWEEP_AT_ONCE = 256
+# The outcomes of `read_end`. They are part of the stored format, and cannot be reworded.
+INCOMPLETE = "incomplete"
+CONNECTION_LOST = "connection lost"
+CHECKSUM = "checksum"
 UNKNOWN = "finish unknown"
 IN_ARCHIVE = "sent in a zip archive"
 _COLUMNS = "id, session, member, user, address, inode, path, digest, version, at"
@@ -58,10 +63,10 @@ _OPEN_AND_FILE = (
 )
 """An open, and whether its file still has that version and a name."""
 _OUTCOMES = {
-    downloads.CLOSED: "incomplete",
-    downloads.LOST: "connection lost",
-    downloads.STALLED: "connection lost",
-    downloads.CHECKSUM: "checksum",
+    downloads.CLOSED: INCOMPLETE,
+    downloads.LOST: CONNECTION_LOST,
+    downloads.STALLED: CONNECTION_LOST,
+    downloads.CHECKSUM: CHECKSUM,
     downloads.UNKNOWN: UNKNOWN,
     downloads.ARCHIVED: IN_ARCHIVE,
 }
@@ -299,7 +304,7 @@ class Opens:
             session=session,
             size=size,
             digest=digest,
-            outcome=f"ok, as of index {at}{when}",
+            outcome=f"{AS_OF_INDEX}{at}{when}",
             target=label or None,
         )
         return number, session, member, user, address, inode, path, digest, version, at

@@ -23,7 +23,7 @@ from dataclasses import replace
 from functools import partial
 from typing import Any
 
-from raftmft.core.audit.kinds import UPLOAD_FAILED, Failure
+from raftmft.core.audit.kinds import TO_WRITE, UPLOAD_FAILED, Failure
 from raftmft.core.command import (
     RELEASE_0_4,
     WEB_ACCESS,
@@ -55,7 +55,7 @@ from raftmft.core.identity.access.permissions import Principal, reader, session_
 from raftmft.core.identity.access.rights import WRITE, need
 from raftmft.core.manifest import EMPTY, ENCRYPTION_BYTES, MAX_FILE_SIZE
 from raftmft.core.names import text_of
-from raftmft.core.outcome import Code
+from raftmft.core.outcome import FILE_TOO_LARGE, Code
 from raftmft.core.state import Refuse
 from raftmft.core.values import NoValue, PublishValue, ResumableValue, RevokedValue
 from raftmft.core.wiring import Context
@@ -357,7 +357,7 @@ class ResumableUploads:
         place = namespace.place(principal.user, row.parent, row.name)
         need(place.rights, WRITE)
         if size > MAX_FILE_SIZE:
-            raise Refuse(Code.LIMIT, f"File too large: at most {MAX_FILE_SIZE} bytes")
+            raise Refuse(Code.LIMIT, f"{FILE_TOO_LARGE}: at most {MAX_FILE_SIZE} bytes")
         profile = namespace.profiles.of(principal.user)
         check_name(profile, row.name)
         check_size(profile, size)
@@ -452,7 +452,7 @@ class ResumableUploads:
             address=principal.address,
             session=principal.session,
             size=size,
-            outcome="ok, to write",
+            outcome=TO_WRITE,
         )
 
     def _value(self, row: Resumable) -> ResumableValue:

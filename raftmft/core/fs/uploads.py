@@ -21,6 +21,7 @@ from __future__ import annotations
 from collections.abc import Callable, Container
 from typing import Any, NamedTuple
 
+from raftmft.core.audit.kinds import TO_WRITE
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import Handlers, Path
 from raftmft.core.fs.admission import Space, check_name, check_size, check_space
@@ -218,7 +219,7 @@ class Uploads:
             address=principal.address,
             session=principal.session,
             size=value["size"],
-            outcome="ok, to write",
+            outcome=TO_WRITE,
             target=profile.view.label(resolved.path),
         )
         return {**value, "most": profile.max_upload_bytes} if profile.max_upload_bytes else value

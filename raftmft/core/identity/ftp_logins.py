@@ -22,7 +22,9 @@ NO_TLS = "plain FTP not allowed"
 NO_CERTIFICATE = "no client certificate"
 FOREIGN_CERTIFICATE = "client certificate of someone else"
 NO_USAGE = "client certificate without clientAuth usage: "
-"""The prefix of a reason, which continues with the certificate's id and its common name."""
+"""The prefix of a reason, which continues with the certificate's id and its common name. It is part of the stored
+format, and cannot be reworded.
+"""
 
 
 def needs_certificate(options: Options, profile: Profile) -> bool:

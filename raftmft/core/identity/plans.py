@@ -49,7 +49,9 @@ NAMES_PER_COST = 25
 BAN_COST = 9
 """A ban compares the addresses of all sessions."""
 STOPPED = ". Because of this concurrent change, only a part was done: "
-"""In the rejection of a partly applied plan, this text separates the cause from the plan's progress."""
+"""In the rejection of a partly applied plan, this text separates the cause from the plan's progress. Callers recognize
+the rejection by this replicated text, so it cannot be reworded.
+"""
 Step = Change | Command
 
 

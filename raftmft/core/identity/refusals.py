@@ -22,6 +22,11 @@ KEPT_MS = 7 * 86_400_000
 MAX_OF_USER = 20
 EXPIRE_AT_ONCE = 256
 NO_ACCOUNT = 0
+# Reasons for which a login is refused. They are part of the stored format, and cannot be reworded.
+UNKNOWN_USER = "unknown user"
+WRONG_CODE = "wrong one-time code"
+KEY_WITHOUT_CODE = "key without one-time code"
+NO_ANSWER = "no answer"
 WRONG_PASSWORD = "wrong password"
 NO_PASSWORD = "no password"
 OTHER_CASE = "name in another letter case"
@@ -125,7 +130,7 @@ class Refusals:
         name, mistake = meant
         uid, password_hash = self._rows("SELECT uid, password_hash FROM users WHERE name = ?", name)[0]
         is_local = not self._catalog.terms(USER, name).get("directory")
-        if mistake and reason.endswith("unknown user") and (is_local or mistake != OTHER_CASE):  # LDAP ignores case
+        if mistake and reason.endswith(UNKNOWN_USER) and (is_local or mistake != OTHER_CASE):  # LDAP ignores case
             reason = mistake
         elif reason == WRONG_PASSWORD and is_local and not password_hash:
             reason = NO_PASSWORD

@@ -68,6 +68,7 @@ MAX_EXPIRED_AT_ONCE = 100
 MAX_CLIENT_CHARS = 128
 PULL_METHOD = "job"
 WORKER_DIED = "worker died"
+"""It is part of the stored format, and cannot be reworded."""
 _ROW = """SELECT s.id, s.member, s.epoch, u.name, s.address, s.method, s.started_ms, {client}, {protocol}
     FROM sessions s JOIN users u ON u.uid = s.uid"""
 _OF_GROUP = "CROSS JOIN users USING (uid) CROSS JOIN memberships ON user = name WHERE of_group = ?"

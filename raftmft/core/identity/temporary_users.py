@@ -13,6 +13,7 @@ from __future__ import annotations
 import json
 from typing import Any
 
+from raftmft.core.audit.kinds import USER_ADD
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import Handler, Handlers
 from raftmft.core.identity.access.catalog import Catalog
@@ -58,7 +59,7 @@ class TemporaryUsers:
         self._users.add_bare(name)
         self._users.write(name, {"keys": [command.key]}, is_new=True)
         self._catalog.rows("INSERT INTO terms VALUES (?,?,?)", USER, name, _TERMS)
-        self._audit.admin(f"user add {name}", actor=command.actor)
+        self._audit.admin(f"{USER_ADD}{name}", actor=command.actor)
         return {"name": name}
 
 

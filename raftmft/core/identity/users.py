@@ -10,6 +10,7 @@ import sqlite3
 from collections.abc import Callable
 from typing import Any
 
+from raftmft.core.audit.kinds import USER_ADD
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import EXPECTED_FILES, RELEASE_0_4, Handlers
 from raftmft.core.fs.namespace import DIRECTORY, DIRECTORY_MODE, Namespace
@@ -181,7 +182,7 @@ class Users:
             self._insert_key(uid, fingerprint, line, limits)
         self.names.added(uid, name)
         self.on_password(uid, password_hash is not None)
-        self._audit.admin(f"user add {name}", actor=command.actor)
+        self._audit.admin(f"{USER_ADD}{name}", actor=command.actor)
         return {"uid": uid}
 
     def set(self, command: UserSet) -> dict[str, Any]:

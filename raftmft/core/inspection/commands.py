@@ -7,6 +7,7 @@ from raftmft.core.manifest import Manifest
 from raftmft.core.values import InspectedValue, PublishValue
 
 IN_DOUBT = "the file could not be inspected, and is not accepted; try again later"
+"""Callers recognize the rejection by this replicated text, so it cannot be reworded."""
 
 
 @command(141, AUTOMATION)

@@ -6,6 +6,7 @@ CLOSE.
 
 from __future__ import annotations
 
+from raftmft.core.audit.kinds import ATTRIBUTES_SET_WHILE_HELD, RENAMED_WHILE_HELD
 from raftmft.core.command import Handlers, TypedHandlers, Verdict
 from raftmft.core.fs.attributes import check_attrs, columns_of
 from raftmft.core.fs.commands import Link, Remove, Rename, Rmdir, SetStat, Symlink
@@ -19,7 +20,7 @@ from raftmft.core.inspection.pending import PendingFile
 from raftmft.core.inspection.scope import Case
 from raftmft.core.inspection.verdicts import Inspection, uninspected
 from raftmft.core.names import path_text, text_of
-from raftmft.core.outcome import Code
+from raftmft.core.outcome import EXISTS_SUFFIX, Code
 from raftmft.core.state import Refuse, State
 from raftmft.core.values import InspectedValue, NoValue, RemoveValue
 
@@ -98,12 +99,12 @@ class Guards:
         if replace and (target.parent, target.name) == (row.parent, row.name):
             return {}
         if target.kind is not None and not replace:
-            raise Refuse(Code.EXISTS, f"{text_of(target.name)} exists")
+            raise Refuse(Code.EXISTS, text_of(target.name) + EXISTS_SUFFIX)
         self._uploads.check_not_pending(target.parent, target.name)
         if source.rule != target.rule:
             self._moves.carry(principal, source, target)
         self._inspection.record(
-            principal, self._inspection.case_of_pending(row), "renamed while held", path_text(target.path)
+            principal, self._inspection.case_of_pending(row), RENAMED_WHILE_HELD, path_text(target.path)
         )
         self._state.db.execute(
             "UPDATE held SET parent = ?, name = ? WHERE id = ?", (target.parent, target.name, row.id)
@@ -142,7 +143,7 @@ class Guards:
         if command.attrs.size not in (None, row.size):
             raise Refuse(Code.INVALID, "a size is changed by opening the file to write")
         self._held.set(row.id, ctime=self._state.now_s, **columns)
-        self._inspection.record(principal, self._inspection.case_of_pending(row), "attributes set while held")
+        self._inspection.record(principal, self._inspection.case_of_pending(row), ATTRIBUTES_SET_WHILE_HELD)
         return {}
 
     def _remove(self, command: Remove) -> RemoveValue:

@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Any
 
+from raftmft.core.audit import kinds
 from raftmft.core.audit.kinds import UPLOAD_FAILED, Failure
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import (
@@ -44,7 +45,6 @@ from raftmft.core.state import Refuse, State
 from raftmft.core.values import PublishValue
 from raftmft.text.display import clipped
 
-_WITHDRAWN = "removed while held"
 TOO_LARGE = "the file or its unpacked content exceeds a limit of the scanner"
 ENCRYPTED = "the file is encrypted, so the scanner cannot read it"
 """The reason of an inconclusive verdict begins with TOO_LARGE or ENCRYPTED if every attempt would end the same way."""
@@ -207,7 +207,9 @@ class Inspection:
             is_fresh=True,
             undo=undo,
         )
-        self.record(principal, case, f"held as {self._state.index} for {', '.join(rule.name for rule in left.rules)}")
+        self.record(
+            principal, case, f"{kinds.HELD_AS}{self._state.index} for {', '.join(rule.name for rule in left.rules)}"
+        )
         return {}
 
     def _end(self, upload: Upload) -> None:
@@ -249,14 +251,14 @@ class Inspection:
                 error = refusal.rejection.text
         if error and error != row.error:
             self._state.db.execute("UPDATE held SET error = ? WHERE id = ?", (error, row.id))
-            self.record(row.principal, case, f"still held: {error}")
+            self.record(row.principal, case, f"{kinds.STILL_HELD}{error}")
         return {}
 
     def _decided(self, command: HeldDecide) -> dict[str, Any]:
         row = self._known(command.held)
         self._audit.admin(f"inspection {'release' if command.release else 'drop'} {row.id}", actor=command.actor)
         if not command.release:
-            self.drop(row, f"dropped by {command.actor}")
+            self.drop(row, f"{kinds.DROPPED_BY}{command.actor}")
         elif row.is_rescued:
             raise Refuse(
                 Code.CONFLICT,
@@ -266,7 +268,9 @@ class Inspection:
         elif self.pending.is_orphan(row):
             raise Refuse(Code.CONFLICT, "its user or folder was removed; drop it")
         else:
-            self.record(row.principal, self.case_of_pending(row), f"released without a verdict by {command.actor}")
+            self.record(
+                row.principal, self.case_of_pending(row), f"{kinds.RELEASED} without a verdict by {command.actor}"
+            )
             self._release(row)
         return {"id": row.id}
 
@@ -283,12 +287,12 @@ class Inspection:
 
     def withdraw(self, number: int) -> None:
         """Deletes a pending file at its uploader's request. The caller has checked the rights."""
-        self.drop(self._known(number), _WITHDRAWN)
+        self.drop(self._known(number), kinds.REMOVED_WHILE_HELD)
 
     def _reject(self, row: PendingFile, reason: str) -> None:
         for listener in self.on_refusal:
             listener(row.id, reason)
-        if self._settings.level >= RELEASE_0_5 and not reason.endswith(_WITHDRAWN):
+        if self._settings.level >= RELEASE_0_5 and not reason.endswith(kinds.REMOVED_WHILE_HELD):
             self.on_lost(self.case_of_pending(row).facts, row.id)
         self.pending.drop(row)
 
@@ -310,7 +314,9 @@ class Inspection:
         names = ", ".join(rule.name for rule in case.rules)
         if names and verdict.reason and self._settings.level >= RELEASE_0_6:
             names += f" ({verdict.reason})"
-        self.record(principal, case, f"accepted by {names}" if names else "accepted: no rule fits it any more")
+        self.record(
+            principal, case, f"{kinds.ACCEPTED} by {names}" if names else f"{kinds.ACCEPTED}: no rule fits it any more"
+        )
 
     def refuse(self, principal: Principal, case: Case, verdict: Verdict) -> str:
         """Records a refusal or an inconclusive result, and quarantines a refused file if its rule says so. Returns the
@@ -318,14 +324,14 @@ class Inspection:
         """
         self.on_lost(case.facts, 0)
         if verdict.is_doubt:
-            self.record(principal, case, f"not inspected by {verdict.text}")
+            self.record(principal, case, f"{kinds.NOT_INSPECTED_BY}{verdict.text}")
             if self._settings.level >= RELEASE_0_6 and (cause := _lasting_cause(verdict)):
                 return f"{cause}; it is not accepted, so ask the administrator how to send it"
             return IN_DOUBT
         try:
             self._quarantine(principal, case, verdict)
         except Refuse as refusal:
-            self.record(principal, case, f"refused by {verdict.text} ({refusal.rejection.text})")
+            self.record(principal, case, f"{kinds.REFUSED_BY}{verdict.text} ({refusal.rejection.text})")
         return _refusal_text(verdict)
 
     def record(self, principal: Principal, case: Case, outcome: str, target: str | None = None) -> None:
@@ -367,7 +373,7 @@ class Inspection:
         rule = self._registry.all.get(verdict.rule)
         namespace = self._namespace
         if not (folder := rule and rule.spec.get("quarantine")):
-            self.record(principal, case, f"refused by {verdict.text}")
+            self.record(principal, case, f"{kinds.REFUSED_BY}{verdict.text}")
             return
         name = (f"{self._state.index}-{principal.user}-".encode() + bytes_of(case.facts["name"]))[:MAX_NAME_BYTES]
         try:
@@ -382,7 +388,7 @@ class Inspection:
         version = Version(Source(origins.QUARANTINE, principal.user), root, name, case.content, case.facts["digest"])
         namespace.add_name(root, name, self._admission.store(version), FILE)
         namespace.changed(root)
-        self.record(principal, case, f"quarantined by {verdict.text}", f"/:{folder}/{text_of(name)}")
+        self.record(principal, case, f"{kinds.QUARANTINED_BY}{verdict.text}", f"/:{folder}/{text_of(name)}")
 
     @contextmanager
     def _attempt(self, *, keep: bool) -> Iterator[None]:

@@ -35,7 +35,7 @@ from raftmft.core.links.recipient_limits import (
     RECIPIENTS_ONLY,
     RecipientLimits,
 )
-from raftmft.core.links.records import USED_UP, ShareLinkRecords
+from raftmft.core.links.records import REPEATED, USED_UP, ShareLinkRecords
 from raftmft.core.links.repeats import CONTINUE_FOR_MS, Unfinished, unfinished_of
 from raftmft.core.links.visitors import Visit, Visitors
 from raftmft.core.manifest import MAX_FILE_SIZE
@@ -164,7 +164,7 @@ class DownloadCounter:
                 "repeats = repeats + 1 WHERE id = ?",
                 (has_start, download),
             )
-            record(f"link {link.id}: unfinished download repeated{visit.by}")
+            record(f"link {link.id}{REPEATED}{visit.by}")
         else:
             download = self._count(visit, version, size, has_start)
             self._check_own_limit(visit, found, download)

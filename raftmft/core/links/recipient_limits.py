@@ -24,6 +24,7 @@ from raftmft.text.display import counted
 
 OWN_USED_UP = "you have reached your maximum number of downloads; ask the sender to resend the link"
 RECIPIENTS_ONLY = "only the recipients can use this link; open it from the message that was sent to you"
+"""Callers recognize these rejections by their replicated texts, so they cannot be reworded."""
 MAX_FILES_AT_ONCE = 200
 """Limits the paths of one ShareLinkArchive."""
 MAX_NAMES_AT_ONCE = 4000

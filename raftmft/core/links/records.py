@@ -12,6 +12,7 @@ An audit record of the kind `share_link` names the owner as its user, and the vi
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from typing import Any, NamedTuple
@@ -49,10 +50,29 @@ DAY_MS = 86_400_000
 MAX_OUTCOME_CHARS = 1024
 MAX_TERMS_CHARS = 12_288
 """From feature level 14, the record of a new link has space for all its addresses, because timelines show them."""
+
+# Parts of the outcomes of `share_link` records, and the patterns with which the index of transfers reads them. They are
+# part of the stored format, and cannot be reworded.
+CREATED = "created: "
+INCLUDES = "includes"
+REPEATED = ": unfinished download repeated"
+SELECTED = " selected"
+SENT_TO = "sent to "
+USE_RECORD = re.compile(
+    rf"(?:ok: )?link \d+(?: upload| download \d+(?: of \d+)?|{REPEATED})"
+    r'(?: from "(?P<name>[^"]*)")?(?: by (?P<email>\S+))?'
+)
+CHANGE_RECORD = re.compile(
+    rf"link (\d+) ({CREATED}share|{INCLUDES}|sent|withdrawn|extended|revoked|expired|deleted)\b(.*)"
+)
+SELECTION_TERM = re.compile(rf", [\d,]+ entr(y|ies){SELECTED}")
+RECIPIENTS_TERM = re.compile(rf", {SENT_TO}([^,]*)")
+
 NO_DOWNLOADS_LEFT = "the maximum number of downloads is reached"
 UNAVAILABLE = "this link does not exist or is no longer valid; ask its sender for a new one"
 """The only reason that a visitor gets."""
 USED_UP = "this link has reached its maximum number of downloads; ask its sender for a new one"
+"""Callers recognize these rejections by their replicated texts, so they cannot be reworded."""
 
 # The states of a recipient's message, besides WAITING.
 SENT = "sent"

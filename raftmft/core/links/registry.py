@@ -21,8 +21,10 @@ from raftmft.core.links.contents import MAX_SENT_ENTRIES, MAX_SHARED_ENTRIES
 from raftmft.core.links.finished import TEMPORARY
 from raftmft.core.links.history import LINK_ENDED, OWNER_REMOVED, REVOKED, History
 from raftmft.core.links.records import (
+    CREATED,
     DAY_MS,
     FAILED,
+    INCLUDES,
     SENT,
     ShareLink,
     ShareLinkRecords,
@@ -153,7 +155,7 @@ class ShareLinkRegistry:
         (link,) = self._records.select("id = ?", state.index)
         self._records.record(
             link,
-            f"link {link.id} created: {', '.join(str(term) for term in terms if term)}",
+            f"link {link.id} {CREATED}{', '.join(str(term) for term in terms if term)}",
             member=owner.member,
             address=owner.address,
             session=owner.session,
@@ -163,7 +165,7 @@ class ShareLinkRegistry:
         is_sent = recipients or self._records.is_private(link)
         self._history.contents.record(link, MAX_SENT_ENTRIES if is_sent else MAX_SHARED_ENTRIES, names)
         for name in sorted(set(names)) if self._history.is_on else ():  # for the timelines of the selected files
-            self._records.record(link, f"link {link.id} includes this entry", path=(*link.path, name))
+            self._records.record(link, f"link {link.id} {INCLUDES} this entry", path=(*link.path, name))
         return link
 
     def check_allowed(self, command: ShareLinkCreate) -> Principal:

@@ -22,7 +22,16 @@ from raftmft.core.links.finished import TEMPORARY
 from raftmft.core.links.identities import Identities
 from raftmft.core.links.notices import UNDELIVERED, Notices
 from raftmft.core.links.recipient_limits import check_limit, limit_text
-from raftmft.core.links.records import FAILED, SENT, Details, ShareLink, ShareLinkRecords, rights_needed
+from raftmft.core.links.records import (
+    FAILED,
+    SELECTED,
+    SENT,
+    SENT_TO,
+    Details,
+    ShareLink,
+    ShareLinkRecords,
+    rights_needed,
+)
 from raftmft.core.links.registry import MAX_EMAILS, MAX_HASH_CHARS, ShareLinkRegistry
 from raftmft.core.links.selection import MAX_SELECTED, Selected
 from raftmft.core.mail.outbox import Message
@@ -83,10 +92,10 @@ class Sending:
         link = self._registry.create(
             command,
             [
-                command.names and f"{counted(len(command.names), 'entry', 'entries')} selected",
+                command.names and f"{counted(len(command.names), 'entry', 'entries')}{SELECTED}",
                 command.max_bytes and f"at most {counted(command.max_bytes, 'byte')}",
                 most and limit_text(most),
-                recipients and f"sent to {recipients}",
+                recipients and f"{SENT_TO}{recipients}",
             ],
             is_draft=draft is not None,
         )

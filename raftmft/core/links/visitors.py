@@ -34,7 +34,7 @@ from raftmft.core.links.identities import Identities, Visitor
 from raftmft.core.links.records import SOURCE, UNAVAILABLE, ShareLink, ShareLinkRecords
 from raftmft.core.links.uses import Uses
 from raftmft.core.names import check_path, text_of
-from raftmft.core.outcome import Code, Rejection
+from raftmft.core.outcome import FILE_TOO_LARGE, Code, Rejection, forbidden_name_text
 from raftmft.core.state import Refuse, State
 from raftmft.core.values import BeginValue, PublishValue
 
@@ -244,7 +244,7 @@ class Visitors(VisitorPolicy):
         if (left := link.details.bytes_left) is None:
             return 0
         if size > left or not left:
-            raise Refuse(Code.LIMIT, f"File too large: the link has space for at most {left} bytes")
+            raise Refuse(Code.LIMIT, f"{FILE_TOO_LARGE}: the link has space for at most {left} bytes")
         return left
 
     def check_unfinished(self, who: Principal) -> None:
@@ -265,7 +265,7 @@ class Visitors(VisitorPolicy):
         link = self.visit(who, REQUEST).link
         self._check_in_directory(link, path)
         if self._namespace.fresh.is_temporary(path[-1]):  # the visitor could never give it its final name
-            raise Refuse(Code.PERMISSION, f"the name {text_of(path[-1])} is not allowed")
+            raise Refuse(Code.PERMISSION, forbidden_name_text(text_of(path[-1])))
         check_name(self._namespace.profiles.of(who.user), path[-1])
         return (*link.path, self._free_name(link, path[-1]))
 

@@ -19,7 +19,9 @@ from raftmft.core.state import Refuse, State
 from raftmft.core.values import AdmitValue
 
 NOT_LISTED = "this member was removed from its cluster, or its certificate revoked"
-"""The rejection for a member that may not rejoin. Its host recognizes this text (server/offline/rejoin.py)."""
+"""The rejection for a member that may not rejoin. Its host recognizes this text (server/offline/rejoin.py). Members of
+other versions recognize this reply by its text, so it cannot be reworded.
+"""
 
 
 class MemberRejoin:

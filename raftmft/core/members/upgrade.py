@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from raftmft.core import levels
+from raftmft.core.audit.kinds import FEATURE_LEVEL
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import Handlers
 from raftmft.core.fs.namespace import Namespace
@@ -76,5 +77,5 @@ class FeatureUpgrade:
                 lookup.fill()
         self._namespace.directories.scan()  # in a large cluster, the periodic cleanup continues these scans
         self._namespace.symlinks.scan()
-        self._audit.admin(f"feature level {wanted}")
+        self._audit.admin(f"{FEATURE_LEVEL}{wanted}")
         return {"level": wanted}

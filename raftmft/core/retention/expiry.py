@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from typing import Any
 
+from raftmft.core.audit.kinds import PURGED_VERSION
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.fs.namespace import Namespace
 from raftmft.core.identity.access.private_storage import STORAGE
@@ -281,7 +282,7 @@ class Expiry:
             path=policy.path + path,
             size=size,
             digest=digest,
-            outcome=f"purged version {version}{', for room' * is_early}",
+            outcome=f"{PURGED_VERSION}{version}{', for room' * is_early}",
         )
 
     def _try_expire(self, policy: Policy, file: int) -> str:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+from raftmft.core.audit.kinds import RESTORED
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import RELEASE_0_5, Path
 from raftmft.core.fs import origins
@@ -165,7 +166,7 @@ class TrashStore:
             target=target,
             size=size,
             digest=digest,
-            outcome=f"restored version {version}",
+            outcome=f"{RESTORED} version {version}",
         )
         return {"path": target, "version": version}
 

@@ -54,6 +54,7 @@ INCOMPLETE = (
     "the file is incomplete, because a later block of its FTP upload has failed or is missing; the sender "
     "must resume or repeat the upload"
 )
+"""It is part of the stored format, and cannot be reworded."""
 HELD_MS = 365 * 86_400_000
 """The delay of an event while the next block of its file arrives. The end of that block always ends it."""
 _encode = json.JSONEncoder(sort_keys=True).encode

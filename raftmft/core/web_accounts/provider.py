@@ -23,6 +23,8 @@ from raftmft.text.display import clipped
 MAX_SUBJECT_CHARS = 255
 """The limit in the OpenID Connect specification."""
 _BINDINGS = "SELECT name, issuer, subject, since_ms FROM user_subjects JOIN users USING (uid)"
+BOUND_TO_USER = "the identity is bound to the user "
+"""Stored refusals are recognized by this text, so it cannot be reworded."""
 
 
 class Binding(NamedTuple):
@@ -92,7 +94,7 @@ class UserProvider:
         ]
         for binding in bindings:
             if binding.user != user:
-                raise Refuse(Code.PERMISSION, f"the identity is bound to the user {binding.user}")
+                raise Refuse(Code.PERMISSION, f"{BOUND_TO_USER}{binding.user}")
             if (binding.issuer, binding.subject) != (provider.issuer, subject):
                 raise Refuse(Code.PERMISSION, "the user is bound to another identity")
         return bool(bindings)

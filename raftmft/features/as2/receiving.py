@@ -38,6 +38,7 @@ PROMPT_REFUSALS = 60
 PROMPT_REFUSALS_S = 600.0
 
 _OF_PARTNER = "partner "
+"""It is part of the stored format, and cannot be reworded."""
 
 
 def refusals_of(refusals: Refusals, partner: Partner | None) -> Iterator[RefusalRow]:

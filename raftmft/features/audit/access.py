@@ -8,6 +8,7 @@ from typing import Any
 import trio
 
 from raftmft.core.audit.formats import iso
+from raftmft.core.audit.kinds import TO_WRITE
 from raftmft.core.audit.log import AuditLog
 from raftmft.core.audit.query import AuditQuery
 from raftmft.core.fs.opens import opened_at
@@ -30,7 +31,7 @@ def who_did(audit: AuditLog, wanted: AuditQuery, names: AccountNames) -> dict[st
     seen: dict[str, dict[str, Any]] = {}
     renamed_away = cache(names.renamed_away)
     for record in audit.records(wanted):
-        to_write = record["outcome"].endswith("to write")
+        to_write = record["outcome"] == TO_WRITE
         if record["size"] or not to_write:
             time = opened_at(record["outcome"]) or iso(record["time"])
             name = record["user"]

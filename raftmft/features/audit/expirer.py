@@ -10,6 +10,7 @@ from contextlib import suppress
 import trio
 
 from raftmft.core.audit.commands import AuditExpire, AuditTick
+from raftmft.core.audit.kinds import CONFIG_SET, FEATURE_LEVEL
 from raftmft.core.audit.log import AuditLog
 from raftmft.core.audit.packs import Pack, PackUnreadable
 from raftmft.core.audit.proofs import Draft, draft
@@ -29,7 +30,7 @@ from raftmft.node.runtime.tasks import note_error, note_run
 
 log = logging.getLogger(__name__)
 
-_CARRIED = ("feature level ", f"config set {TEMPORARY_KEY}=")
+_CARRIED = (FEATURE_LEVEL, f"{CONFIG_SET}{TEMPORARY_KEY}=")
 """How the `admin` records begin that the transfer index needs in order to interpret later records."""
 
 

@@ -22,6 +22,7 @@ from raftmft.features.backup.progress import JobResult, Progress
 from raftmft.node.host.clock import now_ms
 from raftmft.node.runtime import schedules
 from raftmft.node.runtime.epoch import Epoch
+from raftmft.repository import THIS_AFFECTS
 from raftmft.text.amounts import size_text
 from raftmft.text.display import counted
 
@@ -153,7 +154,7 @@ class Upkeep:
             return result
         findings = self._findings[:MAX_FINDINGS]
         repairs = [
-            f"{line.partition('; this affects')[0]}; what the cluster still has was sent again" for line in findings
+            f"{line.partition(f'; {THIS_AFFECTS}')[0]}; what the cluster still has was sent again" for line in findings
         ]
         details = {
             **result.result,

@@ -80,6 +80,7 @@ LOSING = (
     "files were lost when they were downloaded, so the job opens no others; fix the cause that raftmft job files "
     "shows, and then run raftmft job acknowledge"
 )
+"""It is part of the stored format, and cannot be reworded."""
 MAX_RESCUED_FILES = 10
 MAX_RESCUED_BYTES = 1 << 30
 AFTER_RESCUED = "it waits for a rescued earlier version, which would replace it; see raftmft inspection list"

@@ -21,6 +21,7 @@ from raftmft.node.keys.vault import Sealer
 from raftmft.node.runtime.epoch import Epoch
 
 EXPIRED = "the message expired before it could be sent"
+"""It is part of the stored format, and cannot be reworded."""
 
 
 class MessageAttempt:

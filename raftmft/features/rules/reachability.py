@@ -23,6 +23,7 @@ from raftmft.features.rules.mdn_attempt import mdn_server_of
 from raftmft.node.egress import http, running
 from raftmft.node.egress.errors import Failed
 from raftmft.outbound import proxy
+from raftmft.outbound.proxy import ANSWERED
 
 
 class _Connected(Exception):
@@ -97,7 +98,7 @@ class ActionChecks:
     async def _webhook(self, options: Options, error: str) -> None:
         """A proxy that forwards plain HTTP shows its refusal only in the answer to a request."""
         parts = urlsplit(options["url"])
-        refusals = [status for status in (*webhook.PROXY_REFUSALS, 407) if f" answered {status}" in error]
+        refusals = [status for status in (*webhook.PROXY_REFUSALS, 407) if f"{ANSWERED}{status}" in error]
         with suppress(_Connected):
             answer = await http.request(
                 self._machine,

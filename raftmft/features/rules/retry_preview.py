@@ -11,6 +11,7 @@ from raftmft.core.rules.events import FAILED, Event
 from raftmft.core.rules.file_lists import BATCH, options_of
 from raftmft.core.rules.store import NOTIFICATIONS, Rule, kind_of
 from raftmft.node.config.impact import Impact, some_of
+from raftmft.outbound.push_link import ASK_PARTNER
 from raftmft.text.display import clipped, counted
 
 _DELIVERIES = {"push", "copy", "command", *NOTIFICATIONS}
@@ -24,7 +25,7 @@ _AS2_RETRIES = {
 
 def needs_decision(machine: Machine, event: Event) -> bool:
     """Returns whether a failed push may have delivered its file, and another attempt could not find that out."""
-    is_reported = event.state == FAILED and "ask the partner" in event.error  # the record may be of another step
+    is_reported = event.state == FAILED and ASK_PARTNER in event.error  # the record may be of another step
     return is_reported and machine.deliveries.is_on and bool(machine.deliveries.unconfirmed(event.id))
 
 

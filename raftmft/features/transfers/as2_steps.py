@@ -30,7 +30,7 @@ def with_messages(store: as2.MessageStore, timeline: Timeline) -> list[Step]:
     for event in sorted({step.event for step in steps if step.event})[-MAX_EVENTS:]:
         texts = " ".join(step.text for step in steps if step.event == event)
         if f"{ADDED_TEXT}{event}" in texts:  # a batch also sends other files, but this file's steps name its messages
-            named = ",".join(re.findall(r"AS2 message ([0-9]{1,16})", texts)[-MAX_MESSAGES:])
+            named = ",".join(re.findall(as2.MESSAGE_LABEL + "([0-9]{1,16})", texts)[-MAX_MESSAGES:])
             found += store.select(
                 f"event > 0 AND event = ? AND (id IN ({named}) OR name = ? AND digest = ?) LIMIT ?",
                 event,

@@ -24,8 +24,10 @@ from raftmft.core.command import RELEASE_0_5
 from raftmft.core.identity.brute_force import FREE_ATTEMPTS, delay_after_ms
 from raftmft.core.identity.commands import Guessed, SecretsRefused
 from raftmft.core.identity.credentials.bans import parse_host
+from raftmft.core.identity.credentials.key_authorization import UNKNOWN_KEY
 from raftmft.core.identity.credentials.totp import NO_TRIES_LEFT
 from raftmft.core.identity.ftp_logins import FOREIGN_CERTIFICATE, NO_CERTIFICATE, NO_TLS, NO_USAGE
+from raftmft.core.identity.refusals import UNKNOWN_USER, WRONG_CODE, WRONG_PASSWORD
 from raftmft.core.machine.state_machine import Machine
 from raftmft.errors import RaftmftError
 from raftmft.node.auth.recent_secrets import RecentSecrets, keyed_hash
@@ -44,11 +46,11 @@ WRONG_SECRET = "unknown credential: "
 """The prefix of the reason for a guessed API key or other token."""
 WRONG = frozenset(
     {
-        "unknown user",
+        UNKNOWN_USER,
         "disabled",
-        "wrong password",
-        "wrong one-time code",
-        "no key of this user",
+        WRONG_PASSWORD,
+        WRONG_CODE,
+        UNKNOWN_KEY,
         WRONG_RECOVERY_CODE,
         *UNCHECKED_CODE,
         NO_CERTIFICATE,

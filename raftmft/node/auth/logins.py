@@ -28,9 +28,11 @@ from raftmft.core.commands import ClientLogin, Command, Login, LoginRefused
 from raftmft.core.identity.access.fields import USER, Fields
 from raftmft.core.identity.commands import PasswordChange, ProtocolLogin, ProtocolLoginRefused
 from raftmft.core.identity.credentials.bans import parse_host
+from raftmft.core.identity.credentials.key_authorization import UNKNOWN_KEY
 from raftmft.core.identity.credentials.password_policy import EXPIRED_PASSWORD, MUST_CHANGE
 from raftmft.core.identity.credentials.saslprep import decomposed, password_forms, password_of
 from raftmft.core.identity.credentials.user_certificates import is_certificate
+from raftmft.core.identity.refusals import UNKNOWN_USER, WRONG_PASSWORD
 from raftmft.core.identity.sessions import MAX_CLIENT_CHARS
 from raftmft.core.levels import EXPECTED_FILES, WEB_ACCESS
 from raftmft.core.options import PASSWORD_CACHE_KEY
@@ -269,7 +271,7 @@ class Logins:
             right = await (self._verified.check(user, (stored, password), hashing) if uses_cache else hashing())
         if row is not None and known and row.password_hash and right:
             return row.credential, ""
-        return 0, "unknown user" if row is None else "disabled" if not known else "wrong password"
+        return 0, UNKNOWN_USER if row is None else "disabled" if not known else WRONG_PASSWORD
 
     def _password_suffices(self, user: str, address: str, protocol: str, other: OtherProtocol | None) -> bool:
         """Whether the correct password alone would log this client in (verified_passwords.py)."""
@@ -313,7 +315,7 @@ class Logins:
         row = self._state.machine.users.get(user)
         if vouched.entry.is_proven and row is not None and row.enabled:
             return credential, ""
-        return 0, _problem(vouched) or ("disabled" if vouched.entry.is_proven else "wrong password")
+        return 0, _problem(vouched) or ("disabled" if vouched.entry.is_proven else WRONG_PASSWORD)
 
     async def offered(self, user: str, key: bytes, address: str) -> Verdict:
         """Returns whether a key or certificate is authorized for the user, without logging in.
@@ -330,7 +332,7 @@ class Logins:
         row = self._state.machine.users.get(user)
         proofs = self._state.machine.sessions.proofs
         if row is None or not row.enabled:
-            return Verdict(0, False, "unknown user" if row is None else "disabled")
+            return Verdict(0, False, UNKNOWN_USER if row is None else "disabled")
         verdict = proofs.judge(row.uid, user, key, address)
         if verdict.is_timed:
             # The state's clock only advances with commits, so update it, but only if the verdict depends on it.
@@ -340,7 +342,7 @@ class Logins:
 
     async def _problem_of_newcomer(self, user: str, key: bytes, address: str, vouched: Vouched) -> str:
         if not is_certificate(key):
-            return "" if vouched.has_key(key, address) else "no key of this user"
+            return "" if vouched.has_key(key, address) else UNKNOWN_KEY
         await self._epoch.barrier(timed=True)
         return self._state.machine.sessions.proofs.judge(NEWCOMER, user, key, address).problem
 

@@ -23,6 +23,7 @@ from cryptography.hazmat.primitives.twofactor.totp import TOTP
 from raftmft.cluster.certificates import SealBroken
 from raftmft.core.commands import TotpTry, UserTotp
 from raftmft.core.identity.credentials.totp import EARLY_LATE_STEPS, STEP_MS
+from raftmft.core.identity.refusals import WRONG_CODE
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.options import PUBLIC_URL_KEY, SITE_NAME_KEY
 from raftmft.core.outcome import Code
@@ -93,7 +94,7 @@ class Codes:
             raise Rejected(Code.INVALID, "the seed of its one-time codes cannot be opened") from None
         step = step_of(seed, code, int(tried["time_ms"]) // STEP_MS)
         if not step:
-            raise Rejected(Code.PERMISSION, "wrong one-time code")
+            raise Rejected(Code.PERMISSION, WRONG_CODE)
         if step <= int(tried["step"]):
             raise Rejected(Code.PERMISSION, "one-time code used before")
         return step

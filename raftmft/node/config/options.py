@@ -9,7 +9,7 @@ from typing import Annotated, Any
 
 from pydantic import Field, PlainValidator, WithJsonSchema, create_model
 
-from raftmft.core.option_types import Option
+from raftmft.core.option_types import ON_OR_OFF, Option
 from raftmft.core.options import (
     AS2_KEEP_CONTENT_KEY,
     DELETE_AFTER_KEY,
@@ -27,7 +27,7 @@ from raftmft.text.addresses import networks_text
 from raftmft.text.amounts import duration_of
 from raftmft.text.display import clipped
 
-_SWITCHES = {key for key, option in OPTIONS.items() if option.allowed == f"{ON} or {OFF}"}
+_SWITCHES = {key for key, option in OPTIONS.items() if option.allowed == ON_OR_OFF}
 _VALUE = {"anyOf": [values.SCALAR, values.SCALARS, {"type": "null"}]}
 
 

@@ -49,7 +49,9 @@ POSITION = "position"
 GREETED = "history.greeted"
 IS_RUNNING = "history.is-running"
 STILL_RUNNING = "this member is running on another host"
-"""The refusal of a clone's request to rejoin. Its host recognizes this text (server/offline/rejoin.py)."""
+"""The refusal of a clone's request to rejoin. Its host recognizes this text (server/offline/rejoin.py). Members of
+other versions recognize this reply by its text, so it cannot be reworded.
+"""
 LOOK_EVERY_S = 1.0
 SAVE_EVERY_LOOKS = 30
 ASK_LIMIT_S = 1.0

@@ -16,6 +16,8 @@ from raftmft.text.display import counted
 
 RELAYS = "door.relays"
 ANSWER_LIMIT_S = 2.0
+ITS_ANSWER = "its answer"
+"""The item of `waiting_for` for an unresponsive member. The CLI of any version reads it, so it cannot be reworded."""
 
 
 def why_needed(facts: Facts, member: str) -> str:
@@ -40,10 +42,7 @@ class RedundancyCheck:
         links.handle(RELAYS, self._answer)
 
     async def obstacles(self, member: MemberRow) -> dict[str, Any]:
-        """Returns `needed`, the result of `why_needed`, and `waiting_for`, what stopping the member would interrupt.
-
-        cli/server/pre_stop.py recognizes an unresponsive member by the item "its answer", so that text must not change.
-        """
+        """Returns `needed`, the result of `why_needed`, and `waiting_for`, what stopping the member would interrupt."""
         facts = self._facts()
         waiting = []
         if sessions := facts.recorded_sessions.get(member.id):
@@ -59,7 +58,7 @@ class RedundancyCheck:
             pass  # version 0.1.0 does not support this request
         except RaftmftError:
             if facts.states.get(member.id) != "dead":
-                waiting.append("its answer")
+                waiting.append(ITS_ANSWER)
         return {"needed": why_needed(facts, member.id), "waiting_for": waiting}
 
     def why_not_leader(self, member: MemberRow) -> str:

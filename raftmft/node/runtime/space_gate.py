@@ -6,7 +6,7 @@ from collections import OrderedDict
 
 from raftmft.coordination.shortage import Shortage
 from raftmft.core import commands as c
-from raftmft.core.outcome import Code, Rejection
+from raftmft.core.outcome import NO_SPACE_LEFT, Code, Rejection
 
 REFUSED = (
     c.OpenRead,
@@ -33,8 +33,10 @@ REFUSED = (
     c.As2Receive,
 )
 """The commands that begin something which frees no space. Those that end or record something are never refused."""
-NO_SPACE = Rejection(Code.LIMIT, "No space left on this server, even for its audit log; delete files, then try again")
-TOO_FREQUENT = Rejection(Code.LIMIT, "No space left on this server, so logins are limited; try again in a minute")
+NO_SPACE = Rejection(
+    Code.LIMIT, f"{NO_SPACE_LEFT} on this server, even for its audit log; delete files, then try again"
+)
+TOO_FREQUENT = Rejection(Code.LIMIT, f"{NO_SPACE_LEFT} on this server, so logins are limited; try again in a minute")
 LOGIN_BURST = 10
 LOGIN_EVERY_S = 60.0
 MAX_CLIENTS = 10_000

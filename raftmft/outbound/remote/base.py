@@ -34,7 +34,9 @@ class Step(StrEnum):
 
 
 NOT_CHECKED = "not checked: "
-"""Begins the detail of a step that has neither passed nor failed."""
+"""Begins the detail of a step that has neither passed nor failed. Members exchange such details in a fixed format, so
+it cannot be reworded.
+"""
 OnPassed = Callable[[Step, str], None]
 """Is called with each step of connecting that has succeeded, and a detail for the administrator."""
 

@@ -15,12 +15,11 @@ from typing import NamedTuple
 
 import asyncssh
 
-from raftmft.core.identity.credentials.key_authorization import MAX_KEY_BYTES
+from raftmft.core.identity.credentials.key_authorization import MAX_KEY_BYTES, UNKNOWN_KEY
 from raftmft.core.identity.credentials.user_certificates import is_certificate, parse_certificate
+from raftmft.core.identity.refusals import NO_ANSWER
 from raftmft.errors import RaftmftError
 from raftmft.protocols.host import Authenticator, Client
-
-UNKNOWN = "no key of this user"
 
 
 class Proven(NamedTuple):
@@ -88,7 +87,7 @@ class KeyVerifier:
         try:
             answer = await self._authenticator.check_key(self._client, user, key)
         except RaftmftError:
-            self._refuse(user, "no answer")
+            self._refuse(user, NO_ANSWER)
             raise
         if answer.problem:
             return answer.problem
@@ -109,7 +108,7 @@ class KeyVerifier:
         return ""
 
     def _refuse(self, user: str, reason: str) -> None:
-        if self.refused is None or self.refused[1] == UNKNOWN:
+        if self.refused is None or self.refused[1] == UNKNOWN_KEY:
             self.refused = user, reason
 
 

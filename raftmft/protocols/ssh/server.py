@@ -20,6 +20,7 @@ from typing import TypeVar, cast
 import asyncssh
 
 from raftmft.core.identity.credentials.password_policy import CANNOT_CHANGE, MUST_CHANGE
+from raftmft.core.identity.refusals import KEY_WITHOUT_CODE, NO_ANSWER
 from raftmft.core.outcome import Code
 from raftmft.errors import Overloaded, RaftmftError
 from raftmft.files.errors import Refused
@@ -246,7 +247,7 @@ class Server(asyncssh.SSHServer):
                         self.client, *self.key_verifier.refused, self.key_verifier.offers.hexdigest()
                     )
                 if self.interactive.has_key and not self._passwords:  # an unattended client cannot be prompted
-                    self._authenticator.report_refusal(self.client, self._user, "key without one-time code", "")
+                    self._authenticator.report_refusal(self.client, self._user, KEY_WITHOUT_CODE, "")
         self._host.disconnected(self, [engine.task for engine in self._engines])
 
     def begin_auth(self, username: str) -> bool:
@@ -388,7 +389,7 @@ class Server(asyncssh.SSHServer):
     def _excuse_refused_keys(self) -> None:
         """Keeps earlier keys from counting as a failed login, because the next credential might have been accepted."""
         if self.key_verifier.refused is not None:
-            self.key_verifier.refused = self.key_verifier.refused[0], "no answer"
+            self.key_verifier.refused = self.key_verifier.refused[0], NO_ANSWER
 
     async def _from_node(self, answer: Awaitable[_Result]) -> _Result:
         assert self._connection is not None

@@ -18,6 +18,7 @@ from raftmft.core.identity.admins.commands import AdminSignIn, AdminTry
 from raftmft.core.identity.credentials.password_policy import length_of
 from raftmft.core.identity.credentials.saslprep import composed
 from raftmft.core.identity.credentials.totp import STEP_MS
+from raftmft.core.identity.refusals import WRONG_CODE, WRONG_PASSWORD
 from raftmft.core.outcome import Code
 from raftmft.node.api.fields import Field
 from raftmft.node.api.operations import ANYBODY, TOO_OFTEN, Call, Operation
@@ -98,7 +99,7 @@ class Passwords:
         if await trio.to_thread.run_sync(verify, stored, password, limiter=self._hashing) and row and row.enabled:
             return row
         await self._epoch.execute(AdminTry("", 0))  # always rejected; takes as long as a wrong code does
-        raise Rejected(Code.PERMISSION, "unknown name" if not row else "wrong password" if row.enabled else "disabled")
+        raise Rejected(Code.PERMISSION, "unknown name" if not row else WRONG_PASSWORD if row.enabled else "disabled")
 
     def _seed(self, row: AdminRow) -> bytes:
         try:
@@ -110,7 +111,7 @@ class Passwords:
         tried = await self._epoch.value(AdminTry(row.name, row.credential))
         step = totp.step_of(seed, "".join(code.split()), int(tried["time_ms"]) // STEP_MS)
         if step <= row.step:
-            raise Rejected(Code.PERMISSION, "one-time code used before" if step else "wrong one-time code")
+            raise Rejected(Code.PERMISSION, "one-time code used before" if step else WRONG_CODE)
         return step
 
     async def _invited(self, call: Call) -> AdminRow:

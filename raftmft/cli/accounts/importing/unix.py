@@ -11,7 +11,15 @@ from raftmft.cli.accounts.importing.sshd_config import SshdConfig
 from raftmft.cli.common.inputs import read_text
 from raftmft.core.protocols import SFTP
 from raftmft.errors import ConfigError
-from raftmft.features.accounts.importing.findings import DAY_S, MAX_FILE_BYTES, Account, Findings, expiry_of, note_of
+from raftmft.features.accounts.importing.findings import (
+    AS_DISABLED,
+    DAY_S,
+    MAX_FILE_BYTES,
+    Account,
+    Findings,
+    expiry_of,
+    note_of,
+)
 from raftmft.features.accounts.importing.passwd import FORMS, lines_of
 from raftmft.immutable import immutable
 from raftmft.node.config.common.spelling import new_name
@@ -202,10 +210,10 @@ def _password(account: Account, text: str, where: str, is_wanted: bool) -> None:
     elif text in ("!", "!!") and "keys" in account.unread:
         account.fields["enabled"] = False
         account.unread.add("enabled")
-        account.remark("has no password, and no key was read; as a new user, it is imported as disabled", where)
+        account.remark(f"has no password, and no key was read; as a new user, it is {AS_DISABLED}", where)
     elif lock or (stored.startswith("*") and "$" in stored):
         account.disable()
-        account.remark("was locked, and is imported as disabled", where)
+        account.remark(f"was locked, and is {AS_DISABLED}", where)
     if is_wanted and stored and not stored.startswith("*"):
         account.take_hash(stored, where)
 
@@ -219,7 +227,7 @@ def _days(account: Account, shadow: Record, today: int) -> None:
         account.fields["expires"] = expiry_of(expires * DAY_S)
     if ages and changed > 0 and inactive >= 0 and today >= changed + most + inactive:
         account.disable()
-        account.remark("was locked because its password had expired, and is imported as disabled", where)
+        account.remark(f"was locked because its password had expired, and is {AS_DISABLED}", where)
     is_due = changed == 0 or (ages and today >= changed + most)
     has_password = "password_hash" in account.fields
     account.fields["must_change_password"] = is_due and has_password

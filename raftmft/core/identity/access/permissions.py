@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable
 from typing import NamedTuple
 
@@ -12,6 +13,9 @@ VISITOR_METHOD = "link "
 """Begins the login method of a session that a visitor of a share link has. Its `source` names the link."""
 REVOKED = " (revoked)"
 """Is appended to the login method of a session that is revoked, but has not ended yet. Its user counts as disabled."""
+_AMOUNTS = ": at least {} bytes are needed and {} are free"
+QUOTA_AMOUNTS = re.compile(_AMOUNTS.format(r"\d+", r"\d+"))
+"""Finds the amounts in the text of a rejection. They are part of the replicated format, and cannot be reworded."""
 IS_REVOKED = f"method GLOB '*{REVOKED}'"
 
 
@@ -76,10 +80,8 @@ class Quota(NamedTuple):
             if needed <= free + unfinished
             else "remove files or ask for a larger quota"
         )
-        return (
-            f"the quota of {self.quota_bytes} bytes would be exceeded: at least {needed} bytes are needed and "
-            f"{free} are free{held}; {advice}"
-        )
+        amounts = _AMOUNTS.format(needed, free)
+        return f"the quota of {self.quota_bytes} bytes would be exceeded{amounts}{held}; {advice}"
 
 
 _WHO = f"""SELECT s.id, s.member, s.address, u.uid, u.name, u.read_only, u.enabled AND NOT {IS_REVOKED},

@@ -36,6 +36,7 @@ from raftmft.core.state import Refuse, State
 MAX_KEPT_RULES = 200_000
 ACCOUNT_EXPIRED = "account expired"
 OTHER_NETWORK = "network not allowed"
+"""These reasons are part of the stored format, and cannot be reworded."""
 _STORAGE_TEXT = STORAGE_NAME.decode()
 
 

@@ -23,6 +23,8 @@ from raftmft.core.state import State
 from raftmft.immutable import immutable
 from raftmft.text.display import clipped
 
+# Reasons for which a key is refused. They are part of the stored format, and cannot be reworded.
+UNKNOWN_KEY = "no key of this user"
 EXPIRED_KEY = "an expired key"
 KEY_FROM_ELSEWHERE = "a key that does not count from there"
 MAX_KEY_BYTES = 16_384
@@ -72,7 +74,7 @@ class KeyAuthorization:
             "SELECT sources, expires_ms FROM user_keys WHERE uid = ? AND fingerprint = ?", (uid, fingerprint)
         ).fetchone()
         if row is None:
-            return KeyDecision("no key of this user")
+            return KeyDecision(UNKNOWN_KEY)
         sources, expires_ms = row
         networks = tuple(sources.split(",")) if sources else ()
         if problem := restriction_problem(networks, expires_ms, address, self._state.access_ms):

@@ -44,6 +44,7 @@ TRY_EVERY_MS = 3_600_000
 NO_TRIES_LEFT = "too many wrong one-time codes; wait an hour, or change the user's password"
 NOT_ENROLLED = "a group requires a second factor, which the user must first set up in the web client"
 NOT_ENROLLED_FOR_CLUSTER = "the cluster requires a second factor, which the user must first set up"
+"""Callers recognize these rejections by their replicated texts, so they cannot be reworded."""
 MAX_SEALED_BYTES = 512
 MAX_VAULT_BYTES = 64 << 10
 CLUSTER = "cluster"

@@ -21,6 +21,7 @@ from __future__ import annotations
 import posixpath
 from collections.abc import Callable, Sequence
 
+from raftmft.core.audit.kinds import KEPT_VERSION, REFUSED_COMMAND
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import Command, Path
 from raftmft.core.identity.access.permissions import session_of
@@ -35,6 +36,7 @@ from raftmft.text.display import clipped
 
 HELD = "it is under a legal hold, and stays as it is"
 WRITTEN = "this folder is write-once: what is in it stays as it is; use a new name"
+"""Callers recognize these rejections by their replicated texts, so they cannot be reworded."""
 MAX_RECORDED = 1000
 """If one move leaves more than this number of files in the trash, they share a single audit record."""
 _UP = "WITH RECURSIVE up(id) AS ({} UNION SELECT parent FROM up JOIN dentries ON inode = up.id) "
@@ -110,7 +112,7 @@ class RetentionGate:
 
     def record_refusal(self, command: Command, refusal: Protected) -> None:
         """Records a refusal in the audit log. The state machine calls this after it has rolled the command back."""
-        outcome = f"refused {type(command).__name__}: {refusal}"
+        outcome = f"{REFUSED_COMMAND}{type(command).__name__}: {refusal}"
         if session := getattr(command, "session", 0):
             principal = session_of(self._state, session)
             self._audit.record(
@@ -385,7 +387,7 @@ class RetentionGate:
                 version = synthetic = max(last + 1, FIRST_SYNTHETIC_VERSION)
             rows.append((version, tree, file, path, state.index, state.now_ms, gone_ms, *content))
             digest, size = content[3:5]
-            records.append((path, size, digest, f"kept version {version}"))
+            records.append((path, size, digest, f"{KEPT_VERSION}{version}"))
         if not rows:
             return
         state.db.executemany(f"INSERT INTO kept VALUES ({','.join('?' * len(rows[0]))})", rows)

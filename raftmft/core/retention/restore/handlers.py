@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from typing import Any, NamedTuple
 
+from raftmft.core.audit.kinds import ACCEPTED, NOT_INSPECTED_BY, REFUSED_BY, REMOVED_BY_RESTORE, RESTORED
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import Handlers, Path
 from raftmft.core.fs import origins
@@ -111,7 +112,7 @@ class RestoreHandlers:
                 return {"refused": refusal}
             else:
                 self._create(slot, command)
-        what = "attributes restored" if command.is_attributes_only else "restored"
+        what = "attributes restored" if command.is_attributes_only else RESTORED
         self._audit.record(
             "retention",
             user=clipped(command.actor) or None,
@@ -149,7 +150,7 @@ class RestoreHandlers:
             user=clipped(command.actor) or None,
             path=command.path,
             size=size,
-            outcome=f"removed by a restore {clipped(command.source)}",
+            outcome=f"{REMOVED_BY_RESTORE} {clipped(command.source)}",
         )
         return {}
 
@@ -193,7 +194,7 @@ class RestoreHandlers:
         verdict = command.verdict
         refusal = ""
         if verdict.rule:
-            refusal = clipped(f"{'not inspected' if verdict.is_doubt else 'refused'} by {verdict.text}", 512)
+            refusal = clipped(f"{NOT_INSPECTED_BY if verdict.is_doubt else REFUSED_BY}{verdict.text}", 512)
         elif case.without(verdict.passed).rules:
             raise uninspected()
         self._audit.record(
@@ -202,7 +203,7 @@ class RestoreHandlers:
             path=command.path,
             size=case.content.size,
             digest=command.digest,
-            outcome=refusal or f"accepted by {', '.join(rule.name for rule in case.rules)}",
+            outcome=refusal or f"{ACCEPTED} by {', '.join(rule.name for rule in case.rules)}",
         )
         return refusal
 

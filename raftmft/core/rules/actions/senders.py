@@ -11,6 +11,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Any
 
+from raftmft.core.audit.kinds import FINAL_RENAME_REFUSED, FOR_CHECKSUM, NO_EFFECT
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import Handlers, Path, TypedHandlers
 from raftmft.core.fs.attributes import check_attrs, columns_of
@@ -120,9 +121,7 @@ class Senders:
             }
         else:
             raise not_found(command.path)
-        return self._opens.pin(principal, path_text(resolved.path), value, "ok, for a checksum") | {
-            "checksum_only": True
-        }
+        return self._opens.pin(principal, path_text(resolved.path), value, FOR_CHECKSUM) | {"checksum_only": True}
 
     def _begin(self, command: BeginUpload) -> BeginValue:
         """Adds "taken_size" to the value if the upload could be an attempt to resume a tombstone. Such an upload would
@@ -182,7 +181,7 @@ class Senders:
         except Refuse as refusal:
             if refusal.rejection.code != Code.NOT_FOUND:
                 raise
-        self._record("remove", principal, tombstone.parent, tombstone.name, "no effect: a rule had taken the file")
+        self._record("remove", principal, tombstone.parent, tombstone.name, f"{NO_EFFECT}: a rule had taken the file")
         return {"uploads": []}
 
     def _tombstone(self, principal: Principal, path: Path) -> tuple[Tombstone, Resolved] | None:
@@ -285,9 +284,7 @@ class Senders:
         finisher = principal.uid if self._fresh.is_temporary(source.name) else 0
         size = self._namespace.unlink(source.parent, source.name, source.inode, finisher=finisher)
         self._namespace.changed(source.parent)
-        self._record(
-            "remove", principal, source.parent, source.name, clipped(f"its final rename was refused: {why}"), size
-        )
+        self._record("remove", principal, source.parent, source.name, clipped(f"{FINAL_RENAME_REFUSED}: {why}"), size)
 
     def _record(
         self, kind: str, principal: Principal, parent: int, name: bytes, outcome: str, size: int | None = None

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
+from raftmft.core.audit.kinds import NO_EFFECT
 from raftmft.core.command import RELEASE_0_6
 from raftmft.core.fs.namespace import FILE_MODE, Namespace, Resolved
 from raftmft.core.identity.access.permissions import Principal
@@ -34,6 +35,7 @@ LATE_MS = 3_600_000
 QUEUE_WAS_FULL = "files were missed while the rule's queue was full"
 NOT_COLLECTED = "arrived while the rule did not apply to it"
 NO_SPACE = "was refused for its size or a quota"
+"""It is part of the stored format, and cannot be reworded."""
 Files = Sequence[tuple[Facts, int]]
 
 
@@ -120,7 +122,7 @@ class Collector:
         store = self._store
         user = record["user"] or ""
         is_rename = record["kind"] == "rename"
-        was_taken = record["outcome"].startswith("no effect")  # a failure action may have moved the file
+        was_taken = record["outcome"].startswith(NO_EFFECT)  # a failure action may have moved the file
         if not (store.select("1") and record["path"] and (record["outcome"].startswith("ok") or was_taken)):
             return
         old, new = (

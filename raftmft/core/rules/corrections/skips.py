@@ -27,6 +27,7 @@ from raftmft.text.display import clipped, counted
 
 KEPT_AT_ONCE = 100
 FORCE = "check the receiver, then drop this event and, if needed, run raftmft transfer resend --force"
+"""It is part of the stored format, and cannot be reworded."""
 TOO_OLD = "this file is older than the records of deliveries, so it might replace a newer one"
 
 

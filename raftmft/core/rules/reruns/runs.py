@@ -8,6 +8,7 @@ from __future__ import annotations
 import sqlite3
 from typing import Any
 
+from raftmft.core.audit.kinds import RULE_RUN
 from raftmft.core.command import Handlers
 from raftmft.core.fs.blocks import FRAGMENT, RECEIVING
 from raftmft.core.fs.wiring import FsDomain
@@ -195,7 +196,7 @@ class Runs:
             "subject GLOB 'run [0-9]*' ORDER BY subject DESC LIMIT -1 OFFSET ?2)",
             (command.rule, MAX_RUNS),
         )
-        self._audit.admin(clipped(f"rule run {command.rule} {command.path}", 1000), actor=command.actor)
+        self._audit.admin(clipped(f"{RULE_RUN}{command.rule} {command.path}", 1000), actor=command.actor)
         return {"run": self._state.index}
 
     def _run(self, command: RuleRun) -> dict[str, Any]:
@@ -217,7 +218,7 @@ class Runs:
                     path=location,
                     size=facts["size"],
                     digest=facts["digest"],
-                    target=f"rule run {rule.name}",
+                    target=f"{RULE_RUN}{rule.name}",
                 )
                 self._rules.events.add(
                     rule,

@@ -39,6 +39,8 @@ LAST_TIME_S = 253_370_678_400
 PASSWORD_FIELDS = {"password_hash", "must_change_password"}
 
 Fields = dict[str, Any]
+AS_DISABLED = "imported as disabled"
+"""Marks a remark that does not apply to an enabled user. The CLI of any version sends it, so it cannot be reworded."""
 
 
 @dataclass(slots=True)
@@ -75,7 +77,7 @@ class Account:
         """Disables the user for a restriction that cannot be carried over, unless `what` is to be ignored."""
         if what.casefold() not in self.ignored:
             self.disable(what)
-            self.remark(f"imported as disabled: {text}; use --ignore {what} to import without this restriction", where)
+            self.remark(f"{AS_DISABLED}: {text}; use --ignore {what} to import without this restriction", where)
 
     def take_hash(self, stored: str, where: str = "") -> None:
         """Imports the old server's password hash, if it is usable."""

@@ -13,7 +13,7 @@ from raftmft.core.identity.import_records import IMPORT, digest_of, origin_of
 from raftmft.core.levels import RELEASE_0_5
 from raftmft.core.protocols import is_allowed, parse_protocols
 from raftmft.features.accounts.importing import merging
-from raftmft.features.accounts.importing.findings import PASSWORD_FIELDS, Account, Findings
+from raftmft.features.accounts.importing.findings import AS_DISABLED, PASSWORD_FIELDS, Account, Findings
 from raftmft.features.accounts.importing.merging import Difference, Record, base_of, items_of
 from raftmft.features.accounts.importing.preparing import folders_of, hold_for_folders, report
 from raftmft.features.accounts.importing.renames import follow_renames, renamed_imports
@@ -239,9 +239,7 @@ class Reconciliation:
     def _review(self, account: Account, found: list[Difference], *, is_enabled: bool) -> None:
         """Reports an existing user's remarks if the source has anything new, and the access that the user keeps."""
         if any(one.conflict != merging.IN_CLUSTER for one in found):
-            self._found.remarks += [
-                line for line in account.remarks if not (is_enabled and "imported as disabled" in line)
-            ]
+            self._found.remarks += [line for line in account.remarks if not (is_enabled and AS_DISABLED in line)]
         for one in found if is_enabled else ():
             field = merging.field_of(one.item)
             is_new = one.conflict != merging.IN_CLUSTER

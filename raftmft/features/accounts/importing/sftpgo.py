@@ -10,6 +10,7 @@ from itertools import chain, repeat
 from raftmft.core.protocols import FTPS, HTTPS, SFTP
 from raftmft.features.accounts.importing import dump, schema
 from raftmft.features.accounts.importing.findings import (
+    AS_DISABLED,
     DAY_S,
     PASSWORD_FIELDS,
     Account,
@@ -134,7 +135,7 @@ def _account(account: Account, user: Fields) -> None:
         account.fields["expires"] = expiry_of(user["expiration_date"] // 1000)
     if user["status"] != 1 or filters["is_anonymous"]:
         account.disable()
-        account.remark(f"was {'disabled' if user['status'] != 1 else 'anonymous'}, and is imported as disabled")
+        account.remark(f"was {'disabled' if user['status'] != 1 else 'anonymous'}, and is {AS_DISABLED}")
     account.take_start(filters["start_directory"])
     for key, known in _KNOWN_VALUES.items():
         if unknown := sorted(set(filters[key]) - known):
@@ -160,7 +161,7 @@ def _protocols(account: Account, filters: Fields, restricted: set[str]) -> None:
     account.protocols = tuple(ours for theirs, ours in _PROTOCOLS.items() if theirs not in denied | restricted)
     if not account.protocols:
         account.disable()
-        account.remark("is left without a protocol, and is imported as disabled")
+        account.remark(f"is left without a protocol, and is {AS_DISABLED}")
     elif len(account.protocols) < len(_PROTOCOLS):
         account.fields["protocols"] = ",".join(account.protocols)
 

@@ -19,7 +19,7 @@ from raftmft.core.protocols import ALL, PROTOCOLS, parse_protocols
 from raftmft.core.state import Refuse
 from raftmft.errors import ConfigError
 from raftmft.features.accounts.importing.columns import NAME_PARTS, NAMING, REPEATABLE, Column, column_of, value_of
-from raftmft.features.accounts.importing.findings import Account, Findings
+from raftmft.features.accounts.importing.findings import AS_DISABLED, Account, Findings
 from raftmft.node.keys import hashes
 from raftmft.node.keys.publickeys import read_public_keys
 from raftmft.text.mail_addresses import address_of
@@ -187,7 +187,7 @@ def _cell(account: Account, column: Column, cell: str, now: datetime) -> None:
     if text.casefold() in _NOTHING or field in ("", "user", "number", *NAME_PARTS):
         if field == "enabled":  # if active users are ticked, the others are inactive
             account.disable()
-            account.remark(f"imported as disabled: the column '{column.title}' is empty")
+            account.remark(f"{AS_DISABLED}: the column '{column.title}' is empty")
     elif field == "password_hash" or (field == "password" and (hashes.is_hash(text) or _LIKE_A_HASH.fullmatch(text))):
         if problem := hashes.problem_of(text):
             raise ValueError(problem)

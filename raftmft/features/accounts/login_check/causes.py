@@ -9,11 +9,12 @@ from raftmft.core.audit.formats import iso
 from raftmft.core.gateways.session_reuse import NO_LONGER_REUSED, NOT_REUSED
 from raftmft.core.identity import ftp_logins, refusals
 from raftmft.core.identity.access.profiles import ACCOUNT_EXPIRED, OTHER_NETWORK
-from raftmft.core.identity.credentials.key_authorization import EXPIRED_KEY, KEY_FROM_ELSEWHERE
+from raftmft.core.identity.credentials.key_authorization import EXPIRED_KEY, KEY_FROM_ELSEWHERE, UNKNOWN_KEY
 from raftmft.core.identity.credentials.password_policy import EXPIRED_PASSWORD, MUST_CHANGE
 from raftmft.core.identity.credentials.totp import NOT_ENROLLED, NOT_ENROLLED_FOR_CLUSTER
 from raftmft.core.outcome import Code
 from raftmft.core.protocols import NOT_ALLOWED
+from raftmft.core.web_accounts.provider import BOUND_TO_USER
 from raftmft.node.auth.failed_logins import MALFORMED_CODE, NO_SECOND_FACTOR, WRONG_SECRET
 from raftmft.text.wording import reworded
 
@@ -27,17 +28,16 @@ REFUSAL = {
     "first": str,
     "last": str,
 }
-_NAMES_ANOTHER_USER = "the identity is bound to the user "
 _CAUSES = {
     refusals.NO_PASSWORD: "the client sent a password, but the user had none",
     refusals.OTHER_CASE: "the user name was in the wrong letter case",
     refusals.ADDRESS_AS_NAME: "the client sent the email address instead of the user name",
     refusals.FORMER_NAME: "the client sent a former name of the user",
-    "key without one-time code": "the client sent no one-time code after its SSH key",
-    "no key of this user": "the client offered only SSH keys that the user does not have",
+    refusals.KEY_WITHOUT_CODE: "the client sent no one-time code after its SSH key",
+    UNKNOWN_KEY: "the client offered only SSH keys that the user does not have",
     EXPIRED_KEY: "the client offered an expired SSH key",
     KEY_FROM_ELSEWHERE: "the SSH key is not accepted from this address",
-    "no answer": "the login was interrupted before the server had checked it",
+    refusals.NO_ANSWER: "the login was interrupted before the server had checked it",
     "disabled": "the account was disabled",
     ACCOUNT_EXPIRED: "the account had expired",
     OTHER_NETWORK: "logins are not allowed from this address",
@@ -62,7 +62,7 @@ def described_refusal(row: refusals.RefusalRow, *, is_for_manager: bool) -> dict
     cause = _CAUSES.get(row.reason) or reworded(row.reason)
     if row.reason in (NOT_REUSED, NO_LONGER_REUSED):
         cause += f"; if the client cannot, run: raftmft user set {shlex.quote(row.user)} --ftp-session-reuse-exempt"
-    if is_for_manager and _NAMES_ANOTHER_USER in row.reason:
+    if is_for_manager and BOUND_TO_USER in row.reason:
         cause = "single sign-on: the identity is bound to another user"
     return {
         "user": row.user,

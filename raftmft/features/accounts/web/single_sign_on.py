@@ -17,6 +17,7 @@ from raftmft.core.command import RELEASE_0_4, RELEASE_0_5
 from raftmft.core.identity.access.fields import EMAIL, USER, Change, Fields
 from raftmft.core.identity.admins.accounts import Provider
 from raftmft.core.identity.credentials.saslprep import composed
+from raftmft.core.identity.refusals import UNKNOWN_USER
 from raftmft.core.options import PUBLIC_URL_KEY
 from raftmft.core.outcome import Code
 from raftmft.core.protocols import HTTPS
@@ -253,7 +254,7 @@ class SingleSignOn:
         row = machine.users.get(user)
         if row is not None and row.enabled and not problem:
             return row.credential
-        raise self._refusal(user, address, "unknown user" if row is None else problem or "disabled")
+        raise self._refusal(user, address, UNKNOWN_USER if row is None else problem or "disabled")
 
     def _refusal(self, user: str, address: str, problem: str) -> Rejected:
         """Records the reason for a refusal, and returns what the browser gets."""

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Mapping
 from typing import Any
 
 from raftmft.core.expectations import notices
+from raftmft.core.expectations.deadlines import TOO_FEW_FILES
 from raftmft.core.rules.triggers import FILE_LATE, FILE_MISSED
 from raftmft.features.mail.letter import Draft, Letter, Template
 from raftmft.text.display import counted
@@ -24,7 +24,7 @@ def headline_of(trigger: str, facts: Mapping[str, Any]) -> str:
         return f"File {name} has not been collected"
     if not name:
         return f"Deadlines of the expectation {expectation} could not be checked"
-    if re.match(r"only \d+ of \d+ files ", text):
+    if TOO_FEW_FILES.match(text):
         return f"Expected files {files} have not all arrived"
     return f"Expected file {files} has not arrived"
 

@@ -49,6 +49,8 @@ TARGET_INPUTS = {
     ),
     "overwrite": Input("Overwrite", "The same as choosing to replace the file.", FLAG, is_advanced=True),
 }
+TO = "to "
+"""Precedes the target in the audit record of an action. It is part of the stored format, and cannot be reworded."""
 
 
 def target_of(template: str, facts: Facts) -> str:
@@ -90,7 +92,7 @@ def check_target(options: Options) -> None:
 
 def destination(options: Options, facts: Facts) -> str:
     """Returns the destination of an action that writes a file in the cluster, for the audit log."""
-    return f"to {target_of(options['to'], facts)}"
+    return f"{TO}{target_of(options['to'], facts)}"
 
 
 def _describe(verb: str, options: Options, facts: Facts) -> str:

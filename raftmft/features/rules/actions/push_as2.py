@@ -21,7 +21,7 @@ from typing import Any
 import trio
 
 from raftmft.core.as2.commands import As2Await, As2Sending, Proof
-from raftmft.core.as2.messages import AWAITING, DELIVERED, OUT, REFUSED, SENT, UNKNOWN, Message
+from raftmft.core.as2.messages import AWAITING, DELIVERED, MESSAGE_LABEL, OUT, REFUSED, SENT, UNKNOWN, Message
 from raftmft.core.as2.terms import Terms
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.names import text_of
@@ -200,7 +200,7 @@ def _carries(message: Message, file: Event) -> bool:
 def _checked_answer(message: Message, file: Event) -> str:
     if not _carries(message, file):
         raise Failed(
-            f"AS2 message {message.id} has already delivered another version of this file; to send this "
+            f"{MESSAGE_LABEL}{message.id} has already delivered another version of this file; to send this "
             "one too, give it another name with to=, or run raftmft transfer resend",
             final=True,
         )
@@ -208,4 +208,4 @@ def _checked_answer(message: Message, file: Event) -> str:
 
 
 def _answer(message: Message) -> str:
-    return f"AS2 message {message.id} was {message.state}" + (message.detail and f": {message.explanation}")
+    return f"{MESSAGE_LABEL}{message.id} was {message.state}" + (message.detail and f": {message.explanation}")

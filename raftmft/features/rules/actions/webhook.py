@@ -18,6 +18,7 @@ from raftmft.features.rules.actions.forms import CA, LINES, Form, Input
 from raftmft.node.egress import allowed_addresses, http
 from raftmft.node.egress.errors import Failed
 from raftmft.outbound import proxy
+from raftmft.outbound.proxy import ANSWERED
 
 SECRET_BYTES = 32
 """The specification asks for 24 to 64."""
@@ -145,15 +146,15 @@ async def _perform(options: Options, job: Job) -> str:
 def _error_message(url: str, status: int, forwarder: str) -> str:
     parts = urlsplit(url)
     if status // 100 == 3:
-        return f"{parts.netloc} answered {status}; redirects are not followed, so give the final url"
+        return f"{parts.netloc}{ANSWERED}{status}; redirects are not followed, so give the final url"
     if forwarder:  # without a tunnel, the proxy's own answers look like the receiver's
         hint = {
             401: "check the proxy's credentials and those in headers=",
             403: "check that the proxy allows this host and port, and the receiver's log",
             502: "check that the proxy can reach the receiver",
         }.get(status, "see the logs of both")
-        return f"{forwarder} or {parts.netloc} behind it answered {status}; {hint}"
-    return f"{parts.netloc} answered {status}; see its log"
+        return f"{forwarder} or {parts.netloc} behind it{ANSWERED}{status}; {hint}"
+    return f"{parts.netloc}{ANSWERED}{status}; see its log"
 
 
 async def _test(options: Options, job: Job) -> str:

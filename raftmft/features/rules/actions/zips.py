@@ -16,7 +16,7 @@ import trio
 from raftmft.core.names import bytes_of
 from raftmft.core.rules.file_lists import SUBDIRECTORY
 from raftmft.features.rules.actions.base import Facts, Job, Kind, Options
-from raftmft.features.rules.actions.files import destination, probe_target, target_of
+from raftmft.features.rules.actions.files import TO, destination, probe_target, target_of
 from raftmft.features.rules.actions.forms import Form, Input
 from raftmft.features.rules.actions.publishing import RESULT_INPUTS, RESULT_OPTIONS, check_result, publishing
 from raftmft.text.file_names import name_for_saving
@@ -147,6 +147,6 @@ KINDS = {
         form=_UNZIP_FORM,
         test=_test_unzip,
         secrets=("password",),
-        destination=lambda options, facts: f"to {directory_of(options, facts)}/",
+        destination=lambda options, facts: f"{TO}{directory_of(options, facts)}/",
     ),
 }

@@ -18,7 +18,7 @@ from raftmft.core.rules.store import is_batched
 from raftmft.core.state import Refuse
 from raftmft.features.connections.endpoints import for_action
 from raftmft.features.rules import specs
-from raftmft.features.rules.actions.files import TARGET_OPTIONS, exists_of
+from raftmft.features.rules.actions.files import TARGET_OPTIONS, TO, exists_of
 from raftmft.features.rules.facts import placeholder_values
 from raftmft.features.rules.reruns.plans import Plan, Planner
 from raftmft.features.rules.reruns.runs import require_level
@@ -164,13 +164,13 @@ class ResendApi(Previews):
             target = ""
             with suppress(Failed):
                 target = "" if step in private else kind.destination(for_action(options, machine), facts)
-            if target.startswith(f"to {tree}") and not machine.namespace.sent_names.locate(f"{tree}_"):
+            if target.startswith(TO + tree) and not machine.namespace.sent_names.locate(f"{tree}_"):
                 raise Refuse(
                     Code.CONFLICT,
                     f"action {step} ({name}) writes to {tree}, which was removed; change its "
                     "to=, or choose another rule with --rule",
                 )
-            if target.startswith("to /") and name != "unzip":  # the file's name depends on the earlier steps
+            if target.startswith(f"{TO}/") and name != "unzip":  # the file's name depends on the earlier steps
                 target = target.rpartition("/")[0] + "/"
             lines.append(sanitized(f"Action {step}: {name} {target}".strip()))
         lines += [

@@ -9,6 +9,7 @@ from raftmft.core.audit.kinds import (
     FILE_REMOVED,
     GAVE_UP,
     ON_FAILURE,
+    RULE_RUN,
     SENT,
     SENT_BY,
     SKIPPED,
@@ -26,6 +27,7 @@ from raftmft.features.transfers.indexing.writer import Record, Writer
 MAX_MOVES_FOLLOWED = 16
 ADDED_TEXT = "added to batch "
 REMOVED_TEXT = "removed from batch "
+"""These two are stored in the index, where ../lineage.py finds them. They cannot be reworded."""
 _RUNNING = ""
 _OUTCOMES = {SUCCEEDED: "ok", GAVE_UP: FAILED, SKIPPED: SKIPPED, SENT: SENT}
 _WORST_FIRST = (FAILED, RETRYING, _RUNNING, SUPERSEDED, DONE)
@@ -80,8 +82,8 @@ class Actions:
         writer = self._writer
         location = record.path
         target = record.target or ""
-        if target.startswith("rule run ") and (place := writer.places.current(location)):
-            writer.step(place.upload, record, "run", location, detail=target.removeprefix("rule run "))
+        if target.startswith(RULE_RUN) and (place := writer.places.current(location)):
+            writer.step(place.upload, record, "run", location, detail=target.removeprefix(RULE_RUN))
         if (resent := Resent.parse(target)) is None or writer.columns(resent.key, "no") == (None,):
             return
         if not resent.rule:

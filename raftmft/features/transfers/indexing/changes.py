@@ -4,7 +4,22 @@ from __future__ import annotations
 
 import re
 
-from raftmft.core.audit.kinds import ALREADY_THERE, HIDDEN, SENDING_REMOVED, Failure, Recall, Unpacked
+from raftmft.core.audit.kinds import (
+    ALREADY_THERE,
+    FINAL_RENAME_REFUSED,
+    HIDDEN,
+    KEPT_VERSION,
+    NO_EFFECT,
+    PURGED_VERSION,
+    REFUSED_COMMAND,
+    REMOVED_BY_RESTORE,
+    RESTORED,
+    SENDING_REMOVED,
+    Failure,
+    Recall,
+    Unpacked,
+    with_target,
+)
 from raftmft.core.command import EXPECTED_FILES
 from raftmft.features.transfers.indexing.actions import Actions
 from raftmft.features.transfers.indexing.downloads import Downloads
@@ -13,7 +28,7 @@ from raftmft.features.transfers.indexing.uploads import Uploads
 from raftmft.features.transfers.indexing.writer import Record, Writer
 from raftmft.text.amounts import size_text
 
-_VERSION = re.compile(r"(kept|purged) version (\d+)")
+_VERSION = re.compile(rf"({KEPT_VERSION}|{PURGED_VERSION})(\d+)")
 
 
 def is_of_rule(record: Record) -> bool:
@@ -88,9 +103,9 @@ class Changes:
         """Handles `remove`."""
         location = record.path if is_of_rule(record) else record.location
         self._writer.session(record).writes.pop(record.path, None)
-        if record.outcome.startswith("no effect") or (place := self._places.current(location)) is None:
+        if record.outcome.startswith(NO_EFFECT) or (place := self._places.current(location)) is None:
             return
-        if record.outcome.startswith("its final rename was refused"):
+        if record.outcome.startswith(FINAL_RENAME_REFUSED):
             self._uploads.final_rename_refused(record, place.upload)
             self._writer.leave(record, place, "discarded", location, record.outcome)
         else:
@@ -101,7 +116,7 @@ class Changes:
         if not record.path or (place := self._places.last(record.location)) is None:
             return
         failure = Failure.parse(record.outcome)
-        is_rename = failure.detail.startswith("rename to ")
+        is_rename = failure.detail.startswith(with_target("rename", ""))
         if (is_rename and self._uploads.rename_failed(record, place.upload, failure)) or not place.is_gone:
             self._writer.step(place.upload, record, "refused", record.location, detail=record.outcome)
 
@@ -109,15 +124,15 @@ class Changes:
         """Handles `retention`, whose paths are locations."""
         outcome = record.outcome
         location = record.path
-        if outcome.startswith("refused "):
+        if outcome.startswith(REFUSED_COMMAND):
             if not self._uploads.refused_by_retention(record):
                 self._writer.note(record, "protected", True)
-        elif outcome.startswith("restored") and record.target:
+        elif outcome.startswith(RESTORED) and record.target:
             self._restored(record, record.target)
         elif (recall := Recall.parse(outcome)) is not None:
             self._recalled(record, recall)
         elif (version := _VERSION.match(outcome)) is not None:
-            self._version(record, version[1], version[2])
+            self._version(record, "kept" if version[1] == KEPT_VERSION else "purged", version[2])
         elif (place := self._places.current(location)) is None:
             return
         elif outcome == "expired":
@@ -125,8 +140,8 @@ class Changes:
         elif outcome == "archived" and record.target:
             self._move(record, place, "archived", location, record.target)
         elif outcome.startswith(SENDING_REMOVED):
-            self._writer.leave(record, place, "sending deleted", location, outcome.removeprefix("removed "))
-        elif outcome.startswith("removed by a restore"):
+            self._writer.leave(record, place, "sending deleted", location, outcome.partition(" ")[2])
+        elif outcome.startswith(REMOVED_BY_RESTORE):
             self._writer.leave(record, place, "discarded", location, f"it was {outcome}")
 
     def tree_removed(self, record: Record, tree: str) -> None:

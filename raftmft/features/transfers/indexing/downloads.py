@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from raftmft.core.audit.kinds import Failure
-from raftmft.core.fs.opens import IN_ARCHIVE, UNKNOWN, opened_at
+from raftmft.core.audit.kinds import FOR_CHECKSUM, Failure
+from raftmft.core.fs.opens import CHECKSUM, CONNECTION_LOST, IN_ARCHIVE, INCOMPLETE, UNKNOWN, opened_at
 from raftmft.features.transfers.indexing.failures import ENDING, REPORT, Failures
 from raftmft.features.transfers.indexing.sessions import MAX_OPEN, bounded
 from raftmft.features.transfers.indexing.values import DOWNLOAD, OK
@@ -16,9 +16,9 @@ MAX_SEGMENTS = 64
 SEGMENTS_MS = 86_400_000
 """A download in several parts takes the place of the user's incomplete reads of the file during this period."""
 _ENDINGS = {
-    "incomplete": Failure("", "the client closed the file after reading {part}"),
-    "connection lost": Failure("connection lost", "interrupted after {part}"),
-    "finish unknown": Failure("connection lost", "the node failed, so it is unknown whether the download finished"),
+    INCOMPLETE: Failure("", "the client closed the file after reading {part}"),
+    CONNECTION_LOST: Failure("connection lost", "interrupted after {part}"),
+    UNKNOWN: Failure("connection lost", "the node failed, so it is unknown whether the download finished"),
 }
 _OTHER_ENDING = Failure("error", "failed after {part}")
 
@@ -53,7 +53,7 @@ class Downloads:
                 record.location,
                 place.upload if place else 0,
                 record.size,
-                "checksum" not in record.outcome,
+                record.outcome != FOR_CHECKSUM,
                 record.no,
                 record.time,
                 opened_at(record.outcome),
@@ -96,7 +96,7 @@ class Downloads:
             )
         elif not was_open:
             writer.db.execute("DELETE FROM archived WHERE session = ? AND path = ?", (record.session, record.path))
-        if not read.is_download or record.outcome in ("checksum", IN_ARCHIVE):  # an archive's end has another record
+        if not read.is_download or record.outcome in (CHECKSUM, IN_ARCHIVE):  # an archive's end has another record
             return
         row = record._replace(size=record.size if read.size is None else read.size)
         columns = {"upload": read.upload, "took_records": record.no - read.no, "took_ms": record.time - read.time}

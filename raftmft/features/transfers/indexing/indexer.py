@@ -16,13 +16,17 @@ from functools import partial
 from raftmft.core.audit.kinds import (
     ACTION,
     CLIENT,
+    CONFIG_SET,
     DOWNLOAD_FAILED,
+    FEATURE_LEVEL,
     LOCATIONS,
     OPERATION_FAILED,
     PROTOCOL,
     PULL,
     SHARE_LINK,
+    TO_WRITE,
     UPLOAD_FAILED,
+    USER_ADD,
     UserRenamed,
 )
 from raftmft.core.command import RELEASE_0_5
@@ -40,11 +44,11 @@ from raftmft.text.temporary_names import TemporaryNames
 NONSENSE = (ValueError, TypeError, LookupError, AttributeError, OverflowError, struct.error)
 """What an unexpected value in a record or in the file can cause."""
 _ADMIN = re.compile(
-    rf"feature level (?P<level>\d+)|config set {re.escape(TEMPORARY_KEY)}=(?P<names>.*)"
+    rf"{FEATURE_LEVEL}(?P<level>\d+)|{CONFIG_SET}{re.escape(TEMPORARY_KEY)}=(?P<names>.*)"
     r"|(?P<tree>user|folder) remove (?P<name>[^:]+)",
     re.DOTALL,
 )
-_ADDED = re.compile(r"user add ([^:]+)")
+_ADDED = re.compile(rf"{USER_ADD}([^:]+)")
 
 
 class Indexer:
@@ -131,7 +135,7 @@ class Indexer:
 
     def _open(self, record: Record) -> None:
         self._learn_mount(record)
-        (self._uploads if record.outcome.endswith("to write") else self._downloads).opened(record)
+        (self._uploads if record.outcome == TO_WRITE else self._downloads).opened(record)
 
     def _learn_mount(self, record: Record) -> None:
         if record.session is not None and (record.kind == "open" or record.label):

@@ -6,44 +6,37 @@ timeline finds its links by looking up the file's location and the directories a
 
 from __future__ import annotations
 
-import re
 import sqlite3
 
 from raftmft.core.identity.access.private_storage import STORAGE_NAME
+from raftmft.core.links.records import CHANGE_RECORD, CREATED, INCLUDES, RECIPIENTS_TERM, SELECTION_TERM, USE_RECORD
 from raftmft.features.transfers.indexing.places import MAX_DEPTH
 from raftmft.features.transfers.indexing.writer import Record, Writer
 
 MAX_LINKS = 100
 """The number of links that one timeline follows."""
-_USE = re.compile(
-    r"(?:ok: )?link \d+(?: upload| download \d+(?: of \d+)?|: unfinished download repeated)"
-    r'(?: from "(?P<name>[^"]*)")?(?: by (?P<email>\S+))?'
-)
-_CHANGE = re.compile(r"link (\d+) (created: share|includes|sent|withdrawn|extended|revoked|expired|deleted)\b(.*)")
-_SELECTION = re.compile(r", [\d,]+ entr(y|ies) selected")
-_RECIPIENTS = re.compile(r", sent to ([^,]*)")
 
 
 def link_recorded(writer: Writer, record: Record) -> None:
     """Handles `share_link`."""
-    if use := _USE.fullmatch(record.outcome):  # the login has no name, and cuts a long address
+    if use := USE_RECORD.fullmatch(record.outcome):  # the login has no name, and cuts a long address
         writer.db.execute(
             "UPDATE sessions SET email = ?, name = ? WHERE id = ?",
             (use["email"], use["name"], writer.client_of(record)),
         )
-    elif change := _CHANGE.fullmatch(record.outcome):
+    elif change := CHANGE_RECORD.fullmatch(record.outcome):
         link, verb, rest = change.groups()
-        is_new = verb.startswith("created")
-        if verb == "includes" or (is_new and not _SELECTION.search(rest)):
+        is_new = verb.startswith(CREATED)
+        if verb == INCLUDES or (is_new and not SELECTION_TERM.search(rest)):
             writer.db.execute(
                 "INSERT OR IGNORE INTO shares VALUES (?,?,?)", (record.location.rstrip("/"), record.idx, int(link))
             )
-        if verb == "includes":
+        if verb == INCLUDES:
             return
         if not is_new:
             what = "link changed"
             detail = f"{link} {'' if verb == 'expired' else 'was '}{verb}{rest}"
-        elif recipients := _RECIPIENTS.search(rest):
+        elif recipients := RECIPIENTS_TERM.search(rest):
             what = "sent"
             detail = f"{', '.join(recipients[1].split())} through link {link}"
         else:

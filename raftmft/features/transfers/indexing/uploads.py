@@ -5,10 +5,12 @@ from __future__ import annotations
 import re
 from typing import NamedTuple
 
+from raftmft.core.audit import kinds
 from raftmft.core.audit.kinds import Failure, PullOrigin
 from raftmft.core.command import EXPECTED_FILES, RELEASE_0_4
 from raftmft.core.fs.block_rollback import ROLLED_BACK
 from raftmft.core.fs.fresh_uploads import FRESH_MS
+from raftmft.core.outcome import EXISTS_SUFFIX
 from raftmft.core.protocols import FTPS
 from raftmft.features.transfers.indexing.failures import ENDING, REFUSAL, REPORT, Failures
 from raftmft.features.transfers.indexing.places import Place, mark_of
@@ -18,8 +20,8 @@ from raftmft.features.transfers.indexing.writer import Record, Scan, Writer, lab
 from raftmft.text.amounts import size_text
 
 NOT_RECORDED = "the file was opened but never stored; the cause was not recorded"
-_HELD = re.compile(r"held as \d+ for (.*)", re.DOTALL)
-_REFUSED = ("refused by ", "quarantined by ", "not inspected by ")
+_HELD = re.compile(rf"{kinds.HELD_AS}\d+ for (.*)", re.DOTALL)
+_REFUSED = (kinds.REFUSED_BY, kinds.QUARANTINED_BY, kinds.NOT_INSPECTED_BY)
 _UPLOAD_COMMANDS = (
     "BeginUpload",
     "Publish",
@@ -135,7 +137,7 @@ class Uploads:
 
     def refused_by_retention(self, record: Record) -> bool:
         """Handles a `retention` record of a refusal, whose path is a location. Returns whether it was of an upload."""
-        command, _, detail = record.outcome.removeprefix("refused ").partition(": ")
+        command, _, detail = record.outcome.removeprefix(kinds.REFUSED_COMMAND).partition(": ")
         if command not in _UPLOAD_COMMANDS or record.session is None:
             return False
         path = self._writer.mounts.path(record.user, record.path)
@@ -163,7 +165,7 @@ class Uploads:
         writer = self._writer
         outcome = record.outcome
         location = record.location
-        if outcome.startswith("attributes"):
+        if outcome == kinds.ATTRIBUTES_SET_WHILE_HELD:
             return
         if (held := _HELD.fullmatch(outcome)) is not None:
             self._close(record, may_have_moved=True)
@@ -213,7 +215,7 @@ class Uploads:
         if not rows or record.path in self._writer.session(record).writes:
             return None
         name = record.path.rpartition("/")[2]
-        is_verdict = not record.outcome.endswith(" while held")
+        is_verdict = not record.outcome.endswith(kinds.WHILE_HELD)
         rows = [
             row for row in rows if row[2].rpartition("/")[2] == name and (row[3] == record.session or not is_verdict)
         ]
@@ -222,19 +224,19 @@ class Uploads:
     def _decided(self, record: Record, no: int, location: str) -> None:
         writer = self._writer
         outcome = record.outcome
-        if outcome == "renamed while held":
+        if outcome == kinds.RENAMED_WHILE_HELD:
             path = record.target or record.path
             target = writer.mounts.label(record.user, path) or f"/{record.user}{path}"
             self._db.execute("UPDATE pending SET path = ?, location = ? WHERE no = ?", (path, target, no))
             writer.step(no, record, "renamed pending", target, source=location)
             self.renamed(record, no, location, target)
             return
-        if outcome.startswith("still held: "):
-            writer.change(no, detail=f"waiting for inspection: {outcome.removeprefix('still held: ')}")
-            writer.step(no, record, "undecided", location, detail=outcome.removeprefix("still held: "))
+        if outcome.startswith(kinds.STILL_HELD):
+            writer.change(no, detail=f"waiting for inspection: {outcome.removeprefix(kinds.STILL_HELD)}")
+            writer.step(no, record, "undecided", location, detail=outcome.removeprefix(kinds.STILL_HELD))
             return
         self._db.execute("DELETE FROM pending WHERE no = ?", (no,))
-        if outcome.startswith(("accepted", "released")):
+        if outcome.startswith((kinds.ACCEPTED, kinds.RELEASED)):
             writer.step(no, record, "accepted", location, detail=outcome)
             writer.note(record, "released", no)
         elif outcome.startswith(_REFUSED):
@@ -243,7 +245,7 @@ class Uploads:
             writer.note(record, "scan", _rejection(record))
             writer.attach_scan(no, record, location)
         else:
-            reason = "scan result" if outcome.startswith("dropped by") else "error"
+            reason = "scan result" if outcome.startswith(kinds.DROPPED_BY) else "error"
             writer.change(no, record, result=FAILED, reason=reason, detail=outcome)
             writer.step(no, record, "dropped", location, detail=outcome)
 
@@ -285,7 +287,7 @@ class Uploads:
             else "retention"
             if self._writer.take_note(record, "protected")
             else "exists"
-            if record.outcome.endswith(" exists")
+            if record.outcome.endswith(EXISTS_SUFFIX)
             else "permission"
         )
         self._writer.change(
@@ -391,5 +393,5 @@ class Uploads:
 
 
 def _rejection(record: Record) -> Scan:
-    quarantine = record.target if record.outcome.startswith("quarantined") else None
+    quarantine = record.target if record.outcome.startswith(kinds.QUARANTINED_BY) else None
     return Scan(record.no, "rejected", record.outcome, record.path, quarantine, mark_of(record.digest))

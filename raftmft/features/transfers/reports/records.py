@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from raftmft.core.audit.kinds import PULL, PullOrigin
+from raftmft.core.audit.kinds import AS_OF_INDEX, PULL, PullOrigin
 from raftmft.core.audit.log import AuditLog
 from raftmft.core.audit.query import AuditQuery, Record
 from raftmft.core.fs.fresh_uploads import FRESH_MS
@@ -78,7 +78,7 @@ def _open(audit: AuditLog, transfer: Transfer, end: Record) -> list[Record]:
     opens = AuditQuery(transfer.user, "open", end["path"], after=end["session"] or 0, before=end["index"] + 1)
     wanted = (end["session"], end["path"], end["digest"], transfer.size)
     for record in audit.records(opens, backward=True):
-        is_download = record["outcome"] == "ok" or record["outcome"].startswith("ok, as of")
+        is_download = record["outcome"] == "ok" or record["outcome"].startswith(AS_OF_INDEX)
         if is_download and (record["session"], record["path"], record["digest"], record["size"]) == wanted:
             return [record]
     return []

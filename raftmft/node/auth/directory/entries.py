@@ -8,6 +8,7 @@ from contextlib import suppress
 
 from raftmft.core.identity.credentials.key_restrictions import parse_key_line
 from raftmft.core.identity.credentials.saslprep import composed
+from raftmft.core.identity.refusals import UNKNOWN_USER
 from raftmft.core.identity.users import MAX_KEYS
 from raftmft.core.state import Refuse
 from raftmft.errors import NotApplied
@@ -48,7 +49,7 @@ class Entry:
     """For administrators: what the server hides, so that a login without a bind cannot be checked."""
 
 
-NOBODY = Entry(problem="unknown user")
+NOBODY = Entry(problem=UNKNOWN_USER)
 SEVERAL = Entry(problem="several entries have this name")
 
 

@@ -21,6 +21,7 @@ from urllib.parse import unquote_to_bytes
 
 from raftmft.core.audit.formats import iso
 from raftmft.core.identity.access.fields import REQUEST, SHARE
+from raftmft.core.identity.access.permissions import QUOTA_AMOUNTS
 from raftmft.core.links.identities import MAX_NAME_CHARS
 from raftmft.core.links.recipient_limits import MAX_FILES_AT_ONCE, MAX_NAMES_AT_ONCE, OWN_USED_UP, RECIPIENTS_ONLY
 from raftmft.core.links.records import UNAVAILABLE, USED_UP
@@ -332,7 +333,7 @@ def _for_visitor() -> Iterator[None]:
         if refusal.code == https_logins.UNAVAILABLE:
             raise HttpError(503, str(refusal), "unavailable") from None
         if refusal.code == Code.QUOTA:
-            amounts = "".join(re.findall(r": at least \d+ bytes are needed and \d+ are free", str(refusal)))
+            amounts = "".join(QUOTA_AMOUNTS.findall(str(refusal)))
             raise HttpError(
                 507, f"the recipient has no space for this file{amounts}; tell the sender of the link", "quota"
             ) from None
