@@ -43,6 +43,8 @@ BLOCK_BYTES = 64 << 10
 WRITE_BYTES = 4096
 """A block is compared in parts of this size, and only those that differ are written."""
 SUM_BYTES = 32
+_CRC = struct.Struct("<I")
+_BLOCK_NUMBER_BYTES = 4
 _HEAD = MAGIC + struct.pack("<I", VERSION)
 SUMS_OFFSET = len(_HEAD)
 _RECORD = struct.Struct("<QQ32s")
@@ -89,7 +91,7 @@ class Checkpoint:
 
     def matches(self, block: int, data: bytes) -> bool:
         """Returns whether `data` is the content of this block."""
-        return blake3(data).digest() == self.sums[block * SUM_BYTES : (block + 1) * SUM_BYTES]
+        return blake3(data).digest() == _sum_at(self.sums, block)
 
     def read(self, fd: int, block: int) -> bytes:
         """Returns a block of the copy or the state file, unverified. An unreadable block is returned empty."""
@@ -107,20 +109,20 @@ class Checkpoint:
         If either the record or the sums are damaged, the copy is hashed and compared with the other.
         """
         record = _read_checked(self.folder / "record")
-        root = b""
+        recorded_root = b""
         stored = bytearray(content_of(self.sums_path)[SUMS_OFFSET:])
         if record is not None:
-            self.index, size_bytes, root = _RECORD.unpack_from(record)
+            self.index, size_bytes, recorded_root = _RECORD.unpack_from(record)
             self.sums = stored
-            self._change(size_bytes, dict(_NEW_SUM.iter_unpack(record[_RECORD.size :])))
-            if self.root == root:
+            self._set_sums(size_bytes, dict(_NEW_SUM.iter_unpack(record[_RECORD.size :])))
+            if self.root == recorded_root:
                 return True
-        if (root or stored) and self.path.exists():
+        if (recorded_root or stored) and self.path.exists():
             self.hash_file(self.path)
-            if self.root == (root or blake3(stored).digest()):
+            if self.root == (recorded_root or blake3(stored).digest()):
                 self.seal(index_of(str(self.path)))
                 return True
-        self._change(0, {})
+        self._set_sums(size_bytes=0, new_sums={})
         return False
 
     def reconcile(self, state: Path, blocks: Iterable[int]) -> bool:
@@ -135,12 +137,13 @@ class Checkpoint:
             for block in sorted({*blocks, *self.unfinished}):
                 if block not in self.blocks:
                     continue
-                ours, theirs = self.read(copy, block), self.read(live, block)
-                if not self.matches(block, ours):
-                    if not self.matches(block, theirs):
+                in_copy = self.read(copy, block)
+                in_live = self.read(live, block)
+                if not self.matches(block, in_copy):
+                    if not self.matches(block, in_live):
                         return False
                     to_copy.append(block)
-                elif ours != theirs:
+                elif in_copy != in_live:
                     to_live.append(block)
             self.transfer(copy, live, to_live)
             self.transfer(live, copy, to_copy)
@@ -162,7 +165,7 @@ class Checkpoint:
     def changes(self) -> list[int] | None:
         """Returns the blocks in which the state file may differ, or None if it may differ anywhere."""
         data = _read_checked(self.folder / "changes")
-        return None if data is None else list(struct.unpack(f"<{len(data) // 4}I", data))
+        return None if data is None else list(struct.unpack(f"<{len(data) // _BLOCK_NUMBER_BYTES}I", data))
 
     def list_changes(self, blocks: Collection[int]) -> None:
         """Durably replaces the result of `changes`."""
@@ -185,13 +188,13 @@ class Checkpoint:
         size_bytes = os.fstat(live).st_size
         kept = min(size_bytes, self.size_bytes) // BLOCK_BYTES
         changed = [*sorted(block for block in blocks if block < kept), *blocks_in(size_bytes)[kept:]]
-        sync(live, self.folder)
-        new_sums = {block: _sum_of(live, block) for block in changed}
+        sync(live, self.folder)  # before the record: a crash may then have to complete the copy from this file
+        new_sums = {block: _hash_block(live, block) for block in changed}
         verify()
         after = Checkpoint(self.folder)
         after.index = index
         after.sums = self.sums.copy()
-        after._change(size_bytes, new_sums)
+        after._set_sums(size_bytes, new_sums)
         with opened(self.path) as copy:
             if size_bytes > self.size_bytes:
                 os.posix_fallocate(copy, self.size_bytes, size_bytes - self.size_bytes)
@@ -201,17 +204,17 @@ class Checkpoint:
                     "free some space on this disk",
                     self.folder,
                 )
-            record = content_of(self.folder / "record")
+            old_record = content_of(self.folder / "record")
             try:
                 after._write_record(new_sums)
             except OSError as error:
-                if error.errno in NO_ROOM and content_of(self.folder / "record") == record:
+                if error.errno in NO_ROOM and content_of(self.folder / "record") == old_record:
                     self._discard_redo()
                     raise
                 raise disk_failure(self.folder, error) from error
             self.index = index
-            self._change(size_bytes, new_sums)
-            try:
+            self._set_sums(size_bytes, new_sums)
+            try:  # The copy is overwritten only now that the record is durable. Until then, it was the old checkpoint.
                 self.transfer(live, copy, changed)
                 self._finish()
             except OSError as error:
@@ -225,19 +228,15 @@ class Checkpoint:
         with opened(state) as live, opened(self.path) as copy:
             sync(live, state)
             sync_folder(state.parent)
-            before = self.sums if os.fstat(copy).st_size == self.size_bytes else b""
+            old_sums = self.sums if os.fstat(copy).st_size == self.size_bytes else b""
             self._hash(live)
             self._remove("record", "sums")
-            self.transfer(
-                live,
-                copy,
-                (
-                    block
-                    for block in self.blocks
-                    if block in self.unfinished
-                    or not before.startswith(self.sums[block * SUM_BYTES : (block + 1) * SUM_BYTES], block * SUM_BYTES)
-                ),
-            )
+            differing = [
+                block
+                for block in self.blocks
+                if block in self.unfinished or _sum_at(old_sums, block) != _sum_at(self.sums, block)
+            ]
+            self.transfer(live, copy, differing)
         self.seal(index_of(str(state)))
 
     def unseal(self) -> None:
@@ -256,7 +255,7 @@ class Checkpoint:
             os.ftruncate(copy, self.size_bytes)
             sync(copy, self.path)
         self.index = index
-        self._change(self.size_bytes, {})
+        self._set_sums(self.size_bytes, {})
         OsDisk().create(str(self.sums_path), _HEAD + self.sums).close()
         self._write_record({})
         sync_folder(self.folder.parent)
@@ -294,11 +293,13 @@ class Checkpoint:
         self.size_bytes = os.fstat(fd).st_size
         self.sums = bytearray()
         for block in self.blocks:
-            self.sums += _sum_of(fd, block)
+            self.sums += _hash_block(fd, block)
         self.root = blake3(self.sums).digest()
 
-    def _change(self, size_bytes: int, new_sums: dict[int, bytes]) -> None:
-        self.size_bytes, self.unfinished = size_bytes, set(new_sums)
+    def _set_sums(self, size_bytes: int, new_sums: dict[int, bytes]) -> None:
+        """Resizes the list of sums and replaces those in `new_sums`, whose blocks become the unfinished ones."""
+        self.size_bytes = size_bytes
+        self.unfinished = set(new_sums)
         length = len(self.blocks) * SUM_BYTES
         del self.sums[length:]
         self.sums += bytes(length - len(self.sums))
@@ -411,7 +412,11 @@ def disk_failure(name: Path, error: Exception) -> StateFailed:
     return StateFailed(f"{name} cannot be written ({error}): {remedy}, then start the node")
 
 
-def _sum_of(fd: int, block: int) -> bytes:
+def _sum_at(sums: bytes | bytearray, block: int) -> bytes | bytearray:
+    return sums[block * SUM_BYTES : (block + 1) * SUM_BYTES]
+
+
+def _hash_block(fd: int, block: int) -> bytes:
     return blake3(os.pread(fd, BLOCK_BYTES, block * BLOCK_BYTES)).digest()
 
 
@@ -454,16 +459,16 @@ def content_of(path: Path) -> bytes:
 
 
 def _write_checked(path: Path, body: bytes) -> None:
-    OsDisk().create(str(path), _HEAD + struct.pack("<I", zlib.crc32(_HEAD + body)) + body).close()
+    OsDisk().create(str(path), _HEAD + _CRC.pack(zlib.crc32(_HEAD + body)) + body).close()
 
 
 def _read_checked(path: Path) -> bytes | None:
     """Returns the body of a file, or None if the file is missing or damaged."""
     data = content_of(path)
     head = data[: len(_HEAD)]
-    crc = data[len(_HEAD) : len(_HEAD) + 4]
-    body = data[len(_HEAD) + 4 :]
-    if not head.startswith(MAGIC) or crc != struct.pack("<I", zlib.crc32(head + body)):
+    crc = data[len(_HEAD) : len(_HEAD) + _CRC.size]
+    body = data[len(_HEAD) + _CRC.size :]
+    if not head.startswith(MAGIC) or crc != _CRC.pack(zlib.crc32(head + body)):
         return None
     if head != _HEAD:
         raise CorruptFile(

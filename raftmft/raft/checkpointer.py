@@ -38,6 +38,7 @@ PATIENCE_S = 0.01
 MAX_PATIENCE_S = 0.5
 """How long it waits when the WAL is large or a checkpoint keeps failing."""
 LAST_PATIENCE_S = 2.0
+"""How long the last checkpoint before a stop waits."""
 WARN_EVERY_S = 60.0
 MAX_AGE_S = 3600.0
 """Changes are saved after this time even if the log is short, so that they do not depend on the log for long."""
@@ -49,7 +50,7 @@ REPLAY_S = 0.5
 """A checkpoint is worthwhile once the entries after the last one have taken this long to apply."""
 QUIET_WORK_S = 0.005
 BUSY_FACTOR = 20
-"""If applying has taken more than QUIET_WORK_S since the last look, those entries must also have taken this many times
+"""If applying has taken more than QUIET_WORK_S since the last check, those entries must also have taken this many times
 as long as the last checkpoint. This limits what the checkpoints cost a busy member.
 """
 VERIFY_EVERY_S = 10.0
@@ -59,7 +60,7 @@ _RESET_POLL_S = 0.01
 _TEMPORARY = (*NO_ROOM, errno.EMFILE, errno.ENFILE)
 
 readers_awaited = threading.Event()
-"""Set while a read transaction holds up a checkpoint or a large WAL. Throttled walks do not rest meanwhile."""
+"""Set while a read transaction holds up a checkpoint or a large WAL. Throttled walks do not pause meanwhile."""
 
 
 class StoredMachine(Protocol):
@@ -121,6 +122,7 @@ class Checkpointer:
         self._saved_at = self._verified_at = trio.current_time()
         self._warned_at = float("-inf")
         self._saved_work_s = self._seen_work_s = 0.0
+        """`Compaction.work_s` at the last attempt to save, and at the last call of `is_worthwhile`."""
         self._save_took_s = 0.0
 
     @property
@@ -146,18 +148,19 @@ class Checkpointer:
     async def is_worthwhile(self) -> bool:
         """Whether a checkpoint would shorten the start after a crash, and no reader would hold it up.
 
-        Call it at each look while it `has_long_replay`. Raises Postponed or StateFailed.
+        Call it at each check while it `has_long_replay`. Raises Postponed or StateFailed.
         """
         work_s = self._driver.compaction.work_s
         is_busy = work_s - self._seen_work_s > QUIET_WORK_S
         self._seen_work_s = work_s
-        if not self.has_long_replay() or (is_busy and work_s - self._saved_work_s < BUSY_FACTOR * self._save_took_s):
+        is_too_costly = is_busy and work_s - self._saved_work_s < BUSY_FACTOR * self._save_took_s
+        if not self.has_long_replay() or is_too_costly:
             return False
         async with self._lock:
             return await self._drain(PATIENCE_S)
 
     def suspect(self, blocks: Iterable[int]) -> None:
-        """Has these blocks verified and repaired soon."""
+        """Schedules these blocks to be verified and repaired soon."""
         self._suspects.update(blocks)
 
     def close(self) -> None:
@@ -165,7 +168,7 @@ class Checkpointer:
         self._file.close()
 
     async def run(self) -> None:
-        """Flushes and verifies until it is cancelled. Raises StateFailed, also if another caller has met it."""
+        """Flushes and verifies until it is cancelled. Raises StateFailed, also if it occurred in another method."""
         seen = self.machine.applied
 
         def has_work() -> bool:
@@ -258,6 +261,7 @@ class Checkpointer:
                 return False
             with trio.CancelScope(shield=True):
                 await self._step(old.close)  # its descriptors have deferred the slow deletion of the old files
+            # Until the restarted journal is durable, a crash needs the old checkpoint.
             while not self._driver.compaction.is_base_durable:
                 await trio.sleep(_RESET_POLL_S)
             try:
@@ -273,20 +277,22 @@ class Checkpointer:
     async def _flush(self) -> None:
         async with self._lock:
             is_large = self._file.wal_bytes > state_file.LARGE_WAL_BYTES
-            if not await self._drain(MAX_PATIENCE_S if is_large else PATIENCE_S) and is_large:
+            is_drained = await self._drain(MAX_PATIENCE_S if is_large else PATIENCE_S)
+            if is_large and not is_drained:
                 readers_awaited.set()
                 self._warn(f"a long read of the state has let its WAL grow to {self._file.wal_bytes >> 20} MiB")
 
     async def _drain(self, patience_s: float) -> bool:
+        """Flushes the whole WAL, and pauses `apply` for the last part. Returns False if a reader prevents that."""
         for _ in range(2):  # the second pass takes what was written during the first, and so shortens the pause
             if not await self._step(partial(self._file.flush, patience_s)):
                 return False
         readers_awaited.clear()
-        self._driver.alter(lambda replica: replica.pause_apply(True))
+        self._driver.alter(lambda replica: replica.pause_apply(is_paused=True))
         try:
-            return await self._step(partial(self._file.drain, patience_s, self.truncates_wal))
+            return await self._step(partial(self._file.drain, patience_s, truncates=self.truncates_wal))
         finally:
-            self._driver.alter(lambda replica: replica.pause_apply(False))
+            self._driver.alter(lambda replica: replica.pause_apply(is_paused=False))
 
     async def _verify(self) -> None:
         async with self._lock:

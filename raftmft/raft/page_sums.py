@@ -30,6 +30,7 @@ class PageSums:
         self._scanned = 0
         self._in_wal: Versions = {}
         self._in_file: dict[int, int] = {}
+        """The CRC of each page whose last known version is in the file."""
         self._unscrubbed: list[int] = []
 
     def __len__(self) -> int:
@@ -68,7 +69,7 @@ class PageSums:
 
     def _mark_flushed(self, flushed: int) -> None:
         self._in_file.update({page: crc for page, (frame, crc) in self._in_wal.items() if frame < flushed})
-        self._in_wal = {page: version for page, version in self._in_wal.items() if version[0] >= flushed}
+        self._in_wal = {page: (frame, crc) for page, (frame, crc) in self._in_wal.items() if frame >= flushed}
 
     def _verify(self, pages: Collection[int]) -> None:
         size = self._wal.page_bytes

@@ -18,6 +18,7 @@ from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
 from functools import partial
 from pathlib import Path
+from typing import NamedTuple
 
 from raftmft.core.machine.database import FORMAT_VERSION, discard_side_files, open_reader
 from raftmft.logs.lines import fields
@@ -35,6 +36,14 @@ CHECKED_BYTES = 16 << 20
 """This much of the file is verified after every crash, so a small state is verified completely."""
 _READER_POLL_S = 0.002
 _MAX_LOCKED_POLLS = 250
+
+
+class _WalStatus(NamedTuple):
+    """The WAL's salt, and the numbers of its committed and of its flushed frames."""
+
+    salt: bytes
+    frames: int
+    flushed: int
 
 
 class StateFile:
@@ -55,7 +64,8 @@ class StateFile:
         """Whether the checkpoint has damage that only the next checkpoint can repair."""
         self.wal_bytes = 0
         """The used size of the WAL at the last flush."""
-        self._unnoted: set[int] = set()
+        self._unrecorded: set[int] = set()
+        """The pages of the frames beyond the fence."""
         self._fence = open_reader(str(path))
         self._next_fence = open_reader(str(path))
         _begin(self._fence)
@@ -99,53 +109,53 @@ class StateFile:
 
     def flush(self, patience_s: float) -> bool:
         """Flushes what is committed now, while the writer continues. Returns False if a reader prevents that."""
-        salt, frames, _ = self._measure()
+        status = self._flush_to_fence()
         deadline = time.monotonic() + patience_s
-        while self._advance() < frames and self._frames.salt() == salt:
+        while self._advance_fence() < status.frames and self._frames.salt() == status.salt:
             if time.monotonic() >= deadline:
                 return False
             time.sleep(_READER_POLL_S)
         return True
 
-    def drain(self, patience_s: float, truncates: bool = False) -> bool:
+    def drain(self, patience_s: float, *, truncates: bool = False) -> bool:
         """Flushes the whole WAL and lets it restart. The writer must pause meanwhile.
 
         Returns whether the file now contains the whole state. It then stays unchanged until the next flush.
         """
         # A transaction that begins after a complete flush does not use the WAL, so the fence moves once more.
-        if not self.flush(patience_s) or self._advance() != self._measure()[1]:
+        if not self.flush(patience_s) or self._advance_fence() != self._flush_to_fence().frames:
             return False
-        is_large = truncates or os.fstat(self._wal).st_size > LARGE_WAL_BYTES
+        must_truncate = truncates or os.fstat(self._wal).st_size > LARGE_WAL_BYTES
         self._db.execute(f"PRAGMA busy_timeout={round(patience_s * 1000)}").fetchall()
-        self._db.execute(f"PRAGMA wal_checkpoint({'TRUNCATE' if is_large else 'RESTART'})").fetchall()
-        if is_large:
+        self._db.execute(f"PRAGMA wal_checkpoint({'TRUNCATE' if must_truncate else 'RESTART'})").fetchall()
+        if must_truncate:
             _touch(self._db)
         return True
 
-    def _advance(self) -> int:
+    def _advance_fence(self) -> int:
         """Moves the fence to the last commit and flushes up to it. Returns how many frames are flushed."""
         try:
             _begin(self._next_fence)
-            self.wal_bytes = self._measure()[1] * self._frames.frame_bytes
-            self._note(self._unnoted)
-            self._unnoted = set()
+            self.wal_bytes = self._flush_to_fence().frames * self._frames.frame_bytes
+            self._record_changes(self._unrecorded)  # first: a start after a crash restores only the listed blocks
+            self._unrecorded = set()
             self._fence, self._next_fence = self._next_fence, self._fence
         finally:
             self._next_fence.rollback()
-        return self._measure()[2]
+        return self._flush_to_fence().flushed
 
-    def _measure(self) -> tuple[bytes, int, int]:
-        """Flushes up to the fence and verifies new frames. Returns the salt, and the committed and flushed frames."""
+    def _flush_to_fence(self) -> _WalStatus:
+        """Flushes up to the fence, and verifies the new frames."""
         while True:  # the WAL restarts at most once behind the same fence
             salt = self._frames.salt()
             frames, flushed = _flush(self._db)
             if salt == self._frames.salt():
                 break
         with self._reporting_damage():
-            self._unnoted.update(self.sums.follow(salt, frames, flushed))
-        return salt, frames, flushed
+            self._unrecorded.update(self.sums.follow(salt, frames, flushed))
+        return _WalStatus(salt, frames, flushed)
 
-    def _note(self, pages: Iterable[int]) -> None:
+    def _record_changes(self, pages: Iterable[int]) -> None:
         """Records that these pages are about to be overwritten. Those beyond the checkpoint's end need no record."""
         per_block = BLOCK_BYTES // self._page_bytes
         end = self.checkpoint.size_bytes // self._page_bytes
@@ -154,8 +164,8 @@ class StateFile:
             if 0 < page <= end:
                 block, bit = divmod(page - 1, per_block)
                 known = self.changed.get(block, 0)
-                if not known >> bit & 1:
-                    masks[block] = masks.get(block, known) | 1 << bit
+                if not known & (1 << bit):
+                    masks[block] = masks.get(block, known) | (1 << bit)
         self.verify(masks)  # a new page inherits the damage of the old one, and this is the last chance to see it
         if self.is_listing and not masks.keys() <= self.changed.keys():
             self.checkpoint.list_changes(self.changed.keys() | masks.keys())
@@ -182,7 +192,7 @@ class StateFile:
     def verify_all(self) -> None:
         """Checks the whole state, including the WAL."""
         try:
-            self._measure()
+            self._flush_to_fence()
         finally:  # a full disk can fail the flush
             self._verify_with_changes(self.checkpoint.blocks)
 
@@ -201,14 +211,16 @@ class StateFile:
             if is_lost:
                 blocks = checkpoint.blocks
             for block in sorted(blocks):
-                saved, live = checkpoint.read(copy, block), checkpoint.read(self._fd, block)
+                saved = checkpoint.read(copy, block)
+                live = checkpoint.read(self._fd, block)
                 mask = self.changed.get(block, 0)
                 if mask:
                     live = self._reverted(live, saved, mask)
-                is_saved = checkpoint.matches(block, saved)
-                if is_saved and live == saved:
+                is_copy_intact = checkpoint.matches(block, saved)
+                if is_copy_intact and live == saved:
                     continue
-                if is_saved or not (mask or checkpoint.matches(block, live)):
+                # Without an intact copy, only an unchanged block of the state file can be checked.
+                if is_copy_intact or not (mask or checkpoint.matches(block, live)):
                     raise self._damage(f"block {block} fails its checksum")
                 if not repairable and not self.is_copy_damaged:
                     logger.error(
@@ -223,7 +235,8 @@ class StateFile:
                     repairable.append(block)
             if repairable:
                 checkpoint.transfer(self._fd, copy, repairable)
-        self.is_copy_damaged |= is_lost  # its other files may be lost too
+        if is_lost:
+            self.is_copy_damaged = True  # its other files may be lost too
 
     def scrub(self, blocks: Iterable[int]) -> None:
         """Like `verify`, but reads the checkpoint from the disk instead of the page cache.
@@ -235,15 +248,15 @@ class StateFile:
             for block in present:
                 os.posix_fadvise(copy, block * BLOCK_BYTES, BLOCK_BYTES, os.POSIX_FADV_DONTNEED)
         self.verify(present)
-        self._measure()
+        self._flush_to_fence()
         with self._reporting_damage():
             self.sums.scrub()
 
     def _reverted(self, live: bytes, saved: bytes, mask: int) -> bytes:
+        """Returns the block `live`, with its changed pages replaced by those in `saved`."""
         size = self._page_bytes
-        return b"".join(
-            [(saved if mask >> bit & 1 else live)[bit * size : (bit + 1) * size] for bit in range(BLOCK_BYTES // size)]
-        )
+        sources = [saved if mask & (1 << page) else live for page in range(BLOCK_BYTES // size)]
+        return b"".join([source[page * size : (page + 1) * size] for page, source in enumerate(sources)])
 
     @contextmanager
     def _reporting_damage(self) -> Iterator[None]:

@@ -23,6 +23,7 @@ _SALT_OFFSET = 16
 _FRAME_SALT_OFFSET = 8
 _SALT_BYTES = 8
 _PAGE_COUNT_OFFSET = 4
+_PAGE_COUNT_BYTES = 4
 _CHECKSUM = struct.Struct(">II")
 _FRAMES_PER_READ = 128
 _SECTOR_BYTES = 512
@@ -65,8 +66,8 @@ class WalFrames:
         versions: Versions = {}
         heads = _WordSums(_FRAME_SALT_OFFSET)
         contents = _WordSums(self.page_bytes)
-        seed = [0, 0]
-        expected = [0, 0]
+        seed = [0, 0]  # the sum of the predecessors' checksums, each of which has two halves
+        expected = [0, 0]  # the sum of the frames' own checksums
         unsalted: list[int] = []
         for start in range(first, end, _FRAMES_PER_READ):
             count = min(_FRAMES_PER_READ, end - start)
@@ -75,9 +76,8 @@ class WalFrames:
             if 0 in pages or not {salt, _NO_SALT}.issuperset(salts):
                 raise PageDamaged("its WAL has lost a frame")
             # The WAL's header and a frame's header both end with the salt and the checksum.
-            before = self._read(
-                self._offset(start - 1) + _FRAME_SALT_OFFSET if start else _SALT_OFFSET, _SALT_BYTES + _CHECKSUM.size
-            )
+            previous_offset = self._offset(start - 1) + _FRAME_SALT_OFFSET if start else _SALT_OFFSET
+            before = self._read(previous_offset, _SALT_BYTES + _CHECKSUM.size)
             # Some SQLite versions omit salt and checksum from the rest of a transaction that has outgrown its cache
             # and returned to a savepoint. Those frames and the next cannot be verified.
             unsalted += [frame for frame, own in enumerate(salts, start) if own == _NO_SALT]
@@ -88,15 +88,15 @@ class WalFrames:
             offsets = compress(range(0, len(data), self.frame_bytes), usable)
             heads.add([data[at : at + _FRAME_SALT_OFFSET] for at in offsets])
             contents.add(compress(bodies, usable))
-            frames = dict(zip(pages, range(start, start + count), strict=True))
-            sums = map(zlib.crc32, [bodies[frame - start] for frame in frames.values()])
-            versions.update(zip(frames, zip(frames.values(), sums, strict=True), strict=True))
+            last_frames = dict(zip(pages, range(start, start + count), strict=True))
+            crcs = map(zlib.crc32, [bodies[frame - start] for frame in last_frames.values()])
+            versions.update({page: (frame, crc) for (page, frame), crc in zip(last_frames.items(), crcs, strict=True)})
         if len(unsalted) == 1 and self._is_erased(unsalted[0]):
             raise PageDamaged("its WAL has lost a sector")
         if _checksum(seed, [*heads.pairs(), *contents.pairs()]) != [half & _WORD for half in expected]:
             raise PageDamaged("a frame of its WAL fails its checksum")
-        # After a return to a savepoint, frames may lie beyond the end of the database. They are never flushed.
-        page_count = int.from_bytes(self._read(self._offset(end - 1) + _PAGE_COUNT_OFFSET, 4), "big")
+        # After a return to a savepoint, frames may be beyond the end of the database. They are never flushed.
+        page_count = int.from_bytes(self._read(self._offset(end - 1) + _PAGE_COUNT_OFFSET, _PAGE_COUNT_BYTES), "big")
         return {page: version for page, version in versions.items() if page <= page_count}
 
     def _is_erased(self, frame: int) -> bool:
@@ -127,6 +127,7 @@ class _WordSums:
         self._low += sum([number & self._low_mask for number in numbers])
 
     def pairs(self) -> Iterable[tuple[int, int]]:
+        """Returns the sums of the words, two at a time, in their order in the strings."""
         low, high = (
             memoryview(number.to_bytes(self._size_bytes, sys.byteorder)).cast("Q")
             for number in (self._low, (self._total - self._low) >> 32)
