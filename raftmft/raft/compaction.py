@@ -87,7 +87,7 @@ class Compaction:
         self._journal = journal
         self._machine = machine
         self._indexes = [snapshot.index for snapshot in snapshots]
-        self._log_bytes = journal.bytes_written
+        self._written_at_snapshot = journal.bytes_written
         self._share_bytes = 1 << 62
         self.tight_bytes: int | None = None
         """Replaces the share of the disk while that is almost full."""
@@ -133,9 +133,10 @@ class Compaction:
         """Whether a snapshot is due, given how much was applied since the last one or since startup."""
         if self.latest_index < self._journal.base_index:  # after a repair, there is nothing to offer to followers
             return True
-        new = self._machine.applied - max(self.latest_index, self._journal.base_index)
+        new_entries = self._machine.applied - max(self.latest_index, self._journal.base_index)
         due_bytes = min(SNAPSHOT_BYTES * max(1, self._state_bytes // STATE_STEP_BYTES), self._limit_bytes())
-        return new >= SNAPSHOT_ENTRIES or (new > 0 and self._journal.bytes_written - self._log_bytes >= due_bytes)
+        new_bytes = self._journal.bytes_written - self._written_at_snapshot
+        return new_entries >= SNAPSHOT_ENTRIES or (new_entries > 0 and new_bytes >= due_bytes)
 
     def point(self, index: int) -> tuple[int, bytes] | None:
         """Returns the term and the encoded configuration at `index`, or None if the log does not contain it."""
@@ -153,8 +154,9 @@ class Compaction:
         if snapshot.index <= self.latest_index:
             return
         self._indexes = [*self._indexes[-1:], snapshot.index]
-        self._log_bytes = self._journal.bytes_written
+        self._written_at_snapshot = self._journal.bytes_written
         self._offer(snapshot)
+        # An entry may be the only durable copy of an acknowledged small file, so `droppable` limits the compaction.
         if len(self._indexes) > 1:
             self._journal.compact(min(self._indexes[0], self.droppable()), min(KEEP_BYTES, self._limit_bytes()))
 
@@ -181,7 +183,7 @@ class Compaction:
         load()
         assert self._machine.applied == snapshot.index
         self._indexes = [snapshot.index]
-        self._log_bytes = self._journal.bytes_written
+        self._written_at_snapshot = self._journal.bytes_written
         self._offer(snapshot)
         return True
 
@@ -190,4 +192,4 @@ class Compaction:
 
     def _offer(self, snapshot: SnapshotPoint) -> None:
         self._state_bytes = snapshot.copied_bytes
-        self._engine.offer = SnapshotOffer(0, snapshot.index, snapshot.term, snapshot.root)
+        self._engine.offer = SnapshotOffer(term=0, index=snapshot.index, index_term=snapshot.term, root=snapshot.root)

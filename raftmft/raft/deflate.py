@@ -46,23 +46,21 @@ class Deflater:
 
     def __call__(self, block: bytes) -> bytes:
         """Returns the compressed block."""
-        there = self.process.stdin
-        back = self.process.stdout
-        assert there is not None and back is not None
-        _put(there, block)
-        done = _take(back)
-        if done is None:
+        assert self.process.stdin is not None and self.process.stdout is not None
+        _write_frame(self.process.stdin, block)
+        compressed = _read_frame(self.process.stdout)
+        if compressed is None:
             raise OSError("the compression process exited unexpectedly")
-        return done
+        return compressed
 
 
-def _put(stream: IO[bytes], data: bytes) -> None:
+def _write_frame(stream: IO[bytes], data: bytes) -> None:
     stream.write(_LENGTH.pack(len(data)))
     stream.write(data)
     stream.flush()
 
 
-def _take(stream: IO[bytes]) -> bytes | None:
+def _read_frame(stream: IO[bytes]) -> bytes | None:
     head = stream.read(_LENGTH.size)
     if len(head) < _LENGTH.size:
         return None
@@ -74,8 +72,8 @@ def _take(stream: IO[bytes]) -> bytes | None:
 def _serve() -> None:
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # the node handles Ctrl-C and then stops this process
     os.nice(NICE)
-    while (block := _take(sys.stdin.buffer)) is not None:
-        _put(sys.stdout.buffer, zlib.compress(block, LEVEL))
+    while (block := _read_frame(sys.stdin.buffer)) is not None:
+        _write_frame(sys.stdout.buffer, zlib.compress(block, LEVEL))
 
 
 if __name__ == "__main__":

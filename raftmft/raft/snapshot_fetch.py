@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
-from functools import partial
 
 import trio
 from blake3 import blake3
@@ -40,20 +39,21 @@ class SnapshotFetch:
         wanted = read_stream(header) or read_header(header)
         await trio.to_thread.run_sync(self._target.unseal)
         if isinstance(wanted, Stream):
-            await self._stream(wanted)
+            await self._fetch_stream(wanted)
         else:
-            await self._file(wanted)
+            await self._fetch_file(wanted)
         index = await trio.to_thread.run_sync(index_of, str(self._target.path))
         if (wanted.index, index, wanted.term) != (offer.index, offer.index, offer.index_term):
             raise RaftmftError("it differs from the snapshot that was offered")
         await trio.to_thread.run_sync(self._target.seal, index)
         return wanted
 
-    async def _stream(self, stream: Stream) -> None:
+    async def _fetch_stream(self, stream: Stream) -> None:
         target = self._target
         target.size_bytes = stream.size_bytes
         for part in stream.sum_parts:
-            target.sums += (await self._get_all([stream.id_of(part)]))[0]
+            (sums,) = await self._get_all([stream.id_of(part)])
+            target.sums += sums
         if blake3(target.sums).digest() != stream.sums_root:
             raise RaftmftError(_MISMATCH)
         for start in range(0, len(stream.block_parts), PARTS_AHEAD):
@@ -62,7 +62,7 @@ class SnapshotFetch:
                 received = await self._get_all([stream.id_of(part) for part in parts])
                 await trio.to_thread.run_sync(stream.write, target, dict(zip(parts, received, strict=True)))
 
-    async def _file(self, wanted: Snapshot) -> None:
+    async def _fetch_file(self, wanted: Snapshot) -> None:
         with SnapshotWriter(self._folder, wanted.index) as writer:
             for start in range(0, len(wanted.blocks), PARTS_AHEAD):
                 ids = [block for _, block in wanted.blocks[start : start + PARTS_AHEAD]]
@@ -71,18 +71,15 @@ class SnapshotFetch:
         if made != wanted:
             raise RaftmftError("the fetched blocks do not match the offered snapshot")
         path = str(self._target.path)
-        for step in (
-            partial(self._folder.restore, made, path),
-            partial(settle, path),
-            partial(self._target.hash_file, self._target.path),
-        ):
-            await trio.to_thread.run_sync(step)
+        await trio.to_thread.run_sync(self._folder.restore, made, path)
+        await trio.to_thread.run_sync(settle, path)
+        await trio.to_thread.run_sync(self._target.hash_file, self._target.path)
 
     async def _get_all(self, ids: Sequence[bytes]) -> list[bytes | bytearray]:
         got: dict[bytes, bytes | bytearray] = {}
         errors: list[RaftmftError] = []
 
-        async def one(wanted: bytes) -> None:
+        async def get(wanted: bytes) -> None:
             try:
                 data = await self._fetch(self._member, wanted)
                 if data is None:
@@ -93,7 +90,7 @@ class SnapshotFetch:
 
         async with trio.open_nursery() as nursery:
             for wanted in ids:
-                nursery.start_soon(one, wanted)
+                nursery.start_soon(get, wanted)
         if errors:
             raise errors[0]
         return [got[wanted] for wanted in ids]

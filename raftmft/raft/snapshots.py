@@ -46,9 +46,12 @@ SYNC_BYTES = 8 << 20
 """The file is synced in steps of this size, because the journal's syncs, and thus commits, queue behind each step."""
 _HEAD = struct.Struct("<16sI")
 _FOOTER = struct.Struct("<QIII")
+_CRC_BYTES = 4
 HEAD_BYTES = _HEAD.size
 """The offset of the first block."""
 _ID_BYTES = 32
+_SIZE_BYTES = 4
+_MAX_COMPRESSED_BYTES = 1 << 20
 _MAX_HEADER_BASE_BYTES = 1 << 20
 """The maximum size of a header without its list of blocks."""
 _PERSON = b"raftmft snapshot"
@@ -71,7 +74,7 @@ class Snapshot:
 
     def header(self) -> bytes:
         """Returns the encoded header, which is identical on every member that has this snapshot."""
-        sizes = b"".join(size.to_bytes(4, "little") for size, _ in self.blocks)
+        sizes = b"".join(size.to_bytes(_SIZE_BYTES, "little") for size, _ in self.blocks)
         ids = b"".join(block for _, block in self.blocks)
         return bytes(msgpack.packb([self.index, self.term, self.configuration, self.raw_bytes, sizes, ids]))
 
@@ -97,21 +100,19 @@ def read_header(data: bytes | bytearray) -> Snapshot:
     if type(value) is not list or [type(item) for item in value] != [int, int, bytes, int, bytes, bytes]:
         raise FrameError("a malformed snapshot header")
     index, term, configuration, raw_bytes, sizes, ids = value
-    count = len(sizes) // 4
-    if not 0 < count <= MAX_BLOCKS or len(sizes) != 4 * count or len(ids) != _ID_BYTES * count:
+    count = len(sizes) // _SIZE_BYTES
+    if not 0 < count <= MAX_BLOCKS or len(sizes) != _SIZE_BYTES * count or len(ids) != _ID_BYTES * count:
         raise FrameError("a snapshot header with too many or no blocks")
-    blocks = tuple(
-        (int.from_bytes(sizes[4 * n : 4 * n + 4], "little"), ids[_ID_BYTES * n : _ID_BYTES * (n + 1)])
-        for n in range(count)
-    )
+    block_sizes = struct.unpack(f"<{count}I", sizes)
+    block_ids = [ids[at : at + _ID_BYTES] for at in range(0, len(ids), _ID_BYTES)]
     if (
         index < 1
         or term < 0
         or not 0 < raw_bytes <= count * BLOCK_BYTES
-        or any(not 0 < size <= 1 << 20 for size, _ in blocks)
+        or any(not 0 < size <= _MAX_COMPRESSED_BYTES for size in block_sizes)
     ):
         raise FrameError("a snapshot header with numbers out of range")
-    return Snapshot(index, term, configuration, raw_bytes, blocks)
+    return Snapshot(index, term, configuration, raw_bytes, tuple(zip(block_sizes, block_ids, strict=True)))
 
 
 class SnapshotFolder:
@@ -161,8 +162,8 @@ class SnapshotFolder:
     ) -> Snapshot:
         """Creates a durable snapshot of the file `state`, whose last applied entry is `index`. Call it in a thread.
 
-        Raises OSError or any exception from `between`, which is called before each block. An
-        unfinished snapshot leaves no file.
+        Raises OSError or any exception from `between`, which is called before each block. An unfinished snapshot leaves
+        no file.
         """
         with open(state, "rb") as source:
             size = os.fstat(source.fileno()).st_size
@@ -337,7 +338,7 @@ def read_open(file: BinaryIO, path: str) -> Snapshot:
     """Like `read_file`, but reads an open file."""
     file.seek(0)
     head = file.read(_HEAD.size)
-    if len(head) < _HEAD.size or head[:16] != MAGIC:
+    if len(head) < _HEAD.size or not head.startswith(MAGIC):
         raise FrameError("it is not a raftmft snapshot")
     _, version = _HEAD.unpack(head)
     if version not in LIKELY_VERSIONS:
@@ -353,8 +354,8 @@ def read_open(file: BinaryIO, path: str) -> Snapshot:
     file.seek(size - _FOOTER.size)
     footer = file.read(_FOOTER.size)
     offset, length, header_crc, crc = _FOOTER.unpack(footer)
-    max_length = _MAX_HEADER_BASE_BYTES + (4 + _ID_BYTES) * MAX_BLOCKS
-    if crc != zlib.crc32(footer[:16]) or offset + length + _FOOTER.size != size or length > max_length:
+    max_length = _MAX_HEADER_BASE_BYTES + (_SIZE_BYTES + _ID_BYTES) * MAX_BLOCKS
+    if crc != zlib.crc32(footer[:-_CRC_BYTES]) or offset + length + _FOOTER.size != size or length > max_length:
         raise FrameError("its footer fails its checksum")
     file.seek(offset)
     header = file.read(length)

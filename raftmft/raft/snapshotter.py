@@ -69,6 +69,7 @@ class Snapshotter:
         """Held while the checkpoint is changed, and while it must not change."""
         self._stream: Stream | None = None
         self._furthest_part = -1
+        """The highest part of `_stream` that any member has requested, or -1."""
         self._transfer_ends_at = float("-inf")
         self.on_round: Callable[[], None] = lambda: None
         self.on_error: Callable[[Exception], None] = lambda error: None
@@ -83,7 +84,7 @@ class Snapshotter:
             nursery.start_soon(self._delete_segments)
             while True:
                 try:
-                    await self._look()
+                    await self._do_due_work()
                 except (StateFailed, ProgramTooOld):
                     raise
                 except (OSError, RaftmftError) as error:
@@ -108,7 +109,7 @@ class Snapshotter:
                 await trio.sleep_forever()
 
     def _has_work(self) -> bool:
-        """Returns whether `_look` would do anything. If not, the round is complete."""
+        """Returns whether `_do_due_work` would do anything. If not, the round is complete."""
         compaction = self._driver.compaction
         must_list = not self._machine.needs_snapshot_files and not self._checkpointer.is_listing
         may_save = compaction.is_due() or self._checkpointer.is_due() or self._checkpointer.has_long_replay()
@@ -117,7 +118,7 @@ class Snapshotter:
         self.on_round()
         return False
 
-    async def _look(self) -> None:
+    async def _do_due_work(self) -> None:
         compaction = self._driver.compaction
         needs_files = self._machine.needs_snapshot_files
         if not needs_files and not self._checkpointer.is_listing:
@@ -218,7 +219,8 @@ class Snapshotter:
             return await trio.to_thread.run_sync(self._folder.find, wanted) if self._folder.held else None
         if part > self._furthest_part:  # a member that fails again and again must not hold up checkpoints
             self._furthest_part = part
-            idle_s = self.look_every_s if part == stream.block_parts[-1] else TRANSFER_IDLE_S
+            is_last = part == stream.block_parts[-1]
+            idle_s = self.look_every_s if is_last else TRANSFER_IDLE_S
             self._transfer_ends_at = trio.current_time() + idle_s
         return await trio.to_thread.run_sync(stream.read, self._checkpointer.checkpoint, part, self._report_damage)
 

@@ -452,7 +452,7 @@ async def test_a_start_after_a_crash_does_not_replay_entries_that_took_long_to_a
 async def test_an_early_checkpoint_gives_way_to_readers_and_to_load(
     nursery: trio.Nursery, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(Snapshotter, "_look", lambda _: trio.sleep_forever())
+    monkeypatch.setattr(Snapshotter, "_do_due_work", lambda _: trio.sleep_forever())
     monkeypatch.setattr(checkpointer, "BUSY_FACTOR", 1e9)
     cluster = LiveCluster(nursery, tmp_path, 1, "streams")
     await cluster.start()
