@@ -20,18 +20,20 @@ from raftmft.immutable import immutable
 from raftmft.raft import segment
 from raftmft.raft.disk import UNREADABLE, Disk
 from raftmft.raft.messages import LogEntry
+from raftmft.raft.segment import EMPTY_BASE, LogBase
 from raftmft.raft.stretches import number_of
 
 MAGIC = b"raftmft-anchor\n\0"
 VERSION = 1
 _HEAD = struct.Struct("<16sIQQQ")
+_CRC_BYTES = 4
 
 
 @dataclass(slots=True)
 class LogImage:
-    """A whole journal in memory. `base` is the index, the term and the configuration that `entries` follow."""
+    """A whole journal in memory. `entries` follow `base`."""
 
-    base: tuple[int, int, bytes] = (0, 0, b"")
+    base: LogBase = EMPTY_BASE
     term: int = 0
     vote: str = ""
     entries: list[LogEntry] = field(default_factory=list)
@@ -39,7 +41,10 @@ class LogImage:
     @property
     def end(self) -> tuple[int, int]:
         """The index and the term of the last entry."""
-        return self.entries[-1][1:] if self.entries else self.base[:2]
+        if not self.entries:
+            return self.base.last_index, self.base.last_term
+        _, index, term = self.entries[-1]
+        return index, term
 
     def first_records(self) -> bytes:
         """Returns the records that precede the entries."""
@@ -52,16 +57,19 @@ class LogImage:
     def replay(self, records: memoryview, *, is_first: bool = False) -> None:
         """Applies the records of the next batch. Raises ValueError if they do not continue this log."""
         for kind, body in segment.split(records):
+            last_index, last_term = self.end
             if kind == segment.RESET or (kind == segment.BASE and is_first):
-                self.base = (*segment.pair(body), bytes(body[16:]))
+                self.base = segment.read_base(body)
                 self.entries = []
+            elif kind == segment.BASE and segment.pair(body) == (last_index, last_term):
+                pass  # the next segment continues this log
             elif kind == segment.HARD_STATE:
-                self.term, self.vote = segment.number(body), str(body[8:], "utf-8")
-            elif kind == segment.ENTRY and segment.number(body) == self.end[0] + 1:
-                self.entries.append((bytes(body[16:]), *segment.pair(body)))
-            elif kind == segment.TRUNCATE and self.base[0] < segment.number(body) <= self.end[0]:
-                del self.entries[segment.number(body) - self.base[0] - 1 :]
-            elif kind != segment.COMMIT and not (kind == segment.BASE and segment.pair(body) == self.end):
+                self.term, self.vote = segment.read_hard_state(body)
+            elif kind == segment.ENTRY and segment.number(body) == last_index + 1:
+                self.entries.append(segment.read_entry(body))
+            elif kind == segment.TRUNCATE and self.base.last_index < segment.number(body) <= last_index:
+                del self.entries[segment.number(body) - self.base.last_index - 1 :]
+            elif kind != segment.COMMIT:
                 raise ValueError(f"a record of kind {kind} does not continue the log")
 
 
@@ -84,7 +92,7 @@ class Anchor:
     def write(self, disk: Disk, journal_path: str) -> None:
         """Atomically replaces the journal's anchor. Blocks, and raises OSError."""
         body = _HEAD.pack(MAGIC, VERSION, self.number, self.salt, self.offset) + self.image.records()
-        disk.create(anchor_path(journal_path), body + zlib.crc32(body).to_bytes(4, "little")).close()
+        disk.create(anchor_path(journal_path), body + zlib.crc32(body).to_bytes(_CRC_BYTES, "little")).close()
 
 
 def anchor_path(journal_path: str) -> str:
@@ -103,11 +111,11 @@ def read_anchor(disk: Disk, journal_path: str) -> Anchor | None:
         if error.errno not in UNREADABLE:
             raise
         return None
-    body = memoryview(data)[:-4]
+    body = memoryview(data)[:-_CRC_BYTES]
     image = LogImage()
     try:
         magic, version, number, salt, offset = _HEAD.unpack_from(body)
-        if (magic, version, zlib.crc32(body)) != (MAGIC, VERSION, int.from_bytes(data[-4:], "little")):
+        if magic != MAGIC or version != VERSION or zlib.crc32(body) != int.from_bytes(data[-_CRC_BYTES:], "little"):
             return None
         image.replay(body[_HEAD.size :])
     except (struct.error, ValueError):

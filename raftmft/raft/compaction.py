@@ -14,7 +14,7 @@ from raftmft.core.machine.state_machine import Entry
 from raftmft.core.outcome import Outcome
 from raftmft.errors import PromisesLost
 from raftmft.raft.engine import Engine
-from raftmft.raft.journal import Journal
+from raftmft.raft.journal import UNLIMITED_BYTES, Journal
 from raftmft.raft.messages import SnapshotOffer
 
 SNAPSHOT_ENTRIES = 100_000
@@ -88,7 +88,7 @@ class Compaction:
         self._machine = machine
         self._indexes = [snapshot.index for snapshot in snapshots]
         self._written_at_snapshot = journal.bytes_written
-        self._share_bytes = 1 << 62
+        self._share_bytes = UNLIMITED_BYTES
         self.tight_bytes: int | None = None
         """Replaces the share of the disk while that is almost full."""
         self._state_bytes = 0

@@ -18,6 +18,7 @@ NEW = ".new"
 UNREADABLE = (errno.EIO, errno.EBADMSG, errno.EUCLEAN)
 """The errors with which file systems report a bad sector or a failed checksum."""
 BLOCK_BYTES = 4096
+_MAX_READ_BYTES = 64 << 20
 
 
 class File(Protocol):
@@ -85,7 +86,7 @@ class OsFile:
         parts = []
         offset = 0
         while offset < self._end:
-            part = os.pread(self._fd, min(self._end - offset, 64 << 20), offset)
+            part = os.pread(self._fd, min(self._end - offset, _MAX_READ_BYTES), offset)
             if not part:
                 raise OSError(f"{self._path} ends at {offset}, before its size of {self._end}")
             parts.append(part)
@@ -125,7 +126,8 @@ def read_uncached(path: str, size: int) -> bytes:
     """Returns up to `size` bytes from the start of a file. They come from the disk, as cached pages hide damage."""
     fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
     try:
-        with mmap.mmap(-1, size + -size % mmap.PAGESIZE) as aligned:
+        padding = -size % mmap.PAGESIZE
+        with mmap.mmap(-1, size + padding) as aligned:
             try:
                 fcntl.fcntl(fd, fcntl.F_SETFL, os.O_DIRECT)
                 if os.preadv(fd, [aligned], 0) >= size:

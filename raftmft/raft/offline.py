@@ -33,10 +33,18 @@ class Standing:
 
 def standing(journal: Journal, founders: Sequence[str]) -> Standing:
     """Returns the position of the journal. `founders` has the same meaning as in Replica."""
-    found = journal.configurations[-1] if journal.configurations else None
-    present = configuration.decode(found[1]) if found else Configuration(tuple(sorted(founders)))
-    last = journal.last_index
-    return Standing(journal.getCurrentTerm(), last, journal.term_at(last) or 0, journal.getRaftCommitIndex(), present)
+    if journal.configurations:
+        _, encoded = journal.configurations[-1]
+        current = configuration.decode(encoded)
+    else:
+        current = Configuration(tuple(sorted(founders)))
+    return Standing(
+        term=journal.getCurrentTerm(),
+        last_index=journal.last_index,
+        last_term=journal.term_at(journal.last_index) or 0,
+        commit_index=journal.getRaftCommitIndex(),
+        configuration=current,
+    )
 
 
 def replay(journal: Journal, machine: Machine) -> None:
@@ -50,11 +58,11 @@ def replay(journal: Journal, machine: Machine) -> None:
             f"state is at entry {machine.applied}: they do not match; recover another survivor, or "
             "restore a backup"
         )
-    first = max(machine.applied, journal.base_index, 0) + 1
+    first = machine.applied + 1
     while first <= journal.last_index:
         log = journal.slice(first, min(journal.last_index, first + REPLAYED_AT_ONCE - 1))
         machine.apply_batch(stamped.decoded(log))
-        first = log[-1][1] + 1
+        first += len(log)
 
 
 def make_sole_voter(journal: Journal, member: str, command: bytes) -> int:
@@ -82,4 +90,5 @@ def _append(journal: Journal, member: str, term: int, entries: list[LogEntry]) -
     assert batch is not None
     journal.put(batch)
     journal.settle(batch)
-    return entries[-1][1]
+    _, last_index, _ = entries[-1]
+    return last_index

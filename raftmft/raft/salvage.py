@@ -1,6 +1,6 @@
 """Reads a damaged journal that is not open, and replaces it.
 
-The base of a segment and the anchor (anchor.py) each sum up everything that was written before them. If the state
+The base of a segment and the anchor (anchor.py) each summarize everything that was written before them. If the state
 covers one of them and every byte after it is intact, the member has forgotten nothing, whatever the damaged bytes were.
 `proven` returns that log. Anything less is a guess, which only `raftmft recover` may use (`remains`).
 """
@@ -17,10 +17,11 @@ from raftmft.raft.anchor import Anchor, LogImage, read_anchor
 from raftmft.raft.disk import BLOCK_BYTES, UNREADABLE, Disk
 from raftmft.raft.journal import STRETCH_BYTES
 from raftmft.raft.messages import LogEntry
+from raftmft.raft.segment import LogBase
 from raftmft.raft.stretches import last_run, number_of, segment_names
 
 MAX_UNREADABLE_BLOCKS = 256
-"""The rest of a segment is given up after this many read errors."""
+"""The rest of a segment is not read after this many read errors."""
 BATCHES_PER_STEP = 256
 
 
@@ -56,6 +57,7 @@ class Salvage:
     def proven(self, covered: int, was_closed: bool) -> LogImage | None:
         """Returns the complete log for a state that is durable at the index `covered`, or None if there is no proof."""
         run = last_run(self.names)
+        # The newest base is tried first, because it needs the fewest intact bytes.
         starts: list[tuple[int, Anchor | None]] = [(at, None) for at in reversed(range(len(run)))]
         if self._anchor is not None:
             starts += [(at, self._anchor) for at, name in enumerate(run) if number_of(name) == self._anchor.number]
@@ -84,7 +86,7 @@ class Salvage:
                     raise ValueError("a batch is missing")
                 image.replay(records, is_first=name == run[0] and start == segment.HEAD_SIZE)
                 offset = end
-                if image.base[0] > covered:
+                if image.base.last_index > covered:
                     raise ValueError("the state does not reach the base")
             # Bad bytes that continue earlier damage are not a torn write.
             may_be_torn = name == run[-1] and not was_closed and intact_to == offset
@@ -93,7 +95,8 @@ class Salvage:
                 raise ValueError("the end of a segment is missing")
         if self._anchor is not None:
             self._anchor.check_end(run[-1], content.salt, offset)
-        if not image.base[0] <= covered <= image.end[0]:
+        last_index, _ = image.end
+        if not image.base.last_index <= covered <= last_index:
             raise ValueError("the log does not continue the state")
         return image
 
@@ -111,31 +114,37 @@ class Salvage:
                 highest = segment.number(body) - 1
                 del entries[max(0, highest - covered) :]
             else:
-                (index, entry_term), command = segment.pair(body), bytes(body[16:])
+                command, index, entry_term = segment.read_entry(body)  # a base has the same layout
                 term = max(term, entry_term)
                 highest = max(highest, index)
                 if index <= covered:
                     base_term = entry_term
-                    entries = entries if kind == segment.BASE else []
-                    configured = command if command[:1] == configuration.KIND else configured
+                    if kind != segment.BASE:
+                        entries = []
+                    if command[:1] == configuration.KIND:
+                        configured = command
                 elif kind == segment.ENTRY and index <= covered + len(entries) + 1:
                     del entries[index - covered - 1 :]
-                    if entry_term >= (entries[-1][2] if entries else base_term):
+                    previous_term = base_term
+                    if entries:
+                        _, _, previous_term = entries[-1]
+                    if entry_term >= previous_term:
                         entries.append((command, index, entry_term))
-        return LogImage((covered, base_term, configured), term, "", entries), highest
+        return LogImage(LogBase(covered, base_term, configured), term, vote="", entries=entries), highest
 
     def entries(self, names: list[str]) -> Iterator[LogEntry]:
         """Yields every readable entry of these segments, including those that were truncated later."""
         for kind, body in self._records(names):
             if kind == segment.ENTRY:
-                yield (bytes(body[16:]), *segment.pair(body))
+                yield segment.read_entry(body)
 
     def replace(self, image: LogImage) -> None:
         """Atomically makes `image` the journal. The caller may then remove `names`, or the next start does so.
 
         One number is skipped, because no release reads the segments before a gap.
         """
-        number = max([self._anchor.number if self._anchor else 0, *map(number_of, self.names)]) + 2
+        anchor_number = self._anchor.number if self._anchor else 0
+        number = max([anchor_number, *map(number_of, self.names)]) + 2
         groups = [bytearray(image.first_records()), bytearray()]
         for entry in image.entries:
             if len(groups[-1]) >= STRETCH_BYTES:

@@ -18,8 +18,10 @@ import struct
 import zlib
 from collections.abc import Iterator
 from random import SystemRandom
+from typing import NamedTuple
 
 from raftmft.errors import CorruptFile, PromisesLost
+from raftmft.raft.messages import LogEntry
 
 MAGIC = b"raftmft-journal\n"
 VERSION = 2
@@ -35,11 +37,25 @@ _BATCH = struct.Struct("<4sIQI")
 _RECORD = struct.Struct("<BI")
 _U64 = struct.Struct("<Q")
 _COVERED = struct.Struct("<QIQ")
-PAIR = struct.Struct("<QQ")
+_CRC = struct.Struct("<I")
+_PAIR = struct.Struct("<QQ")
 ENTRY_HEAD = struct.Struct("<BIQQ")
-INDEX_RECORD = struct.Struct("<BIQ")
+_INDEX_RECORD = struct.Struct("<BIQ")
 HEAD_SIZE = _HEAD.size
 BATCH_SIZE = _BATCH.size
+PAIR_SIZE = _PAIR.size
+"""The size of the index and the term that begin the body of an entry or a base."""
+
+
+class LogBase(NamedTuple):
+    """The index and the term of the entry that a log follows, and the encoded configuration at that entry."""
+
+    last_index: int
+    last_term: int
+    configuration: bytes
+
+
+EMPTY_BASE = LogBase(0, 0, b"")
 
 
 def new_salt() -> int:
@@ -49,8 +65,8 @@ def new_salt() -> int:
 
 def head(salt: int) -> bytes:
     """Returns a segment's header."""
-    start = _HEAD.pack(MAGIC, VERSION, salt, 0)[:-4]
-    return start + struct.pack("<I", zlib.crc32(start))
+    start = _HEAD.pack(MAGIC, VERSION, salt, 0)[: -_CRC.size]
+    return start + _CRC.pack(zlib.crc32(start))
 
 
 def batch(salt: int, offset: int, records: bytes) -> bytes:
@@ -60,18 +76,28 @@ def batch(salt: int, offset: int, records: bytes) -> bytes:
 
 def base(index: int, term: int, configuration: bytes, *, reset: bool) -> bytes:
     """Returns the first record of a segment."""
-    return ENTRY_HEAD.pack(RESET if reset else BASE, 16 + len(configuration), index, term) + configuration
+    return ENTRY_HEAD.pack(RESET if reset else BASE, PAIR_SIZE + len(configuration), index, term) + configuration
 
 
 def entry(command: bytes, index: int, term: int) -> bytes:
     """Returns the record for an entry."""
-    return ENTRY_HEAD.pack(ENTRY, 16 + len(command), index, term) + command
+    return ENTRY_HEAD.pack(ENTRY, PAIR_SIZE + len(command), index, term) + command
 
 
 def hard_state(term: int, vote: str) -> bytes:
     """Returns the record for a term and the vote in it."""
     body = _U64.pack(term) + vote.encode()
     return _RECORD.pack(HARD_STATE, len(body)) + body
+
+
+def truncation(index: int) -> bytes:
+    """Returns the record that discards the entries from `index` on."""
+    return _INDEX_RECORD.pack(TRUNCATE, _U64.size, index)
+
+
+def commit(index: int) -> bytes:
+    """Returns the record for a commit index."""
+    return _INDEX_RECORD.pack(COMMIT, _U64.size, index)
 
 
 def _crc(salt: int, length: int, offset: int, records: bytes | memoryview) -> int:
@@ -82,11 +108,11 @@ def read_head(path: str, data: bytes | memoryview) -> int:
     """Returns the salt from a segment's header. Raises PromisesLost if the header is damaged, and CorruptFile if it is
     intact but has another format version.
     """
-    if len(data) < _HEAD.size or bytes(data[:16]) != MAGIC:
+    if len(data) < _HEAD.size or bytes(data[: len(MAGIC)]) != MAGIC:
         what = "is empty" if not data else "is not a raftmft journal"
         raise PromisesLost(f"{path} {what}")
     _, version, salt, crc = _HEAD.unpack_from(data)
-    if crc != zlib.crc32(data[: _HEAD.size - 4]):
+    if crc != zlib.crc32(data[: _HEAD.size - _CRC.size]):
         raise PromisesLost(f"{path}: the header (byte 0) fails its checksum")
     if version != VERSION:
         raise CorruptFile(
@@ -108,17 +134,18 @@ def batch_at(view: memoryview, salt: int, at: int, offset: int) -> memoryview | 
     return records if _crc(salt, length, offset, records) == crc else None
 
 
-def skip_valid(view: memoryview, salt: int, offset: int, most: int) -> int:
-    """Returns the end of at most `most` valid batches in a row. The scrub needs this to be faster than `batch_at`."""
+def skip_valid(view: memoryview, salt: int, offset: int, limit: int) -> int:
+    """Returns the end of up to `limit` valid batches in a row. The scrub needs this to be faster than `batch_at`."""
     size = len(view)
+    mark_size = len(MARK)
     salted = zlib.crc32(_U64.pack(salt))
-    for _ in range(most):
+    for _ in range(limit):
         if (start := offset + BATCH_SIZE) > size:
             break
         mark, length, own, crc = _BATCH.unpack_from(view, offset)
         if mark != MARK or own != offset or not 0 < length <= size - start:
             break
-        length_and_offset = view[offset + 4 : start - 4]
+        length_and_offset = view[offset + mark_size : start - _CRC.size]
         if zlib.crc32(view[start : start + length], zlib.crc32(length_and_offset, salted)) != crc:
             break
         offset = start + length
@@ -144,13 +171,16 @@ def batches(data: bytes, salt: int, offset: int = HEAD_SIZE) -> Iterator[tuple[i
             offset = later_batch(data, salt, offset) or len(data)
         else:
             start = offset
-            offset = offset + BATCH_SIZE + len(records)
+            offset += BATCH_SIZE + len(records)
             yield start, offset, records
 
 
 def unverified_salt(data: bytes) -> int:
     """Returns the salt field of a header that may be damaged. No batch is valid with a wrong salt."""
-    return int(_HEAD.unpack_from(data)[2]) if len(data) >= HEAD_SIZE else 0
+    if len(data) < HEAD_SIZE:
+        return 0
+    _, _, salt, _ = _HEAD.unpack_from(data)
+    return int(salt)
 
 
 def split(records: memoryview) -> Iterator[tuple[int, memoryview]]:
@@ -170,14 +200,31 @@ def split(records: memoryview) -> Iterator[tuple[int, memoryview]]:
 
 def number(body: memoryview) -> int:
     """Returns the number at the start of a record's body. Raises ValueError if the body is too short."""
-    if len(body) < 8:
+    if len(body) < _U64.size:
         raise ValueError("a record is too short for its kind")
     return int(_U64.unpack_from(body)[0])
 
 
 def pair(body: memoryview) -> tuple[int, int]:
     """Returns (index, term) from the start of a record's body. Raises ValueError if the body is too short."""
-    if len(body) < 16:
+    if len(body) < PAIR_SIZE:
         raise ValueError("a record is too short for its kind")
-    index, term = PAIR.unpack_from(body)
+    index, term = _PAIR.unpack_from(body)
     return index, term
+
+
+def read_entry(body: memoryview) -> LogEntry:
+    """Decodes the body of an entry. Raises ValueError."""
+    index, term = pair(body)
+    return bytes(body[PAIR_SIZE:]), index, term
+
+
+def read_base(body: memoryview) -> LogBase:
+    """Decodes the body of a base or a reset. Raises ValueError."""
+    index, term = pair(body)
+    return LogBase(index, term, bytes(body[PAIR_SIZE:]))
+
+
+def read_hard_state(body: memoryview) -> tuple[int, str]:
+    """Returns the term and the vote. Raises ValueError."""
+    return number(body), str(body[_U64.size :], "utf-8")

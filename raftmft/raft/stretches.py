@@ -8,6 +8,7 @@ from raftmft.errors import PromisesLost
 from raftmft.raft import segment
 from raftmft.raft.disk import UNREADABLE, Disk, File
 from raftmft.raft.messages import LogEntry
+from raftmft.raft.segment import LogBase
 
 
 class LogDamaged(PromisesLost):
@@ -19,7 +20,7 @@ class Segment:
 
     __slots__ = ("base", "can_begin", "damage", "file", "path", "salt", "size")
 
-    def __init__(self, path: str, salt: int, base: tuple[int, int, bytes]) -> None:
+    def __init__(self, path: str, salt: int, base: LogBase) -> None:
         self.path = path
         self.salt = salt
         self.base = base
@@ -97,10 +98,10 @@ def _read(stretch: Stretch, end: int) -> list[LogEntry]:
         for kind, body in segment.split(records):
             if kind == segment.ENTRY:
                 index, term = segment.pair(body)
-                found[index] = (bytes(body[16:]), index, term)
+                found[index] = (bytes(body[segment.PAIR_SIZE :]), index, term)
             elif kind == segment.TRUNCATE:
-                void = segment.number(body)
-                found = {index: entry for index, entry in found.items() if index < void}
+                truncated_from = segment.number(body)
+                found = {index: entry for index, entry in found.items() if index < truncated_from}
     return [found[index] for index in sorted(found) if index >= stretch.first]
 
 

@@ -140,8 +140,8 @@ def seeds() -> Sequence[bytes]:
     def entry(index: int, term: int, command: bytes) -> bytes:
         return segment.ENTRY_HEAD.pack(segment.ENTRY, 16 + len(command), index, term) + command
 
-    cut = segment.INDEX_RECORD.pack(segment.TRUNCATE, 8, 2)
-    commit = segment.INDEX_RECORD.pack(segment.COMMIT, 8, 2)
+    cut = segment.truncation(2)
+    commit = segment.commit(2)
     records = (
         segment.hard_state(1, "m")
         + entry(1, 1, Configuration(("a", "b")).encode())

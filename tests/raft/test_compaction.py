@@ -179,7 +179,7 @@ async def test_the_log_and_its_part_in_memory_stay_bounded_however_long_commits_
                 limit = max(20_000, 10_000 + round_bytes) + 10_000 + 2 * round_bytes
                 # A thread deletes the obsolete segments. Nothing is committed during this wait.
                 await until(lambda host=host, limit=limit: journal_bytes(host) <= limit)
-                assert driver._replica.journal._memory <= 4000 + round_bytes
+                assert driver._replica.journal._memory_bytes <= 4000 + round_bytes
                 written = max(written, driver._replica.journal.bytes_written)
         assert written > 100_000 and all(host.base_index > 200 for host in hosts)
         await cluster.stop()

@@ -148,7 +148,7 @@ def test_a_log_that_cuts_off_its_own_beginning_is_refused(tmp_path: Path) -> Non
     salt = 7
     content = segment.head(salt) + segment.batch(salt, segment.HEAD_SIZE, segment.base(0, 0, b"", reset=False))
     entry = segment.ENTRY_HEAD.pack(segment.ENTRY, 17, 2, 1) + b"x"
-    cut = segment.INDEX_RECORD.pack(segment.TRUNCATE, 8, 2)
+    cut = segment.truncation(2)
     path.write_bytes(content + segment.batch(salt, len(content), entry + cut))
     with pytest.raises(CorruptFile, match="is invalid"):
         Journal(str(tmp_path / "j"))
@@ -508,7 +508,7 @@ def test_a_full_disk_fails_a_journal_that_cannot_wait_for_space() -> None:
     with pytest.raises(JournalFailed, match="full: free space"):
         save(journal)
     disk.last("j").fail_append = False
-    batch = journal._under_way
+    batch = journal._unsettled
     assert batch is not None
     with pytest.raises(JournalFailed):
         journal.put(batch)
