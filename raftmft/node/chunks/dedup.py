@@ -15,15 +15,15 @@ usage reveals nothing either, because a replicated chunk is appended even if it 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Collection
-from typing import Any
+from collections.abc import Callable, Collection, Mapping
 
 import trio
 
 from raftmft.cluster.links import PeerLinks
 from raftmft.cluster.local_chunks import LocalChunks
 from raftmft.errors import RaftmftError
-from raftmft.node.chunks.home_index import HomeIndex, ReadIndex
+from raftmft.node.chunks.health import ReadIndex
+from raftmft.node.chunks.home_index import HomeIndex
 from raftmft.node.chunks.locator import ids_in
 from raftmft.node.chunks.reference_counts import ReferenceCounts
 from raftmft.node.runtime.state import ReplicatedState
@@ -69,7 +69,8 @@ class Deduplicator:
         `staged_by` is the uid of a staged upload, which the state does not list.
         """
         live = self._state.machine.uploads.get(upload)
-        if uid := staged_by if live is None else live.uid:
+        uid = staged_by if live is None else live.uid
+        if uid:
             await self._homes.refresh(uid)
         return uid
 
@@ -88,7 +89,7 @@ class Deduplicator:
         if self._me in owners and self._local_chunks.find(chunk_id) is None:
             return False  # a hit is unlikely, so the others are not asked
         if not (self._homes.refers(uid, chunk_id) or self.shares()):
-            return False
+            return False  # no owner is asked, so that the timing reveals nothing about other homes
         held: set[str] = set()
         async with trio.open_nursery() as nursery:
 
@@ -117,27 +118,29 @@ class Deduplicator:
 
     async def touch(self, ids: list[bytes]) -> list[bool]:
         """Returns which of the chunks are durable on this node, after a sync that begins after this call."""
-        left = 1
+        pending = 1  # for the loop below, because a callback may run before the loop has ended
         failure = ""
         done = trio.Event()
 
-        def one(refusal: str) -> None:
-            nonlocal left, failure
-            left = left - 1
-            failure = failure or refusal
-            if not left:
+        def on_synced(error: str) -> None:
+            nonlocal pending, failure
+            pending -= 1
+            failure = failure or error
+            if not pending:
                 done.set()
 
         held = []
         for chunk_id in ids:
-            left += 1
-            held.append(self._local_chunks.touch(chunk_id, one))
-            left -= not held[-1]
-        one("")
+            pending += 1
+            is_stored = self._local_chunks.touch(chunk_id, on_synced)
+            if not is_stored:
+                pending -= 1  # there will be no callback
+            held.append(is_stored)
+        on_synced("")
         await done.wait()
         if failure:
             raise RaftmftError(failure)
         return held
 
-    async def _answer(self, _: str, args: dict[str, Any]) -> list[bool]:
+    async def _answer(self, _: str, args: Mapping[str, object]) -> list[bool]:
         return await self.touch(ids_in(args, MAX_IDS))

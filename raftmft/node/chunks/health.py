@@ -23,7 +23,9 @@ from raftmft.immutable import immutable
 from raftmft.node.chunks.locator import MAX_IDS
 
 WhoHolds = Callable[[Sequence[bytes], Sequence[str]], Awaitable[dict[str, list[bool] | None]]]
+"""See ChunkLocator.who_holds."""
 ReadIndex = Callable[[bytes], Awaitable[bytes | bytearray]]
+"""Returns the content of an index chunk, from any member. It has nothing to do with Raft's read index."""
 InBackup = Callable[[list[bytes]], Awaitable[set[bytes]]]
 """Returns those of the chunks that are in the backup which is being restored. Raises RaftmftError."""
 OK = "ok"
@@ -107,13 +109,12 @@ class HealthQuery:
         self._asked = []
         if not asked:
             return
-        held = await self._who_holds(
-            [chunk_id for _, chunk_id, _ in asked], [member for member in self._members if member not in self.silent]
-        )
+        ids = [chunk_id for _, chunk_id, _ in asked]
+        held = await self._who_holds(ids, [member for member in self._members if member not in self.silent])
         self.silent |= {member for member, answer in held.items() if answer is None}
         answers = {member: answer for member, answer in held.items() if answer is not None}
         self.chunks += len(asked)
-        restoring = await self.being_restored([chunk_id for _, chunk_id, _ in asked])
+        restoring = await self.being_restored(ids)
         async for at, (health, chunk_id, is_index) in Walk().over(enumerate(asked)):
             health.silent |= self.silent
             holders = {member for member, answer in answers.items() if answer[at]}
@@ -130,19 +131,23 @@ class HealthQuery:
                 self._is_backup_silent = True
         return set(ids)  # nothing is lost while the backup may return, and `status` reports its error
 
+    def verdict_if_not_found(self) -> str:
+        """Returns the verdict for a chunk that no member has reported."""
+        return UNKNOWN if self.silent else LOST
+
     def _judge(self, health: Health, chunk_id: bytes, is_index: bool, holders: set[str], *, is_restoring: bool) -> None:
         owners = self._placing.owners(chunk_id, is_index=is_index)
         lacking = [member for member in owners if member not in holders]
         if not lacking:
             return
         if self._placing.full.issuperset(lacking) and not is_index and len(holders) >= len(owners):
-            return
+            return  # other members stand in for the owners whose disks are full
         health.lacking += 1
         health.missing_on.update(lacking)
         if is_restoring:
             health.worsen(RESTORING)
             return
-        health.worsen(DEGRADED if holders else UNKNOWN if self.silent else LOST)
+        health.worsen(DEGRADED if holders else self.verdict_if_not_found())
         for member in lacking:
             if member not in self.silent:
                 self.wanted.setdefault(member, []).append(chunk_id)
@@ -159,10 +164,10 @@ def content_totals(machine: Machine) -> tuple[int, int]:
 async def examine(manifest: Manifest, placing: Placing, who_holds: WhoHolds, read_index: ReadIndex) -> Health:
     """Checks every chunk of one file. Missing chunks are reported in the result rather than raised."""
     health = Health()
-    inquiry = HealthQuery(placing, who_holds)
+    query = HealthQuery(placing, who_holds)
     for part in range(parts(manifest)):
-        await add_part(manifest, part, health, inquiry, read_index)
-    await inquiry.flush()
+        await add_part(manifest, part, health, query, read_index)
+    await query.flush()
     return health
 
 
@@ -171,23 +176,24 @@ def parts(manifest: Manifest) -> int:
     return 1 + len(dict.fromkeys(manifest.index_ids()))
 
 
-async def add_part(manifest: Manifest, part: int, health: Health, inquiry: HealthQuery, read_index: ReadIndex) -> None:
+async def add_part(manifest: Manifest, part: int, health: Health, query: HealthQuery, read_index: ReadIndex) -> None:
     """Adds the chunks of one part to the query. An unavailable index chunk makes the file lost or unknown."""
     index_ids = list(dict.fromkeys(manifest.index_ids()))
     if not part:
-        await inquiry.add(health, index_ids, is_index=True)
-        await inquiry.add(health, list(dict.fromkeys(manifest.data_ids())))
+        await query.add(health, index_ids, is_index=True)
+        await query.add(health, list(dict.fromkeys(manifest.data_ids())))
         return
+    index_id = index_ids[part - 1]
     try:
-        async for ids in _named(index_ids[part - 1], read_index):
-            await inquiry.add(health, ids)
+        async for ids in _listed_ids(index_id, read_index):
+            await query.add(health, ids)
     except RaftmftError:  # without the index chunk, the file's chunks are unknown
-        await inquiry.flush()
-        is_restoring = index_ids[part - 1] in await inquiry.being_restored([index_ids[part - 1]])
-        health.worsen(RESTORING if is_restoring else UNKNOWN if inquiry.silent else LOST)
+        await query.flush()
+        is_restoring = index_id in await query.being_restored([index_id])
+        health.worsen(RESTORING if is_restoring else query.verdict_if_not_found())
 
 
-async def _named(index_id: bytes, read_index: ReadIndex) -> AsyncIterator[list[bytes]]:
+async def _listed_ids(index_id: bytes, read_index: ReadIndex) -> AsyncIterator[list[bytes]]:
     content = bytes(await read_index(index_id))
     if not content:
         raise RaftmftError("an index chunk is empty")

@@ -4,7 +4,7 @@ Chunk ids are plain BLAKE3 hashes, and Raft replicates only a constant number of
 has no mapping from a chunk to its files. A node therefore builds the set of a home's chunks from the manifests, newest
 first, when someone uploads to that home. At the start of each later upload, it adds the files published since.
 
-An entry consists of the first PREFIX bytes of the chunk id and the number of a file version. Each hit checks in the
+An entry consists of the first PREFIX_BYTES of the chunk id and the number of a file version. Each hit checks in the
 replicated state that this version is still current. The set therefore does not need to track deleted or replaced files,
 and a positive answer is always correct. A missing entry only costs disk space.
 
@@ -22,9 +22,9 @@ import sqlite3
 from array import array
 from bisect import bisect_left
 from collections import OrderedDict
-from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator, Sequence
+from collections.abc import AsyncGenerator, Callable, Iterator
 from contextlib import aclosing, closing, suppress
-from typing import Any, TypeVar
+from typing import TypeVar, TypeVarTuple
 
 import trio
 
@@ -32,20 +32,21 @@ from raftmft.core.fs.home_content import HomeContent, Published
 from raftmft.core.machine.database import open_reader
 from raftmft.core.manifest import distinct_ids
 from raftmft.errors import RaftmftError
+from raftmft.node.chunks.health import ReadIndex
 from raftmft.node.chunks.reference_counts import ReferenceCounts
 
 HOME_CHUNKS = 1 << 19
 """A rebuilt set is filled to half of this limit, so that rebuilds are rare."""
 MAX_CHUNKS = 1 << 20
 """Each entry takes 16 bytes."""
-PREFIX = 12
-NUMBER = 4
-ENTRY = PREFIX + NUMBER
+PREFIX_BYTES = 12
 """To learn about another home's chunk, an attacker would have to match 96 bits of its id."""
+NUMBER_BYTES = 4
+ENTRY_BYTES = PREFIX_BYTES + NUMBER_BYTES
 SLICE = 1 << 13
 """The entries that are sorted in one step, which blocks other threads for a few milliseconds."""
-RUN = 1 << 16
-"""The length of the longest run."""
+MAX_RUN = 1 << 16
+"""The number of entries in the longest run."""
 PAGE = 1 << 10
 """Manifests in memory at a time. Each has up to 2 KiB of ids."""
 FEW_FILES = 64
@@ -56,7 +57,7 @@ READERS = 2
 
 log = logging.getLogger(__name__)
 T = TypeVar("T")
-ReadIndex = Callable[[bytes], Awaitable[bytes | bytearray]]
+Args = TypeVarTuple("Args")
 
 
 class Home:
@@ -67,9 +68,10 @@ class Home:
         self.versions = array("Q")
         self.runs: list[bytes] = []
         self.through = 0
+        """The newest version that has been indexed."""
 
     def __len__(self) -> int:
-        return sum(map(len, self.runs)) // ENTRY
+        return sum(map(len, self.runs)) // ENTRY_BYTES
 
     def clear(self) -> None:
         """Removes all entries."""
@@ -81,39 +83,43 @@ class Home:
         """Registers a file version and returns its encoded number."""
         self.files.append(file)
         self.versions.append(version)
-        return (len(self.files) - 1).to_bytes(NUMBER, "big")
+        return (len(self.files) - 1).to_bytes(NUMBER_BYTES, "big")
 
     def add(self, entries: list[bytes]) -> None:
         """Adds at most SLICE entries. It takes milliseconds, so call it in a thread."""
         run = b"".join(sorted(entries))
-        while self.runs and len(self.runs[-1]) <= 2 * len(run) and len(self.runs[-1]) + len(run) <= RUN * ENTRY:
-            run = b"".join(sorted(_cut(self.runs.pop(), ENTRY, ENTRY) + _cut(run, ENTRY, ENTRY)))
+        # Runs of similar length are merged, so that a lookup has few runs to search.
+        while self.runs:
+            last_bytes = len(self.runs[-1])
+            if last_bytes > 2 * len(run) or last_bytes + len(run) > MAX_RUN * ENTRY_BYTES:
+                break
+            run = b"".join(sorted(_entries(self.runs.pop()) + _entries(run)))
         if run:
             self.runs.append(run)
 
     def files_with(self, chunk_id: bytes) -> Iterator[tuple[int, int]]:
         """Yields (file, version) for each indexed version that contains the chunk."""
-        key = chunk_id[:PREFIX]
+        key = chunk_id[:PREFIX_BYTES]
         for run in self.runs:
             keys = _Keys(run)
             at = bisect_left(keys, key)
             while at < len(keys) and keys[at] == key:
-                number = int.from_bytes(run[at * ENTRY + PREFIX : (at + 1) * ENTRY], "big")
+                number = int.from_bytes(run[at * ENTRY_BYTES + PREFIX_BYTES : (at + 1) * ENTRY_BYTES], "big")
                 yield self.files[number], self.versions[number]
                 at += 1
 
 
-class _Keys(Sequence[bytes]):
+class _Keys:
     """The id prefixes in a run, as a sequence for binary search."""
 
     def __init__(self, run: bytes) -> None:
         self._run = run
 
     def __len__(self) -> int:
-        return len(self._run) // ENTRY
+        return len(self._run) // ENTRY_BYTES
 
-    def __getitem__(self, at: Any) -> Any:
-        return self._run[at * ENTRY : at * ENTRY + PREFIX]
+    def __getitem__(self, at: int) -> bytes:
+        return self._run[at * ENTRY_BYTES : at * ENTRY_BYTES + PREFIX_BYTES]
 
 
 class HomeIndex:
@@ -139,7 +145,7 @@ class HomeIndex:
         self._read_index = read_index
         self.load_limit_s = load_limit_s
         self._home_chunks = home_chunks
-        self._most_chunks = most_chunks
+        self._max_chunks = most_chunks
         self._counts = counts
         self._homes: OrderedDict[int, Home] = OrderedDict()
         self._loading: dict[int, trio.Event] = {}
@@ -193,7 +199,7 @@ class HomeIndex:
             log.warning("cannot read the chunk list of a home, so some duplicate content may be stored: %s", error)
         finally:
             self._loading.pop(uid).set()
-        while len(self._homes) > 1 and self.chunks > self._most_chunks:
+        while len(self._homes) > 1 and self.chunks > self._max_chunks:
             self._homes.popitem(last=False)
 
     async def _add_published(self, uid: int, home: Home) -> None:
@@ -211,7 +217,7 @@ class HomeIndex:
                 chunks += found.manifest.chunk_count
                 if chunks >= self._home_chunks // 2:
                     break
-        await trio.to_thread.run_sync(home.add, entries, limiter=self._limit)
+        await self._in_thread(home.add, entries)
         home.through = newest
 
     async def _fits(self, uid: int, after: int, newest: int, chunks: int) -> bool:
@@ -248,27 +254,35 @@ class HomeIndex:
                         return
                     counts = None
 
-    async def _in_thread(self, work: Callable[..., T], *args: Any) -> T:
+    async def _in_thread(self, work: Callable[[*Args], T], *args: *Args) -> T:
         return await trio.to_thread.run_sync(work, *args, limiter=self._limit)
 
     async def _add_ids(self, home: Home, found: Published, entries: list[bytes]) -> None:
         """Adds a version's chunks to `entries`, flushing them to the home's set until it reaches its limit."""
         number = home.number(found.file, found.version)
-        index_ids = dict.fromkeys(found.manifest.index_ids())
-        for ids in index_ids if found.manifest.depth else [found.manifest.ids]:
-            if found.manifest.depth:
-                try:
-                    ids = bytes(await self._read_index(ids))
-                except (RaftmftError, OSError):
-                    continue  # the chunks that it lists will not be deduplicated
+
+        async def add(ids: bytes) -> bool:
+            """Returns False once the home's set is full."""
             for some in distinct_ids(ids, SLICE):
-                entries += [chunk_id[:PREFIX] + number for chunk_id in some]
+                entries.extend([chunk_id[:PREFIX_BYTES] + number for chunk_id in some])
                 if len(entries) >= SLICE:
-                    await trio.to_thread.run_sync(home.add, entries[:], limiter=self._limit)
+                    await self._in_thread(home.add, entries[:])
                     entries.clear()
                     if len(home) > self._home_chunks:
-                        return
+                        return False
+            return True
+
+        if not found.manifest.depth:
+            await add(found.manifest.ids)
+            return
+        for index_id in dict.fromkeys(found.manifest.index_ids()):
+            try:
+                listed = bytes(await self._read_index(index_id))
+            except (RaftmftError, OSError):
+                continue  # the chunks that it lists will not be deduplicated
+            if not await add(listed):
+                return
 
 
-def _cut(data: bytes, step: int, length: int) -> list[bytes]:
-    return [data[at : at + length] for at in range(0, len(data), step)]
+def _entries(run: bytes) -> list[bytes]:
+    return [run[at : at + ENTRY_BYTES] for at in range(0, len(run), ENTRY_BYTES)]

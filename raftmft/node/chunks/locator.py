@@ -5,8 +5,7 @@ A member reports a chunk if it is in its chunk index. It does not read the data,
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Collection, Sequence
-from typing import Any
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 
 import trio
 
@@ -54,19 +53,20 @@ class ChunkLocator:
         return found
 
     async def copies(self, ids: Sequence[bytes], members: Collection[str], presumed: Collection[str] = ()) -> list[int]:
-        """Returns, for each of `ids`, how many of the members reported a copy. The `presumed` ones count unasked."""
+        """Returns, for each of `ids`, how many of the members report a copy or are `presumed` to have one."""
         asked = [member for member in members if member not in presumed]
         answers = [answer for answer in (await self.who_holds(ids, asked)).values() if answer is not None]
-        return list(map(sum, zip([len(members) - len(asked)] * len(ids), *answers, strict=True)))
+        presumed_copies = [len(members) - len(asked)] * len(ids)
+        return [sum(copies) for copies in zip(presumed_copies, *answers, strict=True)]
 
-    async def _answer(self, _: str, args: dict[str, Any]) -> list[bool]:
+    async def _answer(self, _: str, args: Mapping[str, object]) -> list[bool]:
         return await self._are_here(ids_in(args, MAX_IDS))
 
     async def _are_here(self, ids: Sequence[bytes]) -> list[bool]:
         return [place is not None for place in await self._find_many(ids)]
 
 
-def ids_in(args: dict[str, Any], max_ids: int) -> list[bytes]:
+def ids_in(args: Mapping[str, object], max_ids: int) -> list[bytes]:
     """Returns the chunk ids in another member's request. Raises ValueError."""
     ids = args.get("ids")
     if (

@@ -11,10 +11,10 @@ import math
 import os
 import sqlite3
 import struct
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import TypeVar, TypeVarTuple
 
 import trio
 
@@ -27,6 +27,7 @@ from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields
 from raftmft.node.chunks.count_file import CountFile, QueueSize, Referenced
 from raftmft.node.chunks.cpu_throttle import CpuThrottle
+from raftmft.node.chunks.health import ReadIndex
 from raftmft.node.chunks.tally import STEP_KEYS, Tally, Unexpanded
 from raftmft.node.runtime.state import ReplicatedState
 from raftmft.node.runtime.tasks import note_run
@@ -41,9 +42,10 @@ RETRY_S = 600.0
 """How long full sweeps replace the counts after a failure, and how long an index chunk may be unreadable until then."""
 LOOK_UP_IDS = 4096
 HOST_CAUSES = (Cause.ACCESS, Cause.FULL, Cause.LOCK, Cause.MEMORY)
+"""Errors with these causes do not mean that the file is damaged, so it is kept."""
 
 T = TypeVar("T")
-ReadIndex = Callable[[bytes], Awaitable[bytes | bytearray]]
+Args = TypeVarTuple("Args")
 
 
 class CountsUnavailable(RaftmftError):
@@ -67,12 +69,15 @@ class ReferenceCounts:
         self._file: CountFile | None = None
         self._lock = trio.Lock()
         self._applied = trio.Event()
-        self._is_running = self._must_rebuild = False
+        self._is_running = False
+        self._must_rebuild = False
         self._failure = ""
         self._retry_at_s = -math.inf
         self._blocked_since_s = math.inf
+        """Since when an unreadable index chunk has kept the counts from settling."""
         self._queue = QueueSize()
-        self._measured = 0
+        self._measured_commits = 0
+        """The file's number of commits when `_queue` was measured."""
         self.is_distrusted = False
         """Set by the audit after a disagreement."""
         self.on_damage: Callable[[str], None] = lambda problem: None
@@ -96,7 +101,7 @@ class ReferenceCounts:
     @property
     def is_building(self) -> bool:
         """Whether a build has begun and is not complete."""
-        return self._must_rebuild or self._file is not None and not self._file.progress.is_built
+        return self._must_rebuild or (self._file is not None and not self._file.progress.is_built)
 
     @property
     def is_active(self) -> bool:
@@ -134,7 +139,7 @@ class ReferenceCounts:
                 await self._applied.wait()
                 await trio.sleep(LOOK_EVERY_S)
                 self._applied = trio.Event()
-                if not self.obstacle and (self._must_rebuild or self._file is not None and self._lags(self._file)):
+                if not self.obstacle and (self._must_rebuild or (self._file is not None and self._lags(self._file))):
                     with suppress(RaftmftError):  # the next pass reports it
                         await self.catch_up()
                 note_run()
@@ -151,7 +156,7 @@ class ReferenceCounts:
         with trio.CancelScope(shield=True):
             async with self._lock:
                 await self._discard()
-                self._must_rebuild = True
+                self._must_rebuild = True  # the previous holder of the lock may have cleared it
         self._wake()
         self.on_work()
 
@@ -186,9 +191,9 @@ class ReferenceCounts:
             try:
                 file = await self._settle(may_build)
                 yield file
-                if file.progress.commits != self._measured:
+                if file.progress.commits != self._measured_commits:
                     self._queue = await in_thread(file.queue_size)
-                    self._measured = file.progress.commits
+                    self._measured_commits = file.progress.commits
             except (sqlite3.Error, OSError) as error:
                 with trio.CancelScope(shield=True):
                     raise await self._failed(error) from None
@@ -204,7 +209,8 @@ class ReferenceCounts:
         elif tally.is_settled:
             return True
         elif rows := await in_thread(tally.unexpanded):
-            await in_thread(tally.expand, *await self._with_contents(rows), rests=rests)
+            rows, contents = await self._with_contents(rows)
+            await in_thread(tally.expand, rows, contents, rests=rests)
         else:
             return await in_thread(tally.fold, rests=rests)
         return False
@@ -214,6 +220,7 @@ class ReferenceCounts:
         return self.head() if self._lags(tally) else until
 
     async def _settle(self, may_build: bool) -> CountFile:
+        """Opens or builds the file, and advances it to the end of the log. The caller holds the lock."""
         until = None
         while True:
             if obstacle := self.obstacle:
@@ -227,7 +234,8 @@ class ReferenceCounts:
                 if self._file is None:
                     self._file = await in_thread(CountFile, str(self.path), self.head())
                     self._must_rebuild = False
-                file, head = self._file, self.head()
+                file = self._file
+                head = self.head()
                 file.require_before(head)
                 until = self.target(file, until or head)
                 if await self.advance(file, until, rests=self.is_building):
@@ -288,7 +296,7 @@ class ReferenceCounts:
     async def _discard(self) -> None:
         await self._close()
         self._queue = QueueSize()
-        self._measured = 0
+        self._measured_commits = 0
         await trio.to_thread.run_sync(discard, str(self.path))
 
     async def _close(self) -> None:
@@ -299,9 +307,12 @@ class ReferenceCounts:
                 await trio.to_thread.run_sync(file.close)
 
     def _lags(self, tally: Tally) -> bool:
+        """Returns whether BACKLOG_ROWS or BACKLOG_BYTES of the log are waiting to be counted."""
         cursor = tally.progress.cursor
+        if self.head().seq - cursor.seq >= BACKLOG_ROWS:
+            return True
         machine = self._machine
-        return self.head().seq - cursor.seq >= BACKLOG_ROWS or (
+        return (
             machine.settings.level >= RELEASE_0_5 and machine.browser.contents.log_bytes_after(cursor) >= BACKLOG_BYTES
         )
 
@@ -309,7 +320,7 @@ class ReferenceCounts:
         self._applied.set()
 
 
-async def in_thread(method: Callable[..., T], *args: Any, rests: bool = False) -> T:
+async def in_thread(method: Callable[[*Args], T], *args: *Args, rests: bool = False) -> T:
     """Calls a method of a Tally in a thread. With `rests`, it then pauses in proportion to the CPU time used."""
 
     def call() -> T:

@@ -7,12 +7,11 @@ before its host became a member of this cluster, so it may belong to files that 
 from __future__ import annotations
 
 import re
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 from contextlib import closing
 from dataclasses import asdict, dataclass, fields
 from itertools import islice
 from pathlib import Path
-from typing import Any
 
 import trio
 
@@ -21,8 +20,8 @@ from raftmft.core.fs.content_registry import all_contents
 from raftmft.core.machine.database import open_reader
 from raftmft.core.machine.state_machine import Machine
 from raftmft.errors import RaftmftError
+from raftmft.node.chunks.health import ReadIndex
 from raftmft.node.chunks.marks import Marks
-from raftmft.node.chunks.sweep import ReadIndex
 from raftmft.store.disk import SegmentStore
 
 OPERATION = "chunks.unreferenced"
@@ -57,7 +56,7 @@ class UnreferencedCounter:
         self._storage = storage
         self._read_index = read_index
         self._seed = seed
-        self._turn = trio.Lock()
+        self._counting = trio.Lock()
         links.handle(OPERATION, self._answer)
 
     async def count(self, members: Collection[str], *, only_former: bool = False) -> dict[str, Unreferenced | None]:
@@ -84,18 +83,20 @@ class UnreferencedCounter:
                 nursery.start_soon(ask, member)
         return found
 
-    async def _answer(self, _: str, args: dict[str, Any]) -> dict[str, int]:
+    async def _answer(self, _: str, args: Mapping[str, object]) -> dict[str, int]:
         with trio.move_on_after(COUNT_LIMIT_S):
-            async with self._turn:
-                return asdict(await self._count_here(bool(args.get("only_former"))))
+            async with self._counting:
+                return asdict(await self._count_here(only_former=bool(args.get("only_former"))))
         raise RaftmftError(f"counting the chunks took more than {COUNT_LIMIT_S:g} s")
 
-    async def _count_here(self, only_former: bool) -> Unreferenced:
+    async def _count_here(self, *, only_former: bool) -> Unreferenced:
         found = Unreferenced()
         former = await trio.to_thread.run_sync(self._former_segments)
         if not len(self._storage) or (only_former and not former):
             return found
-        expected = max(len(self._storage), self._machine.namespace.all_chunk_totals()[0])
+        stored = len(self._storage)
+        referenced, _ = self._machine.namespace.all_chunk_totals()
+        expected = max(stored, referenced)
         tables = [Marks(expected, turn) for turn in range(TABLES)]
         for index_id in await trio.to_thread.run_sync(self._mark_contents, tables):
             try:
