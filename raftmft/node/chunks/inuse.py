@@ -20,17 +20,18 @@ is unknown, and then until the state no longer lists its session.
 from __future__ import annotations
 
 import math
+import sys
 from array import array
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
-from typing import Any
 
 import trio
 
 from raftmft.cluster.walks import Walk
 from raftmft.core.manifest import EMPTY, ID_SIZE, Manifest
 from raftmft.errors import RaftmftError
+from raftmft.node.chunks.health import ReadIndex
 
 OPERATION = "chunks.in_use"
 MAX_KEYS = 8192
@@ -55,12 +56,9 @@ def keys_of(ids: bytes) -> list[int]:
     if not ids:
         return []
     words = array("Q", ids)
-    if not _IS_LITTLE:
+    if sys.byteorder != "little":
         words.byteswap()
     return list(words[::_WORDS])
-
-
-_IS_LITTLE = array("Q", [1]).tobytes()[0] == 1
 
 
 @dataclass(slots=True, eq=False)
@@ -85,31 +83,32 @@ class InUse:
         self,
         is_live: Callable[[int], bool],
         is_current: Callable[[int, int], bool],
-        read_index: Callable[[bytes], Awaitable[bytes | bytearray]],
+        read_index: ReadIndex,
     ) -> None:
         self._is_live = is_live
         self._is_current = is_current
         self._read_index = read_index
         self._uploads: dict[int, Used] = {}
-        self._made: dict[Used, float] = {}  # the value is the time until which the content counts
+        self._own_content: dict[Used, float] = {}  # the value is the time until which the content counts
         self._reads: dict[int, dict[int, tuple[int, int, Manifest]]] = {}
+        """The file, version and content of each open read, by its session and its number."""
         self._consulted: list[Consult] = []
-        self._asking: dict[trio.Event, None] = {}  # ordered, so that simulations are reproducible
+        self._open_requests: dict[trio.Event, None] = {}  # ordered, so that simulations are reproducible
         self.collect_opens: Callable[[], Awaitable[None]] | None = None
         """Reports the opens that workers have answered themselves through `opened`, or raises RaftmftError."""
 
     def ask(self) -> Callable[[], None]:
-        """Marks a worker's request that may return content. Queries wait until that content is recorded as in use.
+        """Registers a worker's request that may return content. Queries wait until that content is recorded as in use.
 
-        Returns the function that ends the mark, which must be called exactly once.
+        Returns a function that must be called exactly once, when the request has been answered.
         """
 
         def answered() -> None:
-            del self._asking[over]
-            over.set()
+            del self._open_requests[done]
+            done.set()
 
-        over = trio.Event()
-        self._asking[over] = None
+        done = trio.Event()
+        self._open_requests[done] = None
         return answered
 
     @contextmanager
@@ -169,7 +168,8 @@ class InUse:
         """Records that the worker has ended the upload."""
         if (used := self._uploads.get(upload)) is not None:
             used.is_over = True
-            if upload < 0 and used.may_be_published is None:
+            is_staged = upload < 0
+            if is_staged and used.may_be_published is None:
                 del self._uploads[upload]
 
     # --- the node's own content (contents.py) ----------------------------------------------------
@@ -177,16 +177,16 @@ class InUse:
     def making(self) -> Iterator[Used]:
         """Yields a Used object. The chunks that are added to it are in use until the block ends."""
         used = Used([])
-        self._made[used] = math.inf
+        self._own_content[used] = math.inf
         try:
             yield used
         finally:
-            if self._made.get(used) == math.inf:
-                del self._made[used]
+            if self._own_content.get(used) == math.inf:
+                del self._own_content[used]
 
     def doubt(self, used: Used) -> None:
         """Keeps the content in use for DOUBT_S, because a command that references it may still be committed."""
-        self._made[used] = trio.current_time() + DOUBT_S
+        self._own_content[used] = trio.current_time() + DOUBT_S
 
     @contextmanager
     def consulting(self, consult: Consult) -> Iterator[None]:
@@ -220,25 +220,24 @@ class InUse:
         """
         if self.collect_opens is not None:
             await self.collect_opens()
-        for request in list(self._asking):
+        # An open that has found its version in the state may not have been recorded by `opened` yet.
+        for request in list(self._open_requests):
             await request.wait()
-        for upload, used in list(self._uploads.items()):
-            if used.is_over and not (used.may_be_published() if used.may_be_published else self._is_live(upload)):
-                del self._uploads[upload]
+        self._forget_finished_uploads()
         found: set[int] = set()
         for consult in list(self._consulted):
             found |= await consult(keys)
         contents: dict[Manifest, None] = {}
-        self._made = {used: until for used, until in self._made.items() if until > trio.current_time()}
+        self._own_content = {used: until for used, until in self._own_content.items() if until > trio.current_time()}
         # Everything is copied before the first yield, because content moves between reads, uploads and their chunks.
         stored = array("Q")
-        for used in [*self._uploads.values(), *self._made]:
+        for used in [*self._uploads.values(), *self._own_content]:
             stored += used.stored
             contents.update(dict.fromkeys(used.contents))
         for opened in list(self._reads.values()):
-            contents.update(
-                {content: None for file, version, content in opened.values() if not self._is_current(file, version)}
-            )
+            for file, version, content in opened.values():
+                if not self._is_current(file, version):
+                    contents[content] = None
         walk = Walk()
         async for start in walk.over(range(0, len(stored), KEYS_PER_STEP)):
             found |= keys.intersection(stored[start : start + KEYS_PER_STEP])
@@ -248,8 +247,16 @@ class InUse:
                 try:
                     found |= keys.intersection(keys_of(bytes(await self._read_index(index_id))))
                 except (RaftmftError, OSError):
-                    return keys
+                    return keys  # the unreadable index chunk may list any of them
         return found
+
+    def _forget_finished_uploads(self) -> None:
+        """Forgets the uploads that have ended on this node and can no longer be published."""
+        for upload, used in list(self._uploads.items()):
+            if used.is_over:
+                lingers = used.may_be_published() if used.may_be_published else self._is_live(upload)
+                if not lingers:
+                    del self._uploads[upload]
 
 
 def pack_keys(keys: list[int]) -> bytes:
@@ -257,7 +264,7 @@ def pack_keys(keys: list[int]) -> bytes:
     return b"".join(key.to_bytes(KEY_SIZE, "little") for key in keys)
 
 
-def unpack_keys(value: Any) -> set[int]:
+def unpack_keys(value: object) -> set[int]:
     """Decodes the keys of a request or a response. Raises ValueError if they are malformed."""
     if not isinstance(value, bytes) or len(value) % KEY_SIZE or len(value) > MAX_KEYS * KEY_SIZE:
         raise ValueError(f"keys must be at most {MAX_KEYS} times {KEY_SIZE} bytes")

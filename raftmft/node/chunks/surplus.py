@@ -19,10 +19,9 @@ Without reference counts, the sweep passes nothing on, so each `look` reads all 
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import closing, suppress
 from pathlib import Path
-from typing import Any
 
 import trio
 
@@ -31,11 +30,12 @@ from raftmft.cluster.local_chunks import ChunkDamaged, LocalChunks
 from raftmft.cluster.walks import Walk
 from raftmft.core.fs.content_registry import all_contents
 from raftmft.core.machine.database import open_reader
-from raftmft.core.manifest import ID_SIZE, Manifest
 from raftmft.core.members import placement
 from raftmft.errors import RaftmftError
 from raftmft.node.chunks.cpu_throttle import CpuThrottle
+from raftmft.node.chunks.health import ReadIndex
 from raftmft.node.chunks.inuse import key_of, keys_of
+from raftmft.node.chunks.locator import ids_in
 from raftmft.node.chunks.reference_counts import CountsUnavailable, ReferenceCounts
 from raftmft.node.chunks.surplus_mark import SurplusMark, read_mark, write_mark
 from raftmft.store.disk import SegmentStore
@@ -75,7 +75,7 @@ class Surplus:
         state_path: str,
         placed: Callable[[], tuple[int, placement.Members, int]],
         shares: Callable[[], bool],
-        read_index: Callable[[bytes], Awaitable[bytes | bytearray]],
+        read_index: ReadIndex,
         counts: ReferenceCounts,
         is_coming: Callable[[], bool] = lambda: False,
         mark_path: Path | None = None,
@@ -105,52 +105,56 @@ class Surplus:
 
     async def consider(self, ids: Sequence[bytes]) -> None:
         """Deletes the surplus copies of these chunks, or records them as waiting. Raises RaftmftError or OSError."""
-        dropped = self.dropped_chunks
+        dropped_before = self.dropped_chunks
         self._notice_changes()
         await self._settle(*await self._candidates(ids))
-        await self._save(dropped)
+        await self._save(dropped_before)
 
     async def look(self) -> bool:
         """Retries the waiting strays and continues the walk. Returns whether another call may find more to do.
 
         Raises RaftmftError or OSError. After an error or a cancellation, the next call repeats the unfinished part.
         """
-        dropped = self.dropped_chunks
+        dropped_before = self.dropped_chunks
         self._notice_changes()
         if not self._counts.is_active:
-            await self._look_at_all()
-            return self.dropped_chunks != dropped
+            await self._look_without_counts()
+            return self.dropped_chunks != dropped_before
         await self._settle(*await self._candidates(sorted(self._mark.waiting)), replaces_waiting=True)
         for _ in range(WALK_SLICES):
             if not self._can_walk():
                 break
             ids = await trio.to_thread.run_sync(self._storage.index.ids_after, self._mark.after, SLICE)
             await self._settle(*await self._candidates(ids))
-            self._mark = (
-                self._mark._replace(after=ids[-1])
-                if len(ids) == SLICE
-                else self._mark._replace(after=b"", walks=self._mark.walks - 1)
-            )
-        await self._save(dropped)
-        return self.dropped_chunks != dropped or self._can_walk()
+            if len(ids) == SLICE:
+                self._mark = self._mark._replace(after=ids[-1])
+            else:  # the walk is complete
+                self._mark = self._mark._replace(after=b"", walks=self._mark.walks - 1)
+        await self._save(dropped_before)
+        return self.dropped_chunks != dropped_before or self._can_walk()
 
-    async def _look_at_all(self) -> None:
+    async def _look_without_counts(self) -> None:
         repeats = await trio.to_thread.run_sync(self._repeated)
         strays = list[bytes]()
         after = b""
-        while (
-            self._may_have_strays()
-            and len(strays) < MAX_AT_ONCE
-            and (ids := await trio.to_thread.run_sync(self._storage.index.ids_after, after, SLICE))
-        ):
-            strays += (await self._candidates(ids))[1]
+        while self._may_have_strays() and len(strays) < MAX_AT_ONCE:
+            ids = await trio.to_thread.run_sync(self._storage.index.ids_after, after, SLICE)
+            if not ids:
+                break
+            _, new_strays = await self._candidates(ids)
+            strays += new_strays
             after = ids[-1]
         await self._settle(repeats, strays, replaces_waiting=True)
 
     # --- progress --------------------------------------------------------------------------------
+    def _placement_epoch(self) -> int:
+        epoch, _, _ = self._placed()
+        return epoch
+
     def _notice_changes(self) -> None:
+        """Restarts the walk if a change of the placement or of `dedup.scope` may have made copies surplus."""
         mark = self._mark
-        epoch = self._placed()[0]
+        epoch = self._placement_epoch()
         shares = self._shares()
         if (epoch != mark.epoch and self._may_have_strays()) or (shares and not mark.shares):
             mark = mark._replace(walks=1, after=b"")
@@ -171,7 +175,10 @@ class Surplus:
     # --- finding surplus copies ------------------------------------------------------------------
     def _may_have_strays(self) -> bool:
         _, storing, replicas = self._placed()
-        return not self._is_coming() and (len(storing) > replicas or all(one.id != self._me for one in storing))
+        return not self._is_coming() and (len(storing) > replicas or not self._is_among(storing))
+
+    def _is_among(self, storing: placement.Members) -> bool:
+        return any(member.id == self._me for member in storing)
 
     async def _candidates(self, ids: Sequence[bytes]) -> tuple[list[bytes], list[bytes]]:
         """Returns those of the chunks that are stored more than once, and those that are stored but not owned."""
@@ -182,13 +189,14 @@ class Surplus:
         def select() -> tuple[list[bytes], list[bytes]]:
             places = dict(zip(ids, map(self._storage.index.all, ids), strict=True))
             return (
-                [chunk_id for chunk_id, found in places.items() if found[1:]],
+                [chunk_id for chunk_id, found in places.items() if len(found) > 1],
                 [chunk_id for chunk_id, found in places.items() if may_have_strays and found and not owns(chunk_id)],
             )
 
         return await trio.to_thread.run_sync(select) if ids else ([], [])
 
     async def _settle(self, repeats: list[bytes], strays: list[bytes], *, replaces_waiting: bool = False) -> None:
+        """Deletes the surplus copies among these candidates, and records the unconfirmed strays as waiting."""
         homes, index_ids = await self._describe([] if self._shares() else repeats, strays)
         await self._drop_repeats(repeats, homes)
         waiting = await self._drop_strays(strays, index_ids)
@@ -196,6 +204,7 @@ class Surplus:
         if not replaces_waiting:
             waiting = [*mark.waiting, *(chunk_id for chunk_id in waiting if chunk_id not in mark.waiting)]
         if len(waiting) > MAX_WAITING:
+            # The excess is left to a walk from the start, which follows the one in progress if there is one.
             mark = mark._replace(walks=2 if mark.after else 1)
         self._mark = mark._replace(waiting=frozenset(waiting[:MAX_WAITING]))
 
@@ -211,10 +220,11 @@ class Surplus:
             )
         keys = set(map(key_of, repeats))
         homes = dict[int, set[int]]()
-        indexed = await trio.to_thread.run_sync(self._look_in_state, keys, homes)
-        for index_id, uids in indexed.items() if keys else ():
-            for key in keys.intersection(keys_of(bytes(await self._read_index(index_id)))):
-                homes.setdefault(key, set()).update(uids)
+        indexed = await trio.to_thread.run_sync(self._scan_state, keys, homes)
+        if keys:
+            for index_id, uids in indexed.items():
+                for key in keys.intersection(keys_of(bytes(await self._read_index(index_id)))):
+                    homes.setdefault(key, set()).update(uids)
         return {chunk_id: len(homes.get(key_of(chunk_id), ())) for chunk_id in repeats}, indexed.keys() & strays
 
     # --- repeats ---------------------------------------------------------------------------------
@@ -230,6 +240,7 @@ class Surplus:
                 self._local_chunks.drop(chunk_id, places[0])
                 repeats.append(chunk_id)  # checks the copy that has become the first
                 continue
+            # The other copies are dropped only if those that remain are durable, and still indexed after the sync.
             await self._local_chunks.durable(*places[:wanted])
             if self._storage.index.all(chunk_id)[:wanted] == places[:wanted]:
                 self._drop(chunk_id, places[wanted:])
@@ -244,24 +255,22 @@ class Surplus:
                 break
         return found
 
-    def _look_in_state(self, keys: set[int], homes: dict[int, set[int]]) -> dict[bytes, set[int]]:
+    def _scan_state(self, keys: set[int], homes: dict[int, set[int]]) -> dict[bytes, set[int]]:
         """Adds the chunks that manifests list directly to `homes`. Runs in a thread.
 
         Returns the index chunks, each with the homes that reference it.
         """
         indexed: dict[bytes, set[int]] = {}
-        reader = open_reader(self._state_path)
-        throttle = CpuThrottle()
-        try:
+        with closing(open_reader(self._state_path)) as reader:
+            throttle = CpuThrottle()
             for page in all_contents(reader):
                 for uid, content in page:
                     for key in keys.intersection(keys_of(content.ids)):
                         homes.setdefault(key, set()).add(uid)
-                    for index_id in _index_ids(content):
-                        indexed.setdefault(index_id, set()).add(uid)
+                    if content.depth:
+                        for index_id in content.index_ids():
+                            indexed.setdefault(index_id, set()).add(uid)
                 throttle.rest()
-        finally:
-            reader.close()
         return indexed
 
     # --- strays ----------------------------------------------------------------------------------
@@ -272,18 +281,19 @@ class Surplus:
         """
         epoch, storing, replicas = self._placed()
         # The placement may have changed since the strays were selected.
-        data = [
+        data_strays = [
             chunk_id
             async for chunk_id in Walk().over(strays)
             if chunk_id not in index_ids and self._me not in placement.owners(chunk_id, storing, replicas)
         ]
-        everywhere = [] if any(one.id == self._me for one in storing) else sorted(index_ids.intersection(strays))
-        waiting = dict.fromkeys(data + everywhere)
-        for ids, copies in ((data, replicas), (everywhere, len(storing))):
+        index_strays = [] if self._is_among(storing) else sorted(index_ids.intersection(strays))
+        waiting = dict.fromkeys(data_strays + index_strays)
+        for ids, copies in ((data_strays, replicas), (index_strays, len(storing))):
             for start in range(0, len(ids), SLICE):
                 confirmed = await self._confirmed(ids[start : start + SLICE], epoch, storing, copies)
                 async for at in Walk().over(range(0, len(confirmed), DROPS_PER_STEP), SLICE):
-                    if self._placed()[0] != epoch:
+                    # Under a new placement this member may be an owner, on whose copy the others rely.
+                    if self._placement_epoch() != epoch:
                         return list(waiting)
                     for chunk_id in confirmed[at : at + DROPS_PER_STEP]:
                         self._drop(chunk_id, self._storage.index.all(chunk_id))
@@ -319,20 +329,14 @@ class Surplus:
                     lacking.update(wanted)
         return [chunk_id for chunk_id in ids if chunk_id not in lacking]
 
-    async def _confirm(self, _: str, args: dict[str, Any]) -> list[bool]:
+    async def _confirm(self, _: str, args: Mapping[str, object]) -> list[bool]:
         """Reports which chunks this member stores durably, to a member that wants to delete its copies."""
-        ids = args.get("ids")
-        if (
-            not isinstance(ids, list)
-            or len(ids) > SLICE
-            or not all(isinstance(chunk_id, bytes) and len(chunk_id) == ID_SIZE for chunk_id in ids)
-        ):
-            raise ValueError(f"ids must be at most {SLICE} chunk ids")
-        epoch = self._placed()[0]
+        ids = ids_in(args, SLICE)
+        epoch = self._placement_epoch()
         places = await self._local_chunks.find_many(ids)
         await self._local_chunks.durable(*[place for place in places if place is not None])
-        remaining = await self._local_chunks.find_many(ids)
-        if not epoch == self._placed()[0] == args.get("placement"):
+        remaining = await self._local_chunks.find_many(ids)  # a copy may have been dropped during the sync
+        if self._placement_epoch() != epoch or args.get("placement") != epoch:
             raise RaftmftError("the members have changed: try again")
         return [place is not None and now is not None for place, now in zip(places, remaining, strict=True)]
 
@@ -342,7 +346,3 @@ class Surplus:
             self.dropped_bytes += place.length
         self._local_chunks.dropped += len(places)
         self.dropped_chunks += len(places)
-
-
-def _index_ids(content: Manifest) -> list[bytes]:
-    return content.index_ids() if content.depth else []

@@ -16,6 +16,8 @@ log = logging.getLogger(__name__)
 
 MAGIC = b"RMFTSRPL\0\1"
 _HEAD = struct.Struct(">10sq?B33p")
+"""MAGIC and the first four fields of the mark. The waiting ids and a CRC-32 follow."""
+_CRC_BYTES = 4
 
 
 class SurplusMark(NamedTuple):
@@ -38,8 +40,8 @@ def read_mark(path: Path) -> SurplusMark:
         return SurplusMark()
     except OSError:
         data = b""
-    body = data[:-4]
-    if not body.startswith(MAGIC) or data[-4:] != crc32(body).to_bytes(4, "big"):
+    body = data[:-_CRC_BYTES]
+    if not body.startswith(MAGIC) or data[-_CRC_BYTES:] != crc32(body).to_bytes(_CRC_BYTES, "big"):
         log.warning("%s is unreadable: looking for surplus copies from the start", path, extra=fields(file=path))
         return SurplusMark()
     _, epoch, shares, walks, after = _HEAD.unpack_from(body)
@@ -49,4 +51,4 @@ def read_mark(path: Path) -> SurplusMark:
 def write_mark(path: Path, mark: SurplusMark) -> None:
     """Saves the mark durably. Blocks, and raises OSError."""
     body = _HEAD.pack(MAGIC, mark.epoch, mark.shares, mark.walks, mark.after) + b"".join(mark.waiting)
-    write_file(path, body + crc32(body).to_bytes(4, "big"))
+    write_file(path, body + crc32(body).to_bytes(_CRC_BYTES, "big"))

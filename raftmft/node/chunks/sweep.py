@@ -45,9 +45,8 @@ from __future__ import annotations
 import logging
 import sqlite3
 from collections import Counter
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import closing, suppress
-from typing import Any
 
 import trio
 
@@ -67,6 +66,7 @@ from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields
 from raftmft.node.chunks.count_file import MAX_TAKEN
 from raftmft.node.chunks.cpu_throttle import WORK_SHARE, CpuThrottle
+from raftmft.node.chunks.health import ReadIndex
 from raftmft.node.chunks.inuse import MAX_KEYS, OPERATION, InUse, key_of, keys_of, pack_keys, unpack_keys
 from raftmft.node.chunks.marks import Marks
 from raftmft.node.chunks.reference_counts import CountsUnavailable, ReferenceCounts, in_thread
@@ -83,6 +83,7 @@ log = logging.getLogger(__name__)
 SETTLE_S = 5.0
 """The pause between a change that may free content and the pass, because such changes come in bursts."""
 PAUSE_S = 5.0
+"""The shortest pause after a pass that has left no work."""
 AGAIN_S = 20.0
 """The pause after a failed pass."""
 LOOK_EVERY_S = 60.0
@@ -108,6 +109,7 @@ ASK_LIMIT_S = 10.0
 POLL_S = 0.25
 SLICE = 256
 """The number of chunks that are condemned or dropped before yielding to other tasks."""
+MARKS_CHECKED_AT_ONCE = 1024
 _CONTENT_FIELDS = {
     kind: [name for name, hint in kind.__annotations__.items() if hint.startswith("Manifest")]
     for kind in c.COMMANDS.values()
@@ -115,10 +117,8 @@ _CONTENT_FIELDS = {
 CONTENT_COMMANDS = frozenset(kind for kind, names in _CONTENT_FIELDS.items() if names)
 """The commands for which `contents_of` can return something."""
 
-ReadIndex = Callable[[bytes], Awaitable[bytes | bytearray]]
 
-
-def _commands(frees: Frees) -> list[type[c.Command]]:
+def _commands_that_free(frees: Frees) -> list[type[c.Command]]:
     return [kind for kind in c.COMMANDS.values() if kind.frees is frees]
 
 
@@ -140,13 +140,13 @@ class Names:
         self.keys: set[int] = set()
         self.index_ids: list[bytes] = []
         """Index chunks whose listed ids still have to be added to `keys`."""
-        self._known: set[bytes] = set()
-        self.is_whole = True
+        self._seen_index_ids: set[bytes] = set()
+        self.is_complete = True
         """False once a snapshot has been installed, because the entries that it covers were not seen."""
 
-    def require_whole(self) -> None:
+    def require_complete(self) -> None:
         """Raises RaftmftError if entries were missed, which makes the pass obsolete."""
-        if not self.is_whole:
+        if not self.is_complete:
             raise RaftmftError("this member installed a snapshot during the sweep")
 
     def applied(self, entries: Sequence[Entry]) -> None:
@@ -154,8 +154,8 @@ class Names:
         for content in contents_of(entries):
             self.keys.update(keys_of(content.ids))
             if content.depth:
-                new = [index_id for index_id in content.index_ids() if index_id not in self._known]
-                self._known.update(new)
+                new = [index_id for index_id in content.index_ids() if index_id not in self._seen_index_ids]
+                self._seen_index_ids.update(new)
                 self.index_ids += new
 
 
@@ -194,13 +194,16 @@ class Sweeper:
         self._has_more = False
         """Whether the last pass left work in the queue, or copies to examine."""
         self._obstacle = ""
+        """Why the last pass could not use the counts, or ""."""
         self._waited_s = 0.0
         """How long the current pass has waited for other members, which does not count as its work."""
         self._names: Names | None = None
         self._marking = trio.CancelScope()
         self._changed = trio.Event()
         self._changed.set()
-        self._releases = self._turn = 0
+        self._releases = 0
+        self._turn = 0
+        """The number of full sweeps so far."""
         self._has_spared = False
         """Whether the last pass kept copies that the state does not reference, or the current one may do so."""
         self._has_checkpoints = False
@@ -210,8 +213,8 @@ class Sweeper:
         self.last_error = ""
         """Why the last pass failed, or "" if it succeeded."""
         state.subscribe(self._record_references, CONTENT_COMMANDS)
-        state.subscribe(lambda *_: self._changed.set(), _commands(Frees.OFTEN))
-        state.subscribe(self._reads_ended, _commands(Frees.ENDS_READS))
+        state.subscribe(lambda *_: self._changed.set(), _commands_that_free(Frees.OFTEN))
+        state.subscribe(self._reads_ended, _commands_that_free(Frees.ENDS_READS))
         state.subscribe(self._notice_releases)
         state.subscribe(self._notice_checkpoints, [c.Checkpoint])
         state.on_installed(self._installed)
@@ -220,45 +223,57 @@ class Sweeper:
 
     async def run(self) -> None:
         """Runs passes after each change that may have freed content, until cancelled."""
-        held = 0
+        stored_count = 0
         pause_s = LOOK_EVERY_S
         while True:
             # No log entry signals that an owner has received its copy of a stray, or that a spared chunk has stopped
             # being used. Both are therefore checked again, at growing intervals.
             is_waiting = self._surplus.is_waiting or self._has_spared
-            await self._until_due(held, pause_s if is_waiting else LONGEST_PAUSE_S)
+            await self._until_due(stored_count, pause_s if is_waiting else LONGEST_PAUSE_S)
             await trio.sleep(self.settle_s)
             is_retry = is_waiting and not self._changed.is_set()
             pause_s = min(2 * pause_s, LONGEST_PAUSE_S) if is_retry else LOOK_EVERY_S
             self._changed = trio.Event()
-            quiet = 0
-            has_surplus = True
-            while self._may_delete() and quiet < QUIET_PASSES:
-                if not has_surplus and self._would_only_count_checkpoints():
-                    break
-                self._has_checkpoints = False
-                began = trio.current_time()
-                self._waited_s = 0.0
-                try:
-                    with suppress(CountsUnavailable):
-                        await self._counts.catch_up()
-                    began = trio.current_time()  # a build has its own pauses
-                    found = await self.look()
-                    if has_surplus or found:
-                        held = len(self._storage)
-                        has_surplus = await self._surplus.look()
-                    quiet = 0 if found or has_surplus or self._has_more else quiet + 1
-                    self.last_error = ""
-                except (RaftmftError, OSError) as error:
-                    note_error(error)
-                    if str(error) != self.last_error:
-                        log.info("garbage collection is postponed: %s", error)
-                    self.last_error = str(error)
-                    self._waited_s += AGAIN_S
-                    await trio.sleep(AGAIN_S)
-                took = trio.current_time() - began - self._waited_s
-                await trio.sleep(max(0.0 if self._has_more else self.pause_s, took / WORK_SHARE - took))
+            stored_count = await self._run_passes(stored_count)
             note_run()
+
+    async def _run_passes(self, stored_count: int) -> int:
+        """Repeats passes until they find nothing more.
+
+        Returns the number of stored chunks at the last search for surplus copies, or `stored_count` if there was none.
+        """
+        quiet_passes = 0
+        has_surplus = True
+        while self._may_delete() and quiet_passes < QUIET_PASSES:
+            if not has_surplus and self._would_only_count_checkpoints():
+                break
+            self._has_checkpoints = False
+            began = trio.current_time()
+            self._waited_s = 0.0
+            try:
+                with suppress(CountsUnavailable):
+                    await self._counts.catch_up()
+                began = trio.current_time()  # a build has its own pauses
+                dropped = await self.look()
+                if has_surplus or dropped:
+                    stored_count = len(self._storage)
+                    has_surplus = await self._surplus.look()
+                if dropped or has_surplus or self._has_more:
+                    quiet_passes = 0
+                else:
+                    quiet_passes += 1
+                self.last_error = ""
+            except (RaftmftError, OSError) as error:
+                note_error(error)
+                if str(error) != self.last_error:
+                    log.info("garbage collection is postponed: %s", error)
+                self.last_error = str(error)
+                self._waited_s += AGAIN_S
+                await trio.sleep(AGAIN_S)
+            worked_s = trio.current_time() - began - self._waited_s
+            shortest_pause_s = 0.0 if self._has_more else self.pause_s
+            await trio.sleep(max(shortest_pause_s, worked_s / WORK_SHARE - worked_s))
+        return stored_count
 
     def _would_only_count_checkpoints(self) -> bool:
         """Returns whether repeating a pass would write to the counts, but find nothing that the last one has missed."""
@@ -287,13 +302,15 @@ class Sweeper:
             and not self.has_fork()
         )
 
-    async def _until_due(self, held: int, pause_s: float) -> None:
-        """Waits until the state changes, the number of stored chunks differs from `held`, or `pause_s` passes."""
+    async def _until_due(self, stored_count: int, pause_s: float) -> None:
+        """Waits until the state changes, the number of stored chunks is not `stored_count`, or `pause_s` passes."""
         due = trio.current_time() + pause_s
         # A running upload adds chunks all the time, and each pass would examine its earlier ones again.
-        is_early = self._would_only_count_checkpoints()
-        while not self._changed.is_set() and (is_early or len(self._storage) == held) and trio.current_time() < due:
-            is_early = False
+        ignores_new_copies = self._would_only_count_checkpoints()
+        while not self._changed.is_set() and trio.current_time() < due:
+            if not ignores_new_copies and len(self._storage) != stored_count:
+                return
+            ignores_new_copies = False
             with trio.move_on_after(LOOK_EVERY_S):
                 await self._changed.wait()
             if self._counts.queue.oldest_ms:
@@ -304,6 +321,7 @@ class Sweeper:
 
         Raises RaftmftError if the pass cannot be completed. Some copies may already have been dropped.
         """
+        # Step 1 comes before the state is read, so that every reference is either in that state or in `names`.
         names = self._names = Names()
         self._has_more = False
         try:
@@ -313,14 +331,16 @@ class Sweeper:
                 if str(obstacle) != self._obstacle and self._state.machine.settings.level >= RELEASE_0_4:
                     log.warning("garbage collection reads all files for now: %s", obstacle)
                 self._obstacle = str(obstacle)
-                return await self._look_at_all(names)
+                return await self._full_sweep(names)
             self._obstacle = ""
             return dropped
         finally:
             self._names = None
 
     async def _look_at_queue(self, names: Names) -> int:
-        has_more = await self._examine_all_copies() | await self._examine_new_copies()
+        has_old_copies = await self._examine_all_copies()
+        has_new_copies = await self._examine_new_copies()
+        has_long_queue = False
         async with self._counts.current() as file:
             taken = await in_thread(file.take)
         dropped = await self._delete(taken.unreferenced, names)
@@ -329,17 +349,17 @@ class Sweeper:
             spared = await trio.to_thread.run_sync(self._still_stored, taken.unreferenced)
             async with self._counts.current() as file:
                 await in_thread(file.finish, taken, spared)
-            has_more |= len(taken.unreferenced) + len(taken.referenced) - len(spared) >= SLICE
-            has_more |= len(spared) >= MAX_TAKEN
-        self._has_more = has_more
+            dequeued = len(taken.unreferenced) + len(taken.referenced) - len(spared)
+            has_long_queue = dequeued >= SLICE or len(spared) >= MAX_TAKEN
+        self._has_more = has_old_copies or has_new_copies or has_long_queue
         self._has_spared = bool(self._counts.queue.length)
         return dropped
 
-    async def _look_at_all(self, names: Names) -> int:
+    async def _full_sweep(self, names: Names) -> int:
         self._turn += 1
         with trio.CancelScope() as self._marking:
             unmarked = await trio.to_thread.run_sync(self._unmarked, await self._mark())
-        names.require_whole()
+        names.require_complete()  # raises if `_installed` has cancelled the marking
         return await self._delete(unmarked, names)
 
     async def _delete(self, ids: list[bytes], names: Names) -> int:
@@ -349,8 +369,10 @@ class Sweeper:
             self._has_spared = bool(condemned)
             if not condemned:
                 return 0
+            # The first barrier reveals every session that began before the chunks were condemned.
             await self._epoch.barrier()
             await self._spare_what_is_used(condemned)
+            # The second adds to `names` what was published by uploads that their members no longer report.
             await self._epoch.barrier()
             dropped = await self._drop(condemned, names)
             self._has_spared = dropped < sum(map(len, condemned.values()))
@@ -364,18 +386,22 @@ class Sweeper:
         index = self._storage.index
         for _ in range(EXAMINE_STEPS):
             listed = index.stored_since(index.checked, EXAMINED_AT_ONCE)
-            ids, position = listed or ([], index.position)
             if listed is None:
+                # The index cannot list them, so the walk over all copies begins again.
+                position = index.position
                 async with self._counts.current() as file:
                     await in_thread(file.walked, b"")
+                if position != index.checked:
+                    index.mark_checked(position)
+                with suppress(StoreFull):  # without this sync, a crash only makes the walk start again
+                    await trio.to_thread.run_sync(index.sync)
+                return True
+            ids, position = listed
             await self._examine(ids)
             if position != index.checked:
                 index.mark_checked(position)
-            if listed is None:
-                with suppress(StoreFull):  # without this sync, a crash only makes the walk start again
-                    await trio.to_thread.run_sync(index.sync)
             if len(ids) < EXAMINED_AT_ONCE:
-                return listed is None
+                return False
         return True
 
     async def _examine_all_copies(self) -> bool:
@@ -436,25 +462,23 @@ class Sweeper:
             for page in all_changes(reader):
                 marks.add(bytes.fromhex("".join([ids for *_, ids in page])))
                 for delta, *_, size, depth, _, ids in page:
-                    for index_id in Manifest(size, depth, bytes.fromhex(ids)).index_ids() if depth else ():
-                        index_ids[index_id] += delta
+                    if depth:
+                        for index_id in Manifest(size, depth, bytes.fromhex(ids)).index_ids():
+                            index_ids[index_id] += delta
                 throttle.rest()
         return [index_id for index_id, count in index_ids.items() if count]
 
     def _mark_contents(self, marks: Marks) -> list[bytes]:
         """Marks the chunks that manifests list directly, and returns the index chunks. Runs in a thread."""
         index_ids: dict[bytes, None] = {}
-        reader = open_reader(self._state.machine.path)
-        throttle = CpuThrottle()
-        try:
+        with closing(open_reader(self._state.machine.path)) as reader:
+            throttle = CpuThrottle()
             for page in all_contents(reader):
                 marks.add(b"".join([content.ids for _, content in page]))
                 for _, content in page:
                     if content.depth:
                         index_ids.update(dict.fromkeys(content.index_ids()))
                 throttle.rest()
-        finally:
-            reader.close()
         return list(index_ids)
 
     def _unmarked(self, marks: Marks) -> list[bytes]:
@@ -468,7 +492,7 @@ class Sweeper:
         throttle = CpuThrottle()
         for chunk_id in self._storage.index.ids(self._turn * STRIDE):
             some.append(chunk_id)
-            if len(some) == SLICE * 4:
+            if len(some) == MARKS_CHECKED_AT_ONCE:
                 found += marks.unmarked(some)
                 some.clear()
                 throttle.rest()
@@ -494,10 +518,12 @@ class Sweeper:
         by_key = {key_of(chunk_id): chunk_id for chunk_id in condemned}
         keys = list(by_key)
         used: set[int] = set()
+        failures: dict[str, str] = {}
+        awaited = {member for member, _ in members}
 
         async def ask(member: str, name: str) -> None:
             for start in range(0, len(keys), MAX_KEYS):
-                question: dict[str, Any] = {"keys": pack_keys(keys[start : start + MAX_KEYS])}
+                question = {"keys": pack_keys(keys[start : start + MAX_KEYS])}
                 try:
                     answer = (
                         await self._answer(member, question)
@@ -506,14 +532,12 @@ class Sweeper:
                     )
                     used.update(unpack_keys(answer))
                 except (RaftmftError, ValueError) as error:
-                    silent[member] = f"{name} did not report which chunks its clients are using ({error})"
+                    failures[member] = f"{name} did not report which chunks its clients are using ({error})"
                     break
             awaited.discard(member)
             if not awaited:
                 nursery.cancel_scope.cancel()
 
-        silent: dict[str, str] = {}
-        awaited = {member for member, _ in members}
         async with trio.open_nursery() as nursery:
             for member, name in members:
                 nursery.start_soon(ask, member, name)
@@ -522,8 +546,9 @@ class Sweeper:
                 await trio.sleep(POLL_S)
             nursery.cancel_scope.cancel()
         self._waited_s += trio.current_time() - began
-        for member in filter(self._has_clients, silent):
-            raise RaftmftError(silent[member])
+        for member, failure in failures.items():
+            if self._has_clients(member):  # they may be using any of the chunks
+                raise RaftmftError(failure)
         for key in used.intersection(by_key):
             self._local_chunks.condemned.discard(by_key[key])
 
@@ -540,20 +565,20 @@ class Sweeper:
             for start in range(0, len(ids), SLICE):
                 while names.index_ids:
                     names.keys.update(keys_of(bytes(await self._read_index(names.index_ids.pop()))))
-                names.require_whole()
+                names.require_complete()
                 # Nothing may be awaited between checking the references and dropping the copies.
                 for chunk_id in ids[start : start + SLICE]:
                     if chunk_id in self._local_chunks.condemned and key_of(chunk_id) not in names.keys:
                         for place in condemned[chunk_id]:
                             self._storage.drop(chunk_id, place)
-                            chunks = chunks + 1
-                            size = size + place.length
+                            chunks += 1
+                            size += place.length
                 self._local_chunks.dropped += chunks
                 await trio.lowlevel.checkpoint()
         finally:
             if chunks:
-                self.dropped_chunks = self.dropped_chunks + chunks
-                self.dropped_bytes = self.dropped_bytes + size
+                self.dropped_chunks += chunks
+                self.dropped_bytes += size
                 log.info(
                     "garbage collection: %d chunks (%d MiB) that nobody needs any more were deleted from this node",
                     chunks,
@@ -562,7 +587,7 @@ class Sweeper:
                 )
         return chunks
 
-    async def _answer(self, _: str, args: dict[str, Any]) -> bytes:
+    async def _answer(self, _: str, args: Mapping[str, object]) -> bytes:
         """Reports which of the chunks that a member wants to delete are in use on this node."""
         keys = unpack_keys(args.get("keys"))
         if not self._epoch.begun.is_set():
@@ -587,6 +612,6 @@ class Sweeper:
 
     def _installed(self) -> None:
         if self._names is not None:
-            self._names.is_whole = False
+            self._names.is_complete = False
             self._marking.cancel()
         self._changed.set()
