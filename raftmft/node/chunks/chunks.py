@@ -6,7 +6,7 @@ worker's own copy counts because the worker requests a publish or checkpoint onl
 member does not own normally stays in the worker's memory instead (`chunk.put_held`). Before appending a chunk, a worker
 may offer it for deduplication (dedup.py).
 
-While the local disk is full, other members store all copies, and chunk data may travel over the worker's link
+While the local disk is full, other members store all copies, and chunk data may travel over the worker link
 (`pass_on`, `fetch`).
 """
 
@@ -17,7 +17,6 @@ from collections import Counter
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Any
 
 import trio
 
@@ -49,7 +48,7 @@ from raftmft.wire.worker.routing import handles
 
 log = logging.getLogger(__name__)
 
-MAX_IDS_A_REQUEST = 4096
+MAX_IDS_PER_REQUEST = 4096
 FETCH_LIMIT_S = 30.0
 
 
@@ -59,14 +58,15 @@ class Upload:
 
     worker: Worker
     pending: int = 0
-    failed: str = ""
-    oldest: int = 0
+    failure: str = ""
+    """Why one of its chunks could not be stored, or "". The upload can then not be published."""
+    oldest_epoch: int = 0
     """The oldest placement epoch under which any of its content was acknowledged."""
     has_old_rest: bool = False
-    """Only a prefix was confirmed again, so the chunks after it may be older than `oldest`."""
-    under_way: Counter[int] = field(default_factory=Counter)
+    """Only a prefix was confirmed again, so the chunks after it may be older than `oldest_epoch`."""
+    puts_by_epoch: Counter[int] = field(default_factory=Counter)
     """The number of puts in progress, by the placement epoch in which they began."""
-    ended: bool = field(default=False)
+    ended: bool = False
     uid: int | None = None
     """The uid of the target home, once that home has been indexed for deduplication."""
     staged_by: int = 0
@@ -81,15 +81,15 @@ class Upload:
     def put_begins(self, epoch: int) -> None:
         """Records that a chunk is being acknowledged under this placement epoch, until `put_ends`."""
         self.pending += 1
-        self.under_way[epoch] += 1
-        self.oldest = min(self.oldest, epoch)
+        self.puts_by_epoch[epoch] += 1
+        self.oldest_epoch = min(self.oldest_epoch, epoch)
 
     def put_ends(self, epoch: int) -> None:
-        """Undoes `put_begins`, apart from `oldest`."""
+        """Undoes `put_begins`, apart from `oldest_epoch`."""
         self.pending -= 1
-        self.under_way[epoch] -= 1
-        if not self.under_way[epoch]:
-            self.under_way.pop(epoch)
+        self.puts_by_epoch[epoch] -= 1
+        if not self.puts_by_epoch[epoch]:
+            self.puts_by_epoch.pop(epoch)
 
 
 class Chunks:
@@ -145,7 +145,7 @@ class Chunks:
         under which that was acknowledged, or 0 if unknown. With `has_old_rest`, it is confirmed again at the publish.
         """
         self._policy.ended(self._uploads.get(upload))
-        self._uploads[upload] = Upload(worker, oldest=placement, has_old_rest=has_old_rest)
+        self._uploads[upload] = Upload(worker, oldest_epoch=placement, has_old_rest=has_old_rest)
         self.in_use.begun(upload, content)
 
     def begin_staged(self, worker: Worker, uid: int) -> int:
@@ -158,7 +158,7 @@ class Chunks:
     def inherits(self, upload: int, placement: int = 0, content: Manifest = EMPTY) -> None:
         """Records that the upload reuses content that was acknowledged under this placement epoch (0 if unknown)."""
         if (known := self._uploads.get(upload)) is not None:
-            known.oldest = min(known.oldest, placement)
+            known.oldest_epoch = min(known.oldest_epoch, placement)
             self.in_use.inherits(upload, content)
 
     async def require_source(self, upload: int, source: Manifest) -> None:
@@ -179,13 +179,13 @@ class Chunks:
         known = self._uploads.get(upload)
         if known is None:
             raise RaftmftError("the upload has ended")
-        if known.oldest != self._coverage.epoch() or (known.has_old_rest and not is_prefix):
-            began = list(known.under_way)
+        if known.oldest_epoch != self._coverage.epoch() or (known.has_old_rest and not is_prefix):
+            put_epochs = list(known.puts_by_epoch)
             epoch = await self._coverage.ensure(manifest)
             # A put that was already in progress may complete with the owners of its own epoch.
-            known.oldest = min([epoch, *began, *known.under_way])
+            known.oldest_epoch = min([epoch, *put_epochs, *known.puts_by_epoch])
             known.has_old_rest = is_prefix
-        return known.oldest
+        return known.oldest_epoch
 
     def worker_of(self, upload: int) -> Worker | None:
         """Returns the worker that writes the upload on this node, or None."""
@@ -207,7 +207,7 @@ class Chunks:
     def forget(self, worker: Worker) -> None:
         """Ends the uploads of a worker that has exited."""
         self._outgoing.forget(worker)
-        for upload in [u for u, known in self._uploads.items() if known.worker is worker]:
+        for upload in [number for number, known in self._uploads.items() if known.worker is worker]:
             self.end(upload)
 
     def check_all_held(self, upload: int) -> None:
@@ -215,8 +215,8 @@ class Chunks:
         known = self._uploads.get(upload)
         if known is None:
             raise RaftmftError("the upload has ended")
-        if known.failed or known.pending:
-            raise RaftmftError(known.failed or f"{counted(known.pending, 'chunk')} not replicated yet")
+        if known.failure or known.pending:
+            raise RaftmftError(known.failure or f"{counted(known.pending, 'chunk')} not replicated yet")
 
     @handles
     def put(self, worker: Worker, request: PutChunk, reply: Responder[None]) -> None:
@@ -231,18 +231,18 @@ class Chunks:
             self._storage.check(location, chunk_id)
             self._storage.index.add(chunk_id, location)
         except BaseException as error:
-            upload.failed = f"a chunk could not be stored: {error}"
+            upload.failure = f"a chunk could not be stored: {error}"
             self._drop_if_damaged(chunk_id, location, error)
             raise
         members = self._members()
         if len(members) == 1 and members[0].id == self._me:
-            upload.oldest = min(upload.oldest, self._coverage.epoch())
+            upload.oldest_epoch = min(upload.oldest_epoch, self._coverage.epoch())
             return reply.send(None)
         owners = self._owners(chunk_id, members, request.is_index)
-        need = self._demand(upload, reply, has_own_copy=self._me in owners)
+        demand = self._demand(upload, reply, has_own_copy=self._me in owners)
         reply.on_end(lambda: self._drop_if_damaged(chunk_id, location, reply.error))
         chunk = WorkerChunk(self._outgoing, worker, chunk_id, location, location.length)
-        self._replicator.begin_put(chunk, owners, need, reply, partial(reply.send, None))
+        self._replicator.begin_put(chunk, owners, demand, reply, partial(reply.send, None))
 
     def _drop_if_damaged(self, chunk_id: bytes, location: Location, error: BaseException | None) -> None:
         if isinstance(error, ChunkCorrupt):
@@ -258,31 +258,32 @@ class Chunks:
 
     def _reported(self, worker: Worker, request: PutChunk) -> tuple[Upload, bytes, Location]:
         """Validates the request and marks its chunk as in use. Returns the upload and the chunk's id and location."""
-        chunk_id = _id(request.id)
-        location = _location(request)
+        chunk_id = _valid_id(request.id)
+        location = _valid_location(request)
         if not location.segment.startswith(f"{worker.name}-"):
             raise RaftmftError("a worker may only report chunks in its own segments")
-        upload = self._live(worker, request.upload)
+        upload = self._running_upload(worker, request.upload)
+        # Before any member indexes the chunk, so that no sweep can find it without learning that it is in use.
         self.in_use.stores(request.upload, chunk_id)
         return upload, chunk_id, location
 
     @handles
     def put_held(self, worker: Worker, request: PutHeldChunk, reply: Responder[bool]) -> None:
         """Handles chunk.put_held: like `put`, but for a chunk that the worker has not appended."""
-        chunk_id = _id(request.id)
+        chunk_id = _valid_id(request.id)
         if not request.is_disk_full and self._me in self._owners(chunk_id, self._members(), request.is_index):
             return reply.send(False)  # the placement has just changed
         upload, owners = self._reported_for_others(worker, request, request.length)
-        need = self._demand(upload, reply, has_own_copy=False)
+        demand = self._demand(upload, reply, has_own_copy=False)
         chunk = WorkerChunk(self._outgoing, worker, chunk_id, request.number, request.length)
-        self._replicator.begin_put(chunk, owners, need, reply, partial(reply.send, True))
+        self._replicator.begin_put(chunk, owners, demand, reply, partial(reply.send, True))
 
     @handles
     def pass_on(self, worker: Worker, request: PassChunk, reply: Responder[None]) -> None:
         """Handles chunk.pass: like `put_held`, but both the local disk and the worker's outbox are full."""
         upload, owners = self._reported_for_others(worker, request, len(request.data))
-        need = self._demand(upload, reply, has_own_copy=False)
-        put = partial(self._replicator.put, request.id, lambda: request.data, owners, need)
+        demand = self._demand(upload, reply, has_own_copy=False)
+        put = partial(self._replicator.put, request.id, lambda: request.data, owners, demand)
         reply.in_task(put, then=lambda _: reply.send(None))
 
     def _reported_for_others(
@@ -291,22 +292,23 @@ class Chunks:
         """Like `_reported`, for a chunk without a local copy. Returns the upload and the members to store it."""
         if not 0 < length <= MAX_STORED:
             raise ValueError("the chunk is empty or too large")
-        chunk_id = _id(request.id)
-        upload = self._live(worker, request.upload)
+        chunk_id = _valid_id(request.id)
+        upload = self._running_upload(worker, request.upload)
         self.in_use.stores(request.upload, chunk_id)
         others = [member for member in self._members() if member.id != self._me]
         return upload, self._owners(chunk_id, others, request.is_index)
 
     def _owners(self, chunk_id: bytes, members: placement.Members, is_index: bool) -> Sequence[str]:
         """Returns those of `members` that should store the chunk."""
-        return placement.owners(chunk_id, members, len(members) if is_index else min(self._replicas(), len(members)))
+        copies = len(members) if is_index else min(self._replicas(), len(members))
+        return placement.owners(chunk_id, members, copies)
 
-    def _demand(self, upload: Upload, reply: Responder[Any], *, has_own_copy: bool) -> Demand:
+    def _demand(self, upload: Upload, reply: Responder[None] | Responder[bool], *, has_own_copy: bool) -> Demand:
         """Returns what a chunk must wait for. It is pending until the reply, and an error fails the upload."""
         epoch = self._coverage.epoch()
         demand = self._policy.demand(has_own_copy=has_own_copy, upload=upload.if_running)
 
-        def need() -> int:
+        def other_copies() -> int:
             copies = demand.copies()
             self._note_copies(upload, copies + 1 if has_own_copy else copies)
             return copies
@@ -314,13 +316,13 @@ class Chunks:
         def ended() -> None:
             upload.put_ends(epoch)
             if isinstance(reply.error, NoSpaceLeft):
-                upload.failed = str(reply.error)
+                upload.failure = str(reply.error)
             elif reply.error is not None:
-                upload.failed = f"a chunk could not be copied to {need()} other members: {reply.error}"
+                upload.failure = f"a chunk could not be copied to {other_copies()} other members: {reply.error}"
 
         upload.put_begins(epoch)
         reply.on_end(ended)
-        return Demand(need, demand.second_zone, demand.may_stand_in)
+        return Demand(copies=other_copies, second_zone=demand.second_zone, may_stand_in=demand.may_stand_in)
 
     @handles
     async def offer(self, worker: Worker, request: OfferChunk) -> bool:
@@ -328,8 +330,8 @@ class Chunks:
 
         If so, the chunk counts for the upload as if it had been put. Otherwise, the worker must store it as usual.
         """
-        chunk_id = _id(request.id)
-        upload = self._live(worker, request.upload)
+        chunk_id = _valid_id(request.id)
+        upload = self._running_upload(worker, request.upload)
         members = self._members()
         self.in_use.stores(request.upload, chunk_id)
         if upload.uid is None:
@@ -346,7 +348,7 @@ class Chunks:
         finally:
             upload.put_ends(epoch)
 
-    def _live(self, worker: Worker, number: int) -> Upload:
+    def _running_upload(self, worker: Worker, number: int) -> Upload:
         upload = self._uploads.get(number)
         if upload is None or upload.worker is not worker:
             raise RaftmftError("the upload has ended")
@@ -355,14 +357,14 @@ class Chunks:
     def _note_copies(self, upload: Upload, copies: int) -> None:
         """Records that a chunk of the upload may be acknowledged with this many copies."""
         if copies < write_quorum(self._replicas()):
-            upload.oldest = 0  # absent owners may be back when it is published, and are then asked again
+            upload.oldest_epoch = 0  # absent owners may be back when it is published, and are then asked again
 
     @handles
     async def locate_request(self, _: Worker, request: LocateChunks) -> list[Place | None]:
         """Handles chunk.locate."""
-        ids = [_id(i) for i in request.ids]
-        if len(ids) > MAX_IDS_A_REQUEST:
-            raise RaftmftError(f"at most {MAX_IDS_A_REQUEST} ids are allowed per request")
+        ids = [_valid_id(chunk_id) for chunk_id in request.ids]
+        if len(ids) > MAX_IDS_PER_REQUEST:
+            raise RaftmftError(f"at most {MAX_IDS_PER_REQUEST} ids are allowed per request")
         self._fetcher.expect(ids)
         return await look_up(self._storage.find_many, ids)
 
@@ -372,7 +374,7 @@ class Chunks:
 
         Returns the chunk's data instead if this node has no space for it. Raises RaftmftError if it is unavailable.
         """
-        chunk_id = _id(request.id)
+        chunk_id = _valid_id(request.id)
         with trio.move_on_after(FETCH_LIMIT_S):
             try:
                 place = await self._fetcher.fetch(chunk_id)
@@ -384,7 +386,7 @@ class Chunks:
     @handles
     async def bad(self, _: Worker, request: BadChunk) -> None:
         """Handles chunk.bad: drops a copy that does not match its hash, and schedules its repair."""
-        chunk_id = _id(request.id)
+        chunk_id = _valid_id(request.id)
         location = self._storage.find(chunk_id)
         if location is not None and (location.segment, location.offset) == (request.segment, request.offset):
             log.error(
@@ -398,13 +400,13 @@ class Chunks:
             self._repairer.damaged(chunk_id)
 
 
-def _id(value: bytes) -> bytes:
+def _valid_id(value: bytes) -> bytes:
     if len(value) != ID_SIZE:
         raise ValueError("a chunk id must be 32 bytes")
     return value
 
 
-def _location(request: PutChunk) -> Location:
+def _valid_location(request: PutChunk) -> Location:
     segment = request.segment
     offset = request.offset
     length = request.length

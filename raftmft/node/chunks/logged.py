@@ -80,7 +80,8 @@ class LoggedChunks:
 
     def droppable(self) -> int:
         """Returns the index up to which the journal may be compacted."""
-        return min([self.recall_from or self._state.applied + 1, *self.unconfirmed.values()]) - 1
+        first_unchecked = self.recall_from or self._state.applied + 1
+        return min([first_unchecked, *self.unconfirmed.values()]) - 1
 
     def is_here(self, chunk_id: bytes) -> bool:
         """Returns whether this member can supply the chunk, from its store or from its log."""
@@ -91,7 +92,8 @@ class LoggedChunks:
         index = self.unconfirmed.get(chunk_id)
         if index is None or not (entries := self._readable(index, index)):
             return None
-        command = stamped.envelope_of(entries[0][0]).command
+        encoded, _, _ = entries[0]
+        command = stamped.envelope_of(encoded).command
         assert isinstance(command, _WITH_CHUNK)
         return command.stored
 
@@ -141,7 +143,7 @@ class LoggedChunks:
         for index, chunk_id, _ in chunks_in(entries):
             if not self._local_chunks.find(chunk_id):
                 self.unconfirmed[chunk_id] = max(index, self.unconfirmed.get(chunk_id, 0))
-        self.recall_from = (entries[-1][1] if entries else first) + 1
+        self.recall_from = _index_after(entries, first)
         return True
 
     async def rescue(self, through: int) -> None:
@@ -153,9 +155,9 @@ class LoggedChunks:
                 is_unlisted = self.recall_from is not None and index >= self.recall_from
                 if (is_unlisted or chunk_id in self.unconfirmed) and not self.store(chunk_id, data):
                     raise RaftmftError("the chunk store cannot take the small files in the log; free disk space")
-            first = (entries[-1][1] if entries else first) + 1
+            first = _index_after(entries, first)
             await trio.lowlevel.checkpoint()
-        await self.sync()
+        await self.sync()  # first, because the journal may drop the entries as soon as their chunks are unlisted
         self.skip_recall(through)
         for chunk_id in [chunk_id for chunk_id, index in self.unconfirmed.items() if index <= through]:
             del self.unconfirmed[chunk_id]
@@ -171,8 +173,9 @@ class LoggedChunks:
         for entry, outcome in zip(entries, outcomes, strict=True):
             command = entry.envelope.command
             assert isinstance(command, _WITH_CHUNK)
-            if (command.manifest.size and not command.stored) or (type(command) is As2Receive and command.body):
-                self.last_gap = entry.index  # these chunks were sent separately
+            has_separate_chunks = command.manifest.size and not command.stored
+            if has_separate_chunks or (type(command) is As2Receive and command.body):
+                self.last_gap = entry.index  # the entry references chunks that it does not contain
             if outcome.rejection is not None or not _is_intact(command):
                 continue
             chunk_id = command.manifest.ids
@@ -201,6 +204,14 @@ def chunks_in(entries: list[LogEntry]) -> Iterator[tuple[int, bytes, bytes]]:
         command = entry.envelope.command
         if isinstance(command, _WITH_CHUNK) and _is_intact(command):
             yield entry.index, command.manifest.ids, command.stored
+
+
+def _index_after(entries: list[LogEntry], first: int) -> int:
+    """Returns where to continue after `_readable` has returned `entries` for `first`. A damaged entry is skipped."""
+    if not entries:
+        return first + 1
+    _, last_index, _ = entries[-1]
+    return last_index + 1
 
 
 def _is_intact(command: PutFile | PublishInline | ResumablePut | ImportEntry | As2Receive) -> bool:

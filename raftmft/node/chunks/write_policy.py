@@ -1,4 +1,4 @@
-"""Decides which copies a new chunk waits for, by the rules of coordination/survival.py and the members that are there.
+"""Decides which copies a new chunk waits for, by the rules of coordination/survival.py and the available members.
 
 Only the write quorum is indispensable. Whenever a chunk gets less than the other rules ask for, this member reports it,
 and `status` withdraws its claim until the owners report the gap themselves. cluster/DESIGN.md has the rules.
@@ -16,8 +16,8 @@ import trio
 from raftmft.cluster.put_state import Demand
 from raftmft.coordination.survival import ClusterModel
 
-# A put is reported as short (WARN_S) before it gives up its extra copies (PATIENCE_S), so that all members know of it
-# by the time it is acknowledged.
+# A put reports its missing copies (after WARN_S) before it stops waiting for them (after PATIENCE_S), so that all
+# members know of the shortfall by the time the put is acknowledged.
 WARN_S = 6.0
 PATIENCE_S = 10.0
 
@@ -61,7 +61,10 @@ class Shortfall:
 
 
 class WritePolicy:
-    """`announce` sends this member's load report at once. Call `ended` for each `upload` that a method was given."""
+    """Decides how many copies a put waits for, and in which zones, and records when it gets fewer.
+
+    `announce` sends this member's load report at once. Call `ended` for each `upload` that a method was given.
+    """
 
     def __init__(self, me: str, view: View, has_space: Callable[[str], bool], announce: Callable[[], None]) -> None:
         self._me = me
@@ -89,7 +92,10 @@ class WritePolicy:
         goal = view.layout().awaited_copies
         if goal <= quorum:
             return quorum
-        possible = sum(view.is_usable(one) and view.reaches(one) and self._has_space(one) for one in members)
+        possible = 0
+        for member in members:
+            if view.is_usable(member) and view.reaches(member) and self._has_space(member):
+                possible += 1
         if possible < goal:
             self.few_copies.note(upload)
         return max(quorum, min(goal, possible))
@@ -132,6 +138,7 @@ class WritePolicy:
         return [member for member in members if self._view.is_present(member) and self._has_space(member)]
 
     def _copies(self, began: float, upload: object) -> int:
+        """Returns the number of copies, including this member's, that a put which began at `began` now waits for."""
         quorum = self.write_quorum()
         layout = self._view.layout()
         if layout.awaited_copies <= quorum:

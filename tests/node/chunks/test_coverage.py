@@ -189,10 +189,10 @@ async def test_the_copies_of_an_upload_are_rechecked_only_after_a_placement_chan
     assert await chunks.covered(1, manifest(IDS)) == 9 and len(asked) == 1
     # A put that began before the change may end with the owners of its own time: asked again next time.
     cluster.epoch = 12
-    chunks._uploads[1].under_way[9] += 1
+    chunks._uploads[1].puts_by_epoch[9] += 1
     assert await chunks.covered(1, manifest(IDS)) == 9
     chunks.inherits(1)
-    chunks._uploads[1].under_way.clear()
+    chunks._uploads[1].puts_by_epoch.clear()
     assert await chunks.covered(1, manifest(IDS)) == 12 and len(asked) == 3
     # What it copies from a version published under the present placement need not be asked for, older content must.
     chunks.inherits(1, 12)

@@ -241,12 +241,12 @@ async def test_an_offer_records_its_placement_and_is_rechecked_after_a_reduced_q
     assert await chunks.offer(worker, args) is False
     cluster.held["b"].add(chunk_id)
     assert await chunks.offer(worker, args) is True
-    assert chunks._uploads[number].oldest == 7
+    assert chunks._uploads[number].oldest_epoch == 7
     chunks.check_all_held(number)
     cluster.down = {"b", "c"}
     quorum = 1
     assert await chunks.offer(worker, args) is True
-    assert chunks._uploads[number].oldest == 0, "those who are away may be back when it is published"
+    assert chunks._uploads[number].oldest_epoch == 0, "those who are away may be back when it is published"
     with pytest.raises(RaftmftError, match="has ended"):
         await chunks.offer(object(), args)  # type: ignore[arg-type]
     with pytest.raises(ValueError, match="32 bytes"):
