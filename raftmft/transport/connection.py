@@ -24,7 +24,11 @@ log = logging.getLogger(__name__)
 MAX_PENDING = 1024
 """Limits the unanswered requests of a connection."""
 DIAL_TIMEOUT_S = 3.0
-MAX_REFUSAL = 500
+MAX_REFUSAL_CHARS = 500
+_NO_REQUEST = 0
+"""The request number in the frames of the greeting."""
+_TLS_OPENING = data.OPENING.pack(data.MAGIC, 0, b"")
+"""The opening of a connection that is not a companion, and so has no process id and no ticket."""
 
 Reply = tuple[Any, memoryview]
 """The value and the payload. The payload is not authenticated, so its receiver must verify its hash."""
@@ -50,20 +54,22 @@ class ClientConnection(FrameStream):
         super().__init__()
         self.member = member
         self._view = view
-        self.address = view().peers[member][:2]
-        self.limit_window(view().peers[member].window_bytes)
+        peer = view().peers[member]
+        self.address = peer.host, peer.port
+        self.limit_window(peer.window_bytes)
         self.is_direct = view().is_direct
         self.pending: dict[int, tuple[asyncio.Future[Reply], OnProgress | None]] = {}
         self.dial_failed_at = float("-inf")
         self._number = 0
         self._companion_opening = b""
+        """Empty until the other worker has answered the greeting."""
         self._pairing: asyncio.Task[None] | None = None
         self._dialing = self._loop.create_task(self._dial(context))
         self._deadline = self._loop.call_later(DIAL_TIMEOUT_S, self.close, f"no answer in {DIAL_TIMEOUT_S:g} s")
-        self.send(data.HELLO, 0, (view().cluster_id, operation))
+        self.send(data.HELLO, _NO_REQUEST, (view().cluster_id, operation))
 
     def request(
-        self, args: Any, payload: Buffer, is_encrypted: bool, on_progress: OnProgress | None
+        self, args: object, payload: Buffer, is_encrypted: bool, on_progress: OnProgress | None
     ) -> asyncio.Future[Reply]:
         """See Peers.request. The connection must not be closed."""
         answer: asyncio.Future[Reply] = self._loop.create_future()
@@ -80,7 +86,7 @@ class ClientConnection(FrameStream):
 
     async def _dial(self, context: ssl.SSLContext) -> None:
         try:
-            self.start(await _connect(self.address, data.OPENING.pack(data.MAGIC, 0, b"")), context)
+            self.start(await _connect(self.address, _TLS_OPENING), context)
         except (OSError, UnicodeError) as error:
             self.close(reason_of(error))
 
@@ -105,12 +111,14 @@ class ClientConnection(FrameStream):
             raise FrameError("its certificate is not listed for that member")
 
     def _is_withdrawn(self, number: int) -> bool:
-        if number in self.pending and self.pending[number][0].cancelled():
-            del self.pending[number]
-            return True
+        if number in self.pending:
+            answer, _ = self.pending[number]
+            if answer.cancelled():
+                del self.pending[number]
+                return True
         return False
 
-    def _received(self, kind: int, flags: int, number: int, value: Any, payload: memoryview) -> None:
+    def _received(self, kind: int, flags: int, number: int, value: object, payload: memoryview) -> None:
         if number not in self.pending:
             return self._negotiated(kind, value)
         answer, on_progress = self.pending[number] if kind == data.PROGRESS else self.pending.pop(number)
@@ -118,12 +126,13 @@ class ClientConnection(FrameStream):
             return
         if kind == data.REPLY:
             answer.set_result((value, payload))
-        elif kind != data.PROGRESS:
-            fail(answer, RequestRefused(str(value)[:MAX_REFUSAL]))
-        elif on_progress is not None:
-            on_progress(value)
+        elif kind == data.PROGRESS:
+            if on_progress is not None:
+                on_progress(value)
+        else:
+            fail(answer, RequestRefused(str(value)[:MAX_REFUSAL_CHARS]))
 
-    def _negotiated(self, kind: int, value: Any) -> None:
+    def _negotiated(self, kind: int, value: object) -> None:
         match kind, value:
             case data.WELCOME, [int(process), bytes(ticket), *_] if (
                 0 < process < 1 << 32 and not self._companion_opening
@@ -183,20 +192,20 @@ class Incoming:
         self._reserved_bytes += size
         self._connection.count_bytes(size)
 
-    def progress(self, value: Any) -> None:
+    def progress(self, value: object) -> None:
         """Sends an intermediate result."""
         if not self._is_answered:
             self._connection.send(data.PROGRESS, self._number, value)
 
-    def reply(self, value: Any, payload: Buffer = b"", is_encrypted: bool = False) -> None:
+    def reply(self, value: object, payload: Buffer = b"", is_encrypted: bool = False) -> None:
         """Sends the result. The arguments are like those of Peers.request. Only the first answer counts."""
         self._answer(data.REPLY, value, payload, is_encrypted)
 
     def refuse(self, text: str) -> None:
         """Makes the request fail with RequestRefused."""
-        self._answer(data.REFUSAL, text[:MAX_REFUSAL], b"", False)
+        self._answer(data.REFUSAL, text[:MAX_REFUSAL_CHARS], payload=b"", is_encrypted=False)
 
-    def _answer(self, kind: int, value: Any, payload: Buffer, is_encrypted: bool) -> None:
+    def _answer(self, kind: int, value: object, payload: Buffer, is_encrypted: bool) -> None:
         if not self._is_answered:
             self._is_answered = True
             self._connection.unanswered -= 1
@@ -224,7 +233,8 @@ class ServerConnection(FrameStream):
         self.member = ""
         self.ticket = os.urandom(data.TICKET_BYTES)
         self.operation: Operation | None = None
-        self.unanswered = self._used_bytes = 0
+        self.unanswered = 0
+        self._used_bytes = 0
         self._deadline = self._loop.call_later(DIAL_TIMEOUT_S, self.close, "it did not identify itself in time")
 
     def pair(self, companion: socket.socket) -> None:
@@ -234,7 +244,7 @@ class ServerConnection(FrameStream):
             return
         self._companion = companion
         self._is_paired = True
-        self.send(data.PAIRED, 0, None)
+        self.send(data.PAIRED, _NO_REQUEST, None)
 
     def count_bytes(self, change: int) -> None:
         """Records a change in the memory that unanswered requests use."""
@@ -256,7 +266,7 @@ class ServerConnection(FrameStream):
         if not self.member:
             raise FrameError(f"its certificate ({self.fingerprint[:16]}...) is not listed")
 
-    def _received(self, kind: int, flags: int, number: int, value: Any, payload: memoryview) -> None:
+    def _received(self, kind: int, flags: int, number: int, value: object, payload: memoryview) -> None:
         if self.operation is None:
             return self._greet(kind, value)
         if kind != data.REQUEST or self.unanswered >= MAX_PENDING:
@@ -272,14 +282,14 @@ class ServerConnection(FrameStream):
         except NONSENSE as error:
             request.refuse(f"the request is malformed ({type(error).__name__})")
 
-    def _greet(self, kind: int, value: Any) -> None:
+    def _greet(self, kind: int, value: object) -> None:
         match kind, value:
             case data.HELLO, [cluster, str(name), *_] if (
                 cluster == self._view().cluster_id and name in self._operations
             ):
                 self._deadline.cancel()
                 self.operation = self._operations[name]
-                self.send(data.WELCOME, 0, (os.getpid(), self.ticket))
+                self.send(data.WELCOME, _NO_REQUEST, (os.getpid(), self.ticket))
             case _:
                 raise FrameError("it belongs to another cluster, or asked for an unknown operation")
 
@@ -291,7 +301,7 @@ class ServerConnection(FrameStream):
 def fail(answer: asyncio.Future[Reply], error: RaftmftError) -> asyncio.Future[Reply]:
     """Makes the future fail and returns it. Nothing is logged if nobody waits for it."""
     answer.set_exception(error)
-    answer.exception()
+    answer.exception()  # marks it as retrieved
     return answer
 
 
@@ -315,7 +325,7 @@ async def _connect(address: tuple[str, int], opening: bytes) -> socket.socket:
                 await loop.sock_connect(connection, target)
             connection.sendall(opening)  # it fits into the buffer of a new socket
             opened = connection
-            connection = None
+            connection = None  # so that it is not closed below
             return opened
         except OSError as error:
             failure = error

@@ -10,7 +10,6 @@ import socket
 import ssl
 import time
 from collections.abc import Callable
-from typing import Any
 
 from raftmft.logs.lines import fields
 from raftmft.memory_file import memory_file
@@ -41,22 +40,28 @@ CHECK_EVERY_S = 5.0
 MAX_SILENT_CHECKS = 6
 """The side that dialed closes a connection that was silent for this many checks. The other side waits twice as long."""
 LOG_PERIOD_S = 10.0
+"""At most one refused connection is logged in this time."""
+DEFAULT_OPERATION_BYTES = 16 << 20
 
 
 class Peers:
     """Sends requests to the workers of other members, and serves theirs. Use it only on the event loop."""
 
     def __init__(self) -> None:
-        self.view = Members("", "", 1, [], {}, {}, False)
-        self._credentials = Credentials(b"", "")
+        self.view = Members(me="", cluster_id="", replicas=1, storing=[], peers={}, directory={}, is_direct=False)
+        self._credentials = Credentials(chain_and_key=b"", anchors="")
         self._contexts: dict[bool, ssl.SSLContext] = {}
         self._operations: dict[str, Operation] = {}
         self._outgoing: dict[tuple[str, str], ClientConnection] = {}
+        """By member and operation."""
         self._incoming: dict[bytes, ServerConnection] = {}
+        """By ticket, oldest first."""
         self._timer: asyncio.TimerHandle | None = None
         self._logged_at = float("-inf")
 
-    def handle(self, operation: str, handler: Callable[[Incoming], None], max_bytes: int = 16 << 20) -> None:
+    def handle(
+        self, operation: str, handler: Callable[[Incoming], None], max_bytes: int = DEFAULT_OPERATION_BYTES
+    ) -> None:
         """Registers the handler of an operation. Its RaftmftError, or an error for malformed input, is a refusal.
 
         While unanswered requests use `max_bytes`, only the connections that have none of them are read.
@@ -64,14 +69,14 @@ class Peers:
         self._operations[operation] = Operation(handler, max_bytes)
 
     def is_usable(self, member: str) -> bool:
-        """Returns whether the member is linked to this node and accepts data connections."""
+        """Returns whether the member has a peer link to this node and accepts data connections."""
         return member in self.view.peers
 
     def request(
         self,
         member: str,
         operation: str,
-        args: Any,
+        args: object,
         payload: Buffer = b"",
         is_encrypted: bool = False,
         on_progress: OnProgress | None = None,
@@ -168,7 +173,7 @@ class Peers:
         """Closes silent connections. It counts checks instead of time, so that a pause of this process closes none."""
         for connection in self._connections():
             connection.silent_checks += 1
-            limit = MAX_SILENT_CHECKS * (1 if isinstance(connection, ClientConnection) else 2)
+            limit = MAX_SILENT_CHECKS if isinstance(connection, ClientConnection) else 2 * MAX_SILENT_CHECKS
             if connection.silent_checks > limit:
                 connection.close(f"it was silent for {limit * CHECK_EVERY_S:g} s")
         self._outgoing = {key: one for key, one in self._outgoing.items() if not one.is_closed}

@@ -29,13 +29,20 @@ from raftmft.wire.frames import FrameError, unpack
 MAX_SMALL_BYTES = 65 << 10
 """A payload up to this size is sent together with its header. A larger one is received into CHUNK_MEMORY."""
 RECORD_BYTES = 16 << 10
-MAX_BYTES_A_TURN = 4 << 20
+"""The most plaintext in one TLS record."""
+MAX_TURN_BYTES = 4 << 20
 """After receiving this much, a stream lets the event loop serve others."""
 MAX_BATCHED = 16
 """The number of small frames that may wait until the input has been handled."""
 _NOTHING = memoryview(b"")
 """Replaces a view that has become empty, which would keep its buffer in use."""
 _pack = msgpack.Packer().pack
+
+# These are plain tuples, because a NamedTuple would cost a call for each frame.
+_QueuedFrame = tuple[int, int, bytes, Buffer, bool]
+"""The kind, the number, the packed value, the payload, and whether that is encrypted."""
+_ArrivingFrame = tuple[int, int, int, object, memoryview]
+"""The arguments of `FrameStream._received`."""
 
 
 class FrameStream(ABC):
@@ -48,18 +55,24 @@ class FrameStream(ABC):
         self._reading: socket.socket | None = None
         self._blocked: socket.socket | None = None
         """The socket that does not accept more output at present."""
-        self._queue: deque[tuple[int, int, bytes, Buffer, bool]] = deque()
+        self._queue: deque[_QueuedFrame] = deque()
         self._heads = _NOTHING
         """The unsent headers and small payloads. At most one large payload follows them, by TLS or the companion."""
         self._to_encrypt = self._to_bypass = _NOTHING
         self._plaintext = b""
-        self._frame: tuple[int, int, int, Any, memoryview] | None = None
+        """The decrypted input that has not been handled yet."""
+        self._frame: _ArrivingFrame | None = None
         """The frame whose large payload is arriving."""
         self._filled = 0
-        self._is_paused = self._is_paired = self._is_receiving = False
+        """The bytes of that payload that have arrived."""
+        self._is_paused = False
+        self._is_paired = False
+        """Whether the companion may carry payloads."""
+        self._is_receiving = False
         self.fingerprint = ""
-        """That of the peer's certificate, once the handshake is complete."""
-        self.is_direct = self.is_closed = False
+        """The fingerprint of the peer's certificate, once the handshake is complete."""
+        self.is_direct = False
+        self.is_closed = False
         self._window_bytes = 0
         self.silent_checks = 0
         """Reset whenever the peer sends data, or takes data that had to wait."""
@@ -69,7 +82,7 @@ class FrameStream(ABC):
         """Called when `fingerprint` is known, before any frame is sent or received. Raises FrameError to refuse it."""
 
     @abstractmethod
-    def _received(self, kind: int, flags: int, number: int, value: Any, payload: memoryview) -> None:
+    def _received(self, kind: int, flags: int, number: int, value: object, payload: memoryview) -> None:
         """Handles a frame. Raises FrameError to close the connection."""
 
     @abstractmethod
@@ -88,7 +101,7 @@ class FrameStream(ABC):
         """Takes over a socket whose opening has been exchanged, and begins the handshake."""
         is_server = context.protocol == ssl.PROTOCOL_TLS_SERVER
         try:
-            self._socket = context.wrap_socket(connected, is_server, do_handshake_on_connect=False)
+            self._socket = context.wrap_socket(connected, server_side=is_server, do_handshake_on_connect=False)
             self._socket.getpeername()  # after a reset, `ssl` takes the socket for one that has yet to connect
         except OSError as error:
             connected.close()
@@ -124,7 +137,7 @@ class FrameStream(ABC):
         self._closed(reason)
 
     # --- sending ------------------------------------------------------------------------------------------------------
-    def send(self, kind: int, number: int, value: Any, payload: Buffer = b"", is_encrypted: bool = False) -> None:
+    def send(self, kind: int, number: int, value: object, payload: Buffer = b"", is_encrypted: bool = False) -> None:
         """Sends or queues a frame. The payload is not copied, and must not change afterward."""
         if not self.is_closed:
             self._queue.append((kind, number, _pack(value), payload, is_encrypted))
@@ -229,7 +242,7 @@ class FrameStream(ABC):
         """Handles the input that has arrived. Returns the socket to wait for, or None if there is none for now."""
         tls = self._socket
         assert tls is not None
-        left_bytes = MAX_BYTES_A_TURN
+        left_bytes = MAX_TURN_BYTES
         try:
             if not self.fingerprint and not self.is_closed:
                 tls.do_handshake()
@@ -237,7 +250,7 @@ class FrameStream(ABC):
                 self._authenticated()
             while not self.is_closed:
                 if (frame := self._frame) is not None:
-                    self._fill(frame[-1], self._companion if frame[1] & BYPASSES else None)
+                    self._fill(frame)
                     self._frame = None
                     left_bytes -= self._filled
                     self._received(*frame)
@@ -245,6 +258,7 @@ class FrameStream(ABC):
                     self._is_paused = True
                     break
                 elif not (self._plaintext and self._take_frame()):
+                    # Data that OpenSSL has buffered does not make the socket readable, so it is taken in this turn.
                     if left_bytes <= 0 and not tls.pending():
                         return tls
                     if not (record := self._decrypt(RECORD_BYTES)):
@@ -275,15 +289,18 @@ class FrameStream(ABC):
         self._plaintext = data[end:]
         if is_small:
             self._received(kind, flags, number, value, arrived)
-        else:  # the receiver can put the header of the chunk's record in front of it
+        else:
+            # The gap lets the receiver put the header of the chunk's record in front of the payload.
             payload = CHUNK_MEMORY.take()[RECORD_HEADER : RECORD_HEADER + length]
             self._filled = len(arrived)
             payload[: self._filled] = arrived
             self._frame = (kind, flags, number, value, payload)
         return True
 
-    def _fill(self, payload: memoryview, companion: socket.socket | None) -> None:
+    def _fill(self, frame: _ArrivingFrame) -> None:
         """Fills the rest of the payload. Raises SSLWantReadError or BlockingIOError if that needs more input."""
+        _, flags, _, _, payload = frame
+        companion = self._companion if flags & BYPASSES else None
         decrypt = self._decrypt
         length = len(payload)
         while (filled := self._filled) < length:
