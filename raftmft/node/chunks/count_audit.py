@@ -36,6 +36,7 @@ KIND = "gc audit"
 FORMAT = 1
 LOOK_EVERY_S = 3600.0
 AGAIN_S = 20.0
+"""The pause after a failed attempt starts at twice this, and doubles up to LOOK_EVERY_S."""
 DAY_MS = 86_400_000
 PARTS_PER_STEP = 8
 
@@ -81,7 +82,7 @@ class CountAudit:
 
     async def run(self) -> None:
         """Runs until cancelled."""
-        pause_s = AGAIN_S
+        backoff_s = AGAIN_S
         while True:
             self._wake = trio.Event()
             if self._is_due():
@@ -90,8 +91,13 @@ class CountAudit:
             if self.report.is_wanted:
                 await self._attempt()
                 await self._save()
-            pause_s = min(2 * pause_s, LOOK_EVERY_S) if self.report.is_wanted else AGAIN_S
-            with trio.move_on_after(pause_s if self.report.is_wanted else LOOK_EVERY_S):
+            if self.report.is_wanted:
+                backoff_s = min(2 * backoff_s, LOOK_EVERY_S)
+                pause_s = backoff_s
+            else:
+                backoff_s = AGAIN_S
+                pause_s = LOOK_EVERY_S
+            with trio.move_on_after(pause_s):
                 await self._wake.wait()
             if not self.report.is_wanted:
                 await self._discard_recount()
@@ -116,7 +122,7 @@ class CountAudit:
             await self._counts.rebuild()
         except OSError as error:
             raise RaftmftError(f"cannot delete {self._counts.path} ({error.strerror}); check the disk") from None
-        await self._request(Report(self.report.audited_ms))
+        await self._request(Report(audited_ms=self.report.audited_ms))
 
     def _is_due(self) -> bool:
         if not self._counts.is_active or not (days := self._days()):
@@ -151,25 +157,31 @@ class CountAudit:
         finally:
             with trio.CancelScope(shield=True):
                 await in_thread(recount.close)
-        for start in () if wrong else range(0, len(PARTS), PARTS_PER_STEP):
+        if wrong:
+            return wrong
+        for start in range(0, len(PARTS), PARTS_PER_STEP):
             async with counts.current() as file:
                 wrong += await in_thread(file.wrong_buckets, PARTS[start : start + PARTS_PER_STEP], rests=True)
         if not wrong:
             async with counts.current() as file:
-                await in_thread(file.walked, b"")
+                await in_thread(file.walked, b"")  # makes the sweep examine all local copies again
         return wrong
 
     async def _compare(self, recount: Tally) -> int:
         """Completes the recount, and counts the buckets in which it differs from the counts at the same log row."""
         counts = self._counts
-        until = self._counts.head()
+        until = counts.head()
         recount.require_before(until)
-        while not await counts.advance(recount, until := counts.target(recount, until), rests=True):
+        while True:
+            until = counts.target(recount, until)
+            if await counts.advance(recount, until, rests=True):
+                break
             self.counted = recount.progress.staged
             if obstacle := counts.obstacle:
                 raise CountsUnavailable(obstacle)
         async with counts.current() as file:
-            until, sums = file.progress.cursor, await in_thread(file.bucket_sums)
+            until = file.progress.cursor
+            sums = await in_thread(file.bucket_sums)
         while not await counts.advance(recount, until, rests=False):
             pass
         recount.require_before(until)
@@ -224,11 +236,15 @@ class CountAudit:
 
 
 def _read(path: Path) -> Report:
-    """An unreadable report may have recorded a disagreement, so it is treated as one."""
+    """Reads the report. An unreadable one may have recorded a disagreement, so it is treated as one."""
     with suppress(OSError, RaftmftError, TypeError, ValueError):
         report = Report(**jsonfile.read(path, KIND, FORMAT)) if path.exists() else Report()
-        if list(map(type, astuple(report))) == list(map(type, astuple(Report()))):
+        if _field_types(report) == _field_types(Report()):
             return report
     problem = f"{path} cannot be read, so the reference counts are not used; run raftmft gc rebuild"
     log.error("%s", problem, extra=fields(file=str(path)))
     return Report(disagreements=1, problem=problem, is_distrusted=True)
+
+
+def _field_types(report: Report) -> list[type]:
+    return [type(value) for value in astuple(report)]

@@ -26,6 +26,7 @@ MAX_TAKEN = 1 << 14
 MAX_RETRIED = 1 << 11
 """The number of spared entries that one pass examines."""
 _EACH_ID = f"SELECT substr(?1, value, {ID_SIZE}) AS id FROM json_each(?2)"
+"""Selects each of the concatenated ids that `_for_ids` passes as the first two parameters."""
 
 
 class Referenced(NamedTuple):
@@ -75,12 +76,10 @@ class CountFile(Tally):
         """Returns the chunks that are proven to be unreferenced, and the others."""
         keys = keys_in(b"".join(ids))
         absent = set(
-            json.loads(
-                self._value(
-                    "SELECT json_group_array(value) FROM json_each(?) "
-                    "WHERE NOT EXISTS (SELECT 1 FROM counts c WHERE c.key = value AND count > 0)",
-                    json.dumps(keys),
-                )
+            self._json(
+                "SELECT json_group_array(value) FROM json_each(?) "
+                "WHERE NOT EXISTS (SELECT 1 FROM counts c WHERE c.key = value AND count > 0)",
+                json.dumps(keys),
             )
         )
         if absent:
@@ -90,15 +89,14 @@ class CountFile(Tally):
 
     def look_up(self, ids: Sequence[bytes]) -> dict[bytes, Referenced]:
         """Describes those of the chunks that are referenced."""
-        ids = self.split(ids)[1]
-        rows = json.loads(
-            self._value(
-                "SELECT json_group_array(json_array(j.key, (SELECT count(*) FROM counts c WHERE c.key = value), "
-                f"substr(?, j.key * {ID_SIZE} + 1, {ID_SIZE}) IN (SELECT id FROM index_chunks), "
-                "(SELECT max(position) FROM counts c WHERE c.key = value))) FROM json_each(?) j",
-                joined := b"".join(ids),
-                json.dumps(keys_in(joined)),
-            )
+        _, ids = self.split(ids)
+        joined = b"".join(ids)
+        rows = self._json(
+            "SELECT json_group_array(json_array(j.key, (SELECT count(*) FROM counts c WHERE c.key = value), "
+            f"substr(?, j.key * {ID_SIZE} + 1, {ID_SIZE}) IN (SELECT id FROM index_chunks), "
+            "(SELECT max(position) FROM counts c WHERE c.key = value))) FROM json_each(?) j",
+            joined,
+            json.dumps(keys_in(joined)),
         )
         return {ids[at]: Referenced(homes, is_index == 1, position) for at, homes, is_index, position in rows}
 
@@ -111,7 +109,7 @@ class CountFile(Tally):
                 "SELECT prefix, -total FROM sums WHERE bits = ? AND prefix BETWEEN ? AND ?) "
                 "GROUP BY prefix HAVING sum(total) != 0)",
                 part << PART,
-                (part + 1 << PART) - 1,
+                ((part + 1) << PART) - 1,
                 BUCKET,
                 part * FAN_OUT,
                 (part + 1) * FAN_OUT - 1,
@@ -120,6 +118,7 @@ class CountFile(Tally):
         )
 
     def _prove_absent(self, keys: set[int]) -> None:
+        """Raises InvalidContent unless the checksums show that these keys have no counts. Deletion relies on this."""
         sums = self._verified_sums(PART, PARTS.start, self.progress.total)
         if self.progress.unexpanded:
             raise InvalidContent("a reference to an index chunk is missing")
@@ -127,13 +126,11 @@ class CountFile(Tally):
         for part in {key >> PART for key in keys}:
             buckets |= self._verified_sums(BUCKET, part * FAN_OUT, sums.get(part, 0))
         # The chunk's own rows are left out, so the sum is also wrong if it has one that the lookup has missed.
-        totals = json.loads(
-            self._value(
-                f"SELECT json_group_array(json_array(value, (SELECT coalesce(sum(count * {WEIGHT}), 0) FROM counts "
-                f"WHERE key BETWEEN value >> {BUCKET} << {BUCKET} AND value | {(1 << BUCKET) - 1} AND key != value "
-                "AND count > 0))) FROM json_each(?)",
-                json.dumps(sorted(keys)),
-            )
+        totals = self._json(
+            f"SELECT json_group_array(json_array(value, (SELECT coalesce(sum(count * {WEIGHT}), 0) FROM counts "
+            f"WHERE key BETWEEN value >> {BUCKET} << {BUCKET} AND value | {(1 << BUCKET) - 1} AND key != value "
+            "AND count > 0))) FROM json_each(?)",
+            json.dumps(sorted(keys)),
         )
         if any([total != buckets.get(key >> BUCKET, 0) for key, total in totals]):
             raise InvalidContent("reference counts do not match their checksum")
@@ -164,18 +161,15 @@ class CountFile(Tally):
 
     def _stage_changes(self, changes: Sequence[Change]) -> None:
         super()._stage_changes(changes)
+        large = [
+            (file, owner, delta, position)
+            for delta, owner, position, file, size, *_ in changes
+            if file and size >= LEAST_OFFERED
+        ]
         self._db.execute(
             f"INSERT INTO large_files SELECT {FOUR_VALUES} FROM json_each(?) WHERE 1 ON CONFLICT (file, owner) "
             "DO UPDATE SET count = count + excluded.count, position = max(position, excluded.position)",
-            (
-                json.dumps(
-                    [
-                        (file, owner, delta, position)
-                        for delta, owner, position, file, size, *_ in changes
-                        if file and size >= LEAST_OFFERED
-                    ]
-                ),
-            ),
+            (json.dumps(large),),
         )
 
     # --- the queue -------------------------------------------------------------------------------
@@ -197,17 +191,14 @@ class CountFile(Tally):
         """Returns the next entries, which stay in the queue."""
         ids: list[bytes] = []
         for condition, limit in (("spared = 0", MAX_TAKEN), ("spared > 0", MAX_RETRIED)):
-            ids += split_ids(
-                bytes.fromhex(
-                    self._value(
-                        f"SELECT group_concat(hex(id), '') FROM (SELECT id FROM queue WHERE {condition} "
-                        "ORDER BY spared, since_ms LIMIT ?)",
-                        limit,
-                    )
-                    or ""
-                )
+            hex_ids = self._value(
+                f"SELECT group_concat(hex(id), '') FROM (SELECT id FROM queue WHERE {condition} "
+                "ORDER BY spared, since_ms LIMIT ?)",
+                limit,
             )
-        return Taken(self.progress.cursor.seq, *self.split(ids))
+            ids += split_ids(bytes.fromhex(hex_ids or ""))
+        unreferenced, referenced = self.split(ids)
+        return Taken(self.progress.cursor.seq, unreferenced, referenced)
 
     def finish(self, taken: Taken, spared: set[bytes]) -> None:
         """Removes the entries that are not spared. An entry that was queued again since `take` stays as it is."""
@@ -247,4 +238,5 @@ class CountFile(Tally):
 
     def _for_ids(self, statement: str, ids: bytes, *parameters: int) -> None:
         if ids:
-            self._db.execute(statement, (ids, json.dumps(list(range(1, len(ids), ID_SIZE))), *parameters))
+            offsets = list(range(1, len(ids), ID_SIZE))  # SQL counts from 1
+            self._db.execute(statement, (ids, json.dumps(offsets), *parameters))

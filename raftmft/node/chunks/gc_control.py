@@ -46,7 +46,7 @@ class GcControl:
         limit_s = STATUS_LIMIT_S if action == STATUS else ACTION_LIMIT_S
         return await self._request.ask_all(members, {"action": action}, limit_s)
 
-    async def _answer(self, _: str, args: dict[str, Any]) -> dict[str, Any]:
+    async def _answer(self, _: str, args: dict[str, Any]) -> dict[str, object]:
         if (action := self._actions[args["action"]]) is not None:
             await action()
         counts = self._counts
@@ -54,10 +54,10 @@ class GcControl:
         numbers = self.numbers()
         state = "ok"
         counted = 0
-        waiting = self._sweeper.last_error
+        problem = self._sweeper.last_error
         if counts.obstacle:
             state = "sweeping"
-            waiting = "; ".join(filter(None, [counts.obstacle, waiting]))
+            problem = "; ".join(filter(None, [counts.obstacle, problem]))
         elif counts.is_building:
             state = "building"
             counted = counts.counted
@@ -66,9 +66,12 @@ class GcControl:
             counted = audit.counted
         elif self._sweeper.is_paused:
             state = "paused"
-            waiting = "the restored cluster is paused; see raftmft status"
-        elif waiting := waiting or (audit.last_error if audit.report.is_wanted else ""):
+            problem = "the restored cluster is paused; see raftmft status"
+        elif problem:
             state = "waiting"
+        elif audit.report.is_wanted:
+            state = "waiting"
+            problem = audit.last_error
         return {
             "state": state,
             "queued": numbers["deletion_queue_length"],
@@ -77,5 +80,5 @@ class GcControl:
             "deleted_bytes": self._sweeper.dropped_bytes,
             "audited_ms": audit.report.audited_ms,
             "disagreements": audit.report.disagreements,
-            "problem": audit.report.problem or waiting,
+            "problem": audit.report.problem or problem,
         }

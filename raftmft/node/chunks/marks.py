@@ -13,24 +13,25 @@ from itertools import repeat
 
 from raftmft.core.manifest import ID_SIZE
 
-WORD = 8
-BYTES_A_CHUNK = 8
-LEAST_BYTES = 1 << 16
+WORD_BYTES = 8
+BYTES_PER_CHUNK = 8
+MIN_BYTES = 1 << 16
 MAX_BYTES = 1 << 28
-_WORDS = ID_SIZE // WORD
+_WORDS = ID_SIZE // WORD_BYTES
 _SHIFTS = (0, 20, 33)
+"""Successive turns use each word of the id, and then each word again with the next of these shifts."""
 
 
 class Marks:
     """The set of marked ids. `expected` estimates their number. Any thread may use it, but only one at a time."""
 
     def __init__(self, expected: int, turn: int = 0) -> None:
-        wanted = min(max(expected * BYTES_A_CHUNK, LEAST_BYTES), MAX_BYTES)
-        size = 1 << (wanted - 1).bit_length()
+        wanted = min(max(expected * BYTES_PER_CHUNK, MIN_BYTES), MAX_BYTES)
+        size = 1 << (wanted - 1).bit_length()  # rounds up to a power of two
         self._table = bytearray(size)
         self._mask = size - 1
-        turn, self._word = divmod(turn, _WORDS)
-        self._shift = _SHIFTS[turn % len(_SHIFTS)]
+        self._word = turn % _WORDS
+        self._shift = _SHIFTS[turn // _WORDS % len(_SHIFTS)]
 
     @property
     def size(self) -> int:
@@ -39,6 +40,7 @@ class Marks:
 
     def add(self, ids: bytes) -> None:
         """Marks each of the concatenated ids."""
+        # Sets each byte to 1. The deque only consumes the iterator, so that the loop runs in C.
         deque(map(self._table.__setitem__, self._places(ids), repeat(1)), maxlen=0)
 
     def unmarked(self, ids: Sequence[bytes]) -> list[bytes]:
@@ -50,4 +52,4 @@ class Marks:
         words = memoryview(ids).cast("Q")[self._word :: _WORDS].tolist()
         shift = self._shift
         mask = self._mask
-        return [word >> shift & mask for word in words]
+        return [(word >> shift) & mask for word in words]

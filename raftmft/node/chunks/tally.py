@@ -37,7 +37,9 @@ FORMAT_VERSION = 1
 STEP_KEYS = 1 << 14
 """A transaction ends once it has staged this many changes."""
 STEP_PAGES = 32
+"""A transaction stages at most this many pages of the log of references."""
 STEP_INDEXES = 256
+"""A transaction expands at most this many references to index chunks."""
 STAGED_AT_ONCE = 256
 FOLD_ROWS = 2048
 """A transaction folds whole parts until it has this many changes, each of which may be on a page of its own."""
@@ -51,10 +53,13 @@ BUCKET = 48
 """The number of low bits by which the keys in one bucket differ."""
 PARTS = range(-128, 128)
 FAN_OUT = 256
-_MASK = (1 << 63) - 1
+"""The number of parts, and of the buckets in each part."""
+_MAX_INT64 = (1 << 63) - 1
 _MODULUS = (1 << 24) - 3
 FOUR_VALUES = ", ".join(f"json_extract(value, '$[{at}]')" for at in range(4))
-WEIGHT = f"((key & {_MASK}) % {_MODULUS} + 1)"
+"""The SQL for the first four elements of the JSON array `value`."""
+WEIGHT = f"((key & {_MAX_INT64}) % {_MODULUS} + 1)"
+"""The SQL for the weight of `key`. `_weight` and `_stage` must compute the same."""
 
 
 def keys_in(ids: bytes) -> list[int]:
@@ -75,7 +80,7 @@ def _without_replaced_checkpoints(changes: Sequence[Change]) -> list[Change]:
 
 
 def _weight(chunk_id: bytes) -> int:
-    return (keys_in(chunk_id)[0] & _MASK) % _MODULUS + 1
+    return (keys_in(chunk_id)[0] & _MAX_INT64) % _MODULUS + 1
 
 
 @dataclass(slots=True)
@@ -173,7 +178,7 @@ class Tally:
                     page, cursor = reference_log.read(reader, cursor, until)
                     changes += page
                     keys += sum([count for *_, count, _ in page])
-                    if keys >= STEP_KEYS or not cursor.is_scanning and cursor.seq >= until:
+                    if keys >= STEP_KEYS or (not cursor.is_scanning and cursor.seq >= until):
                         break
         except sqlite3.Error as error:
             raise read_failure(error, "the state") from None
@@ -185,15 +190,11 @@ class Tally:
 
     def unexpanded(self) -> list[Unexpanded]:
         """Returns the next index chunks to expand. An owner that gains a chunk precedes one that loses it."""
-        return list(
-            map(
-                Unexpanded._make,
-                self._db.execute(
-                    "SELECT *, id IN (SELECT id FROM index_chunks) FROM unexpanded ORDER BY id, delta DESC LIMIT ?",
-                    (STEP_INDEXES,),
-                ),
-            )
+        rows = self._db.execute(
+            "SELECT *, id IN (SELECT id FROM index_chunks) FROM unexpanded ORDER BY id, delta DESC LIMIT ?",
+            (STEP_INDEXES,),
         )
+        return list(map(Unexpanded._make, rows))
 
     def expand(self, rows: Sequence[Unexpanded], contents: Mapping[bytes, bytes]) -> None:
         """Stages the chunks that the first of these index chunks list. `contents` has those that are not known.
@@ -204,9 +205,8 @@ class Tally:
         limit = self.progress.staged + STEP_KEYS
         with self._transaction():
             for index_id, owner, delta, position, _ in rows:
-                count, content = db.execute(
-                    "SELECT count, content FROM index_chunks WHERE id = ?", (index_id,)
-                ).fetchone() or (0, contents.get(index_id, b""))
+                known = db.execute("SELECT count, content FROM index_chunks WHERE id = ?", (index_id,)).fetchone()
+                count, content = known or (0, contents.get(index_id, b""))
                 if count + delta < 0 or blake3(content).digest() != index_id:
                     raise InvalidContent("the copy of an index chunk is missing or wrong")
                 db.execute(
@@ -227,17 +227,19 @@ class Tally:
         last = self._value(
             "SELECT number FROM staged WHERE part = ? ORDER BY number LIMIT 1 OFFSET ?", part, MAX_PART_ROWS
         )
-        end = (_MASK if part is None else part, _MASK if last is None else last)
+        is_last_step = part is None
+        end = (_MAX_INT64 if part is None else part, _MAX_INT64 if last is None else last)
         with self._transaction():
             self._fold(end)
             self._db.execute("DELETE FROM staged WHERE (part, number) <= (?, ?)", end)
-            self.progress.is_built |= part is None
-        self.is_settled = part is None
+            if is_last_step:
+                self.progress.is_built = True
+        self.is_settled = is_last_step
         return self.is_settled
 
     def bucket_sums(self) -> array[int]:
         """Returns the sums of all buckets, indexed by their signed numbers."""
-        sums = array("q", bytes(8 * len(PARTS) * FAN_OUT))
+        sums = array("q", [0]) * (len(PARTS) * FAN_OUT)
         for part in PARTS:
             for bucket, total in self._sums(BUCKET, part * FAN_OUT).items():
                 sums[bucket] = total
@@ -248,17 +250,14 @@ class Tally:
         return sum(map(operator.ne, sums, self.bucket_sums()))
 
     def _sums(self, bits: int, first: int) -> dict[int, int]:
-        return dict(
-            json.loads(
-                self._value(
-                    "SELECT json_group_array(json_array(prefix, total)) FROM sums "
-                    "WHERE bits = ? AND prefix BETWEEN ? AND ?",
-                    bits,
-                    first,
-                    first + FAN_OUT - 1,
-                )
-            )
+        """Returns the FAN_OUT sums from the prefix `first` on, at the level PART or BUCKET."""
+        rows = self._json(
+            "SELECT json_group_array(json_array(prefix, total)) FROM sums WHERE bits = ? AND prefix BETWEEN ? AND ?",
+            bits,
+            first,
+            first + FAN_OUT - 1,
         )
+        return dict(rows)
 
     def _fold(self, end: tuple[int, int]) -> None:
         for bits in (PART, BUCKET):
@@ -279,8 +278,9 @@ class Tally:
         origins = [(delta, owner, position) for delta, owner, position, *_, count, _ in changes for _ in range(count)]
         self._stage([(key, *origin) for key, origin in zip(keys, origins, strict=True)])
         for delta, owner, position, _, size, depth, _, ids in changes:
-            for index_id in Manifest(size, depth, bytes.fromhex(ids)).index_ids() if depth else ():
-                self._add_unexpanded(index_id, owner, delta, position)
+            if depth:
+                for index_id in Manifest(size, depth, bytes.fromhex(ids)).index_ids():
+                    self._add_unexpanded(index_id, owner, delta, position)
 
     def _stage(self, rows: Sequence[tuple[int, int, int, int]]) -> None:
         """Stages rows of key, delta, owner and position."""
@@ -291,7 +291,8 @@ class Tally:
         )
         self.is_settled = False
         self.progress.staged += len(rows)
-        self.progress.total += sum([delta * ((key & _MASK) % _MODULUS + 1) for key, delta, _, _ in rows])
+        # The weight is computed inline, to save a call for each chunk.
+        self.progress.total += sum([delta * ((key & _MAX_INT64) % _MODULUS + 1) for key, delta, _, _ in rows])
 
     def _add_unexpanded(self, index_id: bytes, owner: int, delta: int, position: int) -> None:
         self._db.execute(
@@ -303,10 +304,9 @@ class Tally:
         self.progress.unexpanded += delta * _weight(index_id)
 
     def _load(self) -> Progress:
-        if (self._value("PRAGMA application_id"), self._value("PRAGMA user_version")) != (
-            APPLICATION_ID,
-            FORMAT_VERSION,
-        ):
+        application_id = self._value("PRAGMA application_id")
+        version = self._value("PRAGMA user_version")
+        if application_id != APPLICATION_ID or version != FORMAT_VERSION:
             raise LogGap("another version wrote them")
         value, crc = self._db.execute("SELECT value, crc FROM progress").fetchone() or (None, None)
         if not isinstance(value, bytes) or zlib.crc32(value) != crc:
@@ -316,6 +316,7 @@ class Tally:
 
     @contextmanager
     def _transaction(self) -> Iterator[None]:
+        """Commits the progress together with the block's changes. After an error, `close` rolls both back."""
         self._db.execute("BEGIN")
         yield
         self.progress.commits += 1
@@ -323,6 +324,9 @@ class Tally:
         self._db.execute("INSERT OR REPLACE INTO progress VALUES (1, ?, ?)", (value, zlib.crc32(value)))
         self._db.execute("COMMIT")
 
-    def _value(self, query: str, *parameters: Any) -> Any:
+    def _json(self, query: str, *parameters: object) -> Any:
+        return json.loads(self._value(query, *parameters))
+
+    def _value(self, query: str, *parameters: object) -> Any:
         row = self._db.execute(query, parameters).fetchone()
         return None if row is None else row[0]

@@ -6,7 +6,7 @@ import pytest
 from blake3 import blake3
 
 from raftmft.core.manifest import ID_SIZE
-from raftmft.node.chunks.marks import BYTES_A_CHUNK, LEAST_BYTES, Marks
+from raftmft.node.chunks.marks import BYTES_PER_CHUNK, MIN_BYTES, Marks
 
 pytestmark = pytest.mark.slow
 
@@ -31,5 +31,5 @@ def test_marked_chunks_are_always_kept_and_unmarked_ones_are_found_within_a_few_
 
 
 def test_a_table_takes_eight_to_sixteen_bytes_a_chunk():
-    for count in (LEAST_BYTES, 3 * LEAST_BYTES):
-        assert 1 <= len(Marks(count)._table) / (count * BYTES_A_CHUNK) < 2
+    for count in (MIN_BYTES, 3 * MIN_BYTES):
+        assert 1 <= len(Marks(count)._table) / (count * BYTES_PER_CHUNK) < 2
