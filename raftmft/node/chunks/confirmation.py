@@ -94,20 +94,25 @@ class Confirmation:
             return
         epoch, storing, replicas = self._placed()
         markers = await self._markers(epoch)
-        everywhere = min((markers.get(member.id, 0) for member in storing), default=0)
-        logged.skip_recall(everywhere)
+        lowest_marker = min((markers.get(member.id, 0) for member in storing), default=0)
+        logged.skip_recall(lowest_marker)
         while logged.recall():
             await trio.lowlevel.checkpoint()
-        due = {chunk_id: index for chunk_id, index in logged.unconfirmed.items() if index <= max(horizon, everywhere)}
+        due = {
+            chunk_id: index for chunk_id, index in logged.unconfirmed.items() if index <= max(horizon, lowest_marker)
+        }
         doubtful: list[bytes] = []
-        async for chunk_id, index in Walk().over(due.items(), 1 + len(storing)):
-            if index > everywhere:
-                owners = placement.owners(chunk_id, storing, replicas)
-                stored_by = [owner for owner in owners if markers.get(owner, 0) >= index]
-                is_kept = self._me not in stored_by and len(stored_by) < len(owners) and self._take(chunk_id, replicas)
-                if not is_kept and len(stored_by) < write_quorum(replicas):
-                    doubtful.append(chunk_id)
-        await logged.sync()
+        async for chunk_id, index in Walk().over(due.items(), cost=1 + len(storing)):
+            if index <= lowest_marker:
+                continue
+            owners = placement.owners(chunk_id, storing, replicas)
+            stored_by = [owner for owner in owners if markers.get(owner, 0) >= index]
+            may_need_copy = self._me not in stored_by and len(stored_by) < len(owners)
+            if may_need_copy and self._take(chunk_id, replicas):
+                continue
+            if len(stored_by) < write_quorum(replicas):
+                doubtful.append(chunk_id)
+        await logged.sync()  # the chunks that were taken must be durable before the journal may drop them
         self._forget(due, but=set(doubtful))
         if doubtful:
             await self._ensure(doubtful)

@@ -42,8 +42,8 @@ class LogOpener:
         ConfigError if another version wrote the journal or the clean-stop marker.
         """
         data_dir = self._data_dir
-        began = data_dir.started_mark.exists() or data_dir.state.exists()
-        if began and not Journal.exists(self._path):
+        had_journal = data_dir.started_mark.exists() or data_dir.state.exists()
+        if had_journal and not Journal.exists(self._path):
             raise PromisesLost(f"{data_dir.journal} is lost, and a member must not vote without its Raft log")
         try:
             return Journal(self._path, was_closed=data_dir.was_clean(), on_gap=self._on_gap)
@@ -52,13 +52,14 @@ class LogOpener:
             if image is None:
                 raise
             self.replace(image, damage.what)
+            base_index, _, _ = image.base
             log.error(
                 "%s. The state covers that part, so the Raft log was repaired and now begins after entry %d. "
                 "The damaged file is kept in %s; check this disk",
                 damage.what,
-                image.base[0],
+                base_index,
                 data_dir.damaged,
-                extra=fields(index=image.base[0]),
+                extra=fields(index=base_index),
             )
         self.repairs += 1
         return Journal(self._path, was_closed=True)
@@ -80,14 +81,15 @@ class LogOpener:
     def reaches(self, base_index: int) -> bool:
         """Returns whether any saved state includes this entry, even one that was being installed."""
         incoming = Checkpoint(self._data_dir.checkpoint).incoming()
-        return (incoming.load() and incoming.index == base_index) or (
-            max(self.saved_index(), self._snapshot_index()) >= base_index
-        )
+        if incoming.load() and incoming.index == base_index:
+            return True
+        return max(self.saved_index(), self._snapshot_index()) >= base_index
 
     def replace(self, image: LogImage, what: str) -> None:
         """Makes `image` the journal, and sets the old segments aside, first the one that the report `what` names."""
         salvage = Salvage(OsDisk(), self._path)
-        self._rescue(salvage, salvage.names, image.base[0])
+        base_index, _, _ = image.base
+        self._rescue(salvage, salvage.names, base_index)  # first, because the old entries may have the only copies
         salvage.replace(image)
         old = [Path(name) for name in sorted(reversed(salvage.names), key=lambda name: name not in what)]
         set_aside(self._data_dir.damaged, *old)
@@ -99,7 +101,7 @@ class LogOpener:
         return latest.index if latest else 0
 
     def _on_gap(self, names: list[str], base_index: int) -> None:
-        """Either a segment is lost, or a power failure has undone the deletion of those before it."""
+        """Handles a gap: a segment is lost, or a power failure has undone the deletion of those before it."""
         if not self.reaches(base_index):
             raise PromisesLost(f"the segment after {names[-1]} is missing, and the state does not cover it")
         self._rescue(Salvage(OsDisk(), self._path), names, base_index)
@@ -115,7 +117,10 @@ class LogOpener:
         with self._store() as storage:
             try:
                 for entry in salvage.entries(names):
-                    for _, chunk_id, data in chunks_in([entry] if entry[1] <= through else []):
+                    _, index, _ = entry
+                    if index > through:
+                        continue
+                    for _, chunk_id, data in chunks_in([entry]):
                         if storage.find(chunk_id) is None:
                             storage.append_many([(chunk_id, data)])
             except StoreFull as error:  # Only a running node can free space.

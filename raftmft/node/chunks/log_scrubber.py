@@ -41,10 +41,11 @@ REST_S = 0.001
 """The reading thread pauses, because it competes with the event loop for the interpreter."""
 _POLL_S = 0.05
 _MAX_POLLS = 200
+"""How often a repair checks whether the journal has replaced its damaged segments."""
 
 
 class LogScrubber:
-    """Looks after the journal while `run` is running.
+    """Verifies and repairs the journal while `run` is running.
 
     `save` saves a snapshot of everything that is applied, and `saved_index()` returns the index of the checkpoint.
     `is_on()` returns whether to scrub regularly. Damaged files are kept in `aside`. `repairs` were made at the start.
@@ -70,7 +71,9 @@ class LogScrubber:
         self._is_on = is_on
         self._lock = trio.Lock()
         self._reported: set[Segment] = set()
+        """The damaged segments that have been logged, but not yet counted as repaired."""
         self._anchored: int | None = None
+        """The index of the checkpoint for which the anchor is up to date."""
 
         # The bytes read, and the damaged and the repaired segments, since the node started.
         self.read_bytes = 0
@@ -124,24 +127,27 @@ class LogScrubber:
         return True
 
     async def _read(self) -> None:
-        """A segment that is compacted meanwhile appears to be missing, but the journal no longer lists it."""
-        for part, size in self._journal.durable_segments():
-            if damage := await trio.to_thread.run_sync(_verify, part, size):
-                part.damage = damage
+        """Verifies all segments. One that is compacted meanwhile appears missing, but is no longer in the journal."""
+        for segment, size in self._journal.durable_segments():
+            if damage := await trio.to_thread.run_sync(_verify, segment, size):
+                segment.damage = damage
             self.read_bytes += size
 
     async def _repair(self) -> None:
         journal = self._journal
         compaction = self._driver.compaction
-        for part in journal.damaged_segments():
-            if part not in self._reported:
-                self._reported.add(part)
+        for segment in journal.damaged_segments():
+            if segment not in self._reported:
+                self._reported.add(segment)
                 self.bad += 1
-                log.error("%s; repairing the Raft log. Check this disk", part.damage, extra=fields(file=part.path))
-                await trio.to_thread.run_sync(self._keep, part.path)
+                log.error(
+                    "%s; repairing the Raft log. Check this disk", segment.damage, extra=fields(file=segment.path)
+                )
+                await trio.to_thread.run_sync(self._keep, segment.path)
         if journal.damaged_segments():
             if (index := compaction.repair_base()) is None:
                 raise RaftmftError("this member has to apply more of its log first")
+            # The repair drops the entries up to `index`, so their effects and their chunks must be durable elsewhere.
             if index > compaction.latest_index:
                 await self._save()
             await self._logged.rescue(index)
@@ -163,21 +169,23 @@ class LogScrubber:
 
     def _keep(self, path: str) -> None:
         """Sets a hard link aside, because the segment has to stay in place until it is replaced."""
-        link = Path(path).with_name(f"damaged-{Path(path).name}")
+        hard_link = Path(path).with_name(f"damaged-{Path(path).name}")
         try:
-            link.unlink(missing_ok=True)
-            os.link(path, link)
-            set_aside(self._aside, link)
-            link.unlink(missing_ok=True)
+            hard_link.unlink(missing_ok=True)
+            os.link(path, hard_link)
+            set_aside(self._aside, hard_link)
+            hard_link.unlink(missing_ok=True)
         except OSError as error:
             log.warning("%s cannot be kept for diagnosis: %s", path, error.strerror, extra=fields(file=path))
 
 
-def _verify(part: Segment, size: int) -> str:
+def _verify(segment: Segment, size: int) -> str:
     """Describes the damage in the first `size` bytes of a segment, or returns "". Call it in a thread."""
     try:
-        return damage_in(part.path, read_uncached(part.path, size), part.salt, size, lambda: time.sleep(REST_S))
+        return damage_in(
+            segment.path, read_uncached(segment.path, size), segment.salt, size, lambda: time.sleep(REST_S)
+        )
     except OSError as error:
         if error.errno not in (*UNREADABLE, errno.ENOENT):
             raise
-        return f"{part.path} cannot be read ({error.strerror})"
+        return f"{segment.path} cannot be read ({error.strerror})"

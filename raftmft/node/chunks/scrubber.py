@@ -5,9 +5,9 @@ repairer, which finds copies that are missing entirely. The position in the roun
 round continues after a restart.
 
 A round reads in *bursts* of BURST_BYTES, which are spread evenly over the round's duration. A node with little content
-therefore sleeps for days. After each read, the scrubber pauses for REST times the duration of that read, so it yields a
-busy disk to clients. A round that an administrator starts has no pauses between bursts and shorter pauses between
-reads.
+therefore sleeps for days. After each read, the scrubber pauses for REST_FACTOR times the duration of that read, so it
+yields a busy disk to clients. A round that an administrator starts has no pauses between bursts and shorter pauses
+between reads.
 """
 
 from __future__ import annotations
@@ -38,19 +38,19 @@ from raftmft.store.walk import Copy, SegmentWalk
 from raftmft.wire.frames import NONSENSE, unpack
 
 BURST_BYTES = 64 << 20
-REST = 4.0
-REST_ASKED = 1.0
+REST_FACTOR = 4.0
+REQUESTED_REST_FACTOR = 1.0
 QUIET_BYTES_S = 32 << 20
 """The maximum read rate, unless an administrator started the round or it must be faster to finish in time."""
 MAX_SLEEP_S = 3600.0
 """The longest time before a change of `scrub.days` is noticed."""
 RETRY_S = 60.0
 DAY_S = 86_400
-MAX_TOLD = 20
+MAX_LOGGED = 20
 """The number of damaged copies per burst that are logged individually."""
 MAX_KEPT = 1000
 """The number of damaged copies that are remembered across a restart."""
-MAX_LOST = 10_000
+MAX_TRACKED = 10_000
 """The number of damaged copies per round that are tracked until repaired. The rest are counted at its end."""
 OFF = "off"
 WAITING = "waiting"
@@ -78,6 +78,7 @@ class Mark:
     """The scrub's position. All segments whose names sort before `segment` are done, as is that one up to `offset`.
 
     `bad` lists the damaged copies that have not been replaced, whether the scrub or a reader found them.
+    `is_asked` means that an administrator has started the current round.
     """
 
     now: Round = Round()
@@ -94,6 +95,7 @@ class MarkFile:
     _HEAD = struct.Struct(">8sH")
     _MAGIC = b"RMFTSCRB"
     _VERSION = 1
+    _CRC_BYTES = 4
 
     def __init__(self, path: Path) -> None:
         self._path = path
@@ -109,11 +111,11 @@ class MarkFile:
             data = self._path.read_bytes()
         except FileNotFoundError:
             return Mark()
+        body = data[: -self._CRC_BYTES]
+        crc = int.from_bytes(data[-self._CRC_BYTES :], "big")
         try:
-            if crc32(data[:-4]) == int.from_bytes(data[-4:], "big") and (
-                self._HEAD.unpack_from(data) == (self._MAGIC, self._VERSION)
-            ):
-                now, last, is_asked, offset, segment, bad = unpack(data[self._HEAD.size : -4])
+            if crc32(body) == crc and self._HEAD.unpack_from(data) == (self._MAGIC, self._VERSION):
+                now, last, is_asked, offset, segment, bad = unpack(body[self._HEAD.size :])
                 return Mark(
                     Round(*now),
                     Round(*last),
@@ -162,8 +164,8 @@ class Scrubber:
         self._files_of = files_of
         self._file = MarkFile(path)
         self._mark = self._file.read()
-        self._lost: dict[bytes, None] = {}
-        self._untold: list[Copy] = []
+        self._unrepaired: dict[bytes, None] = {}
+        self._unlogged: list[Copy] = []
         self._saved_damage = 0
         self._is_saved = True
         self._done_bytes = self._all_bytes = 0
@@ -176,19 +178,17 @@ class Scrubber:
     def begin(self) -> int:
         """Starts a full-speed round unless one is already in progress, and returns its start time in ms."""
         if not self._mark.is_asked:
-            self._mark = Mark(Round(max(self._now_ms(), self._mark.last.began_ms + 1)), self._mark.last, True)
-            self._lost.clear()
+            last = self._mark.last
+            self._mark = Mark(now=Round(began_ms=max(self._now_ms(), last.began_ms + 1)), last=last, is_asked=True)
+            self._unrepaired.clear()
             self._wake.set()
         return self._mark.now.began_ms
 
     def standing(self) -> dict[str, Any]:
         """Returns the scrub's progress as plain values. `now` and `last` are the current and previous rounds."""
         self._count_repaired()
-        state = (
-            COMPARING if self._is_comparing else READING if self._mark.is_asked else WAITING if self._days() else OFF
-        )
         return {
-            "state": state,
+            "state": self._activity(),
             "now": asdict(self._mark.now),
             "last": asdict(self._mark.last),
             "done_bytes": self._done_bytes,
@@ -197,19 +197,26 @@ class Scrubber:
             "log": self._log_scrubber.standing() if self._log_scrubber else None,
         }
 
+    def _activity(self) -> str:
+        if self._is_comparing:
+            return COMPARING
+        if self._mark.is_asked:
+            return READING
+        return WAITING if self._days() else OFF
+
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Scrubs until cancelled. After a restart, at most one burst is read again."""
         task_status.started()
-        await self._look_again()
+        await self._recheck_damaged()
         while True:
             try:
                 if not self._mark.now.began_ms:
                     # Save immediately. Otherwise, a node that is restarted often would never reach the due time.
-                    self._mark.now = Round(self._now_ms())
+                    self._mark.now = Round(began_ms=self._now_ms())
                     await self._save()
                 await self._until_due()
                 is_last = await self._burst()
-                await self._tell()
+                await self._log_damage()
                 if is_last:
                     await self._end_round()
                 await self._save()
@@ -230,7 +237,7 @@ class Scrubber:
                 log.warning("cannot save the scrub position, so a restart will repeat work: %s", error)
             self._is_saved = False
 
-    async def _look_again(self) -> None:
+    async def _recheck_damaged(self) -> None:
         """Checks the known damaged copies again after a restart, which makes the store forget that they are damaged.
 
         Otherwise, content that was reported as lost would appear to be back.
@@ -246,9 +253,9 @@ class Scrubber:
                 log.warning("%s cannot be read now: %s", place.segment, error, extra=fields(file=place.segment))
                 continue
             for copy in step.bad:
-                self._is_dropped(copy)
-        await self._tell()
-        self._lost.clear()  # they were counted when they were found
+                self._drop_damaged(copy)
+        await self._log_damage()
+        self._unrepaired.clear()  # they were counted when they were found
 
     async def _until_due(self) -> None:
         while not self._mark.is_asked:
@@ -258,16 +265,11 @@ class Scrubber:
             days = self._days()
             wait_s = self.max_sleep_s
             if days:
-                self._mark.now = replace(
-                    self._mark.now,
-                    began_ms=min(
-                        # the clock or the option may have changed
-                        self._mark.now.began_ms,
-                        self._now_ms() + days * DAY_S * 1000,
-                    ),
-                )
-                part = min(1.0, (self._done_bytes + BURST_BYTES) / max(1, self._all_bytes))
-                wait_s = (self._mark.now.began_ms - self._now_ms()) / 1000 + part * days * DAY_S
+                # The round begins within one period from now, even if the clock or the option has changed.
+                began_ms = min(self._mark.now.began_ms, self._now_ms() + days * DAY_S * 1000)
+                self._mark.now = replace(self._mark.now, began_ms=began_ms)
+                fraction_after_burst = min(1.0, (self._done_bytes + BURST_BYTES) / max(1, self._all_bytes))
+                wait_s = (began_ms - self._now_ms()) / 1000 + fraction_after_burst * days * DAY_S
                 if wait_s <= 0:
                     return
             with trio.move_on_after(min(wait_s, self.max_sleep_s)):
@@ -292,8 +294,8 @@ class Scrubber:
 
     async def _burst(self) -> bool:
         """Reads up to BURST_BYTES, and returns whether the round has read everything."""
-        asked = self._mark
-        read = 0
+        mark = self._mark  # `begin` replaces it, which abandons this round
+        read_bytes = 0
         self._measure()
         for segment in self._remaining():
             start = self._mark.offset if segment == self._mark.segment else 0
@@ -303,31 +305,31 @@ class Scrubber:
             try:
                 end: int | None = start
                 while end is not None:
-                    if read >= BURST_BYTES or self._mark is not asked:  # another round has begun
+                    if read_bytes >= BURST_BYTES or self._mark is not mark:
                         return False
                     began = trio.current_time()
                     step = await trio.to_thread.run_sync(walker.step)
                     took_s = trio.current_time() - began
-                    read = read + step.bytes
+                    read_bytes += step.bytes
                     end = step.end
-                    if self._mark is asked:
-                        self._take(segment, step)
+                    if self._mark is mark:
+                        self._record_step(segment, step)
                     await trio.sleep(self._rest_s(took_s, step.bytes))
             finally:
                 walker.close()
-        return self._mark is asked
+        return self._mark is mark
 
     def _rest_s(self, took_s: float, size: int) -> float:
         if self._mark.is_asked:
-            return took_s * REST_ASKED
-        needed = 2 * self._all_bytes / (max(1, self._days()) * DAY_S)
-        return max(took_s * REST, size / max(QUIET_BYTES_S, needed) - took_s)
+            return took_s * REQUESTED_REST_FACTOR
+        needed_bytes_s = 2 * self._all_bytes / (max(1, self._days()) * DAY_S)  # reads all in half of the period
+        return max(took_s * REST_FACTOR, size / max(QUIET_BYTES_S, needed_bytes_s) - took_s)
 
-    def _take(self, segment: str, step: walk.Step) -> None:
+    def _record_step(self, segment: str, step: walk.Step) -> None:
         """Counts what a step has read, drops the damaged copies, and schedules their repair."""
-        bad = [copy for copy in step.bad if self._is_dropped(copy)]
+        bad = [copy for copy in step.bad if self._drop_damaged(copy)]
         now = self._mark.now
-        self.read_bytes = self.read_bytes + step.bytes
+        self.read_bytes += step.bytes
         self._mark.now = replace(
             now, copies=now.copies + step.copies, bytes=now.bytes + step.bytes, bad=now.bad + len(bad)
         )
@@ -336,26 +338,26 @@ class Scrubber:
         self._mark.offset = MAX_SEGMENT if step.end is None else step.end
         self._done_bytes = min(self._all_bytes, self._done_bytes + step.bytes)
 
-    def _is_dropped(self, copy: Copy) -> bool:
+    def _drop_damaged(self, copy: Copy) -> bool:
         """Drops a damaged copy and schedules its repair. Returns False if the index does not list that copy."""
         chunk_id, place = copy
         if not self._storage.index.is_named(chunk_id, place):
             return False
         self._local_chunks.drop(chunk_id, place)
         self._repairer.damaged(chunk_id)
-        self._untold.append(copy)
-        if len(self._lost) < MAX_LOST:
-            self._lost[chunk_id] = None
+        self._unlogged.append(copy)
+        if len(self._unrepaired) < MAX_TRACKED:
+            self._unrepaired[chunk_id] = None
         return True
 
-    async def _tell(self) -> None:
+    async def _log_damage(self) -> None:
         """Logs the damaged copies that have not been logged yet."""
-        bad = self._untold
-        self._untold = []
+        bad = self._unlogged
+        self._unlogged = []
         if not bad:
             return
-        names = await self._files_of([chunk_id for chunk_id, _ in bad[:MAX_TOLD]])
-        for chunk_id, place in bad[:MAX_TOLD]:
+        names = await self._files_of([chunk_id for chunk_id, _ in bad[:MAX_LOGGED]])
+        for chunk_id, place in bad[:MAX_LOGGED]:
             log.error(
                 "chunk %s of %s at %s:%d was damaged; fetching it from another member",
                 chunk_id.hex()[:16],
@@ -364,14 +366,14 @@ class Scrubber:
                 place.offset,
                 extra=fields(chunk=chunk_id, file=place.segment),
             )
-        if len(bad) > MAX_TOLD:
-            log.error("%d more copies were damaged", len(bad) - MAX_TOLD, extra=fields(count=len(bad) - MAX_TOLD))
+        if len(bad) > MAX_LOGGED:
+            log.error("%d more copies were damaged", len(bad) - MAX_LOGGED, extra=fields(count=len(bad) - MAX_LOGGED))
 
     def _count_repaired(self) -> None:
-        again = [chunk_id for chunk_id in self._lost if self._storage.find(chunk_id) is not None]
-        for chunk_id in again:
-            del self._lost[chunk_id]
-        self._mark.now = replace(self._mark.now, repaired=self._mark.now.repaired + len(again))
+        repaired = [chunk_id for chunk_id in self._unrepaired if self._storage.find(chunk_id) is not None]
+        for chunk_id in repaired:
+            del self._unrepaired[chunk_id]
+        self._mark.now = replace(self._mark.now, repaired=self._mark.now.repaired + len(repaired))
 
     async def _end_round(self) -> None:
         """Checks for missing copies, ends the round, and schedules the next one for the end of its period."""
@@ -396,5 +398,6 @@ class Scrubber:
             last.repaired,
             extra=fields(count=last.copies),
         )
-        self._lost.clear()
-        self._mark = Mark(Round(max(self._now_ms(), last.began_ms + self._days() * DAY_S * 1000)), last)
+        self._unrepaired.clear()
+        next_ms = max(self._now_ms(), last.began_ms + self._days() * DAY_S * 1000)
+        self._mark = Mark(now=Round(began_ms=next_ms), last=last)

@@ -34,9 +34,9 @@ class Scrubs:
         answers = await request.ask_all(members, {}, ASK_LIMIT_S)
         return {member: answers[member] if isinstance(answers[member], dict) else None for member in members}
 
-    async def _standing(self, _: str, __: dict[str, Any]) -> dict[str, Any]:
+    async def _standing(self, _: str, __: object) -> dict[str, Any]:
         return self._scrubber.standing()
 
-    async def _begin(self, _: str, __: dict[str, Any]) -> dict[str, Any]:
+    async def _begin(self, _: str, __: object) -> dict[str, Any]:
         self._scrubber.begin()
         return self._scrubber.standing()
