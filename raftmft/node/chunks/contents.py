@@ -68,18 +68,20 @@ class Contents:
         The replicated state must keep referencing the content while it is read.
         """
         keys = self.keys()
-        left = manifest.size - skip * CHUNK_SIZE
-        for index_id in [*manifest.index_ids(), None]:
+        left_bytes = manifest.size - skip * CHUNK_SIZE
+        for index_id in [*manifest.index_ids(), None]:  # None stands for the ids in the manifest itself
             ids = manifest.data_ids() if index_id is None else split_ids(await self._fetch(index_id))
-            ids, skip = ids[skip:], max(0, skip - len(ids))
+            skipped = min(skip, len(ids))
+            ids = ids[skipped:]
+            skip -= skipped
             for number, chunk_id in enumerate(ids):
-                if not number % ANNOUNCED_CHUNKS:
+                if number % ANNOUNCED_CHUNKS == 0:
                     self._fetcher.expect(ids[number : number + ANNOUNCED_CHUNKS])
                 self._fetcher.expect([chunk_id])
-                length = min(CHUNK_SIZE, left)
-                left -= length
+                length = min(CHUNK_SIZE, left_bytes)
+                left_bytes -= length
                 yield bytes(keys.decrypt(await self._fetch(chunk_id), length))
-        if left:
+        if left_bytes:
             raise RaftmftError("this file has too few chunks: its manifest is damaged")
 
     async def store(
@@ -95,7 +97,7 @@ class Contents:
         `commit` is called again if it raises Rejected(STALE_PLACEMENT). Raises RaftmftError. After a failure or
         cancellation, the sweep deletes any unreferenced chunks. For `is_pack`, see Coverage.put_pack.
         """
-        epoch = self._epoch.number
+        boot_epoch = self._epoch.number
         if not self._machine.writers.has(self._me):
             await self._epoch.value(MemberWrites(self._me))
         with self._in_use.making() as used, self._coverage.policy.writing() as upload:
@@ -105,7 +107,7 @@ class Contents:
             for _ in range(MAX_PLACEMENTS):
                 if placement != self._coverage.epoch():
                     placement = await self._coverage.ensure(manifest)
-                if epoch != self._epoch.number:
+                if boot_epoch != self._epoch.number:  # a sweep may have run without asking this member
                     raise RaftmftError("this member was declared dead while storing a file; try again")
                 try:
                     return await self._commit(used, commit(manifest, digest, placement))
@@ -125,14 +127,14 @@ class Contents:
     async def _put_all(
         self, content: AsyncIterator[bytes], used: Used, upload: object, keys: ContentKeys, is_pack: bool
     ) -> tuple[Manifest, str]:
-        room = memoryview(bytearray(MAX_STORED))
+        buffer = memoryview(bytearray(MAX_STORED))
         digest = blake3()
         size = 0
         ids = []
 
         def encrypted(plain: bytes) -> bytes:
             digest.update(plain)
-            return bytes(keys.encrypt(plain, room))
+            return bytes(keys.encrypt(plain, buffer))
 
         async def put(data: bytes, *, is_index: bool = False) -> bytes:
             chunk_id = blake3(data).digest()

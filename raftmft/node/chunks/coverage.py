@@ -8,9 +8,8 @@ Only chunks with too few copies are sent again.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
-from typing import Any
 
 import trio
 
@@ -31,7 +30,7 @@ OPERATION = "chunks.durable"
 MAX_IDS = 1024
 """The maximum number of ids in one request."""
 ASK_LIMIT_S = 2.0
-MAX_COPIES = 4
+MAX_CONCURRENT_COPIES = 4
 """The number of chunks that are copied concurrently."""
 
 
@@ -127,18 +126,19 @@ class Coverage:
         return len(holders) >= self.policy.write_quorum() and not self.policy.second_zone(holders)
 
     async def _ensure_all(self, ids: Sequence[bytes], storing: placement.Members, copies: int) -> None:
+        """Asks the `copies` owners of each chunk for it, and sends it again if too few of them store it durably."""
         owners: dict[bytes, tuple[str, ...]] = {}
         asked: dict[str, list[bytes]] = {}
         holders: dict[bytes, set[str]] = {}
         async for chunk_id in Walk().over(ids):
             holders[chunk_id] = set()
-            owners[chunk_id] = members = placement.owners(chunk_id, storing, copies)
-            for member in members:
+            owners[chunk_id] = placement.owners(chunk_id, storing, copies)
+            for member in owners[chunk_id]:
                 asked.setdefault(member, []).append(chunk_id)
         async with trio.open_nursery() as nursery:
             for member, wanted in asked.items():
                 nursery.start_soon(self._ask, member, wanted, holders)
-        limit = trio.CapacityLimiter(MAX_COPIES)
+        limit = trio.CapacityLimiter(MAX_CONCURRENT_COPIES)
         failures: list[RaftmftError] = []
         async with trio.open_nursery() as nursery:
             async for chunk_id, stored_by in Walk().over(holders.items()):
@@ -190,7 +190,7 @@ class Coverage:
         await self._local_chunks.durable(*[place for place in places if place is not None])
         return [place is not None for place in places]
 
-    async def _answer(self, _: str, args: dict[str, Any]) -> list[bool]:
+    async def _answer(self, _: str, args: Mapping[str, object]) -> list[bool]:
         return await self._durable(ids_in(args, MAX_IDS))
 
 

@@ -11,7 +11,7 @@ from raftmft.raft.checkpointer import readers_awaited
 
 WORK_SHARE = 0.2
 """The fraction of time that the work may use."""
-LEAST_SLEEP_S = 0.01
+SHORTEST_SLEEP_S = 0.01
 LONGEST_SLEEP_S = 1.0
 
 
@@ -19,7 +19,7 @@ class CpuThrottle:
     """Limits a thread's CPU time to WORK_SHARE of the elapsed time."""
 
     def __init__(self) -> None:
-        self._worked_s = time.thread_time()
+        self._cpu_began_s = time.thread_time()
         self._began_s = time.monotonic()
 
     def rest(self) -> None:
@@ -30,9 +30,9 @@ class CpuThrottle:
         with suppress(RuntimeError):  # no task started this thread
             trio.from_thread.check_cancelled()
         if readers_awaited.is_set():
-            self._worked_s = time.thread_time()
+            self._cpu_began_s = time.thread_time()
             self._began_s = time.monotonic()
-        worked = time.thread_time() - self._worked_s
-        ahead = worked / WORK_SHARE - (time.monotonic() - self._began_s)
-        if ahead > LEAST_SLEEP_S:
-            time.sleep(min(ahead, LONGEST_SLEEP_S))
+        worked_s = time.thread_time() - self._cpu_began_s
+        ahead_s = worked_s / WORK_SHARE - (time.monotonic() - self._began_s)
+        if ahead_s > SHORTEST_SLEEP_S:
+            time.sleep(min(ahead_s, LONGEST_SLEEP_S))

@@ -25,7 +25,8 @@ class IncomingCopies:
         """Handles copies.stored. Raises StoreFull if the index cannot grow, and the worker then refuses the copies."""
         copies = [(chunk_id, make_location(place)) for chunk_id, place in request.copies]
         for segment in {place.segment for _, place in copies}:
-            if (parse_segment_name(segment) or ("",))[0] != worker.name + COPIES:
+            writer, _ = parse_segment_name(segment) or ("", 0)
+            if writer != worker.name + COPIES:
                 raise RaftmftError("a worker may only report chunks in its own segments")
         for chunk_id, place in copies:
             self._index.add(chunk_id, place)

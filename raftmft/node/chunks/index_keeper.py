@@ -23,10 +23,11 @@ async def keep_index(index: StoredTable) -> None:
     limiter = trio.CapacityLimiter(1)  # other work that occupies all threads must not delay a checkpoint
 
     def work() -> None:
-        pace = Pace(lambda: False)
+        pace = Pace(is_busy=lambda: False)
         while index.maintain():
-            pace(0)
+            pace(size=0)
 
+    # The inner lambda looks `due` up on the event loop, where it is replaced in each round.
     index.on_due = lambda: token.run_sync_soon(lambda: due.set())
     try:
         while True:

@@ -59,6 +59,7 @@ class OutgoingCopies:
         self._orders: dict[int, _Order] = {}
         self._numbers = count()
         self._budgets: dict[tuple[str, str], ByteBudget] = {}
+        """By the name of the worker and the first member of the chain."""
         self._reading = trio.Semaphore(MAX_READS)
 
     @property
@@ -70,9 +71,18 @@ class OutgoingCopies:
         """See Source. An order needs a task only if it has to wait for its budget, or fails."""
         if chunk.worker.link.is_gone:
             return in_task(_raise_worker_gone)
-        if (budget := self._budgets.get(key := (chunk.worker.name, members[0]))) is None:
+        key = chunk.worker.name, members[0]
+        if (budget := self._budgets.get(key)) is None:
             budget = self._budgets[key] = ByteBudget(MAX_IN_FLIGHT_BYTES)
-        order = _Order(chunk, members[0], list(members), budget, chunk.size + REQUEST_COST_BYTES, on_result, in_task)
+        order = _Order(
+            chunk,
+            first=members[0],
+            left=list(members),
+            budget=budget,
+            cost=chunk.size + REQUEST_COST_BYTES,
+            on_result=on_result,
+            in_task=in_task,
+        )
         if budget.try_take(order.cost):
             self._place(order)
         else:
@@ -131,7 +141,9 @@ class OutgoingCopies:
 
     def forget(self, worker: Worker) -> None:
         """Ends the orders of a worker that has exited."""
-        self._budgets = {key: budget for key, budget in self._budgets.items() if key[0] != worker.name}
+        self._budgets = {
+            (name, member): budget for (name, member), budget in self._budgets.items() if name != worker.name
+        }
         for number in [number for number, order in self._orders.items() if order.chunk.worker is worker]:
             self._fail(number, _WORKER_GONE)
 

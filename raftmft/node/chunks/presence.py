@@ -44,7 +44,10 @@ class ContentUnreachable(RaftmftError):
 
 
 class Presence:
-    """`others()` maps the ids of all other members to their names, including those that are leaving."""
+    """Checks that chunks are stored somewhere.
+
+    `others()` maps the ids of all other members to their names, including those that are leaving.
+    """
 
     def __init__(
         self,
@@ -114,7 +117,8 @@ class Presence:
         unanswered = dict(self._others())
 
         async def ask(member: str) -> None:
-            if (answer := (await self._who_holds(ids, [member]))[member]) is not None:
+            answers = await self._who_holds(ids, [member])
+            if (answer := answers[member]) is not None:
                 del unanswered[member]
                 missing.difference_update(chunk_id for chunk_id, is_held in zip(ids, answer, strict=True) if is_held)
                 if not missing:

@@ -29,7 +29,7 @@ log = logging.getLogger(__name__)
 SETTLE_S = 2.0
 """The pause between a drop and reclaiming, because drops come in bursts."""
 IDLE_S = 30.0
-MOST_BYTES_S = 50 << 20
+MAX_BYTES_S = 50 << 20
 """The maximum rate at which data is rewritten."""
 WORK_SHARE = 0.3
 """The fraction of a core that reclaiming may use."""
@@ -37,15 +37,15 @@ BUSY_BYTES_S = 10 << 20
 """While clients transfer more than this per second, reclaiming is slower."""
 BUSY_FACTOR = 5
 """The factor by which it is slower."""
-SHORTEST_NAP_S = 0.005
-LONGEST_NAP_S = 0.25
-MOST_CREDIT_S = 0.02
+SHORTEST_SLEEP_S = 0.005
+LONGEST_SLEEP_S = 0.25
+MAX_CREDIT_S = 0.02
 """The most idle time that can be saved up for later work. A thread that works without pause delays the event loop."""
 FINISH_BUSY = 16 << 20
 """The amount of garbage at which an open segment is finished while the node is busy."""
 FINISH_IDLE = 1 << 20
 """The same amount while the node is idle."""
-AHEAD = 1 << 20
+PREALLOCATED_IDLE_BYTES = 1 << 20
 """The space that an open segment may occupy beyond its content while the node is idle."""
 ANSWER_LIMIT_S = 10.0
 
@@ -76,7 +76,8 @@ class Reclaimer:
         self._settle_s = settle_s
         self._wake = trio.Event()
         self._wake.set()
-        self._awaited: dict[str, set[int]] = {}
+        self._awaited_uploads: dict[str, set[int]] = {}
+        """For each finished segment, the running uploads that may have appended to it."""
         self._has_waste = True  # a restart may have interrupted reclaiming
         storage.on_waste = self._dropped
         storage.reclaimer.on_damaged = lambda chunk_id: trio.from_thread.run_sync(damaged, chunk_id)
@@ -120,24 +121,25 @@ class Reclaimer:
 
     async def _tidy(self, *, is_idle: bool) -> None:
         """Asks writers to finish open segments or release preallocated space, if that frees enough."""
-        wishes: dict[str, bool] = {}
+        finish_by_writer: dict[str, bool] = {}  # False only releases the preallocated space
         writers = {worker.name + suffix: worker for worker in self._workers() for suffix in ("", COPIES)}
         for writer in writers:
             await trio.to_thread.run_sync(self._storage.space.look, writer)
         segments = await trio.to_thread.run_sync(self._storage.space.open_segments)
         for segment, (garbage, waste) in segments.items():
-            writer = (parse_segment_name(segment) or ("",))[0]
+            writer, _ = parse_segment_name(segment) or ("", 0)
             if garbage >= (FINISH_IDLE if is_idle else FINISH_BUSY):
-                wishes[writer] = True
-            elif is_idle and waste >= AHEAD:
-                wishes.setdefault(writer, False)
-        if self._storage.writer.name in wishes:
-            await trio.to_thread.run_sync(self._storage.tidy, wishes[self._storage.writer.name])
+                finish_by_writer[writer] = True
+            elif is_idle and waste >= PREALLOCATED_IDLE_BYTES:
+                finish_by_writer.setdefault(writer, False)
+        if self._storage.writer.name in finish_by_writer:
+            await trio.to_thread.run_sync(self._storage.tidy, finish_by_writer[self._storage.writer.name])
         for writer, worker in writers.items():
-            if writer in wishes:
+            if writer in finish_by_writer:
+                request = TidySegment(finish=finish_by_writer[writer], of_copies=writer != worker.name)
                 try:
                     with trio.fail_after(ANSWER_LIMIT_S):
-                        await worker.link.request(TidySegment(wishes[writer], of_copies=writer != worker.name))
+                        await worker.link.request(request)
                 except (RaftmftError, trio.TooSlowError, trio.BrokenResourceError, trio.ClosedResourceError) as error:
                     log.info(
                         "worker %d did not close its open segment: %s",
@@ -148,16 +150,16 @@ class Reclaimer:
 
     def _is_settled(self, segment: str) -> bool:
         """Returns whether all uploads that may have appended to a finished segment have ended. Thread-safe."""
-        writer = (parse_segment_name(segment) or ("",))[0]
+        writer, _ = parse_segment_name(segment) or ("", 0)
         if any(worker.name + COPIES == writer for worker in self._workers()):
             return True  # a worker reports all copies before it finishes their segment
         if not any(worker.name == writer for worker in self._workers()):
             return False  # the node's own segment, or one that it will soon adopt and index completely
         running = self._uploads_of(writer)
-        awaited = self._awaited.setdefault(segment, running)
+        awaited = self._awaited_uploads.setdefault(segment, running)
         awaited &= running
         if not awaited:
-            del self._awaited[segment]
+            del self._awaited_uploads[segment]
         return not awaited
 
 
@@ -170,15 +172,17 @@ class Pace:
     def __init__(self, is_busy: Callable[[], bool]) -> None:
         self._is_busy = is_busy
         self._free_at_s = time.monotonic()
-        self._worked_s = -1.0
+        self._last_cpu_s: float | None = None  # the first call sets it, because it is the calling thread's
 
     def __call__(self, size: int) -> None:
         trio.from_thread.check_cancelled()
-        before = self._worked_s
-        self._worked_s = time.thread_time()
-        worked_s = self._worked_s - before if before >= 0 else 0.0
-        cost_s = max(size / MOST_BYTES_S, worked_s / WORK_SHARE) * (BUSY_FACTOR if self._is_busy() else 1)
-        self._free_at_s = max(time.monotonic() - MOST_CREDIT_S, self._free_at_s) + cost_s
-        while (left_s := self._free_at_s - time.monotonic()) > SHORTEST_NAP_S:
-            time.sleep(min(left_s, LONGEST_NAP_S))
+        cpu_s = time.thread_time()
+        worked_s = 0.0 if self._last_cpu_s is None else cpu_s - self._last_cpu_s
+        self._last_cpu_s = cpu_s
+        cost_s = max(size / MAX_BYTES_S, worked_s / WORK_SHARE)
+        if self._is_busy():
+            cost_s *= BUSY_FACTOR
+        self._free_at_s = max(time.monotonic() - MAX_CREDIT_S, self._free_at_s) + cost_s
+        while (left_s := self._free_at_s - time.monotonic()) > SHORTEST_SLEEP_S:
+            time.sleep(min(left_s, LONGEST_SLEEP_S))
             trio.from_thread.check_cancelled()

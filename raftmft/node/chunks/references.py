@@ -28,11 +28,9 @@ async def files_of(
         if counts is not None:
             with suppress(RaftmftError, OSError):
                 ids = await _follow_positions(ids, state, read_index, counts, found)
-        index_ids = (
-            {}
-            if len(found) == len(ids)
-            else await trio.to_thread.run_sync(_search, state.machine.path, ids, found, abandon_on_cancel=True)
-        )
+        index_ids: dict[bytes, Positioned] = {}
+        if len(found) != len(ids):
+            index_ids = await trio.to_thread.run_sync(_search, state.machine.path, ids, found, abandon_on_cancel=True)
         for index_id, where in index_ids.items():
             if len(found) == len(ids):
                 break

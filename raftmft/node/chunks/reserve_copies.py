@@ -5,9 +5,8 @@ A pack is far smaller than its records are in the state and its checkpoint, so r
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from typing import Any
 
 import trio
 from blake3 import blake3
@@ -40,11 +39,10 @@ class ReserveCopies:
 
         async def ask(owner: str) -> None:
             with suppress(RaftmftError):
-                await (
-                    self._store(owner, {"data": data})
-                    if owner == self._me
-                    else self._links.request(owner, OPERATION, {"data": data}, timeout_s=ASK_LIMIT_S)
-                )
+                if owner == self._me:
+                    await self._store(owner, {"data": data})
+                else:
+                    await self._links.request(owner, OPERATION, {"data": data}, timeout_s=ASK_LIMIT_S)
                 stored_by.append(owner)
 
         async with trio.open_nursery() as nursery:
@@ -52,7 +50,7 @@ class ReserveCopies:
                 nursery.start_soon(ask, owner)
         return stored_by
 
-    async def _store(self, _: str, args: dict[str, Any]) -> bool:
+    async def _store(self, _: str, args: Mapping[str, object]) -> bool:
         data = args.get("data")
         if not isinstance(data, bytes) or not data.startswith(packs.MAGIC) or len(data) > CHUNK_SIZE:
             raise ValueError("only a pack of audit records may use the disk reserve")

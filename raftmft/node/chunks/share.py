@@ -52,14 +52,17 @@ class ShareTracker:
             self._baseline = None
             return Share.UNCHECKED
         others = {self._reported(member) for member in ids if member != self._me}
-        all_work = all(map(self._is_working, ids))
-        if Share.SHORT in others or not (all_work or self._is_working(self._me)):
+        all_are_working = all(map(self._is_working, ids))
+        if Share.SHORT in others or not (all_are_working or self._is_working(self._me)):
             self._skipped_at = now
         if repairer.is_checked and not repairer.lacking:
             self._baseline = _Baseline(
-                frozenset(storing), replicas, repairer.losses, all_work and Share.UNCHECKED not in others
+                frozenset(storing),
+                replicas,
+                repairer.losses,
+                were_all_checked=all_are_working and Share.UNCHECKED not in others,
             )
-        elif all_work and has_space and 0 < repairer.lacking <= repairer.given_up:
+        elif all_are_working and has_space and 0 < repairer.lacking <= repairer.given_up:
             return Share.LOST
         if self._baseline is not None and replicas < self._baseline.replicas:
             self._baseline = self._baseline._replace(replicas=replicas)  # new uploads get only this many copies

@@ -33,7 +33,7 @@ FILLING_SHARE = 20
 LEAST_ROOM_BYTES = 4 * CHUNK_SIZE
 """With less space, the disk counts as full, because several writers may each add a chunk before the next check."""
 RESUME_SHARE = 100
-MOST_RESUME_BYTES = 256 << 20
+MAX_RESUME_BYTES = 256 << 20
 STALLED_S = 2.0
 """A longer sync is reported to the other members, which then route new sessions elsewhere."""
 ANSWERS_S = 0.5
@@ -84,7 +84,12 @@ def look_at(directory: str | os.PathLike[str], segment_bytes: int) -> DiskUsage:
     whole = disk.f_blocks * disk.f_frsize
     free = disk.f_bavail * disk.f_frsize
     used = (disk.f_blocks - disk.f_bfree) * disk.f_frsize
-    return DiskUsage(used + free, free, max(0, free - reserve_bytes(whole, segment_bytes)), free <= floor_bytes(whole))
+    return DiskUsage(
+        size=used + free,
+        free=free,
+        room=max(0, free - reserve_bytes(whole, segment_bytes)),
+        is_stuck=free <= floor_bytes(whole),
+    )
 
 
 class DiskSpace:
@@ -138,7 +143,7 @@ class DiskSpace:
             "disk_free": now.free,
             "disk_mib": now.size >> 20,
             "room_mib": now.room >> 20,
-            "live_mib": -(-used.live >> 20),
+            "live_mib": -(-used.live >> 20),  # rounded up
             "reclaimable_mib": used.reclaimable >> 20,
         }
 
@@ -187,26 +192,26 @@ class DiskSpace:
             return Disk.STUCK
         if self._syncing_s() >= STALLED_S:
             return Disk.STALLED
-        least = LEAST_ROOM_BYTES
+        needed_bytes = LEAST_ROOM_BYTES
         if not self.has_space():
-            least += min(now.size // RESUME_SHARE, MOST_RESUME_BYTES)
-        if now.room < least or self.counts_as_full:
+            needed_bytes += min(now.size // RESUME_SHARE, MAX_RESUME_BYTES)
+        if now.room < needed_bytes or self.counts_as_full:
             return Disk.FULL
         return Disk.FILLING if now.room < now.size // FILLING_SHARE else Disk.FINE
 
     def _log_change(self, before: Disk) -> None:
         text = describe_disk(self._name, self.disk, self.now.percent)
-        more = fields(file=self._directory)
+        extra = fields(file=self._directory)
         if not self.disk.has_space:
-            log.error("%s; free space there or add members", text, extra=more)
+            log.error("%s; free space there or add members", text, extra=extra)
         elif not before.has_space:
             log.warning(
-                "%s: disk accepts new content again, it is %d %% full", self._name, self.now.percent, extra=more
+                "%s: disk accepts new content again, it is %d %% full", self._name, self.now.percent, extra=extra
             )
         elif before is Disk.STALLED:
-            log.warning("%s: disk responds again", self._name, extra=more)
+            log.warning("%s: disk responds again", self._name, extra=extra)
         elif text:
-            log.warning("%s", text, extra=more)
+            log.warning("%s", text, extra=extra)
 
 
 class GrowthRate:
@@ -219,6 +224,7 @@ class GrowthRate:
         self._over_s = over_s
         self._omits_idle_start = omits_idle_start
         self._seen: deque[tuple[float, int]] = deque()
+        """Pairs of a time and the count at that time, oldest first."""
 
     def per_s(self, now: float, count: int) -> float:
         """Records the count at `now` (seconds on any monotonic clock), and returns its growth per second."""

@@ -34,6 +34,7 @@ from raftmft.node.runtime.tasks import note_run
 from raftmft.wakeups import beat
 
 LOOK_EVERY_S = 5.0
+DIGEST_BYTES = 7
 
 
 class StandIns:
@@ -41,7 +42,7 @@ class StandIns:
 
     `storing` and `replicas` are the same as in Chunks, and `copies` and `is_busy` as in Repairer. `dead()` returns the
     members that are currently dead. `after_s()` returns the option `repair.after_s`, where 0 means never.
-    Whenever the number `epoch()` grows, all content is checked again. `boot_epoch(member)` returns a member's.
+    Whenever `epoch()` grows, all content is checked again. `boot_epoch(member)` returns that member's boot epoch.
     """
 
     def __init__(
@@ -73,8 +74,9 @@ class StandIns:
         self._boot_epoch = boot_epoch
         self._marker = marker
         self._queue = queue or RepairQueue()
-        self._since: dict[str, float] = {}
+        self._dead_since: dict[str, float] = {}
         self._gone: frozenset[str] = frozenset()
+        """The storing members that have been dead for `after_s()`, and whose share therefore needs stand-ins."""
         self._walking_for: frozenset[str] = frozenset()
         """The members that have been dead ever since the current walk began."""
         self._boot_epochs: list[tuple[str, int]] = []
@@ -120,19 +122,21 @@ class StandIns:
                 await beat(LOOK_EVERY_S)
 
     async def _look(self) -> None:
-        self._walking_for, epoch = self._gone, self._epoch()
-        await self._repairer.look(self._applied(), lambda: not self._walking_for or self._epoch() != epoch)
+        self._walking_for = self._gone
+        epoch = self._epoch()
+        await self._repairer.look(self._applied(), is_obsolete=lambda: not self._walking_for or self._epoch() != epoch)
 
     async def _watch(self) -> None:
         while True:
             now = trio.current_time()
             dead = self._dead()
             after_s = self._after_s()
-            self._since = {member: self._since.get(member, now) for member in dead}
-            gone = frozenset(member for member, since in self._since.items() if after_s and now - since >= after_s)
+            self._dead_since = {member: self._dead_since.get(member, now) for member in dead}
+            gone = frozenset(member for member, since in self._dead_since.items() if after_s and now - since >= after_s)
             storing = {member.id for member in self._storing()}
             # If every member owns every chunk, there is nothing to stand in for.
-            gone &= storing if self._me in storing and len(storing) > self._replicas() else set()
+            can_stand_in = self._me in storing and len(storing) > self._replicas()
+            gone = gone & storing if can_stand_in else frozenset()
             if gone != self._gone:
                 returned = self._gone - gone
                 self._gone = gone
@@ -144,12 +148,13 @@ class StandIns:
             await beat(LOOK_EVERY_S)
 
     def _digest(self) -> int:
-        return int.from_bytes(blake3(repr((self._epoch(), self._boot_epochs)).encode()).digest(7), "big")
+        text = repr((self._epoch(), self._boot_epochs))
+        return int.from_bytes(blake3(text.encode()).digest(DIGEST_BYTES), "big")
 
     def _stands_in(self, chunk_id: bytes) -> bool:
         storing = self._storing()
         replicas = self._replicas()
-        here = [member for member in storing if member.id not in self._gone]
-        return self._me in placement.owners(chunk_id, here, replicas) and (
+        remaining = [member for member in storing if member.id not in self._gone]
+        return self._me in placement.owners(chunk_id, remaining, replicas) and (
             self._me not in placement.owners(chunk_id, storing, replicas)
         )

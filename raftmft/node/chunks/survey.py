@@ -11,10 +11,10 @@ To explain what `status` counts, it is enough to check the positions for which a
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from itertools import groupby
 from operator import itemgetter
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 import trio
 
@@ -82,7 +82,7 @@ class _Part(NamedTuple):
     """The part's index among the parts of all manifests at this position."""
 
 
-def _bad(healths: dict[_Part, Health]) -> dict[_Part, Health]:
+def _unhealthy(healths: dict[_Part, Health]) -> dict[_Part, Health]:
     return {part: health for part, health in healths.items() if health.verdict != OK}
 
 
@@ -113,44 +113,45 @@ class Survey:
         self._read_index = read_index
         self._is_here = is_here
         self._patience_s = patience_s
-        self._owed_request = MemberRequest(me, links, OWED, self._owed)
-        links.handle(LACKING, self._told)
+        self._owed_request = MemberRequest(me, links, OWED, self._answer_owed)
+        links.handle(LACKING, self._answer_lacking)
 
     def begin(self) -> Position:
         """Returns the starting position for a survey of everything that is currently published."""
-        return Position(0, 0, self._state.applied)
+        return Position(after=0, part=0, through=self._state.applied)
 
     async def look(self, position: Position, *, owed: bool = False) -> Page:
         """Returns the page at `position`. With `owed`, checks only files for which a member reports missing copies."""
         placing = self._placing()
         versions = await self._all_owed(placing) if owed else None
         until = trio.current_time() + self.page_s
-        inquiry = HealthQuery(placing, self._who_holds)
+        query = HealthQuery(placing, self._who_holds)
         healths = dict[_Part, Health]()
-        looked = 0
+        files = 0
         following: Position | None = None
         walk = Walk()
-        async for part in walk.over(self._parts(position, versions), 1 if versions is None else QUERY_COST):
+        async for part in walk.over(self._parts(position, versions), cost=1 if versions is None else QUERY_COST):
             if part is None:
                 continue
-            if healths and (trio.current_time() >= until or looked >= MAX_FILES):
-                following = Position(part.version - 1, part.number, position.through)
+            if healths and (trio.current_time() >= until or files >= MAX_FILES):
+                following = Position(after=part.version - 1, part=part.number, through=position.through)
                 break
-            looked += part.part == 0
+            if part.part == 0:
+                files += 1
             healths[part] = Health()
-            await add_part(part.manifest, part.part, healths[part], inquiry, self._read_index)
-        await inquiry.flush()
-        chunks = inquiry.chunks
-        silent = inquiry.silent
-        healths = await self._after_repair(placing, _bad(healths), inquiry)
+            await add_part(part.manifest, part.part, healths[part], query, self._read_index)
+        await query.flush()
+        chunks = query.chunks
+        silent = query.silent
+        healths = await self._after_repair(placing, _unhealthy(healths), query)
         browser = self._state.machine.browser
         found: list[Found] = []
-        async for bad, health in walk.over(healths.items(), MAX_REFERENCES):
+        async for bad, health in walk.over(healths.items(), cost=MAX_REFERENCES):
             found += [
                 Found(reference, browser.label(reference), health)
                 for reference in browser.contents.references(bad.version, bad.manifest, MAX_REFERENCES)
             ]
-        return Page(looked, chunks, silent, found, following)
+        return Page(files, chunks, silent, found, following)
 
     def _parts(self, position: Position, versions: list[int] | None) -> Iterator[_Part | None]:
         """Yields the parts to be checked, in order, and None for each of `versions` that is no longer referenced."""
@@ -163,7 +164,8 @@ class Survey:
                 if at == len(versions):
                     return
                 after = versions[at]
-                page = [found for found in self._state.manifests_since(after - 1, 1) if found[0] == after]
+                following = self._state.manifests_since(after - 1, 1)
+                page = [(version, manifest) for version, manifest in following if version == after]
                 if not page:
                     yield None
             for version, found in groupby(page, itemgetter(0)):
@@ -178,28 +180,28 @@ class Survey:
                 return
 
     async def _after_repair(
-        self, placing: Placing, bad: dict[_Part, Health], inquiry: HealthQuery
+        self, placing: Placing, bad: dict[_Part, Health], query: HealthQuery
     ) -> dict[_Part, Health]:
         """Notifies members of what they lack, waits, and returns the content that is still unhealthy."""
-        for member, ids in inquiry.wanted.items():
-            await self._tell(member, ids[:MAX_IDS])
+        for member, ids in query.wanted.items():
+            await self._notify(member, ids[:MAX_IDS])
         until = trio.current_time() + self._patience_s
         pause_s = LOOK_AGAIN_S
-        while inquiry.wanted and trio.current_time() < until:
+        while query.wanted and trio.current_time() < until:
             await trio.sleep(pause_s)
             pause_s *= 2
-            inquiry = HealthQuery(placing, self._who_holds)
+            query = HealthQuery(placing, self._who_holds)
             bad = {part: Health() for part in bad}
             async for part, health in Walk().over(bad.items()):
-                await add_part(part.manifest, part.part, health, inquiry, self._read_index)
-            await inquiry.flush()
-            bad = _bad(bad)
+                await add_part(part.manifest, part.part, health, query, self._read_index)
+            await query.flush()
+            bad = _unhealthy(bad)
         return bad
 
-    async def _tell(self, member: str, ids: list[bytes]) -> None:
+    async def _notify(self, member: str, ids: list[bytes]) -> None:
         try:
             if member == self._me:
-                await self._told(member, {"ids": ids})
+                await self._answer_lacking(member, {"ids": ids})
             else:
                 await self._links.request(member, LACKING, {"ids": ids}, timeout_s=ASK_LIMIT_S)
         except RaftmftError:
@@ -213,12 +215,12 @@ class Survey:
             return None
         return sorted({version for answer in answers for version in answer})
 
-    async def _owed(self, _: str, __: dict[str, Any]) -> list[int] | None:
+    async def _answer_owed(self, _: str, __: object) -> list[int] | None:
         with trio.move_on_after(self._patience_s):
             return await self._repairer.owed()
         return None
 
-    async def _told(self, _: str, args: dict[str, Any]) -> dict[str, Any]:
+    async def _answer_lacking(self, _: str, args: Mapping[str, object]) -> dict[str, object]:
         ids = ids_in(args, MAX_IDS)
         async for chunk_id in Walk().over(ids):
             if not self._is_here(chunk_id):
