@@ -1,6 +1,6 @@
 """Wraps the state, members and tick of pysyncobj's SyncObj in our own names. engine.py adds the message handling.
 
-library.pyi declares the private names that are overridden or read here, and patches.py checks that they exist.
+library.pyi declares the private names that are overridden or read here.
 """
 
 from __future__ import annotations
@@ -109,7 +109,6 @@ class BaseEngine(SyncObj):
         self.followers_needed = (len(others) + 1) // 2
         """How many other voters form a majority together with this member."""
         super().__init__(Peer(member), others, conf, nodeClass=Peer, transportClass=Outbox)
-        patches.check_attributes(self)
         self._poller = _NullPoller()
         self.outbox = self._SyncObj__transport
         self._last_tick = patches.monotonic()

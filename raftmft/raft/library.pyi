@@ -1,7 +1,5 @@
 """The parts of pysyncobj that raftmft uses, with the types that they have when the nodes are Peers and the transport is
 an Outbox. A name such as `_SyncObj__raftState` is Python's mangled form of the library's private `__raftState`.
-
-patches.py reads this file when it is imported, and refuses to start if SyncObj lacks one of its private names.
 """
 
 from collections.abc import Callable, Iterable

@@ -1,37 +1,21 @@
 """Checks and patches pysyncobj before a node uses it.
 
 pysyncobj is pinned to one version because the engine overrides its private names, which library.pyi lists. This module
-checks the version and those names, disables pickle in the library, allows a Journal object to be passed in, and lets a
-simulation replace the library's clock. `install` runs when base.py is imported, and is idempotent.
+checks the version, disables pickle in the library, allows a Journal object to be passed in, and lets a simulation
+replace the library's clock. `install` runs when base.py is imported, and is idempotent.
 """
 
 from __future__ import annotations
 
-import ast
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from pathlib import Path
 from typing import NoReturn
 
 from raftmft.raft import library
-from raftmft.raft.library import VERSION, PysyncobjJournal, SyncObj
+from raftmft.raft.library import VERSION, PysyncobjJournal
 
 PINNED = "0.3.17"
-
-STUB = Path(library.__file__).with_suffix(".pyi")
-
-
-def _declared_in_sync_obj() -> tuple[list[str], list[str]]:
-    """Returns the private methods and the attributes that the stub declares for SyncObj."""
-    classes = {node.name: node.body for node in ast.parse(STUB.read_bytes()).body if isinstance(node, ast.ClassDef)}
-    body = classes["SyncObj"]
-    methods = [node.name for node in body if isinstance(node, ast.FunctionDef) and node.name.startswith("_")]
-    attributes = [ast.unparse(node.target) for node in body if isinstance(node, ast.AnnAssign)]
-    return methods, attributes
-
-
-METHODS, ATTRIBUTES = _declared_in_sync_obj()
 
 
 class _NoPickle:
@@ -53,11 +37,9 @@ class _NoPickle:
 def install() -> None:
     """Disables pickle in pysyncobj, gives it Raft's clock, and makes it accept a Journal as its `journalFile`.
 
-    Raises AssertionError, naming what is missing, if the installed version is not the one that engine.py needs.
+    Raises AssertionError if the installed version is not the one that engine.py needs.
     """
     assert VERSION == PINNED, f"pysyncobj {VERSION} is installed, raftmft needs exactly {PINNED}"
-    for name in METHODS:
-        assert callable(getattr(SyncObj, name, None)), f"pysyncobj {VERSION} has no method {name}"
     for module in (library.syncobj, library.serializer, library.tcp_connection, library.pickle):
         assert hasattr(module, "pickle"), f"pysyncobj {VERSION}: {module.__name__} has no name 'pickle'"
         module.pickle = _NoPickle
@@ -72,12 +54,6 @@ def install() -> None:
 def _given_journal(journal: object) -> PysyncobjJournal:
     assert isinstance(journal, PysyncobjJournal), "raftmft gives pysyncobj its own Journal"
     return journal
-
-
-def check_attributes(engine: SyncObj) -> None:
-    """Raises AssertionError if a constructed SyncObj lacks an attribute that engine.py uses."""
-    for name in ATTRIBUTES:
-        assert name in engine.__dict__, f"pysyncobj {VERSION} has no attribute {name}"
 
 
 monotonic: Callable[[], float] = time.monotonic

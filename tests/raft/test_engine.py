@@ -6,6 +6,7 @@ from __future__ import annotations
 
 import ast
 from collections.abc import Iterator
+from pathlib import Path
 from random import Random
 
 import pysyncobj.journal
@@ -535,26 +536,14 @@ def test_pysyncobj_is_pinned_and_patched(monkeypatch: pytest.MonkeyPatch, stock:
     monkeypatch.setattr(patches, "VERSION", "0.3.18")
     with pytest.raises(AssertionError, match="exactly 0.3.17"):
         patches.install()
-    monkeypatch.undo()
-    monkeypatch.delattr(SyncObj, "_SyncObj__onBecomeLeader")
-    with pytest.raises(AssertionError, match="no method _SyncObj__onBecomeLeader"):
-        patches.install()
-
-
-def test_an_engine_without_a_private_attribute_is_refused(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.delattr(bench.replica.engine, "_SyncObj__votesCount")
-    with pytest.raises(AssertionError, match="no attribute _SyncObj__votesCount"):
-        patches.check_attributes(bench.replica.engine)
 
 
 def test_every_name_in_the_stub_exists_in_pysyncobj() -> None:
-    """SyncObj's attributes exist only in an instance, so every engine checks them itself."""
-
     def declared(body: list[ast.stmt]) -> set[str]:
         variables = {ast.unparse(node.target) for node in body if isinstance(node, ast.AnnAssign)}
         return variables | {node.name for node in body if isinstance(node, ast.FunctionDef | ast.ClassDef)}
 
-    stub = ast.parse(patches.STUB.read_text()).body
+    stub = ast.parse(Path(library.__file__).with_suffix(".pyi").read_text()).body
     classes = {node.name: node for node in stub if isinstance(node, ast.ClassDef)}
     protocols = {name for name, node in classes.items() if "Protocol" in map(ast.unparse, node.bases)}
     assert declared(stub) - protocols == set(library.__all__)
@@ -567,7 +556,9 @@ def test_every_name_in_the_stub_exists_in_pysyncobj() -> None:
     for name, type_name in types.items():
         if type_name in classes:
             real = pysyncobj.SyncObjConf() if name == "SyncObjConf" else getattr(library, name)
-            members = declared(classes[type_name].body) - set(patches.ATTRIBUTES)
+            members = declared(classes[type_name].body)
+            if real is SyncObj:  # its attributes exist only in an instance
+                members -= set(SyncObj.__init__.__code__.co_names)
             missing += [f"{name}.{member}" for member in members if not hasattr(real, member)]
     assert not missing
 
