@@ -5,9 +5,41 @@ operational failure, and its docstring says if a retry is safe. Any other except
 unless it occurs in a job or in a task that can be restarted (node/runtime/tasks.py).
 """
 
+from enum import StrEnum
+from typing import Self
+
+
+class FailureCondition(StrEnum):
+    """What the receiver of an error must know besides its text.
+
+    Unlike the error's class, it crosses the links between a node and its workers or its backup process. It is never
+    stored, or sent to another member.
+    """
+
+    NONE = ""
+    OUTAGE = "outage"  # the cluster cannot do this at the moment
+    TOO_FEW_REACHABLE = "too_few_reachable"  # an outage in which a chunk has no write quorum
+    OVERLOADED = "overloaded"  # an outage in which the login queue is full
+    NO_SPACE = "no_space"
+    TOO_LARGE = "too_large"
+    CONTENT_MISSING = "content_missing"  # no reachable member has an intact copy of a chunk
+    LOGIN_REFUSED = "login_refused"  # by an SFTP server, which may lock the account after further attempts
+
 
 class RaftmftError(Exception):
     """An operational failure. The message is one line that names the cause and the next step."""
+
+    condition = FailureCondition.NONE
+
+    def due_to(self, condition: FailureCondition) -> Self:
+        """Sets the condition, and returns this error."""
+        self.condition = condition
+        return self
+
+
+def condition_of(error: BaseException) -> FailureCondition:
+    """Returns the condition of any exception."""
+    return error.condition if isinstance(error, RaftmftError) else FailureCondition.NONE
 
 
 class NotApplied(RaftmftError):
@@ -22,9 +54,22 @@ class Overloaded(NotApplied):
     """A login got no place in the login queue. This says nothing about its credentials, and a retry is safe."""
 
     TEXT = "too many clients are logging in: try again in a moment"
+    condition = FailureCondition.OVERLOADED
 
     def __init__(self, text: str = TEXT) -> None:
         super().__init__(text)
+
+
+class TemporaryOutage(RaftmftError):
+    """The cluster cannot do this at the moment. A retry is safe."""
+
+    condition = FailureCondition.OUTAGE
+
+
+class SizeExceeded(RaftmftError):
+    """A file has become larger than it may be. A retry does not help."""
+
+    condition = FailureCondition.TOO_LARGE
 
 
 class OutcomeUnknown(RaftmftError):
@@ -79,3 +124,9 @@ def first_exception(error: BaseException) -> BaseException:
     while isinstance(error, BaseExceptionGroup):
         error = error.exceptions[0]
     return error
+
+
+NO_ROUTE = "there is no route "
+"""Begins the admin API's error for an unknown path. Its code is the same as for a missing resource, so the CLI and the
+panel of any version recognize it by this text, which cannot be reworded. The CLI must start without importing the API.
+"""

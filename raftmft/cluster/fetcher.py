@@ -24,7 +24,7 @@ from blake3 import blake3
 from raftmft.cluster.hello import PeerRefused, PeerUnreachable
 from raftmft.cluster.line_meter import LineMeter
 from raftmft.cluster.local_chunks import ChunkDamaged, LocalChunks, Place, is_intact
-from raftmft.errors import RaftmftError
+from raftmft.errors import FailureCondition, RaftmftError
 from raftmft.logs.lines import fields
 from raftmft.store.errors import StoreFull
 
@@ -127,7 +127,7 @@ class Fetcher:
                 return await self._transfer_and_store(chunk_id)
             await transfer.done.wait()
             if transfer.failure:
-                raise ChunkUnavailable(transfer.failure)
+                raise ChunkUnavailable(str(transfer.failure)).due_to(transfer.failure.condition)
         return place
 
     async def fetch_many(self, ids: list[bytes]) -> tuple[dict[bytes, Place], list[bytes]]:
@@ -201,7 +201,7 @@ class Fetcher:
                 data = logged or await self._obtain(chunk_id)
                 return await self._local_chunks.add(chunk_id, data, is_verified=not logged)
         except ChunkUnavailable as error:
-            transfer.failure = str(error)
+            transfer.failure = error
             raise
         finally:
             del self._transfers[chunk_id]
@@ -250,7 +250,7 @@ class Fetcher:
         detail = f" ({'; '.join(failures)})" if failures else ""
         raise ChunkUnavailable(
             f"none of {len(members)} reachable members has an intact copy of chunk {chunk_id.hex()[:16]}{detail}"
-        )
+        ).due_to(FailureCondition.CONTENT_MISSING)
 
     async def _ask(self, member: str, chunk_id: bytes, failures: list[str]) -> bytearray | None:
         """Requests the chunk from one member. Returns the verified data, or None."""
@@ -329,4 +329,4 @@ class Fetcher:
 class _Transfer:
     def __init__(self) -> None:
         self.done = trio.Event()
-        self.failure = ""
+        self.failure: ChunkUnavailable | None = None

@@ -54,7 +54,7 @@ from raftmft.cluster.local_chunks import ChunkDamaged, is_intact
 from raftmft.cluster.put_state import Buffer, Chain, Copy, Demand, InMemory, Job, Requester, Route, Source
 from raftmft.coordination.survival import write_quorum
 from raftmft.core.manifest import CHUNK_SIZE
-from raftmft.errors import RaftmftError
+from raftmft.errors import FailureCondition, RaftmftError
 from raftmft.wire.peer import MAX_PASSED_ON
 
 RETRY_S = 0.25
@@ -104,9 +104,13 @@ class NotEnoughHolders(RaftmftError):
     A retry is safe.
     """
 
+    condition = FailureCondition.OUTAGE
+
 
 class NoSpaceLeft(RaftmftError):
     """Too few members have space for the chunk. A retry is safe."""
+
+    condition = FailureCondition.NO_SPACE
 
 
 @dataclass(frozen=True, slots=True)
@@ -328,7 +332,9 @@ class Replicator:
             self._check_chains(job, now, self.timings.chain_patience_s * slowdown)
             self._start_stand_ins(job, candidates, self.timings.stall_s * slowdown)
             if unreachable_s > self.timings.unreachable_deadline_s:
-                raise NotEnoughHolders(f"no quorum: {job.shortfall()}; check `raftmft status`{job.errors_suffix()}")
+                raise NotEnoughHolders(
+                    f"no quorum: {job.shortfall()}; check `raftmft status`{job.errors_suffix()}"
+                ).due_to(FailureCondition.TOO_FEW_REACHABLE)
             if full_s > NO_ROOM_S:
                 raise NoSpaceLeft(
                     f"No space left: {len(job.stored_by)} of {job.need} other members could store a "

@@ -11,7 +11,7 @@ from raftmft.core.outcome import Code
 from raftmft.errors import RaftmftError
 from raftmft.files import closing
 from raftmft.files.attrs import FileAttrs
-from raftmft.files.errors import FileError, Reason, Refused
+from raftmft.files.errors import FileError, FileTooLarge, Reason, Refused
 from raftmft.files.handles import OrdinaryHandle, ReadFile, WriteHandle
 from raftmft.files.lookup import Lookup
 from raftmft.files.paths import Path
@@ -107,7 +107,7 @@ class AttrSetter:
     async def _truncate(self, path: Path, size: int) -> None:
         """Changes the size of a file with an upload that is begun and published here."""
         if size > MAX_FILE_SIZE:
-            raise FileError(Reason.FAILED, f"File too large: at most {MAX_FILE_SIZE} bytes")
+            raise FileTooLarge()
         begun = await self._lookup.ask(BeginUpload(self._user.id, path))
         upload = self._new_upload(begun, path)
         if not upload.file:  # a partial upload: truncating must not publish it

@@ -12,7 +12,7 @@ import asyncio
 from contextlib import suppress
 
 from raftmft.core.outcome import Code
-from raftmft.errors import NoQuorum, OutcomeUnknown, RaftmftError
+from raftmft.errors import FailureCondition, NoQuorum, OutcomeUnknown, RaftmftError
 from raftmft.files.errors import Refused
 from raftmft.files.limits import MAX_DATA
 from raftmft.files.lookup import Lookup
@@ -58,10 +58,7 @@ async def publish(lookup: Lookup, session: UserSession, upload: Upload) -> None:
 
 
 def _lacks_quorum(error: RaftmftError) -> bool:
-    """The link does not carry the class of a chunk's error, so that is recognized by its message."""
-    return isinstance(error, NoQuorum | OutcomeUnknown) or (
-        not isinstance(error, Refused) and "no quorum" in str(error)
-    )
+    return isinstance(error, NoQuorum | OutcomeUnknown) or error.condition == FailureCondition.TOO_FEW_REACHABLE
 
 
 async def sync(lookup: Lookup, upload: Upload) -> None:

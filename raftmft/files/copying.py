@@ -20,7 +20,7 @@ from typing import NamedTuple
 
 from raftmft.core.manifest import CHUNK_SIZE, MAX_FILE_SIZE
 from raftmft.errors import RaftmftError
-from raftmft.files.errors import FileError, Reason
+from raftmft.files.errors import FileError, FileTooLarge, Reason
 from raftmft.files.handles import ReadFile, WriteHandle
 from raftmft.files.lookup import Lookup
 from raftmft.files.write.upload import Upload
@@ -52,7 +52,7 @@ async def copy(lookup: Lookup, source: ReadFile | WriteHandle, target: Upload, r
     at = target.size if target.appends else request.target_offset
     count = max(0, end - request.offset)
     if at + count > MAX_FILE_SIZE:
-        raise FileError(Reason.FAILED, f"File too large: at most {MAX_FILE_SIZE} bytes")
+        raise FileTooLarge()
     try:
         target.saves.check()
         if count:

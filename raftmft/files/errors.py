@@ -12,7 +12,8 @@ from __future__ import annotations
 from enum import Enum
 
 from raftmft.core.inspection.commands import IN_DOUBT
-from raftmft.core.outcome import Code, is_forbidden_name_text
+from raftmft.core.manifest import MAX_FILE_SIZE
+from raftmft.core.outcome import FILE_TOO_LARGE, Code, is_forbidden_name_text
 from raftmft.errors import NoQuorum, OutcomeUnknown, RaftmftError
 from raftmft.files.paths import BadPath
 from raftmft.store.errors import ChunkCorrupt, StoreFull
@@ -35,6 +36,13 @@ class FileError(Exception):
     def __init__(self, reason: Reason, message: str = "") -> None:
         super().__init__(message or reason.value)
         self.reason = reason
+
+
+class FileTooLarge(FileError):
+    """The file would be larger than any file may be."""
+
+    def __init__(self) -> None:
+        super().__init__(Reason.FAILED, f"{FILE_TOO_LARGE}: at most {MAX_FILE_SIZE} bytes")
 
 
 class SessionOver(RaftmftError):

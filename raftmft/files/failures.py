@@ -17,8 +17,17 @@ from raftmft.core.manifest import MAX_FILE_SIZE
 from raftmft.core.names import MAX_PATH_BYTES, path_text
 from raftmft.core.outcome import FILE_TOO_LARGE, NO_SPACE_LEFT, Code
 from raftmft.core.retention.enforcement.gate import HELD, WRITTEN
-from raftmft.errors import NotApplied, OutcomeUnknown, Overloaded, RaftmftError
-from raftmft.files.errors import FILE_ERRORS, FileError, Reason, Refused, SessionOver, describe, is_forbidden_name
+from raftmft.errors import FailureCondition, NotApplied, OutcomeUnknown, RaftmftError, condition_of
+from raftmft.files.errors import (
+    FILE_ERRORS,
+    FileError,
+    FileTooLarge,
+    Reason,
+    Refused,
+    SessionOver,
+    describe,
+    is_forbidden_name,
+)
 from raftmft.files.handles import Handle, InlineHandle, WriteHandle
 from raftmft.files.node_link import NodeLink
 from raftmft.files.paths import BadPath, Path
@@ -53,16 +62,13 @@ _BY_CODE: dict[Code | str, str] = {
     for code in codes
 }
 _BY_REASON = {Reason.NOT_FOUND: "not found", Reason.PERMISSION_DENIED: "permission"}
-_UNAVAILABLE = (
-    "no quorum",
-    "other members stored the chunk",
-    "this member is stopping",
-    "has not joined its cluster",
-    "too many files are waiting for inspection",
-    "could not be fetched within",
-    Overloaded.TEXT,
-)
-"""Parts of the node's messages for a temporary outage. The link does not carry the class of such an error."""
+_BY_CONDITION = {
+    FailureCondition.OUTAGE: "unavailable",
+    FailureCondition.TOO_FEW_REACHABLE: "unavailable",
+    FailureCondition.OVERLOADED: "unavailable",
+    FailureCondition.NO_SPACE: "no space",
+    FailureCondition.TOO_LARGE: "too large",
+}
 
 
 def reason_of(error: Exception) -> str:
@@ -71,8 +77,8 @@ def reason_of(error: Exception) -> str:
     Some rejection codes stand for several causes, which only their texts distinguish. Those texts are part of the
     replicated format, so they never change. They are matched at their beginning, where no file name can be.
     """
-    text = str(error)
     if isinstance(error, Refused):
+        text = str(error)
         if error.code == Code.PERMISSION and text in (HELD, WRITTEN):
             return "retention"
         if is_forbidden_name(error):
@@ -84,17 +90,17 @@ def reason_of(error: Exception) -> str:
         return _BY_CODE.get(error.code, "error")
     if isinstance(error, BadPath):
         return "name not allowed"
-    if text.startswith("File too large"):
+    if isinstance(error, FileTooLarge):
         return "too large"
     if isinstance(error, FileError):
         return _BY_REASON.get(error.reason, "invalid")
-    if isinstance(error, StoreFull) or text.startswith("No space left"):
+    if isinstance(error, StoreFull):
         return "no space"
     if isinstance(error, SessionOver):
         return LOST
-    if isinstance(error, NotApplied | OutcomeUnknown) or any(part in text for part in _UNAVAILABLE):
+    if isinstance(error, NotApplied | OutcomeUnknown):
         return "unavailable"
-    return "error"
+    return _BY_CONDITION.get(condition_of(error), "error")
 
 
 def message_of(error: Exception) -> str:

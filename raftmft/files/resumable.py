@@ -18,7 +18,7 @@ from raftmft.core.fs.commands import ResumableSpec
 from raftmft.core.fs.inline_uploads import MAX_INLINE_BYTES
 from raftmft.core.fs.resumable import WRONG_OFFSET
 from raftmft.core.outcome import Code
-from raftmft.errors import RaftmftError
+from raftmft.errors import FailureCondition, RaftmftError, condition_of
 from raftmft.files.checksums import Checksum
 from raftmft.files.errors import FILE_ERRORS, Refused, is_scanner_outage
 from raftmft.files.failures import LOST, reason_of
@@ -50,11 +50,8 @@ def is_temporary(error: Exception) -> bool:
 
 
 def is_content_missing(error: Exception) -> bool:
-    """Returns whether no reachable member has some of the bytes that the upload received earlier.
-
-    The link to the node does not carry the class of this error (cluster/fetcher.py), so its text is matched.
-    """
-    return str(error).startswith("none of ") and " reachable members has an intact copy " in str(error)
+    """Returns whether no reachable member has some of the bytes that the upload received earlier."""
+    return condition_of(error) == FailureCondition.CONTENT_MISSING
 
 
 def is_out_of_step(error: Exception) -> bool:

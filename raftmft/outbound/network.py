@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterator
 from time import monotonic, sleep
 from typing import TypeVar
 
+from raftmft.errors import FailureCondition, RaftmftError
 from raftmft.text.display import clipped, counted
 
 T = TypeVar("T")
@@ -39,11 +40,15 @@ class TransientError(Exception):
 class PermanentError(Exception):
     """A failure that another attempt would have too. The text gives the cause and the next step."""
 
+    def __init__(self, text: str, condition: FailureCondition = FailureCondition.NONE) -> None:
+        super().__init__(text)
+        self.condition = condition
+
 
 class Retrier:
     """Repeats the requests to one location with exponential backoff, and raises `failure(text)` for their errors."""
 
-    def __init__(self, location: object, failure: Callable[[str], Exception]) -> None:
+    def __init__(self, location: object, failure: Callable[[str], RaftmftError]) -> None:
         self._location = location
         self._failure = failure
         self.has_answered = False
@@ -56,7 +61,7 @@ class Retrier:
             try:
                 return attempt()
             except PermanentError as error:
-                raise self._failure(f"{self._location}: cannot {action}: {error}") from None
+                raise self._failure(f"{self._location}: cannot {action}: {error}").due_to(error.condition) from None
             except TransientError as error:
                 failures += 1
                 deadline_s = min(deadline_s, monotonic() + RETRY_WINDOW_S)

@@ -17,7 +17,7 @@ from typing import TypeVar
 
 import msgpack
 
-from raftmft.errors import OutcomeUnknown, RaftmftError
+from raftmft.errors import FailureCondition, OutcomeUnknown, RaftmftError
 from raftmft.wire.frames import MAX_FRAME, FrameError
 from raftmft.wire.worker.codec import Malformed
 from raftmft.wire.worker.message import Message, Notification, Request, decode_message
@@ -35,7 +35,7 @@ OK = "ok"
 REJECTED = "rejected"  # the value is [core.outcome.Code, one line]
 NO_QUORUM = "no_quorum"  # certainly did not happen; the value is one line
 UNKNOWN = "unknown"  # may have happened; the value is one line
-FAILED = "failed"  # the value is one line
+FAILED = "failed"  # the value is one line, or [errors.FailureCondition, one line]
 REFUSED = "refused"
 INTERRUPTED = "interrupted"
 RESULTS = (OK, REFUSED, FAILED, INTERRUPTED)
@@ -89,12 +89,13 @@ class Success:
 
 @dataclass(slots=True)
 class Failure:
-    """The reply to a request that failed. Only the status REJECTED has a `code`."""
+    """The reply to a request that failed. Only the status REJECTED has a `code`, and only FAILED a `condition`."""
 
     id: int
     status: str
     text: str
     code: str = ""
+    condition: FailureCondition = FailureCondition.NONE
 
 
 def request(
@@ -120,10 +121,14 @@ def success(number: int, message: Message, value: object, max_bytes: int = MAX_F
     return _frame((REPLY, number, OK, message.REPLY_CODEC.encode(value)), max_bytes)
 
 
-def failure(number: int, status: str, text: str, code: str = "") -> bytes:
+def failure(
+    number: int, status: str, text: str, code: str = "", condition: FailureCondition = FailureCondition.NONE
+) -> bytes:
     """Returns the frame that answers a request with an error. It accepts any text, which may quote a client."""
     text = text.encode(errors="backslashreplace")[:MAX_ERROR_BYTES].decode(errors="ignore")
-    return _frame((REPLY, number, status, (code, text) if status == REJECTED else text), MAX_WORKER_FRAME)
+    if status == REJECTED:
+        return _frame((REPLY, number, status, (code, text)), MAX_WORKER_FRAME)
+    return _frame((REPLY, number, status, (condition.value, text) if condition else text), MAX_WORKER_FRAME)
 
 
 def parse(frame: object) -> Call | Success | Failure:
@@ -144,6 +149,8 @@ def parse(frame: object) -> Call | Success | Failure:
             return Failure(number, REJECTED, text, code)
         case [1, int(number), "no_quorum" | "unknown" | "failed" as status, str(text)]:
             return Failure(number, status, text)
+        case [1, int(number), "failed", [str(condition), str(text)]] if condition in list(FailureCondition):
+            return Failure(number, FAILED, text, condition=FailureCondition(condition))
     raise FrameError("a message of no known shape")
 
 

@@ -170,4 +170,4 @@ def _error_of(reply: wire.Failure) -> RaftmftError:
     if reply.status == wire.REJECTED:
         return Refused(reply.code, reply.text)
     kind = {wire.NO_QUORUM: NoQuorum, wire.UNKNOWN: OutcomeUnknown}.get(reply.status, RaftmftError)
-    return kind(reply.text)
+    return kind(reply.text).due_to(reply.condition)

@@ -14,6 +14,7 @@ from raftmft.cluster import fetcher, replicator
 from raftmft.cluster.fetcher import Fetcher
 from raftmft.cluster.local_chunks import LocalChunks
 from raftmft.cluster.replicator import NoSpaceLeft, Replicator
+from raftmft.errors import FailureCondition
 from raftmft.store.disk import SegmentStore
 from raftmft.store.errors import StoreFull
 
@@ -54,6 +55,7 @@ async def put(others: Others, need: int = 1) -> str:
         try:
             await one.put(ID, lambda: DATA, ("n1", "n2", "n3"), need)
         except NoSpaceLeft as error:
+            assert error.condition == FailureCondition.NO_SPACE
             trouble = str(error)
         nursery.cancel_scope.cancel()
     return trouble

@@ -19,6 +19,7 @@ from raftmft.cluster.fetcher import ChunkUnavailable
 from raftmft.cluster.hello import PeerUnreachable
 from raftmft.cluster.local_chunks import ChunkDamaged
 from raftmft.cluster.replicator import UNREACHABLE_DEADLINE_S, NotEnoughHolders, ShortageTimer
+from raftmft.errors import FailureCondition
 from raftmft.wire import peer
 from tests.support.peers.peer_nodes import SegmentStorage, cluster_of, until
 from tests.support.steady_clock import GUARD_S, NEVER_S, steady_clock, within  # noqa: F401
@@ -145,8 +146,9 @@ async def test_a_put_without_enough_members_fails_promptly_with_no_quorum(tmp_pa
     ) as cluster:
         n1, n2 = cluster.nodes.values()
         _, data = chunk()
-        with within(5, "the refusal"), pytest.raises(NotEnoughHolders, match="no quorum: 1 of 2"):
+        with within(5, "the refusal"), pytest.raises(NotEnoughHolders, match="no quorum: 1 of 2") as refusal:
             await put(n1, data, need=2)
+        assert refusal.value.condition == FailureCondition.TOO_FEW_REACHABLE
         assert await put(n1, data, owners=("n1",), need=0) == ()
 
 
@@ -222,8 +224,9 @@ async def test_a_member_with_a_full_disk_refuses_a_chunk_and_another_member_stor
         assert await put(n1, data) == ("n3",)
         n3.storage.before_append = full
         n1.replicator.timings = replace(n1.replicator.timings, put_deadline_s=0.5)
-        with pytest.raises(NotEnoughHolders, match="check their disks.*No space left"):
+        with pytest.raises(NotEnoughHolders, match="check their disks.*No space left") as refusal:
             await put(n1, os.urandom(100))
+        assert refusal.value.condition == FailureCondition.OUTAGE
 
 
 async def test_damaged_bytes_are_refused_by_the_receiver(tmp_path):
@@ -361,8 +364,9 @@ async def test_fetches_of_one_chunk_share_one_transfer(tmp_path):
         failed = []
 
         async def lost():
-            with pytest.raises(ChunkUnavailable):
+            with pytest.raises(ChunkUnavailable) as missing:
                 await n1.fetcher.fetch(b"l" * 32)
+            assert missing.value.condition == FailureCondition.CONTENT_MISSING
             failed.append(1)
 
         async with trio.open_nursery() as nursery:

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from raftmft.core.outcome import Code
-from raftmft.errors import NoQuorum, OutcomeUnknown, RaftmftError
+from raftmft.errors import FailureCondition, NoQuorum, OutcomeUnknown, RaftmftError
 from raftmft.files.errors import Refused
 from raftmft.wire import frames
 from raftmft.wire import link as wire
@@ -91,6 +91,18 @@ def test_errors_are_distinguished(status: str, kind: type[Exception]) -> None:
             await asked
         assert type(caught.value) is kind
         assert not isinstance(caught.value, Refused) or caught.value.code is Code.QUOTA
+
+    run(test)
+
+
+@pytest.mark.parametrize("condition", FailureCondition)
+def test_an_error_keeps_its_condition(condition: FailureCondition) -> None:
+    async def test(link: Link, node: Node, lost: list[str]) -> None:
+        asked = asyncio.create_task(link.request(ASK))
+        await node.send(wire.failure((await node.next()).id, wire.FAILED, "it cannot", condition=condition))
+        with pytest.raises(RaftmftError, match=r"^it cannot$") as caught:
+            await asked
+        assert caught.value.condition is condition
 
     run(test)
 

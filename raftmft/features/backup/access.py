@@ -18,7 +18,7 @@ from raftmft.core.backup.targets import Target
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.members.local_failures import LocalFailure
 from raftmft.core.outcome import Code
-from raftmft.errors import ConfigError, RaftmftError
+from raftmft.errors import ConfigError, FailureCondition, RaftmftError
 from raftmft.features.backup.agent import Agent, Callbacks, started
 from raftmft.features.backup.caches import cache_of, caches_in
 from raftmft.features.backup.tasks.messages import RESOLVE
@@ -30,7 +30,6 @@ from raftmft.node.keys.vault import Vault
 from raftmft.node.runtime.errors import Rejected
 from raftmft.node.runtime.failover import Failover, Service
 from raftmft.outbound.dialer import Route
-from raftmft.outbound.sftp.link import LOGIN_REFUSED
 from raftmft.repository.storage import urls
 from raftmft.repository.storage.locations import Location
 
@@ -147,7 +146,7 @@ class TargetAccess:
                 async with self.open(failure.detail) as agent:
                     await agent.call(CHECK)
         except RaftmftError as error:
-            if LOGIN_REFUSED not in str(error):
+            if error.condition != FailureCondition.LOGIN_REFUSED:
                 raise
 
     async def clean_up(self) -> None:

@@ -12,7 +12,7 @@ from typing import Any
 
 import trio
 
-from raftmft.errors import RaftmftError, first_exception
+from raftmft.errors import FailureCondition, RaftmftError, first_exception
 from raftmft.features.backup.tasks import messages
 from raftmft.node.runtime import children
 
@@ -37,6 +37,7 @@ class _Call:
     done: trio.Event = field(default_factory=trio.Event)
     value: Any = None
     error: str = ""
+    condition: FailureCondition = FailureCondition.NONE
 
 
 class Agent:
@@ -77,7 +78,7 @@ class Agent:
         finally:
             del self._calls[number]
         if call.error:
-            raise RaftmftError(call.error)
+            raise RaftmftError(call.error).due_to(call.condition)
         return call.value
 
     async def _send(self, *message: Any) -> None:
@@ -111,6 +112,8 @@ class Agent:
                 call.value = rest[0]
             else:
                 call.error = rest[0] or "the backup process failed"
+                if len(rest) > 1:
+                    call.condition = FailureCondition(rest[1])
             call.done.set()
 
     async def _answer(self, question: int, number: int, name: str, values: list[Any]) -> None:

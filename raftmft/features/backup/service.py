@@ -12,6 +12,7 @@ from raftmft.core.backup.commands import BackupAssign, BackupClaimed, BackupEnd
 from raftmft.core.backup.jobs import PRUNE, VERIFY, Job
 from raftmft.core.backup.registry import MAX_ATTEMPTS
 from raftmft.core.backup.targets import Target
+from raftmft.errors import FailureCondition, condition_of
 from raftmft.features.backup import maintenance
 from raftmft.features.backup.access import CHECK, SERVICE, TargetAccess, service_of
 from raftmft.features.backup.agent import Agent
@@ -23,7 +24,6 @@ from raftmft.logs.lines import fields
 from raftmft.node.runtime.failover import Failover
 from raftmft.node.runtime.jobs import Assignment, JobKind, JobRunner
 from raftmft.node.runtime.tasks import Task, note_run
-from raftmft.outbound.sftp.link import LOGIN_REFUSED
 
 log = logging.getLogger(__name__)
 
@@ -155,7 +155,8 @@ class _Attempt:
         result = self._result if error is None else JobResult(str(error) or type(error).__name__)
         if error is None:  # other members may have failed to send their shares meanwhile
             await self._failover.succeeded(service_of(job.target))
-        elif not self._has_reached and LOGIN_REFUSED not in result.error:  # more logins could lock the account
+        elif not self._has_reached and condition_of(error) != FailureCondition.LOGIN_REFUSED:
+            # Not after a refused login, because more logins could lock the account.
             member = await self._failover.failed(service_of(job.target), result.error, job.id)
             if member and job.attempt < MAX_ATTEMPTS:
                 return BackupAssign(job.id, job.attempt, member)

@@ -29,7 +29,7 @@ from raftmft.core.rules.commands import RuleSet
 from raftmft.core.rules.registry import Rule
 from raftmft.core.rules.store import triggers_of
 from raftmft.core.rules.triggers import INSPECT
-from raftmft.errors import RaftmftError
+from raftmft.errors import RaftmftError, TemporaryOutage
 from raftmft.features.rules.action_tests import SAMPLE_FACTS, read_sample
 from raftmft.features.rules.actions.base import Job
 from raftmft.features.rules.actions.inspectors import INSPECTORS, Objection
@@ -126,7 +126,7 @@ class InspectionRunner:
     async def verdict(self, case: Case) -> Verdict:
         """Returns the verdict within the sum of the inspectors' timeouts. Raises RaftmftError if too many wait."""
         if case.rules and self._waiting >= MAX_WAITING:
-            raise RaftmftError("too many files are waiting for inspection; try again later")
+            raise TemporaryOutage("too many files are waiting for inspection; try again later")
         self._waiting += 1
         try:
             return await self.judge(case, is_awaited=True)

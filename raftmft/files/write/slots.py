@@ -22,7 +22,8 @@ from raftmft.core.manifest import (
     index_count,
     indexed,
 )
-from raftmft.errors import RaftmftError
+from raftmft.core.outcome import FILE_TOO_LARGE
+from raftmft.errors import SizeExceeded
 from raftmft.files.read.content import Content
 from raftmft.files.write.pieces import Pieces, next_start
 
@@ -253,4 +254,4 @@ def _pages_of(group: int) -> range:
 def check_size(size: int) -> None:
     """Raises RaftmftError if the size exceeds the maximum file size."""
     if size > MAX_FILE_SIZE:
-        raise RaftmftError(f"File too large: at most {MAX_FILE_SIZE} bytes")
+        raise SizeExceeded(f"{FILE_TOO_LARGE}: at most {MAX_FILE_SIZE} bytes")

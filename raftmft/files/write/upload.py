@@ -26,8 +26,8 @@ from raftmft.core.command import Attrs
 from raftmft.core.fs.commands import Precondition
 from raftmft.core.fs.inline_uploads import MAX_INLINE_BYTES
 from raftmft.core.manifest import CHUNK_SIZE, Manifest, chunk_count
-from raftmft.core.outcome import Code
-from raftmft.errors import RaftmftError
+from raftmft.core.outcome import FILE_TOO_LARGE, Code
+from raftmft.errors import RaftmftError, SizeExceeded
 from raftmft.files import operation_ids
 from raftmft.files.attrs import MODE_BITS, FileAttrs
 from raftmft.files.errors import CannotResume, Refused, SessionOver
@@ -155,7 +155,7 @@ class Upload:
         check_size(end)
         if 0 < self._most < end:  # poison the upload, or a commit would publish the part that fitted
             self.is_too_large = True
-            self.saves.poison(RaftmftError(f"File too large: at most {self._most} bytes"))
+            self.saves.poison(SizeExceeded(f"{FILE_TOO_LARGE}: at most {self._most} bytes"))
             self.saves.check()
         if not size:
             return True

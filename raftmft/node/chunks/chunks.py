@@ -28,7 +28,7 @@ from raftmft.cluster.replicator import NoSpaceLeft, Replicator
 from raftmft.coordination.survival import write_quorum
 from raftmft.core.manifest import EMPTY, ID_SIZE, MAX_STORED, Manifest
 from raftmft.core.members import placement
-from raftmft.errors import RaftmftError
+from raftmft.errors import FailureCondition, RaftmftError, TemporaryOutage, condition_of
 from raftmft.logs.lines import fields
 from raftmft.node.chunks.coverage import Coverage
 from raftmft.node.chunks.dedup import Deduplicator
@@ -60,6 +60,8 @@ class Upload:
     pending: int = 0
     failure: str = ""
     """Why one of its chunks could not be stored, or "". The upload can then not be published."""
+    condition: FailureCondition = FailureCondition.NONE
+    """The condition of the error in `failure`."""
     oldest_epoch: int = 0
     """The oldest placement epoch under which any of its content was acknowledged."""
     has_old_rest: bool = False
@@ -216,7 +218,8 @@ class Chunks:
         if known is None:
             raise RaftmftError("the upload has ended")
         if known.failure or known.pending:
-            raise RaftmftError(known.failure or f"{counted(known.pending, 'chunk')} not replicated yet")
+            text = known.failure or f"{counted(known.pending, 'chunk')} not replicated yet"
+            raise RaftmftError(text).due_to(known.condition)
 
     @handles
     def put(self, worker: Worker, request: PutChunk, reply: Responder[None]) -> None:
@@ -232,6 +235,7 @@ class Chunks:
             self._storage.index.add(chunk_id, location)
         except BaseException as error:
             upload.failure = f"a chunk could not be stored: {error}"
+            upload.condition = FailureCondition.NONE
             self._drop_if_damaged(chunk_id, location, error)
             raise
         members = self._members()
@@ -315,9 +319,12 @@ class Chunks:
 
         def ended() -> None:
             upload.put_ends(epoch)
+            if reply.error is None:
+                return
+            upload.condition = condition_of(reply.error)
             if isinstance(reply.error, NoSpaceLeft):
                 upload.failure = str(reply.error)
-            elif reply.error is not None:
+            else:
                 upload.failure = f"a chunk could not be copied to {other_copies()} other members: {reply.error}"
 
         upload.put_begins(epoch)
@@ -381,7 +388,7 @@ class Chunks:
             except StoreFull:
                 return bytes(await self._fetcher.read(chunk_id))
             return place.segment, place.offset, place.length
-        raise RaftmftError(f"a chunk of this file could not be fetched within {FETCH_LIMIT_S:.0f} s; try again")
+        raise TemporaryOutage(f"a chunk of this file could not be fetched within {FETCH_LIMIT_S:.0f} s; try again")
 
     @handles
     async def bad(self, _: Worker, request: BadChunk) -> None:

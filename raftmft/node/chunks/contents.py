@@ -21,8 +21,8 @@ from raftmft.core.machine.state_machine import Machine
 from raftmft.core.manifest import CHUNK_SIZE, MAX_FILE_SIZE, MAX_STORED, Manifest, pack_ids, split_ids
 from raftmft.core.members.commands import MemberWrites
 from raftmft.core.options import ENCRYPTION_KEY, ON
-from raftmft.core.outcome import Code
-from raftmft.errors import OutcomeUnknown, RaftmftError
+from raftmft.core.outcome import FILE_TOO_LARGE, Code
+from raftmft.errors import OutcomeUnknown, RaftmftError, SizeExceeded, TemporaryOutage
 from raftmft.node.chunks.coverage import Coverage
 from raftmft.node.chunks.inuse import InUse, Used, key_of
 from raftmft.node.chunks.presence import Presence
@@ -149,7 +149,7 @@ class Contents:
             async for plain in chunks:
                 size += len(plain)
                 if size > MAX_FILE_SIZE:
-                    raise RaftmftError(f"File too large: at most {MAX_FILE_SIZE} bytes")
+                    raise SizeExceeded(f"{FILE_TOO_LARGE}: at most {MAX_FILE_SIZE} bytes")
                 ids.append(await put(await trio.to_thread.run_sync(encrypted, plain)))
         manifest, indexes = pack_ids(size, ids)
         if indexes:
@@ -159,7 +159,7 @@ class Contents:
     async def _fetch(self, chunk_id: bytes) -> bytes:
         with trio.move_on_after(FETCH_LIMIT_S):
             return bytes(await self._fetcher.read(chunk_id))
-        raise RaftmftError(f"a chunk of this file could not be fetched within {FETCH_LIMIT_S:.0f} s; try again")
+        raise TemporaryOutage(f"a chunk of this file could not be fetched within {FETCH_LIMIT_S:.0f} s; try again")
 
     def keys(self) -> ContentKeys:
         """Returns the current keys, which encrypt only if the cluster does."""

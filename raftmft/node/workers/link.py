@@ -275,7 +275,7 @@ def _frame_of(responder: Responder[Any]) -> bytes:
     if isinstance(error, OutcomeUnknown):
         return wire.failure(number, wire.UNKNOWN, str(error))
     if isinstance(error, RaftmftError):
-        return wire.failure(number, wire.FAILED, str(error))
+        return wire.failure(number, wire.FAILED, str(error), condition=error.condition)
     is_shortage = isinstance(error, OSError) and error.errno in EXHAUSTED
     if not is_shortage and not isinstance(error, frames.NONSENSE):
         raise error

@@ -6,9 +6,6 @@ from dataclasses import dataclass, field
 
 from raftmft.outbound.push_link import Task
 
-LOGIN_REFUSED = "the server refused the login"
-"""Begins the error for wrong credentials. A backup process reports its errors only as text."""
-
 
 @dataclass(frozen=True, repr=False)
 class Login:

@@ -19,7 +19,7 @@ from raftmft.outbound import dialer
 from raftmft.outbound.push_link import CredentialsRefused, ServerError, reason_of
 from raftmft.outbound.sftp import algorithms, tolerance
 from raftmft.outbound.sftp.algorithms import DSA, SHA1_RSA, Algorithms
-from raftmft.outbound.sftp.link import LOGIN_REFUSED, Login
+from raftmft.outbound.sftp.link import Login
 
 OnVerified = Callable[[asyncssh.SSHClientConnection], None]
 MAX_SILENCE_S = 30
@@ -164,7 +164,8 @@ async def log_in(
             )
         except asyncssh.PermissionDenied:
             raise CredentialsRefused(
-                f"{LOGIN_REFUSED} of {login.user}; check user, key and password{_hint_for_key(key, allowed, names)}"
+                f"the server refused the login of {login.user}; "
+                f"check user, key and password{_hint_for_key(key, allowed, names)}"
             ) from None
         except (asyncssh.HostKeyNotVerifiable, asyncssh.KeyExchangeFailed, asyncssh.ConnectionLost, ConnectionError):
             if not shown and (mismatch := _mismatch(client.offer(), allowed, names)):
@@ -175,7 +176,7 @@ async def log_in(
             if not _ABOUT_CREDENTIALS.search(error.reason):
                 raise
             raise CredentialsRefused(
-                f"{LOGIN_REFUSED} of {login.user} ({reason_of(error)}); check user, key and password"
+                f"the server refused the login of {login.user} ({reason_of(error)}); check user, key and password"
             ) from None
         others = [name for name in wanted if name.encode() not in shown[-1].sig_algorithms]
         if others in ([], wanted):

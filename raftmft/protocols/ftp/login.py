@@ -9,7 +9,7 @@ from cryptography import x509
 from raftmft.core.identity.commands import FtpTransport
 from raftmft.core.identity.credentials.saslprep import composed
 from raftmft.core.outcome import Code
-from raftmft.errors import Overloaded, RaftmftError
+from raftmft.errors import FailureCondition, RaftmftError
 from raftmft.files.errors import Refused
 from raftmft.files.user_session import UserSession
 from raftmft.logs.lines import fields
@@ -52,7 +52,7 @@ async def log_in(
     except Refused as refusal:
         raise LoginFailed(str(refusal), is_temporary=refusal.code in (Code.LIMIT, Code.STALE_EPOCH)) from None
     except RaftmftError as error:
-        if str(error) != Overloaded.TEXT:  # the node logs overload, at a limited rate
+        if error.condition != FailureCondition.OVERLOADED:  # the node logs overload, at a limited rate
             log.info(
                 "the FTP login from %s could not be decided: %s",
                 client.address,

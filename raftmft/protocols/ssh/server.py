@@ -22,7 +22,7 @@ import asyncssh
 from raftmft.core.identity.credentials.password_policy import CANNOT_CHANGE, MUST_CHANGE
 from raftmft.core.identity.refusals import KEY_WITHOUT_CODE, NO_ANSWER
 from raftmft.core.outcome import Code
-from raftmft.errors import Overloaded, RaftmftError
+from raftmft.errors import FailureCondition, Overloaded, RaftmftError
 from raftmft.files.errors import Refused
 from raftmft.files.user_session import UserSession
 from raftmft.logs.lines import fields
@@ -378,7 +378,7 @@ class Server(asyncssh.SSHServer):
         """
         if self._connection is not None and (not isinstance(error, Refused) or error.code == Code.STALE_EPOCH):
             reason = Overloaded.TEXT
-            if str(error) != reason:  # the node logs overload, at a limited rate
+            if error.condition != FailureCondition.OVERLOADED:  # the node logs overload, at a limited rate
                 log.info(
                     "a login could not be checked: %s", error, extra=fields(user=user, address=self.client.address)
                 )

@@ -21,11 +21,12 @@ from typing import TypeVar
 
 import asyncssh
 
+from raftmft.errors import FailureCondition
 from raftmft.outbound import dialer, network
 from raftmft.outbound.dialer import Resolve
 from raftmft.outbound.network import Buffer, Pace, PermanentError, Retrier, TransientError
 from raftmft.outbound.proxy import ProxyError
-from raftmft.outbound.push_link import PushError
+from raftmft.outbound.push_link import CredentialsRefused, PushError
 from raftmft.outbound.sftp.link import Login
 from raftmft.outbound.sftp.login import OptionNames, log_in
 from raftmft.outbound.sftp.reading import read_to_end
@@ -273,6 +274,8 @@ class SftpStorage:
 async def _log_in(login: Login) -> asyncssh.SSHClientConnection:
     try:
         return await log_in(login, _NAMES, is_fast=True)
+    except CredentialsRefused as error:
+        raise PermanentError(str(error), FailureCondition.LOGIN_REFUSED) from None
     except PushError as error:
         raise PermanentError(str(error)) from None
     except ProxyError as error:

@@ -3,18 +3,22 @@
 from __future__ import annotations
 
 import os
+from contextlib import nullcontext
 from dataclasses import replace
 from datetime import UTC, datetime
+from unittest.mock import AsyncMock, MagicMock
 
 import pytest
 import trio
 
 from raftmft.core.backup.targets import Target, TargetSettings
-from raftmft.errors import RaftmftError
+from raftmft.errors import FailureCondition, RaftmftError
 from raftmft.features.backup import batches, schedule
+from raftmft.features.backup.access import TargetAccess
 from raftmft.features.backup.activity import ClientActivity
 from raftmft.features.backup.agent import started
 from raftmft.features.backup.batches import BatchQueue
+from raftmft.features.backup.service import _Attempt
 from raftmft.features.backup.tasks import task
 
 pytestmark = pytest.mark.slow
@@ -139,6 +143,8 @@ def test_the_pacer_spreads_traffic_over_time(monkeypatch):
 
 HELPERS = """
 import os, threading
+from raftmft.errors import FailureCondition, RaftmftError
+def log_in(task): raise RaftmftError("no").due_to(FailureCondition.LOGIN_REFUSED)
 def echo(task, value): return task.ask("double", value), os.environ.get("AWS_SECRET_ACCESS_KEY")
 def hang(task): threading.Event().wait()
 def crash(task): os._exit(9)
@@ -166,6 +172,9 @@ async def test_a_backup_process_answers_calls_concurrently_and_ends_with_its_blo
         assert await agent.call("helpers:echo", {"value": large}, {"double": double}) == [large * 2, None]
         with pytest.raises(RaftmftError, match="^nothing to double$"):
             await agent.call("helpers:echo", {"value": b""}, {"double": double})
+        with pytest.raises(RaftmftError, match="^no$") as refused:
+            await agent.call("helpers:log_in")
+        assert refused.value.condition == FailureCondition.LOGIN_REFUSED
         pid = await agent.call("helpers:pid")
         nursery.cancel_scope.cancel()
     while os.path.exists(f"/proc/{pid}"):
@@ -180,3 +189,15 @@ async def test_a_backup_process_that_dies_or_stalls_fails_its_call(setup, functi
     with pytest.raises(RaftmftError, match=line):
         async with started({**setup, "stall_s": stall_s}, {}) as agent:
             await agent.call(f"helpers:{function}")
+
+
+@pytest.mark.parametrize("condition", [FailureCondition.NONE, FailureCondition.LOGIN_REFUSED])
+async def test_a_refused_login_is_not_repeated_by_another_member_or_a_check(condition):
+    error = RaftmftError("it failed").due_to(condition)
+    is_repeated = condition == FailureCondition.NONE
+    failover = MagicMock(failed=AsyncMock(return_value="id-n2"))
+    await _Attempt(MagicMock(), MagicMock(), failover, MagicMock(attempt=1, target="nas"), MagicMock()).conclude(error)
+    assert failover.failed.called == is_repeated
+    access = MagicMock(open=MagicMock(side_effect=error))
+    with pytest.raises(RaftmftError) if is_repeated else nullcontext():
+        await TargetAccess.check(access, failover, MagicMock())

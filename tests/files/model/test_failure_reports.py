@@ -13,10 +13,10 @@ from raftmft.core.audit.kinds import REASONS
 from raftmft.core.identity.access.fields import Change, encode
 from raftmft.core.names import path_text
 from raftmft.core.outcome import Code
-from raftmft.errors import NoQuorum, OutcomeUnknown, RaftmftError
+from raftmft.errors import FailureCondition, NoQuorum, OutcomeUnknown, RaftmftError, SizeExceeded, TemporaryOutage
 from raftmft.files import failures
 from raftmft.files.attrs import FileAttrs
-from raftmft.files.errors import Refused
+from raftmft.files.errors import FileTooLarge, Refused
 from raftmft.protocols.ssh.sftp import packets as p
 from raftmft.store.errors import ChunkCorrupt, StoreFull
 from tests.support.session_model.world import Client, TwoNodes
@@ -168,7 +168,13 @@ async def test_a_flood_of_local_failures_periodically_waits_for_the_node(_: TwoN
         (NoQuorum("no leader"), "unavailable"),
         (OutcomeUnknown("no answer"), "unavailable"),
         (StoreFull("x"), "no space"),
-        (RaftmftError("No space left: 0 of 1 other members could store a chunk"), "no space"),
+        (RaftmftError("x").due_to(FailureCondition.NO_SPACE), "no space"),
+        (RaftmftError("x").due_to(FailureCondition.TOO_FEW_REACHABLE), "unavailable"),
+        (RaftmftError("x").due_to(FailureCondition.OVERLOADED), "unavailable"),
+        (TemporaryOutage("x"), "unavailable"),
+        (SizeExceeded("x"), "too large"),
+        (FileTooLarge(), "too large"),
+        (RaftmftError("File too large, and no quorum"), "error"),
         (Refused(Code.REFUSED, "the file is refused: a virus"), "scan result"),
         (ChunkCorrupt("x"), "error"),
         (Refused(Code.LIMIT, "File too large: at most 5 bytes"), "too large"),

@@ -11,7 +11,7 @@ from blake3 import blake3
 from raftmft.core import commands as c
 from raftmft.core.fs.inline_uploads import MAX_INLINE_BYTES, MAX_STAGED_BYTES
 from raftmft.core.rules.registry import READ_HERE
-from raftmft.errors import NoQuorum, OutcomeUnknown, RaftmftError
+from raftmft.errors import FailureCondition, NoQuorum, OutcomeUnknown, RaftmftError
 from raftmft.files.attrs import FileAttrs
 from raftmft.files.errors import Refused
 from raftmft.files.handles import REPLACE
@@ -212,7 +212,7 @@ def test_a_failed_staged_upload_publishes_nothing_and_is_reported_once(run, reas
         if reason == "quota":
             follower.cluster.apply(c.UserSet("ann", quota_bytes=10))
         elif reason == "unavailable":
-            follower.copy_error = RaftmftError("no quorum")
+            follower.copy_error = RaftmftError("no quorum").due_to(FailureCondition.TOO_FEW_REACHABLE)
         else:
             follower.cluster.apply(c.Logout(follower.user.id))
             follower.node.servers.clear()
@@ -248,7 +248,7 @@ def test_an_interrupted_staged_upload_leaves_a_partial_upload(run):
     [
         (Publish, NoQuorum("no quorum")),
         (Publish, OutcomeUnknown("unknown")),
-        (PutChunk, RaftmftError("no quorum: 0 of 1 other members")),
+        (PutChunk, RaftmftError("no quorum: 0 of 1 other members").due_to(FailureCondition.TOO_FEW_REACHABLE)),
     ],
 )
 def test_a_close_waits_only_once_for_a_missing_quorum(run, step, error):

@@ -7,10 +7,12 @@ from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 from blake3 import blake3
 
+from raftmft.cluster.replicator import NoSpaceLeft, NotEnoughHolders
 from raftmft.core.manifest import CHUNK_SIZE, MAX_STORED
 from raftmft.core.members.placement import StorageMember
 from raftmft.errors import RaftmftError
@@ -83,6 +85,17 @@ async def test_a_damaged_chunk_fails_the_upload_and_leaves_the_index(tmp_path: P
     assert member.store.find(member.id) is None
     with pytest.raises(RaftmftError, match="does not match its hash"):
         member.chunks.check_all_held(1)
+
+
+@pytest.mark.parametrize("error", [NoSpaceLeft("full"), NotEnoughHolders("slow")])
+async def test_the_error_of_a_failed_upload_has_the_condition_of_its_put(tmp_path: Path, error: RaftmftError) -> None:
+    member = Member(tmp_path, "abc")
+    member.replicate = AsyncMock(side_effect=error)
+    with pytest.raises(type(error)):
+        await responded(partial(member.chunks.put, WORKER, member.request))
+    with pytest.raises(RaftmftError, match=str(error)) as failed:
+        member.chunks.check_all_held(1)
+    assert failed.value.condition == error.condition
 
 
 async def test_an_owner_with_space_does_not_accept_a_chunk_that_is_only_in_memory(tmp_path: Path) -> None:

@@ -14,7 +14,7 @@ from raftmft.core import levels
 from raftmft.core.commands import Envelope, ExpireMember, Login, MemberBoot, NoOp
 from raftmft.core.identity.credentials.commands import TotpTry
 from raftmft.core.outcome import Code, Outcome, Rejection
-from raftmft.errors import NotApplied, OutcomeUnknown
+from raftmft.errors import FailureCondition, NotApplied, OutcomeUnknown
 from raftmft.node.members.quorum import QuorumWatch
 from raftmft.node.runtime.epoch import OPERATION_LIMIT_S, Epoch
 from raftmft.server.app import Node
@@ -68,8 +68,9 @@ async def test_a_command_waits_for_the_first_boot_within_its_deadline(
 
     epoch = Epoch(FakeDriver(Outcome(4)), "m")  # type: ignore[arg-type]
     nursery.start_soon(boot_late)
-    with pytest.raises(NotApplied, match="not joined"):
+    with pytest.raises(NotApplied, match="not joined") as refusal:
         await epoch.execute(NoOp())
+    assert refusal.value.condition == FailureCondition.OUTAGE
     assert trio.current_time() == OPERATION_LIMIT_S
     assert await epoch.execute(NoOp()) == Outcome(4)
 

@@ -11,7 +11,7 @@ import pytest
 import trio
 import trio.testing
 
-from raftmft.errors import NoQuorum, OutcomeUnknown, RaftmftError
+from raftmft.errors import NoQuorum, OutcomeUnknown, Overloaded, RaftmftError
 from raftmft.node.runtime.errors import Rejected
 from raftmft.node.workers.link import Link
 from raftmft.node.workers.responder import Responder
@@ -53,6 +53,7 @@ async def answers(stream: trio.SocketStream, count: int) -> list[Any]:
         (NoQuorum("no quorum"), "no_quorum", "no quorum"),
         (OutcomeUnknown("outcome unknown"), "unknown", "outcome unknown"),
         (RaftmftError("broken"), "failed", "broken"),
+        (Overloaded("busy"), "failed", ["overloaded", "busy"]),
         (RaftmftError("a\udcff"), "failed", "a\\udcff"),
         (OSError(errno.EMFILE, "Too many open files"), "failed", None),
         (KeyError("x"), "failed", None),

@@ -5,11 +5,13 @@ import socket
 import ssl
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 import trustme
 
-from raftmft.protocols.ftp import limits
+from raftmft.errors import Overloaded, RaftmftError
+from raftmft.protocols.ftp import limits, login
 from raftmft.text import certificate_lists
 from raftmft.wire.worker.control import Drain
 from raftmft.wire.worker.logins import KillSession
@@ -185,3 +187,13 @@ def test_ftplib_works_with_its_defaults(node):
         assert (ftp.nlst(), ftp.size("text")) == (["text"], len(node.content("text", "bert")))
     with open(__file__, "rb") as file:
         assert file.read() == node.content("text", "bert") == "".join(line + "\n" for line in lines).encode()
+
+
+@pytest.mark.parametrize(("error", "is_logged"), [(Overloaded(), False), (RaftmftError("it cannot"), True)])
+async def test_an_undecided_login_is_logged_unless_the_queue_was_full(error, is_logged, caplog) -> None:
+    caplog.set_level("INFO")
+    authenticator = Mock(log_in_by_ftp=AsyncMock(side_effect=error))
+    client = Mock(software="", address="192.0.2.1:5000")
+    with pytest.raises(login.LoginFailed, match="try again"):
+        await login.log_in(authenticator, client, "ann", "secret", is_tls=True, certificate=None, is_verified=False)
+    assert ("could not be decided" in caplog.text) == is_logged

@@ -3,13 +3,13 @@
 import asyncio
 from types import SimpleNamespace
 
-from raftmft.errors import RaftmftError
+from raftmft.errors import FailureCondition, RaftmftError
 from raftmft.protocols.https.tus.routes import mount
 
 
 def test_the_client_is_told_how_to_get_past_missing_content():
     async def serve(request, handler):
-        raise RaftmftError("none of 0 reachable members has an intact copy of chunk 81f6b0dbfce6c0d3")
+        raise RaftmftError("no member has an intact copy").due_to(FailureCondition.CONTENT_MISSING)
 
     (route,) = (route for route in mount("", serve) if route.method == "PATCH")
     response = asyncio.run(route.handler(SimpleNamespace(method="PATCH")))

@@ -8,6 +8,7 @@ from typing import Any
 import asyncssh
 import pytest
 
+from raftmft.errors import Overloaded
 from raftmft.wire.worker.logins import Verdict
 from tests.support.worker.fake_node import FakeNode, wait_for
 
@@ -86,3 +87,9 @@ def test_a_node_that_does_not_answer_lets_nobody_in(own_node: FakeNode) -> None:
     with pytest.raises(asyncssh.ServiceNotAvailable):
         connects(own_node)
     assert reason(own_node) == "no answer"
+
+
+def test_a_client_is_told_if_the_login_queue_is_full(own_node: FakeNode) -> None:
+    own_node.trouble["auth.key"] = ("failed", Overloaded())
+    with pytest.raises(asyncssh.ServiceNotAvailable, match=Overloaded.TEXT):
+        connects(own_node)

@@ -14,9 +14,11 @@ from pathlib import Path
 import asyncssh
 import pytest
 
+from raftmft.errors import FailureCondition
 from raftmft.outbound import network
 from raftmft.repository.configs import write_config
 from raftmft.repository.storage import base
+from raftmft.repository.storage.base import StorageError
 from raftmft.repository.storage.locations import Location, open_storage
 from tests.support.cluster.harness import Cluster
 from tests.support.repository.refusals import failure, failures
@@ -98,6 +100,9 @@ def test_login_failures_name_their_cause(backup_sshd: Sshd, tmp_path: Path) -> N
     ):
         with closing(open_storage(location)) as storage:
             assert expected in failure(storage, lambda: storage.put("config", b"x"))
+            with pytest.raises(StorageError) as refused:
+                storage.get("config")
+            assert (refused.value.condition == FailureCondition.LOGIN_REFUSED) == (expected == "refused the login")
     assert target.directory is not None and not files_in(target.directory)
     in_home = good.url.replace(str(backup_sshd.folder), "/~")
     with closing(open_storage(replace(good, url=in_home, options={"host_key": fingerprint}))) as storage:

@@ -8,8 +8,8 @@ import threading
 from pathlib import Path
 from typing import Any
 
+from raftmft.cluster.replicator import NoSpaceLeft
 from raftmft.core.manifest import EMPTY, Manifest
-from raftmft.errors import RaftmftError
 from raftmft.files.read.content import ChunkReader
 from raftmft.files.write.buffers import Budget
 from raftmft.files.write.checkpoint import CheckpointTimings
@@ -75,7 +75,7 @@ class Account:
             return [self.places.get(i) for i in message.ids]
         elif op == "chunk.pass":
             if self.others_are_full:
-                raise RaftmftError("No space left: no other member could keep a chunk")
+                raise NoSpaceLeft("No space left: no other member could keep a chunk")
             await asyncio.sleep(self.rng.random() * 0.003)
             self.elsewhere[message.id] = bytes(message.data)
             with self.lock:

@@ -446,6 +446,8 @@ class FakeNode:
             await self._send(wire.success(number, request, value))
         elif status == wire.REJECTED:
             await self._send(wire.failure(number, status, value["text"], value["code"]))
+        elif isinstance(value, RaftmftError):
+            await self._send(wire.failure(number, status, str(value), condition=value.condition))
         else:
             await self._send(wire.failure(number, status, value))
 

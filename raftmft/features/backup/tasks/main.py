@@ -63,7 +63,7 @@ class Server:
                     os.nice(BACKGROUND_NICENESS)
             self._link.send(messages.RESULT, call, work(Task(self._workspace, call), **arguments))
         except RaftmftError as error:
-            self._link.send(messages.ERROR, call, str(error))
+            self._link.send(messages.ERROR, call, str(error), error.condition.value)
         except sqlite3.Error as error:
             log_sql_error(error, "the backup process")
             self._link.send(

@@ -25,7 +25,7 @@ from typing import NamedTuple
 from raftmft.core.manifest import MAX_FILE_SIZE
 from raftmft.core.outcome import Code
 from raftmft.files.attrs import MODE_BITS, FileAttrs
-from raftmft.files.errors import FILE_ERRORS, FileError, Reason, Refused, describe, is_forbidden_name
+from raftmft.files.errors import FILE_ERRORS, FileError, FileTooLarge, Reason, Refused, describe, is_forbidden_name
 from raftmft.files.handles import Directory, Handle
 from raftmft.files.paths import BadPath
 from raftmft.files.session import FileSession
@@ -290,7 +290,7 @@ class Scp:
 
     async def _receive_file(self, path: bytes, size: int, mode: int, attrs: FileAttrs) -> None:
         if size > MAX_FILE_SIZE:
-            too_large = FileError(Reason.FAILED, f"File too large: at most {MAX_FILE_SIZE} bytes")
+            too_large = FileTooLarge()
             await self._files.report_refused_upload(path, too_large)
             await self._report_error(path, os.strerror(EFBIG))
             return
