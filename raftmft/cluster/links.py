@@ -55,7 +55,7 @@ from raftmft.wire import peer
 from raftmft.wire.frames import NONSENSE, FrameError, FrameReader
 
 UNKNOWN_REQUEST = "this member knows no request"
-"""How every version refuses a request of a later one."""
+"""How every version refuses a request of a later one. The reply has no code, so this text cannot be reworded."""
 PING_PERIOD_S = 0.5
 SILENCE_LIMIT_S = 2.5
 HEARD_WITHIN_S = 3 * PING_PERIOD_S
@@ -90,6 +90,10 @@ _LAST = peer.encode_control(peer.LAST, b"")
 
 class RequestFailed(RaftmftError):
     """The peer reported that the request failed. The message gives its reason in one line."""
+
+
+class UnknownRequest(RequestFailed):
+    """The peer runs an earlier version that does not know the request."""
 
 
 class RequestLost(RaftmftError):
@@ -211,7 +215,8 @@ class PeerLinks:
             raise RequestLost(f"{member} did not answer {op} in {timeout_s:g} s")
         status, value = request.answer
         if status != peer.OK:
-            raise RequestFailed(f"{member}: {value}")
+            kind = UnknownRequest if UNKNOWN_REQUEST in value else RequestFailed
+            raise kind(f"{member}: {value}")
         return value
 
     def cut_off(self, member: str) -> None:

@@ -33,7 +33,6 @@ from raftmft.core.names import text_of
 from raftmft.immutable import immutable
 from raftmft.text.display import clipped
 
-CONFLICT_REMEDY = "remove it, or set overwrite=yes"
 ASK_PARTNER = "ask the partner"
 """Marks the error of an event that needs a decision. It is part of the stored format, and cannot be reworded."""
 UNKNOWN_OUTCOME = f"the outcome is unknown; {ASK_PARTNER}, and retry the event, with --delivered if it has the file"
@@ -50,6 +49,7 @@ class Fault(StrEnum):
     """What an error means for further attempts, and for other files."""
 
     FILE = "file"
+    CONFLICT = "conflict"  # the target has another file, which must not be replaced
     FINAL = "final"  # another attempt at this file cannot help
     SERVER = "server"  # no other file would be delivered either
     LOGIN = "login"  # the same, because the server has rejected the credentials
@@ -63,6 +63,10 @@ class PushError(Exception):
     def __init__(self, text: str, *, final: bool = False) -> None:
         super().__init__(text)
         self.final = final
+
+
+class _Conflict(PushError):
+    fault = Fault.CONFLICT
 
 
 class ServerError(PushError):
@@ -158,7 +162,7 @@ def shown(path: bytes) -> str:
 def conflict(target: bytes, *, is_unreadable: bool = False) -> PushError:
     """Returns the error for a file at the target that must not be replaced."""
     state = "and cannot be read" if is_unreadable else "with different content"
-    return PushError(f"{shown(target)} exists {state}; {CONFLICT_REMEDY}")
+    return _Conflict(f"{shown(target)} exists {state}; remove it, or set overwrite=yes")
 
 
 def unconfirmed(target: bytes) -> PushError:

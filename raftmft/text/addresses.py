@@ -25,10 +25,11 @@ def without_brackets(host: str) -> str:
     return host[1:-1] if host.startswith("[") and host.endswith("]") else host
 
 
-def host_of(text: str) -> str:
+def host_of(text: str, *, wanted: str = "this host's own address") -> str:
     """Returns a host that other nodes can connect to: a DNS name or an IP address without brackets.
 
-    Raises ConfigError for anything else, including unspecified and multicast addresses.
+    Raises ConfigError for anything else, including unspecified and multicast addresses, for which it suggests
+    `wanted`.
     """
     bare = without_brackets(text)
     try:
@@ -38,7 +39,7 @@ def host_of(text: str) -> str:
             raise ConfigError(f"{_shown(text)} is no host: give an IP address or a DNS name, without a port") from None
         return text
     if address.is_unspecified or address.is_multicast:
-        raise ConfigError(f"{bare} is no address that other hosts could dial: give this host's own address")
+        raise ConfigError(f"{bare} is no address that other hosts could dial: give {wanted}")
     return str(address)
 
 

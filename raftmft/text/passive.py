@@ -89,9 +89,11 @@ def is_private(address: ipaddress.IPv4Address | ipaddress.IPv6Address | None) ->
 def _entry_of(item: str) -> Advertised:
     network, _, host = item.rpartition("=")
     try:
-        entry = Advertised(ipaddress.IPv4Network(network or "0.0.0.0/0"), host_of(host))
+        entry = Advertised(
+            ipaddress.IPv4Network(network or "0.0.0.0/0"), host_of(host, wanted="the address that clients dial")
+        )
     except ConfigError as error:
-        raise ValueError(str(error).replace("this host's own address", "the address that clients dial")) from None
+        raise ValueError(str(error)) from None
     except ValueError:
         raise ValueError(f"'{clipped(network, 64)}' is not an IPv4 network like 10.0.0.0/8") from None
     if is_ipv6(entry.host):

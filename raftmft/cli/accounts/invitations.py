@@ -6,7 +6,7 @@ from typing import Any
 
 import click
 
-from raftmft.cli.common.client import Client, NodeCommand, NotFound
+from raftmft.cli.common.client import Client, NodeCommand, NoSuchRoute
 from raftmft.cli.common.inputs import Duration, read_text
 from raftmft.cli.common.output import exit_if_json, print_json, print_table, print_warnings, say, second
 from raftmft.cli.common.terms import route
@@ -84,9 +84,7 @@ def invite(
 def _invite_many(client: Client, output: str, body: dict[str, Any]) -> None:
     try:
         report = client.call("POST", "/api/v1/invitations", body, timeout_s=BULK_TIMEOUT_S)
-    except NotFound as error:
-        if "there is no route" not in str(error):
-            raise
+    except NoSuchRoute:
         raise RaftmftError("this node's version invites only one user at a time; upgrade the cluster") from None
     if output == "json":
         print_json(report)

@@ -6,7 +6,7 @@ from typing import Any
 
 import click
 
-from raftmft.cli.common.client import Client, NodeCommand, NotFound
+from raftmft.cli.common.client import Client, NodeCommand, NoSuchRoute, NotFound
 from raftmft.cli.common.output import print_list, print_table, second
 from raftmft.cli.common.terms import route
 from raftmft.core.identity.access.fields import USER
@@ -38,9 +38,7 @@ def refusals(client: Client, output: str, name: str | None, limit: int) -> None:
     """
     try:
         value = client.get("/api/v1/refused-logins", user=name, limit=limit)
-    except NotFound as error:
-        if "there is no route" not in str(error):
-            raise
+    except NoSuchRoute:
         raise NotFound(
             "this node's version cannot list refusals; upgrade it, or run raftmft audit query --kind login_refused"
         ) from None

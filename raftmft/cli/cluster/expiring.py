@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import click
 
-from raftmft.cli.common.client import Client, NodeCommand, NotFound
+from raftmft.cli.common.client import Client, NodeCommand, NoSuchRoute
 from raftmft.cli.common.inputs import Duration
 from raftmft.cli.common.output import exit_if_json, print_table, print_warnings, second
 from raftmft.errors import RaftmftError
@@ -23,9 +23,7 @@ def expiring(client: Client, output: str, within: int, user: str | None) -> None
     """
     try:
         found = client.get("/api/v1/expiring", within=f"{within}s", user=user)
-    except NotFound as error:
-        if "there is no route" not in str(error):
-            raise
+    except NoSuchRoute:
         raise RaftmftError("this node's version cannot list what expires; use an upgraded node") from None
     exit_if_json(output, found)
     if found["items"]:

@@ -8,7 +8,7 @@ from urllib.parse import quote
 import click
 
 from raftmft.cli.cluster.https import print_certificate
-from raftmft.cli.common.client import Client, NodeGroup, NotFound
+from raftmft.cli.common.client import Client, NodeGroup, NoSuchRoute, NotFound
 from raftmft.cli.common.impact import Preview, PreviewedCommand
 from raftmft.cli.common.output import exit_if_json, print_list, print_table, print_warnings, say, second
 from raftmft.cli.common.terms import route
@@ -181,9 +181,7 @@ def _route_of(user: str) -> str:
 def _call(client: Client, method: str, path: str, body: dict[str, str] | None = None) -> Any:
     try:
         return client.call(method, path, body)
-    except NotFound as error:
-        if "there is no route" not in str(error):
-            raise
+    except NoSuchRoute:
         raise NotFound("this node's version cannot accept single certificates; upgrade all members first") from None
 
 

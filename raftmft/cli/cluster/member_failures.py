@@ -9,7 +9,7 @@ from urllib.parse import quote
 
 import click
 
-from raftmft.cli.common.client import Client, NodeGroup, NotFound
+from raftmft.cli.common.client import Client, NodeGroup, NoSuchRoute
 from raftmft.cli.common.output import exit_if_json, print_table, print_warnings, say, second
 from raftmft.errors import RaftmftError
 from raftmft.text.display import counted
@@ -87,7 +87,5 @@ def _change(client: Client, name: str, verb: str, service: str | None) -> Any:
 def _upgraded() -> Iterator[None]:
     try:
         yield
-    except NotFound as error:
-        if "there is no route" not in str(error):
-            raise
+    except NoSuchRoute:
         raise RaftmftError("this node's version does not record local failures; use an upgraded node") from None

@@ -22,7 +22,7 @@ from raftmft.cli.common.inputs import read_text
 from raftmft.cli.common.option_groups import GroupedCommand
 from raftmft.cli.common.output import output_option
 from raftmft.cli.common.suggestions import CommandGroup
-from raftmft.errors import ConfigError, NodeUnreachable, NoQuorum, OutcomeUnknown, RaftmftError
+from raftmft.errors import NO_ROUTE, ConfigError, NodeUnreachable, NoQuorum, OutcomeUnknown, RaftmftError
 from raftmft.outbound import tls
 from raftmft.text.encodings import unquoted
 
@@ -30,11 +30,20 @@ TIMEOUT_S = 30.0
 REMOVAL_TIMEOUT_S = 3600.0
 """A home or folder with millions of files is deleted in many steps."""
 MAX_TOKEN_CHARS = 1024
+_FORMER_NO_ROUTE = "there is no /api/"
 _TOKEN = re.compile(r"raftmft-[0-9]{1,18}-[A-Za-z0-9_-]{43}")
 
 
 class NotFound(RaftmftError):
     """The requested resource does not exist."""
+
+
+class UnknownPath(NotFound):
+    """The node's version does not have the requested route."""
+
+
+class NoSuchRoute(UnknownPath):
+    """The same, from a node that says so with NO_ROUTE. The earliest versions do not."""
 
 
 class Conflict(RaftmftError):
@@ -246,6 +255,10 @@ def _error(status: int, data: bytes) -> RaftmftError:
         return NoQuorum(text)
     if code == "unknown":
         return OutcomeUnknown(text)
+    if status == 404 and text.startswith(NO_ROUTE):
+        return NoSuchRoute(text)
+    if status == 404 and text.startswith(_FORMER_NO_ROUTE):
+        return UnknownPath(text)
     return {404: NotFound, 409: Conflict}.get(status, RaftmftError)(text)
 
 

@@ -33,7 +33,7 @@ from raftmft.core.identity.access.rights import LIST, MAKING, READ, need
 from raftmft.core.identity.access.views import Mount, Rule, View
 from raftmft.core.manifest import Manifest
 from raftmft.core.names import check_path, path_text, text_of
-from raftmft.core.outcome import Code, Rejection
+from raftmft.core.outcome import NO_SUCH_FILE, Code, Rejection
 from raftmft.core.retention.enforcement.gate import RetentionGate
 from raftmft.core.state import Refuse, State
 
@@ -658,7 +658,7 @@ class Namespace:
 
 def not_found(path: Path) -> Refuse:
     """Returns the refusal for a path that does not exist."""
-    return Refuse(Code.NOT_FOUND, f"no such file or directory: {text_of(path[-1])}" if path else "no such directory")
+    return Refuse(Code.NOT_FOUND, f"{NO_SUCH_FILE}: {text_of(path[-1])}" if path else "no such directory")
 
 
 def not_a_directory(name: bytes) -> Refuse:

@@ -18,7 +18,9 @@ from raftmft.core.state import Refuse, State
 from raftmft.core.values import PublishValue, RemoveValue
 
 UNMET = "the precondition does not hold for the current version of the file"
-"""The text of the rejection, whose code is CONFLICT."""
+"""The text of the rejection, whose code is CONFLICT. Callers recognize the rejection by this replicated text, so it
+cannot be reworded.
+"""
 
 
 def check(condition: Precondition, entry: Entry | None) -> None:

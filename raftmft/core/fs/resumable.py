@@ -70,6 +70,7 @@ MAX_WRITERS = 3
 """Limits the concurrent attempts to publish an upload. A further one replaces the latest."""
 EXPIRE_AT_ONCE = 256
 WRONG_OFFSET = "the upload is at offset"
+"""Callers recognize the rejection by this replicated text, so it cannot be reworded."""
 
 
 class ResumableUploads:

@@ -13,8 +13,8 @@ from raftmft.features.acme import needs
 from raftmft.features.acme.client import CHECK_DIRECTORY, AcmeError, base64url
 from raftmft.features.acme.model import is_https
 from raftmft.features.base import Node
-from raftmft.node.egress import allowed_addresses, http, running
-from raftmft.node.egress.errors import Failed
+from raftmft.node.egress import http, running
+from raftmft.node.egress.errors import Failed, UntrustedCertificate
 from raftmft.node.runtime.failover import Service
 from raftmft.text.display import clipped
 
@@ -60,8 +60,10 @@ class Egress:
                     ca=self._spec["ca"],
                     most_bytes=MAX_ANSWER_BYTES,
                 )
+        except UntrustedCertificate as failure:
+            raise LocalError(needs.CA, failure.advising("give --ca-file")) from None
         except Failed as failure:
-            raise LocalError(needs.CA, str(failure).replace(allowed_addresses.GIVE_CA, "give --ca-file")) from None
+            raise LocalError(needs.CA, str(failure)) from None
         except trio.TooSlowError:
             raise LocalError(
                 needs.CA,

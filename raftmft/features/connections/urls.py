@@ -59,9 +59,9 @@ def server_of(spec: Mapping[str, Any]) -> Endpoint:
         if kind in (S3, AZURE):
             return _bucket(kind, url, spec)
         is_implicit = bool(spec.get("implicit_tls"))
-        server = urls.server_of(url, 22 if kind == SFTP else IMPLICIT_TLS_PORT if is_implicit else FTP_PORT)
+        server = urls.server_of(url, 22 if kind == SFTP else IMPLICIT_TLS_PORT if is_implicit else FTP_PORT, kind)
     except ConfigError as error:
-        raise ValueError(str(_reworded(error)).replace("user; give sftp:", f"user; give {kind}:")) from None
+        raise _reworded(error) from None
     is_explicit = url.lower().startswith("ftpes:")
     if is_explicit and is_implicit:
         raise ValueError("ftpes:// means explicit TLS; write ftps://, or omit --implicit-tls")

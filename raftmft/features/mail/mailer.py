@@ -19,8 +19,7 @@ from raftmft.features.mail.letter import Letter
 from raftmft.features.mail.oauth import AccessTokens, token_url_of
 from raftmft.features.mail.recipients import Recipients
 from raftmft.features.mail.refresh_tokens import RefreshTokens
-from raftmft.node.egress.allowed_addresses import GIVE_CA
-from raftmft.node.egress.errors import Failed
+from raftmft.node.egress.errors import Failed, UntrustedCertificate
 from raftmft.node.host.settings import Settings
 from raftmft.node.keys.vault import Sealer
 from raftmft.node.runtime.epoch import Epoch
@@ -143,9 +142,9 @@ class Mailer:
             raise Failed(PAUSED)
         try:
             await self._transmit(options, message, recipients, tokens)
-        except Failed as failure:
-            if GIVE_CA in str(failure) and "secrets" in options:  # only the cluster's server has that key
-                text = str(failure).replace(GIVE_CA, "give its CA with raftmft mail set --ca-file")
+        except UntrustedCertificate as failure:
+            if "secrets" in options:  # only the cluster's server has that key
+                text = failure.advising("give its CA with raftmft mail set --ca-file")
                 raise Failed(text).caused_by(failure) from None
             raise
 

@@ -89,7 +89,7 @@ async def send(
             MAX_SESSIONS if is_shared or server.user else 0,
         )
     except Failed as failure:
-        raise type(failure)(hide(str(failure)), final=failure.final).caused_by(failure) from None
+        raise type(failure)(hide(failure.args[0]), final=failure.final).caused_by(failure) from None
 
 
 async def reach(machine: Machine, settings: Settings, server: Server) -> None:

@@ -55,12 +55,11 @@ from raftmft.features.transfers.service import Transfers
 from raftmft.immutable import immutable
 from raftmft.node.chunks.contents import Contents
 from raftmft.node.egress.answers import sanitized
-from raftmft.node.egress.errors import Failed
+from raftmft.node.egress.errors import Failed, TargetTaken
 from raftmft.node.host.settings import Settings
 from raftmft.node.keys.vault import Vault
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.errors import Rejected
-from raftmft.outbound.push_link import CONFLICT_REMEDY
 from raftmft.text.amounts import duration_of
 
 
@@ -166,8 +165,8 @@ class Attempt:
         except results.Measured as measured:
             self._result_bytes, self._limit = measured.size, trio.CancelScope()
             await self._perform(file)
-        except Failed as error:  # a resend must not hold up new files until the partner collects the first one
-            error.final |= is_resent(event.facts) and CONFLICT_REMEDY in str(error)
+        except TargetTaken as error:  # a resend must not hold up new files until the partner collects the first one
+            error.final |= is_resent(event.facts)
             raise
 
     def sanitized(self, text: str) -> str:

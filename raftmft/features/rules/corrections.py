@@ -20,10 +20,10 @@ from raftmft.features.rules.actions.base import Job, Options, is_yes
 from raftmft.features.rules.actions.push import remote_path
 from raftmft.features.rules.inputs import has_result
 from raftmft.node.egress import allowed_addresses, credential_programs
-from raftmft.node.egress.errors import Failed
+from raftmft.node.egress.errors import Failed, TargetTaken
 from raftmft.node.runtime import children
 from raftmft.node.runtime.epoch import Epoch
-from raftmft.outbound.push_link import CONFLICT_REMEDY, Progress, Stage, shown
+from raftmft.outbound.push_link import Progress, Stage, shown
 from raftmft.outbound.remote import checks
 from raftmft.outbound.remote.endpoint import BUCKETS, S3, SFTP, Endpoint
 from raftmft.outbound.sftp.pins import pins_in
@@ -120,8 +120,8 @@ async def push_in_order(
     except _Superseded:
         await guard.remove([guard.temporary] if guard.temporary else [])
         return None
-    except Failed as error:
-        if CONFLICT_REMEDY in str(error) and guard.rival:
+    except TargetTaken:
+        if guard.rival:
             reason, is_final = guard.rival
             raise Failed(f"{shown(guard.target)}: {reason}", final=is_final) from None
         raise

@@ -28,7 +28,7 @@ from starlette.routing import Route
 
 from raftmft.core.identity.admins.tokens import ADMIN_ROLES
 from raftmft.core.outcome import Code
-from raftmft.errors import NoQuorum, NotApplied, OutcomeUnknown, RaftmftError
+from raftmft.errors import NO_ROUTE, NoQuorum, NotApplied, OutcomeUnknown, RaftmftError
 from raftmft.immutable import immutable
 from raftmft.logs.lines import fields
 from raftmft.node.api.fields import Field, from_body, from_query
@@ -223,7 +223,7 @@ async def _json(request: Request, most_bytes: int) -> Any:
 async def _http_error(request: Request, failure: Exception) -> Response:
     assert isinstance(failure, HTTPException)
     texts = {
-        404: f"there is no route {request.url.path[:200]}; see {V1}/openapi.json",
+        404: f"{NO_ROUTE}{request.url.path[:200]}; see {V1}/openapi.json",
         405: f"the method {request.method[:20]} is not allowed for this route",
     }
     codes = {404: str(Code.NOT_FOUND), 405: "method"}

@@ -20,7 +20,7 @@ from raftmft.core.machine.state_machine import Machine
 from raftmft.core.options import HOSTS_KEY
 from raftmft.errors import ConfigError
 from raftmft.node.egress import lookups
-from raftmft.node.egress.errors import Failed
+from raftmft.node.egress.errors import Failed, UntrustedCertificate
 from raftmft.node.host.settings import Settings
 from raftmft.outbound import dialer, tls
 from raftmft.text.addresses import address_of, address_text, host_of
@@ -28,7 +28,6 @@ from raftmft.text.display import clipped
 
 Address = ipaddress.IPv4Address | ipaddress.IPv6Address
 MAX_CONTEXTS = 32
-GIVE_CA = "give ca=@FILE"
 _CARRY_IPV4 = tuple(map(ipaddress.ip_network, ("::ffff:0:0/96", "64:ff9b::/96")))
 _NO_HOSTS = tuple(map(ipaddress.ip_network, ("0.0.0.0/8", "255.255.255.255", "::/96")))
 _METADATA = tuple(map(ipaddress.ip_address, ("fd00:ec2::254", "fd20:ce::254", "100.100.100.200", "168.63.129.16")))
@@ -148,15 +147,19 @@ def check_ca(ca: str, has_tls: bool) -> None:
         tls_context(ca)
 
 
-def reason(error: BaseException) -> str:
-    """Returns a short description of the root cause of a connection error."""
+def failure_of(server: str, error: BaseException, *, unavailable: bool = True) -> Failed:
+    """Returns the failure that describes the root cause of a connection error."""
     while cause := error.exceptions[0] if isinstance(error, BaseExceptionGroup) else error.__cause__:
         error = cause
     if isinstance(error, ssl.SSLCertVerificationError):
-        return f"its certificate is not trusted ({error.verify_message}); check the name, or {GIVE_CA}"
+        return UntrustedCertificate(
+            f"{server}: its certificate is not trusted ({error.verify_message})", unavailable=unavailable
+        )
     if isinstance(error, ssl.SSLError) and getattr(error, "reason", "") in tls.NOT_TLS_REASONS:
-        return "it did not answer with TLS; check the port and the encryption setting"
-    return clipped(getattr(error, "strerror", "") or str(error) or type(error).__name__, 160)
+        reason = "it did not answer with TLS; check the port and the encryption setting"
+    else:
+        reason = clipped(getattr(error, "strerror", "") or str(error) or type(error).__name__, 160)
+    return Failed(f"{server}: {reason}", unavailable=unavailable)
 
 
 def canonical_host(host: str) -> str:

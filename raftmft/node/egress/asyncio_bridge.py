@@ -92,8 +92,8 @@ class _Loop(asyncio.SelectorEventLoop):
         self.machine = machine
         self.settings = settings
         self.received = 0
-        self.refusal = ""
-        self.last_error = ""
+        self.refusal: Failed | None = None
+        self.last_error: Failed | None = None
         self.session = Session()
         self.uses = 0
         self.sockets: list[_Socket] = []
@@ -106,7 +106,7 @@ class _Loop(asyncio.SelectorEventLoop):
         try:
             addresses = trio.from_thread.run(allowed_addresses.resolve, self.machine, self.settings, host, port)
         except Failed as failure:
-            self.last_error = str(failure)
+            self.last_error = Failed(str(failure), unavailable=True)
             if isinstance(failure, allowed_addresses.Refused):
                 self.refusal = self.last_error
             raise ConnectionError from None
@@ -121,19 +121,23 @@ class _Loop(asyncio.SelectorEventLoop):
                 transport, protocol = await super().create_connection(factory, sock=plain, **how)
             except OSError as error:
                 self.last_error = (
-                    f"{server}: {allowed_addresses.reason(error)}"
+                    allowed_addresses.failure_of(server, error)
                     if is_connected
-                    else dialer.why_unreachable(server, error)
+                    else Failed(dialer.why_unreachable(server, error), unavailable=True)
                 )
             else:
                 self.transports.append(transport)
-                self.last_error = ""
+                self.last_error = None
                 return transport, protocol
         raise ConnectionError
 
     def _socket(self, address: str) -> _Socket:
         if len(self.sockets) >= MAX_CONNECTIONS:
-            self.refusal = self.refusal or self.last_error or "the server keeps closing the connection; see its log"
+            self.refusal = (
+                self.refusal
+                or self.last_error
+                or Failed("the server keeps closing the connection; see its log", unavailable=True)
+            )
             raise ConnectionError
         self.sockets.append(made := dialer.new_socket(address, _Socket))
         made.count = self._count
@@ -143,7 +147,9 @@ class _Loop(asyncio.SelectorEventLoop):
     def _count(self, size: int) -> None:
         self.received += size
         if self.received > MAX_RECEIVED_BYTES:
-            self.refusal = f"the server sent more than {MAX_RECEIVED_BYTES >> 20} MiB; check its name and port"
+            self.refusal = Failed(
+                f"the server sent more than {MAX_RECEIVED_BYTES >> 20} MiB; check its name and port", unavailable=True
+            )
             raise ConnectionError
 
     def has_input(self) -> bool:
@@ -156,7 +162,7 @@ class _Loop(asyncio.SelectorEventLoop):
 
     async def supervise(self, operation: Operation, is_over: threading.Event) -> None:
         self.received = 0
-        self.last_error = ""
+        self.last_error = None
         self.uses = self.uses + 1
         task = self.create_task(operation(self.session))
         while not (task.done() or self.refusal or is_over.is_set()):
@@ -285,9 +291,7 @@ async def run(
         except ImportError:
             raise not_installed(library, settings) from None
         except (Exception, asyncio.CancelledError) as error:  # A server's response can make a library raise anything.
-            raise Failed(
-                loop.refusal or loop.last_error or f"{where}: {allowed_addresses.reason(error)}", unavailable=True
-            ) from None
+            raise loop.refusal or loop.last_error or allowed_addresses.failure_of(where, error) from None
         finally:
             if not is_kept:
                 loop.end()

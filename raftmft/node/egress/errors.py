@@ -46,3 +46,18 @@ class Failed(Exception):
             self.login_refused = cause.login_refused
             self.is_local = cause.is_local
         return self
+
+
+class UntrustedCertificate(Failed):
+    """The server's certificate is not trusted. It is created with the cause, and its message adds the remedy."""
+
+    def advising(self, remedy: str) -> str:
+        """Returns the message for a caller whose CA is not given with an action's option."""
+        return f"{self.args[0]}; check the name, or {remedy}"
+
+    def __str__(self) -> str:
+        return self.advising("give ca=@FILE")
+
+
+class TargetTaken(Failed):
+    """A push has found another file at its target, and must not replace it."""

@@ -188,7 +188,7 @@ async def request(
     except ProxyError as error:
         raise Failed(str(error), retry_after_s=Answer(0, error.headers, b"").retry_after_s, unavailable=True) from None
     except trio.BrokenResourceError as error:
-        raise Failed(f"{peer}: {allowed_addresses.reason(error)}", unavailable=True) from None
+        raise allowed_addresses.failure_of(peer, error) from None
     except h11.RemoteProtocolError:
         raise Failed(
             f"{peer} sent an incomplete or invalid HTTP response; check the url and the receiver's log",

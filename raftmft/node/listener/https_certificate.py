@@ -45,7 +45,6 @@ SITE = "site"
 ACME = "acme"
 CLUSTER = "cluster"
 
-ACME_PROBLEM = "the ACME certificate"
 UNREADABLE = (RaftmftError, x509.DuplicateExtension, x509.UnsupportedGeneralNameType, *UNUSABLE)
 
 
@@ -94,6 +93,7 @@ class CertificateSource:
         self._data_dir = data_dir
         self.current: Certificate | None = None
         self.problem = ""
+        self.is_acme_problem = False
         self._loaded: dict[str, tuple[Issued, Certificate]] = {}
         self._acme: Issued | RaftmftError | None = None
         self.template: Template | None = None
@@ -113,13 +113,15 @@ class CertificateSource:
         It reads files, and may run in a thread.
         """
         problem = ""
+        is_acme_problem = False
         if self._settings.https_certificate:
             problem = _attempt("https_certificate or https_key", self._load)
         if self._settings.https_rsa_certificate and self._source == SITE:
             failure = _attempt("https_rsa_certificate or https_rsa_key", self._load_rsa)
             problem = problem or failure
         if self._acme is not None and self._source != SITE:
-            failure = _attempt(ACME_PROBLEM, self._load_acme)
+            failure = _attempt("the ACME certificate", self._load_acme)
+            is_acme_problem = bool(failure and not problem)
             problem = problem or failure
         is_needed = self._source == CLUSTER or (self._source == ACME and self._acme is None)
         if cluster_authority is not None and is_needed:
@@ -132,6 +134,7 @@ class CertificateSource:
                 problem,
             )
         self.problem = problem
+        self.is_acme_problem = is_acme_problem
 
     @property
     def _source(self) -> str:

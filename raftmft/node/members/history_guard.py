@@ -19,7 +19,7 @@ import msgpack
 import trio
 
 from raftmft.cluster.hello import Exchange, PeerRefused
-from raftmft.cluster.links import UNKNOWN_REQUEST, PeerLinks, RequestFailed
+from raftmft.cluster.links import PeerLinks, RequestFailed, UnknownRequest
 from raftmft.core.members.timeline import TIMELINE
 from raftmft.errors import MemberCloned, NotApplied, RaftmftError
 from raftmft.logs.lines import fields
@@ -164,7 +164,7 @@ class HistoryGuard:
         try:
             is_same = await self._links.request(member, GREETED, {"nonce": account.nonce}, timeout_s=self.ask_limit_s)
         except RaftmftError as error:
-            if isinstance(error, RequestFailed) and UNKNOWN_REQUEST in str(error):
+            if isinstance(error, UnknownRequest):
                 return Finding.CLONE  # the linked process runs an earlier release
             is_same_run = member in self._checked and self._record.sightings[member].run == account.runs[-1]
             return Finding.UNDECIDED if member in self._links.connected() and not is_same_run else None
@@ -246,7 +246,7 @@ class HistoryGuard:
                     leader, IS_RUNNING, {"member": member}, timeout_s=2 * self.ask_limit_s
                 )
             except RaftmftError as error:
-                is_running = False if UNKNOWN_REQUEST in str(error) else None
+                is_running = False if isinstance(error, UnknownRequest) else None
         if is_running:
             raise RaftmftError(STILL_RUNNING)
         if is_running is None:

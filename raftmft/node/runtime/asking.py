@@ -7,7 +7,7 @@ from typing import Any
 
 import trio
 
-from raftmft.cluster.links import UNKNOWN_REQUEST, PeerLinks
+from raftmft.cluster.links import PeerLinks, UnknownRequest
 from raftmft.errors import RaftmftError
 from raftmft.node.runtime.tasks import contain
 from raftmft.wire.frames import NONSENSE
@@ -54,9 +54,9 @@ class MemberRequest:
                 if member == self._me
                 else self._links.request(member, self._operation, args, timeout_s=limit_s)
             )
+        except UnknownRequest:
+            return self._needs_upgrade
         except RaftmftError as error:
-            if UNKNOWN_REQUEST in str(error):
-                return self._needs_upgrade
             return str(error).removeprefix(f"{member}: ").replace(f"{member} ", "the member ", 1)
 
     async def ask_all(self, members: Iterable[str], args: dict[str, Any], limit_s: float) -> dict[str, Any]:

@@ -163,7 +163,7 @@ def names_host(url: str) -> bool:
     return not url.startswith("//", 3) and ("." in first or first == "localhost")
 
 
-def server_of(url: str, default_port: int = 22) -> Server:
+def server_of(url: str, default_port: int = 22, scheme: str = "sftp") -> Server:
     """Parses an SFTP location. The path is absolute unless it starts with /~/. Raises ConfigError."""
     if scp := _SCP.fullmatch(url):
         parts = _split(f"sftp://{scp['login']}")
@@ -176,7 +176,7 @@ def server_of(url: str, default_port: int = 22) -> Server:
     if parts.password is not None:
         raise ConfigError("the location must not contain a password; give it with --sftp-password-file")
     if not parts.username:
-        raise ConfigError("the location has no user; give sftp://USER@HOST/PATH")
+        raise ConfigError(f"the location has no user; give {scheme}://USER@HOST/PATH")
     steps = [step for step in path.split("/") if step not in ("", ".")]
     is_absolute = path.startswith("/") and steps[:1] != ["~"]
     path = "/" * is_absolute + "/".join(steps[1:] if steps[:1] == ["~"] else steps)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from urllib.parse import urlsplit
 
 from raftmft.node.api.finding import PROBLEM, WARNING, Finding, judged
-from raftmft.node.listener.https_certificate import ACME, ACME_PROBLEM
+from raftmft.node.listener.https_certificate import ACME
 from raftmft.node.listener.ports import ClientPorts
 from raftmft.server.doctor import host
 
@@ -18,7 +18,7 @@ def examine(ports: ClientPorts) -> list[Finding]:
     if problem:
         advice = (
             "see raftmft https acme show"
-            if problem.startswith(ACME_PROBLEM)
+            if ports.certificates.is_acme_problem
             else "correct the files; the node loads them within 5 seconds"
         )
         findings.append(

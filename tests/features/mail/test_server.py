@@ -179,3 +179,11 @@ async def test_failed_and_delayed_mail_have_their_own_attention_entries(w):
     assert not any(events.by_rule for events in w.machine.backlog.delayed(1, w.now_ms, w.now_ms, ()))
     w.ok(c.ConfigSet(HOSTS_KEY, ""))
     assert HOSTS_KEY in entries()["mail-server"] and HOSTS_KEY in (await try_server(w))["answer"]
+
+
+@WITH_TLS
+async def test_an_untrusted_certificate_names_the_option_of_the_clusters_server(w):
+    await w.set_server(**{**LOGIN, "ca": ""})
+    with pytest.raises(Failed, match=r"check the name, or give its CA with raftmft mail set --ca-file$") as untrusted:
+        await w.mailer.send("link-code", Letter("Your code", []), "bob@example.org")
+    assert untrusted.value.unavailable and "ca=@FILE" not in str(untrusted.value)

@@ -21,7 +21,7 @@ from raftmft.cluster.https_certificates import (
     make_rsa_key,
     period_start,
 )
-from raftmft.errors import ConfigError
+from raftmft.errors import ConfigError, RaftmftError
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.settings import Settings, parse, render
 from raftmft.node.host.tls_files import alternative_names, server_context
@@ -210,3 +210,14 @@ def test_the_public_url_is_an_origin() -> None:
     ):
         with pytest.raises(ValueError):
             https_origin_of(text)
+
+
+@pytest.mark.parametrize(
+    ("site", "advice"), [("", "see raftmft https acme show"), ("missing.pem", "correct the files")]
+)
+def test_the_advice_is_for_the_certificate_whose_problem_is_reported(tmp_path: Path, site: str, advice: str) -> None:
+    source = source_in(tmp_path, https_certificate=site, https_key=site)
+    source._acme = RaftmftError("its key cannot be unsealed")
+    source.refresh(HOSTS, None)
+    (finding,) = examine(SimpleNamespace(certificate=None, certificates=source, certificate_protocol="HTTPS"))
+    assert finding.advice.startswith(advice)

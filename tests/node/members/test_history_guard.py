@@ -99,6 +99,13 @@ async def test_a_clone_with_the_same_memory_is_refused(tmp_path: Path, earlier_r
         assert a.events == [("up", "b")] and not a.guard.problems() and b.record.standing is Standing.INTACT
 
 
+async def test_a_leader_of_an_earlier_release_does_not_keep_a_member_from_rejoining(tmp_path: Path) -> None:
+    async with linked(tmp_path) as (a, b):
+        a.replica.engine.leader = lambda: "b"
+        del b.links._handlers[history_guard.IS_RUNNING]
+        await a.guard.ensure_stopped("c")
+
+
 async def test_a_process_may_replace_its_own_link(tmp_path: Path) -> None:
     async with linked(tmp_path) as (a, b):
         await b.greet(a)

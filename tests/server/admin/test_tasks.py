@@ -3,7 +3,7 @@
 from types import SimpleNamespace
 
 from raftmft.cluster.hello import PeerUnreachable
-from raftmft.cluster.links import RequestFailed, RequestLost
+from raftmft.cluster.links import RequestLost, UnknownRequest
 from raftmft.node.runtime.tasks import TaskRecord
 from raftmft.server.admin.tasks import NEEDS_UPGRADE, TasksApi
 from tests.support.node.fake_links import FakeLinks
@@ -12,7 +12,7 @@ from tests.support.node.fake_links import FakeLinks
 async def test_a_member_without_a_valid_response_is_listed_with_a_problem_instead_of_tasks():
     links = FakeLinks(
         {
-            "b": RequestFailed("b: this member knows no request 'tasks.list'"),
+            "b": UnknownRequest("b: this member knows no request 'tasks.list'"),
             "c": RequestLost("silent"),
             "d": [{"name": "gc"}],
             "e": None,

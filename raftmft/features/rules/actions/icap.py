@@ -17,7 +17,6 @@ from raftmft.features.rules.actions import scan_results
 from raftmft.features.rules.actions.base import Job, Options
 from raftmft.features.rules.actions.scan_results import Body, Head, Outcome, ScanResult
 from raftmft.node.egress import allowed_addresses, http
-from raftmft.node.egress.errors import Failed
 
 PORTS = {"http": 1344, "https": 11344}
 MAX_HEAD_BYTES = 64 << 10
@@ -55,7 +54,7 @@ async def scan(options: Options, job: Job) -> ScanResult:
             nursery.cancel_scope.cancel()
     except ExceptionGroup as group:
         if isinstance(error := group.exceptions[0], ValueError | trio.BrokenResourceError):
-            raise Failed(f"{parts.netloc}: {allowed_addresses.reason(error)}", unavailable=True) from None
+            raise allowed_addresses.failure_of(parts.netloc, error) from None
         raise error from None
     finally:
         plain.socket.close()

@@ -16,6 +16,7 @@ from aiokafka.conn import AIOKafkaConnection
 from aiokafka.protocol.admin import SaslHandShakeRequest
 from aiokafka.protocol.metadata import MetadataRequest
 
+from raftmft.node.egress.errors import Failed
 from raftmft.text.addresses import address_of
 from raftmft.text.display import clipped
 
@@ -35,43 +36,55 @@ class _Connection(AIOKafkaConnection):
         return response
 
 
-async def diagnose(brokers: Sequence[str], client_options: Mapping[str, Any]) -> str:
-    """Returns the error message for the first broker that refuses the login, or "" if the failure has another cause."""
+async def diagnose(brokers: Sequence[str], client_options: Mapping[str, Any]) -> Failed | None:
+    """Returns the error for the first broker that refuses the login, or None if the failure has another cause."""
     for broker in brokers[:MAX_BROKERS]:
         connection = _Connection(*address_of(broker), **client_options)
         try:
             with suppress(Exception):  # the caller reports its original error
                 async with asyncio.timeout(MAX_LOGIN_S):
-                    if problem := await _try_login(connection, client_options):
-                        return f"{broker} {problem}"
+                    if failure := await _try_login(broker, connection, client_options):
+                        return failure
         finally:
             connection.close()
-    return ""
+    return None
 
 
-async def _try_login(connection: _Connection, client_options: Mapping[str, Any]) -> str:
+async def _try_login(broker: str, connection: _Connection, client_options: Mapping[str, Any]) -> Failed | None:
     user = client_options["sasl_plain_username"]
     mechanism = client_options["sasl_mechanism"]
     try:
         await connection.connect()
     except errors.SaslAuthenticationFailed:
-        return f"rejected the {mechanism} authentication of '{clipped(user, 64)}'; check user and password"
+        return Failed(
+            f"{broker} rejected the {mechanism} authentication of '{clipped(user, 64)}'; check user and password",
+            login_refused=True,
+        )
     except errors.UnsupportedSaslMechanismError:
         offered = clipped(", ".join(connection.mechanisms or ["none"]), 160)
-        return f"does not offer the SASL mechanism {mechanism} (it offers {offered}); change mechanism="
+        return Failed(
+            f"{broker} does not offer the SASL mechanism {mechanism} (it offers {offered}); change mechanism=",
+            unavailable=True,
+        )
     except errors.IllegalSaslStateError:
-        return "does not use SASL on this port; check the port, or omit user and password"
+        return Failed(
+            f"{broker} does not use SASL on this port; check the port, or omit user and password", unavailable=True
+        )
     except errors.KafkaConnectionError:
         if connection.mechanisms is None:
             raise
         # Brokers before Kafka 1.0 have no error message for a wrong password.
-        return (
-            f"closed the connection during the {mechanism} authentication of '{clipped(user, 64)}'; "
-            "check user and password"
+        return Failed(
+            f"{broker} closed the connection during the {mechanism} authentication of '{clipped(user, 64)}'; "
+            "check user and password",
+            login_refused=True,
         )
     if not user:
         try:
             await connection.send(MetadataRequest([]))
         except errors.KafkaConnectionError:
-            return "closed the connection and probably requires authentication; give user and password"
-    return ""
+            return Failed(
+                f"{broker} closed the connection and probably requires authentication; give user and password",
+                unavailable=True,
+            )
+    return None

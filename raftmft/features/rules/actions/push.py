@@ -40,7 +40,7 @@ from raftmft.features.rules.actions.base import (
 )
 from raftmft.features.rules.actions.forms import CONNECTION, FILE, FLAG, Form, Input
 from raftmft.node.egress import allowed_addresses, credential_programs, proxies
-from raftmft.node.egress.errors import Failed
+from raftmft.node.egress.errors import Failed, TargetTaken
 from raftmft.node.runtime import children
 from raftmft.outbound.push_link import Fault
 from raftmft.outbound.remote.endpoint import AS2, BUCKETS, DIRECTORY, SFTP, Endpoint
@@ -327,6 +327,8 @@ async def _perform(options: Options, job: Job) -> str:
         if endpoint
         else f"{options['server']}: {reason}"
     )
+    if fault == Fault.CONFLICT:
+        raise TargetTaken(text)
     raise Failed(
         text, final=fault == Fault.FINAL, unavailable=fault == Fault.SERVER, login_refused=fault == Fault.LOGIN
     )

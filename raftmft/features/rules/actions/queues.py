@@ -184,7 +184,7 @@ async def reach(kind: str, options: Options, machine: Machine, settings: Setting
                 try:
                     await trio.SSLStream(stream, context, server_hostname=host).do_handshake()
                 except trio.BrokenResourceError as error:
-                    raise Failed(f"{server}: {allowed_addresses.reason(error)}") from None
+                    raise allowed_addresses.failure_of(server, error, unavailable=False) from None
 
     for server in servers[:-1]:
         with suppress(Failed):
@@ -216,8 +216,8 @@ async def _kafka(options: Options, job: Job) -> str:
         try:
             await producer.start()
         except aiokafka.errors.KafkaConnectionError:
-            if problem := await kafka_login.diagnose(_brokers(options), client_options):
-                raise Failed(problem, unavailable=True, login_refused="authentication of" in problem) from None
+            if failure := await kafka_login.diagnose(_brokers(options), client_options):
+                raise failure from None
             raise
 
     async def publish(session: asyncio_bridge.Session) -> None:

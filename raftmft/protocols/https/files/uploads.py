@@ -11,7 +11,7 @@ from contextlib import contextmanager
 from dataclasses import replace
 
 from raftmft.core.fs.commands import Precondition
-from raftmft.core.outcome import Code
+from raftmft.core.outcome import NO_SUCH_FILE, Code
 from raftmft.files.checksums import Checksum, Hashes, Mismatch
 from raftmft.files.errors import FileError, Reason, Refused
 from raftmft.files.handles import REPLACE
@@ -209,7 +209,7 @@ def _explaining_missing_directory() -> Iterator[None]:
     try:
         yield
     except Refused as refusal:
-        if refusal.code == Code.NOT_FOUND and str(refusal).startswith("no such file or directory"):
+        if refusal.code == Code.NOT_FOUND and str(refusal).startswith(NO_SUCH_FILE):
             raise HttpError(
                 404, "the file's directory does not exist; create it, or add ?parents", "not_found"
             ) from None

@@ -36,7 +36,9 @@ async def test_the_smtp_login_needs_a_trusted_certificate_and_the_correct_passwo
     await post.send(ca=CA_PEM, user="u", password="sesame\n")
     with pytest.raises(Failed, match="535") as refused:
         await post.send(ca=CA_PEM, user="u", password="wrong")
-    with pytest.raises(Failed, match="certificate is not trusted") as untrusted:
+    with pytest.raises(
+        Failed, match=r"certificate is not trusted \([^;]*\); check the name, or give ca=@FILE$"
+    ) as untrusted:
         await post.send()
     assert refused.value.login_refused and untrusted.value.unavailable and not untrusted.value.login_refused
     assert len(post.got) == 1

@@ -16,7 +16,7 @@ from asyncssh import SFTPFailure, SFTPOpUnsupported, SFTPPermissionDenied
 from raftmft.errors import RaftmftError
 from raftmft.features.rules.actions.base import Job
 from raftmft.features.rules.actions.kinds import KINDS
-from raftmft.node.egress.errors import Failed
+from raftmft.node.egress.errors import Failed, TargetTaken
 from raftmft.node.host.settings import Settings
 from tests.support.rules.action_world import NAMES, checked, do, job
 from tests.support.rules.push_target import HOST, LOGIN, SECOND, USER, remote
@@ -114,7 +114,7 @@ async def test_repeated_attempts_deliver_exactly_one_complete_file(partner: dict
 
 async def test_another_file_is_replaced_only_if_asked(partner: dict[str, str], tmp_path: Path) -> None:
     (file := tmp_path / "a.csv").write_text("CONTENT")
-    with pytest.raises(Failed, match="different content.*overwrite=yes"):
+    with pytest.raises(TargetTaken, match="different content.*overwrite=yes"):
         await do("push", job(), **partner)
     await do("push", job(data=b""), **partner, overwrite="yes")
     assert file.read_text() == ""

@@ -17,6 +17,7 @@ async def error_of(kind: str, **options: str) -> str:
     with pytest.raises(Failed) as failure:
         await do(kind, job(), **options)
     assert not failure.value.final and "hunter2" not in str(failure.value)
+    assert failure.value.login_refused == ("authentication of" in str(failure.value))
     return str(failure.value)
 
 
