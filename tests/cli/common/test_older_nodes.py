@@ -30,7 +30,7 @@ def error_of(command: str, text: str, monkeypatch: pytest.MonkeyPatch) -> str:
         ("expiring", "cannot list what expires", False),
         ("ftp client-cert list", "cannot accept single certificates", False),
         ("member failures list", "does not record local failures", False),
-        ("user restore ann --as-of 2026-01-01", "cannot restore from a backup", True),
+        ("user restore ann --from nas", "cannot restore from a backup", True),
         ("file restore /ann --as-of 2026-01-01", "cannot restore to a point in time", True),
         ("file import . /ann", "import files", True),
         ("user remove ann --dry-run", "run it on an upgraded node", True),

@@ -2,14 +2,17 @@
 
 from dataclasses import replace
 from types import SimpleNamespace
+from unittest.mock import AsyncMock, MagicMock
 
 import pytest
 import trio
 
 from raftmft.core import commands as c
+from raftmft.core.rules.detached import ORIGINAL_TIME
 from raftmft.features.rules import corrections
 from raftmft.features.rules.actions.push import KIND
-from raftmft.node.egress.errors import Failed
+from raftmft.features.rules.attempt import Attempt
+from raftmft.node.egress.errors import Failed, TargetTaken
 from raftmft.outbound.remote.endpoint import SFTP, Endpoint
 from tests.support.core.rules_world import Ruled
 from tests.support.rules.action_world import checked, job
@@ -106,3 +109,15 @@ async def test_a_push_of_another_file_waits_until_the_first_is_collected(r, push
     each_partner.remove("a.csv")
     await push(each_partner, 3)
     assert each_partner.files() == {"a.csv": b"3"}
+
+
+@pytest.mark.parametrize("kind", [Failed, TargetTaken])
+@pytest.mark.parametrize("facts", [{}, {ORIGINAL_TIME: 1}], ids=["new", "resent"])
+async def test_only_a_resend_gives_up_at_once_if_its_target_is_taken(kind, facts):
+    attempt = MagicMock(_name="unzip", _is_skipped=False, _may_lack_input=False, _input=AsyncMock())
+    attempt._event.facts = facts
+    attempt._usable = AsyncMock(return_value=attempt._event)
+    attempt._perform = AsyncMock(side_effect=kind("it has failed"))
+    with pytest.raises(kind) as failure:
+        await Attempt.run(attempt)
+    assert failure.value.final == (kind is TargetTaken and bool(facts))

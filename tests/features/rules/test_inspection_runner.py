@@ -3,11 +3,13 @@
 from types import SimpleNamespace
 from unittest.mock import AsyncMock, MagicMock
 
+import pytest
 import trio
 
 from raftmft.core.command import Verdict
 from raftmft.core.inspection.scope import Case
 from raftmft.core.manifest import EMPTY
+from raftmft.errors import TemporaryOutage
 from raftmft.features.rules.inspection import InspectionRunner
 
 
@@ -44,3 +46,10 @@ async def test_the_caveat_of_an_inspector_is_part_of_the_verdict_and_is_logged(m
     verdict = await runner.judge(Case(rules, {"file": "/ann/a"}, EMPTY))
     assert verdict == Verdict((1, 2), reason="header: it read little")
     assert caplog.messages == ["rule header accepted /ann/a, but it read little"]
+
+
+async def test_too_many_waiting_clients_are_a_temporary_outage(monkeypatch):
+    monkeypatch.setattr("raftmft.features.rules.inspection.MAX_WAITING", 0)
+    runner = InspectionRunner("a", MagicMock(), None, None, None, None, lambda: ["a"])
+    with pytest.raises(TemporaryOutage, match="waiting for inspection"):
+        await runner.verdict(Case([MagicMock()], {}, EMPTY))

@@ -10,12 +10,13 @@ from typing import Any
 from unittest.mock import AsyncMock
 
 import pytest
+import trio
 from blake3 import blake3
 
 from raftmft.cluster.replicator import NoSpaceLeft, NotEnoughHolders
 from raftmft.core.manifest import CHUNK_SIZE, MAX_STORED
 from raftmft.core.members.placement import StorageMember
-from raftmft.errors import RaftmftError
+from raftmft.errors import RaftmftError, TemporaryOutage
 from raftmft.node.chunks.chunks import Chunks
 from raftmft.node.chunks.inuse import InUse
 from raftmft.node.chunks.outgoing import OutgoingCopies
@@ -124,3 +125,10 @@ def test_the_only_member_checks_the_location_and_answers_without_a_task(tmp_path
     assert member.store.find(bytes(32)) is None
     with pytest.raises(RaftmftError, match="is not the chunk"):
         member.chunks.check_all_held(1)
+
+
+async def test_a_fetch_that_takes_too_long_is_a_temporary_outage(tmp_path: Path, autojump_clock: object) -> None:
+    member = Member(tmp_path, "abc")
+    member.fetch = lambda _: trio.sleep_forever()
+    with pytest.raises(TemporaryOutage, match="could not be fetched"):
+        await member.chunks.fetch(WORKER, SimpleNamespace(id=member.id))
