@@ -286,7 +286,7 @@ class BaseEngine(SyncObj):
         """Runs elections, heartbeats and new commands."""
         now = patches.monotonic()
         if now - self._last_tick > self.timing.election_min_s / 2:
-            # This process was paused, so the leader's silence does not show that it has failed.
+            # No tick has run for a while (a pause or a slow sync), so the leader's silence may not be a failure.
             self._postpone_election()
         self._last_tick = now
         if self.member not in self.configuration.voters:

@@ -71,9 +71,8 @@ class LeaseGrants:
         holders = list(engine.progress)
         configurations = engine.journal.configurations
         if configurations and configurations[-1][0] > engine.commit_index():
-            holders.append(
-                UNREACHABLE_HOLDER
-            )  # a member that is being removed keeps its lease until the removal is committed
+            # A member that is being removed keeps its lease until the removal is committed.
+            holders.append(UNREACHABLE_HOLDER)
         engine.holders.update(dict.fromkeys(holders, self._lease.clock() + engine.timing.lease_s * CLOCK_MARGIN))
 
     def _may_have_leases(self) -> bool:
