@@ -37,7 +37,7 @@ from raftmft.cluster import certificates
 from raftmft.cluster.bulk import BulkPool
 from raftmft.cluster.bulk_server import BulkServer
 from raftmft.cluster.certificates import CertificateFiles
-from raftmft.cluster.hello import _suit
+from raftmft.cluster.hello import _tune_for_channel
 from raftmft.cluster.tls import TlsStream
 from raftmft.wire import peer
 
@@ -182,7 +182,7 @@ async def secured(sock: socket.socket, files: CertificateFiles, *, is_server: bo
     context = (certificates.server_context if is_server else certificates.client_context)(files)
     stream = TlsStream(sock, context, server_side=is_server)
     await stream.handshake(10)
-    _suit(stream, peer.BULK)
+    _tune_for_channel(stream, peer.BULK)
     return stream
 
 

@@ -20,7 +20,7 @@ from raftmft.core.commands import Envelope
 from raftmft.core.manifest import Manifest
 from raftmft.core.outcome import Code, Outcome
 from raftmft.errors import RaftmftError
-from raftmft.node.chunks.chunks import _id, _location
+from raftmft.node.chunks.chunks import _valid_id, _valid_location
 from raftmft.node.chunks.inuse import InUse
 from raftmft.node.runtime.errors import value_of
 from raftmft.node.runtime.login_queue import LoginQueue
@@ -233,27 +233,27 @@ class Node:
 
     @handles
     async def put(self, worker: Any, request: chunks.PutChunk) -> None:
-        assert _id(request.id) and _location(request)
+        assert _valid_id(request.id) and _valid_location(request)
 
     @handles
     async def offer(self, worker: Any, request: chunks.OfferChunk) -> bool:
-        return not _id(request.id)
+        return not _valid_id(request.id)
 
     @handles
     async def pass_on(self, worker: Any, request: chunks.PassChunk) -> None:
-        _id(request.id)
+        _valid_id(request.id)
 
     @handles
     async def locate_request(self, worker: Any, request: chunks.LocateChunks) -> list[chunks.Place | None]:
-        return self.locate([_id(i) for i in request.ids])
+        return self.locate([_valid_id(i) for i in request.ids])
 
     @handles
     async def fetch(self, worker: Any, request: chunks.FetchChunk) -> chunks.Place | bytes:
-        return _id(request.id)
+        return _valid_id(request.id)
 
     @handles
     async def bad(self, worker: Any, request: chunks.BadChunk) -> None:
-        _id(request.id)
+        _valid_id(request.id)
 
 
 @cache
