@@ -53,7 +53,7 @@ class OverwriteValue(TypedDict, total=False):
 
 
 class BeginValue(ContentValue, RevokedValue, OverwriteValue):
-    """An upload that has begun. It continues from the content of the base version or the partial upload, if any."""
+    """An upload that has begun. Its content is that of the base version or the partial upload, unless it truncates."""
 
     upload: int
     file: int
@@ -63,6 +63,7 @@ class BeginValue(ContentValue, RevokedValue, OverwriteValue):
     """Whether it resumes a partial upload."""
     digest: str
     placement: int
+    """The placement epoch."""
     mode: int
     mtime: NotRequired[int | None]
     """Only for an existing file, and None after truncation."""
@@ -127,6 +128,7 @@ class ResumableValue(RevokedValue):
     """The Raft index of the checkpoint."""
     placement: NotRequired[int]
     most: NotRequired[int]
+    """The largest size in bytes, or 0 without a limit."""
 
 
 class ReserveValue(RevokedValue):

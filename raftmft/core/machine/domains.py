@@ -311,7 +311,7 @@ class Domains:
             Layer(actions.senders.wrap, [c.BeginUpload, c.Checkpoint, *publishes, c.SetStat, c.Remove, *renames]),
             Layer(rules.move_budget.wrap, renames),
             Layer(identity.subdirectories.wrap, [*logins, *new_names]),
-            Layer(self.inline_uploads.publish_through, []),  # inline and staged uploads skip the later layers
+            Layer(self.inline_uploads.publish_through, []),  # their inner Publish skips the later layers
             Layer(rules.with_blocks, [c.RegisterUpload, c.PublishStaged]),
             Layer(self.share_links.identities.wrap, [c.VisitorLogin]),
             Layer(self.share_links.visitors.wrap, [c.BeginUpload, *publishes]),

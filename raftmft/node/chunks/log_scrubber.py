@@ -41,7 +41,7 @@ REST_S = 0.001
 """The reading thread pauses, because it competes with the event loop for the interpreter."""
 _POLL_S = 0.05
 _MAX_POLLS = 200
-"""How often a repair checks whether the journal has replaced its damaged segments."""
+"""The most times that a repair checks whether the journal has replaced its damaged segments."""
 
 
 class LogScrubber:
@@ -73,7 +73,7 @@ class LogScrubber:
         self._reported: set[Segment] = set()
         """The damaged segments that have been logged, but not yet counted as repaired."""
         self._anchored: int | None = None
-        """The index of the checkpoint for which the anchor is up to date."""
+        """The index of the checkpoint for which no further attempt to write the anchor is needed."""
 
         # The bytes read, and the damaged and the repaired segments, since the node started.
         self.read_bytes = 0

@@ -95,8 +95,8 @@ class UnreferencedCounter:
         if not len(self._storage) or (only_former and not former):
             return found
         stored = len(self._storage)
-        referenced, _ = self._machine.namespace.all_chunk_totals()
-        expected = max(stored, referenced)
+        files, _ = self._machine.namespace.all_chunk_totals()
+        expected = max(stored, files)
         tables = [Marks(expected, turn) for turn in range(TABLES)]
         for index_id in await trio.to_thread.run_sync(self._mark_contents, tables):
             try:
