@@ -72,6 +72,7 @@ _OUTCOMES = {
 }
 """The audit outcomes of reads that do not complete a download. Any other ending is recorded as "failed"."""
 _OPENED_AT = ", opened at "
+"""It is part of the stored format, and cannot be reworded."""
 _Row = tuple[Any, ...]
 """The _COLUMNS of an open."""
 

@@ -17,6 +17,7 @@ from raftmft.core.gateways.registry import Gateway
 
 # The reasons in the audit log.
 NOT_REUSED = "data connection without session reuse"
+"""It is part of the stored format, and cannot be reworded."""
 NO_LONGER_REUSED = "data connection stopped session reuse"
 
 # The waivers that depend on the cluster's state.

@@ -47,7 +47,9 @@ from raftmft.text.display import clipped
 
 TOO_LARGE = "the file or its unpacked content exceeds a limit of the scanner"
 ENCRYPTED = "the file is encrypted, so the scanner cannot read it"
-"""The reason of an inconclusive verdict begins with TOO_LARGE or ENCRYPTED if every attempt would end the same way."""
+"""The reason of an inconclusive verdict begins with TOO_LARGE or ENCRYPTED if every attempt would end the same way.
+Both are part of the replicated format, and cannot be reworded.
+"""
 
 
 def uninspected() -> Refuse:

@@ -69,7 +69,10 @@ def _directory(event: Event) -> str:
 
 
 def withheld_text(data: int) -> str:
-    """Returns the part of a marker's error that names the event of its failed data."""
+    """Returns the part of a marker's error that names the event of its failed data.
+
+    It is part of the stored format, and cannot be reworded.
+    """
     return f"may be the marker of event {data}, which has failed"
 
 

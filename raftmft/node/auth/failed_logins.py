@@ -43,7 +43,9 @@ UNCHECKED_CODE = frozenset({NO_SECOND_FACTOR, MALFORMED_CODE, NO_TRIES_LEFT})
 """These count as failures, because otherwise the delays would reveal that the password was correct."""
 WRONG_RECOVERY_CODE = "wrong or used recovery code"
 WRONG_SECRET = "unknown credential: "
-"""The prefix of the reason for a guessed API key or other token."""
+"""The prefix of the reason for a guessed API key or other token. It is part of the stored format, and cannot be
+reworded.
+"""
 WRONG = frozenset(
     {
         UNKNOWN_USER,
@@ -60,7 +62,9 @@ WRONG = frozenset(
 )
 """The refusals that count as failed logins. A client that authenticates and then hits a limit is not counted."""
 BY_DIRECTORY = "directory: "
-"""The prefix of the reasons for which an LDAP directory refuses a user regardless of credentials. These count too."""
+"""The prefix of the reasons for which an LDAP directory refuses a user regardless of credentials. These count too. It
+is part of the stored format, and cannot be reworded.
+"""
 REPORT_DELAY_S = 0.1
 MAX_UNREPORTED = 1000
 MAX_REPEAT_DELAY_MS = 1000
