@@ -41,8 +41,8 @@ def reuse(results: Path) -> None:
 
 
 class _RememberingScrypt:
-    def __init__(self, *parameters: bytes | int) -> None:
-        self._parameters = parameters
+    def __init__(self, salt: bytes, length: int, n: int, r: int, p: int) -> None:
+        self._parameters = (salt, length, n, r, p)
 
     def derive(self, passphrase: bytes) -> bytes:
         name = hashlib.sha256(repr((self._parameters, passphrase)).encode()).hexdigest()
