@@ -30,7 +30,6 @@ ALLOWED = {
     "drill/traffic.py": "the errors of OpenSSH's client",
     "node/auth/directory/refusals.py": "Active Directory's errors",
     "outbound/remote/ftps_control.py": "OpenSSL's alerts",
-    "features/rules/steps.py": "the name of an option in our own error, only to choose the field that shows it",
 }
 """The modules that may match a text, and what they match."""
 COPIES_IN_SCRIPTS = [

@@ -19,7 +19,6 @@ from raftmft.features.rules.specs import HIDDEN, Spec, Wanted, lacks_secrets
 from raftmft.text.display import clipped
 
 SHAPE = {"kind": str, "options": None, "secrets": [str], "stored": int, "lacks_secrets": bool}
-_LEADING_WORD = re.compile(r"(?:\w+: )?(?:the |give )?(\w+)")
 
 
 def shown(spec: Spec) -> dict[str, list[dict[str, Any]]]:
@@ -73,19 +72,11 @@ def wanted(step: Mapping[str, Any], stored_actions: Sequence[Spec]) -> Wanted:
 
 
 def option_at_fault(name: str, error: ValueError) -> str:
-    """Returns the option of a kind of action that an error is about, or "" if that is not clear.
-
-    The messages of the actions begin with their option, or name it as `option=`.
-    """
+    """Returns the option that an error names, or the only option of the kind of action, or "" if neither applies."""
     if isinstance(error, Invalid) and error.field:
         return error.field
-    if name not in KINDS:
-        return ""
-    own = KINDS[name].options
-    text = str(error)
-    leading = _LEADING_WORD.match(text)
-    words = [*(leading.groups() if leading else ()), *re.findall(r"(\w+)=", text), *re.findall(r"from (\w+)$", text)]
-    return next((word for word in words if word in (*own, "file", "timeout")), next(iter(own)) if len(own) == 1 else "")
+    own = list(KINDS[name].options) if name in KINDS else []
+    return own[0] if len(own) == 1 else ""
 
 
 def command_line(action: Action) -> str:

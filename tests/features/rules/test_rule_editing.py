@@ -11,8 +11,9 @@ from raftmft.core.rules.triggers import TRIGGERS
 from raftmft.features.rules import schema, specs
 from raftmft.features.rules.actions import forms
 from raftmft.features.rules.actions.base import PLACEHOLDERS
+from raftmft.features.rules.actions.push import NO_PIN
 from raftmft.features.rules.api import RulesApi
-from raftmft.features.rules.model import KINDS
+from raftmft.features.rules.model import KINDS, Action
 from raftmft.node.keys.vault import Vault
 from tests.support.node.api_world import MEMBERS, Client, World
 from tests.support.rules.action_samples import LINES
@@ -173,6 +174,30 @@ def mail(**options):
 async def test_each_error_of_a_draft_names_its_cause(w, draft, causes):
     body = {"name": "r", "new": True, "on": ["upload"], "steps": [{"kind": "delete"}], **draft}
     assert [(one["step"], one["field"]) for one in (await w.api.do("POST", CHECK, body))["errors"]] == causes
+
+
+@pytest.mark.parametrize(
+    ("line", "faults"),
+    [
+        ("webhook url=https://h/", "headers=A:{{nmae}} type=x template=x proxy=socks5://h:1"),
+        ("http url=https://h/", "url=x headers=x ca=x"),
+        ("icap url=icap://h/s", "url=x ca=x"),
+        ("report server=s from=a@b to=c@d partner=p", "tls=x server=/ ca=x partner={{user}} period=x zone=x"),
+        (f"push server=s user=u host_key={NO_PIN} password=p", "server=/ temporary=x to=.. host_key=x key=x"),
+        ("amqp server=s user=u password=p exchange=e", "server=/ tls=x ca=x exchange=! exchange="),
+        ("kafka server=s topic=t", "server=s,/ user=u topic=! mechanism=x"),
+        ("move to=a/ exists=fail", "to=.. exists=x overwrite=yes"),
+        ("unzip", "limit=x limit=0 entries=0 encoding=x"),
+        ("decrypt key=x", "mdc=x key=x"),
+        ("convert from_record=80", "from=x charset=x from_record=x newline=x newline=nl record=5"),
+    ],
+)
+async def test_an_error_of_an_action_names_its_option(w, line, faults):
+    kind, given = Action.parse(line)
+    wrong = [fault.split("=") for fault in faults.split()]
+    steps = [{"kind": kind, "options": {**given, option: value}} for option, value in wrong]
+    checked = await w.api.do("POST", CHECK, {"name": "r", "new": True, "on": ["upload"], "steps": steps})
+    assert [one["field"] for one in checked["errors"]] == [option for option, _ in wrong]
 
 
 async def test_a_check_commits_nothing_and_gives_the_next_run_and_a_command_without_secrets(w):

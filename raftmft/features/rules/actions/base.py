@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import re
 import shlex
-from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Mapping
-from contextlib import aclosing
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterator, Mapping
+from contextlib import aclosing, contextmanager
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -75,6 +75,17 @@ class Invalid(ValueError):
         super().__init__(text)
         self.field = field
         self.step = step
+
+
+@contextmanager
+def about(option: str) -> Iterator[None]:
+    """Attributes a ValueError of the block to an option, unless the error already names its cause."""
+    try:
+        yield
+    except Invalid:
+        raise
+    except ValueError as error:
+        raise Invalid(str(error), option) from None
 
 
 async def _discard_progress(_text: str) -> None:
@@ -148,7 +159,7 @@ class Kind:
 
     - `options` maps each option to its default, or to None if it is required. Every kind also has the option `timeout`,
       after which `perform` is cancelled.
-    - `check` validates the options when a rule is set, and raises a one-line ValueError.
+    - `check` validates the options when a rule is set, and raises a one-line `Invalid` that names the option.
     - `describe` returns what the action would do, without doing it.
     - `perform` does it, and returns the receiver's answer as one line, such as "HTTP 200 OK".
     - `destination` returns the words that follow the action's name in the audit log, such as "to example.com". Viewers
@@ -230,4 +241,4 @@ def is_yes(options: Options, name: str) -> bool:
     try:
         return flag_of(options[name])
     except ValueError:
-        raise ValueError(f"{name} must be yes or no") from None
+        raise Invalid(f"{name} must be yes or no", name) from None

@@ -10,7 +10,7 @@ from urllib.parse import quote_plus
 
 from raftmft.core.rules.file_lists import BATCH_FACTS, SENDERS, has_other_senders
 from raftmft.core.rules.store import FAILURE_FACTS
-from raftmft.features.rules.actions.base import PLACEHOLDERS, Facts, Options, check_template, fill
+from raftmft.features.rules.actions.base import PLACEHOLDERS, Facts, Invalid, Options, check_template, fill
 from raftmft.features.rules.actions.formats.dates import SAMPLE_TIME
 from raftmft.features.rules.actions.forms import LINES, Input
 from raftmft.text.display import one_line
@@ -69,8 +69,9 @@ _QUOTES: dict[str, Callable[[str], str]] = {
 def _quote_for(media_type: str) -> Callable[[str], str]:
     match = re.fullmatch(r"[a-z]+/(?:[a-z0-9.-]+\+)?([a-z-]+)(?:; ?charset=utf-8)?", media_type.lower())
     if not match or match[1] not in _QUOTES:
-        raise ValueError(
-            "type must be application/json, application/xml, application/x-www-form-urlencoded, text/csv or text/plain"
+        raise Invalid(
+            "type must be application/json, application/xml, application/x-www-form-urlencoded, text/csv or text/plain",
+            "type",
         )
     return _QUOTES[match[1]]
 
@@ -82,11 +83,11 @@ def check(options: Options) -> None:
         try:
             json.loads(body(options, _SAMPLE))
         except (ValueError, RecursionError):
-            raise ValueError(
-                'template is not JSON; put text in quotes, like {"file": "{{name}}"}, or set another type='
+            raise Invalid(
+                'template is not JSON; put text in quotes, like {"file": "{{name}}"}, or set another type=', "template"
             ) from None
     elif not options["template"]:
-        raise ValueError("this type needs template=")
+        raise Invalid("this type needs template=", "template")
 
 
 def body(options: Options, facts: Facts) -> bytes:

@@ -14,10 +14,10 @@ from dataclasses import replace
 from raftmft.features.rules.actions.base import (
     PLACEHOLDERS,
     Facts,
-    Invalid,
     Job,
     Kind,
     Options,
+    about,
     check_template,
     fill,
     split_words,
@@ -67,10 +67,8 @@ def arguments(line: str, facts: Facts) -> list[str]:
 
 
 def _check(options: Options) -> None:
-    try:
+    with about("run"):
         words_of(options["run"])
-    except ValueError as error:
-        raise Invalid(str(error), "run") from None
     check_result(options)
 
 

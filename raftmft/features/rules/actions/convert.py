@@ -18,25 +18,28 @@ def _converter(options: Options) -> TextConverter:
     """Raises ValueError if the options are invalid."""
     for option in ("from", "charset"):
         if options[option] and not charset_of(options[option]):
-            raise ValueError(
+            raise Invalid(
                 f"{option} must be a character set like utf-8, utf-16le, iso-8859-1 or windows-1252, or "
-                "an EBCDIC code page like ibm037, ibm1047 or ibm1141"
+                "an EBCDIC code page like ibm037, ibm1047 or ibm1141",
+                option,
             )
     for option in ("from_record", "record"):
         if options[option] and not (options[option].isdecimal() and 0 < int(options[option]) <= MAX_RECORD_CHARS):
-            raise ValueError(f"{option} must be a number of characters from 1 to {MAX_RECORD_CHARS}")
+            raise Invalid(f"{option} must be a number of characters from 1 to {MAX_RECORD_CHARS}", option)
     if (newline := NEWLINES.get(options["newline"].lower())) is None:
-        raise ValueError(f"newline must be one of {', '.join(NEWLINES)}")
+        raise Invalid(f"newline must be one of {', '.join(NEWLINES)}", "newline")
     source = charset_of(options["from"])
     target = charset_of(options["charset"])
     source_record = int(options["from_record"] or 0)
     target_record = int(options["record"] or 0)
     if newline == NL and not (target and target.is_ebcdic):
-        raise ValueError("newline=nl exists only in EBCDIC; use lf, or set charset= to a code page like ibm1047")
+        raise Invalid(
+            "newline=nl exists only in EBCDIC; use lf, or set charset= to a code page like ibm1047", "newline"
+        )
     if target_record and newline:
-        raise ValueError("record= writes no line ends; omit it or newline=")
+        raise Invalid("record= writes no line ends; omit it or newline=", "record")
     if 0 < target_record < source_record:
-        raise ValueError("record must not be less than from_record")
+        raise Invalid("record must not be less than from_record", "record")
     if not (source or target or newline or source_record or target_record):
         raise Invalid("nothing would change; set from=, charset= or newline=", "charset")
     return TextConverter(source, target, newline, source_record, target_record)

@@ -13,6 +13,7 @@ from raftmft.core.rules.actions.targets import EXISTS, FAIL, NUMBER, OVERWRITE, 
 from raftmft.core.rules.file_lists import BASE, SUBDIRECTORY
 from raftmft.features.rules.actions.base import (
     Facts,
+    Invalid,
     Job,
     Kind,
     Options,
@@ -74,9 +75,9 @@ def exists_of(options: Options) -> str:
     overwrites = is_yes(options, "overwrite")
     exists = options["exists"].lower()
     if exists and exists not in EXISTS:
-        raise ValueError(f"exists must be one of {', '.join(EXISTS)}")
+        raise Invalid(f"exists must be one of {', '.join(EXISTS)}", "exists")
     if overwrites and exists not in ("", OVERWRITE):
-        raise ValueError(f"overwrite=yes contradicts exists={exists}; give only one of them")
+        raise Invalid(f"overwrite=yes contradicts exists={exists}; give only one of them", "overwrite")
     return OVERWRITE if overwrites else exists or WAIT
 
 
@@ -85,8 +86,8 @@ def check_target(options: Options) -> None:
     exists_of(options)
     to = options["to"]
     if {".", ".."} & set(to.split("/")) or (to.startswith("/") and to.count("/") < 2 and "{{path}}" not in to):
-        raise ValueError(
-            "to must be /:FOLDER/path, /USER/path, or a path relative to the file's directory, without . or .."
+        raise Invalid(
+            "to must be /:FOLDER/path, /USER/path, or a path relative to the file's directory, without . or ..", "to"
         )
 
 

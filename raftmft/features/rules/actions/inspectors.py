@@ -8,15 +8,16 @@ inconclusive  it raises Failed       the file is neither published nor deleted
 from __future__ import annotations
 
 import re
+from collections.abc import Callable
 from contextlib import aclosing, suppress
 from dataclasses import replace
-from urllib.parse import urlsplit
+from urllib.parse import SplitResult, urlsplit
 
 import trio
 
 from raftmft.core.inspection.verdicts import TOO_LARGE
 from raftmft.features.rules.actions import command, icap, scan_results, webhook
-from raftmft.features.rules.actions.base import Facts, Job, Kind, Options
+from raftmft.features.rules.actions.base import Facts, Invalid, Job, Kind, Options, about
 from raftmft.features.rules.actions.forms import CA, Form, Input
 from raftmft.features.rules.actions.scan_results import Outcome
 from raftmft.node.egress import allowed_addresses, http
@@ -69,12 +70,20 @@ async def _calls_clamav(line: str) -> bool:
     return bool(_CLAMAV_PROGRAM.search(line.encode()) or (script.startswith(b"#!") and _CLAMAV_PROGRAM.search(script)))
 
 
+def _check_url_and_ca(options: Options, check_url: Callable[[str], SplitResult]) -> None:
+    with about("url"):
+        url = check_url(options["url"])
+    with about("ca"):
+        allowed_addresses.check_ca(options["ca"], url.scheme == "https")
+
+
 def _check_http(options: Options) -> None:
-    allowed_addresses.check_ca(options["ca"], http.check_url(options["url"]).scheme == "https")
+    _check_url_and_ca(options, http.check_url)
     webhook.headers_of(options["headers"])
     if "{{" in options["url"] + options["headers"]:
-        raise ValueError(
-            "url and headers cannot contain placeholders; the headers Raftmft-Name and Raftmft-User identify the file"
+        raise Invalid(
+            "url and headers cannot contain placeholders; the headers Raftmft-Name and Raftmft-User identify the file",
+            "url",
         )
 
 
@@ -95,7 +104,7 @@ async def _http(options: Options, job: Job) -> None:
 
 
 def _check_icap(options: Options) -> None:
-    allowed_addresses.check_ca(options["ca"], icap.check_url(options["url"]).scheme == "https")
+    _check_url_and_ca(options, icap.check_url)
 
 
 async def _icap(options: Options, job: Job) -> str | None:

@@ -15,7 +15,7 @@ from raftmft.features.mail import render, smtp
 from raftmft.features.mail.mailer import site_of
 from raftmft.features.mail.recipients import Recipients
 from raftmft.features.rules.actions import notification
-from raftmft.features.rules.actions.base import Facts, Invalid, Job, Kind, Options, check_template, fill
+from raftmft.features.rules.actions.base import Facts, Invalid, Job, Kind, Options, about, check_template, fill
 from raftmft.features.rules.actions.forms import CA, CHOICE, LINES, Form, Input
 from raftmft.node.egress import allowed_addresses
 from raftmft.node.egress.errors import Failed
@@ -50,22 +50,25 @@ def _subject(options: Options, facts: Facts) -> str:
 
 def _check(options: Options) -> None:
     if options["tls"] not in PORTS:
-        raise ValueError("tls must be starttls (port 587), implicit (port 465) or no")
+        raise Invalid("tls must be starttls (port 587), implicit (port 465) or no", "tls")
     if options["server"]:
-        allowed_addresses.server_of(options["server"], PORTS[options["tls"]])
+        with about("server"):
+            allowed_addresses.server_of(options["server"], PORTS[options["tls"]])
     elif surplus := [name for name, default in _OWN_SERVER.items() if options[name] != default]:
         raise Invalid(f"{surplus[0]} needs server=; omit it to use the cluster's mail server", surplus[0])
-    allowed_addresses.check_ca(options["ca"], options["tls"] != "no")
+    with about("ca"):
+        allowed_addresses.check_ca(options["ca"], options["tls"] != "no")
     to = _recipients(options)
     if (options["server"] or options["from"]) and not _address(options["from"]):
-        raise ValueError("from must be a bare address like files@example.org, without placeholders")
+        raise Invalid("from must be a bare address like files@example.org, without placeholders", "from")
     if not 1 <= len(to) <= MAX_RECIPIENTS or not all(to):
-        raise ValueError(
+        raise Invalid(
             f"to must be 1 to {MAX_RECIPIENTS} bare addresses like ops@example.org, separated by commas "
-            "and without placeholders"
+            "and without placeholders",
+            "to",
         )
     if bool(options["user"]) != bool(options["password"]) or (options["user"] and options["tls"] == "no"):
-        raise ValueError("give user and password together, and only with TLS")
+        raise Invalid("give user and password together, and only with TLS", "user")
     check_template(options["subject"])
     check_template(options["body"])
 

@@ -20,7 +20,7 @@ import trio
 
 from raftmft.core.names import bytes_of
 from raftmft.features.rules.actions import gpg_status, pgp_packets
-from raftmft.features.rules.actions.base import Facts, Job, Kind, Options, is_yes
+from raftmft.features.rules.actions.base import Facts, Invalid, Job, Kind, Options, is_yes
 from raftmft.features.rules.actions.files import destination, probe_target, target_of
 from raftmft.features.rules.actions.forms import FILE, FLAG, Form, Input
 from raftmft.features.rules.actions.gpg import Gpg, temporary_gpg
@@ -47,9 +47,10 @@ def _check(key_kind: str, signer_kind: str, switch: str, options: Options) -> No
     is_yes(options, switch)
     for option, kind in (("key", key_kind), ("signer", signer_kind)):
         if options[option] and f"-----BEGIN PGP {kind} KEY BLOCK-----" not in options[option]:
-            raise ValueError(
+            raise Invalid(
                 f"{option} must be a {kind.lower()} key: give {option}=@FILE, made by gpg --armor "
-                f"--export{'-secret-keys' * (kind == 'PRIVATE')}"
+                f"--export{'-secret-keys' * (kind == 'PRIVATE')}",
+                option,
             )
 
 

@@ -8,7 +8,7 @@ from dataclasses import replace
 
 import trio
 
-from raftmft.features.rules.actions.base import Invalid, Job, Options
+from raftmft.features.rules.actions.base import Invalid, Job, Options, about
 from raftmft.features.rules.actions.files import TARGET_INPUTS, TARGET_OPTIONS, check_target, target_of
 from raftmft.features.rules.actions.forms import Input
 from raftmft.node.egress.errors import Failed
@@ -34,8 +34,9 @@ def check_result(options: Options) -> None:
     if "/" in options.get("name", ""):
         raise Invalid("name must not contain a slash; use to= for a path", "name")
     check_target(options)
-    if not size_of(options["limit"]):
-        raise ValueError("limit must be the maximum size of the result, like 10GiB")
+    with about("limit"):
+        if not size_of(options["limit"]):
+            raise ValueError("limit must be the maximum size of the result, like 10GiB")
 
 
 @asynccontextmanager

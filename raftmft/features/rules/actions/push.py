@@ -29,10 +29,12 @@ from raftmft.features.connections.probe import probe, safe_text
 from raftmft.features.rules.actions import push_pool
 from raftmft.features.rules.actions.base import (
     Facts,
+    Invalid,
     Job,
     Kind,
     Options,
     UnknownHostKey,
+    about,
     check_template,
     fill,
     is_yes,
@@ -78,24 +80,27 @@ def remote_path(template: str, facts: Facts) -> bytes:
 
 def _check(options: Options) -> None:
     if not options["connection"]:
-        allowed_addresses.server_of(options["server"], 22)
+        with about("server"):
+            allowed_addresses.server_of(options["server"], 22)
     for name in ("overwrite", "temporary", "ssh_rsa"):
         is_yes(options, name)
     check_template(to := options["to"])
     if not to or "\\" in to or {".", ".."} & set(to.split("/")):
-        raise ValueError(
-            "to must be a path on the server, like in/ or /in/{{date}}/{{name}}, without . or .. or backslashes"
+        raise Invalid(
+            "to must be a path on the server, like in/ or /in/{{date}}/{{name}}, without . or .. or backslashes", "to"
         )
     if options["connection"]:
         return
     if not pins_in(options["host_key"]):
-        raise ValueError(
-            "host_key must be the server's public key, as ssh-keyscan prints it, or its SHA256: fingerprint"
+        raise Invalid(
+            "host_key must be the server's public key, as ssh-keyscan prints it, or its SHA256: fingerprint", "host_key"
         )
     if not options["key"] and not options["password"]:
-        raise ValueError("give key=@FILE or password=@FILE to log in with")
+        raise Invalid("give key=@FILE or password=@FILE to log in with", "key")
     if options["key"] and "PRIVATE KEY-----" not in options["key"]:
-        raise ValueError("key is not a private key in OpenSSH or PEM format; give the file without .pub as key=@FILE")
+        raise Invalid(
+            "key is not a private key in OpenSSH or PEM format; give the file without .pub as key=@FILE", "key"
+        )
 
 
 def _server(options: Options) -> str:

@@ -16,7 +16,18 @@ import trio
 
 from raftmft.core.machine.state_machine import Machine
 from raftmft.features.rules.actions import bodies
-from raftmft.features.rules.actions.base import TEST_EVENT, Facts, Job, Kind, Options, check_template, fill, is_yes
+from raftmft.features.rules.actions.base import (
+    TEST_EVENT,
+    Facts,
+    Invalid,
+    Job,
+    Kind,
+    Options,
+    about,
+    check_template,
+    fill,
+    is_yes,
+)
 from raftmft.features.rules.actions.forms import CA, CHOICE, FLAG, Form, Input
 from raftmft.node.egress import allowed_addresses, asyncio_bridge
 from raftmft.node.egress.errors import Failed
@@ -32,10 +43,11 @@ _COMMON = {"server": None, "tls": "yes", "ca": "", **bodies.OPTIONS}
 
 
 def _check(options: Options) -> None:
-    allowed_addresses.check_ca(options["ca"], is_yes(options, "tls"))
+    with about("ca"):
+        allowed_addresses.check_ca(options["ca"], is_yes(options, "tls"))
     bodies.check(options)
     if bool(options["user"]) != bool(options["password"]):
-        raise ValueError("give user and password together")
+        raise Invalid("give user and password together", "user")
 
 
 def _test_headers(job: Job) -> dict[str, str]:
@@ -60,12 +72,13 @@ def _amqp_server(options: Options) -> str:
 
 def _check_amqp(options: Options) -> None:
     _check(options)
-    _amqp_server(options)
+    with about("server"):
+        _amqp_server(options)
     check_template(options["routing_key"])
     if not re.fullmatch(r"[\w.:@#,/ -]{0,127}", options["exchange"], re.ASCII):
-        raise ValueError("exchange must be a name like amq.topic, without placeholders")
+        raise Invalid("exchange must be a name like amq.topic, without placeholders", "exchange")
     if not options["exchange"] and not options["routing_key"]:
-        raise ValueError("give exchange=, or the name of a queue as routing_key=")
+        raise Invalid("give exchange=, or the name of a queue as routing_key=", "exchange")
 
 
 def _describe_amqp(options: Options, facts: Facts) -> str:
@@ -158,12 +171,15 @@ def _brokers(options: Options) -> list[str]:
 
 def _check_kafka(options: Options) -> None:
     _check(options)
-    _brokers(options)
+    with about("server"):
+        _brokers(options)
     check_template(options["key"])
     if not re.fullmatch(r"[\w.-]{1,249}", options["topic"], re.ASCII):
-        raise ValueError("topic may contain only letters, digits, dots, dashes and underscores, and no placeholders")
+        raise Invalid(
+            "topic may contain only letters, digits, dots, dashes and underscores, and no placeholders", "topic"
+        )
     if options["mechanism"].upper() not in _MECHANISMS:
-        raise ValueError(f"mechanism must be one of {', '.join(_MECHANISMS)}")
+        raise Invalid(f"mechanism must be one of {', '.join(_MECHANISMS)}", "mechanism")
 
 
 def _describe_kafka(options: Options, facts: Facts) -> str:

@@ -14,7 +14,7 @@ from raftmft.core.identity.credentials.saslprep import composed
 from raftmft.core.rules.triggers import SCHEDULE
 from raftmft.features.mail.render import MAX_SUBJECT_CHARS
 from raftmft.features.rules.actions import mail
-from raftmft.features.rules.actions.base import Facts, Job, Kind, Options, fill
+from raftmft.features.rules.actions.base import Facts, Invalid, Job, Kind, Options, about, fill
 from raftmft.features.rules.actions.forms import CHOICE, LINES, Form, Input
 from raftmft.features.transfers.reports import formats
 from raftmft.features.transfers.reports.periods import DAY, MONTH, PERIODS, WEEK, period_of, zone_of
@@ -30,11 +30,12 @@ TIMEOUT_S = 300
 def _check(options: Options) -> None:
     mail.KIND.check(options)
     if "{{" in options["partner"]:
-        raise ValueError("partner must be the name of one user, without placeholders")
+        raise Invalid("partner must be the name of one user, without placeholders", "partner")
     if options["period"] not in PERIODS:
-        raise ValueError(f"period must be {DAY}, {WEEK} or {MONTH}")
+        raise Invalid(f"period must be {DAY}, {WEEK} or {MONTH}", "period")
     if options["zone"]:
-        zone_of(options["zone"])
+        with about("zone"):
+            zone_of(options["zone"])
 
 
 def _describe(options: Options, _facts: Facts) -> str:

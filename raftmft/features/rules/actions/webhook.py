@@ -12,7 +12,7 @@ from functools import partial
 from urllib.parse import quote, urlsplit
 
 from raftmft.features.rules.actions import bodies
-from raftmft.features.rules.actions.base import Facts, Job, Kind, Options, check_template, fill
+from raftmft.features.rules.actions.base import Facts, Invalid, Job, Kind, Options, about, check_template, fill
 from raftmft.features.rules.actions.formats import dates
 from raftmft.features.rules.actions.forms import CA, LINES, Form, Input
 from raftmft.node.egress import allowed_addresses, http
@@ -43,7 +43,7 @@ def _signing_key(secret: str) -> bytes:
     try:
         return base64.b64decode(text + "=" * (-len(text) % 4), validate=True)
     except ValueError:
-        raise ValueError("the secret has invalid base64 after whsec_; copy it again") from None
+        raise Invalid("the secret has invalid base64 after whsec_; copy it again", "secret") from None
 
 
 def headers_of(text: str) -> dict[str, str]:
@@ -51,9 +51,9 @@ def headers_of(text: str) -> dict[str, str]:
     found = {}
     for line in filter(None, map(str.strip, text.splitlines())):
         if not (match := _HEADER.fullmatch(line)):
-            raise ValueError("headers must have one ASCII line per header, like 'Authorization: Bearer TOKEN'")
+            raise Invalid("headers must have one ASCII line per header, like 'Authorization: Bearer TOKEN'", "headers")
         if _OWN_HEADERS.fullmatch(match[1].lower()):
-            raise ValueError(f"the webhook sets {match[1]} itself; remove it from headers")
+            raise Invalid(f"the webhook sets {match[1]} itself; remove it from headers", "headers")
         found[match[1]] = match[2]
     return found
 
@@ -68,15 +68,21 @@ def _url(options: Options, facts: Facts) -> str:
 
 
 def _check(options: Options) -> None:
-    http.check_url(options["url"])
-    for template in (options["url"], *headers_of(options["headers"]).values()):
-        check_template(template)
-        dates.check(template)
+    with about("url"):
+        http.check_url(options["url"])
+    for option, templates in (("url", [options["url"]]), ("headers", headers_of(options["headers"]).values())):
+        with about(option):
+            for template in templates:
+                check_template(template)
+                dates.check(template)
     _signing_key(options["secret"].strip())
-    if (parsed := proxy.parse(options["proxy"])) and parsed.is_socks:  # older members could not deliver its events
-        raise ValueError("proxy must be an HTTP proxy; for SOCKS5, set proxy in each host's raftmft.toml instead")
+    with about("proxy"):
+        parsed = proxy.parse(options["proxy"])
+    if parsed and parsed.is_socks:  # older members could not deliver its events
+        raise Invalid("proxy must be an HTTP proxy; for SOCKS5, set proxy in each host's raftmft.toml instead", "proxy")
     bodies.check(options)
-    allowed_addresses.check_ca(options["ca"], options["url"].lower().startswith("https:"))
+    with about("ca"):
+        allowed_addresses.check_ca(options["ca"], options["url"].lower().startswith("https:"))
 
 
 def _warnings(options: Options) -> list[str]:

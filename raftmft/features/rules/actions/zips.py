@@ -15,7 +15,7 @@ import trio
 
 from raftmft.core.names import bytes_of
 from raftmft.core.rules.file_lists import SUBDIRECTORY
-from raftmft.features.rules.actions.base import Facts, Job, Kind, Options
+from raftmft.features.rules.actions.base import Facts, Invalid, Job, Kind, Options
 from raftmft.features.rules.actions.files import TO, destination, probe_target, target_of
 from raftmft.features.rules.actions.forms import Form, Input
 from raftmft.features.rules.actions.publishing import RESULT_INPUTS, RESULT_OPTIONS, check_result, publishing
@@ -85,13 +85,13 @@ def _for_one_file(options: Options) -> Options:
 def _check_unzip(options: Options) -> None:
     check_result(_for_one_file(options))
     if not (options["entries"].isdecimal() and 0 < int(options["entries"]) <= MAX_ENTRIES):
-        raise ValueError(f"entries must be a number from 1 to {MAX_ENTRIES}")
+        raise Invalid(f"entries must be a number from 1 to {MAX_ENTRIES}", "entries")
     try:
         is_usable = b"a/.".decode(options["encoding"]) == "a/."
     except (LookupError, ValueError):
         is_usable = False
     if not is_usable:
-        raise ValueError("encoding must be a code page like cp437, cp850, cp866, cp932 or gbk")
+        raise Invalid("encoding must be a code page like cp437, cp850, cp866, cp932 or gbk", "encoding")
 
 
 async def _test_unzip(options: Options, job: Job) -> str:
