@@ -14,10 +14,10 @@ from collections.abc import Callable
 from typing import Any
 
 from raftmft.cluster.gossip import TICK_S
-from raftmft.coordination.swim import Activity, Load, Membership, Message, Outgoing
+from raftmft.coordination.swim import ActivityReport, LoadReport, Membership, Outgoing, SwimMessage
 from raftmft.wire.gossip import BOOT_SIZE, TOKEN_SIZE, GossipCodec
 
-LOAD = Load(
+LOAD = LoadReport(
     70,
     40 << 20,
     0.3,
@@ -29,7 +29,7 @@ LOAD = Load(
     True,
     disk_mib=2 << 20,
     room_mib=1 << 20,
-    activity=Activity(20, 20, 3, 30, 30, 30, 0, 1, 1 << 31),
+    activity=ActivityReport(20, 20, 3, 30, 30, 30, 0, 1, 1 << 31),
 )
 LOAD_EVERY_S = 0.25
 SETTLE_S = 10.0
@@ -48,10 +48,10 @@ class Network:
         self.now = 0.0
         self.names = [f"{number:016x}" for number in range(count)]
         self.members: dict[str, Membership] = {}
-        self.load_of: Callable[[str], Load] = lambda name: LOAD
+        self.load_of: Callable[[str], LoadReport] = lambda name: LOAD
         self.sent = self.bytes = self.false_deaths = 0
         self._reported = dict.fromkeys(self.names, 0.0)
-        self._due: list[tuple[float, int, str, str, Message | None]] = []
+        self._due: list[tuple[float, int, str, str, SwimMessage | None]] = []
         self._order = itertools.count()
         self._codec = GossipCodec(self.names[0], b"")
         for name in self.names:

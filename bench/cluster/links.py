@@ -38,7 +38,7 @@ from raftmft.cluster.bulk import BulkPool
 from raftmft.cluster.bulk_server import BulkServer
 from raftmft.cluster.certificates import CertificateFiles
 from raftmft.cluster.hello import _tune_for_channel
-from raftmft.cluster.tls import TlsStream
+from raftmft.cluster.tls import PeerTlsStream
 from raftmft.wire import peer
 
 CHUNK = 1 << 20
@@ -177,10 +177,10 @@ async def send(subject: str, address: tuple[str, int], files: CertificateFiles, 
     return time.perf_counter() - begun, time.process_time() - cpu
 
 
-async def secured(sock: socket.socket, files: CertificateFiles, *, is_server: bool) -> TlsStream:
+async def secured(sock: socket.socket, files: CertificateFiles, *, is_server: bool) -> PeerTlsStream:
     """Returns a bulk connection like those between members, without the hello exchange."""
     context = (certificates.server_context if is_server else certificates.client_context)(files)
-    stream = TlsStream(sock, context, server_side=is_server)
+    stream = PeerTlsStream(sock, context, server_side=is_server)
     await stream.handshake(10)
     _tune_for_channel(stream, peer.BULK)
     return stream

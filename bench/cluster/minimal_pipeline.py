@@ -19,7 +19,7 @@ from blake3 import blake3
 from bench.cluster.links import ANSWER, CHUNK, WINDOW, exactly, forked, result_of, secured
 from raftmft.cluster import certificates
 from raftmft.cluster.certificates import CertificateFiles
-from raftmft.cluster.tls import TlsStream
+from raftmft.cluster.tls import PeerTlsStream
 
 SYNC_EVERY = 16
 ID = 32
@@ -45,7 +45,7 @@ def appender(path: Path) -> Keep:
 class Next:
     """The connection to the next process in the pipeline."""
 
-    def __init__(self, stream: TlsStream) -> None:
+    def __init__(self, stream: PeerTlsStream) -> None:
         self._stream = stream
         self._unanswered = 0
         self._answer = memoryview(bytearray(len(ANSWER)))

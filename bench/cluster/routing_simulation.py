@@ -19,7 +19,7 @@ from dataclasses import dataclass, replace
 
 from bench.cluster.gossip_simulation import LOAD, Network
 from raftmft.coordination import routing
-from raftmft.coordination.swim import Activity, Load
+from raftmft.coordination.swim import ActivityReport, LoadReport
 from raftmft.node.workers.pressure import SAMPLE_EVERY_S, SMOOTHING
 
 STEP_S = 0.02
@@ -118,8 +118,8 @@ class _Cluster:
     def _is(self, name: str, what: str) -> bool:
         return name == self.last and self.case.last == what
 
-    def _load_of(self, name: str) -> Load:
-        activity = Activity(
+    def _load_of(self, name: str) -> LoadReport:
+        activity = ActivityReport(
             0,
             *self._routers[name].arrivals(self.network.now),
             host_percent=round(100 * self._cpu[name]),

@@ -24,7 +24,7 @@ from raftmft.core import commands as c
 from raftmft.core.manifest import CHUNK_SIZE, IDS_PER_INDEX, INLINE_IDS, Manifest
 from raftmft.node.runtime.errors import value_of
 from raftmft.raft import compaction, journal
-from raftmft.raft.journal import Batch
+from raftmft.raft.journal import JournalBatch
 from raftmft.server import process
 from raftmft.server.app import Node
 from raftmft.server.components import WINDOW_CHUNKS
@@ -90,7 +90,7 @@ class ScriptedNode(Node):
         self.syncs = deque[tuple[float, float]](maxlen=MAX_KEPT)
         persist = self.replica.persist
 
-        def timed(batch: Batch) -> None:
+        def timed(batch: JournalBatch) -> None:
             begun = time.monotonic()
             persist(batch)
             self.syncs.append((time.monotonic(), time.monotonic() - begun))

@@ -13,7 +13,7 @@ import socket
 
 import trio
 
-from raftmft.cluster.limited_log import LimitedLog
+from raftmft.cluster.limited_log import TrioLimitedLog
 
 PAUSE_S = 0.005
 """The pause after an error of a single connection. It is short because other connections are waiting."""
@@ -43,7 +43,7 @@ def has_left(connection: socket.socket) -> bool:
 
 
 async def accept(
-    listening: trio.socket.SocketType, error_log: LimitedLog, where: str
+    listening: trio.socket.SocketType, error_log: TrioLimitedLog, where: str
 ) -> tuple[socket.socket, PeerAddress]:
     """Returns the next connection, in non-blocking mode, and the peer's address.
 
@@ -67,7 +67,7 @@ async def accept(
 class Listener(trio.abc.Listener[trio.SocketStream]):
     """Adapts `accept` for `trio.serve_listeners`."""
 
-    def __init__(self, listening: socket.socket, error_log: LimitedLog, where: str) -> None:
+    def __init__(self, listening: socket.socket, error_log: TrioLimitedLog, where: str) -> None:
         self._listening = trio.socket.from_stdlib_socket(listening)
         self._error_log = error_log
         self._where = where

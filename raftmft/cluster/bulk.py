@@ -21,7 +21,7 @@ from dataclasses import replace
 import trio
 
 from raftmft.cluster.hello import PeerRefused, PeerUnreachable
-from raftmft.cluster.tls import RETIRE_BYTES, TlsStream
+from raftmft.cluster.tls import RETIRE_BYTES, PeerTlsStream
 from raftmft.core.manifest import MAX_STORED
 from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields
@@ -79,7 +79,7 @@ class BulkPool:
 
     def __init__(
         self,
-        dial: Callable[[str], Awaitable[TlsStream]],
+        dial: Callable[[str], Awaitable[PeerTlsStream]],
         is_link_broken: Callable[[str], bool] = lambda member: False,
         *,
         progress_limit_s: float = PROGRESS_LIMIT_S,
@@ -275,7 +275,7 @@ class _Connection:
     """A bulk connection that this member dialed."""
 
     def __init__(
-        self, member: str, stream: TlsStream, limit_s: float, look_s: float, window_bytes: Callable[[str], int]
+        self, member: str, stream: PeerTlsStream, limit_s: float, look_s: float, window_bytes: Callable[[str], int]
     ) -> None:
         self.member = member
         self._stream = stream

@@ -22,7 +22,7 @@ import trio
 
 from raftmft.cluster.forwarding import Forwarding
 from raftmft.cluster.local_chunks import INLINE_BYTES, ChunkDamaged, LocalChunks
-from raftmft.cluster.tls import TlsStream
+from raftmft.cluster.tls import PeerTlsStream
 from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields
 from raftmft.store.chunk_memory import CHUNK_MEMORY
@@ -61,7 +61,7 @@ class BulkServer:
         self.forwarding = forwarding
         self.counts: Counter[str] = Counter()
 
-    async def serve(self, member: str, stream: TlsStream) -> None:
+    async def serve(self, member: str, stream: PeerTlsStream) -> None:
         """Serves until the peer closes or violates the protocol. If cancelled, unacknowledged chunks may remain."""
         await _Served(self, member, stream).run()
 
@@ -126,7 +126,7 @@ _Outgoing = tuple[bytes, bytes, trio.Event | None]
 class _Served:
     """A bulk connection that a peer dialed."""
 
-    def __init__(self, server: BulkServer, member: str, stream: TlsStream) -> None:
+    def __init__(self, server: BulkServer, member: str, stream: PeerTlsStream) -> None:
         self._server = server
         self._member = member
         self._stream = stream

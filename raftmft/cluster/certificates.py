@@ -53,7 +53,7 @@ class SealBroken(RaftmftError):
 
 
 @immutable
-class Issued:
+class IssuedCertificate:
     """A certificate and its private key, both in PEM format."""
 
     certificate: bytes
@@ -74,15 +74,15 @@ class CertificateFiles:
     key: Path
 
 
-def make_authority(cluster: str, *, now: datetime | None = None) -> Issued:
+def make_authority(cluster: str, *, now: datetime | None = None) -> IssuedCertificate:
     """Creates a self-signed CA for the named cluster."""
     key = ec.generate_private_key(ec.SECP256R1())
     name = common_name(f"raftmft CA {cluster}".encode()[:MAX_COMMON_NAME_BYTES].decode(errors="ignore"))
     begin, days = _authority_period(now or datetime.now(timezone.utc))
-    return Issued(_sign_authority(name, key.public_key(), begin, days, signer=key), key_pem(key))
+    return IssuedCertificate(_sign_authority(name, key.public_key(), begin, days, signer=key), key_pem(key))
 
 
-def succeed_authority(old: Issued, now: datetime) -> tuple[Issued, bytes]:
+def succeed_authority(old: IssuedCertificate, now: datetime) -> tuple[IssuedCertificate, bytes]:
     """Returns a CA with a new key and the name of `old`, and the PEM cross-certificate that `old` issues for it."""
     former = x509.load_pem_x509_certificate(old.certificate)
     signer = load_key(old.key)
@@ -90,7 +90,7 @@ def succeed_authority(old: Issued, now: datetime) -> tuple[Issued, bytes]:
     begin, days = _authority_period(now)
     self_signed = _sign_authority(former.subject, key.public_key(), begin, days, signer=key)
     cross = _sign_authority(former.subject, key.public_key(), begin, days, signer=signer)
-    return Issued(self_signed, key_pem(key)), cross
+    return IssuedCertificate(self_signed, key_pem(key)), cross
 
 
 def _authority_period(now: datetime) -> tuple[datetime, float]:
@@ -124,7 +124,7 @@ def public_key_of(key: bytes) -> bytes:
     )
 
 
-def sign_member(authority: Issued, member: str, public_key: bytes, *, now: datetime | None = None) -> bytes:
+def sign_member(authority: IssuedCertificate, member: str, public_key: bytes, *, now: datetime | None = None) -> bytes:
     """Issues a PEM certificate for a member id and a PEM public key, which expires NODE_DAYS after `now`.
 
     It is followed by the CA's cross-certificates, if any. Raises ConfigError unless the key is a P-256 public key.
@@ -157,7 +157,7 @@ def sign_member(authority: Issued, member: str, public_key: bytes, *, now: datet
     return b"".join(map(certificate_pem, [certificate, *authority_file.crosses(authority.certificate)]))
 
 
-def sign_server(authority: Issued, key: bytes, names: list[x509.GeneralName]) -> bytes:
+def sign_server(authority: IssuedCertificate, key: bytes, names: list[x509.GeneralName]) -> bytes:
     """Issues a PEM certificate for a web server with this private key and these names, valid for NODE_DAYS."""
     signer = load_key(authority.key)
     issuer = x509.load_pem_x509_certificate(authority.certificate)
@@ -179,10 +179,10 @@ def sign_server(authority: Issued, key: bytes, names: list[x509.GeneralName]) ->
     return certificate_pem(certificate)
 
 
-def issue_member(authority: Issued, member: str, *, now: datetime | None = None) -> Issued:
+def issue_member(authority: IssuedCertificate, member: str, *, now: datetime | None = None) -> IssuedCertificate:
     """Generates a key for `member` and issues its certificate."""
     key = make_key()
-    return Issued(sign_member(authority, member, public_key_of(key), now=now), key)
+    return IssuedCertificate(sign_member(authority, member, public_key_of(key), now=now), key)
 
 
 def fingerprint(der: bytes) -> str:
@@ -240,14 +240,14 @@ def write_key_file(path: Path, content: bytes) -> None:
     write_file(path, stored_form(path, content))
 
 
-def write_member_files(files: CertificateFiles, authority_certificate: bytes, issued: Issued) -> None:
+def write_member_files(files: CertificateFiles, authority_certificate: bytes, issued: IssuedCertificate) -> None:
     """Writes a member's three TLS files. The key comes first, because a certificate is useless without it."""
     write_key_file(files.key, issued.key)
     write_file(files.certificate, issued.certificate, mode=0o644)
     write_file(files.authority, authority_certificate, mode=0o644)
 
 
-def load_member(files: CertificateFiles) -> Issued:
+def load_member(files: CertificateFiles) -> IssuedCertificate:
     """Loads a member's own certificate and key.
 
     Raises CorruptFile if they are missing, malformed or do not match, and ConfigError if other users can access the
@@ -255,7 +255,7 @@ def load_member(files: CertificateFiles) -> Issued:
     """
     try:
         mode = files.key.stat().st_mode
-        issued = Issued(files.certificate.read_bytes(), read_key_file(files.key))
+        issued = IssuedCertificate(files.certificate.read_bytes(), read_key_file(files.key))
     except FileNotFoundError as error:
         raise CorruptFile(f"{error.filename} is missing: restore it, or rejoin with raftmft join --replace") from None
     if mode & 0o077:

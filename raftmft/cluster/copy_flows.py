@@ -28,7 +28,7 @@ MAX_LAG_S = 5.0
 
 
 @dataclass(slots=True)
-class Flow:
+class CopyFlow:
     """The copies for one member. The deferred ones are counted until the member has been informed of them."""
 
     sending_bytes: int = 0
@@ -50,7 +50,7 @@ class CopyFlows:
         self.meter = meter
         self.lag_bytes: Callable[[str], int] = lambda member: 0
         self.catches_up: Callable[[str], bool] = lambda member: True
-        self.to: defaultdict[str, Flow] = defaultdict(Flow)
+        self.to: defaultdict[str, CopyFlow] = defaultdict(CopyFlow)
         self.deferred_at = -math.inf
         self.deferred_total = 0
 

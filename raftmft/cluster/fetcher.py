@@ -23,7 +23,7 @@ from blake3 import blake3
 
 from raftmft.cluster.hello import PeerRefused, PeerUnreachable
 from raftmft.cluster.line_meter import LineMeter
-from raftmft.cluster.local_chunks import ChunkDamaged, LocalChunks, Place, is_intact
+from raftmft.cluster.local_chunks import ChunkDamaged, ChunkLocation, LocalChunks, is_intact
 from raftmft.errors import FailureCondition, RaftmftError
 from raftmft.logs.lines import fields
 from raftmft.store.errors import StoreFull
@@ -52,7 +52,7 @@ class ChunkUnavailable(RaftmftError):
     """No reachable member has an intact copy of the chunk. A member that has one may return, so a retry is safe."""
 
 
-class Backup(Protocol):
+class FallbackBackup(Protocol):
     """The backup from which content is being restored (features/backup/restore/source.py)."""
 
     @property
@@ -63,7 +63,7 @@ class Backup(Protocol):
         """Returns the verified chunk. Raises RaftmftError, which it has logged."""
 
 
-class Fetcher:
+class ChunkFetcher:
     """Fetches chunks from other members.
 
     `get_from(member, id)` returns unverified bytes or None (BulkPool.get). `alive` is the same as in Replicator.
@@ -83,7 +83,7 @@ class Fetcher:
         *,
         on_damaged: Callable[[str, bytes], None] = lambda member, chunk_id: None,
         has_space: Callable[[], bool] = lambda: True,
-        backup: Backup | None = None,
+        backup: FallbackBackup | None = None,
         get_many: GetMany | None = None,
         all_own_all: Callable[[], bool] = lambda: False,
         batch_timeout_s: float = BATCH_TIMEOUT_S,
@@ -112,7 +112,7 @@ class Fetcher:
         (features/backup/restore/read_ahead.py).
         """
 
-    async def fetch(self, chunk_id: bytes) -> Place:
+    async def fetch(self, chunk_id: bytes) -> ChunkLocation:
         """Returns the location of the chunk, fetching it if necessary. It may not be durable yet (LocalChunks.durable).
 
         Raises ChunkUnavailable if no member has it, StoreFull if there is no space, and OSError or RaftmftError if the
@@ -130,7 +130,7 @@ class Fetcher:
                 raise ChunkUnavailable(str(transfer.failure)).due_to(transfer.failure.condition)
         return place
 
-    async def fetch_many(self, ids: list[bytes]) -> tuple[dict[bytes, Place], list[bytes]]:
+    async def fetch_many(self, ids: list[bytes]) -> tuple[dict[bytes, ChunkLocation], list[bytes]]:
         """Fetches small chunks with one request per member. Returns the locations of those that it has stored, and the
         chunks for which `fetch` may still succeed. No reachable member has the others.
 
@@ -147,7 +147,7 @@ class Fetcher:
         else:
             order = cache(self._order)
             sources = {chunk_id: order(tuple(self._ranking(chunk_id))) for chunk_id in ids}
-        places: dict[bytes, Place] = {}
+        places: dict[bytes, ChunkLocation] = {}
         singles: list[bytes] = []
         while sources:
             asked: dict[str, list[bytes]] = {}
@@ -193,7 +193,7 @@ class Fetcher:
             raise ChunkUnavailable(f"chunk {chunk_id.hex()[:16]} was dropped while it was read: try again")
         return data
 
-    async def _transfer_and_store(self, chunk_id: bytes) -> Place:
+    async def _transfer_and_store(self, chunk_id: bytes) -> ChunkLocation:
         transfer = self._transfers[chunk_id] = _Transfer()
         try:
             async with self._limit:

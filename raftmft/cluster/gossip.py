@@ -28,7 +28,16 @@ from contextlib import suppress
 import trio
 
 from raftmft.coordination.round_trips import RoundTrips
-from raftmft.coordination.swim import Chance, Event, Kind, Load, Membership, MemberView, Outgoing, Timing
+from raftmft.coordination.swim import (
+    Chance,
+    LoadReport,
+    Membership,
+    MemberView,
+    Outgoing,
+    SwimEvent,
+    SwimMessageKind,
+    SwimTiming,
+)
 from raftmft.logs.lines import fields
 from raftmft.text.addresses import address_text
 from raftmft.wakeups import repeat
@@ -70,7 +79,7 @@ class Gossip:
         directory: Directory,
         *,
         incarnation: int | None = None,
-        timing: Timing | None = None,
+        timing: SwimTiming | None = None,
         chance: Chance | None = None,
         by_link: Callable[[str, bytes], object] = lambda member, datagram: None,
         tick_s: float = TICK_S,
@@ -121,12 +130,12 @@ class Gossip:
         """Switches to a new cluster key. Datagrams that use any other key are rejected."""
         self._codec.rekey(key)
 
-    def set_load(self, load: Load) -> None:
+    def set_load(self, load: LoadReport) -> None:
         """Sets the load that this member reports, starting with its next datagram."""
         self._membership.set_load(load)
         self._publish()
 
-    def announce(self, load: Load) -> None:
+    def announce(self, load: LoadReport) -> None:
         """Sets this member's load and sends it to every member immediately."""
         self.set_load(load)
         for to, message in self._membership.announcement():
@@ -160,7 +169,7 @@ class Gossip:
         """Returns "alive", "suspect" or "dead", or None for an unknown member."""
         return self._membership.state_of(member)
 
-    def load_of(self, member: str) -> Load | None:
+    def load_of(self, member: str) -> LoadReport | None:
         """Returns the member's last reported load, or None if it has not reported one."""
         return self._membership.load_of(member)
 
@@ -238,12 +247,12 @@ class Gossip:
         message = received.message
         if message is None:
             return
-        if message.kind is Kind.ACK:
+        if message.kind is SwimMessageKind.ACK:
             self._answered(sender, by_link)
             if message.subject == sender:
                 self.round_trips.answered(sender, message.number, now, waited_s + received.held_s)
         for to, response in self._membership.receive(sender, message, now):
-            held_s = waited_s + trio.current_time() - now if message.kind is Kind.PING else 0.0
+            held_s = waited_s + trio.current_time() - now if message.kind is SwimMessageKind.PING else 0.0
             send(to, self._codec.encode(to, response, held_s))
         self._publish()
 
@@ -265,7 +274,7 @@ class Gossip:
             datagram = self._codec.encode(to, message)
             now = trio.current_time()
             self._send_datagram(to, datagram)
-            if message.kind is Kind.PING:
+            if message.kind is SwimMessageKind.PING:
                 self.round_trips.sent(to, message.number, now)
                 if to in self._unanswered:
                     self._by_link(to, self._codec.encode(to, message))
@@ -297,7 +306,7 @@ class Gossip:
             for watcher in tuple(self._watchers):
                 watcher(event.member, event.what)
 
-    def _log(self, event: Event) -> None:
+    def _log(self, event: SwimEvent) -> None:
         if event.what != "load" and event.member in self._addresses:
             log.log(
                 logging.INFO if event.what == "alive" else logging.WARNING,

@@ -19,7 +19,7 @@ import trio
 
 from raftmft.cluster.certificates import CertificateFiles, client_context, server_context
 from raftmft.cluster.succession import WAS_REMOVED, chain_of, full_chain
-from raftmft.cluster.tls import TlsStream
+from raftmft.cluster.tls import PeerTlsStream
 from raftmft.errors import RaftmftError
 from raftmft.text.addresses import address_text
 from raftmft.wire import frames, peer
@@ -123,16 +123,16 @@ async def dial(
     directory: Directory,
     *,
     timeout_s: float = DIAL_TIMEOUT_S,
-) -> TlsStream:
+) -> PeerTlsStream:
     """Connects to `member`, verifies its identity, and returns the stream once the member has sent its Welcome.
 
     Raises PeerUnreachable or PeerRefused, after at most `timeout_s`. Cancellation leaves no connection open.
     """
-    stream: TlsStream | None = None
+    stream: PeerTlsStream | None = None
     try:
         with trio.fail_after(timeout_s):
             connection = await trio.open_tcp_stream(*address)
-            stream = TlsStream(_take_socket(connection), me.client, server_side=False)
+            stream = PeerTlsStream(_take_socket(connection), me.client, server_side=False)
             await stream.handshake(timeout_s)
             listed_as = directory().get(stream.peer_fingerprint())
             mismatch = f"{address_text(*address)} is not {member}: its certificate is"
@@ -178,7 +178,7 @@ async def inquire(
         hello = peer.Hello(peer.VERSION, cluster_id, peer.LINEAGE, me.member, me.chain(), recovery=note)
         with trio.fail_after(DIAL_TIMEOUT_S):
             connection = await trio.open_tcp_stream(*address)
-            with closing(TlsStream(_take_socket(connection), me.client, server_side=False)) as stream:
+            with closing(PeerTlsStream(_take_socket(connection), me.client, server_side=False)) as stream:
                 await stream.handshake(DIAL_TIMEOUT_S)
                 await stream.send_all(peer.encode_hello(hello))
                 return stream.peer_certificate(), peer.decode_welcome(await _read_greeting(stream, peer.MAX_LINEAGE))
@@ -186,7 +186,7 @@ async def inquire(
         raise PeerUnreachable(f"{address_text(*address)} did not answer the inquiry: {error}") from None
 
 
-async def answer(me: LocalIdentity, stream: TlsStream, directory: Directory) -> tuple[str, str]:
+async def answer(me: LocalIdentity, stream: PeerTlsStream, directory: Directory) -> tuple[str, str]:
     """Completes the handshake with a peer that dialed this member, and returns (member, channel).
 
     The caller sets the timeout. On PeerRefused (the peer was sent the reason), trio.BrokenResourceError or FrameError,
@@ -215,7 +215,7 @@ async def answer(me: LocalIdentity, stream: TlsStream, directory: Directory) -> 
     return member, hello.channel
 
 
-async def _say_hello(me: LocalIdentity, stream: TlsStream, channel: str, member: str) -> peer.Welcome:
+async def _say_hello(me: LocalIdentity, stream: PeerTlsStream, channel: str, member: str) -> peer.Welcome:
     chain = () if channel == peer.BULK else me.chain()
     hello = peer.Hello(
         peer.VERSION,
@@ -242,7 +242,7 @@ async def _say_hello(me: LocalIdentity, stream: TlsStream, channel: str, member:
     return welcome
 
 
-async def _identify(me: LocalIdentity, stream: TlsStream, directory: Directory) -> tuple[str, peer.Hello]:
+async def _identify(me: LocalIdentity, stream: PeerTlsStream, directory: Directory) -> tuple[str, peer.Hello]:
     """Reads the Hello of a peer that dialed this member, and returns the verified member id and the Hello."""
     hello = peer.decode_hello(await _read_greeting(stream))
     if me.intercept and (welcome := me.intercept(stream.peer_certificate(), hello)):
@@ -282,16 +282,16 @@ async def _identify(me: LocalIdentity, stream: TlsStream, directory: Directory) 
     return member, hello
 
 
-async def _refuse(me: LocalIdentity, stream: TlsStream, text: str, *, is_removed: bool = False) -> None:
+async def _refuse(me: LocalIdentity, stream: PeerTlsStream, text: str, *, is_removed: bool = False) -> None:
     await stream.send_all(peer.encode_welcome(peer.Welcome(peer.VERSION, me.member, text, is_removed=is_removed)))
 
 
-async def _exchange(stream: TlsStream, value: object) -> object:
+async def _exchange(stream: PeerTlsStream, value: object) -> object:
     await stream.send_all(frames.encode(value))
     return await _read_greeting(stream)
 
 
-async def _read_greeting(stream: TlsStream, limit: int = peer.MAX_HELLO) -> object:
+async def _read_greeting(stream: PeerTlsStream, limit: int = peer.MAX_HELLO) -> object:
     """Reads exactly one frame of at most `limit` bytes. The data after it belongs to the channel."""
     head = bytearray(4)
     if not await stream.receive_exactly_into(memoryview(head)):
@@ -305,7 +305,7 @@ async def _read_greeting(stream: TlsStream, limit: int = peer.MAX_HELLO) -> obje
     return frames.unpack(bytes(body))
 
 
-def _tune_for_channel(stream: TlsStream, channel: str) -> None:
+def _tune_for_channel(stream: PeerTlsStream, channel: str) -> None:
     """Sets the channel's buffer size and timeout, once the peer is authenticated."""
     if channel == peer.CONTROL:
         stream.tune(CONTROL_BUFFER_BYTES, user_timeout_s=CONTROL_USER_TIMEOUT_S)
@@ -315,6 +315,6 @@ def _tune_for_channel(stream: TlsStream, channel: str) -> None:
 
 
 def _take_socket(connection: trio.SocketStream) -> socket.socket:
-    """Detaches the raw socket from a new connection, because TlsStream performs its own I/O."""
+    """Detaches the raw socket from a new connection, because PeerTlsStream performs its own I/O."""
     family = connection.socket.family
     return socket.socket(family, socket.SOCK_STREAM, fileno=connection.socket.detach())

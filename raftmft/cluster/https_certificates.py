@@ -24,7 +24,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID
 from raftmft.cluster.certificates import (
     BACKDATED,
     NODE_DAYS,
-    Issued,
+    IssuedCertificate,
     certificate_builder,
     certificate_pem,
     common_name,
@@ -50,7 +50,7 @@ _P256_ORDER = 0xFFFFFFFF00000000FFFFFFFFFFFFFFFFBCE6FAADA7179E84F3B9CAC2FC632551
 class Template:
     """What determines a server's certificate apart from its key. It is valid for NODE_DAYS from `begin`."""
 
-    authority: Issued = field(repr=False)
+    authority: IssuedCertificate = field(repr=False)
     names: Sequence[x509.GeneralName]
     begin: datetime
 
@@ -61,7 +61,7 @@ class Template:
         return f"{self.begin:%Y-%m-%d} for CA {serial:x}"
 
 
-def https_authority(cluster_authority: Issued) -> Issued:
+def https_authority(cluster_authority: IssuedCertificate) -> IssuedCertificate:
     """Returns the CA of the HTTPS port. It is valid for the same period as the cluster's CA."""
     parent = x509.load_pem_x509_certificate(cluster_authority.certificate)
     key = derive_key(cluster_authority.key, b"authority")
@@ -83,7 +83,7 @@ def https_authority(cluster_authority: Issued) -> Issued:
         .add_extension(key_usage(signs_certificates=True), critical=True)
         .sign(key, hashes.SHA256(), ecdsa_deterministic=True)
     )
-    return Issued(certificate_pem(certificate), key_pem(key))
+    return IssuedCertificate(certificate_pem(certificate), key_pem(key))
 
 
 def period_start(now: datetime) -> datetime:
@@ -91,7 +91,7 @@ def period_start(now: datetime) -> datetime:
     return now - (now - _EPOCH) % PERIOD
 
 
-def issue_https(template: Template) -> Issued:
+def issue_https(template: Template) -> IssuedCertificate:
     """Returns the certificate with the derived ECDSA key."""
     key = derive_key(template.authority.key, f"server {int(template.begin.timestamp())}".encode())
     return issue_for(template, key, serial_of(key, template.names))
@@ -102,14 +102,14 @@ def make_rsa_key() -> bytes:
     return key_pem(rsa.generate_private_key(RSA_EXPONENT, RSA_BITS))
 
 
-def issue_rsa(template: Template, pem: bytes) -> Issued:
+def issue_rsa(template: Template, pem: bytes) -> IssuedCertificate:
     """Returns the certificate for a key of `make_rsa_key`, which therefore needs no slow validation."""
     key = serialization.load_pem_private_key(pem, password=None, unsafe_skip_rsa_key_validation=True)
     assert isinstance(key, rsa.RSAPrivateKey)
     return issue_for(template, key, serial_of(key, template.names))
 
 
-def issue_for(template: Template, key: ServerKey, serial: int) -> Issued:
+def issue_for(template: Template, key: ServerKey, serial: int) -> IssuedCertificate:
     """Returns the certificate for a key. The same arguments give the same bytes."""
     authority = template.authority
     names = template.names
@@ -132,7 +132,7 @@ def issue_for(template: Template, key: ServerKey, serial: int) -> Issued:
         .add_extension(x509.SubjectAlternativeName(names), critical=False)
         .sign(signer, hashes.SHA256(), ecdsa_deterministic=True)
     )
-    return Issued(certificate_pem(certificate), key_pem(key))
+    return IssuedCertificate(certificate_pem(certificate), key_pem(key))
 
 
 def derive_key(parent_key: bytes, purpose: bytes) -> ec.EllipticCurvePrivateKey:

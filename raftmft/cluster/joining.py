@@ -29,7 +29,7 @@ from raftmft.cluster.certificates import (
     load_identity,
 )
 from raftmft.cluster.hello import HANDSHAKE_TIMEOUT_S
-from raftmft.cluster.tls import TlsStream
+from raftmft.cluster.tls import PeerTlsStream
 from raftmft.errors import ConfigError, NodeUnreachable, NoQuorum, NotApplied, OutcomeUnknown, RaftmftError
 from raftmft.text.addresses import address_of
 from raftmft.wire import frames, joining
@@ -80,13 +80,13 @@ class JoinServer:
         load_identity(self._context, files)
         self._authority = files.authority.read_bytes()
 
-    async def listen(self, sock: socket.socket) -> tuple[TlsStream, Request]:
+    async def listen(self, sock: socket.socket) -> tuple[PeerTlsStream, Request]:
         """Completes the handshake and returns the stream and the host's request.
 
         The caller sets the timeout. It must close the stream, or the socket if this raises.
         """
         await _take_magic(sock)
-        stream = TlsStream(sock, self._context, server_side=True)
+        stream = PeerTlsStream(sock, self._context, server_side=True)
         await stream.handshake(HANDSHAKE_TIMEOUT_S)
         challenge = joining.decode_challenge(await _read_frame(stream))
         greeting = Greeting(
@@ -106,7 +106,7 @@ class JoinServer:
             return b""  # this member does not have the current cluster key yet, so it cannot give a proof
         return joining.proof(key, challenge.nonce, der_of_pem(self._certificate.read_bytes()))
 
-    async def answer(self, stream: TlsStream, request: Request) -> None:
+    async def answer(self, stream: PeerTlsStream, request: Request) -> None:
         """Sends the response to a request, or nothing if that takes longer than ANSWER_LIMIT_S."""
         if self._answering >= MAX_ANSWERING:
             await stream.send_all(joining.encode_answer(joining.NO_QUORUM, "too many join requests are in progress"))
@@ -175,7 +175,7 @@ async def ask_to_join(
                 status, value, authority = await ask(
                     token, address, partial(build_request, address), clock_ms or _now_ms, answer_wait_s=answer_wait_s
                 )
-            except Lost:
+            except ResponseLost:
                 unknown = f"{address} did not answer the request"
                 reached = True
                 continue
@@ -210,7 +210,7 @@ async def ask_to_join(
         await trio.sleep(pause_s)
 
 
-class Lost(Exception):
+class ResponseLost(Exception):
     """The request was sent, but no response arrived."""
 
 
@@ -227,8 +227,8 @@ async def ask(
     `request` builds the request. It receives the member's DER certificate and a function that returns whether the
     member proved that it knows a given key (joining.proof_key).
 
-    Raises Lost if the request may have been executed, and FrameError if a message is malformed. RaftmftError, OSError,
-    trio.BrokenResourceError and trio.TooSlowError mean that the request was not sent.
+    Raises ResponseLost if the request may have been executed, and FrameError if a message is malformed. RaftmftError,
+    OSError, trio.BrokenResourceError and trio.TooSlowError mean that the request was not sent.
     """
     with trio.fail_after(CONNECT_LIMIT_S):
         opened = await trio.open_tcp_stream(*address_of(address))
@@ -239,7 +239,7 @@ async def ask(
     context.check_hostname = False
     context.verify_mode = ssl.CERT_NONE
     sock = socket.socket(opened.socket.family, socket.SOCK_STREAM, fileno=opened.socket.detach())
-    stream = TlsStream(sock, context, server_side=False)
+    stream = PeerTlsStream(sock, context, server_side=False)
     try:
         with trio.fail_after(HANDSHAKE_TIMEOUT_S):
             await stream.handshake(HANDSHAKE_TIMEOUT_S)
@@ -254,7 +254,7 @@ async def ask(
                 await stream.send_all(joining.encode_request(joining.KINDS[type(asked)], asked))
                 status, value = joining.decode_answer(await _read_frame(stream))
         except (trio.BrokenResourceError, trio.TooSlowError, OSError):
-            raise Lost from None
+            raise ResponseLost from None
         return status, value, greeting.authority
     finally:
         stream.close()
@@ -305,7 +305,7 @@ async def _take_magic(sock: socket.socket) -> None:
             raise FrameError("the join request uses a different protocol")
 
 
-async def _read_frame(stream: TlsStream) -> object:
+async def _read_frame(stream: PeerTlsStream) -> object:
     head = bytearray(4)
     if not await stream.receive_exactly_into(memoryview(head)):
         raise trio.BrokenResourceError("the peer closed the connection")
@@ -322,4 +322,4 @@ def _now_ms() -> int:
     return time.time_ns() // 1_000_000
 
 
-__all__ = ["JoinServer", "Lost", "ask", "ask_to_join", "check_clock", "check_member"]
+__all__ = ["JoinServer", "ResponseLost", "ask", "ask_to_join", "check_clock", "check_member"]

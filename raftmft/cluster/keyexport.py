@@ -49,7 +49,7 @@ _NONCE_SIZE = 12
 _TAG_SIZE = 16
 
 
-class WrongPassphrase(RaftmftError):
+class WrongExportPassphrase(RaftmftError):
     """The export cannot be decrypted with this passphrase."""
 
 
@@ -124,7 +124,7 @@ def read_export(path: Path, passphrase: str) -> KeyExport:
     """Reads an export from a file.
 
     Raises CorruptFile if the file is damaged, is not an export, or has another format version. Also raises
-    WrongPassphrase and OSError.
+    WrongExportPassphrase and OSError.
     """
     with open(path, "rb") as file:
         data = file.read(MAX_FILE_BYTES + 1)
@@ -144,7 +144,7 @@ def encode_export(export: KeyExport, passphrase: str) -> bytes:
 
 
 def decode_export(name: str, data: bytes, passphrase: str) -> KeyExport:
-    """Decodes the output of `encode_export` from the file `name`. Raises CorruptFile or WrongPassphrase."""
+    """Decodes the output of `encode_export` from the file `name`. Raises CorruptFile or WrongExportPassphrase."""
     if len(data) < _HEAD.size or data[: len(MAGIC)] != MAGIC:
         raise CorruptFile(f"{name} is not a key export: use a file that raftmft key export wrote")
     head = data[: _HEAD.size]
@@ -164,7 +164,7 @@ def decode_export(name: str, data: bytes, passphrase: str) -> KeyExport:
         raise damaged
     body = _decrypt(passphrase, head, rest)
     if body is None:
-        raise WrongPassphrase(
+        raise WrongExportPassphrase(
             f"{name} cannot be decrypted with this passphrase; use the passphrase that it was exported with"
         )
     try:

@@ -9,7 +9,7 @@ import trio
 from raftmft.logs import rate_limit
 
 
-class LimitedLog(rate_limit.LimitedLog):
+class TrioLimitedLog(rate_limit.LimitedLog):
     """A rate-limited log for code that runs in trio."""
 
     def __init__(self, log: logging.Logger, level: int = logging.WARNING) -> None:

@@ -14,7 +14,7 @@ from contextlib import closing
 
 import trio
 
-from raftmft.cluster.tls import TlsStream
+from raftmft.cluster.tls import PeerTlsStream
 from raftmft.coordination.lines import FAST_BYTES_PER_S, SLOW_FACTOR, LineMap
 from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields
@@ -95,7 +95,7 @@ class LineMeter:
 
     async def run(
         self,
-        dial: Callable[[str], Awaitable[TlsStream]],
+        dial: Callable[[str], Awaitable[PeerTlsStream]],
         linked: Callable[[], Collection[str]],
         on_change: Callable[[], None],
     ) -> None:
@@ -126,7 +126,7 @@ class LineMeter:
     def _is_limited(self, member: str) -> bool:
         return self.rates.get(member, math.inf) < FAST_BYTES_PER_S
 
-    async def _measure(self, member: str, dial: Callable[[str], Awaitable[TlsStream]]) -> None:
+    async def _measure(self, member: str, dial: Callable[[str], Awaitable[PeerTlsStream]]) -> None:
         samples: list[float] = []
         try:
             with trio.move_on_after(LIMIT_S), closing(await dial(member)) as stream:
@@ -160,7 +160,7 @@ def conclude(samples: list[float], took_s: float, known: float) -> float | None:
     return rate if rate >= FAST_BYTES_PER_S or took_s >= MIN_SLOW_S else None
 
 
-async def _send_train(stream: TlsStream) -> float:
+async def _send_train(stream: PeerTlsStream) -> float:
     """Returns the rate at which a train was answered. Raises BrokenResourceError or FrameError."""
     bodies = [b""] + [bytes(PROBE_BYTES)] * PROBES
     train = [peer.encode_bulk(peer.Probe(seq), len(body)) + body for seq, body in enumerate(bodies)]
@@ -177,7 +177,7 @@ async def _send_train(stream: TlsStream) -> float:
     return PROBES * PROBE_BYTES / max(1e-6, answered_at[-1] - answered_at[0])
 
 
-async def _receive(stream: TlsStream, size: int) -> bytearray:
+async def _receive(stream: PeerTlsStream, size: int) -> bytearray:
     data = bytearray(size)
     if not await stream.receive_exactly_into(memoryview(data)):
         raise trio.BrokenResourceError("the peer closed the connection")

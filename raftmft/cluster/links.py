@@ -45,7 +45,7 @@ from raftmft.cluster.hello import (
     PeerUnreachable,
     dial,
 )
-from raftmft.cluster.tls import RETIRE_BYTES, TlsStream
+from raftmft.cluster.tls import RETIRE_BYTES, PeerTlsStream
 from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields
 from raftmft.polling import Poller
@@ -255,12 +255,12 @@ class PeerLinks:
             for link in list(self._links.values()):
                 self._drop(link, "stopping")
 
-    async def serve(self, member: str, stream: TlsStream) -> None:
+    async def serve(self, member: str, stream: PeerTlsStream) -> None:
         """Serves `stream`, which `member` opened, as the link to that member. Closes it when the link goes down."""
         await self._serve(member, stream, is_in_turn=not self._schedule.is_mine(member))
 
     # --- internals ----------------------------------------------------------------------------------------------------
-    async def _serve(self, member: str, stream: TlsStream, *, is_in_turn: bool) -> None:
+    async def _serve(self, member: str, stream: PeerTlsStream, *, is_in_turn: bool) -> None:
         if older := self._links.get(member):
             if older.is_in_turn and not is_in_turn and trio.current_time() - older.opened_at < self.dial_timeout_s:
                 return  # both sides dialed at the same time, and the peer keeps the same link
@@ -315,24 +315,24 @@ class PeerLinks:
             finally:
                 del self._dialling[member]
 
-    async def _serve_dialled(self, member: str, first: TlsStream, is_in_turn: bool) -> None:
+    async def _serve_dialled(self, member: str, first: PeerTlsStream, is_in_turn: bool) -> None:
         """Serves a dialed stream and each of its successors, until all of them are down."""
 
-        async def serve(stream: TlsStream, is_over: trio.Event) -> None:
+        async def serve(stream: PeerTlsStream, is_over: trio.Event) -> None:
             try:
                 await self._serve(member, stream, is_in_turn=is_in_turn)
             finally:
                 stream.close()
                 is_over.set()
 
-        stream: TlsStream | None = first
+        stream: PeerTlsStream | None = first
         async with trio.open_nursery() as nursery:
             while stream is not None:
                 is_over = trio.Event()
                 nursery.start_soon(serve, stream, is_over)
                 stream = await self._dial_successor(member, stream, is_over)
 
-    async def _dial_successor(self, member: str, stream: TlsStream, is_over: trio.Event) -> TlsStream | None:
+    async def _dial_successor(self, member: str, stream: PeerTlsStream, is_over: trio.Event) -> PeerTlsStream | None:
         """Dials a successor once the stream has carried RETIRE_BYTES. Returns None if the stream ends first."""
         while not is_over.is_set():
             with trio.move_on_at(next_beat(self.look_at_keys_s)):
@@ -510,7 +510,7 @@ class _Together:
 class _Link:
     """The outgoing queue and the liveness of one connection."""
 
-    def __init__(self, member: str, stream: TlsStream, is_in_turn: bool) -> None:
+    def __init__(self, member: str, stream: PeerTlsStream, is_in_turn: bool) -> None:
         self.member = member
         self.stream = stream
         self.is_in_turn = is_in_turn

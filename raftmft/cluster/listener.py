@@ -20,8 +20,8 @@ from raftmft.cluster import discovery, hello
 from raftmft.cluster.accepting import accept, keep_alive
 from raftmft.cluster.hello import HANDSHAKE_TIMEOUT_S, Directory, LocalIdentity, PeerRefused
 from raftmft.cluster.joining import JoinServer, Request
-from raftmft.cluster.limited_log import LimitedLog
-from raftmft.cluster.tls import TlsStream
+from raftmft.cluster.limited_log import TrioLimitedLog
+from raftmft.cluster.tls import PeerTlsStream
 from raftmft.logs.lines import fields
 from raftmft.store import descriptors
 from raftmft.wire import data, joining, peer, preface
@@ -40,7 +40,7 @@ _TLS_RECORD = b"\x16"
 
 log = logging.getLogger(__name__)
 
-Serve = Callable[[str, TlsStream], Awaitable[None]]
+Serve = Callable[[str, PeerTlsStream], Awaitable[None]]
 TakeRelay = Callable[[socket.socket, Callable[[], object]], Awaitable[None]]
 
 
@@ -121,7 +121,7 @@ class PeerListener:
         self._members: dict[str, dict[trio.CancelScope, str]] = {}
         self._logged_at = float("-inf")
         self._unlogged = 0
-        self._unaccepted = LimitedLog(log)
+        self._unaccepted = TrioLimitedLog(log)
         self.counts: Counter[str] = Counter()
         self.is_cut_off = False  # in a drill
 
@@ -158,7 +158,7 @@ class PeerListener:
                     scope.cancel()
 
     async def _handle(self, sock: socket.socket, address: str) -> None:
-        stream: TlsStream | None = None
+        stream: PeerTlsStream | None = None
         request: Request | None = None
         owns_socket = True
         try:
@@ -183,7 +183,7 @@ class PeerListener:
                     self.counts["join"] += 1
                     stream, request = await self._join_server.listen(sock)
                 elif first == _TLS_RECORD:
-                    stream = TlsStream(sock, self._me.server, server_side=True)
+                    stream = PeerTlsStream(sock, self._me.server, server_side=True)
                     member, channel = await hello.answer(self._me, stream, self._directory)
                 elif first:
                     self._refused("stranger", address, "spoke neither TLS nor the relay preface")
@@ -227,7 +227,7 @@ class PeerListener:
         if not descriptors.are_few(sock.fileno()):
             self._undecided.pop(scope, None)
 
-    async def _serve_member(self, member: str, channel: str, stream: TlsStream, address: str) -> None:
+    async def _serve_member(self, member: str, channel: str, stream: PeerTlsStream, address: str) -> None:
         scopes = self._members.setdefault(member, {})
         if len(scopes) >= CONNECTIONS_PER_MEMBER:
             self._refused("crowd", address, f"{member} already has {len(scopes)} open connections")

@@ -37,7 +37,7 @@ WhenDurable = Callable[[str], None]
 """Called with "" once the chunk is durable, or with a one-line reason why it will not become durable."""
 
 
-class Place(Protocol):
+class ChunkLocation(Protocol):
     """The location of a chunk (store.Location)."""
 
     @property
@@ -48,46 +48,46 @@ class Place(Protocol):
     def length(self) -> int: ...
 
 
-class Storage(Protocol):
+class ChunkStorage(Protocol):
     """The node's interface to the store: an adapter over SegmentWriter, SegmentReader and ChunkIndex.
 
     All methods except `find`, `find_many` and `forget` may block. Any thread may call them.
     """
 
-    def find(self, chunk_id: bytes) -> Place | None:
+    def find(self, chunk_id: bytes) -> ChunkLocation | None:
         """Returns the chunk's location according to the index, or None."""
 
-    def find_many(self, ids: Sequence[bytes]) -> Sequence[Place | None]:
+    def find_many(self, ids: Sequence[bytes]) -> Sequence[ChunkLocation | None]:
         """Like `find` for each id."""
 
-    def append(self, chunk_id: bytes, data: Buffer) -> Place:
+    def append(self, chunk_id: bytes, data: Buffer) -> ChunkLocation:
         """Appends to the node's own segments and updates the index. Raises OSError or RaftmftError if out of space."""
 
-    def append_many(self, chunks: Sequence[tuple[bytes, Buffer]]) -> Sequence[Place]:
+    def append_many(self, chunks: Sequence[tuple[bytes, Buffer]]) -> Sequence[ChunkLocation]:
         """Like `append` for each (id, data)."""
 
-    def read_many(self, places: Sequence[Place], /) -> Sequence[Buffer | None]:
+    def read_many(self, places: Sequence[ChunkLocation], /) -> Sequence[Buffer | None]:
         """Returns the unverified data at each place, or None where it cannot be read."""
 
     def sync(self, segments: Iterable[str]) -> None:
         """Syncs everything that any process appended to these segments before the call."""
 
-    def read(self, place: Place, chunk_id: bytes) -> bytes:
+    def read(self, place: ChunkLocation, chunk_id: bytes) -> bytes:
         """Returns the chunk after verifying its hash. Raises ChunkDamaged (the store's ChunkCorrupt) on a mismatch."""
 
-    def forget(self, chunk_id: bytes, place: Place) -> None:
+    def forget(self, chunk_id: bytes, place: ChunkLocation) -> None:
         """Removes the damaged copy at `place` from the index, if the index still points to it."""
 
 
 class LocalChunks:
     """Stores and reads chunks, and reports when they are durable. Nothing becomes durable unless `run` is running."""
 
-    def __init__(self, storage: Storage) -> None:
+    def __init__(self, storage: ChunkStorage) -> None:
         self._storage = storage
         self._appending = trio.Lock()
         self._reading = trio.CapacityLimiter(MAX_READS)
         self._synced: dict[str, int] = {}
-        self._waiting: list[tuple[Place, WhenDurable]] = []
+        self._waiting: list[tuple[ChunkLocation, WhenDurable]] = []
         self._wake = trio.Event()
         self._broken = ""
         self.condemned: set[bytes] = set()
@@ -117,7 +117,7 @@ class LocalChunks:
         else:
             self._delays.pop(writer, None)
 
-    def note_sync(self, places: Iterable[Place]) -> None:
+    def note_sync(self, places: Iterable[ChunkLocation]) -> None:
         """Records that a sync by any process has made these places durable."""
         self.syncs += 1
         if len(self._synced) > MAX_SYNCED:
@@ -125,17 +125,17 @@ class LocalChunks:
         for place in places:
             self._synced[place.segment] = max(self._synced.get(place.segment, 0), place.offset + place.length)
 
-    def find(self, chunk_id: bytes) -> Place | None:
+    def find(self, chunk_id: bytes) -> ChunkLocation | None:
         """Returns the location of the local copy, which may not be durable yet, or None if there is none."""
         if self.condemned:
             self.condemned.discard(chunk_id)
         return self._storage.find(chunk_id)
 
-    async def find_many(self, ids: Sequence[bytes]) -> list[Place | None]:
+    async def find_many(self, ids: Sequence[bytes]) -> list[ChunkLocation | None]:
         """Like `find` for each id. Yields to the event loop if there are many."""
         return await look_up(self._find_some, ids)
 
-    def _find_some(self, ids: Sequence[bytes]) -> Sequence[Place | None]:
+    def _find_some(self, ids: Sequence[bytes]) -> Sequence[ChunkLocation | None]:
         if self.condemned:
             self.condemned.difference_update(ids)
         return self._storage.find_many(ids)
@@ -156,7 +156,9 @@ class LocalChunks:
             self._wake.set()
         return True
 
-    async def add(self, chunk_id: bytes, data: Buffer, *, again: bool = False, is_verified: bool = False) -> Place:
+    async def add(
+        self, chunk_id: bytes, data: Buffer, *, again: bool = False, is_verified: bool = False
+    ) -> ChunkLocation:
         """Verifies and appends the chunk unless it is already stored, and returns its location. It may not be durable
         yet. With `again`, the chunk is appended even if it is already stored. With `is_verified`, the caller has
         checked its hash.
@@ -173,7 +175,7 @@ class LocalChunks:
         async with self._appending:  # concurrent adds of the same chunk append it once
             return self.find(chunk_id) or await _run_by_size(append, chunk_id, data)
 
-    async def add_many(self, chunks: Sequence[tuple[bytes, Buffer]]) -> Sequence[Place]:
+    async def add_many(self, chunks: Sequence[tuple[bytes, Buffer]]) -> Sequence[ChunkLocation]:
         """Like `add` with `again` and `is_verified` for each (id, data), with one thread call.
 
         After an error or a cancellation, some of the chunks may be stored.
@@ -181,7 +183,7 @@ class LocalChunks:
         async with self._appending:
             return await trio.to_thread.run_sync(self._storage.append_many, chunks)
 
-    def when_durable(self, place: Place, callback: WhenDurable) -> None:
+    def when_durable(self, place: ChunkLocation, callback: WhenDurable) -> None:
         """Calls `callback` on the event loop once the data at `place` is durable, or immediately if it already is."""
         if self._broken:
             callback(self._broken)
@@ -195,7 +197,7 @@ class LocalChunks:
         """Starts a sync that nobody waits for. If an earlier write has failed, so does the sync, and the node stops."""
         self._wake.set()
 
-    async def durable(self, *places: Place) -> None:
+    async def durable(self, *places: ChunkLocation) -> None:
         """Waits until all `places` are durable, or raises RaftmftError. Cancellation does not stop the sync."""
         pending = len(places)
         refusal = ""
@@ -215,7 +217,7 @@ class LocalChunks:
         if refusal:
             raise RaftmftError(refusal)
 
-    async def put(self, chunk_id: bytes, data: Buffer) -> Place:
+    async def put(self, chunk_id: bytes, data: Buffer) -> ChunkLocation:
         """Stores the chunk durably. Raises the errors of `add` and `durable`."""
         place = await self.add(chunk_id, data)
         await self.durable(place)
@@ -237,7 +239,7 @@ class LocalChunks:
 
         A chunk that is not here is empty. One that could not be read is None, and `read` then finds the reason.
         """
-        places: list[Place] = []
+        places: list[ChunkLocation] = []
         logged: list[bytes | None] = []  # None stands for the next of `places`
         for chunk_id, place in zip(ids, await look_up(self._storage.find_many, ids), strict=True):
             if place:
@@ -254,7 +256,7 @@ class LocalChunks:
         stored = iter(await trio.to_thread.run_sync(self._storage.read_many, places, limiter=self._reading))
         return [next(stored) if data is None else data for data in logged]
 
-    def drop(self, chunk_id: bytes, place: Place) -> None:
+    def drop(self, chunk_id: bytes, place: ChunkLocation) -> None:
         """Drops the damaged copy at `place`."""
         self.damaged += 1
         self.dropped += 1
@@ -291,7 +293,7 @@ class LocalChunks:
             for _, callback in waiting:
                 callback(self._broken)
 
-    def _verify_and_append(self, chunk_id: bytes, data: Buffer) -> Place:
+    def _verify_and_append(self, chunk_id: bytes, data: Buffer) -> ChunkLocation:
         if not _matches(chunk_id, data):
             raise ChunkDamaged("the chunk does not match its hash: it was damaged in transit")
         return self._storage.append(chunk_id, data)
@@ -322,4 +324,4 @@ def _matches(chunk_id: bytes, data: Buffer) -> bool:
     return blake3(data).digest() == chunk_id
 
 
-__all__ = ["ChunkDamaged", "LocalChunks", "Place", "Storage", "is_intact", "look_up"]
+__all__ = ["ChunkDamaged", "ChunkLocation", "ChunkStorage", "LocalChunks", "is_intact", "look_up"]

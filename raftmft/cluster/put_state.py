@@ -15,7 +15,7 @@ Chain = Callable[[Sequence[str], bytes, Buffer, OnResult], Awaitable[None]]
 InTask = Callable[[Callable[[], Awaitable[None]]], None]
 
 
-class Source(Protocol):
+class ChunkSource(Protocol):
     """A chunk of `size` bytes that can be sent to other members."""
 
     id: bytes
@@ -45,7 +45,7 @@ class Requester(Protocol):
 
 
 class InMemory:
-    """The Source for data in this process."""
+    """The ChunkSource for data in this process."""
 
     def __init__(self, chain: Chain, chunk_id: bytes, data: Buffer) -> None:
         self._chain = chain
@@ -75,7 +75,7 @@ class Demand:
     """Whether a copy on this member would add to the count."""
 
 
-class Route:
+class CopyRoute:
     """The path of a chunk to one member or along a chain. `pending` contains the members without a result yet."""
 
     def __init__(self, members: tuple[str, ...], started_at: float) -> None:
@@ -89,7 +89,7 @@ class Route:
 class Copy:
     """The latest attempt to send the chunk to one member."""
 
-    def __init__(self, route: Route) -> None:
+    def __init__(self, route: CopyRoute) -> None:
         self.route = route
         self.started_at = route.started_at
         self.failed_at = float("-inf")
@@ -97,10 +97,12 @@ class Copy:
         self.background = False
 
 
-class Job:
+class PutJob:
     """The state of one put, which lasts as long as any of its copies is in progress."""
 
-    def __init__(self, source: Source, demand: Demand, owners: list[str], retry_s: float, spare_owners: int) -> None:
+    def __init__(
+        self, source: ChunkSource, demand: Demand, owners: list[str], retry_s: float, spare_owners: int
+    ) -> None:
         self.started_at = trio.current_time()
         self.owners = owners
         """The owners other than this member."""

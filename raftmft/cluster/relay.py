@@ -20,7 +20,7 @@ from collections.abc import Awaitable, Callable
 import trio
 
 from raftmft.cluster.accepting import keep_alive
-from raftmft.cluster.limited_log import LimitedLog
+from raftmft.cluster.limited_log import TrioLimitedLog
 from raftmft.core.protocols import FTPS, SFTP
 from raftmft.logs.lines import fields
 from raftmft.store import descriptors
@@ -116,7 +116,7 @@ class RelayServer:
     def __init__(self, guard: PrefaceGuard, on_client: Callable[[socket.socket, Preface], Awaitable[None]]) -> None:
         self._guard = guard
         self._on_client = on_client
-        self._refusals = LimitedLog(log)
+        self._refusals = TrioLimitedLog(log)
         self.counts: Counter[str] = Counter()
 
     async def take(self, sock: socket.socket, on_verified: Callable[[], object] = lambda: None) -> None:

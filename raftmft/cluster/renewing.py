@@ -20,7 +20,7 @@ from raftmft.cluster.certificates import (
     BACKDATED,
     NODE_DAYS,
     CertificateFiles,
-    Issued,
+    IssuedCertificate,
     begins_at,
     expires_at,
     write_file,
@@ -37,7 +37,7 @@ def next_to(files: CertificateFiles) -> tuple[Path, Path]:
     return files.certificate.with_suffix(".next.crt"), files.key.with_suffix(".next.key")
 
 
-def prepare(files: CertificateFiles, issued: Issued) -> None:
+def prepare(files: CertificateFiles, issued: IssuedCertificate) -> None:
     """Writes the new pair durably next to the old one. An OSError leaves the old pair unchanged."""
     certificate, key = next_to(files)
     write_key_file(key, issued.key)

@@ -7,8 +7,8 @@ from collections.abc import Callable, Iterator, Mapping
 
 import trio
 
-from raftmft.cluster.fetcher import Fetcher
-from raftmft.cluster.local_chunks import LocalChunks, Place
+from raftmft.cluster.fetcher import ChunkFetcher
+from raftmft.cluster.local_chunks import ChunkLocation, LocalChunks
 from raftmft.core.manifest import CHUNK_SIZE, ENCRYPTION_BYTES
 from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields
@@ -18,7 +18,9 @@ from raftmft.wire import peer
 log = logging.getLogger(__name__)
 
 MAX_BATCHES = 8
-"""Concurrent batches, of up to 1 MiB each. This is below the Fetcher's limit, so that downloads can still fetch."""
+"""Concurrent batches, of up to 1 MiB each. This is below the ChunkFetcher's limit, so that downloads can still
+fetch.
+"""
 SYNC_BYTES = 8 << 20
 """A sync begins in the background after this much content, so that the disk works while further batches arrive."""
 BUSY_REST = 2.0
@@ -77,14 +79,14 @@ class RepairPipeline:
     """Fetches for one task at a time. `is_busy()` returns whether clients need the disks and the network."""
 
     def __init__(
-        self, local_chunks: LocalChunks, fetcher: Fetcher, budget: RateBudget, is_busy: Callable[[], bool]
+        self, local_chunks: LocalChunks, fetcher: ChunkFetcher, budget: RateBudget, is_busy: Callable[[], bool]
     ) -> None:
         self._local_chunks = local_chunks
         self._fetcher = fetcher
         self._budget = budget
         self._is_busy = is_busy
         self._singles = trio.CapacityLimiter(MAX_BATCHES)
-        self._unsynced: dict[str, Place] = {}
+        self._unsynced: dict[str, ChunkLocation] = {}
         """For each segment, the last chunk in it that has to be synced."""
         self._working_since = 0.0
         self.fetched = self.fetched_bytes = 0
@@ -163,7 +165,7 @@ class RepairPipeline:
         await self._budget.take(size)
         self._working_since += trio.current_time() - began  # waiting for the budget is a pause already
 
-    async def _fetch_batch(self, ids: list[bytes], is_obsolete: Callable[[], bool]) -> dict[bytes, Place]:
+    async def _fetch_batch(self, ids: list[bytes], is_obsolete: Callable[[], bool]) -> dict[bytes, ChunkLocation]:
         try:
             places, singles = await self._fetcher.fetch_many(ids)
         except (RaftmftError, OSError) as error:
@@ -188,7 +190,7 @@ class RepairPipeline:
                 nursery.start_soon(fetch_singly)
         return places
 
-    def _note_unsynced(self, places: list[Place]) -> None:
+    def _note_unsynced(self, places: list[ChunkLocation]) -> None:
         for place in places:
             last = self._unsynced.get(place.segment)
             if last is None or last.offset < place.offset:

@@ -38,9 +38,9 @@ MAX_UNSAVED_CHUNKS = 1 << 16
 """The number of chunks (44 bytes each) from which the queue must be saved or drained before it grows."""
 HEAD = "head"
 _WANTED = struct.Struct(">Q32sI")
-_BLOCK = struct.Struct(">6Q")  # the fields of a Block, up to `size`
+_BLOCK = struct.Struct(">6Q")  # the fields of a RepairBlock, up to `size`
 _OWED = struct.Struct(">QQ")  # a position, and the number of its chunks
-_HEAD = struct.Struct(">QqQQI")  # the stamp, placement and position of the Progress, and the number of blocks
+_HEAD = struct.Struct(">QqQQI")  # the stamp, placement and position of the RepairProgress, and the number of blocks
 
 Wanted = tuple[int, bytes, int]
 """The position of a reference, the id of a chunk, and the chunk's approximate size."""
@@ -50,7 +50,7 @@ class QueueDamaged(RaftmftError):
     """A file of the queue cannot be read."""
 
 
-class Progress(NamedTuple):
+class RepairProgress(NamedTuple):
     """Under `placement`, each chunk up to `position` is stored durably, is queued, or belongs to a position in `owed`.
 
     This applies only while the repair marker has this `stamp`.
@@ -63,7 +63,7 @@ class Progress(NamedTuple):
 
 
 @dataclass(slots=True, eq=False)
-class Block:
+class RepairBlock:
     """`first` is the lowest position of its chunks, and `since_s` is a Unix time. `unsaved` is None once on disk."""
 
     number: int
@@ -80,8 +80,8 @@ class RepairQueue:
 
     def __init__(self, directory: Path | None = None) -> None:
         self._directory = directory
-        self._blocks: list[Block] = []
-        self._open: dict[int, Block] = {}
+        self._blocks: list[RepairBlock] = []
+        self._open: dict[int, RepairBlock] = {}
         """The newest block for each number of copies."""
         self._last_number = 0
         self._unsaved_chunks = 0
@@ -108,7 +108,7 @@ class RepairQueue:
             block = self._open.get(count)
             if block is None or block.unsaved is None or block.chunks >= BLOCK_CHUNKS:
                 self._last_number += 1
-                block = Block(self._last_number, copies=count, first=position, since_s=int(time.time()))
+                block = RepairBlock(self._last_number, copies=count, first=position, since_s=int(time.time()))
                 block.unsaved = bytearray()
                 self._open[count] = block
                 self._blocks.append(block)
@@ -121,7 +121,7 @@ class RepairQueue:
             self.bytes += size
             self._unsaved_chunks += 1
 
-    async def peek(self) -> dict[Block, list[Wanted]]:
+    async def peek(self) -> dict[RepairBlock, list[Wanted]]:
         """Returns the oldest blocks with the fewest copies, and their chunks. Raises QueueDamaged.
 
         Chunks without a known copy come last, and a block at a time, because fetching them will probably fail.
@@ -141,7 +141,7 @@ class RepairQueue:
             peeked[block] = list(_WANTED.iter_unpack(data))
         return peeked
 
-    def remove(self, block: Block) -> None:
+    def remove(self, block: RepairBlock) -> None:
         """Removes a block. Its file stays until the next `save`."""
         self._blocks.remove(block)
         self.chunks -= block.chunks
@@ -156,20 +156,20 @@ class RepairQueue:
         self._open = {}
         self.chunks = self.bytes = self._unsaved_chunks = 0
 
-    async def load(self) -> Progress | None:
+    async def load(self) -> RepairProgress | None:
         """Restores the saved blocks and returns the saved progress, or None if there is none. Raises QueueDamaged."""
         if self._directory is None or not (self._directory / HEAD).exists():
             return None
         data = await trio.to_thread.run_sync(self._read, HEAD)
         inode, mtime_ns, placement, position, blocks = _HEAD.unpack_from(data)
         end = _HEAD.size + blocks * _BLOCK.size
-        self._blocks = list(starmap(Block, _BLOCK.iter_unpack(data[_HEAD.size : end])))
+        self._blocks = list(starmap(RepairBlock, _BLOCK.iter_unpack(data[_HEAD.size : end])))
         self._last_number = max((block.number for block in self._blocks), default=0)
         self.chunks = sum(block.chunks for block in self._blocks)
         self.bytes = sum(block.size for block in self._blocks)
-        return Progress((inode, mtime_ns), placement, position, dict(_OWED.iter_unpack(data[end:])))
+        return RepairProgress((inode, mtime_ns), placement, position, dict(_OWED.iter_unpack(data[end:])))
 
-    async def save(self, progress: Progress) -> None:
+    async def save(self, progress: RepairProgress) -> None:
         """Saves the queue durably. If that fails, the previous save still applies and new blocks stay in memory."""
         if self._directory is None:
             return
@@ -191,7 +191,7 @@ class RepairQueue:
                 await trio.to_thread.run_sync(_delete, self._directory)
                 self.has_files = False
 
-    def _write(self, directory: Path, progress: Progress) -> None:
+    def _write(self, directory: Path, progress: RepairProgress) -> None:
         directory.mkdir(0o700, exist_ok=True)
         files = {str(block.number): bytes(block.unsaved) for block in self._blocks if block.unsaved}
         files[HEAD] = b"".join(

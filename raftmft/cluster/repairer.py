@@ -44,12 +44,12 @@ from typing import NamedTuple, Protocol
 
 import trio
 
-from raftmft.cluster.fetcher import Fetcher
+from raftmft.cluster.fetcher import ChunkFetcher
 from raftmft.cluster.local_chunks import LocalChunks
 from raftmft.cluster.repair_intake import Copies, RepairIntake
 from raftmft.cluster.repair_marker import Marker
 from raftmft.cluster.repair_pipeline import RateBudget, RepairPipeline
-from raftmft.cluster.repair_queue import Progress, QueueDamaged, RepairQueue, Wanted
+from raftmft.cluster.repair_queue import QueueDamaged, RepairProgress, RepairQueue, Wanted
 from raftmft.cluster.walks import QUERY_COST, SLICE, Walk, WalkObsolete
 from raftmft.core.manifest import CHUNK_SIZE, ID_SIZE, Manifest
 from raftmft.errors import RaftmftError
@@ -86,7 +86,7 @@ ManifestsSince = Callable[[int, int], Page]
 """(after, limit) -> the next page of a walk; see ContentIndex.manifests_since in core/fs/content_registry.py."""
 
 
-class Logged(Protocol):
+class LoggedChunkStatus(Protocol):
     """What the repairer needs to know about the chunks that arrive in the log (node/chunks/logged.py)."""
 
     last_gap: int
@@ -121,7 +121,7 @@ class Repairer:
         owned: Callable[[bytes], bool],
         applied: Callable[[], int],
         local_chunks: LocalChunks,
-        fetcher: Fetcher,
+        fetcher: ChunkFetcher,
         marker: Marker,
         *,
         placement: Callable[[], int] = lambda: 0,
@@ -131,7 +131,7 @@ class Repairer:
         period_s: float = PERIOD_S,
         settle_s: float = SETTLE_S,
         retry_s: float = RETRY_S,
-        logged: Logged | None = None,
+        logged: LoggedChunkStatus | None = None,
         queue: RepairQueue | None = None,
         budget: RateBudget | None = None,
         left_to_restore: Callable[[list[bytes]], Awaitable[Collection[bytes]]] | None = None,
@@ -686,7 +686,7 @@ class Repairer:
         stamp = self._marker.stamp()  # before the check, so that a concurrent reset invalidates one or the other
         is_current = (self._walked_placement, self._seen_losses) == (self._placement(), self._marker.losses)
         if is_current and self._fetcher.has_space():
-            await self._queue.save(Progress(stamp, self._walked_placement, self._position, self._owed))
+            await self._queue.save(RepairProgress(stamp, self._walked_placement, self._position, self._owed))
         self._saved_at = trio.current_time()
 
     async def _sync(self) -> None:

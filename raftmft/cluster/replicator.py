@@ -18,7 +18,7 @@ changes less readily. A put reports no quorum only if too few members are reacha
 An owner that reports a full disk is sent nothing. That can last for days, so a stand-in is used from the start and the
 number of copies stays the same. The put fails if too few members have space.
 
-The replicator only decides. A chunk's `Source` moves its bytes, which for an upload stay in the worker.
+The replicator only decides. A chunk's `ChunkSource` moves its bytes, which for an upload stay in the worker.
 
 A task and a timer cost more than all decisions of a put that goes as planned. Such a put is therefore only *watched*:
 the callback of its last result ends it. It gets a task as soon as a copy fails, a backlog is full or RETRY_S passes.
@@ -51,7 +51,7 @@ from raftmft.cluster.copy_flows import LATE_S, CopyFlows
 from raftmft.cluster.hello import PeerRefused, PeerUnreachable
 from raftmft.cluster.line_meter import LineMeter
 from raftmft.cluster.local_chunks import ChunkDamaged, is_intact
-from raftmft.cluster.put_state import Buffer, Chain, Copy, Demand, InMemory, Job, Requester, Route, Source
+from raftmft.cluster.put_state import Buffer, Chain, ChunkSource, Copy, CopyRoute, Demand, InMemory, PutJob, Requester
 from raftmft.coordination.survival import write_quorum
 from raftmft.core.manifest import CHUNK_SIZE
 from raftmft.errors import FailureCondition, RaftmftError
@@ -166,7 +166,7 @@ class Replicator:
         self._nursery: trio.Nursery | None = None
         self._background: Counter[str] = Counter()
         self._backlog_shrank = trio.lowlevel.ParkingLot()
-        self._watched: dict[Job, Callable[[bool], None]] = {}  # the oldest first
+        self._watched: dict[PutJob, Callable[[bool], None]] = {}  # the oldest first
         self._has_timer = False
         self._progress_at: dict[str, float] = {}  # when a copy last succeeded, or the backlog began
         self._slow_until: dict[str, float] = {}
@@ -225,7 +225,7 @@ class Replicator:
         return tuple(job.stored_by)
 
     def begin_put(
-        self, source: Source, owners: Sequence[str], need: Demand, request: Requester, then: Callable[[], object]
+        self, source: ChunkSource, owners: Sequence[str], need: Demand, request: Requester, then: Callable[[], object]
     ) -> None:
         """Like `put`, but without a task of its own. Calls `then` on success, which must end the request."""
         job = self._begin(source, owners, need)
@@ -240,13 +240,13 @@ class Replicator:
         self._watch(job, wake)
 
     # --- internals ----------------------------------------------------------------------------------------------------
-    def _begin(self, source: Source, owners: Sequence[str], demand: Demand) -> Job:
+    def _begin(self, source: ChunkSource, owners: Sequence[str], demand: Demand) -> PutJob:
         """Starts the first copies of a put. The caller must `_settle` it."""
         if self._nursery is None:
             raise NotEnoughHolders("this member is stopping; upload again through another member")
         remote = [owner for owner in owners if owner != self._me]
         spare_owners = len(owners) - write_quorum(len(owners))
-        job = Job(source, demand, remote, retry_s=self.timings.retry_s, spare_owners=spare_owners)
+        job = PutJob(source, demand, remote, retry_s=self.timings.retry_s, spare_owners=spare_owners)
         if remote or job.need > 0:
             job.targets = [
                 owner
@@ -256,7 +256,7 @@ class Replicator:
             self._start_all(job, self._plan(job) if self.flows.meter.map.tiers else job.targets)
         return job
 
-    def _watch(self, job: Job, wake: Callable[[bool], None]) -> None:
+    def _watch(self, job: PutJob, wake: Callable[[bool], None]) -> None:
         """Calls `wake` once, with True if the put is complete, or with False if it needs `_finish`."""
         if not (job.owners and job.has_all_owners):
             is_complete = not job.owners and job.need <= 0
@@ -285,7 +285,7 @@ class Replicator:
                 _, wake = self._watched.popitem()
                 wake(False)
 
-    def _on_copy_ended(self, job: Job) -> None:
+    def _on_copy_ended(self, job: PutJob) -> None:
         """Lets the put react to the end of a copy."""
         if job.changed is not None:
             job.changed.set()
@@ -300,7 +300,7 @@ class Replicator:
                 wake = self._watched.pop(job)
                 wake(False)
 
-    async def _finish(self, job: Job) -> None:
+    async def _finish(self, job: PutJob) -> None:
         if job.owners or job.need > 0:
             await self._gather(job)
         await self._await_backlogs(job)
@@ -308,7 +308,7 @@ class Replicator:
             if member not in job.copies:
                 self.flows.deferred(member, job.size)
 
-    async def _gather(self, job: Job) -> None:
+    async def _gather(self, job: PutJob) -> None:
         """Starts copies, to stand-ins if necessary, until enough are stored. This method makes the put's decisions."""
         member_shortage = ShortageTimer(job.started_at)
         space_shortage = ShortageTimer(job.started_at)
@@ -353,7 +353,7 @@ class Replicator:
             await job.wait_for_change()
             job.need = job.demand.copies()
 
-    def _start_stand_ins(self, job: Job, candidates: list[str], stall_s: float) -> None:
+    def _start_stand_ins(self, job: PutJob, candidates: list[str], stall_s: float) -> None:
         """Sends the chunk to the next members in rank, in place of those that are dead, have failed or have stalled."""
         now = trio.current_time()
         expected = [
@@ -374,7 +374,7 @@ class Replicator:
                 self._start(job, (member,))
                 expected.append(member)
 
-    async def _await_owners(self, job: Job) -> None:
+    async def _await_owners(self, job: PutJob) -> None:
         """Waits until enough copies are stored, or one of them may need a stand-in.
 
         A busy member has dozens of waiting puts, for which ranking all members at each wake-up would be expensive.
@@ -388,7 +388,7 @@ class Replicator:
             self._check_chains(job, now, self.timings.chain_patience_s * slowdown)
             await job.wait_for_change()
 
-    def _goes_as_planned(self, job: Job) -> bool:
+    def _goes_as_planned(self, job: PutJob) -> bool:
         """Returns whether the copies that were started are enough, and all of them are stored or still likely to be."""
         return (
             job.is_met_by(job.copies)
@@ -399,14 +399,14 @@ class Replicator:
             )
         )
 
-    def _plan(self, job: Job) -> list[str]:
+    def _plan(self, job: PutJob) -> list[str]:
         """Returns the members that are sent the first copies, given that some lines are worse than others."""
         lagging, stand_ins = self._may_lag(job)
         job.deferred = [member for member in lagging if self.flows.defers(member, job.size, MAX_BACKGROUND_BYTES)]
         self.counts["stood_in"] += len(stand_ins)
         return [member for member in job.targets if member not in job.deferred] + stand_ins
 
-    def _may_lag(self, job: Job) -> tuple[list[str], list[str]]:
+    def _may_lag(self, job: PutJob) -> tuple[list[str], list[str]]:
         """Returns the targets whose copies may lag, and the stand-ins that the put needs in their place."""
         others = [
             m
@@ -424,11 +424,11 @@ class Replicator:
             return [], []
         return lagging, stand_ins
 
-    def _in_other_zones(self, job: Job) -> Collection[str]:
+    def _in_other_zones(self, job: PutJob) -> Collection[str]:
         """Returns the members in other zones, if the chunk has to leave the zone of this one."""
         return job.demand.second_zone([self._me])
 
-    def _is_stalled(self, job: Job, member: str, limit_s: float) -> bool:
+    def _is_stalled(self, job: PutJob, member: str, limit_s: float) -> bool:
         """Returns whether a running copy has been silent for so long that another should be sent."""
         if self.flows.silent_s(member, job.copies[member].started_at, trio.current_time()) < limit_s:
             return False
@@ -438,7 +438,7 @@ class Replicator:
         self.flows.meter.suspect(member, is_urgent=True)
         return not self.flows.meter.is_measuring(member)
 
-    def _awaits_slow_line(self, job: Job, now: float) -> bool:
+    def _awaits_slow_line(self, job: PutJob, now: float) -> bool:
         """Returns whether one of the copies waits for a slow line that makes progress."""
         return any(copy.running and self.flows.silent_s(m, copy.started_at, now) < 0 for m, copy in job.copies.items())
 
@@ -463,7 +463,7 @@ class Replicator:
             self.counts["stood_in_for_full"] += 1
         return chosen
 
-    def _start_all(self, job: Job, owners: Sequence[str]) -> None:
+    def _start_all(self, job: PutJob, owners: Sequence[str]) -> None:
         """Starts the first copies, either along a chain or directly to each owner."""
         # A chain leaves this zone only once. A member with a backlog goes last, so that no other member waits for it.
         other_zones = self._in_other_zones(job)
@@ -480,7 +480,7 @@ class Replicator:
             if owner not in job.copies:
                 self._start(job, (owner,))
 
-    def _check_chains(self, job: Job, now: float, patience_s: float) -> None:
+    def _check_chains(self, job: PutJob, now: float, patience_s: float) -> None:
         """Sends copies directly to the later members of any chain whose first member is silent or proves slow."""
         lines = self.flows.meter.map
         for route in {copy.route for copy in job.copies.values() if copy.running}:
@@ -497,9 +497,9 @@ class Replicator:
                     self._mark_ended(job, member)
                     self._start(job, (member,))
 
-    def _start(self, job: Job, members: tuple[str, ...]) -> None:
+    def _start(self, job: PutJob, members: tuple[str, ...]) -> None:
         """Starts the copies for one member, or for the members of a chain."""
-        route = Route(members, trio.current_time())
+        route = CopyRoute(members, trio.current_time())
         for member in members:
             job.copies[member] = Copy(route)
             self.flows.to[member].sending_bytes += job.size
@@ -509,15 +509,15 @@ class Replicator:
         else:
             job.source.send(members, on_result, partial(self._in_task, job, route))
 
-    def _in_task(self, job: Job, route: Route, step: Callable[[], Awaitable[None]]) -> None:
+    def _in_task(self, job: PutJob, route: CopyRoute, step: Callable[[], Awaitable[None]]) -> None:
         if self._nursery is not None and route.pending:
             route.scope = trio.CancelScope()
             self._nursery.start_soon(self._deliver, job, route, route.scope, step)
 
     async def _deliver(
-        self, job: Job, route: Route, scope: trio.CancelScope, step: Callable[[], Awaitable[None]]
+        self, job: PutJob, route: CopyRoute, scope: trio.CancelScope, step: Callable[[], Awaitable[None]]
     ) -> None:
-        """Runs a step of a route's `Source`. If its connection fails, ends all pending copies of the route."""
+        """Runs a step of a route's `ChunkSource`. If its connection fails, ends all pending copies of the route."""
         try:
             with scope:
                 await step()
@@ -530,7 +530,7 @@ class Replicator:
                 self._end_attempt(job, member, is_indirect_failure=member != first)
             self._on_copy_ended(job)
 
-    async def _store_here(self, job: Job, on_result: OnResult) -> None:
+    async def _store_here(self, job: PutJob, on_result: OnResult) -> None:
         """Makes this member's copy as a stand-in."""
         assert self._keep is not None
         try:
@@ -540,7 +540,7 @@ class Replicator:
         else:
             on_result(self._me, "")
 
-    def _on_result(self, job: Job, route: Route, member: str, refusal: str) -> None:
+    def _on_result(self, job: PutJob, route: CopyRoute, member: str, refusal: str) -> None:
         """Handles the result for one member of a route, reported by that member or by an earlier one."""
         if not refusal:
             self.counts["copies"] += 1
@@ -559,7 +559,7 @@ class Replicator:
             self._end_attempt(job, member, is_indirect_failure=refusal != "" and not is_first)
         self._on_copy_ended(job)
 
-    def _end_attempt(self, job: Job, member: str, *, is_indirect_failure: bool) -> None:
+    def _end_attempt(self, job: PutJob, member: str, *, is_indirect_failure: bool) -> None:
         """Ends an attempt. If it failed behind another member of its chain, sends the copy directly."""
         background = self._mark_ended(job, member)
         if is_indirect_failure and self._nursery is not None and self._alive(member):
@@ -572,7 +572,7 @@ class Replicator:
         if background:
             job.release_if_idle()
 
-    def _mark_ended(self, job: Job, member: str) -> bool:
+    def _mark_ended(self, job: PutJob, member: str) -> bool:
         """Marks the member's copy as not in progress, and returns whether it was a background copy."""
         copy = job.copies[member]
         copy.route.pending.discard(member)
@@ -590,7 +590,7 @@ class Replicator:
         self.counts["left_to_repair"] += 1
         self._left_to_repair_at.append(trio.current_time())
 
-    async def _await_backlogs(self, job: Job) -> None:
+    async def _await_backlogs(self, job: PutJob) -> None:
         """Waits until the unfinished copies fit into their members' backlogs, unless those stall or time runs out."""
         give_up = trio.current_time() + self.timings.room_wait_s
         while (now := trio.current_time()) < give_up and (behind := self._full_backlogs(job)):
@@ -600,7 +600,7 @@ class Replicator:
             with trio.move_on_after(self.timings.retry_s):
                 await self._backlog_shrank.park()
 
-    def _full_backlogs(self, job: Job) -> list[str]:
+    def _full_backlogs(self, job: PutJob) -> list[str]:
         """Returns the members that make progress, but whose backlogs have no space for their unfinished copies."""
         return [
             member
@@ -611,13 +611,13 @@ class Replicator:
             and not self._lags(job, member)
         ]
 
-    def _lags(self, job: Job, member: str) -> bool:
+    def _lags(self, job: PutJob, member: str) -> bool:
         if member not in self.flows.meter.map.tiers:
             return False
         lagging, _ = self._may_lag(job)
         return member in lagging
 
-    def _settle(self, job: Job) -> None:
+    def _settle(self, job: PutJob) -> None:
         """Moves the unfinished copies to the background when the put ends, within MAX_BACKGROUND_BYTES."""
         self._watched.pop(job, None)
         for member, copy in list(job.copies.items()):
@@ -625,7 +625,7 @@ class Replicator:
                 self._move_to_background(job, member)
         job.release_if_idle()
 
-    def _move_to_background(self, job: Job, member: str) -> None:
+    def _move_to_background(self, job: PutJob, member: str) -> None:
         copy = job.copies[member]
         copy.background = True
         if not self._background[member]:

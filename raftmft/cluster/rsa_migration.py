@@ -16,7 +16,7 @@ from itertools import count
 from blake3 import blake3
 from cryptography.hazmat.primitives.asymmetric import rsa
 
-from raftmft.cluster.certificates import Issued
+from raftmft.cluster.certificates import IssuedCertificate
 from raftmft.cluster.https_certificates import Template, derive_key, issue_for, serial_of
 from raftmft.core.levels import BASELINE, RELEASE_0_5
 from raftmft.core.members.rsa_keys import RSA_MIGRATED_MS
@@ -39,7 +39,7 @@ def applies(settings: Settings, template: Template) -> bool:
     return 1000 * template.begin.timestamp() < settings.get(RSA_MIGRATED_MS, 0)
 
 
-def issue(template: Template) -> Issued:
+def issue(template: Template) -> IssuedCertificate:
     """Returns the certificate that 0.4.0 serves. The first call for a period blocks for about a second."""
     seed = derive_key(template.authority.key, f"RSA server {int(template.begin.timestamp())}".encode())
     key = _key_of(seed.private_numbers().private_value.to_bytes(32))

@@ -40,7 +40,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 
 from raftmft.cluster.certificates import (
     CertificateFiles,
-    Issued,
+    IssuedCertificate,
     der_of_pem,
     fingerprint,
     fingerprint_of_pem,
@@ -63,7 +63,7 @@ is revoked, retired or another member's), and None if it is unknown.
 """
 
 
-def succeed(old: Issued, certificate: bytes, cluster_id: str, member: str) -> bytes:
+def succeed(old: IssuedCertificate, certificate: bytes, cluster_id: str, member: str) -> bytes:
     """Returns the PEM `certificate` followed by its chain.
 
     The chain consists of the endorsements of `old`, followed by the endorsement that `old` gives to

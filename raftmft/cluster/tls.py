@@ -47,7 +47,7 @@ one key (RFC 8446, section 5.5).
 Buffer = bytes | bytearray | memoryview
 
 
-class TlsStream:
+class PeerTlsStream:
     """One TLS connection. It takes ownership of `sock`, and sends nothing before `handshake`."""
 
     def __init__(self, sock: socket.socket, context: ssl.SSLContext, *, server_side: bool) -> None:

@@ -33,7 +33,7 @@ Limits = Callable[[str], Mapping[str, int]]
 """Maps a user to the limits that cover it: bytes per second, by the key of the limit."""
 
 
-class Claim(NamedTuple):
+class BandwidthClaim(NamedTuple):
     """A request for `size` bytes, which count against each of the limits in `keys`."""
 
     size: int
@@ -45,7 +45,7 @@ def round_s(channels: int) -> float:
     return min(MAX_ROUND_S, max(MIN_ROUND_S, channels * ROUND_PER_CHANNEL_S))
 
 
-def share(claims: Sequence[Claim], room: Mapping[str, int]) -> list[int]:
+def share(claims: Sequence[BandwidthClaim], room: Mapping[str, int]) -> list[int]:
     """Returns the bytes granted to each claim, given the bytes available under each limit in `room`.
 
     A claim gets less than it requested only if one of its limits is exhausted and no other claim under that limit got
@@ -101,13 +101,15 @@ class Buckets:
         sizes = [size for _, size in wants]
         limits = {user: self._limits(user) for user in channels}
         levels = {key: self._level(key, rate, now_s) for rates in limits.values() for key, rate in rates.items()}
-        claims = [Claim(sum(sizes[n] for n in numbers), tuple(limits[user])) for user, numbers in channels.items()]
+        claims = [
+            BandwidthClaim(sum(sizes[n] for n in numbers), tuple(limits[user])) for user, numbers in channels.items()
+        ]
         shares = share(claims, {key: int(level) for key, level in levels.items()})
         leases = [0] * len(wants)
         for (user, numbers), size in zip(channels.items(), shares, strict=True):
             for key in limits[user]:
                 levels[key] -= size
-            parts = share([Claim(sizes[number], (user,)) for number in numbers], {user: size})
+            parts = share([BandwidthClaim(sizes[number], (user,)) for number in numbers], {user: size})
             for number, part in zip(numbers, parts, strict=True):
                 leases[number] = part
         self._levels = {

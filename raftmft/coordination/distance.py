@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
 
-from raftmft.coordination.swim import MAX_SLOW_LINES, Position, member_tag
+from raftmft.coordination.swim import MAX_SLOW_LINES, DistanceReport, member_tag
 
 # A round trip is clearly longer than another if it exceeds it by MARGIN_S plus MARGIN_SHARE of it.
 MARGIN_S = 0.005
@@ -94,7 +94,7 @@ def locate(
     members: Collection[str],
     voters: Collection[str],
     slow_lines: Collection[str] = (),
-) -> Position | None:
+) -> DistanceReport | None:
     """Returns this member's report, or None until it has measured a majority. `round_trips_s` includes itself."""
     voters_s = _to_majority_s(round_trips_s, voters)
     members_s = _to_majority_s(round_trips_s, members)
@@ -104,11 +104,11 @@ def locate(
         members_s = voters_s
     # If most lines are slow, the cause is at this end.
     slow = sorted(slow_lines)[:MAX_SLOW_LINES] if 2 * len(slow_lines) < len(members) else []
-    return Position(round(1e6 * voters_s), round(1e6 * members_s), tuple(map(member_tag, slow)))
+    return DistanceReport(round(1e6 * voters_s), round(1e6 * members_s), tuple(map(member_tag, slow)))
 
 
 def assess(
-    before: Distances, round_trips_s: Mapping[str, float], positions: Mapping[str, Position | None]
+    before: Distances, round_trips_s: Mapping[str, float], positions: Mapping[str, DistanceReport | None]
 ) -> Distances:
     """Returns the current distances. `positions` has the report of each live member, including this one."""
     reported = {member: position for member, position in positions.items() if position is not None}

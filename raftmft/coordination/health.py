@@ -15,7 +15,7 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import NamedTuple
 
-from raftmft.coordination.swim import SMALL_CLUSTER, Disk, Load, MemberView, SyncTimes, Work
+from raftmft.coordination.swim import SMALL_CLUSTER, DiskStatus, LoadReport, MemberView, SyncTimes, WorkReport
 from raftmft.coordination.work_meters import GAPS_OVER_S, MAX_STEP_S
 from raftmft.immutable import immutable
 
@@ -59,7 +59,7 @@ MAX_COMMITS = 1200
 """How many commit indexes are remembered for measuring the lag. Each assessment adds at most one."""
 
 
-class Condition(StrEnum):
+class MemberCondition(StrEnum):
     """Whether a member does its work, and if not, what is wrong."""
 
     HEALTHY = "healthy"
@@ -74,10 +74,10 @@ class Condition(StrEnum):
 
 
 @immutable
-class Health:
+class MemberHealth:
     """A member's condition. The times are None if they are unknown, as for the disks of a member before 0.5.0."""
 
-    condition: Condition = Condition.HEALTHY
+    condition: MemberCondition = MemberCondition.HEALTHY
     reason: str = ""
     """A clause such as "its log disk takes 3.0 s per sync". Empty if it is healthy."""
     log_sync_s: float | None = None
@@ -88,14 +88,14 @@ class Health:
     @property
     def is_working(self) -> bool:
         """Whether the cluster can rely on this member."""
-        return self.condition is Condition.HEALTHY
+        return self.condition is MemberCondition.HEALTHY
 
 
 @dataclass(frozen=True, slots=True)
 class Assessment:
     """The health of the members that have reported and are not dead, and what follows from it."""
 
-    members: Mapping[str, Health] = field(default_factory=dict)
+    members: Mapping[str, MemberHealth] = field(default_factory=dict)
     avoided: frozenset[str] = frozenset()
     """The members that are behind, slow or stalled. It is empty if no voter is working, since none is better then."""
     failing: frozenset[str] = frozenset()
@@ -110,12 +110,12 @@ class Assessment:
 
 
 class _Finding(NamedTuple):
-    condition: Condition
+    condition: MemberCondition
     reason: str
     is_severe: bool = False
 
 
-_HEALTHY = _Finding(Condition.HEALTHY, "")
+_HEALTHY = _Finding(MemberCondition.HEALTHY, "")
 
 
 @dataclass(slots=True)
@@ -137,7 +137,7 @@ class _Record:
 
 
 class HealthJudge:
-    """Judges all members, including this one. `stall_s` is that of Raft's Timing."""
+    """Judges all members, including this one. `stall_s` is that of Raft's RaftTiming."""
 
     def __init__(self, stall_s: float) -> None:
         self._stall_s = stall_s
@@ -193,39 +193,45 @@ class HealthJudge:
             is_failing = bool(progress and progress.is_severe) or bool(disk and disk.is_severe)
             record.failing_s = record.failing_s + step_s if is_failing else 0.0
             if member in excluded:
-                progress = _Finding(Condition.BEHIND, "it is cut off from the members that serve")
+                progress = _Finding(MemberCondition.BEHIND, "it is cut off from the members that serve")
                 record.failing_s = FAILED_AFTER_S
             condition, reason, _ = disk or progress or _HEALTHY
-            members[member] = Health(
+            members[member] = MemberHealth(
                 condition, reason, _sync_s(work.log) if work else None, _sync_s(work.content) if work else None, lag_s
             )
         return self._conclude(members, voters, [works[voter] for voter in voters if voter in works])
 
     def _split_by_report_age(
         self, seen: Mapping[str, MemberView], limit_s: float
-    ) -> tuple[dict[str, Health], dict[str, Load]]:
+    ) -> tuple[dict[str, MemberHealth], dict[str, LoadReport]]:
         """Returns the health of the members whose reports are too old, and the current reports.
 
         A member that is dead or has not reported is in neither, and its timers are reset.
         """
-        outdated: dict[str, Health] = {}
-        loads: dict[str, Load] = {}
+        outdated: dict[str, MemberHealth] = {}
+        loads: dict[str, LoadReport] = {}
         for member, view in seen.items():
             if view.load is None or view.state == "dead":
                 self._records[member].leaderless_s = self._records[member].failing_s = 0.0
             elif view.load_age_s > limit_s:
-                outdated[member] = Health(Condition.UNREACHABLE, f"its last report is {view.load_age_s:.0f} s old")
+                outdated[member] = MemberHealth(
+                    MemberCondition.UNREACHABLE, f"its last report is {view.load_age_s:.0f} s old"
+                )
             else:
                 loads[member] = view.load
         return outdated, loads
 
-    def _conclude(self, members: dict[str, Health], voters: Collection[str], works: list[Work]) -> Assessment:
-        unwell = {member for member, health in members.items() if health.condition is not Condition.HEALTHY}
+    def _conclude(
+        self, members: dict[str, MemberHealth], voters: Collection[str], works: list[WorkReport]
+    ) -> Assessment:
+        unwell = {member for member, health in members.items() if health.condition is not MemberCondition.HEALTHY}
         working_voters = len((members.keys() - unwell).intersection(voters))
         has_majority = 2 * working_voters > len(voters)
         avoided = failing = failed = frozenset[str]()
         if unwell and working_voters:
-            avoided = frozenset(member for member in unwell if members[member].condition is not Condition.UNREACHABLE)
+            avoided = frozenset(
+                member for member in unwell if members[member].condition is not MemberCondition.UNREACHABLE
+            )
             failing = frozenset(member for member in avoided if has_majority and self._records[member].failing_s)
             failed = frozenset(member for member in failing if self._records[member].failing_s >= FAILED_AFTER_S)
         quickest_majority_ms = sorted(work.log.usual_ms for work in works)[: len(voters) // 2 + 1]
@@ -253,7 +259,7 @@ class HealthJudge:
         _, committed_s = self._commits[bisect_right(self._commits, (applied, math.inf))]
         return max(0.0, self._clock_s - committed_s - report_age_s)
 
-    def _judge_leaders_link(self, leader: str, work: Work, gaps: list[int]) -> _Finding | None:
+    def _judge_leaders_link(self, leader: str, work: WorkReport, gaps: list[int]) -> _Finding | None:
         """`gaps` has the counts of all members. The lowest is taken as the leader's own."""
         others = sorted(gaps)[1:]
         if len(others) < 2 or work.pause_ms > MAX_LEADER_PAUSE_MS:
@@ -265,15 +271,17 @@ class HealthJudge:
             return None
         self._blamed_leader = leader
         self._blamed_s = self._clock_s
-        return _Finding(Condition.BEHIND, "it leads, but all other members keep losing contact with it")
+        return _Finding(MemberCondition.BEHIND, "it leads, but all other members keep losing contact with it")
 
     def _judge_disks(
-        self, record: _Record, load: Load, log_highs_ms: list[int], content_highs_ms: list[int]
+        self, record: _Record, load: LoadReport, log_highs_ms: list[int], content_highs_ms: list[int]
     ) -> _Finding | None:
         """Returns what is wrong with the member's disks now. A severe finding comes first, and then the log disk."""
         if load.work is None:  # before version 0.5.0
-            is_stalled = load.disk >= Disk.STALLED
-            return _Finding(Condition.STALLED, "its disk does not respond", is_severe=True) if is_stalled else None
+            is_stalled = load.disk >= DiskStatus.STALLED
+            return (
+                _Finding(MemberCondition.STALLED, "its disk does not respond", is_severe=True) if is_stalled else None
+            )
         share = RECOVERED_SHARE if record.disk else 1.0
         log = self._judge_disk("log", load.work.log, log_highs_ms, LOG_FLOOR_S, share)
         if load.mode == "witness" or (log and log.is_severe):
@@ -308,13 +316,15 @@ class HealthJudge:
         majority_s = _of_most_others(highs_ms, times.high_ms) / 1000
         if pending_s >= max(self._stall_s, min(SLOW_FACTOR * majority_s, 2 * self._stall_s)):
             return _Finding(
-                Condition.STALLED, f"a sync of its {name} disk has been pending for {pending_s:.0f} s", is_severe=True
+                MemberCondition.STALLED,
+                f"a sync of its {name} disk has been pending for {pending_s:.0f} s",
+                is_severe=True,
             )
         if usual_s < share * max(floor_s, min(SLOW_FACTOR * majority_s, UNUSABLE_S)):
             return None
         others = f", against {_duration(majority_s)} on most other members" if majority_s < usual_s / 2 else ""
         return _Finding(
-            Condition.SLOW,
+            MemberCondition.SLOW,
             f"its {name} disk takes {_duration(usual_s)} per sync{others}",
             is_severe=usual_s >= UNUSABLE_S,
         )
@@ -332,22 +342,22 @@ def _of_most_others(figures: list[int], own: int) -> float:
     return others[len(others) // 2] if others else math.inf
 
 
-def _follows(load: Load) -> bool:
+def _follows(load: LoadReport) -> bool:
     return load.has_quorum if load.work is None else load.work.has_leader
 
 
-def _judge_link(work: Work, gaps: list[int]) -> _Finding | None:
+def _judge_link(work: WorkReport, gaps: list[int]) -> _Finding | None:
     if work.gaps < EXCESS_GAPS or work.gaps < EXCESS_GAPS + 2 * _of_most_others(gaps, work.gaps):
         return None
-    return _Finding(Condition.BEHIND, f"it lost contact with the leader {work.gaps} times in {GAPS_OVER_S:.0f} s")
+    return _Finding(MemberCondition.BEHIND, f"it lost contact with the leader {work.gaps} times in {GAPS_OVER_S:.0f} s")
 
 
 def _judge_progress(record: _Record, lag_s: float, limit_s: float) -> _Finding | None:
     if record.leaderless_s >= LEADERLESS_S:
         is_severe = record.leaderless_s >= MAX_LEADERLESS_S
-        return _Finding(Condition.BEHIND, "it does not follow the leader", is_severe)
+        return _Finding(MemberCondition.BEHIND, "it does not follow the leader", is_severe)
     if lag_s >= limit_s:
-        return _Finding(Condition.BEHIND, f"it has not applied changes from {lag_s:.0f} s ago", is_severe=True)
+        return _Finding(MemberCondition.BEHIND, f"it has not applied changes from {lag_s:.0f} s ago", is_severe=True)
     return None
 
 

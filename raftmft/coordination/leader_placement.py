@@ -6,7 +6,7 @@ import math
 from collections.abc import Collection, Mapping
 
 from raftmft.coordination.distance import Distances
-from raftmft.coordination.swim import Load
+from raftmft.coordination.swim import LoadReport
 
 PATIENCE_S = 3.0
 """How long the leader must have been distant, and its successor suitable."""
@@ -31,7 +31,12 @@ class LeaderPlacement:
             self._kept_term = term
 
     def successor(
-        self, term: int, distances: Distances, loads: Mapping[str, Load], working_voters: Collection[str], now_s: float
+        self,
+        term: int,
+        distances: Distances,
+        loads: Mapping[str, LoadReport],
+        working_voters: Collection[str],
+        now_s: float,
     ) -> str | None:
         """Returns the member that should take over now, if any. `loads` has those of the live members."""
         is_upgrading = len({load.version for load in loads.values()}) > 1
@@ -56,7 +61,7 @@ class LeaderPlacement:
         return min(ready, key=lambda voter: (voter in witnesses, distances.to_majority_s.get(voter, 0.0)))
 
 
-def _can_lead(load: Load | None) -> bool:
+def _can_lead(load: LoadReport | None) -> bool:
     """Returns whether the member would keep the leadership, instead of passing it on for another reason."""
     return (
         load is not None

@@ -9,7 +9,7 @@ from collections.abc import Collection
 from dataclasses import replace
 from itertools import combinations
 
-from raftmft.coordination.survival import ClusterModel, Member, Members, Need
+from raftmft.coordination.survival import ClusterModel, LayoutMember, Members, Need
 
 SETTLE_S = 1.5
 """How long a partition must have been reported before a side is chosen, so that all broken peer links are known."""
@@ -88,7 +88,7 @@ def losing_side(model: ClusterModel, leader: str) -> frozenset[str]:
     return others(max(sides, key=merit)) if sides else frozenset()
 
 
-def _affected(model: ClusterModel) -> list[Member]:
+def _affected(model: ClusterModel) -> list[LayoutMember]:
     """Returns the working storing members that have a broken peer link."""
     return [member for member in model.storing if member.is_working and model.cut_off_from(member)]
 
@@ -119,7 +119,9 @@ def describe_partitions(live: Members) -> list[str]:
     return list(lines)[:MAX_NAMED_LINKS]
 
 
-def _describe_broken_links(name: str, members: Collection[Member], other_name: str, others: Collection[Member]) -> str:
+def _describe_broken_links(
+    name: str, members: Collection[LayoutMember], other_name: str, others: Collection[LayoutMember]
+) -> str:
     fails_out = any(other.id in member.unreachable for member in members for other in others)
     fails_in = any(member.id in other.unreachable for member in members for other in others)
     if fails_out and fails_in:

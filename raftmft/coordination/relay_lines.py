@@ -8,7 +8,7 @@ from __future__ import annotations
 import math
 from collections.abc import Collection, Mapping
 
-from raftmft.coordination.swim import Load
+from raftmft.coordination.swim import LoadReport
 
 EVERY_S = 3.0
 """At most one line is measured within this time."""
@@ -25,7 +25,7 @@ class RelayLines:
         self.used: set[str] = set()
         self._chosen_s: dict[str, float] = {}
 
-    def take_due(self, known: Collection[str], loads: Mapping[str, Load], now_s: float) -> str | None:
+    def take_due(self, known: Collection[str], loads: Mapping[str, LoadReport], now_s: float) -> str | None:
         """Returns the member whose line should be measured now, if any. `known` has those with a measured rate."""
         if not self.used or now_s - max(self._chosen_s.values(), default=-math.inf) < EVERY_S:
             return None

@@ -21,7 +21,7 @@ from typing import NamedTuple, Protocol
 
 from raftmft.coordination.distance import is_farther
 from raftmft.coordination.scores import BUSY_SESSIONS, SATURATED, STANDARD_WEIGHT, RecentCount, scores
-from raftmft.coordination.swim import Disk, Load
+from raftmft.coordination.swim import DiskStatus, LoadReport
 
 SERVING = ("active", "standby")
 LOCAL_SLACK_SESSIONS = 0.5
@@ -37,7 +37,7 @@ ARRIVALS_FACTOR = 2
 """A member announces its load when a burst has grown by this factor, which limits the error of the others' view."""
 LOW_DISK_BYTES = 64 << 20
 """A member with less free space, or with a full or stalled disk, is chosen only if there is no better one."""
-RANKS = 4 * len(Disk)
+RANKS = 4 * len(DiskStatus)
 """The number of values of `rank`: stalled or not, standby or not, and the state of the disk."""
 SETTLE_S = 1.5
 """How long a routed session may take to appear in the reports: relaying, the report interval and gossip."""
@@ -50,7 +50,7 @@ STARTING = "starting"
 """A `hindrance` that will pass begins with one of these. The CLI of any version reads them, so they cannot change."""
 
 
-class Standing(NamedTuple):
+class RoutingScore(NamedTuple):
     """A member's `rank` as a number below RANKS, its score, and what one more session adds to that."""
 
     rank: int
@@ -58,7 +58,7 @@ class Standing(NamedTuple):
     step: float
 
 
-class Candidate(Protocol):
+class RoutingCandidate(Protocol):
     """A member in the replicated member list (MemberSpec)."""
 
     @property
@@ -70,8 +70,8 @@ class Candidate(Protocol):
 
 
 def choose(
-    members: Sequence[Candidate],
-    loads: Mapping[str, Load],
+    members: Sequence[RoutingCandidate],
+    loads: Mapping[str, LoadReport],
     routed_since_report: Mapping[str, int],
     self_id: str,
     leader: str | None = None,
@@ -120,12 +120,12 @@ def choose(
 
 
 def standing(
-    members: Sequence[Candidate],
-    loads: Mapping[str, Load],
+    members: Sequence[RoutingCandidate],
+    loads: Mapping[str, LoadReport],
     self_id: str,
     leader: str | None = None,
     delays_s: Mapping[str, float] | None = None,
-) -> Standing | None:
+) -> RoutingScore | None:
     """Returns how a gateway should rate this member, or None if it cannot serve. The arguments are as for `choose`."""
     ranks = {
         member.id: rank(member, loads[member.id])
@@ -140,11 +140,11 @@ def standing(
     if self_id not in _near_enough(weights, loads, delays_s):
         score += DISTANT_SCORE
     group = (2 if is_stalled else 0) + (1 if is_standby else 0)  # sorts like the first two parts of the rank
-    return Standing(rank=group * len(Disk) + disk, score=score, step=STANDARD_WEIGHT / weights[self_id])
+    return RoutingScore(rank=group * len(DiskStatus) + disk, score=score, step=STANDARD_WEIGHT / weights[self_id])
 
 
 def _near_enough(
-    weights: dict[str, int], loads: Mapping[str, Load], delays_s: Mapping[str, float] | None
+    weights: dict[str, int], loads: Mapping[str, LoadReport], delays_s: Mapping[str, float] | None
 ) -> dict[str, int]:
     """Returns `weights` without the members whose distance costs more than the overload of the nearest ones."""
     if not delays_s or not any(delays_s.values()):
@@ -162,7 +162,7 @@ def _near_enough(
     return {member: weight for member, weight in weights.items() if member in nearest or totals_s[member] < best_s}
 
 
-def _evenness(here: Load | None, there: Load) -> float:
+def _evenness(here: LoadReport | None, there: LoadReport) -> float:
     """Returns 1 if clients arrive at another member about as often as here, falling to 0 if none are known to."""
     if here is None or here.activity is None or there.activity is None:
         return 0.0
@@ -173,7 +173,7 @@ def _evenness(here: Load | None, there: Load) -> float:
     )
 
 
-def hindrance(member: Candidate, load: Load) -> str:
+def hindrance(member: RoutingCandidate, load: LoadReport) -> str:
     """Returns why a live member cannot accept any session, or "" if it can."""
     if member.mode == "draining":
         return "drained"
@@ -184,17 +184,17 @@ def hindrance(member: Candidate, load: Load) -> str:
     return "" if load.has_quorum else f"{STARTING}, or without a quorum"
 
 
-def rank(member: Candidate, load: Load) -> tuple[bool, bool, Disk]:
+def rank(member: RoutingCandidate, load: LoadReport) -> tuple[bool, bool, DiskStatus]:
     """Returns a member's rank. All new sessions go to the available members with the lowest rank."""
-    is_stalled = load.disk >= Disk.STALLED
+    is_stalled = load.disk >= DiskStatus.STALLED
     is_standby = "standby" in (member.mode, load.mode)
     return is_stalled, is_standby, _disk_state(load)
 
 
-def _disk_state(load: Load) -> Disk:
+def _disk_state(load: LoadReport) -> DiskStatus:
     """Returns the disk state that counts for routing. Greater is worse, and a disk that is only filling up is fine."""
-    if load.disk < Disk.FULL:
-        return Disk.FULL if load.disk_free < LOW_DISK_BYTES else Disk.FINE
+    if load.disk < DiskStatus.FULL:
+        return DiskStatus.FULL if load.disk_free < LOW_DISK_BYTES else DiskStatus.FINE
     return load.disk
 
 
@@ -215,13 +215,13 @@ class Router:
         self._announced_burst = 0.0
 
     def arrivals(self, now: float) -> tuple[int, int]:
-        """Returns `Activity.arrivals` and `Activity.burst` for this member."""
+        """Returns `ActivityReport.arrivals` and `ActivityReport.burst` for this member."""
         return round(self._arrivals.at(now)), round(self._burst.at(now))
 
     def route(
         self,
-        members: Sequence[Candidate],
-        loads: Mapping[str, Load],
+        members: Sequence[RoutingCandidate],
+        loads: Mapping[str, LoadReport],
         leader: str | None,
         now: float,
         delays_s: Mapping[str, float] | None = None,
@@ -277,7 +277,7 @@ class Routed:
         floors.append(_SessionFloor(now, offset))
         self._count[member] = count + 1
 
-    def counts(self, loads: Mapping[str, Load], now: float) -> dict[str, int]:
+    def counts(self, loads: Mapping[str, LoadReport], now: float) -> dict[str, int]:
         """Returns the `routed_since_report` argument of `choose` for these `loads`."""
         missing = {}
         for member, floors in list(self._floors.items()):

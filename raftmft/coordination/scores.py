@@ -15,7 +15,7 @@ import math
 from collections.abc import Collection, Mapping
 from typing import NamedTuple
 
-from raftmft.coordination.swim import Load
+from raftmft.coordination.swim import LoadReport
 
 STANDARD_WEIGHT = 100
 IDLE_SHARE = 0.1
@@ -70,7 +70,10 @@ def charge_for_full_pressure(sessions: Collection[float]) -> float:
 
 
 def scores(
-    weights: Mapping[str, int], loads: Mapping[str, Load], unreported: Mapping[str, float], leader: str | None = None
+    weights: Mapping[str, int],
+    loads: Mapping[str, LoadReport],
+    unreported: Mapping[str, float],
+    leader: str | None = None,
 ) -> dict[str, Score]:
     """Returns the scores of the members in `weights`. `unreported` has the new sessions that their loads lack.
 

@@ -20,7 +20,7 @@ from enum import Enum, auto
 from functools import cached_property
 from typing import NamedTuple
 
-from raftmft.coordination.swim import Share
+from raftmft.coordination.swim import ShareStatus
 from raftmft.immutable import immutable
 from raftmft.text.display import counted
 
@@ -57,7 +57,7 @@ class Tolerance(NamedTuple):
 
 
 @immutable
-class Member:
+class LayoutMember:
     """A member's place in the layout and, from `serves` onward, its present condition."""
 
     id: str
@@ -70,7 +70,7 @@ class Member:
     serves: bool = True
     is_working: bool = True
     has_space: bool = True
-    share: Share = Share.COMPLETE
+    share: ShareStatus = ShareStatus.COMPLETE
     is_short: bool = False
     """Whether it has recently acknowledged chunks with fewer than the awaited copies."""
     has_single_zone_copies: bool = False
@@ -81,21 +81,21 @@ class Member:
     @property
     def has_share(self) -> bool:
         """Whether it is known to store every settled chunk that it owns."""
-        return self.share in (Share.COMPLETE, Share.SHORT)
+        return self.share in (ShareStatus.COMPLETE, ShareStatus.SHORT)
 
-    def is_linked_to(self, other: Member) -> bool:
+    def is_linked_to(self, other: LayoutMember) -> bool:
         """Returns whether each of the two members reaches the other."""
         return other.id not in self.unreachable and self.id not in other.unreachable
 
 
-Members = Sequence[Member]
+Members = Sequence[LayoutMember]
 
 
 @dataclass(frozen=True)
 class ClusterModel:
     """A cluster at one moment. `replicas` is the option's value, which may exceed the number of storing members."""
 
-    members: tuple[Member, ...]
+    members: tuple[LayoutMember, ...]
     replicas: int
     can_commit: bool = True
 
@@ -208,7 +208,7 @@ class ClusterModel:
         is_short = any(member.is_short for member in self._working)
         return min(copies, self.lowest_quorum) if is_short else copies
 
-    def cut_off_from(self, member: Member) -> list[str]:
+    def cut_off_from(self, member: LayoutMember) -> list[str]:
         """Returns the ids of the working members to which this one is not linked."""
         return [other.id for other in self._working if not member.is_linked_to(other)]
 
@@ -235,7 +235,7 @@ class ClusterModel:
     def repaired(self) -> ClusterModel:
         """Returns the cluster as it would be if every member had its share."""
         members = [
-            replace(member, share=Share.COMPLETE, is_short=False, has_single_zone_copies=False)
+            replace(member, share=ShareStatus.COMPLETE, is_short=False, has_single_zone_copies=False)
             for member in self.members
         ]
         return replace(self, members=tuple(members))
@@ -246,7 +246,7 @@ class ClusterModel:
         return [member for member in self.members if member.is_working]
 
     def _has_lost_content(self) -> bool:
-        return any(member.share is Share.LOST for member in self._working)
+        return any(member.share is ShareStatus.LOST for member in self._working)
 
     def _obstacles_of(self, side: Members) -> dict[Need, str]:
         lacking = [need for need, margin in self._margins(side).items() if margin < 0]
@@ -271,7 +271,7 @@ class ClusterModel:
         """Returns the fewest copies of a settled chunk on the side, judged by its owners or by its acknowledgments."""
         storing = [member for member in side if member.stores]
         incomplete = len(self.storing) - sum(member.has_share for member in storing)
-        doubtful = len(self.storing) - sum(member.share is not Share.UNCHECKED for member in storing)
+        doubtful = len(self.storing) - sum(member.share is not ShareStatus.UNCHECKED for member in storing)
         # Until the others have copied its content, a leaving member has some of the acknowledged copies.
         doubtful += sum(member.is_leaving for member in self._lost(side))
         return max(0, self.copies - incomplete, self.lowest_quorum - doubtful)

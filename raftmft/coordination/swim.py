@@ -10,7 +10,7 @@ it describes. Only that member raises its incarnation, to refute a rumor. A high
 incarnation, suspect overrides alive, and dead overrides both.
 
 Differences from the paper:
-- The member list comes from Raft, never from gossip. Every message carries the sender's own record with its Load.
+- The member list comes from Raft, never from gossip. Every message carries the sender's own record with its LoadReport.
 - Suspicions are not spread. With packet loss, their number would grow with the cluster and crowd out other rumors.
   Instead, a member pings its suspects at every tick and includes the suspicion, so a refutation takes one round trip.
   If none arrives, it informs one helper per interval.
@@ -56,7 +56,7 @@ MAX_SLOW_LINES = 4
 MAX_PROBE_EXTENSION_S = 0.6
 
 
-class State(IntEnum):
+class Liveness(IntEnum):
     """A member's liveness. At the same incarnation, the greater value wins."""
 
     ALIVE = 0
@@ -64,10 +64,10 @@ class State(IntEnum):
     DEAD = 2
 
 
-_STATE_NAMES = {state: state.name.lower() for state in State}
+_STATE_NAMES = {state: state.name.lower() for state in Liveness}
 
 
-class Kind(IntEnum):
+class SwimMessageKind(IntEnum):
     """The type of a message."""
 
     PING = 0
@@ -75,7 +75,7 @@ class Kind(IntEnum):
     ACK = 2
 
 
-class Disk(IntEnum):
+class DiskStatus(IntEnum):
     """The state of a member's data disk. Greater values are worse for uploads to that member.
 
     FULL: the member accepts no new content, and other members store it instead. STALLED: the disk does not respond.
@@ -91,10 +91,10 @@ class Disk(IntEnum):
     @property
     def has_space(self) -> bool:
         """Whether the member accepts new content."""
-        return self not in (Disk.FULL, Disk.STUCK)
+        return self not in (DiskStatus.FULL, DiskStatus.STUCK)
 
 
-class Share(IntEnum):
+class ShareStatus(IntEnum):
     """What a member knows about the chunks that it should store (node/chunks/share.py)."""
 
     UNREPORTED = 0
@@ -110,7 +110,7 @@ class Share(IntEnum):
     """It may lack any copy."""
 
 
-class Activity(NamedTuple):
+class ActivityReport(NamedTuple):
     """The part of a load report that shows how busy a member is (scores.py)."""
 
     idle_sessions: int = 0
@@ -143,7 +143,7 @@ class SyncTimes(NamedTuple):
     """The age of the oldest sync in progress."""
 
 
-class Work(NamedTuple):
+class WorkReport(NamedTuple):
     """The part of a load report that shows whether a member completes its work (health.py)."""
 
     log: SyncTimes = SyncTimes()
@@ -156,7 +156,7 @@ class Work(NamedTuple):
     """How often it has recently missed several heartbeats of the leader in a row."""
 
 
-class Position(NamedTuple):
+class DistanceReport(NamedTuple):
     """The part of a load report that shows how far a member is from the others (distance.py)."""
 
     voters_us: int = 0
@@ -196,7 +196,7 @@ def member_tag(member: str) -> int:
 
 
 @immutable
-class Load:
+class LoadReport:
     """A member's report about itself.
 
     `cpu` is the node process's use (0 to 1) of one core. `disk_free` is in bytes. `mode` is the mode in MemberSpec,
@@ -222,7 +222,7 @@ class Load:
     missing_chunks: int = 0
     version: str = ""
     has_quorum: bool = False
-    disk: Disk = Disk.FINE
+    disk: DiskStatus = DiskStatus.FINE
     disk_mib: int = 0
     room_mib: int = 0
     live_mib: int = 0
@@ -233,16 +233,16 @@ class Load:
     missing_bytes: int = 0
     copied_bytes_per_s: int = 0
     ftps_audience: int = 0
-    activity: Activity | None = None
+    activity: ActivityReport | None = None
     """None before version 0.4.0."""
-    work: Work | None = None
+    work: WorkReport | None = None
     """None before version 0.5.0."""
-    share: Share = Share.UNREPORTED
+    share: ShareStatus = ShareStatus.UNREPORTED
     shortage: int = 0
     """A value of shortage.Shortage."""
     has_broken_link: bool = False
     """Whether its peer link to some working member keeps failing."""
-    position: Position | None = None
+    position: DistanceReport | None = None
     """None before version 0.5.0, and until it has measured a majority."""
     copy_lag: CopyLag | None = None
     reach: Reach | None = None
@@ -258,28 +258,28 @@ class Rumour:
     """
 
     member: str
-    state: State
+    state: Liveness
     incarnation: int
     load_seq: int = 0
-    load: Load | None = None
+    load: LoadReport | None = None
 
 
 @immutable
-class Message:
+class SwimMessage:
     """A SWIM message.
 
     PING asks for an ACK with the same number. PING_REQUEST asks the receiver to ping `subject` and forward its ACK. ACK
     reports that `subject` answered the ping with this number.
     """
 
-    kind: Kind
+    kind: SwimMessageKind
     number: int
     subject: str
     rumours: tuple[Rumour, ...] = ()
 
 
 @immutable
-class Timing:
+class SwimTiming:
     """Timeouts in seconds. With the defaults, a small cluster detects a dead member within about 2 s."""
 
     probe_interval_s: float = 0.3
@@ -294,12 +294,12 @@ class MemberView:
 
     state: str
     incarnation: int
-    load: Load | None
+    load: LoadReport | None
     load_age_s: float
 
 
 @immutable
-class Event:
+class SwimEvent:
     """A change in the view.
 
     `what` is the member's new state ("alive", "suspect", "dead"), or "load" for a new report.
@@ -323,10 +323,10 @@ class _Peer:
     and must be sent the known incarnation.
     """
 
-    state: State
+    state: Liveness
     deadline: float
     incarnation: int = 0
-    load: Load | None = None
+    load: LoadReport | None = None
     load_version: tuple[int, int] = (0, -1)
     """The incarnation and the `load_seq` of `load`. The latter is -1 until that incarnation has reported."""
     load_at: float = 0.0
@@ -355,7 +355,7 @@ class _RelayedPing(NamedTuple):
     target: str
 
 
-Outgoing = list[tuple[str, Message]]
+Outgoing = list[tuple[str, SwimMessage]]
 """Pairs of member id and message, to be sent immediately. Any of them may be lost."""
 
 
@@ -368,7 +368,7 @@ class Membership:
         *,
         incarnation: int,
         chance: Chance,
-        timing: Timing | None = None,
+        timing: SwimTiming | None = None,
         round_trip_s: Callable[[str], float] = lambda member: 0.0,
     ) -> None:
         """`incarnation` should be greater than in any earlier run, for example the boot time in milliseconds, so that
@@ -377,9 +377,9 @@ class Membership:
         self.me = me
         self.incarnation = max(1, min(incarnation, MAX_FIRST_INCARNATION))
         self._chance = chance
-        self._timing = timing or Timing()
+        self._timing = timing or SwimTiming()
         self._round_trip_s = round_trip_s
-        self._load: Load | None = None
+        self._load: LoadReport | None = None
         self._load_seq = 0
         self._peers: dict[str, _Peer] = {}
         self._urgent: dict[str, int] = {}
@@ -395,25 +395,25 @@ class Membership:
         self._neighbour: str | None = None
         self._probe: _Probe | None = None
         self._relays: dict[int, _RelayedPing] = {}
-        self._events: list[Event] = []
+        self._events: list[SwimEvent] = []
 
     # --- input from the driver --------------------------------------------------------------------
     def set_members(self, members: Collection[str]) -> None:
         """Sets the member list from Raft. New members are suspect until heard from. Unlisted senders are ignored."""
         for member in members:
             if member != self.me and member not in self._peers:
-                self._peers[member] = self._suspects[member] = _Peer(State.SUSPECT, self._clock + STARTING_GRACE_S)
+                self._peers[member] = self._suspects[member] = _Peer(Liveness.SUSPECT, self._clock + STARTING_GRACE_S)
         for member in set(self._peers) - set(members):
             for table in (self._peers, self._suspects, self._urgent, self._reports):
                 table.pop(member, None)
         # The next member by id, wrapping around.
         self._neighbour = min(self._peers, key=lambda member: (member < self.me, member), default=None)
 
-    def set_load(self, load: Load) -> None:
+    def set_load(self, load: LoadReport) -> None:
         """Sets the load that this member reports."""
         self._load = load
         self._load_seq += 1
-        self._events.append(Event(self.me, "load"))
+        self._events.append(SwimEvent(self.me, "load"))
 
     # --- queries and protocol steps ---------------------------------------------------------------
     def view(self) -> Mapping[str, MemberView]:
@@ -432,7 +432,7 @@ class Membership:
         peer = self._peers.get(member)
         return None if peer is None else _STATE_NAMES[peer.state]
 
-    def load_of(self, member: str) -> Load | None:
+    def load_of(self, member: str) -> LoadReport | None:
         """Returns the last load of a member, which may be this one, or None if it has not reported yet."""
         if member == self.me:
             return self._load
@@ -443,7 +443,7 @@ class Membership:
         """Returns whether `receive` would use a rumor's load report. In a large cluster, many are already known."""
         return member in self._peers and (incarnation, load_seq) > self._peers[member].load_version
 
-    def take_events(self) -> list[Event]:
+    def take_events(self) -> list[SwimEvent]:
         """Returns the events since the last call, in order."""
         events = self._events
         self._events = []
@@ -463,7 +463,7 @@ class Membership:
             self._begin_probe(out)
         return out
 
-    def receive(self, sender: str, message: Message, now: float) -> Outgoing:
+    def receive(self, sender: str, message: SwimMessage, now: float) -> Outgoing:
         """Handles a message and returns the replies. The caller has verified that `sender` wrote it for the current run
         of this member.
         """
@@ -475,25 +475,25 @@ class Membership:
                 self._peers[sender].behind = rumour.incarnation < self._peers[sender].incarnation
             self._apply_rumour(rumour)
         match message.kind:
-            case Kind.PING:
-                return [(sender, self._message(sender, Kind.ACK, message.number, self.me))]
-            case Kind.PING_REQUEST:
+            case SwimMessageKind.PING:
+                return [(sender, self._message(sender, SwimMessageKind.ACK, message.number, self.me))]
+            case SwimMessageKind.PING_REQUEST:
                 return self._relay_ping(sender, message)
-            case Kind.ACK:
+            case SwimMessageKind.ACK:
                 return self._handle_ack(sender, message)
 
-    def ping(self, target: str, news: Sequence[Rumour] = ()) -> Message:
+    def ping(self, target: str, news: Sequence[Rumour] = ()) -> SwimMessage:
         """Returns an extra ping. Unlike a probe, it has no consequences if it is not answered."""
         self._last_ping_number += 1
-        return self._message(target, Kind.PING, self._last_ping_number, target, news)
+        return self._message(target, SwimMessageKind.PING, self._last_ping_number, target, news)
 
     def announcement(self) -> Outgoing:
         """Returns messages that give every member this member's own record, and are not answered.
 
         Each asks its recipient to ping itself. All versions take the record of such a request and do nothing else.
         """
-        own = (Rumour(self.me, State.ALIVE, self.incarnation, self._load_seq, self._load),)
-        return [(member, Message(Kind.PING_REQUEST, 0, member, own)) for member in self._peers]
+        own = (Rumour(self.me, Liveness.ALIVE, self.incarnation, self._load_seq, self._load),)
+        return [(member, SwimMessage(SwimMessageKind.PING_REQUEST, 0, member, own)) for member in self._peers]
 
     # --- probing ----------------------------------------------------------------------------------
     def _advance(self, now: float) -> None:
@@ -505,7 +505,7 @@ class Membership:
         """Declares the suspects dead whose time is up, and notifies all members."""
         died = {member: peer for member, peer in self._suspects.items() if self._clock >= peer.deadline}
         for member, peer in died.items():
-            self._set_state(member, peer, State.DEAD, peer.incarnation)
+            self._set_state(member, peer, Liveness.DEAD, peer.incarnation)
         if died:
             news = [self._rumour(member, peer) for member, peer in died.items()]
             out += [(member, self.ping(member, news)) for member in self._peers]
@@ -514,7 +514,12 @@ class Membership:
         """Asks one helper to ping each suspect, and passes the suspicion on to that helper."""
         for member, peer in self._suspects.items():
             for helper in self._helpers(member)[:1]:
-                out.append((helper, self._message(helper, Kind.PING_REQUEST, 0, member, [self._rumour(member, peer)])))
+                out.append(
+                    (
+                        helper,
+                        self._message(helper, SwimMessageKind.PING_REQUEST, 0, member, [self._rumour(member, peer)]),
+                    )
+                )
 
     def _begin_probe(self, out: Outgoing) -> None:
         target = self._next_target()
@@ -530,7 +535,7 @@ class Membership:
         self._probe = _Probe(target, message.number, help_at, deadline=self._next_probe_at)
         out.append((target, message))
         if (helper := self._peers[target].helper) in self._peers:  # a later detour might miss the deadline
-            out.append((helper, self._message(helper, Kind.PING_REQUEST, message.number, target)))
+            out.append((helper, self._message(helper, SwimMessageKind.PING_REQUEST, message.number, target)))
 
     def _follow_probe(self, out: Outgoing) -> None:
         probe = self._probe
@@ -539,18 +544,18 @@ class Membership:
         if self._clock >= probe.deadline:
             self._probe = None
             peer = self._peers[probe.target]
-            if peer.state is State.ALIVE:
-                self._set_state(probe.target, peer, State.SUSPECT, peer.incarnation)
+            if peer.state is Liveness.ALIVE:
+                self._set_state(probe.target, peer, Liveness.SUSPECT, peer.incarnation)
         elif self._clock >= probe.help_at and not probe.helped:
             probe.helped = True
-            out.append((probe.target, self._message(probe.target, Kind.PING, probe.number, probe.target)))
+            out.append((probe.target, self._message(probe.target, SwimMessageKind.PING, probe.number, probe.target)))
             out += [
-                (helper, self._message(helper, Kind.PING_REQUEST, probe.number, probe.target))
+                (helper, self._message(helper, SwimMessageKind.PING_REQUEST, probe.number, probe.target))
                 for helper in self._helpers(probe.target)
             ]
 
     def _helpers(self, target: str) -> list[str]:
-        helpers = [member for member, peer in self._peers.items() if member != target and peer.state is State.ALIVE]
+        helpers = [member for member, peer in self._peers.items() if member != target and peer.state is Liveness.ALIVE]
         self._chance.shuffle(helpers)
         last_helper = self._peers[target].helper
         helpers.sort(key=lambda member: member != last_helper)  # it comes first, and the others stay shuffled
@@ -568,7 +573,7 @@ class Membership:
         self._chance.shuffle(self._round)
         return self._round.pop() if self._round else None
 
-    def _relay_ping(self, sender: str, message: Message) -> Outgoing:
+    def _relay_ping(self, sender: str, message: SwimMessage) -> Outgoing:
         if message.subject not in self._peers:
             return []
         ping = self.ping(message.subject)
@@ -577,7 +582,7 @@ class Membership:
         self._relays[ping.number] = _RelayedPing(sender, message.number, message.subject)
         return [(message.subject, ping)]
 
-    def _handle_ack(self, sender: str, message: Message) -> Outgoing:
+    def _handle_ack(self, sender: str, message: SwimMessage) -> Outgoing:
         probe = self._probe
         is_repeated = False
         if probe is not None and (message.number, message.subject) == (probe.number, probe.target):
@@ -592,12 +597,16 @@ class Membership:
         del self._relays[message.number]
         origin, number, target = relay
         news = [self._rumour(target, self._peers[target])]
-        return [(origin, self._message(origin, Kind.ACK, number, target, news))] if origin in self._peers else []
+        return (
+            [(origin, self._message(origin, SwimMessageKind.ACK, number, target, news))]
+            if origin in self._peers
+            else []
+        )
 
     # --- rumors -----------------------------------------------------------------------------------
     def _apply_rumour(self, rumour: Rumour) -> None:
         if rumour.member == self.me:
-            needs_refuting = rumour.state is not State.ALIVE and rumour.incarnation >= self.incarnation
+            needs_refuting = rumour.state is not Liveness.ALIVE and rumour.incarnation >= self.incarnation
             is_about_earlier_run = rumour.incarnation > self.incarnation
             if needs_refuting or is_about_earlier_run:
                 self.incarnation = min(rumour.incarnation + 1, MAX_INCARNATION)
@@ -618,28 +627,30 @@ class Membership:
             peer.load_version = version
             peer.load_at = self._clock
             self._reports[rumour.member] = 0
-            self._events.append(Event(rumour.member, "load"))
+            self._events.append(SwimEvent(rumour.member, "load"))
 
-    def _set_state(self, member: str, peer: _Peer, state: State, incarnation: int) -> None:
+    def _set_state(self, member: str, peer: _Peer, state: Liveness, incarnation: int) -> None:
         changed = state is not peer.state
-        if State.DEAD in (state, peer.state):
+        if Liveness.DEAD in (state, peer.state):
             self._urgent[member] = 0
         peer.state = state
         peer.incarnation = incarnation
         self._suspects.pop(member, None)
-        if state is State.SUSPECT:
+        if state is Liveness.SUSPECT:
             self._suspects[member] = peer
             peer.deadline = self._clock + self._timing.suspicion_s
         if changed:
-            self._events.append(Event(member, _STATE_NAMES[state]))
+            self._events.append(SwimEvent(member, _STATE_NAMES[state]))
 
-    def _message(self, to: str, kind: Kind, number: int, subject: str, news: Sequence[Rumour] = ()) -> Message:
+    def _message(
+        self, to: str, kind: SwimMessageKind, number: int, subject: str, news: Sequence[Rumour] = ()
+    ) -> SwimMessage:
         """Builds a message with this member's own record, the recipient's record if it must refute it, and the newest
         rumors.
         """
-        rumours = [Rumour(self.me, State.ALIVE, self.incarnation, self._load_seq, self._load)]
+        rumours = [Rumour(self.me, Liveness.ALIVE, self.incarnation, self._load_seq, self._load)]
         addressee = self._peers.get(to)
-        if addressee is not None and (addressee.state is not State.ALIVE or addressee.behind):
+        if addressee is not None and (addressee.state is not Liveness.ALIVE or addressee.behind):
             rumours.append(self._rumour(to, addressee))
         max_sends = RUMOUR_FACTOR * len(self._peers).bit_length()
         rumours += news[: MAX_RUMOURS - len(rumours)]
@@ -650,7 +661,7 @@ class Membership:
                 if sends < max_sends:
                     queue[member] = sends  # at the end of the queue
                 rumours.append(self._rumour(member, self._peers[member]))
-        return Message(kind, number, subject, tuple(rumours))
+        return SwimMessage(kind, number, subject, tuple(rumours))
 
     @staticmethod
     def _rumour(member: str, peer: _Peer) -> Rumour:

@@ -31,7 +31,7 @@ GAPS_OVER_S = 15.0
 
 
 class SyncMeter:
-    """Measures one disk. `stall_s` is that of Raft's Timing."""
+    """Measures one disk. `stall_s` is that of Raft's RaftTiming."""
 
     def __init__(self, stall_s: float) -> None:
         count = math.ceil(WINDOW_STALLS * stall_s / SAMPLE_S)
@@ -66,7 +66,7 @@ class GapMeter:
         self._term = 0
 
     def sample(self, term: int, heard_s: float, pause_s: float, now_s: float) -> int:
-        """Takes when the leader was last heard, and the pause that overload may cause. Returns `Work.gaps`."""
+        """Takes when the leader was last heard, and the pause that overload may cause. Returns `WorkReport.gaps`."""
         if term != self._term:
             self._term = term
             self._began_s.clear()
@@ -85,6 +85,8 @@ class PauseMeter:
         self._samples = deque([0.0, 0.0], maxlen=PAUSE_SAMPLES)
 
     def sample(self, late_s: float) -> int:
-        """Takes a timer's delay, and returns `Work.pause_ms`. The longest is omitted: one pause is not overload."""
+        """Takes a timer's delay, and returns `WorkReport.pause_ms`. The longest is omitted: one pause is not
+        overload.
+        """
         self._samples.append(max(0.0, late_s))
         return round(1000 * sorted(self._samples)[-2])

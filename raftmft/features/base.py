@@ -11,7 +11,7 @@ from typing import Any, ClassVar, NamedTuple, Protocol, TypeVar, cast
 
 import trio
 
-from raftmft.cluster.fetcher import Fetcher
+from raftmft.cluster.fetcher import ChunkFetcher
 from raftmft.cluster.links import PeerLinks
 from raftmft.core.command import Command
 from raftmft.core.identity.access.fields import Fields
@@ -26,9 +26,9 @@ from raftmft.node.api.operations import Operation
 from raftmft.node.api.outages import Outages
 from raftmft.node.api.tls import AdminTls
 from raftmft.node.auth.logins import Logins
-from raftmft.node.chunks.contents import Contents
+from raftmft.node.chunks.contents import ContentStore
 from raftmft.node.chunks.presence import Presence
-from raftmft.node.chunks.space import DiskSpace
+from raftmft.node.chunks.space import DiskMonitor
 from raftmft.node.config.common.model import Resource
 from raftmft.node.config.impact import Impact
 from raftmft.node.config.plan import Plan
@@ -81,9 +81,9 @@ class Node(Protocol):
     failover: Failover
     keys: ClusterKeys
     vault: Vault
-    space: DiskSpace
-    fetcher: Fetcher
-    contents: Contents
+    space: DiskMonitor
+    fetcher: ChunkFetcher
+    contents: ContentStore
     reserve: ReserveKeeper
     presence: Presence
     logins: Logins

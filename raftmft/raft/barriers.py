@@ -20,7 +20,7 @@ PAUSE_S = 0.02
 MAX_WAITERS = 16384
 
 
-class Waiter:
+class ReadWaiter:
     """One waiting read. `index` is set when it may proceed. A caller that stops waiting sets `gone`."""
 
     __slots__ = ("index", "gone", "_notify")
@@ -35,36 +35,36 @@ class Barriers:
     """The waiting reads of this member."""
 
     def __init__(self) -> None:
-        self.waiting: list[Waiter] = []
+        self.waiting: list[ReadWaiter] = []
         """The reads whose round has not started yet."""
 
     def __len__(self) -> int:
         """Returns the number of reads whose round has not started yet."""
         return len(self.waiting)
 
-    def add(self, notify: Callable[[], None]) -> Waiter:
+    def add(self, notify: Callable[[], None]) -> ReadWaiter:
         """Adds a read to the next round.
 
         `notify` is called when it may proceed. Raises NotApplied above MAX_WAITERS.
         """
         if len(self.waiting) >= MAX_WAITERS:
             raise NotApplied(f"{MAX_WAITERS} reads are already waiting: try again later")
-        waiter = Waiter(notify)
+        waiter = ReadWaiter(notify)
         self.waiting.append(waiter)
         return waiter
 
-    def begin(self) -> list[Waiter]:
+    def begin(self) -> list[ReadWaiter]:
         """Starts a round and returns the reads that it serves, if any."""
         round_ = [waiter for waiter in self.waiting if not waiter.gone]
         self.waiting = []
         return round_
 
-    def passed(self, round_: list[Waiter], index: int) -> None:
+    def passed(self, round_: list[ReadWaiter], index: int) -> None:
         """Releases these reads. `index` is applied locally and covers all that was acknowledged before the round."""
         for waiter in round_:
             waiter.index = index
             waiter._notify()
 
-    def failed(self, round_: list[Waiter]) -> None:
+    def failed(self, round_: list[ReadWaiter]) -> None:
         """Moves the reads of a failed round to the next round."""
         self.waiting += round_

@@ -14,9 +14,9 @@ from raftmft.raft.configuration import Configuration
 from raftmft.raft.journal import Journal
 from raftmft.raft.library import _RAFT_STATE, SyncObj, SyncObjConf
 from raftmft.raft.messages import MAX_BATCH_BYTES, LogEntry, SnapshotOffer
-from raftmft.raft.progress import Progress
-from raftmft.raft.timing import Timing
-from raftmft.raft.transport import Outbox, Peer
+from raftmft.raft.progress import FollowerProgress
+from raftmft.raft.timing import RaftTiming
+from raftmft.raft.transport import RaftOutbox, RaftPeer
 
 patches.install()
 
@@ -46,7 +46,7 @@ class BaseEngine(SyncObj):
         member: str,
         founders: list[str],
         journal: Journal,
-        timing: Timing,
+        timing: RaftTiming,
         rng: Random,
         *,
         on_append: Callable[[], None],
@@ -56,7 +56,7 @@ class BaseEngine(SyncObj):
         self.member = member
         self.journal = journal
         self.timing = timing
-        self.progress: dict[str, Progress] = {}
+        self.progress: dict[str, FollowerProgress] = {}
         self.urgent_index = journal.last_index
         """All entries after this index are routine (replication.py)."""
         self.unpaced_index = journal.last_index
@@ -105,10 +105,10 @@ class BaseEngine(SyncObj):
         base = Configuration(tuple(sorted(founders)))
         self._configurations = [(0, base), *_configurations_in(journal)]
         """(index, configuration), oldest first."""
-        others = [Peer(voter) for voter in self.configuration.voters if voter != member]
+        others = [RaftPeer(voter) for voter in self.configuration.voters if voter != member]
         self.followers_needed = (len(others) + 1) // 2
         """How many other voters form a majority together with this member."""
-        super().__init__(Peer(member), others, conf, nodeClass=Peer, transportClass=Outbox)
+        super().__init__(RaftPeer(member), others, conf, nodeClass=RaftPeer, transportClass=RaftOutbox)
         self._poller = _NullPoller()
         self.outbox = self._SyncObj__transport
         self._last_tick = patches.monotonic()
@@ -197,7 +197,7 @@ class BaseEngine(SyncObj):
 
     def _adopt_configuration(self) -> None:
         """Copies the current configuration into the attributes from which pysyncobj computes majorities."""
-        others = {Peer(voter) for voter in self.configuration.voters if voter != self.member}
+        others = {RaftPeer(voter) for voter in self.configuration.voters if voter != self.member}
         if self.member not in self.configuration.voters:
             self._SyncObj__raftElectionDeadline = math.inf
             self._SyncObj__transferInProgress = False
@@ -211,7 +211,7 @@ class BaseEngine(SyncObj):
         now = patches.monotonic()
         wanted = sorted([*(node.id for node in others), *self.configuration.learners])
         self.progress = {
-            member: self.progress.get(member) or Progress(self.journal.last_index + 1) for member in wanted
+            member: self.progress.get(member) or FollowerProgress(self.journal.last_index + 1) for member in wanted
         }
         answered_at = self._SyncObj__lastResponseTime
         self._SyncObj__lastResponseTime = {member: answered_at.get(member, now) for member in wanted}
@@ -352,7 +352,9 @@ class BaseEngine(SyncObj):
         """Becomes the leader. pysyncobj then appends the no-op that begins the term."""
         next_index = self.journal.last_index + 1
         others = [node.id for node in self._SyncObj__otherNodes]
-        self.progress = {member: Progress(next_index) for member in sorted([*others, *self.configuration.learners])}
+        self.progress = {
+            member: FollowerProgress(next_index) for member in sorted([*others, *self.configuration.learners])
+        }
         self._find_demoted()
         self.on_elected()
         super()._SyncObj__onBecomeLeader()
@@ -366,7 +368,7 @@ class BaseEngine(SyncObj):
     def _SyncObj__onLeaderChanged(self) -> None:
         self._on_uncertain(None)
 
-    def _SyncObj__onMessageReceived(self, node: Peer, message: object) -> None:
+    def _SyncObj__onMessageReceived(self, node: RaftPeer, message: object) -> None:
         raise AssertionError("messages come through Engine.receive")
 
 

@@ -43,7 +43,7 @@ class Callbacks:
             self.is_running = False
 
 
-class Reply(Generic[T]):
+class AwaitedResult(Generic[T]):
     """Lets one task wait for the result that is passed to `set`, which serves as a callback."""
 
     __slots__ = ("_result", "_task")

@@ -58,7 +58,7 @@ class StateFailed(RaftmftError):
     """The state file is damaged, or the content of its disk is unknown. The node must stop."""
 
 
-class Checkpoint:
+class StateCheckpoint:
     """The checkpoint in `folder`. It is empty until `load`, `copy_from` or `seal` is called."""
 
     def __init__(self, folder: Path) -> None:
@@ -85,9 +85,9 @@ class Checkpoint:
         """The numbers of all blocks."""
         return blocks_in(self.size_bytes)
 
-    def incoming(self) -> Checkpoint:
+    def incoming(self) -> StateCheckpoint:
         """Returns the empty checkpoint into which another member's state is fetched."""
-        return Checkpoint(self.folder.with_name(self.folder.name + ".incoming"))
+        return StateCheckpoint(self.folder.with_name(self.folder.name + ".incoming"))
 
     def matches(self, block: int, data: bytes) -> bool:
         """Returns whether `data` is the content of this block."""
@@ -191,7 +191,7 @@ class Checkpoint:
         sync(live, self.folder)  # before the record: a crash may then have to complete the copy from this file
         new_sums = {block: _hash_block(live, block) for block in changed}
         verify()
-        after = Checkpoint(self.folder)
+        after = StateCheckpoint(self.folder)
         after.index = index
         after.sums = self.sums.copy()
         after._set_sums(size_bytes, new_sums)
@@ -260,7 +260,7 @@ class Checkpoint:
         self._write_record({})
         sync_folder(self.folder.parent)
 
-    def replace(self, old: Checkpoint) -> None:
+    def replace(self, old: StateCheckpoint) -> None:
         """Deletes `old`, and moves this checkpoint to its place."""
         old.delete()
         self.folder = self.folder.rename(old.folder)

@@ -22,7 +22,7 @@ import trio
 from raftmft.core.sqlite_errors import Cause, cause_of, describe
 from raftmft.errors import RaftmftError
 from raftmft.raft import state_file
-from raftmft.raft.checkpoint import Checkpoint, StateFailed, disk_failure
+from raftmft.raft.checkpoint import StateCheckpoint, StateFailed, disk_failure
 from raftmft.raft.compaction import SnapshotPoint
 from raftmft.raft.driver import RaftDriver
 from raftmft.raft.journal import NO_ROOM
@@ -100,7 +100,7 @@ class Checkpointer:
         driver: RaftDriver,
         machine: StoredMachine,
         path: Path,
-        checkpoint: Checkpoint,
+        checkpoint: StateCheckpoint,
         sync_effects: Callable[[], Awaitable[None]] = trio.lowlevel.checkpoint,
         *,
         look_every_s: float = LOOK_EVERY_S,
@@ -126,7 +126,7 @@ class Checkpointer:
         self._save_took_s = 0.0
 
     @property
-    def checkpoint(self) -> Checkpoint:
+    def checkpoint(self) -> StateCheckpoint:
         """The checkpoint, which `save` changes and `install` replaces."""
         return self._file.checkpoint
 
@@ -218,7 +218,7 @@ class Checkpointer:
             patience_s = min(2 * patience_s, MAX_PATIENCE_S)
             await trio.sleep(2 * patience_s)
 
-    async def finish(self) -> Checkpoint | None:
+    async def finish(self) -> StateCheckpoint | None:
         """Saves a last checkpoint, once nothing is applied anymore and all effects are synced. Raises StateFailed.
 
         Returns the checkpoint, which the closed file will equal. Returns None if it cannot be saved, or if an earlier
@@ -230,7 +230,7 @@ class Checkpointer:
                 await self._step(self._file.verify_all)
         return saved
 
-    async def _save_last(self) -> Checkpoint | None:
+    async def _save_last(self) -> StateCheckpoint | None:
         is_installing = self.checkpoint.folder != self._folder
         if self.machine.needs_snapshot_files or is_installing:
             return None
@@ -243,7 +243,7 @@ class Checkpointer:
         logger.warning("%s, so this stop and the next start read the whole file", reason)
         return None
 
-    async def install(self, point: SnapshotPoint, incoming: Checkpoint, copy: Path) -> bool:
+    async def install(self, point: SnapshotPoint, incoming: StateCheckpoint, copy: Path) -> bool:
         """Replaces the checkpoint with `incoming`, and the state with its synced `copy`, unless they are obsolete.
 
         If this is cancelled, the next start chooses the checkpoint that the journal continues.
@@ -270,7 +270,7 @@ class Checkpointer:
                 raise disk_failure(self.path, error) from error
         return True
 
-    def _track(self, checkpoint: Checkpoint) -> StateFile:
+    def _track(self, checkpoint: StateCheckpoint) -> StateFile:
         self.machine.stop_flushing()
         return StateFile(self.path, checkpoint)
 

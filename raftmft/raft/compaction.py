@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from typing import Protocol
 
-from raftmft.core.machine.state_machine import Entry
+from raftmft.core.machine.state_machine import CommittedEntry
 from raftmft.core.outcome import Outcome
 from raftmft.errors import PromisesLost
 from raftmft.raft.engine import Engine
@@ -65,7 +65,7 @@ class StateMachine(Protocol):
     def applied(self) -> int:
         """The index of the last applied entry."""
 
-    def apply_batch(self, entries: Sequence[Entry]) -> list[Outcome]:
+    def apply_batch(self, entries: Sequence[CommittedEntry]) -> list[Outcome]:
         """Applies the entries and returns their outcomes in order. `applied` is updated in the same transaction."""
 
 

@@ -21,7 +21,7 @@ BLOCK_BYTES = 4096
 _MAX_READ_BYTES = 64 << 20
 
 
-class File(Protocol):
+class AppendOnlyFile(Protocol):
     """An open, locked, append-only file."""
 
     @property
@@ -50,10 +50,10 @@ class File(Protocol):
 class Disk(Protocol):
     """Opens and creates files by path."""
 
-    def open(self, path: str) -> File | None:
+    def open(self, path: str) -> AppendOnlyFile | None:
         """Opens and locks a file. Returns None if it does not exist. Raises ConfigError if another process uses it."""
 
-    def create(self, path: str, content: bytes) -> File:
+    def create(self, path: str, content: bytes) -> AppendOnlyFile:
         """Creates a file with mode 0600. After a crash, it either does not exist or contains at least `content`."""
 
     def names(self, prefix: str) -> list[str]:
@@ -64,7 +64,7 @@ class Disk(Protocol):
 
 
 class OsFile:
-    """A File on a real disk: pwrite, fdatasync, flock."""
+    """An AppendOnlyFile on a real disk: pwrite, fdatasync, flock."""
 
     def __init__(self, path: str, fd: int) -> None:
         self._path = path

@@ -29,15 +29,15 @@ from raftmft.core.outcome import Code, Outcome, Rejection
 from raftmft.errors import NoQuorum, NotApplied, OutcomeUnknown, RaftmftError
 from raftmft.polling import Poller
 from raftmft.raft import patches
-from raftmft.raft.barriers import PAUSE_S, ROUND_S, Barriers, Waiter
-from raftmft.raft.callbacks import Callbacks, Reply
+from raftmft.raft.barriers import PAUSE_S, ROUND_S, Barriers, ReadWaiter
+from raftmft.raft.callbacks import AwaitedResult, Callbacks
 from raftmft.raft.catching_up import CatchUp
 from raftmft.raft.compaction import Compaction
 from raftmft.raft.engine import LEADER, Contradicted
 from raftmft.raft.messages import MAX_PAYLOAD_BYTES
 from raftmft.raft.pacing import Governor
 from raftmft.raft.proposals import Proposal
-from raftmft.raft.replica import RaftStatus, Replica, Work
+from raftmft.raft.replica import RaftStatus, Replica, ReplicaWork
 from raftmft.raft.syncing import SyncThread
 from raftmft.raft.transport import Outgoing
 from raftmft.wakeups import repeat
@@ -77,7 +77,7 @@ class RaftDriver:
         self._fatal: BaseException | None = None
         self._stopped = False
         self._thread: SyncThread | None = None  # set while `run` is running
-        self._syncing: Work | None = None
+        self._syncing: ReplicaWork | None = None
         self._is_round_due = False
         self._is_tick_due = True
         self._is_flush_due = False
@@ -89,7 +89,7 @@ class RaftDriver:
         self._callbacks = Callbacks()
         self._barriers = Barriers()
         self._timed_barriers = Barriers()
-        self._deadlines: dict[Waiter, tuple[float, Callable[[int | RaftmftError], None]]] = {}
+        self._deadlines: dict[ReadWaiter, tuple[float, Callable[[int | RaftmftError], None]]] = {}
         self._ask_again_at = 0.0
         self._last_leader: str | None = None
         self.on_contradicted: Callable[[str], None] | None = None
@@ -292,7 +292,7 @@ class RaftDriver:
 
     async def propose(self, envelope: Envelope, *, timeout_s: float) -> Outcome:
         """Returns or raises the result of `submit`. After cancellation, the outcome is unknown."""
-        reply: Reply[Outcome] = Reply()
+        reply: AwaitedResult[Outcome] = AwaitedResult()
         return await reply.wait(partial(self.withdraw, self.submit(envelope, timeout_s, reply.set)))
 
     async def hand_over(self, to: str | None = None) -> None:
@@ -309,7 +309,7 @@ class RaftDriver:
 
     def read_then(
         self, timeout_s: float, done: Callable[[int | RaftmftError], None], *, timed: bool = False
-    ) -> Waiter | None:
+    ) -> ReadWaiter | None:
         """Calls `done` with an index once the local state includes everything that was acknowledged anywhere before
         this call. With `timed`, the state also has the cluster's current time. Never raises.
 
@@ -330,7 +330,7 @@ class RaftDriver:
                 self._callbacks.run()
                 return None
             barriers = self._timed_barriers if timed else self._barriers
-            waiter: Waiter = barriers.add(lambda: self._end_read(waiter))
+            waiter: ReadWaiter = barriers.add(lambda: self._end_read(waiter))
         except NotApplied as error:
             self._refuse(done, error)
             return None
@@ -345,7 +345,7 @@ class RaftDriver:
                 self.flush()
         return waiter
 
-    def withdraw_read(self, waiter: Waiter | None) -> None:
+    def withdraw_read(self, waiter: ReadWaiter | None) -> None:
         """Abandons a read. Its callback is called only if it had already ended."""
         if waiter is not None:
             waiter.gone = True
@@ -354,7 +354,7 @@ class RaftDriver:
     async def barrier(self, *, timeout_s: float, timed: bool = False) -> int:
         """Returns or raises the result of `read_then`."""
         await trio.lowlevel.checkpoint_if_cancelled()
-        reply: Reply[int] = Reply()
+        reply: AwaitedResult[int] = AwaitedResult()
         return await reply.wait(partial(self.withdraw_read, self.read_then(timeout_s, reply.set, timed=timed)))
 
     # --- the loop ----------------------------------------------------------------------------------------------------
@@ -507,7 +507,7 @@ class RaftDriver:
         if box := self._replica.hurry():
             self._send_all(box)
 
-    def _end_read(self, waiter: Waiter) -> None:
+    def _end_read(self, waiter: ReadWaiter) -> None:
         """Makes the read's callback due, with its index or, if it has none, with NoQuorum."""
         waiter.gone = True
         if waiting := self._deadlines.pop(waiter, None):
@@ -515,7 +515,7 @@ class RaftDriver:
             result = waiter.index or NoQuorum("no quorum: no majority confirmed the read in time")
             self._callbacks.due.append((done, result))
 
-    def _on_read_index(self, round_: list[Waiter], index: int) -> None:
+    def _on_read_index(self, round_: list[ReadWaiter], index: int) -> None:
         """Receives the result of ReadIndex.ask."""
         if index:
             self._barriers.passed(round_, index)

@@ -25,7 +25,7 @@ from dataclasses import dataclass, field
 from raftmft.raft import patches
 from raftmft.raft.base import CANDIDATE, FOLLOWER, LEADER, BaseEngine
 from raftmft.raft.messages import RANDOM_BITS, PreVote, PreVoteReply, RequestVote, TimeoutNow, Vote
-from raftmft.raft.transport import Peer
+from raftmft.raft.transport import RaftPeer
 
 RECHECK_S = 0.4
 """A delayed pre-vote is considered again after a random time of up to this long."""
@@ -117,7 +117,7 @@ class Elections(BaseEngine):
         return journal.last_index, term
 
     # --- pre-votes ---------------------------------------------------------------------------------------------------
-    def _on_pre_vote(self, node: Peer, message: PreVote) -> None:
+    def _on_pre_vote(self, node: RaftPeer, message: PreVote) -> None:
         """Replies without changing the term or the vote. Like a vote, the reply waits for the sync, because a member
         that cannot write could not vote either.
         """
@@ -126,7 +126,7 @@ class Elections(BaseEngine):
         if granted and self._gives_way_to(node, message):
             self._round = None
 
-    def _gives_way_to(self, node: Peer, message: PreVote) -> bool:
+    def _gives_way_to(self, node: RaftPeer, message: PreVote) -> bool:
         """Whether a granted pre-vote takes precedence over this member's own. Only one that has just begun gives way,
         because the other member may be unable to win, for example if it receives nothing.
         """
@@ -135,7 +135,7 @@ class Elections(BaseEngine):
             return False
         return (message.last_index, message.last_term) != self._log_end() or node < self.member
 
-    def _on_pre_vote_reply(self, node: Peer, message: PreVoteReply) -> None:
+    def _on_pre_vote_reply(self, node: RaftPeer, message: PreVoteReply) -> None:
         round_ = self._round
         if (
             not message.granted
@@ -168,7 +168,7 @@ class Elections(BaseEngine):
         """Whether the vote request must be ignored, including its term, because of leader stickiness."""
         return not message.handed_over and message.term > self.term() and self._hears_leader()
 
-    def _on_request_vote(self, node: Peer, message: RequestVote) -> None:
+    def _on_request_vote(self, node: RaftPeer, message: RequestVote) -> None:
         if message.term < self.term() or self.state() == LEADER:
             return
         if not message.handed_over and self._hears_leader():
@@ -182,7 +182,7 @@ class Elections(BaseEngine):
         # Sent after the sync: a member that forgot its vote in a crash could help elect a second leader in this term.
         self.outbox.late(node.id, Vote(message.term))
 
-    def _on_vote(self, node: Peer, message: Vote) -> None:
+    def _on_vote(self, node: RaftPeer, message: Vote) -> None:
         if message.term != self.term() or self.state() != CANDIDATE or node not in self._SyncObj__otherNodes:
             return
         if self._votes_term != message.term:
@@ -202,13 +202,13 @@ class Elections(BaseEngine):
         self._SyncObj__setState(FOLLOWER)
         self._set_leader(None)
 
-    def _set_leader(self, node: Peer | None) -> None:
+    def _set_leader(self, node: RaftPeer | None) -> None:
         if self._SyncObj__raftLeader != node:
             self._SyncObj__raftLeader = node
             self._SyncObj__onLeaderChanged()
 
     # --- leadership transfer -----------------------------------------------------------------------------------------
-    def _on_timeout_now(self, node: Peer, message: TimeoutNow) -> None:
+    def _on_timeout_now(self, node: RaftPeer, message: TimeoutNow) -> None:
         if (
             message.term == self.term()
             and self._SyncObj__raftLeader == node

@@ -22,16 +22,16 @@ from raftmft.raft.messages import (
     AppendEntries,
     AppendReply,
     LogEntry,
-    Message,
     PreVote,
     PreVoteReply,
+    RaftMessage,
     RequestVote,
     SnapshotOffer,
     TimeoutNow,
     Vote,
 )
 from raftmft.raft.replication import Replication
-from raftmft.raft.transport import Peer
+from raftmft.raft.transport import RaftPeer
 
 
 class Contradicted(AssertionError):
@@ -54,7 +54,7 @@ class Engine(Replication):
     _acknowledged_at = float("-inf")
 
     # --- messages --------------------------------------------------------------------------------------------------
-    def receive(self, member: str, message: Message) -> bool:
+    def receive(self, member: str, message: RaftMessage) -> bool:
         """Handles a decoded message from another member. Returns False if it is invalid and was dropped.
 
         The sender need not be in this log's configuration, because a leader is legitimate even if this log does not
@@ -64,7 +64,7 @@ class Engine(Replication):
             return False
         # Pre-votes and disruptive vote requests are handled first, because they must not raise this member's term.
         if type(message) is PreVote:
-            self._on_pre_vote(Peer(member), message)
+            self._on_pre_vote(RaftPeer(member), message)
             return True
         if type(message) is RequestVote and self._is_disruptive(message):
             return True
@@ -77,13 +77,13 @@ class Engine(Replication):
         if type(message) is SnapshotOffer:
             return self._on_snapshot_offer(member, message)
         if type(message) is RequestVote:
-            self._on_request_vote(Peer(member), message)
+            self._on_request_vote(RaftPeer(member), message)
         elif type(message) is Vote:
-            self._on_vote(Peer(member), message)
+            self._on_vote(RaftPeer(member), message)
         elif type(message) is PreVoteReply:
-            self._on_pre_vote_reply(Peer(member), message)
+            self._on_pre_vote_reply(RaftPeer(member), message)
         elif type(message) is TimeoutNow:
-            self._on_timeout_now(Peer(member), message)
+            self._on_timeout_now(RaftPeer(member), message)
         return True
 
     def _on_append_entries(self, member: str, message: AppendEntries) -> bool:
@@ -135,7 +135,7 @@ class Engine(Replication):
         if not self._SyncObj__transferInProgress:
             self._postpone_election()
         if self._SyncObj__raftLeader != member:
-            self._set_leader(Peer(member))
+            self._set_leader(RaftPeer(member))
         if self._SyncObj__raftState != FOLLOWER:
             self._SyncObj__setState(FOLLOWER)
 
@@ -244,17 +244,17 @@ class Engine(Replication):
             self.outbox.early(leader.id, AppendReply(term, ok=True, prev_index=index, next_index=index + 1))
 
     # --- peer links --------------------------------------------------------------------------------------------------
-    def _SyncObj__onNodeConnected(self, node: Peer) -> None:
+    def _SyncObj__onNodeConnected(self, node: RaftPeer) -> None:
         super()._SyncObj__onNodeConnected(node)
         self._link_changed(node)
 
-    def _SyncObj__onNodeDisconnected(self, node: Peer) -> None:
+    def _SyncObj__onNodeDisconnected(self, node: RaftPeer) -> None:
         super()._SyncObj__onNodeDisconnected(node)
         self._link_changed(node)
         if node == self._SyncObj__raftLeader:
             self._on_uncertain(None)
 
-    def _link_changed(self, node: Peer) -> None:
+    def _link_changed(self, node: RaftPeer) -> None:
         # The last acknowledgment may have been lost.
         self._acknowledged = (0, 0)
         self._acknowledged_at = float("-inf")

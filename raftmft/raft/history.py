@@ -30,7 +30,7 @@ COMMITTED_SAMPLES = 3
 """One is not enough, because no-ops and configurations have no timestamp and can be equal in two histories."""
 
 
-class Standing(Enum):
+class HistoryStanding(Enum):
     """What a member has learned about itself. Only an INTACT member opens peer links."""
 
     INTACT = "intact"
@@ -39,7 +39,7 @@ class Standing(Enum):
     CLONE = "clone"
 
 
-class Action(Enum):
+class GreetingAction(Enum):
     """What one side does after a greeting. All but LINK close the connection."""
 
     LINK = auto()
@@ -60,12 +60,12 @@ class Sighting(NamedTuple):
 
 
 @dataclass(slots=True)
-class Record:
+class HistoryRecord:
     """What a member stores about its own history and that of the others."""
 
     runs: tuple[Run, ...] = ()
     sightings: dict[str, Sighting] = field(default_factory=dict)
-    standing: Standing = Standing.INTACT
+    standing: HistoryStanding = HistoryStanding.INTACT
 
     def begin_run(self, run_id: bytes, journal: Journal) -> None:
         """Adds a run with a random id. The record must be durable before the member connects to another."""
@@ -89,26 +89,28 @@ def has_gone_back(account: Account, seen: Sighting) -> bool:
     return reached.term < seen.position.term or reached.entry < seen.position.entry
 
 
-def decide(mine: Finding, theirs: Verdict, *, has_quorum: bool) -> Action:
+def decide(mine: Finding, theirs: Verdict, *, has_quorum: bool) -> GreetingAction:
     """Combines this member's finding about a peer with the peer's verdict on this member."""
     finding = max(mine, theirs.finding)
     if finding is Finding.CLONE:
         if mine is Finding.CLONE:
-            return Action.REFUSE_CLONE
-        return Action.RETRY if has_quorum else Action.EXIT  # of two copies, the one that the leader knows stays
+            return GreetingAction.REFUSE_CLONE
+        return (
+            GreetingAction.RETRY if has_quorum else GreetingAction.EXIT
+        )  # of two copies, the one that the leader knows stays
     if finding in (Finding.FORKED, Finding.MISMATCH):
-        return Action.REPORT_FORK
+        return GreetingAction.REPORT_FORK
     if finding is Finding.UNDECIDED:
-        return Action.RETRY
+        return GreetingAction.RETRY
     if theirs.finding is Finding.REVERTED:
-        return Action.REJOIN if theirs.can_readmit else Action.ISOLATE
-    return Action.REFUSE_REVERTED if mine is Finding.REVERTED else Action.LINK
+        return GreetingAction.REJOIN if theirs.can_readmit else GreetingAction.ISOLATE
+    return GreetingAction.REFUSE_REVERTED if mine is Finding.REVERTED else GreetingAction.LINK
 
 
-class History:
+class ReplicaHistory:
     """Describes one replica's history, and compares others with it. `read_timeline` returns that of its state."""
 
-    def __init__(self, replica: Replica, record: Record, read_timeline: Callable[[], bytes]) -> None:
+    def __init__(self, replica: Replica, record: HistoryRecord, read_timeline: Callable[[], bytes]) -> None:
         self.record = record
         self._replica = replica
         self._read_timeline = read_timeline
@@ -127,7 +129,7 @@ class History:
         indexes = sorted({journal.last_index, *range(commit, commit - COMMITTED_SAMPLES, -1)})
         return Account(
             nonce=nonce,
-            is_reverted=self.record.standing is not Standing.INTACT,
+            is_reverted=self.record.standing is not HistoryStanding.INTACT,
             term=self._engine.term(),
             base=journal.base_index,
             commit=commit,

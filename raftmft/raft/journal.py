@@ -46,7 +46,7 @@ class JournalFailed(RaftmftError):
 
 
 @immutable
-class Batch:
+class JournalBatch:
     """One write. `last_index` is the end of the log when it was taken. If `fresh`, it creates a new segment."""
 
     data: bytes
@@ -91,7 +91,7 @@ class Journal(JournalIndex, PysyncobjJournal):
         self._truncated_from: int | None = None
         self._must_reset = False
         """Whether the next batch begins a segment that replaces all others."""
-        self._unsettled: Batch | None = None
+        self._unsettled: JournalBatch | None = None
         self._failure: str | None = None
         self._disk = disk or OsDisk()
         self._deferred_compaction: tuple[int, int] | None = None
@@ -346,7 +346,7 @@ class Journal(JournalIndex, PysyncobjJournal):
         self._must_reset = True
 
     # --- to disk ---------------------------------------------------------------------------------------------------
-    def take(self) -> Batch | None:
+    def take(self) -> JournalBatch | None:
         """Returns the pending records as a batch, or None if there are none. The previous batch must be settled."""
         assert self._unsettled is None, "the batch taken before was not settled"
         if self._rewrite_after is not None:
@@ -377,7 +377,7 @@ class Journal(JournalIndex, PysyncobjJournal):
         self._truncated_from = None
         self._must_reset = False
         self.bytes_written += len(data)
-        self._unsettled = Batch(data, self.last_index, part, fresh)
+        self._unsettled = JournalBatch(data, self.last_index, part, fresh)
         return self._unsettled
 
     def _add_commit_index(self) -> None:
@@ -395,7 +395,7 @@ class Journal(JournalIndex, PysyncobjJournal):
         records += segment.commit(self._commit)
         return part, segment.head(part.salt) + segment.batch(part.salt, segment.HEAD_SIZE, records)
 
-    def put(self, batch: Batch) -> None:
+    def put(self, batch: JournalBatch) -> None:
         """Blocks until `batch` is durable, which includes waiting in `await_space` while the disk is full. Raises
         JournalFailed, and does so for every later call as well.
         """
@@ -413,7 +413,7 @@ class Journal(JournalIndex, PysyncobjJournal):
                 self._failure = f"{part.path} cannot be written ({error}): repair the disk, then start the node"
         raise JournalFailed(self._failure)
 
-    def _append(self, batch: Batch) -> bool:
+    def _append(self, batch: JournalBatch) -> bool:
         """Writes and syncs the batch. Returns False, with nothing written, if the disk is full. Raises OSError for
         other errors and for any failed sync of an existing segment, after which the content of the disk is unknown.
         """
@@ -433,7 +433,7 @@ class Journal(JournalIndex, PysyncobjJournal):
         part.file.sync()  # votes and acknowledgments are sent after this, and must survive a power failure
         return True
 
-    def settle(self, batch: Batch) -> None:
+    def settle(self, batch: JournalBatch) -> None:
         """Records that `put(batch)` has returned. Its entries are durable, unless they were replaced since."""
         assert batch is self._unsettled and self._failure is None
         self._unsettled = None

@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 
 from raftmft.raft.base import LEADER
 from raftmft.raft.engine import Engine
-from raftmft.raft.leases import MAX_BACKLOG, Lease, commands_after
+from raftmft.raft.leases import MAX_BACKLOG, ReadLease, commands_after
 from raftmft.raft.messages import LeaseCall, LeaseGrant, LeaseRequest
 
 CLOCK_MARGIN = 1.1
@@ -40,7 +40,7 @@ class _Round:
 class LeaseGrants:
     """Runs the rounds while this member is the leader. `lease` is this member's own, and provides host and clock."""
 
-    def __init__(self, engine: Engine, lease: Lease) -> None:
+    def __init__(self, engine: Engine, lease: ReadLease) -> None:
         self._engine = engine
         self._lease = lease
         self._round: _Round | None = None

@@ -17,7 +17,7 @@ from random import Random
 from typing import Protocol
 
 from raftmft.core.commands import Command
-from raftmft.core.machine.state_machine import Entry
+from raftmft.core.machine.state_machine import CommittedEntry
 from raftmft.raft import stamped
 from raftmft.raft.barriers import MAX_WAITERS
 from raftmft.raft.base import LEADER
@@ -58,7 +58,7 @@ def boot_time_s() -> float:
     return time.clock_gettime(time.CLOCK_BOOTTIME)
 
 
-def commands_after(journal: Journal, index: int) -> Iterator[Entry]:
+def commands_after(journal: Journal, index: int) -> Iterator[CommittedEntry]:
     """Yields the decoded entries for the state machine from `index + 1` to the end of the log."""
     while index < journal.last_index:
         log = journal.slice(index + 1, min(journal.last_index, index + MAX_DECODED))
@@ -66,7 +66,7 @@ def commands_after(journal: Journal, index: int) -> Iterator[Entry]:
         index = log[-1][1]
 
 
-class Lease:
+class ReadLease:
     """Asks for this member's lease and keeps track of it. Without a `host`, there never is one."""
 
     def __init__(self, engine: Engine, rng: Random) -> None:

@@ -25,7 +25,7 @@ MAX_PAYLOAD_BYTES = MAX_COMMAND
 MAX_COMMAND_BYTES = MAX_PAYLOAD_BYTES + 9
 """An envelope with its kind and timestamp (stamped.py)."""
 MAX_BATCH_BYTES = 1 << 20
-"""The limit for the total size of the commands in one AppendEntries or Forward."""
+"""The limit for the total size of the commands in one AppendEntries or ForwardedCommands."""
 MAX_BATCH_COUNT = 8192
 MAX_BODY_BYTES = 2 << 20
 ROOT_BYTES = 32
@@ -102,7 +102,7 @@ class Vote:
 
 
 @immutable
-class Forward:
+class ForwardedCommands:
     """A follower's commands for the leader, as (request id, encoded envelope). Ids increase within one `boot`."""
 
     term: int
@@ -233,12 +233,12 @@ class LeaseGrant:
 
 
 LeaseMessage = LeaseCall | LeaseRequest | LeaseGrant
-Message = (
+RaftMessage = (
     AppendEntries
     | AppendReply
     | RequestVote
     | Vote
-    | Forward
+    | ForwardedCommands
     | ForwardReply
     | TimeoutNow
     | PreVote
@@ -253,7 +253,7 @@ Message = (
 )
 
 
-def encode(message: Message) -> bytes:
+def encode(message: RaftMessage) -> bytes:
     """Returns the encoded body of a message. The first of its fields is its kind, as listed in _DECODERS."""
     fields: list[object]
     if type(message) is AppendEntries:
@@ -278,7 +278,7 @@ def encode(message: Message) -> bytes:
         fields = [3, message.term, message.last_index, message.last_term, message.handed_over]
     elif type(message) is Vote:
         fields = [4, message.term]
-    elif type(message) is Forward:
+    elif type(message) is ForwardedCommands:
         fields = [5, message.term, message.boot, message.commands]
     elif type(message) is SnapshotOffer:
         fields = [8, message.term, message.index, message.index_term, message.root]
@@ -311,7 +311,7 @@ def encode(message: Message) -> bytes:
     return body
 
 
-def decode(body: bytes) -> Message:
+def decode(body: bytes) -> RaftMessage:
     """Decodes an untrusted body. Raises only FrameError."""
     if len(body) > MAX_BODY_BYTES:
         raise FrameError(f"a raft message of {len(body)} bytes is over the limit of {MAX_BODY_BYTES}")
@@ -348,7 +348,9 @@ def _check_numbers(*values: object) -> None:
             raise _invalid("a number out of range")
 
 
-def _append_entries(term: int, commit: Any, prev_index: Any, prev_term: Any, runs: object, commands: object) -> Message:
+def _append_entries(
+    term: int, commit: Any, prev_index: Any, prev_term: Any, runs: object, commands: object
+) -> RaftMessage:
     _check_numbers(commit, prev_index, prev_term)
     if not prev_index:
         raise _invalid("a number out of range")
@@ -382,7 +384,7 @@ def _append_entries(term: int, commit: Any, prev_index: Any, prev_term: Any, run
     return AppendEntries(term, commit, prev_index, prev_term, entries)
 
 
-def _append_reply(term: int, ok: object, prev_index: Any, next_index: Any, clock_ms: Any) -> Message:
+def _append_reply(term: int, ok: object, prev_index: Any, next_index: Any, clock_ms: Any) -> RaftMessage:
     if type(ok) is not bool:
         raise _invalid("a result that is not a boolean")
     _check_numbers(prev_index, next_index, clock_ms)
@@ -391,7 +393,7 @@ def _append_reply(term: int, ok: object, prev_index: Any, next_index: Any, clock
     return AppendReply(term, ok, prev_index, next_index, clock_ms)
 
 
-def _request_vote(term: int, last_index: object, last_term: object, handed_over: object) -> Message:
+def _request_vote(term: int, last_index: object, last_term: object, handed_over: object) -> RaftMessage:
     last_term = _number(last_term)
     if last_term >= term:
         raise _invalid("a candidate whose log is newer than its term")
@@ -400,20 +402,20 @@ def _request_vote(term: int, last_index: object, last_term: object, handed_over:
     return RequestVote(term, _number(last_index, least=1), last_term, handed_over)
 
 
-def _pre_vote(term: int, round_: object, last_index: object, last_term: object) -> Message:
+def _pre_vote(term: int, round_: object, last_index: object, last_term: object) -> RaftMessage:
     last_term = _number(last_term)
     if last_term > term:
         raise _invalid("a log that is newer than its member's term")
     return PreVote(term, _number(round_), _number(last_index, least=1), last_term)
 
 
-def _pre_vote_reply(term: int, round_: object, granted: object) -> Message:
+def _pre_vote_reply(term: int, round_: object, granted: object) -> RaftMessage:
     if type(granted) is not bool:
         raise _invalid("a vote that is not a boolean")
     return PreVoteReply(term, _number(round_), granted)
 
 
-def _forward(term: int, boot: object, commands: object) -> Message:
+def _forward(term: int, boot: object, commands: object) -> RaftMessage:
     boot = _number(boot)
     if type(commands) is not list or not 0 < len(commands) <= MAX_BATCH_COUNT:
         raise _invalid("too many or no commands")
@@ -427,10 +429,10 @@ def _forward(term: int, boot: object, commands: object) -> Message:
         if type(payload) is not bytes or not 0 < len(payload) <= MAX_PAYLOAD_BYTES:
             raise _invalid("a command of the wrong type or size")
         pairs.append((request, payload))
-    return Forward(term, boot, pairs)
+    return ForwardedCommands(term, boot, pairs)
 
 
-def _forward_reply(term: int, placed: object) -> Message:
+def _forward_reply(term: int, placed: object) -> RaftMessage:
     if type(placed) is not list or not 0 < len(placed) <= MAX_BATCH_COUNT:
         raise _invalid("too many or no log positions")
     pairs: list[tuple[int, int]] = []
@@ -442,7 +444,7 @@ def _forward_reply(term: int, placed: object) -> Message:
     return ForwardReply(term, pairs)
 
 
-def _snapshot_offer(term: int, index: object, index_term: object, root: object) -> Message:
+def _snapshot_offer(term: int, index: object, index_term: object, root: object) -> RaftMessage:
     index_term = _number(index_term)
     if index_term > term:
         raise _invalid("a snapshot newer than its leader")
@@ -451,17 +453,17 @@ def _snapshot_offer(term: int, index: object, index_term: object, root: object) 
     return SnapshotOffer(term, _number(index, least=1), index_term, root)
 
 
-def _numbers(kind: Callable[..., Message]) -> Callable[..., Message]:
+def _numbers(kind: Callable[..., RaftMessage]) -> Callable[..., RaftMessage]:
     """Returns a decoder for a message whose fields are all numbers."""
 
-    def decoder(term: int, *values: object) -> Message:
+    def decoder(term: int, *values: object) -> RaftMessage:
         _check_numbers(*values)
         return kind(term, *values)
 
     return decoder
 
 
-_DECODERS: dict[int, tuple[int, Callable[..., Message]]] = {
+_DECODERS: dict[int, tuple[int, Callable[..., RaftMessage]]] = {
     1: (5, _append_entries),
     2: (4, _append_reply),
     3: (3, _request_vote),

@@ -21,7 +21,7 @@ REPLAYED_AT_ONCE = 512
 
 
 @immutable
-class Standing:
+class LogStanding:
     """The position of a member's log. The survivor with the greatest (last_term, last_index) is the most up to date."""
 
     term: int
@@ -31,14 +31,14 @@ class Standing:
     configuration: Configuration
 
 
-def standing(journal: Journal, founders: Sequence[str]) -> Standing:
+def standing(journal: Journal, founders: Sequence[str]) -> LogStanding:
     """Returns the position of the journal. `founders` has the same meaning as in Replica."""
     if journal.configurations:
         _, encoded = journal.configurations[-1]
         current = configuration.decode(encoded)
     else:
         current = Configuration(tuple(sorted(founders)))
-    return Standing(
+    return LogStanding(
         term=journal.getCurrentTerm(),
         last_index=journal.last_index,
         last_term=journal.term_at(journal.last_index) or 0,

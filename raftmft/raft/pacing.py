@@ -44,7 +44,7 @@ FIRST_COSTS = 4
 MOST_COSTS = 10
 
 
-class Pacer:
+class AppendPacer:
     """Decides when a leader appends new commands."""
 
     def __init__(self, engine: Engine) -> None:
@@ -114,7 +114,7 @@ class Governor:
     """
 
     def __init__(
-        self, pacer: Pacer, busy_s: Callable[[], float] = thread_busy_s, *, window_s: float = WINDOW_S
+        self, pacer: AppendPacer, busy_s: Callable[[], float] = thread_busy_s, *, window_s: float = WINDOW_S
     ) -> None:
         self._pacer = pacer
         self._busy_s = busy_s

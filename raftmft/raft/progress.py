@@ -22,7 +22,7 @@ BEST_LATENCY_DRIFT_S = 0.00002
 """Each acknowledgment may raise the best latency by this much, so that an old record is forgotten."""
 
 
-class Progress:
+class FollowerProgress:
     """One follower's progress. `match` is the last index known to be on its disk, and `next` is the next to send."""
 
     __slots__ = (

@@ -25,7 +25,7 @@ MAX_FINISHED_IN_QUEUE = 1024
 """Finished proposals stay in the queue until it is drained, or is this much longer than twice the unfinished items."""
 
 
-class Stage(IntEnum):
+class ProposalStage(IntEnum):
     """How far a proposal has progressed."""
 
     QUEUED = 0
@@ -45,14 +45,14 @@ class Proposal:
         self.payload = payload
         self.deadline = deadline
         self.envelope = envelope
-        self.stage = Stage.QUEUED
+        self.stage = ProposalStage.QUEUED
         self.outcome: Outcome | None = None
         self.error: RaftmftError | None = None
         self.request = self.index = 0
         self._notify = notify
 
     def _end(self, *, outcome: Outcome | None = None, error: RaftmftError | None = None) -> None:
-        self.stage = Stage.DONE
+        self.stage = ProposalStage.DONE
         self.outcome = outcome
         self.error = error
         self._notify()
@@ -114,7 +114,7 @@ class ProposalTable:
                 max_bytes -= size
             else:
                 assert isinstance(item, Proposal)
-                if item.stage == Stage.DONE:
+                if item.stage == ProposalStage.DONE:
                     continue
                 max_bytes -= len(item.payload)
             max_count -= 1
@@ -133,14 +133,14 @@ class ProposalTable:
     def forward(self, proposal: Proposal) -> int:
         """Marks the proposal as forwarded to the leader, and returns its request id."""
         self._last_request += 1
-        proposal.stage = Stage.FORWARDED
+        proposal.stage = ProposalStage.FORWARDED
         proposal.request = self._last_request
         self._forwarded[self._last_request] = proposal
         return self._last_request
 
     def place(self, proposal: Proposal, index: int, term: int) -> None:
         """Records that the leader of `term` appended the proposal at `index`."""
-        proposal.stage = Stage.PLACED
+        proposal.stage = ProposalStage.PLACED
         proposal.index = index
         self._placed.setdefault(index, []).append((term, proposal))
 
@@ -204,22 +204,22 @@ class ProposalTable:
         """Fails every proposal whose deadline has passed."""
         for proposal in [p for p in self._live if p.deadline <= now]:
             # NoQuorum promises that the command is never applied, which is certain only while it is queued.
-            if proposal.stage == Stage.QUEUED:
+            if proposal.stage == ProposalStage.QUEUED:
                 self._fail(proposal, NoQuorum("no quorum: no leader accepted the command in time"))
             else:
                 self._fail(proposal, OutcomeUnknown("outcome unknown: no majority confirmed it in time"))
         if len(self._queue) > 2 * (len(self._live) + self._remote_count) + MAX_FINISHED_IN_QUEUE:
-            self._queue = deque(i for i in self._queue if not isinstance(i, Proposal) or i.stage != Stage.DONE)
+            self._queue = deque(i for i in self._queue if not isinstance(i, Proposal) or i.stage != ProposalStage.DONE)
 
     def withdraw(self, proposal: Proposal) -> None:
         """Drops a proposal whose caller was cancelled. If it was still queued, it is never applied."""
         self._forget(proposal)
-        proposal.stage = Stage.DONE
+        proposal.stage = ProposalStage.DONE
 
     def stop(self, text: str) -> None:
         """Fails all proposals, because the node is stopping."""
         for proposal in list(self._live):
-            if proposal.stage == Stage.QUEUED:
+            if proposal.stage == ProposalStage.QUEUED:
                 self._fail(proposal, NotApplied(text))
             else:
                 self._fail(proposal, OutcomeUnknown(f"outcome unknown: {text}"))
@@ -234,9 +234,9 @@ class ProposalTable:
         if proposal in self._live:
             del self._live[proposal]
             self._live_bytes -= len(proposal.payload)
-        if proposal.stage == Stage.FORWARDED:
+        if proposal.stage == ProposalStage.FORWARDED:
             self._forwarded.pop(proposal.request, None)
-        elif proposal.stage == Stage.PLACED and (placed := self._placed.get(proposal.index)):
+        elif proposal.stage == ProposalStage.PLACED and (placed := self._placed.get(proposal.index)):
             placed[:] = [(term, other) for term, other in placed if other is not proposal]
             if not placed:
                 del self._placed[proposal.index]

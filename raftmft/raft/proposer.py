@@ -14,12 +14,12 @@ import trio
 from raftmft.core.commands import Checkpoint, Command, CommandId, Envelope
 from raftmft.core.outcome import Code, Outcome
 from raftmft.errors import NoQuorum, NotApplied, OutcomeUnknown, RaftmftError
-from raftmft.raft.callbacks import Reply
+from raftmft.raft.callbacks import AwaitedResult
 
 MAX_IN_FLIGHT = 4096
 """The limit for this member's unfinished commands. Further callers wait, up to their own deadline."""
 ATTEMPT_S = 1.5
-"""An unanswered attempt, such as a lost Forward, is repeated with the same id after this time."""
+"""An unanswered attempt, such as a lost ForwardedCommands, is repeated with the same id after this time."""
 PAUSE_S = 0.02
 """The first pause between attempts. It doubles up to MAX_PAUSE_S."""
 MAX_PAUSE_S = 0.2
@@ -74,7 +74,7 @@ class Numbers:
             self._ended.discard(self._open.popleft())
 
 
-class Attempts:
+class ProposalAttempts:
     """Tracks the attempts to propose one command. It does no I/O, so the simulation's clients use it too."""
 
     __slots__ = ("pause_s", "_maybe_applied")
@@ -134,7 +134,7 @@ class Proposer:
 
     async def execute(self, command: Command, *, timeout_s: float = 5.0) -> Outcome:
         """Returns or raises the result of `submit`. After cancellation, the outcome is unknown."""
-        reply: Reply[Outcome] = Reply()
+        reply: AwaitedResult[Outcome] = AwaitedResult()
         return await reply.wait(self.submit(command, timeout_s, reply.set).withdraw)
 
 
@@ -147,7 +147,7 @@ class Submission:
         self._proposer = proposer
         self._deadline = proposer._now() + timeout_s
         self._done: Done | None = done
-        self._attempts = Attempts()
+        self._attempts = ProposalAttempts()
         self._envelope: Envelope | None = None  # set once the command has a slot
         self._proposal: object = None
         self._waiting: trio.CancelScope | None = None

@@ -24,7 +24,7 @@ from random import Random
 
 from raftmft.core.commands import ClusterResume, EventRetry, ExpireMember, MemberBoot, OpenRead, PlanStep, PutFile
 from raftmft.core.imports.commands import ImportEntry
-from raftmft.core.machine.state_machine import Entry
+from raftmft.core.machine.state_machine import CommittedEntry
 from raftmft.core.outcome import Code, Outcome, Rejection
 from raftmft.errors import PromisesLost
 from raftmft.logs.lines import fields
@@ -33,16 +33,16 @@ from raftmft.raft.clocks import Clocks
 from raftmft.raft.compaction import Compaction, SnapshotPoint, StateMachine
 from raftmft.raft.configuration import Configuration
 from raftmft.raft.engine import CANDIDATE, FOLLOWER, LEADER, Engine
-from raftmft.raft.journal import Batch, Journal
+from raftmft.raft.journal import Journal, JournalBatch
 from raftmft.raft.lease_grants import LeaseGrants
-from raftmft.raft.leases import Lease
+from raftmft.raft.leases import ReadLease
 from raftmft.raft.messages import (
     MAX_BATCH_BYTES,
     MAX_BATCH_COUNT,
     RANDOM_BITS,
     AppendEntries,
     AppendReply,
-    Forward,
+    ForwardedCommands,
     ForwardReply,
     LeaseCall,
     LeaseMessage,
@@ -51,10 +51,10 @@ from raftmft.raft.messages import (
     decode,
     within_bytes,
 )
-from raftmft.raft.pacing import Pacer
+from raftmft.raft.pacing import AppendPacer
 from raftmft.raft.proposals import Proposal, ProposalTable
 from raftmft.raft.readindex import ReadIndex, ReadMessage
-from raftmft.raft.timing import Timing
+from raftmft.raft.timing import RaftTiming
 from raftmft.raft.transport import Outgoing
 from raftmft.wire.frames import FrameError
 
@@ -112,11 +112,11 @@ class RaftStatus:
 
 
 @dataclass(slots=True)
-class Work:
+class ReplicaWork:
     """The result of `collect`: messages to send now, a batch to persist, and messages to send after that."""
 
     early: list[Outgoing]
-    batch: Batch | None
+    batch: JournalBatch | None
     late: list[Outgoing]
 
 
@@ -134,7 +134,7 @@ class Replica:
         journal: Journal,
         machine: StateMachine,
         *,
-        timing: Timing | None = None,
+        timing: RaftTiming | None = None,
         rng: Random | None = None,
         snapshots: Sequence[SnapshotPoint] = (),
         wall_ms: Callable[[], int] = lambda: time.time_ns() // 1_000_000,
@@ -148,14 +148,14 @@ class Replica:
             member,
             list(founders),
             journal,
-            timing or Timing(),
+            timing or RaftTiming(),
             rng,
             on_append=self._take_commands,
             on_uncertain=self._uncertain,
         )
-        self.pacer = Pacer(self.engine)
+        self.pacer = AppendPacer(self.engine)
         self.reads = ReadIndex(self.engine, first=rng.getrandbits(RANDOM_BITS))
-        self.lease = Lease(self.engine, rng)
+        self.lease = ReadLease(self.engine, rng)
         self._grants = LeaseGrants(self.engine, self.lease)
         if machine.applied > journal.last_index:
             raise PromisesLost(
@@ -198,7 +198,7 @@ class Replica:
             self.pacer.advance()
         self.engine.step()
 
-    def collect(self) -> Work:
+    def collect(self) -> ReplicaWork:
         """Takes the messages and journal records that were produced since the last call."""
         engine = self.engine
         outbox = engine.outbox
@@ -210,7 +210,7 @@ class Replica:
             engine.synced()
         else:
             self._persisting_since = patches.monotonic()
-        return Work(outbox.take_early(), batch, outbox.take_late())
+        return ReplicaWork(outbox.take_early(), batch, outbox.take_late())
 
     def beat(self) -> list[Outgoing]:
         """Returns the messages that may be sent while a batch is being persisted. See Engine.beat."""
@@ -235,14 +235,14 @@ class Replica:
         self.reads.tick()
         return self.engine.outbox.take_early()
 
-    def persist(self, batch: Batch) -> None:
+    def persist(self, batch: JournalBatch) -> None:
         """Blocks until the batch is on disk, so call it in a thread. After JournalFailed, the node must stop."""
         began_s = time.monotonic()
         self.journal.put(batch)
         ended_s = time.monotonic()
         self.last_sync = (ended_s, ended_s - began_s)
 
-    def persisted(self, batch: Batch) -> None:
+    def persisted(self, batch: JournalBatch) -> None:
         """Marks the batch as durable. Call it after `persist` has returned and before sending the late messages."""
         self.journal.settle(batch)
         self.engine.synced()
@@ -336,7 +336,7 @@ class Replica:
             if message.clock_ms:
                 self.clocks.heard(member, message.clock_ms, patches.monotonic())
             return self.engine.outbox.is_pending or (self.table.has_queued() and self.pacer.is_open())
-        elif type(message) is Forward:
+        elif type(message) is ForwardedCommands:
             self._on_forward(member, message)
             return self.pacer.is_open()
         elif type(message) is ForwardReply:
@@ -505,9 +505,9 @@ class Replica:
 
     def _send_forward(self, leader: str, pairs: list[tuple[int, bytes]]) -> None:
         lost = partial(self.table.not_sent, [request for request, _ in pairs])
-        self.engine.outbox.early(leader, Forward(self.engine.term(), self._boot, pairs), lost)
+        self.engine.outbox.early(leader, ForwardedCommands(self.engine.term(), self._boot, pairs), lost)
 
-    def _on_forward(self, member: str, message: Forward) -> None:
+    def _on_forward(self, member: str, message: ForwardedCommands) -> None:
         """Answers each request id at most once per term, even if the network repeats or reorders messages.
 
         A message from another term is not answered, because its commands may have been appended in that term. Its
@@ -579,7 +579,7 @@ class Replica:
 
     def _apply_entries(self, log: list[LogEntry]) -> int:
         """Applies a batch, or its beginning up to a command in _ENDS_BATCH. Returns the last applied index."""
-        entries: list[Entry] = []
+        entries: list[CommittedEntry] = []
         outcomes: dict[int, Outcome] = {}
         newer_than = self.machine.applied
         for command, index, _ in log:
@@ -590,7 +590,7 @@ class Replica:
                 # An envelope that this member encoded need not be decoded, provided that it is the committed one.
                 own = self.table.placed_at(index)
                 envelope = own.envelope if own is not None and stamped.has_payload(command, own.payload) else None
-                entries.append(Entry(index, stamp_ms, envelope or stamped.envelope_of(command)))
+                entries.append(CommittedEntry(index, stamp_ms, envelope or stamped.envelope_of(command)))
             except FrameError as error:
                 # The same bytes give the same rejection on every member.
                 outcomes[index] = Outcome(index, rejection=Rejection(Code.INVALID, f"not a command: {error}"))

@@ -29,9 +29,9 @@ from raftmft.raft import patches
 from raftmft.raft.base import LEADER
 from raftmft.raft.elections import Elections
 from raftmft.raft.messages import MAX_BATCH_BYTES, MAX_BATCH_COUNT, AppendEntries, AppendReply, within_bytes
-from raftmft.raft.progress import Progress
+from raftmft.raft.progress import FollowerProgress
 from raftmft.raft.stretches import LogDamaged
-from raftmft.raft.transport import Peer
+from raftmft.raft.transport import RaftPeer
 
 MAX_DEFERRED_ENTRIES = 64
 """A follower is sent its batch before the next heartbeat once it lacks this many entries."""
@@ -61,7 +61,7 @@ class Replication(Elections):
     """Whether the followers that a commit does not need are sent nothing until `release` (pacing.py)."""
     _planned = 0
     """The followers that need the entries up to this index immediately have been chosen."""
-    _ranked: tuple[Progress, ...] = ()
+    _ranked: tuple[FollowerProgress, ...] = ()
     """The connected voters, quickest first."""
     _quick_s = 0.0
     """The highest latency with which a follower is relied on for a majority, as long as enough others are on time."""
@@ -157,7 +157,7 @@ class Replication(Elections):
             self.is_replication_due = True
 
     # --- choosing the followers --------------------------------------------------------------------------------------
-    def awaited(self, member: str, first: int, last: int) -> Progress | None:
+    def awaited(self, member: str, first: int, last: int) -> FollowerProgress | None:
         """Records that the follower waits for the commit of the entries at `first` and `last`, and of some between."""
         progress = self.progress.get(member)
         if progress is not None:
@@ -281,14 +281,14 @@ class Replication(Elections):
             elif progress.next <= progress.due or progress.awaits_from <= commit:
                 self._send_to(member, progress, shared, heartbeat=False)
 
-    def _is_heartbeat_due(self, member: str, progress: Progress) -> bool:
+    def _is_heartbeat_due(self, member: str, progress: FollowerProgress) -> bool:
         is_idle_learner = (
             member not in self._SyncObj__otherNodes and progress.announced_commit == self.journal.last_index
         )
         beats = SLOW_BEATS if self.is_paced or is_idle_learner else 1
         return patches.monotonic() > progress.updated_at + beats * self.timing.heartbeat_s
 
-    def _send_to(self, member: str, progress: Progress, shared: _MessageCache, *, heartbeat: bool) -> None:
+    def _send_to(self, member: str, progress: FollowerProgress, shared: _MessageCache, *, heartbeat: bool) -> None:
         """Sends the due entries that the follower's window allows. If there are none, it sends one message without
         entries for a heartbeat, or for a commit that the follower waits for.
         """
@@ -339,7 +339,7 @@ class Replication(Elections):
         return message
 
     # --- peer links --------------------------------------------------------------------------------------------------
-    def _link_changed(self, node: Peer) -> None:
+    def _link_changed(self, node: RaftPeer) -> None:
         if progress := self.progress.get(node):
             progress.lost()
             progress.heartbeat()

@@ -9,10 +9,10 @@ from blake3 import blake3
 
 from raftmft.core.machine.database import index_of, settle
 from raftmft.errors import RaftmftError
-from raftmft.raft.checkpoint import Checkpoint
+from raftmft.raft.checkpoint import StateCheckpoint
 from raftmft.raft.messages import SnapshotOffer
-from raftmft.raft.snapshots import Snapshot, SnapshotFolder, SnapshotWriter, digest, read_header
-from raftmft.raft.streaming import Stream, read_stream
+from raftmft.raft.snapshots import SnapshotFolder, SnapshotHeader, SnapshotWriter, digest, read_header
+from raftmft.raft.streaming import StreamHeader, read_stream
 
 PARTS_AHEAD = 4
 """How many parts are fetched concurrently. This limits the memory that a transfer needs."""
@@ -25,20 +25,20 @@ Fetch = Callable[[str, bytes], Awaitable[bytes | bytearray | None]]
 class SnapshotFetch:
     """One attempt to fetch a snapshot from `member` into `target`. A snapshot file is also stored in `folder`."""
 
-    def __init__(self, fetch: Fetch, member: str, folder: SnapshotFolder, target: Checkpoint) -> None:
+    def __init__(self, fetch: Fetch, member: str, folder: SnapshotFolder, target: StateCheckpoint) -> None:
         self._fetch = fetch
         self._member = member
         self._folder = folder
         self._target = target
 
-    async def run(self, offer: SnapshotOffer) -> Snapshot | Stream:
+    async def run(self, offer: SnapshotOffer) -> SnapshotHeader | StreamHeader:
         """Returns when the target is durable. Raises OSError, RaftmftError or FrameError."""
         (header,) = await self._get_all([offer.root])
         if digest(header) != offer.root:
             raise RaftmftError(_MISMATCH)
         wanted = read_stream(header) or read_header(header)
         await trio.to_thread.run_sync(self._target.unseal)
-        if isinstance(wanted, Stream):
+        if isinstance(wanted, StreamHeader):
             await self._fetch_stream(wanted)
         else:
             await self._fetch_file(wanted)
@@ -48,7 +48,7 @@ class SnapshotFetch:
         await trio.to_thread.run_sync(self._target.seal, index)
         return wanted
 
-    async def _fetch_stream(self, stream: Stream) -> None:
+    async def _fetch_stream(self, stream: StreamHeader) -> None:
         target = self._target
         target.size_bytes = stream.size_bytes
         for part in stream.sum_parts:
@@ -62,7 +62,7 @@ class SnapshotFetch:
                 received = await self._get_all([stream.id_of(part) for part in parts])
                 await trio.to_thread.run_sync(stream.write, target, dict(zip(parts, received, strict=True)))
 
-    async def _fetch_file(self, wanted: Snapshot) -> None:
+    async def _fetch_file(self, wanted: SnapshotHeader) -> None:
         with SnapshotWriter(self._folder, wanted.index) as writer:
             for start in range(0, len(wanted.blocks), PARTS_AHEAD):
                 ids = [block for _, block in wanted.blocks[start : start + PARTS_AHEAD]]

@@ -63,7 +63,7 @@ def digest(data: bytes | bytearray) -> bytes:
 
 
 @immutable
-class Snapshot:
+class SnapshotHeader:
     """The content of a snapshot's header. `blocks` has (size, id) for each block, in order."""
 
     index: int
@@ -94,8 +94,8 @@ class Snapshot:
         return sum(size for size, _ in self.blocks)
 
 
-def read_header(data: bytes | bytearray) -> Snapshot:
-    """Decodes a header. Raises FrameError for anything that `Snapshot.header` does not produce."""
+def read_header(data: bytes | bytearray) -> SnapshotHeader:
+    """Decodes a header. Raises FrameError for anything that `SnapshotHeader.header` does not produce."""
     value = unpack(bytes(data), len(data))
     if type(value) is not list or [type(item) for item in value] != [int, int, bytes, int, bytes, bytes]:
         raise FrameError("a malformed snapshot header")
@@ -112,7 +112,7 @@ def read_header(data: bytes | bytearray) -> Snapshot:
         or any(not 0 < size <= _MAX_COMPRESSED_BYTES for size in block_sizes)
     ):
         raise FrameError("a snapshot header with numbers out of range")
-    return Snapshot(index, term, configuration, raw_bytes, tuple(zip(block_sizes, block_ids, strict=True)))
+    return SnapshotHeader(index, term, configuration, raw_bytes, tuple(zip(block_sizes, block_ids, strict=True)))
 
 
 class SnapshotFolder:
@@ -123,7 +123,7 @@ class SnapshotFolder:
 
     def __init__(self, path: str) -> None:
         self.path = path
-        self.held: list[Snapshot] = []
+        self.held: list[SnapshotHeader] = []
         """The snapshots with an intact header, oldest first."""
         self.unread: list[str] = []
         """The paths of the files that are damaged or unreadable."""
@@ -142,11 +142,11 @@ class SnapshotFolder:
                 self.unread.append(full)
 
     @property
-    def latest(self) -> Snapshot | None:
+    def latest(self) -> SnapshotHeader | None:
         """The newest snapshot, or None."""
         return self.held[-1] if self.held else None
 
-    def name(self, snapshot: Snapshot) -> str:
+    def name(self, snapshot: SnapshotHeader) -> str:
         """Returns the path of the snapshot's file."""
         return f"{self.path}.{snapshot.index:016d}"
 
@@ -159,7 +159,7 @@ class SnapshotFolder:
 
     def make(
         self, state: str, index: int, term: int, configuration: bytes, between: Callable[[], object] = lambda: None
-    ) -> Snapshot:
+    ) -> SnapshotHeader:
         """Creates a durable snapshot of the file `state`, whose last applied entry is `index`. Call it in a thread.
 
         Raises OSError or any exception from `between`, which is called before each block. An unfinished snapshot leaves
@@ -174,7 +174,7 @@ class SnapshotFolder:
                     writer.add(block, digest(block))
                 return writer.finish(term, configuration, size)
 
-    def restore(self, snapshot: Snapshot, target: str) -> None:
+    def restore(self, snapshot: SnapshotHeader, target: str) -> None:
         """Unpacks the snapshot's state into the new file `target`, without syncing it. Call it in a thread.
 
         Raises CorruptFile or OSError, in which case `target` is removed.
@@ -196,18 +196,18 @@ class SnapshotFolder:
                 return snapshot.header()
         return None
 
-    def adopt(self, snapshot: Snapshot) -> list[Snapshot]:
+    def adopt(self, snapshot: SnapshotHeader) -> list[SnapshotHeader]:
         """Registers a snapshot from `make` or a writer as the latest. Returns the surplus ones, for `discard`."""
         held = [other for other in self.held if other.index < snapshot.index] + [snapshot]
         self.held = held[-KEPT:]
         return held[:-KEPT]
 
-    def discard(self, snapshot: Snapshot) -> None:
+    def discard(self, snapshot: SnapshotHeader) -> None:
         """Deletes a snapshot unless it is in `held`. Call it in a thread, because deleting a large file is slow."""
         if snapshot not in self.held:
             self._remove(snapshot)
 
-    def drop(self, snapshot: Snapshot) -> None:
+    def drop(self, snapshot: SnapshotHeader) -> None:
         """Deletes a snapshot that is damaged or obsolete."""
         self.held.remove(snapshot)
         self._remove(snapshot)
@@ -217,7 +217,7 @@ class SnapshotFolder:
         while self.held and self.held[-1].index > index:
             self._remove(self.held.pop())
 
-    def _remove(self, snapshot: Snapshot) -> None:
+    def _remove(self, snapshot: SnapshotHeader) -> None:
         try:
             os.unlink(self.name(snapshot))
         except FileNotFoundError:
@@ -258,11 +258,11 @@ class SnapshotWriter:
             os.fdatasync(self._file.fileno())
             self._unsynced = 0
 
-    def finish(self, term: int, configuration: bytes, raw_bytes: int) -> Snapshot:
+    def finish(self, term: int, configuration: bytes, raw_bytes: int) -> SnapshotHeader:
         """Completes, syncs and verifies the file, and gives it its final name. Raises CorruptFile on a mismatch."""
         file = self._file
         assert file is not None
-        snapshot = Snapshot(self._index, term, configuration, raw_bytes, tuple(self._blocks))
+        snapshot = SnapshotHeader(self._index, term, configuration, raw_bytes, tuple(self._blocks))
         file.write(_tail(snapshot.header(), file.tell()))
         file.flush()
         os.fsync(file.fileno())
@@ -294,7 +294,7 @@ def frame_of(header: bytes) -> tuple[bytes, bytes]:
     return _HEAD.pack(MAGIC, VERSION), _tail(header, _HEAD.size + read_header(header).size_bytes)
 
 
-def file_bytes(snapshot: Snapshot, header: bytes) -> int:
+def file_bytes(snapshot: SnapshotHeader, header: bytes) -> int:
     """Returns the size of the file for this snapshot and its encoded header."""
     return _HEAD.size + snapshot.size_bytes + len(header) + _FOOTER.size
 
@@ -304,7 +304,7 @@ def _tail(header: bytes, offset: int) -> bytes:
     return header + footer + struct.pack("<I", zlib.crc32(footer))
 
 
-def unpack_to(source: BinaryIO, name: str, snapshot: Snapshot, target: str) -> None:
+def unpack_to(source: BinaryIO, name: str, snapshot: SnapshotHeader, target: str) -> None:
     """Like SnapshotFolder.restore, but reads an open file. `name` is used in errors."""
     try:
         with open(target, "wb") as out:
@@ -318,7 +318,7 @@ def unpack_to(source: BinaryIO, name: str, snapshot: Snapshot, target: str) -> N
         raise
 
 
-def blocks_of(source: BinaryIO, name: str, snapshot: Snapshot) -> Iterator[bytes]:
+def blocks_of(source: BinaryIO, name: str, snapshot: SnapshotHeader) -> Iterator[bytes]:
     """Yields the verified blocks of a snapshot file in order. Raises CorruptFile or OSError."""
     source.seek(_HEAD.size)
     for size, block in snapshot.blocks:
@@ -328,13 +328,13 @@ def blocks_of(source: BinaryIO, name: str, snapshot: Snapshot) -> Iterator[bytes
         yield data
 
 
-def read_file(path: str) -> Snapshot:
+def read_file(path: str) -> SnapshotHeader:
     """Reads a snapshot file's header. Raises FrameError if it is damaged, or CorruptFile for another format version."""
     with open(path, "rb") as file:
         return read_open(file, path)
 
 
-def read_open(file: BinaryIO, path: str) -> Snapshot:
+def read_open(file: BinaryIO, path: str) -> SnapshotHeader:
     """Like `read_file`, but reads an open file."""
     file.seek(0)
     head = file.read(_HEAD.size)

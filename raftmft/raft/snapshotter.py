@@ -18,13 +18,13 @@ import trio
 from raftmft.core.machine.database import copy_if_sparse, discard
 from raftmft.errors import ProgramTooOld, RaftmftError
 from raftmft.logs.lines import fields
-from raftmft.raft.checkpoint import Checkpoint, StateFailed, opened
+from raftmft.raft.checkpoint import StateCheckpoint, StateFailed, opened
 from raftmft.raft.checkpointer import Checkpointer
 from raftmft.raft.driver import RaftDriver
 from raftmft.raft.messages import SnapshotOffer
 from raftmft.raft.snapshot_fetch import Fetch, SnapshotFetch
-from raftmft.raft.snapshots import Snapshot, SnapshotFolder
-from raftmft.raft.streaming import Stream
+from raftmft.raft.snapshots import SnapshotFolder, SnapshotHeader
+from raftmft.raft.streaming import StreamHeader
 from raftmft.wakeups import repeat
 from raftmft.wire.frames import FrameError
 
@@ -67,7 +67,7 @@ class Snapshotter:
         self._incoming_copy = Path(f"{checkpointer.path}.incoming")
         self._pin = trio.Lock()
         """Held while the checkpoint is changed, and while it must not change."""
-        self._stream: Stream | None = None
+        self._stream: StreamHeader | None = None
         self._furthest_part = -1
         """The highest part of `_stream` that any member has requested, or -1."""
         self._transfer_ends_at = float("-inf")
@@ -135,7 +135,7 @@ class Snapshotter:
 
     # --- saving ------------------------------------------------------------------------------------------------------
     @asynccontextmanager
-    async def pinned(self) -> AsyncIterator[Checkpoint]:
+    async def pinned(self) -> AsyncIterator[StateCheckpoint]:
         """Saves everything that is applied, and yields the checkpoint, which does not change until the block ends.
 
         It waits for other pins, a transfer, and older read transactions. Raises RaftmftError or OSError.
@@ -162,7 +162,7 @@ class Snapshotter:
             if self._driver.compaction.point(snapshot.index) is None:
                 await trio.to_thread.run_sync(self._folder.drop, snapshot)
 
-    async def make(self) -> Snapshot:
+    async def make(self) -> SnapshotHeader:
         """Saves a checkpoint now, and writes it to a snapshot file. Raises like `pinned`."""
         async with self.pinned() as checkpoint:
             point = self._driver.compaction.point(checkpoint.index)
@@ -174,7 +174,7 @@ class Snapshotter:
             await self._discard(surplus)
         return snapshot
 
-    def _write_file(self, checkpoint: Checkpoint, term: int, configuration: bytes) -> Snapshot:
+    def _write_file(self, checkpoint: StateCheckpoint, term: int, configuration: bytes) -> SnapshotHeader:
         self._check_copy(checkpoint)
         whole = str(checkpoint.path)
         packed = f"{self._checkpointer.path}.copy"
@@ -184,7 +184,7 @@ class Snapshotter:
         finally:
             discard(packed)
 
-    def _check_copy(self, checkpoint: Checkpoint) -> None:
+    def _check_copy(self, checkpoint: StateCheckpoint) -> None:
         """Raises RaftmftError if the checkpoint is damaged, because a snapshot file would hide that."""
         damaged = []
         with opened(checkpoint.path) as copy:
@@ -200,12 +200,12 @@ class Snapshotter:
         checkpoint = self._checkpointer.checkpoint
         point = self._driver.compaction.point(checkpoint.index)
         if point is not None:
-            stream = Stream(checkpoint.index, *point, checkpoint.size_bytes, checkpoint.root)
+            stream = StreamHeader(checkpoint.index, *point, checkpoint.size_bytes, checkpoint.root)
             self._stream = stream
             self._furthest_part = -1
             self._driver.alter(lambda replica: replica.compaction.made(stream))
 
-    async def _discard(self, snapshots: list[Snapshot]) -> None:
+    async def _discard(self, snapshots: list[SnapshotHeader]) -> None:
         for snapshot in snapshots:
             await trio.to_thread.run_sync(self._folder.discard, snapshot)
 
@@ -253,7 +253,7 @@ class Snapshotter:
             await trio.to_thread.run_sync(partial(self._incoming_copy.unlink, missing_ok=True))
             await trio.sleep(self.fetch_again_s)
 
-    async def _replace(self, snapshot: Snapshot | Stream, incoming: Checkpoint) -> None:
+    async def _replace(self, snapshot: SnapshotHeader | StreamHeader, incoming: StateCheckpoint) -> None:
         try:
             await trio.to_thread.run_sync(self._machine.check, str(incoming.path))
         except ProgramTooOld:
@@ -264,7 +264,7 @@ class Snapshotter:
             if not self._driver.has_failed:  # otherwise, the journal may already begin after the snapshot
                 await trio.to_thread.run_sync(self._abandon, snapshot, incoming)
             return
-        if isinstance(snapshot, Snapshot):
+        if isinstance(snapshot, SnapshotHeader):
             self._stream = None
             await self._discard(self._folder.adopt(snapshot))
         else:
@@ -272,12 +272,12 @@ class Snapshotter:
             self._furthest_part = -1
         logger.info("installed the snapshot of entry %d", snapshot.index, extra=fields(index=snapshot.index))
 
-    def _duplicate(self, incoming: Checkpoint) -> None:
+    def _duplicate(self, incoming: StateCheckpoint) -> None:
         with opened(incoming.path) as source, opened(self._incoming_copy) as target:
             incoming.transfer(source, target, incoming.blocks, trio.from_thread.check_cancelled)
 
-    def _abandon(self, snapshot: Snapshot | Stream, incoming: Checkpoint) -> None:
+    def _abandon(self, snapshot: SnapshotHeader | StreamHeader, incoming: StateCheckpoint) -> None:
         incoming.delete()
         self._incoming_copy.unlink(missing_ok=True)
-        if isinstance(snapshot, Snapshot):
+        if isinstance(snapshot, SnapshotHeader):
             self._folder.discard(snapshot)

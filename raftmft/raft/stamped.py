@@ -14,7 +14,7 @@ import msgpack
 
 from raftmft.core.commands import FILE_COMMANDS, Command, Envelope
 from raftmft.core.identity.commands import SESSION_COMMANDS
-from raftmft.core.machine.state_machine import Entry
+from raftmft.core.machine.state_machine import CommittedEntry
 from raftmft.core.rules.actions.commands import EventAction, EventEntry, EventFileAttempt, EventResult
 from raftmft.core.rules.commands import EventAttempt, EventProgress
 from raftmft.raft import configuration
@@ -82,13 +82,13 @@ def has_payload(command: bytes, payload: bytes) -> bool:
     return command[_HEAD.size :] == payload
 
 
-def decoded(log: Sequence[LogEntry]) -> list[Entry]:
+def decoded(log: Sequence[LogEntry]) -> list[CommittedEntry]:
     """Returns the entries for the state machine, decoded. Invalid ones are skipped, as they are on every member."""
     entries = []
     for command, index, _ in log:
         if is_for_machine(command):
             try:
-                entries.append(Entry(index, stamp_of(command), envelope_of(command)))
+                entries.append(CommittedEntry(index, stamp_of(command), envelope_of(command)))
             except FrameError:
                 continue
     return entries

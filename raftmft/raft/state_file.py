@@ -22,7 +22,7 @@ from typing import NamedTuple
 
 from raftmft.core.machine.database import FORMAT_VERSION, discard_side_files, open_reader
 from raftmft.logs.lines import fields
-from raftmft.raft.checkpoint import BLOCK_BYTES, Checkpoint, StateFailed, blocks_in, opened, sync, sync_folder
+from raftmft.raft.checkpoint import BLOCK_BYTES, StateCheckpoint, StateFailed, blocks_in, opened, sync, sync_folder
 from raftmft.raft.page_sums import PageSums
 from raftmft.raft.wal_frames import PageDamaged, WalFrames
 
@@ -53,7 +53,7 @@ class StateFile:
     raise StateFailed, OSError or sqlite3.Error.
     """
 
-    def __init__(self, path: Path, checkpoint: Checkpoint) -> None:
+    def __init__(self, path: Path, checkpoint: StateCheckpoint) -> None:
         self.path = path
         self.checkpoint = checkpoint
         self.changed: dict[int, int] = {}
@@ -272,12 +272,12 @@ class StateFile:
         )
 
 
-def roll_back(path: Path, folder: Path, base_index: int) -> Checkpoint | None:
+def roll_back(path: Path, folder: Path, base_index: int) -> StateCheckpoint | None:
     """Returns the closed state file to the checkpoint in `folder`, whatever a crash or damage has left of the file.
 
     Returns None if there is no intact checkpoint that a journal which begins after `base_index` continues.
     """
-    checkpoint = Checkpoint(folder)
+    checkpoint = StateCheckpoint(folder)
     incoming = checkpoint.incoming()
     if incoming.load() and incoming.index == base_index:  # the journal was restarted for it
         incoming.replace(checkpoint)

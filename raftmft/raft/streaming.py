@@ -19,7 +19,7 @@ from dataclasses import astuple
 import msgpack
 
 from raftmft.immutable import immutable
-from raftmft.raft.checkpoint import BLOCK_BYTES, SUM_BYTES, Checkpoint, blocks_in, opened, write_at
+from raftmft.raft.checkpoint import BLOCK_BYTES, SUM_BYTES, StateCheckpoint, blocks_in, opened, write_at
 from raftmft.raft.deflate import LEVEL
 from raftmft.raft.snapshots import digest
 from raftmft.wire.frames import FrameError, unpack
@@ -34,7 +34,7 @@ _PREFIX_BYTES = 24
 
 
 @immutable
-class Stream:
+class StreamHeader:
     """The header of a streamed snapshot."""
 
     index: int
@@ -77,7 +77,7 @@ class Stream:
         part = int.from_bytes(wanted[_PREFIX_BYTES:], "little")
         return part if part < self.block_parts.stop and wanted == self.id_of(part) else None
 
-    def read(self, source: Checkpoint, part: int, on_damaged: Callable[[range], object]) -> bytes | None:
+    def read(self, source: StateCheckpoint, part: int, on_damaged: Callable[[range], object]) -> bytes | None:
         """Returns a part, or None if its blocks fail their sums. Call it in a thread."""
         if part in self.sum_parts:
             size = SUMS_PER_PART * SUM_BYTES
@@ -88,11 +88,11 @@ class Stream:
             return None
         return zlib.compress(data, LEVEL)
 
-    def missing(self, target: Checkpoint, parts: Iterable[int]) -> list[int]:
+    def missing(self, target: StateCheckpoint, parts: Iterable[int]) -> list[int]:
         """Returns those of the parts that the target's copy does not contain yet. Call it in a thread."""
         return [part for part in parts if self._stored(target, part) is None]
 
-    def write(self, target: Checkpoint, parts: dict[int, bytes | bytearray]) -> None:
+    def write(self, target: StateCheckpoint, parts: dict[int, bytes | bytearray]) -> None:
         """Verifies, writes and syncs received parts. Raises FrameError or OSError. Call it in a thread."""
         with opened(target.path) as fd:
             for part, packed in parts.items():
@@ -113,7 +113,7 @@ class Stream:
         first = (part - self.block_parts.start) * PART_BLOCKS
         return blocks_in(self.size_bytes)[first : first + PART_BLOCKS]
 
-    def _stored(self, checkpoint: Checkpoint, part: int) -> bytes | None:
+    def _stored(self, checkpoint: StateCheckpoint, part: int) -> bytes | None:
         try:
             with open(checkpoint.path, "rb", buffering=0) as file:
                 data = b"".join(checkpoint.read(file.fileno(), block) for block in self._blocks(part))
@@ -121,21 +121,21 @@ class Stream:
             return None
         return data if self._matches(checkpoint, part, data) else None
 
-    def _matches(self, checkpoint: Checkpoint, part: int, data: bytes) -> bool:
+    def _matches(self, checkpoint: StateCheckpoint, part: int, data: bytes) -> bool:
         return all(
             checkpoint.matches(block, data[at * BLOCK_BYTES : (at + 1) * BLOCK_BYTES])
             for at, block in enumerate(self._blocks(part))
         )
 
 
-def read_stream(header: bytes | bytearray) -> Stream | None:
+def read_stream(header: bytes | bytearray) -> StreamHeader | None:
     """Decodes a header. Returns None for that of a snapshot file, and raises FrameError if it is malformed."""
     if not header.startswith(MAGIC):
         return None
     value = unpack(bytes(header[len(MAGIC) :]), max_bytes=len(header))
     if type(value) is not list or [type(item) for item in value] != [int, int, bytes, int, bytes]:
         raise FrameError("a malformed snapshot header")
-    stream = Stream(*value)
+    stream = StreamHeader(*value)
     if stream.index < 1 or stream.term < 0 or not 0 < stream.size_bytes <= MAX_STATE_BYTES:
         raise FrameError("a snapshot header with numbers out of range")
     return stream

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 
 from raftmft.errors import PromisesLost
 from raftmft.raft import segment
-from raftmft.raft.disk import UNREADABLE, Disk, File
+from raftmft.raft.disk import UNREADABLE, AppendOnlyFile, Disk
 from raftmft.raft.messages import LogEntry
 from raftmft.raft.segment import LogBase
 
@@ -24,7 +24,7 @@ class Segment:
         self.path = path
         self.salt = salt
         self.base = base
-        self.file: File | None = None
+        self.file: AppendOnlyFile | None = None
         self.size = 0
         self.can_begin = True
         self.damage = ""

@@ -6,7 +6,7 @@ from raftmft.immutable import immutable
 
 
 @immutable
-class Timing:
+class RaftTiming:
     """Intervals in seconds. A leader steps down if no majority has answered it for `step_down_s`. It transfers its
     leadership if its disk has been stalled for `stall_s`. `lease_s` limits a read lease. A new leader waits that long
     for the leases of its predecessor, so it must be the same on all members and in all versions.

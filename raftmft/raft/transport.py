@@ -11,10 +11,10 @@ from dataclasses import dataclass
 from typing import Protocol, TypedDict
 
 from raftmft.raft.library import Node, Transport
-from raftmft.raft.messages import AppendEntries, AppendReply, Message, RequestVote, encode
+from raftmft.raft.messages import AppendEntries, AppendReply, RaftMessage, RequestVote, encode
 
 
-class Peer(str, Node):
+class RaftPeer(str, Node):
     """A member id as pysyncobj's Node. It equals the plain id, so ids can be used in the library's sets and maps."""
 
 
@@ -42,21 +42,21 @@ class Outgoing:
     lost: Callable[[], None] | None = None
 
 
-_Queued = tuple[str, Message, Callable[[], None] | None]
+_Queued = tuple[str, RaftMessage, Callable[[], None] | None]
 """An Outgoing whose message is not encoded yet."""
 
 
-class Outbox(Transport):
+class RaftOutbox(Transport):
     """Collects messages. `take_early` returns those to send before the sync, and `take_late` those to send after it."""
 
-    def __init__(self, sync_obj: _Candidacy, self_node: Peer, other_nodes: set[Peer]) -> None:
+    def __init__(self, sync_obj: _Candidacy, self_node: RaftPeer, other_nodes: set[RaftPeer]) -> None:
         super().__init__(sync_obj, self_node, other_nodes)
         self._engine = sync_obj
         self.clock_ms: Callable[[], int] = lambda: 0
         """Returns this member's wall clock, which is included in every acknowledgment."""
         self._early: list[_Queued] = []
         self._late: list[_Queued] = []
-        self._held: dict[str, list[Message]] = {}
+        self._held: dict[str, list[RaftMessage]] = {}
         """The replies that wait for the end of a paced round, by member."""
 
     @property
@@ -69,7 +69,7 @@ class Outbox(Transport):
         """Whether any message is waiting for a round, because it depends on the local disk."""
         return bool(self._late)
 
-    def send(self, node: Peer, message: LibraryMessage) -> bool:
+    def send(self, node: RaftPeer, message: LibraryMessage) -> bool:
         """Queues pysyncobj's vote requests. The engine overrides the code that sends its other messages."""
         assert message["type"] == "request_vote", f"pysyncobj sent {message['type']!r} by itself"
         request = RequestVote(
@@ -81,13 +81,13 @@ class Outbox(Transport):
         self.late(node.id, request)
         return True
 
-    def early(self, member: str, message: Message, lost: Callable[[], None] | None = None) -> None:
+    def early(self, member: str, message: RaftMessage, lost: Callable[[], None] | None = None) -> None:
         """Queues a message that does not depend on the local disk."""
         if self._held and (held := self._held.pop(member, None)):
             self._early += [(member, reply, None) for reply in held]
         self._early.append((member, message, lost))
 
-    def hold(self, member: str, message: Message) -> None:
+    def hold(self, member: str, message: RaftMessage) -> None:
         """Like `early`, but waits for `release` or for the next message to this member, which never overtakes it."""
         self._held.setdefault(member, []).append(message)
 
@@ -97,7 +97,7 @@ class Outbox(Transport):
         self._held = {}
         self._early += [(member, reply, None) for member, replies in held.items() for reply in replies]
 
-    def late(self, member: str, message: Message) -> None:
+    def late(self, member: str, message: RaftMessage) -> None:
         """Queues a message that may be sent only after all changes so far are on disk."""
         self._late.append((member, message, None))
 
@@ -115,11 +115,11 @@ class Outbox(Transport):
 
     def connected(self, member: str) -> None:
         """Notifies the engine that a peer link to `member` was established."""
-        self._onNodeConnected(Peer(member))
+        self._onNodeConnected(RaftPeer(member))
 
     def disconnected(self, member: str) -> None:
         """Notifies the engine that the peer link to `member` was lost."""
-        self._onNodeDisconnected(Peer(member))
+        self._onNodeDisconnected(RaftPeer(member))
 
     def _encoded(self, box: list[_Queued]) -> list[Outgoing]:
         out = []

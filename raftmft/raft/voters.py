@@ -37,7 +37,7 @@ NOMINATION_S = 3.0
 """How long a request to transfer the leadership entitles a member to a vote."""
 
 
-class Candidate(NamedTuple):
+class VoterCandidate(NamedTuple):
     """A listed member. `is_retiring` means that it is draining or leaving."""
 
     id: str
@@ -52,7 +52,7 @@ class Candidate(NamedTuple):
 
 
 @immutable
-class Plan:
+class VoterPlan:
     """The next step: at most one member in `promote` and `demote` together. `in_place` has the members that need no
     further step to join: the voters and, if there are enough of them, the others that are caught up.
     """
@@ -100,7 +100,7 @@ class VoterPolicy:
         self._nominee = member
         self._nominated_until_s = now_s + NOMINATION_S
 
-    def plan(self, status: RaftStatus, members: Sequence[Candidate], limit: int, now_s: float) -> Plan:
+    def plan(self, status: RaftStatus, members: Sequence[VoterCandidate], limit: int, now_s: float) -> VoterPlan:
         """Returns the next step for the leader whose status this is. A `limit` of 0 lets all members vote."""
         self._observe(status, members, now_s)
         everyone = tuple(members)
@@ -119,7 +119,7 @@ class VoterPolicy:
 
         if not limit or len(voters) < limit:
             choices = (ready & stable) or ready
-            return Plan(promote=_best_change(everyone, voters, choices), demote=(), in_place=voters)
+            return VoterPlan(promote=_best_change(everyone, voters, choices), demote=(), in_place=voters)
         promote: tuple[str, ...] = ()
         demote: tuple[str, ...] = ()
         if nominee in ready:
@@ -132,9 +132,9 @@ class VoterPolicy:
             promote = _best_successor(everyone, voters, ready & stable, replaceable)
         elif ready:
             demote = _best_change(everyone, voters, voters & failed)
-        return Plan(promote, demote, in_place=voters | ready)
+        return VoterPlan(promote, demote, in_place=voters | ready)
 
-    def _observe(self, status: RaftStatus, members: Sequence[Candidate], now_s: float) -> None:
+    def _observe(self, status: RaftStatus, members: Sequence[VoterCandidate], now_s: float) -> None:
         """Records since when each other member has been caught up, or behind."""
         commits = self._commits
         if status.term != self._term:
@@ -161,7 +161,9 @@ class VoterPolicy:
         self._on_probation &= others
 
 
-def _best_change(members: tuple[Candidate, ...], voters: frozenset[str], choices: frozenset[str]) -> tuple[str, ...]:
+def _best_change(
+    members: tuple[VoterCandidate, ...], voters: frozenset[str], choices: frozenset[str]
+) -> tuple[str, ...]:
     """Returns the one of `choices` whose promotion or demotion leaves the best voters, or () if there are none."""
     if not choices:
         return ()
@@ -173,7 +175,7 @@ def _best_change(members: tuple[Candidate, ...], voters: frozenset[str], choices
 
 @lru_cache(maxsize=1)  # the arguments rarely change
 def _best_successor(
-    members: tuple[Candidate, ...], voters: frozenset[str], successors: frozenset[str], replaceable: frozenset[str]
+    members: tuple[VoterCandidate, ...], voters: frozenset[str], successors: frozenset[str], replaceable: frozenset[str]
 ) -> tuple[str, ...]:
     """Returns the successor whose exchange for a replaceable voter gains the most, or () if none gains anything."""
     exchanges = [(_cost(members, voters ^ {new, old}), new) for new in successors for old in replaceable]
@@ -183,7 +185,7 @@ def _best_successor(
     return (successor,) if cost < _cost(members, voters) else ()
 
 
-def _cost(members: tuple[Candidate, ...], voters: frozenset[str]) -> _Cost:
+def _cost(members: tuple[VoterCandidate, ...], voters: frozenset[str]) -> _Cost:
     voting = [member for member in members if member.id in voters]
     sizes = Counter(map(_zone, members))
     votes = Counter(map(_zone, voting))
@@ -197,6 +199,6 @@ def _cost(members: tuple[Candidate, ...], voters: frozenset[str]) -> _Cost:
     )
 
 
-def _zone(member: Candidate) -> str:
+def _zone(member: VoterCandidate) -> str:
     """A member without a zone is a zone of its own, as in the placement of chunks."""
     return member.zone or f"\0{member.id}"

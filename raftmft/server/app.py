@@ -13,7 +13,7 @@ from functools import partial
 import trio
 
 from raftmft import __version__
-from raftmft.coordination.swim import Load
+from raftmft.coordination.swim import LoadReport
 from raftmft.errors import ConfigError, MemberRemoved
 from raftmft.node.auth.directory.revocations import end_revoked_sessions
 from raftmft.node.auth.session_policy import enforce_session_policy
@@ -243,7 +243,7 @@ class Node(Components):
             used = time.process_time() - cpu
             at = trio.current_time()
             cpu += used
-            self.measured = Load(
+            self.measured = LoadReport(
                 bytes_per_s=int(moved.per_s(at, sum(self.workers.moved))),
                 cpu=min(1.0, used / elapsed),
                 mode=self.mode(),

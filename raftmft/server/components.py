@@ -24,8 +24,8 @@ from raftmft.node.api.tls import AdminTls
 from raftmft.node.auth.logins import Logins
 from raftmft.node.auth.session_limits import SessionLimitWaiter
 from raftmft.node.chunks.chunks import Chunks
-from raftmft.node.chunks.confirmation import Confirmation
-from raftmft.node.chunks.contents import Contents
+from raftmft.node.chunks.confirmation import ChunkConfirmation
+from raftmft.node.chunks.contents import ContentStore
 from raftmft.node.chunks.count_audit import CountAudit
 from raftmft.node.chunks.gc_control import GcControl
 from raftmft.node.chunks.health import Placing
@@ -185,7 +185,7 @@ class Components(MemberComponents):
         )
         self.gc = GcControl(self.me, self.links, self.reference_counts, self.count_audit, self.sweeper)
         self.vault = Vault(self.state, self.epoch, self.keys.present)
-        self.contents = Contents(
+        self.contents = ContentStore(
             self.me,
             self.state.machine,
             self.epoch,
@@ -336,7 +336,7 @@ class Components(MemberComponents):
             self.distance_monitor.keep_leader,
             self.space.takes,
         )
-        self.confirmation = Confirmation(
+        self.confirmation = ChunkConfirmation(
             self.me,
             self.logged,
             lambda: self.state.applied,

@@ -17,7 +17,7 @@ from raftmft.cluster.bulk import BulkPool
 from raftmft.cluster.bulk_server import BulkServer
 from raftmft.cluster.certificates import CLUSTER_KEY_SIZE
 from raftmft.cluster.discovery import Discovery
-from raftmft.cluster.fetcher import Fetcher
+from raftmft.cluster.fetcher import ChunkFetcher
 from raftmft.cluster.forwarding import Forwarding
 from raftmft.cluster.gossip import Gossip
 from raftmft.cluster.joining import JoinServer
@@ -31,10 +31,10 @@ from raftmft.cluster.repair_queue import RepairQueue
 from raftmft.cluster.repairer import Repairer
 from raftmft.cluster.replicator import Replicator
 from raftmft.coordination.shortage import Shortage, of_cluster
-from raftmft.coordination.swim import Load
+from raftmft.coordination.swim import LoadReport
 from raftmft.core.commands import ConfigSet
 from raftmft.core.levels import ENCRYPTION, EXPECTED_FILES, SMALL_FILES
-from raftmft.core.machine.state_machine import Entry
+from raftmft.core.machine.state_machine import CommittedEntry
 from raftmft.core.options import REPAIR_KEY, REPAIR_RATE_KEY, SCRUB_KEY
 from raftmft.core.outcome import Outcome
 from raftmft.errors import PromisesLost
@@ -53,7 +53,7 @@ from raftmft.node.chunks.reference_counts import ReferenceCounts
 from raftmft.node.chunks.references import files_of
 from raftmft.node.chunks.reserve_copies import ReserveCopies
 from raftmft.node.chunks.scrubber import Scrubber
-from raftmft.node.chunks.space import DiskSpace, look_at
+from raftmft.node.chunks.space import DiskMonitor, look_at
 from raftmft.node.chunks.standins import StandIns
 from raftmft.node.chunks.sweep import CONTENT_COMMANDS
 from raftmft.node.host.clock import now_ms
@@ -132,7 +132,7 @@ class MemberComponents:
         self.drain_s = float(settings.drain_timeout_s)
         self.seed = opened.seed
         self.me = opened.seed.me
-        self.measured = Load()
+        self.measured = LoadReport()
         self.pressure = PressureMeter(lambda: self.workers.live.values())
         self.state = state
         self.had_crashed = opened.had_crashed
@@ -156,7 +156,7 @@ class MemberComponents:
         self.repair_mark = opened.repair_mark
         self.label_identity = opened.label_identity
         self.local_chunks = LocalChunks(self.storage)
-        self.space = DiskSpace(
+        self.space = DiskMonitor(
             self.settings.name,
             self.storage.directory,
             self.settings.segment_bytes,
@@ -247,7 +247,7 @@ class MemberComponents:
             lines=self.view.lines,
         )
         self.restore_source = BackupSource(self.state, self.storage)
-        self.fetcher = Fetcher(
+        self.fetcher = ChunkFetcher(
             self.me,
             self.pool.get,
             self.local_chunks,
@@ -512,7 +512,7 @@ class MemberComponents:
         self.logins.save_space(shortage is Shortage.CRITICAL)
         self.failures.save_space(shortage is Shortage.CRITICAL)
 
-    def _load(self) -> Load:
+    def _load(self) -> LoadReport:
         """Returns this node's load, combining the periodic measurements with current values."""
         return replace(
             self.measured,
@@ -542,6 +542,6 @@ class MemberComponents:
         mine = self.roster.mine()
         return mine is not None and bool(mine.joined)
 
-    def _applied(self, _: Sequence[Entry], __: Sequence[Outcome]) -> None:
+    def _applied(self, _: Sequence[CommittedEntry], __: Sequence[Outcome]) -> None:
         self.repairer.kick()  # Checks that this member has received its copies.
         self.reclaimer.stored()

@@ -14,7 +14,7 @@ from raftmft.store.errors import IndexDamaged, StoreBroken, StoreFull
 from raftmft.store.format import pack_numbers, unpack_numbers
 from raftmft.store.index_files import IndexFiles, RootState
 from raftmft.store.reserve import reserve_bytes
-from raftmft.store.runs import PREFIXES, Run, RunWriter
+from raftmft.store.runs import PREFIXES, IndexRun, RunWriter
 from raftmft.store.table import NO_SEARCH, ChunkTable
 from raftmft.store.writer import NO_ROOM
 
@@ -40,7 +40,7 @@ _TEMPORARY = {*NO_ROOM, errno.EMFILE, errno.ENFILE, errno.ENOMEM}
 class _Merge:
     """A merge in progress, which continues at the prefix `low`."""
 
-    inputs: list[Run]
+    inputs: list[IndexRun]
     writer: RunWriter
     low: int = 0
 
@@ -62,9 +62,9 @@ class StoredTable(ChunkTable):
         self._buffered_at_failure = 0
         self._broken: StoreBroken | None = None
         self._merges: list[_Merge] = []
-        self._saved: tuple[Run, ...] = ()
+        self._saved: tuple[IndexRun, ...] = ()
         """The runs that the root names."""
-        self._replaced: tuple[Run, ...] = ()
+        self._replaced: tuple[IndexRun, ...] = ()
         """Deleted runs. Closing a large one takes long, so a concurrent lookup must not have the last reference."""
         self._writing = threading.Lock()
 
@@ -123,7 +123,7 @@ class StoredTable(ChunkTable):
         self._broken = None
         self._merges = []
         if (state := files.read_root()) is not None:
-            self._runs = tuple(Run(files.path(name), count) for name, count in state["runs"])
+            self._runs = tuple(IndexRun(files.path(name), count) for name, count in state["runs"])
             self.segments.restore(state["segments"])
             self._count = sum(self.segments.copies)
             self._live_bytes = sum(self.segments.live_bytes)
@@ -254,10 +254,10 @@ class StoredTable(ChunkTable):
             self._merges.pop()
         return True
 
-    def _worth_merging(self, files: IndexFiles) -> list[Run]:
+    def _worth_merging(self, files: IndexFiles) -> list[IndexRun]:
         """Returns runs that should be merged and for whose result there is space, or none."""
         idle = self._idle_runs()
-        classes = dict[int, list[Run]]()
+        classes = dict[int, list[IndexRun]]()
         for run in sorted(idle, key=lambda run: run.count):
             classes.setdefault(_size_class(run.count), []).append(run)
         groups = [group for group in classes.values() if len(group) >= FAN_IN]
@@ -271,10 +271,10 @@ class StoredTable(ChunkTable):
                 return group
         return []
 
-    def _idle_runs(self) -> list[Run]:
+    def _idle_runs(self) -> list[IndexRun]:
         return [run for run in self._runs if not any(run in merge.inputs for merge in self._merges)]
 
-    def _replacing(self, old: list[Run], new: Run) -> tuple[Run, ...]:
+    def _replacing(self, old: list[IndexRun], new: IndexRun) -> tuple[IndexRun, ...]:
         return tuple(run for run in (*self._runs, new) if run.count and run not in old)
 
     def _delete_unused(self, files: IndexFiles) -> None:

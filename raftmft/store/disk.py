@@ -5,11 +5,11 @@ from __future__ import annotations
 import os
 from collections.abc import Callable, Iterable, Sequence
 
-from raftmft.store.format import Location, Place, last_number, parse_segment_name
+from raftmft.store.format import Location, LocationLike, last_number, parse_segment_name
 from raftmft.store.index import ChunkIndex
 from raftmft.store.reader import SegmentReader
-from raftmft.store.reclaim import Pace, Reclaimer
-from raftmft.store.space import Space, Usage
+from raftmft.store.reclaim import Pace, SegmentReclaimer
+from raftmft.store.space import SpaceMeter, StoreUsage
 from raftmft.store.writer import SEGMENT_SIZE, Buffer, SegmentWriter
 
 MOVED = ".moved"
@@ -47,7 +47,7 @@ class SegmentStore:
         self._forgotten: dict[Location, bytes] = {}
         self.damaged = 0
         """The number of copies that were found to be damaged."""
-        self.space = Space(self.directory, self.index, self.writer.segment_size)
+        self.space = SpaceMeter(self.directory, self.index, self.writer.segment_size)
         # Only this writer may use the reserved segment (reserve.py).
         mover = SegmentWriter(
             directory,
@@ -57,7 +57,7 @@ class SegmentStore:
             reserve_bytes=max(0, self.writer.reserve_bytes - self.writer.segment_size),
             uses_reserve=reserve_bytes is None,
         )
-        self.reclaimer = Reclaimer(
+        self.reclaimer = SegmentReclaimer(
             self.directory, self.index, self.reader, self.space, mover, self._forgotten, punches=punches
         )
 
@@ -110,30 +110,30 @@ class SegmentStore:
                 of_other_writers.append(segment)
         self.reader.sync(of_other_writers)
 
-    def read(self, location: Place, chunk_id: bytes | None = None) -> bytes:
+    def read(self, location: LocationLike, chunk_id: bytes | None = None) -> bytes:
         """Returns the data at `location`, verified if `chunk_id` is given.
 
         Raises ChunkCorrupt if the copy is damaged, or if it has been moved and the index has a new location for it.
         """
         return self.reader.read(location, chunk_id)
 
-    def read_unverified(self, location: Place, chunk_id: bytes) -> bytes | memoryview:
+    def read_unverified(self, location: LocationLike, chunk_id: bytes) -> bytes | memoryview:
         """Returns the data at `location` without hashing it. Raises ChunkCorrupt if the header does not match."""
         return self.reader.read_unverified(location, chunk_id)
 
-    def read_many(self, locations: Sequence[Place]) -> list[memoryview | None]:
+    def read_many(self, locations: Sequence[LocationLike]) -> list[memoryview | None]:
         """Returns the unverified data at each location, or None where it cannot be read."""
         return self.reader.read_many(locations)
 
-    def check(self, location: Place, chunk_id: bytes) -> None:
+    def check(self, location: LocationLike, chunk_id: bytes) -> None:
         """Raises ChunkCorrupt unless the record header at `location` matches this chunk. The data is not read."""
         self.reader.check(location, chunk_id)
 
-    def read_range(self, location: Place, start: int, length: int) -> bytes:
+    def read_range(self, location: LocationLike, start: int, length: int) -> bytes:
         """Returns part of the chunk, unverified. Raises ChunkCorrupt or ValueError."""
         return self.reader.read_range(location, start, length)
 
-    def forget(self, chunk_id: bytes, location: Place) -> None:
+    def forget(self, chunk_id: bytes, location: LocationLike) -> None:
         """Removes a damaged copy from the index. Its bytes are kept until this store has another copy of the chunk."""
         if self.index.discard(chunk_id, location):
             self.damaged += 1
@@ -143,7 +143,7 @@ class SegmentStore:
         """Returns the damaged copies that were found since opening and are not known to have been replaced yet."""
         return [(chunk_id, location) for location, chunk_id in list(self._forgotten.items())]
 
-    def drop(self, chunk_id: bytes, location: Place) -> None:
+    def drop(self, chunk_id: bytes, location: LocationLike) -> None:
         """Removes an unneeded copy from the index, so that `reclaim` can free its space. Raises StoreFull."""
         if self.index.give_up(chunk_id, location):
             self.on_waste()
@@ -164,7 +164,7 @@ class SegmentStore:
         else:
             self.writer.trim()
 
-    def usage(self) -> Usage:
+    def usage(self) -> StoreUsage:
         """Measures the disk usage of the chunks. It blocks briefly, unlike `space.last`."""
         return self.space.usage()
 

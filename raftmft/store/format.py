@@ -61,10 +61,10 @@ _WRITER = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.-]{0,63}")
 _SEGMENT_NAME = re.compile(r"([A-Za-z0-9_][A-Za-z0-9_.-]{0,63})-([0-9]{6,12})\.seg")
 DIGEST_MASK = (1 << 64) - 1
 
-Entry = tuple[bytes, int, int]
+SegmentEntry = tuple[bytes, int, int]
 """(chunk id, offset, length) of a copy in a segment."""
 offset_of = itemgetter(1)
-"""Returns the offset of an Entry."""
+"""Returns the offset of a SegmentEntry."""
 
 
 class Location(NamedTuple):
@@ -82,7 +82,7 @@ make_location: Callable[[tuple[str, int, int]], Location] = partial(tuple.__new_
 """Creates a Location from a tuple in half the time of its constructor, for code that runs once per chunk."""
 
 
-class Place(Protocol):
+class LocationLike(Protocol):
     """Any object with the attributes of a Location."""
 
     @property
@@ -93,7 +93,7 @@ class Place(Protocol):
     def length(self) -> int: ...
 
 
-class Record(NamedTuple):
+class RecordHeader(NamedTuple):
     """A valid record header. `offset` is that of the data."""
 
     chunk_id: bytes
@@ -122,7 +122,7 @@ def fingerprint(chunk_id: bytes, offset: int, length: int) -> int:
     return offset << 32 | zlib.crc32(chunk_id, length)
 
 
-def digest_of(entries: Iterable[Entry]) -> int:
+def digest_of(entries: Iterable[SegmentEntry]) -> int:
     """Returns the sum of the fingerprints, in 64 bits."""
     return sum(starmap(fingerprint, entries)) & DIGEST_MASK
 
@@ -203,7 +203,7 @@ class RecordCodec:
         crc = zlib.crc32(_RECORD.pack(RECORD_MAGIC, length, chunk_id, synced, offset), self._seed)
         return _RECORD.pack(RECORD_MAGIC, length, chunk_id, synced, crc)
 
-    def parse(self, head: bytes | memoryview, offset: int) -> Record | None:
+    def parse(self, head: bytes | memoryview, offset: int) -> RecordHeader | None:
         """Parses the record header at `offset`. Returns None if it is invalid or was written for another offset."""
         if len(head) < RECORD_HEADER or offset % ALIGNMENT:
             return None
@@ -213,7 +213,7 @@ class RecordCodec:
         # The offset takes the place of the CRC field, so it is covered by the CRC without being stored.
         if crc != zlib.crc32(_RECORD.pack(magic, length, chunk_id, synced, offset), self._seed):
             return None
-        return Record(chunk_id, offset + RECORD_HEADER, length, synced)
+        return RecordHeader(chunk_id, offset + RECORD_HEADER, length, synced)
 
 
 def header_matches(record: bytes | bytearray, chunk_id: bytes, length: int) -> bool:
@@ -228,7 +228,7 @@ def pack_entry(chunk_id: bytes, offset: int, length: int) -> bytes:
     return _ENTRY.pack(chunk_id, offset, length >> 16, length & 0xFFFF)
 
 
-def unpack_entries(entries: bytes | bytearray | memoryview) -> Iterator[Entry]:
+def unpack_entries(entries: bytes | bytearray | memoryview) -> Iterator[SegmentEntry]:
     """Yields (chunk id, offset, length) for each entry."""
     for chunk_id, offset, high, low in _ENTRY.iter_unpack(entries):
         yield chunk_id, offset, high << 16 | low

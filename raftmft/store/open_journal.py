@@ -46,7 +46,7 @@ _CRC = struct.Struct("<I")
 _OVERHEAD = _CRC.size + _RECORD.size
 
 
-class Contents(NamedTuple):
+class OpenJournalContents(NamedTuple):
     """What `read` has found. `cluster_id` is "" if the header is damaged."""
 
     cluster_id: str
@@ -81,7 +81,7 @@ def open_for_writer(path: Path) -> int:
     return os.open(path, os.O_WRONLY | os.O_DSYNC)
 
 
-def read(path: Path, recorded: int) -> Contents:
+def read(path: Path, recorded: int) -> OpenJournalContents:
     """Returns the records from the position `recorded` on.
 
     Blocks. Raises OSError, or CorruptFile for another version.
@@ -111,7 +111,7 @@ def read(path: Path, recorded: int) -> Contents:
         lost_bytes += max(0, min(position, durable) - end)
         end = position + _size_of(payload)
         records.append((end, payload))
-    return Contents(cluster_id.rstrip(b"\0").decode(errors="replace"), records, lost_bytes)
+    return OpenJournalContents(cluster_id.rstrip(b"\0").decode(errors="replace"), records, lost_bytes)
 
 
 class JournalWriter:

@@ -16,7 +16,7 @@ from raftmft.store import files, format
 from raftmft.store.chunk_memory import CHUNK_MEMORY
 from raftmft.store.descriptors import are_few, share
 from raftmft.store.errors import ChunkCorrupt, StoreBroken
-from raftmft.store.format import Place
+from raftmft.store.format import LocationLike
 
 MAX_OPEN_SEGMENTS = 256
 """How many segments a reader keeps open. Above this limit, the least recently used one is closed."""
@@ -51,7 +51,7 @@ class SegmentReader:
         self._lock = threading.Lock()
         self._syncing = threading.Lock()
 
-    def read(self, location: Place, chunk_id: bytes | None = None) -> bytes:
+    def read(self, location: LocationLike, chunk_id: bytes | None = None) -> bytes:
         """Returns the data at `location`. With `chunk_id`, the header and the hash are verified.
 
         Raises ChunkCorrupt if the copy is damaged, missing or unreadable, in which case another copy should be used.
@@ -75,7 +75,7 @@ class SegmentReader:
             raise ChunkCorrupt(f"{_at(location)} does not match the hash of chunk {chunk_id.hex()[:16]}")
         return data
 
-    def read_cached(self, location: Place, chunk_id: bytes, *, verifies: bool = True) -> memoryview | None:
+    def read_cached(self, location: LocationLike, chunk_id: bytes, *, verifies: bool = True) -> memoryview | None:
         """Like `read` or `read_unverified`, but never waits, so an event loop may call it.
 
         Returns None unless the segment is open and the page cache has an intact copy. `read` then finds the reason.
@@ -101,7 +101,7 @@ class SegmentReader:
         data = record[format.RECORD_HEADER :]
         return data if not verifies or blake3(data).digest() == chunk_id else None
 
-    def read_into(self, location: Place, chunk_id: bytes, buffer: memoryview) -> memoryview:
+    def read_into(self, location: LocationLike, chunk_id: bytes, buffer: memoryview) -> memoryview:
         """Like `read`, but reads into `buffer`, which is from CHUNK_MEMORY. Reusing it invalidates the result."""
         length = location.length
         start = location.offset - format.RECORD_HEADER
@@ -113,7 +113,7 @@ class SegmentReader:
             raise ChunkCorrupt(f"{_at(location)} does not match the hash of chunk {chunk_id.hex()[:16]}")
         return data
 
-    def read_unverified(self, location: Place, chunk_id: bytes) -> bytes | memoryview:
+    def read_unverified(self, location: LocationLike, chunk_id: bytes) -> bytes | memoryview:
         """Like `read`, but checks only the header and the length. For a chunk that its receiver will verify."""
         self.check(location, chunk_id)
         if location.length < CHUNK_SIZE:
@@ -123,7 +123,7 @@ class SegmentReader:
             raise ChunkCorrupt(f"{_at(location)} ends after {len(data)} bytes")
         return data
 
-    def read_many(self, locations: Sequence[Place]) -> list[memoryview | None]:
+    def read_many(self, locations: Sequence[LocationLike]) -> list[memoryview | None]:
         """Returns the data at each location, or None where it cannot be read. Neighboring chunks share one read.
 
         Nothing is verified, so this is only for chunks that their receiver will verify.
@@ -150,13 +150,13 @@ class SegmentReader:
                 found[number] = data[offset - start : end - start] or None
         return found
 
-    def check(self, location: Place, chunk_id: bytes) -> None:
+    def check(self, location: LocationLike, chunk_id: bytes) -> None:
         """Raises ChunkCorrupt unless the record header at `location` matches this chunk. The data is not read."""
         header = self._pread(location, format.RECORD_HEADER, location.offset - format.RECORD_HEADER)
         if not format.header_matches(header, chunk_id, location.length):
             raise ChunkCorrupt(f"{_at(location)} is not the chunk {chunk_id.hex()[:16]}")
 
-    def read_range(self, location: Place, start: int, length: int) -> bytes:
+    def read_range(self, location: LocationLike, start: int, length: int) -> bytes:
         """Returns `length` bytes at offset `start` of the chunk, unverified. The caller must have verified the chunk.
 
         Raises ValueError if the range is not within the chunk, and otherwise the errors of `read`.
@@ -217,10 +217,12 @@ class SegmentReader:
         return os.open(os.path.join(self._directory, segment), os.O_RDONLY)
 
     @overload
-    def _pread(self, location: Place, length: int, offset: int) -> bytes: ...
+    def _pread(self, location: LocationLike, length: int, offset: int) -> bytes: ...
     @overload
-    def _pread(self, location: Place, length: int, offset: int, buffer: memoryview) -> memoryview: ...
-    def _pread(self, location: Place, length: int, offset: int, buffer: memoryview | None = None) -> bytes | memoryview:
+    def _pread(self, location: LocationLike, length: int, offset: int, buffer: memoryview) -> memoryview: ...
+    def _pread(
+        self, location: LocationLike, length: int, offset: int, buffer: memoryview | None = None
+    ) -> bytes | memoryview:
         """Reads `length` bytes at `offset` of the segment, or fewer at its end, into `buffer` if that is given. Raises
         ChunkCorrupt for errors that mean that the copy is lost.
         """
@@ -268,5 +270,5 @@ class SegmentReader:
                 os.close(file.fd)
 
 
-def _at(location: Place) -> str:
+def _at(location: LocationLike) -> str:
     return f"{location.segment} at {location.offset}"

@@ -13,7 +13,7 @@ deleted. If there is no space for that, holes are punched on any file system tha
 After a crash at any step, opening the segment with its hint file finds all live chunks. If the hint file is damaged, a
 scan finds a discarded chunk only while its data is intact. This matters because a chunk that appeared to be stored
 without its data would be relied on by the next upload of the same content, which would then be lost. Unfinished work is
-completed after the next start: Space notices that the segment is larger than its live data, and every step can be
+completed after the next start: SpaceMeter notices that the segment is larger than its live data, and every step can be
 repeated.
 
 **Moving chunks.** Live chunks are read, verified and appended by a dedicated writer, the only one that may use the disk
@@ -40,10 +40,10 @@ from typing import NamedTuple, TypeVar
 from raftmft.core.manifest import CHUNK_SIZE
 from raftmft.store import file_system, files, format
 from raftmft.store.errors import ChunkCorrupt, SegmentBusy, StoreFull
-from raftmft.store.format import DIGEST_MASK, Entry, Hint, Location, RecordCodec, fingerprint
+from raftmft.store.format import DIGEST_MASK, Hint, Location, RecordCodec, SegmentEntry, fingerprint
 from raftmft.store.index import ChunkIndex
 from raftmft.store.reader import SegmentReader
-from raftmft.store.space import MAX_WASTE_RATIO, SLACK_BYTES, Space
+from raftmft.store.space import MAX_WASTE_RATIO, SLACK_BYTES, SpaceMeter
 from raftmft.store.writer import NO_ROOM, SegmentWriter
 
 log = logging.getLogger(__name__)
@@ -66,12 +66,12 @@ Pace = Callable[[int], None]
 """Called with the number of bytes about to be copied or punched. It may wait, or raise to stop between two steps."""
 
 
-class Layout(NamedTuple):
+class SegmentLayout(NamedTuple):
     """The current content of a finished segment. `live` has the copies that must be kept, sorted by offset.
     `unindexed` is how many of those are not in the index, and `garbage` has the fingerprints that were considered.
     """
 
-    live: list[Entry]
+    live: list[SegmentEntry]
     unindexed: int
     garbage: set[int]
 
@@ -102,7 +102,7 @@ class Layout(NamedTuple):
         return live, self.end - sum(starmap(_freed_bytes, self.gaps(pace)))
 
 
-class Reclaimer:
+class SegmentReclaimer:
     """Reclaims one segment at a time. `step` and `close` block, and only one thread at a time may call them.
 
     `forgotten` has the copies that were found to be damaged, with their chunk ids. Each is kept until the chunk is
@@ -116,7 +116,7 @@ class Reclaimer:
         directory: str,
         index: ChunkIndex,
         reader: SegmentReader,
-        space: Space,
+        space: SpaceMeter,
         writer: SegmentWriter,
         forgotten: dict[Location, bytes],
         *,
@@ -185,7 +185,7 @@ class Reclaimer:
             if not has_space:
                 self._space.postpone(segment)
 
-    def _layout_of(self, segment: str, hint: Hint, pace: Pace) -> Layout:
+    def _layout_of(self, segment: str, hint: Hint, pace: Pace) -> SegmentLayout:
         garbage = self._index.garbage(segment)
         is_settled = segment in self._settled
         live = []
@@ -211,7 +211,7 @@ class Reclaimer:
                 self._settled.add(segment)
                 return self._layout_of(segment, hint, pace)
             self._unsettled.add(segment)
-        return Layout(sorted(live + unindexed, key=format.offset_of), len(unindexed), garbage)
+        return SegmentLayout(sorted(live + unindexed, key=format.offset_of), len(unindexed), garbage)
 
     def _free_in_place(self, segment: str, pace: Pace, *, may_move: bool) -> bool:
         """Deletes the segment or punches holes in it. Returns False if its chunks should be moved out instead."""
@@ -258,7 +258,7 @@ class Reclaimer:
         self._settled.discard(segment)
         self._space.gone(segment)
 
-    def _punch(self, segment: str, hint: Hint, layout: Layout, pace: Pace) -> None:
+    def _punch(self, segment: str, hint: Hint, layout: SegmentLayout, pace: Pace) -> None:
         """Performs the three steps that the module's docstring describes."""
         entries = b"".join(format.pack_entry(*entry) for entry in _paced(layout.live, pace))
         new_hint = Hint(entries, layout.end, hint.salt)

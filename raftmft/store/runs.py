@@ -60,7 +60,7 @@ Buffer = list[dict[bytes, bytes]]
 SHARDS = 256
 
 
-class Run:
+class IndexRun:
     """An open run of `count` entries. Thread-safe. Reads raise IndexDamaged. The last reference closes the file."""
 
     def __init__(self, path: str, count: int) -> None:
@@ -157,7 +157,7 @@ class RunWriter:
         self._rest = content[cut:]
         self._write_blocks(content[:cut])
 
-    def finish(self) -> Run:
+    def finish(self) -> IndexRun:
         """Syncs the file, but not its directory, and opens it for reading."""
         self._write_blocks(self._rest)
         for content in map(pack_numbers, (self._prefixes, self._filter)):
@@ -166,7 +166,7 @@ class RunWriter:
         files.pwrite_all(self._fd, _HEADER, 0)
         os.fsync(self._fd)
         self._close()
-        return Run(self._path, self._count)
+        return IndexRun(self._path, self._count)
 
     def _write_blocks(self, content: bytes) -> None:
         words = self._filter
@@ -185,7 +185,7 @@ class RunWriter:
             self._synced = self._end
 
 
-def search(runs: Sequence[Run], chunk_id: bytes) -> bytes:
+def search(runs: Sequence[IndexRun], chunk_id: bytes) -> bytes:
     """Returns the chunk's entries in these runs, concatenated. Raises IndexDamaged."""
     prefix, a, b, c, d = _KEY.unpack_from(chunk_id)
     bits = _BIT[a] | _BIT[b] | _BIT[c] | _BIT[d]
@@ -226,7 +226,7 @@ def combined(content: bytes) -> list[bytes]:
     return kept
 
 
-def page_end(runs: Sequence[Run], low: int, buffered: int = 0) -> int:
+def page_end(runs: Sequence[IndexRun], low: int, buffered: int = 0) -> int:
     """Returns the prefix at which a page that begins at `low` ends, given the number of entries in the buffer."""
     shards = max(1, SHARDS * PAGE_BLOCKS * PER_BLOCK // max(1, buffered))  # these contain about a page of entries
     buffer_end = ((low >> FIRST_BYTE_SHIFT) + shards) << FIRST_BYTE_SHIFT
@@ -240,7 +240,7 @@ def buffered_in(buffer: Buffer, low: int, high: int) -> bytes:
     return b"".join(chain.from_iterable(map(dict.values, buffer[first : last + 1])))
 
 
-def page(runs: Sequence[Run], buffered: bytes, low: int, high: int) -> list[bytes]:
+def page(runs: Sequence[IndexRun], buffered: bytes, low: int, high: int) -> list[bytes]:
     """Returns the combined entries of the runs and of `buffered` that have a prefix in [low, high)."""
     entries = combined(b"".join([buffered, *(run.read(low, high) for run in runs)]))
     return entries[bisect_left(entries, low, key=prefix_of) : bisect_left(entries, high, key=prefix_of)]

@@ -18,12 +18,12 @@ from typing import NamedTuple
 from blake3 import blake3
 
 from raftmft.store import files, format
-from raftmft.store.format import Hint, Record, RecordCodec
+from raftmft.store.format import Hint, RecordCodec, RecordHeader
 
 SEARCH_WINDOW_BYTES = 1 << 20
 
 
-class Scan(NamedTuple):
+class SegmentScanResult(NamedTuple):
     """The result of a scan. `problems` has one line for each place where durable data is damaged. `torn` means that
     data was dropped that may or may not have been durable.
     """
@@ -33,7 +33,7 @@ class Scan(NamedTuple):
     torn: bool
 
 
-def scan(fd: int, salt: bytes) -> Scan:
+def scan(fd: int, salt: bytes) -> SegmentScanResult:
     """Finds the chunks in a segment. Reads all headers, and the data that is not known to be durable. Raises OSError.
 
     The caller must have fdatasynced the file, so that its pages can be dropped from the cache and read from the disk.
@@ -61,21 +61,23 @@ def scan(fd: int, salt: bytes) -> Scan:
     kept.sort(key=lambda record: record.offset)
     entries = b"".join(format.pack_entry(record.chunk_id, record.offset, record.length) for record in kept)
     end = max((record.end for record in kept), default=format.SEGMENT_HEADER)
-    return Scan(Hint(entries, end, salt), problems, torn)
+    return SegmentScanResult(Hint(entries, end, salt), problems, torn)
 
 
-def headers(fd: int, salt: bytes) -> list[format.Entry]:
+def headers(fd: int, salt: bytes) -> list[format.SegmentEntry]:
     """Returns the chunks whose record headers are intact, without checking their data. Raises OSError."""
     followed, searched, _ = _walk(fd, os.fstat(fd).st_size, RecordCodec(salt))
     return [(one.chunk_id, one.offset, one.length) for one in (*followed, *searched) if one.chunk_id != format.GAP]
 
 
-def _walk(fd: int, size: int, codec: RecordCodec) -> tuple[list[Record], list[Record], list[tuple[int, int]]]:
+def _walk(
+    fd: int, size: int, codec: RecordCodec
+) -> tuple[list[RecordHeader], list[RecordHeader], list[tuple[int, int]]]:
     """Returns the records in the unbroken chain from the start, the records after the first break, and the byte ranges
     that were skipped while searching.
     """
-    followed: list[Record] = []
-    searched: list[Record] = []
+    followed: list[RecordHeader] = []
+    searched: list[RecordHeader] = []
     lost: list[tuple[int, int]] = []
     position = format.SEGMENT_HEADER
     while position + format.RECORD_HEADER < size:
@@ -93,7 +95,7 @@ def _walk(fd: int, size: int, codec: RecordCodec) -> tuple[list[Record], list[Re
     return followed, searched, lost
 
 
-def _search(fd: int, size: int, codec: RecordCodec, position: int) -> Record | None:
+def _search(fd: int, size: int, codec: RecordCodec, position: int) -> RecordHeader | None:
     """Returns the first record with a valid header at or after `position`, or None."""
     while position + format.RECORD_HEADER < size:
         window = files.pread_readable(fd, SEARCH_WINDOW_BYTES + format.RECORD_HEADER, position)
@@ -107,7 +109,7 @@ def _search(fd: int, size: int, codec: RecordCodec, position: int) -> Record | N
     return None
 
 
-def _is_intact(fd: int, record: Record, codec: RecordCodec) -> bool:
+def _is_intact(fd: int, record: RecordHeader, codec: RecordCodec) -> bool:
     """Whether the record's header and data are intact on the disk."""
     start = record.offset - format.RECORD_HEADER
     if codec.parse(files.pread_readable(fd, format.RECORD_HEADER, start), start) != record:

@@ -35,7 +35,7 @@ MAX_GARBAGE = 1 << 19
 """While the index remembers more dropped copies than this, segments are reclaimed even if that frees little space."""
 
 
-class Usage(NamedTuple):
+class StoreUsage(NamedTuple):
     """Disk usage in bytes. `on_disk` is the size of all segments, and `reclaimable` is the part that is not live."""
 
     live: int
@@ -54,7 +54,7 @@ class _DueSegment(NamedTuple):
     name: str
 
 
-class Space:
+class SpaceMeter:
     """Measures the few open segments on demand. The index has the disk usage of the finished ones. Thread-safe."""
 
     def __init__(self, directory: str, index: ChunkIndex, segment_size: int) -> None:
@@ -84,11 +84,11 @@ class Space:
                 self._discover(segment)
 
     @property
-    def last(self) -> Usage:
+    def last(self) -> StoreUsage:
         """The current live bytes, and the disk usage as last measured. It never waits for the disk."""
-        return Usage(self._index.live_bytes(), self._on_disk)
+        return StoreUsage(self._index.live_bytes(), self._on_disk)
 
-    def usage(self) -> Usage:
+    def usage(self) -> StoreUsage:
         """Measures the current usage. It needs a few system calls for each unfinished segment."""
         with self._lock:
             self._update()

@@ -24,8 +24,8 @@ import msgpack
 from raftmft.core.manifest import ID_SIZE
 from raftmft.store import format, runs
 from raftmft.store.errors import IndexDamaged
-from raftmft.store.format import DIGEST_MASK, Entry, Location, Place, digest_of, fingerprint
-from raftmft.store.runs import ENTRY, PREFIXES, Run
+from raftmft.store.format import DIGEST_MASK, Location, LocationLike, SegmentEntry, digest_of, fingerprint
+from raftmft.store.runs import ENTRY, PREFIXES, IndexRun
 from raftmft.store.segment_table import SegmentTable
 
 LOADED_AT_ONCE = 256
@@ -34,7 +34,7 @@ MAX_ARRIVALS = 1 << 18
 # The kinds of change. Their numbers are stored in the log.
 _ADD, _REMOVE, _BURY, _RECLAIMED, _DROP, _GONE, _SEAL, _CHECKED = range(8)
 
-_Search = tuple[tuple[Run, ...], bytes, bytes]
+_Search = tuple[tuple[IndexRun, ...], bytes, bytes]
 """The runs that were searched, the chunk id, and the entries that were found."""
 NO_SEARCH: _Search = ((), b"", b"")
 
@@ -66,7 +66,7 @@ class ChunkTable:
         self._buffer = runs.new_buffer()
         self._frozen = runs.new_buffer()
         """The previous buffer, while a checkpoint writes it."""
-        self._runs: tuple[Run, ...] = ()
+        self._runs: tuple[IndexRun, ...] = ()
         self._last_search = NO_SEARCH
         self._garbage: dict[str, array[int]] = {}
         self._arrivals = bytearray()
@@ -120,7 +120,7 @@ class ChunkTable:
         """Returns all locations of the chunk, in the order in which they were added."""
         return list(self._copies(chunk_id))
 
-    def is_named(self, chunk_id: bytes, location: Place) -> bool:
+    def is_named(self, chunk_id: bytes, location: LocationLike) -> bool:
         """Whether this is one of the chunk's locations."""
         return _key(location) in self._copies(chunk_id)
 
@@ -159,7 +159,7 @@ class ChunkTable:
         return search
 
     # --- changes ------------------------------------------------------------------------------------------------------
-    def add(self, chunk_id: bytes, location: Place) -> bool:
+    def add(self, chunk_id: bytes, location: LocationLike) -> bool:
         """Adds a location. Returns True if the chunk had none before. Raises StoreFull (see `require_space`)."""
         segment = location.segment
         offset = location.offset
@@ -175,7 +175,7 @@ class ChunkTable:
                     self.on_added(chunk_id, segment, offset, length)
             return not known
 
-    def add_new(self, segment: str, entries: Sequence[Entry]) -> None:
+    def add_new(self, segment: str, entries: Sequence[SegmentEntry]) -> None:
         """Adds locations that were just written, and so need no lookups. Call `require_space` before writing them."""
         with self.lock:
             self._change(_ADD, segment, entries)
@@ -211,7 +211,7 @@ class ChunkTable:
                 if absent:
                     self._change(_ADD, segment, absent)
 
-    def discard(self, chunk_id: bytes, location: Place) -> bool:
+    def discard(self, chunk_id: bytes, location: LocationLike) -> bool:
         """Removes a location. Returns whether it was in the table."""
         with self.lock:
             entry = self._copies(chunk_id).get(_key(location))
@@ -219,7 +219,7 @@ class ChunkTable:
                 self._change(_REMOVE, location.segment, entry)
             return entry is not None
 
-    def give_up(self, chunk_id: bytes, location: Place) -> bool:
+    def give_up(self, chunk_id: bytes, location: LocationLike) -> bool:
         """Like `discard`, but also marks the location as garbage if it was in the table. Raises StoreFull."""
         self.require_space(frees_space=True)
         with self.lock:
@@ -228,13 +228,13 @@ class ChunkTable:
                 self._note_garbage(chunk_id, location)
             return was_known
 
-    def bury(self, chunk_id: bytes, location: Place) -> None:
+    def bury(self, chunk_id: bytes, location: LocationLike) -> None:
         """Marks a location that was discarded as garbage, unless it has been added again."""
         with self.lock:
             if self.segments.row(location.segment) >= 0 and not self.is_named(chunk_id, location):
                 self._note_garbage(chunk_id, location)
 
-    def move(self, chunk_id: bytes, old: Place, new: Place) -> bool:
+    def move(self, chunk_id: bytes, old: LocationLike, new: LocationLike) -> bool:
         """Replaces `old` with `new` and marks `old` as garbage. If `old` is not in the table, marks `new` as garbage
         and returns False. Call `require_space` before writing the new copy.
         """
@@ -275,10 +275,10 @@ class ChunkTable:
     def _set_seal(self, segment: str, seal: int) -> None:
         self._change(_SEAL, segment, seal)
 
-    def _note_garbage(self, chunk_id: bytes, location: Place) -> None:
+    def _note_garbage(self, chunk_id: bytes, location: LocationLike) -> None:
         self._change(_BURY, location.segment, fingerprint(chunk_id, location.offset, location.length), location.length)
 
-    def _has(self, segment: str, entry: Entry) -> bool:
+    def _has(self, segment: str, entry: SegmentEntry) -> bool:
         chunk_id, offset, length = entry
         return (segment, offset, length) in self._copies(chunk_id)
 
@@ -364,7 +364,7 @@ class ChunkTable:
             ids = [entry[:ID_SIZE] for entry in entries]
             yield from dict.fromkeys(first for first, second in pairwise(ids) if first == second)
 
-    def entries_in(self, segment: str) -> list[Entry]:
+    def entries_in(self, segment: str) -> list[SegmentEntry]:
         """Returns the segment's indexed copies, sorted by offset. Reads the whole table."""
         number = self._value(self.segments.number, segment).to_bytes(4, "big")
         found = [
@@ -410,7 +410,7 @@ class ChunkTable:
             self._unlogged += self._pack((kind, *arguments))
             self._APPLY[kind](self, *arguments)
 
-    def _apply_add(self, segment: str, entries: Sequence[Entry], moved_position: int | None = None) -> None:
+    def _apply_add(self, segment: str, entries: Sequence[SegmentEntry], moved_position: int | None = None) -> None:
         segments = self.segments
         size = 0
         digest = 0
@@ -501,5 +501,5 @@ class ChunkTable:
     }
 
 
-def _key(place: Place) -> Location:
+def _key(place: LocationLike) -> Location:
     return format.make_location((place.segment, place.offset, place.length))

@@ -19,7 +19,7 @@ from typing import NamedTuple
 from blake3 import blake3
 
 from raftmft.store import files, format, scan
-from raftmft.store.format import Entry, Location, digest_of, fingerprint
+from raftmft.store.format import Location, SegmentEntry, digest_of, fingerprint
 from raftmft.store.index import ChunkIndex
 
 MAX_READ_BYTES = 4 << 20
@@ -36,7 +36,7 @@ Copy = tuple[bytes, Location]
 """(chunk id, location of this copy)"""
 
 
-class Step(NamedTuple):
+class WalkStep(NamedTuple):
     """The result of `SegmentWalk.step`: the number of copies and bytes that were read, and the damaged copies. All
     copies before the offset `end` have been checked. It is None when the whole segment is done.
     """
@@ -77,7 +77,7 @@ def copies(index: ChunkIndex, directory: str, segment: str, start: int = 0) -> I
             yield chunk_id, Location(segment, offset, length)
 
 
-def _headers(path: str) -> list[Entry]:
+def _headers(path: str) -> list[SegmentEntry]:
     try:
         with open(path, "rb", buffering=0) as file:
             salt = format.parse_segment_header(files.pread_readable(file.fileno(), format.SEGMENT_HEADER, 0), path)
@@ -103,7 +103,7 @@ class SegmentWalk:
             os.close(self._fd)
             self._fd = -1
 
-    def step(self) -> Step:
+    def step(self) -> WalkStep:
         """Reads the next copies, at most MAX_READ_BYTES. Raises OSError for errors that are unrelated to the copies."""
         batch: list[Copy] = []
         while (copy := self._next) is not None and (not batch or _are_near(batch, copy)):
@@ -114,7 +114,7 @@ class SegmentWalk:
         if self._next is not None:
             _, following = self._next
             end = following.offset
-        return Step(len(batch), sum(place.length for _, place in batch), bad, end)
+        return WalkStep(len(batch), sum(place.length for _, place in batch), bad, end)
 
     def _check(self, batch: list[Copy]) -> list[Copy]:
         """Reads these adjacent copies and returns the damaged ones."""

@@ -30,7 +30,7 @@ _NO_REQUEST = 0
 _TLS_OPENING = data.OPENING.pack(data.MAGIC, 0, b"")
 """The opening of a connection that is not a companion, and so has no process id and no ticket."""
 
-Reply = tuple[Any, memoryview]
+TransportReply = tuple[Any, memoryview]
 """The value and the payload. The payload is not authenticated, so its receiver must verify its hash."""
 OnProgress = Callable[[Any], None]
 
@@ -47,7 +47,7 @@ class RequestRefused(RaftmftError):
     """The member's worker has answered with an error."""
 
 
-class ClientConnection(FrameStream):
+class OutgoingConnection(FrameStream):
     """A connection that this worker opens to `member`. Requests may be made immediately."""
 
     def __init__(self, member: str, operation: str, view: Callable[[], Members], context: ssl.SSLContext) -> None:
@@ -58,7 +58,7 @@ class ClientConnection(FrameStream):
         self.address = peer.host, peer.port
         self.limit_window(peer.window_bytes)
         self.is_direct = view().is_direct
-        self.pending: dict[int, tuple[asyncio.Future[Reply], OnProgress | None]] = {}
+        self.pending: dict[int, tuple[asyncio.Future[TransportReply], OnProgress | None]] = {}
         self.dial_failed_at = float("-inf")
         self._number = 0
         self._companion_opening = b""
@@ -70,9 +70,9 @@ class ClientConnection(FrameStream):
 
     def request(
         self, args: object, payload: Buffer, is_encrypted: bool, on_progress: OnProgress | None
-    ) -> asyncio.Future[Reply]:
+    ) -> asyncio.Future[TransportReply]:
         """See Peers.request. The connection must not be closed."""
-        answer: asyncio.Future[Reply] = self._loop.create_future()
+        answer: asyncio.Future[TransportReply] = self._loop.create_future()
         if not self.pending:
             self.silent_checks = 0
         elif len(self.pending) >= MAX_PENDING:
@@ -163,7 +163,7 @@ class ClientConnection(FrameStream):
 
 
 @dataclass(slots=True)
-class Operation:
+class RegisteredOperation:
     """The handler of an operation, and the memory that its unanswered requests may use and do use in this worker."""
 
     handler: Callable[[Incoming], None]
@@ -220,7 +220,7 @@ class ServerConnection(FrameStream):
     def __init__(
         self,
         address: str,
-        operations: Mapping[str, Operation],
+        operations: Mapping[str, RegisteredOperation],
         view: Callable[[], Members],
         on_closed: Callable[[ServerConnection, str], None],
     ) -> None:
@@ -232,7 +232,7 @@ class ServerConnection(FrameStream):
         self.is_direct = view().is_direct
         self.member = ""
         self.ticket = os.urandom(data.TICKET_BYTES)
-        self.operation: Operation | None = None
+        self.operation: RegisteredOperation | None = None
         self.unanswered = 0
         self._used_bytes = 0
         self._deadline = self._loop.call_later(DIAL_TIMEOUT_S, self.close, "it did not identify itself in time")
@@ -298,7 +298,7 @@ class ServerConnection(FrameStream):
         self._on_closed(self, reason)
 
 
-def fail(answer: asyncio.Future[Reply], error: RaftmftError) -> asyncio.Future[Reply]:
+def fail(answer: asyncio.Future[TransportReply], error: RaftmftError) -> asyncio.Future[TransportReply]:
     """Makes the future fail and returns it. Nothing is logged if nobody waits for it."""
     answer.set_exception(error)
     answer.exception()  # marks it as retrieved

@@ -16,13 +16,13 @@ from raftmft.memory_file import memory_file
 from raftmft.store import descriptors
 from raftmft.store.contentkeys import Buffer
 from raftmft.transport.connection import (
-    ClientConnection,
     Incoming,
     NotConnected,
     OnProgress,
-    Operation,
-    Reply,
+    OutgoingConnection,
+    RegisteredOperation,
     ServerConnection,
+    TransportReply,
     configure,
     fail,
 )
@@ -51,8 +51,8 @@ class Peers:
         self.view = Members(me="", cluster_id="", replicas=1, storing=[], peers={}, directory={}, is_direct=False)
         self._credentials = Credentials(chain_and_key=b"", anchors="")
         self._contexts: dict[bool, ssl.SSLContext] = {}
-        self._operations: dict[str, Operation] = {}
-        self._outgoing: dict[tuple[str, str], ClientConnection] = {}
+        self._operations: dict[str, RegisteredOperation] = {}
+        self._outgoing: dict[tuple[str, str], OutgoingConnection] = {}
         """By member and operation."""
         self._incoming: dict[bytes, ServerConnection] = {}
         """By ticket, oldest first."""
@@ -66,7 +66,7 @@ class Peers:
 
         While unanswered requests use `max_bytes`, only the connections that have none of them are read.
         """
-        self._operations[operation] = Operation(handler, max_bytes)
+        self._operations[operation] = RegisteredOperation(handler, max_bytes)
 
     def is_usable(self, member: str) -> bool:
         """Returns whether the member has a peer link to this node and accepts data connections."""
@@ -80,7 +80,7 @@ class Peers:
         payload: Buffer = b"",
         is_encrypted: bool = False,
         on_progress: OnProgress | None = None,
-    ) -> asyncio.Future[Reply]:
+    ) -> asyncio.Future[TransportReply]:
         """Sends a request to a worker of the member. The future fails with ConnectionFailed or RequestRefused.
 
         `args` is a msgpack value of less than 64 KiB. The payload is at most a chunk, and must not change afterward.
@@ -95,7 +95,7 @@ class Peers:
                     raise ConnectionError("it is not linked, or runs an older version")
                 if connection is not None and loop.time() < connection.dial_failed_at + REDIAL_AFTER_S:
                     raise ConnectionError("the last attempt has just failed")
-                connection = ClientConnection(member, operation, lambda: self.view, self._context(is_server=False))
+                connection = OutgoingConnection(member, operation, lambda: self.view, self._context(is_server=False))
             except OSError as error:
                 return fail(loop.create_future(), NotConnected(f"no data connection to {member}: {reason_of(error)}"))
             self._outgoing[member, operation] = connection
@@ -138,7 +138,7 @@ class Peers:
                 connection.close("its certificate is no longer listed")
             elif connection.member in unlinked:
                 connection.close("the link to the member is down")
-            elif isinstance(connection, ClientConnection) and connection.member in news.peers:
+            elif isinstance(connection, OutgoingConnection) and connection.member in news.peers:
                 connection.limit_window(news.peers[connection.member].window_bytes)
 
     def close(self) -> None:
@@ -146,7 +146,7 @@ class Peers:
         for connection in self._connections():
             connection.close("this worker is stopping")
 
-    def _connections(self) -> list[ClientConnection | ServerConnection]:
+    def _connections(self) -> list[OutgoingConnection | ServerConnection]:
         return [*self._outgoing.values(), *self._incoming.values()]
 
     def _context(self, *, is_server: bool) -> ssl.SSLContext:
@@ -173,7 +173,7 @@ class Peers:
         """Closes silent connections. It counts checks instead of time, so that a pause of this process closes none."""
         for connection in self._connections():
             connection.silent_checks += 1
-            limit = MAX_SILENT_CHECKS if isinstance(connection, ClientConnection) else 2 * MAX_SILENT_CHECKS
+            limit = MAX_SILENT_CHECKS if isinstance(connection, OutgoingConnection) else 2 * MAX_SILENT_CHECKS
             if connection.silent_checks > limit:
                 connection.close(f"it was silent for {limit * CHECK_EVERY_S:g} s")
         self._outgoing = {key: one for key, one in self._outgoing.items() if not one.is_closed}

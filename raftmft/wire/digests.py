@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 import msgpack
 
-from raftmft.core.machine.divergence import KEPT_POINTS, Claim
+from raftmft.core.machine.divergence import KEPT_POINTS, DigestClaim
 from raftmft.wire.frames import FrameError, unpack
 
 FORMAT = 1
@@ -15,12 +15,12 @@ MAX_BODY_BYTES = 1024
 _MAX_POINT = 1 << 53
 
 
-def encode_claims(claims: Sequence[Claim]) -> bytes:
+def encode_claims(claims: Sequence[DigestClaim]) -> bytes:
     """Returns the body of a message with these claims."""
     return bytes(msgpack.packb([FORMAT, [[claim.point, claim.chain, claim.rows] for claim in claims]]))
 
 
-def decode_claims(body: bytes) -> list[Claim]:
+def decode_claims(body: bytes) -> list[DigestClaim]:
     """Decodes an untrusted body. Returns no claims if it has a later format. Raises only FrameError."""
     if len(body) > MAX_BODY_BYTES:
         raise FrameError(f"{len(body)} bytes of digests are over the limit of {MAX_BODY_BYTES}")
@@ -36,7 +36,7 @@ def decode_claims(body: bytes) -> list[Claim]:
         _need(type(point) is int and 0 < point < _MAX_POINT, "a point out of range")
         _need(type(chain) is bytes and len(chain) == DIGEST_BYTES, "a malformed chain digest")
         _need(type(rows) is bytes and len(rows) in (0, DIGEST_BYTES), "a malformed row digest")
-        claims.append(Claim(point, chain, rows))
+        claims.append(DigestClaim(point, chain, rows))
     return claims
 
 

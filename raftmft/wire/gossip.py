@@ -39,19 +39,19 @@ from raftmft.coordination.swim import (
     MAX_INCARNATION,
     MAX_RUMOURS,
     MAX_SLOW_LINES,
-    Activity,
+    ActivityReport,
     CopyLag,
-    Disk,
-    Kind,
-    Load,
-    Message,
-    Position,
+    DiskStatus,
+    DistanceReport,
+    Liveness,
+    LoadReport,
     Reach,
     Rumour,
-    Share,
-    State,
+    ShareStatus,
+    SwimMessage,
+    SwimMessageKind,
     SyncTimes,
-    Work,
+    WorkReport,
 )
 from raftmft.immutable import immutable
 from raftmft.wire.frames import FrameError, unpack
@@ -123,7 +123,7 @@ class Received:
     """The result of `decode`: an authenticated `message` from `sender`, and `replies` as (member id, datagram)."""
 
     sender: str = ""
-    message: Message | None = None
+    message: SwimMessage | None = None
     replies: tuple[tuple[str, bytes], ...] = ()
     held_s: float = 0.0
     """How long the sender took to answer, or 0.0 if that is unknown."""
@@ -160,7 +160,7 @@ class GossipCodec:
         """Switches to this cluster key. Datagrams that use any other key are dropped from then on."""
         self._key = blake3(key, derive_key_context=_MAC_CONTEXT).digest()
 
-    def encode(self, to: str, message: Message, held_s: float = 0.0) -> bytes:
+    def encode(self, to: str, message: SwimMessage, held_s: float = 0.0) -> bytes:
         """Returns the datagram that carries `message` to a member. If it is too large, the last rumors are omitted."""
         rumours = [_rumour_out(rumour) for rumour in message.rumours[:MAX_RUMOURS]]
         if held_s and rumours:
@@ -211,7 +211,9 @@ class GossipCodec:
             return Received(m.sender, None, ((m.sender, self._seal(m.sender, peer.theirs, _WELCOME, 0, "", [])),))
         if m.kind == _WELCOME:
             return Received(m.sender)
-        return Received(m.sender, Message(Kind(m.kind), m.number, m.subject, m.rumours), held_s=m.held_us / 1e6)
+        return Received(
+            m.sender, SwimMessage(SwimMessageKind(m.kind), m.number, m.subject, m.rumours), held_s=m.held_us / 1e6
+        )
 
     def _hello(self, m: _Parsed, peer: _Peer, now: float) -> Received:
         """Issues a token to a boot that did not echo a valid one, subject to the rate limit."""
@@ -299,7 +301,7 @@ def _parse(body: bytes, is_new_load: IsNewLoad) -> _Parsed:
             and len(rumours) <= MAX_RUMOURS
         ):
             if kind not in (_HELLO, _WELCOME):
-                Kind(kind)
+                SwimMessageKind(kind)
             return _Parsed(
                 sender,
                 to,
@@ -328,7 +330,7 @@ def _rumour_out(rumour: Rumour) -> list[object]:
     ]
 
 
-def _load_out(load: Load) -> tuple[object, ...]:
+def _load_out(load: LoadReport) -> tuple[object, ...]:
     return (
         _clamp(load.sessions),
         _clamp(load.bytes_per_s),
@@ -378,11 +380,11 @@ def _rumour_in(value: object, is_new_load: IsNewLoad) -> Rumour:
             and incarnation <= MAX_INCARNATION
         ):
             is_wanted = load is not None and is_new_load(member, incarnation, load_seq)
-            return Rumour(member, State(state), incarnation, load_seq, _load_in(load) if is_wanted else None)
+            return Rumour(member, Liveness(state), incarnation, load_seq, _load_in(load) if is_wanted else None)
     raise FrameError("a malformed rumor")
 
 
-def _load_in(value: Any) -> Load:
+def _load_in(value: Any) -> LoadReport:
     """Decodes a load report. Additional fields are ignored. In version 0.1.0, the last field is has_quorum."""
     match value:
         case [sessions, rate, cpu, disk_free, mode, applied, missing, version, has_quorum, *more] if (
@@ -393,7 +395,7 @@ def _load_in(value: Any) -> Load:
             and isinstance(cpu, int | float)
             and math.isfinite(cpu)
         ):
-            return Load(
+            return LoadReport(
                 sessions,
                 rate,
                 float(cpu),
@@ -409,7 +411,7 @@ def _load_in(value: Any) -> Load:
                 _number_in(more[_SPACE_FIELDS + 4 :]),
                 _activity_in(more[_SPACE_FIELDS + 5 :]),
                 _work_in(more[_SPACE_FIELDS + 6 :]),
-                Share(min(_number_in(more[_SPACE_FIELDS + 7 :]), Share.UNCHECKED)),
+                ShareStatus(min(_number_in(more[_SPACE_FIELDS + 7 :]), ShareStatus.UNCHECKED)),
                 _number_in(more[_SPACE_FIELDS + 8 :]),
                 bool(_number_in(more[_SPACE_FIELDS + 9 :])),
                 _position_in(more[_SPACE_FIELDS + 10 :]),
@@ -420,12 +422,12 @@ def _load_in(value: Any) -> Load:
     raise FrameError("a malformed load report")
 
 
-def _space_in(more: list[Any]) -> tuple[Disk, int, int, int, int, int]:
+def _space_in(more: list[Any]) -> tuple[DiskStatus, int, int, int, int, int]:
     """Decodes the disk fields of a load report. Returns the defaults if they are missing or invalid."""
     match more:
         case [disk, size, room, live, reclaimable, copied] if _counts(more):
-            return Disk(min(disk, Disk.STUCK)), size, room, live, reclaimable, copied
-    return Disk.FINE, 0, 0, 0, 0, 0
+            return DiskStatus(min(disk, DiskStatus.STUCK)), size, room, live, reclaimable, copied
+    return DiskStatus.FINE, 0, 0, 0, 0, 0
 
 
 def _pair_in(more: list[object]) -> tuple[int, int]:
@@ -441,28 +443,30 @@ def _number_in(more: list[object]) -> int:
     return more[0] if more and _count(more[0]) else 0
 
 
-def _activity_in(more: list[object]) -> Activity | None:
+def _activity_in(more: list[object]) -> ActivityReport | None:
     """Decodes the next field of a load report. Returns None if it is missing or invalid."""
-    size = len(Activity._fields)
+    size = len(ActivityReport._fields)
     match more:
         case [list(numbers), *_] if len(numbers) >= size and _counts(numbers[:size]):
-            return Activity(*numbers[:size])
+            return ActivityReport(*numbers[:size])
     return None
 
 
-def _work_in(more: list[object]) -> Work | None:
+def _work_in(more: list[object]) -> WorkReport | None:
     """Decodes the next field of a load report. Returns None if it is missing or invalid."""
     match more:
         case [list(numbers), *_] if len(numbers) >= _WORK_FIELDS and _counts(numbers[:_WORK_FIELDS]):
-            return Work(SyncTimes(*numbers[:3]), SyncTimes(*numbers[3:6]), bool(numbers[6]), numbers[7], numbers[8])
+            return WorkReport(
+                SyncTimes(*numbers[:3]), SyncTimes(*numbers[3:6]), bool(numbers[6]), numbers[7], numbers[8]
+            )
     return None
 
 
-def _position_in(more: list[Any]) -> Position | None:
+def _position_in(more: list[Any]) -> DistanceReport | None:
     """Decodes the next field of a load report. Returns None if it is missing or invalid."""
     match more:
         case [[voters_us, members_us, list(slow), *_], *_] if all(map(_count, (voters_us, members_us, *slow))):
-            return Position(voters_us, members_us, tuple(slow[:MAX_SLOW_LINES]))
+            return DistanceReport(voters_us, members_us, tuple(slow[:MAX_SLOW_LINES]))
     return None
 
 

@@ -63,7 +63,7 @@ class FtpPreface:
 class Preface:
     """The client's address and port, the ids of the relaying and receiving members, the time in ms since 1970, 16
     random bytes, and the time that the client has left to log in (at most LIMIT_MOST_MS). For HTTPS, `audience` is the
-    relaying member's `Load.https_audience`, and for FTPS its `Load.ftps_audience`.
+    relaying member's `LoadReport.https_audience`, and for FTPS its `LoadReport.ftps_audience`.
     """
 
     address: str

@@ -18,7 +18,7 @@ from raftmft.files.node_link import NodeLink
 from raftmft.files.write.outbox import Encoded, Outbox
 from raftmft.store.format import Location, make_location
 from raftmft.store.reader import SegmentReader
-from raftmft.transport.connection import Reply
+from raftmft.transport.connection import TransportReply
 from raftmft.transport.peers import Peers
 from raftmft.wire.worker.copies import ChunksSent, SendChunk
 
@@ -43,7 +43,7 @@ def send_along(
                 left.remove(member)
                 on_result(member, refusal[:MAX_REFUSAL_CHARACTERS])
 
-    def ended(reply: asyncio.Future[Reply]) -> None:
+    def ended(reply: asyncio.Future[TransportReply]) -> None:
         reason = f"{members[0]} sent an invalid response"
         try:
             take(reply.result()[0])

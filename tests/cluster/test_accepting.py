@@ -12,7 +12,7 @@ import trio
 
 from raftmft.cluster import accepting
 from raftmft.cluster.accepting import accept
-from raftmft.cluster.limited_log import LimitedLog
+from raftmft.cluster.limited_log import TrioLimitedLog
 
 TOLD_FROM_THE_NETWORK = (
     "ENETDOWN",
@@ -58,7 +58,7 @@ async def test_accept_is_retried_with_a_pause_after_an_error(name: str, autojump
     listening = Listening(*[name] * 50)
     log = Log()
     begun = trio.current_time()
-    connection, address = await accept(listening, LimitedLog(log), "the port")  # type: ignore[arg-type]
+    connection, address = await accept(listening, TrioLimitedLog(log), "the port")  # type: ignore[arg-type]
     took_s = trio.current_time() - begun
     pause_s = accepting.EXHAUSTED_PAUSE_S if name in EXHAUSTED else accepting.PAUSE_S
     assert took_s == pytest.approx(50 * pause_s), "neither a busy loop nor a wait for ever"
@@ -72,12 +72,12 @@ async def test_accept_is_retried_with_a_pause_after_an_error(name: str, autojump
 
 async def test_a_socket_that_does_not_listen_is_reported() -> None:
     with trio.socket.socket() as bare, pytest.raises(OSError, match="Invalid argument"):
-        await accept(bare, LimitedLog(Log()), "the port")  # type: ignore[arg-type]
+        await accept(bare, TrioLimitedLog(Log()), "the port")  # type: ignore[arg-type]
 
 
 async def test_the_trio_listener_accepts_real_connections() -> None:
     listening = socket.create_server(("127.0.0.1", 0))
-    listener = accepting.Listener(listening, LimitedLog(Log()), "the port")  # type: ignore[arg-type]
+    listener = accepting.Listener(listening, TrioLimitedLog(Log()), "the port")  # type: ignore[arg-type]
     with trio.fail_after(60):
         async with listener, await trio.open_tcp_stream(*listening.getsockname()) as client:
             async with await listener.accept() as served:

@@ -11,7 +11,7 @@ import trio.testing
 from blake3 import blake3
 
 from raftmft.cluster import fetcher, replicator
-from raftmft.cluster.fetcher import Fetcher
+from raftmft.cluster.fetcher import ChunkFetcher
 from raftmft.cluster.local_chunks import LocalChunks
 from raftmft.cluster.replicator import NoSpaceLeft, Replicator
 from raftmft.errors import FailureCondition
@@ -92,7 +92,7 @@ async def test_a_member_with_a_hung_disk_does_not_block_a_read(autojump_clock: o
             await trio.sleep_forever()
         return bytearray(DATA) if member == "n5" else None
 
-    one = Fetcher("n1", get, None, lambda m: True, lambda i: ALL)  # type: ignore[arg-type]
+    one = ChunkFetcher("n1", get, None, lambda m: True, lambda i: ALL)  # type: ignore[arg-type]
     began = trio.current_time()
     assert await one._ask_all(ID) == DATA
     assert asked == ["n2", "n3", "n4", "n5"] and trio.current_time() - began < 2.5 * fetcher.PATIENCE_S
@@ -103,7 +103,7 @@ async def test_a_full_member_reads_from_others_and_keeps_nothing(tmp_path: objec
         return bytearray(DATA)
 
     store = SegmentStore(str(tmp_path), reserve_bytes=0)
-    one = Fetcher("n1", get, LocalChunks(store), lambda m: True, lambda i: ALL, has_space=lambda: False)
+    one = ChunkFetcher("n1", get, LocalChunks(store), lambda m: True, lambda i: ALL, has_space=lambda: False)
     with pytest.raises(StoreFull):
         await one.fetch(ID)
     assert await one.read(ID) == DATA and not len(store)

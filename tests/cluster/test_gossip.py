@@ -14,13 +14,13 @@ import trio
 import trio.testing
 
 from raftmft.cluster.gossip import Gossip
-from raftmft.coordination.swim import Load, Timing
+from raftmft.coordination.swim import LoadReport, SwimTiming
 from tests.support.steady_clock import GUARD_S, steady_clock  # noqa: F401
 
 pytestmark = pytest.mark.slow
 
 KEY = b"a key that all members have"
-FAST = Timing(probe_interval_s=0.06, ack_timeout_s=0.03, suspicion_s=0.25)
+FAST = SwimTiming(probe_interval_s=0.06, ack_timeout_s=0.03, suspicion_s=0.25)
 
 
 class Cluster:
@@ -104,7 +104,7 @@ async def test_load_reports_propagate_and_subscribers_are_notified_until_they_un
         told: list[tuple[str, str]] = []
         end = cluster.nodes["b"].subscribe(lambda member, what: told.append((member, what)))
         for n, name in enumerate("abc"):
-            cluster.nodes[name].set_load(Load(sessions=n + 1, has_quorum=True))
+            cluster.nodes[name].set_load(LoadReport(sessions=n + 1, has_quorum=True))
         assert told == [("b", "load")], "of this member's own load at once"
         await until(
             lambda: all(
@@ -117,7 +117,7 @@ async def test_load_reports_propagate_and_subscribers_are_notified_until_they_un
         end()
         end()
         told.clear()
-        cluster.nodes["a"].set_load(Load(sessions=77))
+        cluster.nodes["a"].set_load(LoadReport(sessions=77))
         await until(lambda: cluster.nodes["b"].view()["a"].load.sessions == 77)
         assert told == []
 

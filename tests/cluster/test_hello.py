@@ -11,10 +11,10 @@ import pytest
 import trio
 
 from raftmft.cluster import certificates, hello, succession
-from raftmft.cluster.certificates import CertificateFiles, Issued
+from raftmft.cluster.certificates import CertificateFiles, IssuedCertificate
 from raftmft.cluster.hello import LocalIdentity, PeerRefused
 from raftmft.cluster.listener import PeerListener, open_port
-from raftmft.cluster.tls import TlsStream
+from raftmft.cluster.tls import PeerTlsStream
 from raftmft.wire import peer
 from raftmft.wire.frames import FrameReader
 from tests.support.peers.peer_nodes import CLUSTER, until
@@ -29,7 +29,7 @@ BOTH_WAYS = pytest.mark.parametrize("dialler", ["old", "new"])
 class Member:
     """Files, a listener, and a list of whom it knows; what it is convinced of goes into the list, as in the roster."""
 
-    def __init__(self, folder: Path, name: str, issued: Issued | None = None) -> None:
+    def __init__(self, folder: Path, name: str, issued: IssuedCertificate | None = None) -> None:
         folder.mkdir()
         self.name = name
         self.files = CertificateFiles(folder / "ca.crt", folder / "node.crt", folder / "node.key")
@@ -48,7 +48,7 @@ class Member:
         for _ in range(times):
             made = certificates.issue_member(AUTHORITY, self.name)
             chained = succession.succeed(self.issued, made.certificate, CLUSTER, self.name)
-            self.issued = Issued(chained, made.key)
+            self.issued = IssuedCertificate(chained, made.key)
         self.load()
 
     def lists(self, *others: Member) -> None:
@@ -66,7 +66,7 @@ class Member:
             self.directory[certificates.fingerprint(certificate)] = member
         return objection
 
-    async def serve(self, member: str, stream: TlsStream) -> None:
+    async def serve(self, member: str, stream: PeerTlsStream) -> None:
         self.welcomed.append((member, stream.peer_fingerprint()))
         await stream.send_all(b"served")
 
@@ -190,7 +190,7 @@ async def test_a_peer_that_requests_the_chain_twice_is_disconnected(pair: dict[s
     new = pair["new"]
     async with new.listening() as address:
         connection = await trio.open_tcp_stream(*address)
-        stream = TlsStream(hello._take_socket(connection), old.me.client, server_side=False)
+        stream = PeerTlsStream(hello._take_socket(connection), old.me.client, server_side=False)
         await stream.handshake(5)
         asked = peer.encode_hello(peer.Hello(peer.VERSION, CLUSTER, peer.LINEAGE, "old"))
         await stream.send_all(asked)

@@ -11,7 +11,7 @@ import trio
 from blake3 import blake3
 
 from raftmft.cluster import line_meter
-from raftmft.cluster.fetcher import Fetcher
+from raftmft.cluster.fetcher import ChunkFetcher
 from raftmft.cluster.line_meter import LineMeter, conclude
 from raftmft.cluster.repair_pipeline import RateBudget, RepairPipeline
 from raftmft.cluster.replicator import MAX_BACKGROUND_BYTES, Replicator
@@ -192,7 +192,7 @@ async def test_a_chunk_that_trickles_in_is_not_requested_again(autojump_clock, i
         return bytearray(b"data")
 
     chunks = Mock(find=lambda _: None, from_log=lambda _: None, add=AsyncMock())
-    fetcher = Fetcher(
+    fetcher = ChunkFetcher(
         "a",
         get,
         chunks,

@@ -16,7 +16,7 @@ import trio
 from raftmft.cluster import certificates, hello, listener
 from raftmft.cluster.accepting import KEEPALIVE_OPTIONS, accept
 from raftmft.cluster.hello import PeerRefused, PeerUnreachable
-from raftmft.cluster.limited_log import LimitedLog
+from raftmft.cluster.limited_log import TrioLimitedLog
 from raftmft.cluster.relay import PrefaceGuard, RelayServer
 from raftmft.wire import frames, peer
 from raftmft.wire.preface import MAGIC
@@ -67,7 +67,7 @@ async def test_hostile_tls_and_frames_are_refused(tmp_path):
         assert node.listener.counts["refused"] == 1
 
         async def greeting(data: bytes) -> None:
-            stream = hello.TlsStream(socket.create_connection(node.address), peer_node.me.client, server_side=False)
+            stream = hello.PeerTlsStream(socket.create_connection(node.address), peer_node.me.client, server_side=False)
             await stream.handshake(5)
             await stream.send_all(data)
             try:
@@ -307,7 +307,7 @@ async def test_the_port_is_released_when_the_listener_stops(tmp_path):
 async def test_the_kernel_probes_whether_a_connected_peer_is_alive():
     """Else a client whose host lost its power would have a session for ever."""
     with listener.open_port("127.0.0.1", 0) as listening, socket.create_connection(listening.getsockname()):
-        taken, _ = await accept(trio.socket.from_stdlib_socket(listening), LimitedLog(logging.getLogger()), "here")
+        taken, _ = await accept(trio.socket.from_stdlib_socket(listening), TrioLimitedLog(logging.getLogger()), "here")
         with taken:
             assert taken.getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE)
             times = [taken.getsockopt(socket.IPPROTO_TCP, option) for option, _ in KEEPALIVE_OPTIONS]

@@ -22,18 +22,18 @@ MEMBER = "id-n1"
 
 
 def after(
-    old: certs.Issued,
+    old: certs.IssuedCertificate,
     member: str = MEMBER,
     cluster: str = CLUSTER,
     now: datetime = NOW,
-    new: certs.Issued | None = None,
-) -> certs.Issued:
+    new: certs.IssuedCertificate | None = None,
+) -> certs.IssuedCertificate:
     """`old`, renewed once."""
     new = new or certs.issue_member(AUTHORITY, member, now=now)
-    return certs.Issued(succeed(old, new.certificate, cluster, member), new.key)
+    return certs.IssuedCertificate(succeed(old, new.certificate, cluster, member), new.key)
 
 
-def line_of(count: int) -> list[certs.Issued]:
+def line_of(count: int) -> list[certs.IssuedCertificate]:
     """A member's certificates, each but the first with its chain."""
     line = [certs.issue_member(AUTHORITY, MEMBER, now=NOW)]
     while len(line) < count:
@@ -46,7 +46,7 @@ OTHER = certs.issue_member(AUTHORITY, "id-n2", now=NOW)
 
 
 def judge(
-    shown: certs.Issued,
+    shown: certs.IssuedCertificate,
     known: dict[str, bool],
     member: str = MEMBER,
     cluster: str = CLUSTER,
@@ -100,7 +100,7 @@ def test_a_forged_truncated_or_reordered_chain_is_refused() -> None:
         ("no certificate", ((b"junk", chain[0][1]), *chain[1:]), "forged"),
     ]:
         assert reason in judge(LINE[3], known, chain=bad), what
-    thief = after(certs.Issued(LINE[0].certificate, OTHER.key))
+    thief = after(certs.IssuedCertificate(LINE[0].certificate, OTHER.key))
     assert "forged" in judge(thief, known), "the listed certificate without its key"
     assert "no certificate that" in judge(after(OTHER), known), "a key of the authority's that is not this member's"
 

@@ -13,7 +13,7 @@ import trio
 import trio.testing
 
 from raftmft.cluster import certificates, socket_threads
-from raftmft.cluster.tls import TlsStream
+from raftmft.cluster.tls import PeerTlsStream
 from tests.support.peers.peer_nodes import make_files, make_self, until
 from tests.support.steady_clock import GUARD_S, NEVER_S, steady_clock  # noqa: F401
 
@@ -36,11 +36,11 @@ def tcp_pair() -> tuple[socket.socket, socket.socket]:
 
 async def linked(
     selves, *, uses_threads: bool = False, turn_s: float = socket_threads.TURN_S
-) -> tuple[TlsStream, TlsStream]:
+) -> tuple[PeerTlsStream, PeerTlsStream]:
     (a, _), (b, _) = selves
     one, other = tcp_pair()
-    client = TlsStream(one, a.client, server_side=False)
-    server = TlsStream(other, b.server, server_side=True)
+    client = PeerTlsStream(one, a.client, server_side=False)
+    server = PeerTlsStream(other, b.server, server_side=True)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(client.handshake, 5)
         nursery.start_soon(server.handshake, 5)
@@ -182,8 +182,8 @@ async def test_garbage_instead_of_a_record_breaks_the_stream(selves):
 
 async def refusal_of(server_context: ssl.SSLContext, client_context: ssl.SSLContext) -> str:
     one, other = tcp_pair()
-    client = TlsStream(one, client_context, server_side=False)
-    server = TlsStream(other, server_context, server_side=True)
+    client = PeerTlsStream(one, client_context, server_side=False)
+    server = PeerTlsStream(other, server_context, server_side=True)
     reasons = []
 
     async def client_side():
@@ -241,7 +241,7 @@ async def test_the_tls_handshake_accepts_an_expired_member_certificate(tmp_path)
 
 async def test_a_silent_peer_times_out(selves):
     one, other = tcp_pair()
-    server = TlsStream(other, selves[0][0].server, server_side=True)
+    server = PeerTlsStream(other, selves[0][0].server, server_side=True)
     with pytest.raises(trio.TooSlowError):
         await server.handshake(0.05)
     server.close()
@@ -252,8 +252,8 @@ async def test_a_client_with_an_unknown_ca_learns_that_its_certificate_was_refus
     stranger, _ = make_self(tmp_path / "x", "x", certificates.make_authority("other"))
     stranger.client.verify_mode = ssl.CERT_NONE
     one, other = tcp_pair()
-    client = TlsStream(one, stranger.client, server_side=False)
-    server = TlsStream(other, selves[1][0].server, server_side=True)
+    client = PeerTlsStream(one, stranger.client, server_side=False)
+    server = PeerTlsStream(other, selves[1][0].server, server_side=True)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(client.handshake, NEVER_S)
         with pytest.raises(trio.BrokenResourceError):

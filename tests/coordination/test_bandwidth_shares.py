@@ -6,17 +6,19 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from raftmft.coordination.bandwidth import BURST_S, Buckets, Claim, share
+from raftmft.coordination.bandwidth import BURST_S, BandwidthClaim, Buckets, share
 
 pytestmark = pytest.mark.slow
 
 SIZES = st.integers(0, 20) | st.integers(0, 10**9)
-CLAIMS = st.lists(st.builds(Claim, SIZES, st.lists(st.sampled_from("abcd"), unique=True).map(tuple)), max_size=10)
+CLAIMS = st.lists(
+    st.builds(BandwidthClaim, SIZES, st.lists(st.sampled_from("abcd"), unique=True).map(tuple)), max_size=10
+)
 
 
 @settings(deadline=None, derandomize=True, max_examples=200)
 @given(CLAIMS, st.fixed_dictionaries(dict.fromkeys("abcd", SIZES)))
-def test_bandwidth_shares_are_max_min_fair(claims: list[Claim], room: dict[str, int]) -> None:
+def test_bandwidth_shares_are_max_min_fair(claims: list[BandwidthClaim], room: dict[str, int]) -> None:
     shares = list(zip(claims, share(claims, room), strict=True))
     under = {key: [size for claim, size in shares if key in claim.keys] for key in room}
     assert all(sum(under[key]) <= room[key] for key in room)

@@ -14,9 +14,9 @@ from raftmft.coordination.leader_placement import PATIENCE_S, LeaderPlacement
 from raftmft.coordination.relay_lines import RelayLines
 from raftmft.coordination.round_trips import RoundTrips
 from raftmft.coordination.routing import choose, standing
-from raftmft.coordination.swim import Activity, Load, Membership, Position
+from raftmft.coordination.swim import ActivityReport, DistanceReport, LoadReport, Membership
 
-IDLE = Load(disk_free=1 << 40, has_quorum=True, activity=Activity(), position=Position())
+IDLE = LoadReport(disk_free=1 << 40, has_quorum=True, activity=ActivityReport(), position=DistanceReport())
 MEMBERS = [SimpleNamespace(id=name, mode="active", weight=100) for name in "abc"]
 
 
@@ -144,9 +144,9 @@ def test_sessions_are_not_relayed_over_a_distant_or_slow_link_for_balancing(lead
 @pytest.mark.parametrize(
     ("near", "is_used"),
     [
-        ({"sessions": 500, "activity": Activity(workers_percent=70)}, False),
-        ({"sessions": 10, "activity": Activity(workers_percent=100)}, False),
-        ({"sessions": 100, "activity": Activity(workers_percent=100)}, True),
+        ({"sessions": 500, "activity": ActivityReport(workers_percent=70)}, False),
+        ({"sessions": 10, "activity": ActivityReport(workers_percent=100)}, False),
+        ({"sessions": 100, "activity": ActivityReport(workers_percent=100)}, True),
         ({"mode": "draining"}, True),
         ({"has_quorum": False}, True),
     ],

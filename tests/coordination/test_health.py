@@ -7,16 +7,16 @@ from dataclasses import replace
 import pytest
 
 from raftmft.coordination.health import MAX_RECOVERY_S, RECOVERY_S, Assessment, HealthJudge
-from raftmft.coordination.swim import Disk, Load, MemberView, SyncTimes, Work
+from raftmft.coordination.swim import DiskStatus, LoadReport, MemberView, SyncTimes, WorkReport
 from raftmft.coordination.work_meters import SAMPLE_S, PauseMeter, SyncMeter
 
 STALL_S = 3.5
-OLD = Load(applied_index=9, has_quorum=True)
+OLD = LoadReport(applied_index=9, has_quorum=True)
 
 
-def load(log_ms: int = 2, content_ms: int = 2, *, pending_ms: int = 0, has_leader: bool = True) -> Load:
+def load(log_ms: int = 2, content_ms: int = 2, *, pending_ms: int = 0, has_leader: bool = True) -> LoadReport:
     log = SyncTimes(log_ms, max(log_ms, pending_ms), pending_ms)
-    return replace(OLD, work=Work(log, SyncTimes(content_ms, content_ms), has_leader))
+    return replace(OLD, work=WorkReport(log, SyncTimes(content_ms, content_ms), has_leader))
 
 
 WELL = load()
@@ -27,7 +27,7 @@ class Observer:
         self.judge = HealthJudge(STALL_S)
         self.now_s = 0.0
 
-    def watch(self, seconds: float, *loads: Load, age_s: float = 0.0, silent_s: float = 0.0) -> Assessment:
+    def watch(self, seconds: float, *loads: LoadReport, age_s: float = 0.0, silent_s: float = 0.0) -> Assessment:
         """The members are a, b and c. `age_s` and `silent_s` apply to a."""
         seen = {
             name: MemberView("alive", 1, one, age_s * (name == "a")) for name, one in zip("abc", loads, strict=False)
@@ -58,11 +58,11 @@ class Observer:
         ((WELL, WELL, replace(load(has_leader=False), applied_index=99)), "healthy", "c", "c"),
         ((OLD, WELL, OLD), "healthy", "", ""),
         ((replace(OLD, applied_index=8), WELL, WELL), "behind", "a", "a"),
-        ((replace(OLD, disk=Disk.STALLED), WELL, WELL), "stalled", "a", "a"),
+        ((replace(OLD, disk=DiskStatus.STALLED), WELL, WELL), "stalled", "a", "a"),
     ],
 )
 def test_the_condition_of_a_member_decides_whether_it_is_avoided_or_failed(
-    loads: tuple[Load, ...], condition: str, avoided: str, failed: str
+    loads: tuple[LoadReport, ...], condition: str, avoided: str, failed: str
 ) -> None:
     found = Observer().watch(10, *loads)
     assert (found.members["a"].condition, found.avoided, found.failed) == (condition, set(avoided), set(failed))

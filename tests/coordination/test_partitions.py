@@ -7,13 +7,13 @@ from dataclasses import replace
 import pytest
 
 from raftmft.coordination.partitions import ABANDONED_S, HEALED_S, SideChooser, describe_partitions, losing_side
-from raftmft.coordination.survival import ClusterModel, Member
-from raftmft.coordination.swim import Share
+from raftmft.coordination.survival import ClusterModel, LayoutMember
+from raftmft.coordination.swim import ShareStatus
 
 TWO_SITES = "a1 a2 b1 b2 w1"
 CUT = "a>b b>a"
 DOWN = {"is_working": False}
-TRAILING = {"share": Share.TRAILING}
+TRAILING = {"share": ShareStatus.TRAILING}
 
 
 def model(names, blocked="", replicas=3, **conditions):
@@ -22,7 +22,9 @@ def model(names, blocked="", replicas=3, **conditions):
     for name in names.split():
         targets = tuple(word.split(">")[1] for word in blocked.split() if name.startswith(word.split(">")[0]))
         unreachable = frozenset(other for other in names.split() if other.startswith(targets))
-        member = Member(name, name, name[0], stores=name[0] != "w", serves=name[0] != "w", unreachable=unreachable)
+        member = LayoutMember(
+            name, name, name[0], stores=name[0] != "w", serves=name[0] != "w", unreachable=unreachable
+        )
         members.append(replace(member, **conditions.get(name, {})))
     return ClusterModel(tuple(members), replicas)
 

@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 
 from raftmft.coordination.routing import LOW_DISK_BYTES, RANKS, SETTLE_S, Routed, Router, choose, standing
 from raftmft.coordination.scores import scores
-from raftmft.coordination.swim import Activity, Disk, Load
+from raftmft.coordination.swim import ActivityReport, DiskStatus, LoadReport
 
 pytestmark = pytest.mark.slow
 
@@ -24,7 +24,7 @@ class Member:
     weight: int = 100
 
 
-IDLE = Load(disk_free=1 << 40, has_quorum=True)
+IDLE = LoadReport(disk_free=1 << 40, has_quorum=True)
 THREE = [Member("a"), Member("b"), Member("c")]
 
 
@@ -118,7 +118,7 @@ def test_a_standby_is_chosen_only_if_no_active_member_can_serve():
     assert choose(members, {m: loads[m] for m in "bc"}, {}, "b") == "b"
     loads["a"] = replace(IDLE, has_quorum=False)
     assert choose(members, loads, {}, "c") == "c"
-    loads["a"] = replace(IDLE, disk=Disk.STALLED)
+    loads["a"] = replace(IDLE, disk=DiskStatus.STALLED)
     assert choose(members, loads, {}, "c") == "c"
     loads["a"] = replace(IDLE, mode="draining")
     assert choose(members, loads, {}, "c") == "c"
@@ -142,14 +142,14 @@ def test_a_member_with_a_full_disk_ranks_below_healthy_ones_but_above_stalled_on
     full = replace(IDLE, disk_free=LOW_DISK_BYTES - 1)
     assert choose(THREE, {"a": full, "b": replace(IDLE, sessions=50)}, {}, "a") == "b"
     assert choose(THREE, {"a": full, "b": full}, {}, "a") == "a"
-    told = replace(IDLE, disk=Disk.FULL)
-    stalled = replace(IDLE, disk=Disk.STALLED)
-    assert choose(THREE, {"a": told, "b": replace(IDLE, sessions=50, disk=Disk.FILLING)}, {}, "a") == "b"
+    told = replace(IDLE, disk=DiskStatus.FULL)
+    stalled = replace(IDLE, disk=DiskStatus.STALLED)
+    assert choose(THREE, {"a": told, "b": replace(IDLE, sessions=50, disk=DiskStatus.FILLING)}, {}, "a") == "b"
     assert choose(THREE, {"a": stalled, "b": told}, {}, "a") == "b", "others can keep what it is given"
 
 
 loads_of = st.builds(
-    Load,
+    LoadReport,
     sessions=st.integers(0, 99),
     bytes_per_s=st.integers(0, 1 << 40),
     cpu=st.floats(-1, 9),
@@ -207,7 +207,7 @@ def test_sessions_from_other_listeners_raise_the_estimated_session_count():
 
 
 def measured(sessions=0, **figures):
-    return replace(IDLE, sessions=sessions, activity=Activity(**figures))
+    return replace(IDLE, sessions=sessions, activity=ActivityReport(**figures))
 
 
 def burst(loads, entries, leader=None):
@@ -296,6 +296,6 @@ def test_sequential_sessions_are_not_relayed():
 
 def test_a_member_tells_gateways_its_rank_its_score_and_the_cost_of_a_session():
     members = [Member("a", weight=200), Member("full"), Member("spare", "standby"), Member("drained", "draining")]
-    loads = all_idle(members) | {"a": replace(IDLE, sessions=6), "full": replace(IDLE, disk=Disk.FULL)}
+    loads = all_idle(members) | {"a": replace(IDLE, sessions=6), "full": replace(IDLE, disk=DiskStatus.FULL)}
     active, full, spare, drained = (standing(members, loads, member.id) for member in members)
     assert active == (0, 3.0, 0.5) and 0 < full.rank < spare.rank < RANKS and drained is None

@@ -12,12 +12,12 @@ from raftmft.coordination.swim import (
     MAX_INCARNATION,
     MAX_RUMOURS,
     STARTING_GRACE_S,
-    Kind,
-    Load,
+    Liveness,
+    LoadReport,
     Membership,
-    Message,
     Rumour,
-    State,
+    SwimMessage,
+    SwimMessageKind,
 )
 from tests.support.peers.swim_world import TICK_S, World
 from tests.support.tiers import scaled
@@ -162,12 +162,15 @@ def test_load_reports_are_accepted_after_a_quick_restart_with_the_clock_set_back
     world = World(3)
     world.settle()
     for n in range(9):
-        world.nodes["m1"].set_load(Load(sessions=n))
+        world.nodes["m1"].set_load(LoadReport(sessions=n))
     world.run(1)
     world.kill("m1")
     world.boot("m1", incarnation=7)
-    world.nodes["m1"].set_load(Load(sessions=77))
-    assert world.until(lambda: all(world.nodes[n].view()["m1"].load == Load(sessions=77) for n in world.names), 5) <= 1
+    world.nodes["m1"].set_load(LoadReport(sessions=77))
+    assert (
+        world.until(lambda: all(world.nodes[n].view()["m1"].load == LoadReport(sessions=77) for n in world.names), 5)
+        <= 1
+    )
     world.run(5)
     assert world.never("dead")
 
@@ -175,12 +178,12 @@ def test_load_reports_are_accepted_after_a_quick_restart_with_the_clock_set_back
 def test_a_local_pause_does_not_make_other_members_suspect():
     node = Membership("a", incarnation=5, chance=random.Random(1))
     node.set_members(["a", "b"])
-    alive = (Rumour("b", State.ALIVE, 7),)
-    node.receive("b", Message(Kind.PING, 0, "a", alive), 0.0)
-    ping = [m for _, m in node.tick(0.0) if m.kind is Kind.PING][-1]
+    alive = (Rumour("b", Liveness.ALIVE, 7),)
+    node.receive("b", SwimMessage(SwimMessageKind.PING, 0, "a", alive), 0.0)
+    ping = [m for _, m in node.tick(0.0) if m.kind is SwimMessageKind.PING][-1]
     node.tick(3600.0)
     assert node.view()["b"].state == "alive"
-    node.receive("b", Message(Kind.ACK, ping.number, "b", alive), 3600.0)
+    node.receive("b", SwimMessage(SwimMessageKind.ACK, ping.number, "b", alive), 3600.0)
     node.tick(3600.2)
     assert node.view()["b"].state == "alive"
 
@@ -203,8 +206,8 @@ def test_the_newest_load_reports_reach_all_members_promptly(count):
     world = World(count)
     world.settle()
     for n, name in enumerate(world.names):
-        world.nodes[name].set_load(Load(sessions=n + 1, has_quorum=True))
-        world.nodes[name].set_load(Load(sessions=n + 100, has_quorum=True))
+        world.nodes[name].set_load(LoadReport(sessions=n + 1, has_quorum=True))
+        world.nodes[name].set_load(LoadReport(sessions=n + 100, has_quorum=True))
 
     def known():
         return all(
@@ -222,20 +225,22 @@ def test_a_newer_load_is_never_replaced_by_an_older_one():
     node = Membership("a", incarnation=5, chance=random.Random(1))
     node.set_members(["a", "b", "c"])
 
-    def hear(incarnation, seq, sessions, state=State.ALIVE):
-        rumour = Rumour("b", state, incarnation, seq, Load(sessions=sessions))
-        node.receive("c", Message(Kind.ACK, 0, "c", (rumour,)), 0.0)
+    def hear(incarnation, seq, sessions, state=Liveness.ALIVE):
+        rumour = Rumour("b", state, incarnation, seq, LoadReport(sessions=sessions))
+        node.receive("c", SwimMessage(SwimMessageKind.ACK, 0, "c", (rumour,)), 0.0)
         return node.view()["b"].load.sessions
 
     assert hear(10, 5, 55) == 55
     assert hear(10, 4, 44) == 55
     assert hear(9, 900, 1) == 55
-    assert hear(10, 6, 66, State.SUSPECT) == 66
+    assert hear(10, 6, 66, Liveness.SUSPECT) == 66
     assert hear(11, 0, 70) == 70
     assert hear(10, 7, 77) == 70
-    node.receive("c", Message(Kind.ACK, 0, "c", (Rumour("b", State.ALIVE, 12),)), 0.0)
+    node.receive("c", SwimMessage(SwimMessageKind.ACK, 0, "c", (Rumour("b", Liveness.ALIVE, 12),)), 0.0)
     assert node.view()["b"].load is None
-    node.receive("c", Message(Kind.ACK, 0, "c", (Rumour("b", State.ALIVE, 11, 99, Load()),)), 0.0)
+    node.receive(
+        "c", SwimMessage(SwimMessageKind.ACK, 0, "c", (Rumour("b", Liveness.ALIVE, 11, 99, LoadReport()),)), 0.0
+    )
     assert node.view()["b"].load is None, "a late report of the life before"
 
 
@@ -243,14 +248,14 @@ def test_a_load_report_from_before_a_restart_is_discarded_everywhere():
     world = World(3)
     world.settle()
     for n in range(40):
-        world.nodes["m1"].set_load(Load(sessions=n, has_quorum=True))
+        world.nodes["m1"].set_load(LoadReport(sessions=n, has_quorum=True))
     world.run(2)
     assert world.nodes["m0"].view()["m1"].load.sessions == 39
     world.kill("m1")
     world.boot("m1")
     world.run(1)
     assert all(world.nodes[n].view()["m1"].load is None for n in world.names)
-    world.nodes["m1"].set_load(Load(sessions=3))
+    world.nodes["m1"].set_load(LoadReport(sessions=3))
     world.run(1)
     assert all(world.nodes[n].view()["m1"].load.sessions == 3 for n in world.names)
 
@@ -258,7 +263,7 @@ def test_a_load_report_from_before_a_restart_is_discarded_everywhere():
 def test_gossip_does_not_reset_the_age_of_an_unchanged_load_report():
     world = World(2)
     world.settle()
-    world.nodes["m1"].set_load(Load(sessions=1))
+    world.nodes["m1"].set_load(LoadReport(sessions=1))
     world.run(1)
     first = world.nodes["m0"].view()["m1"].load_age_s
     world.run(2)
@@ -269,10 +274,10 @@ def test_gossip_does_not_reset_the_age_of_an_unchanged_load_report():
 def test_a_non_member_is_ignored():
     node = Membership("a", incarnation=5, chance=random.Random(1))
     node.set_members(["a", "b"])
-    stranger = Rumour("x", State.ALIVE, 5, 1, Load())
-    assert node.receive("x", Message(Kind.PING, 1, "a", (stranger,)), 0.0) == []
-    assert [m for m, _ in node.receive("b", Message(Kind.PING, 1, "a", (stranger,)), 0.0)] == ["b"]
-    assert node.receive("b", Message(Kind.PING_REQUEST, 1, "x", ()), 0.0) == []
+    stranger = Rumour("x", Liveness.ALIVE, 5, 1, LoadReport())
+    assert node.receive("x", SwimMessage(SwimMessageKind.PING, 1, "a", (stranger,)), 0.0) == []
+    assert [m for m, _ in node.receive("b", SwimMessage(SwimMessageKind.PING, 1, "a", (stranger,)), 0.0)] == ["b"]
+    assert node.receive("b", SwimMessage(SwimMessageKind.PING_REQUEST, 1, "x", ()), 0.0) == []
     assert set(node.view()) == {"a", "b"}
 
 
@@ -292,42 +297,44 @@ def test_a_false_claim_about_a_member_is_refuted_in_its_answer():
     node = Membership("a", incarnation=5, chance=random.Random(1))
     node.set_members(["a", "b"])
     for said in (5, 9, 1 << 40):
-        ((_, answer),) = node.receive("b", Message(Kind.PING, 1, "a", (Rumour("a", State.DEAD, said),)), 0.0)
+        ((_, answer),) = node.receive(
+            "b", SwimMessage(SwimMessageKind.PING, 1, "a", (Rumour("a", Liveness.DEAD, said),)), 0.0
+        )
         assert answer.rumours[0].member == "a" and answer.rumours[0].incarnation == said + 1
-        assert answer.rumours[0].state is State.ALIVE
-    node.receive("b", Message(Kind.PING, 1, "a", (Rumour("a", State.DEAD, 3),)), 0.0)
+        assert answer.rumours[0].state is Liveness.ALIVE
+    node.receive("b", SwimMessage(SwimMessageKind.PING, 1, "a", (Rumour("a", Liveness.DEAD, 3),)), 0.0)
     assert node.incarnation == (1 << 40) + 1
-    node.receive("b", Message(Kind.PING, 1, "a", (Rumour("a", State.DEAD, MAX_INCARNATION),)), 0.0)
+    node.receive("b", SwimMessage(SwimMessageKind.PING, 1, "a", (Rumour("a", Liveness.DEAD, MAX_INCARNATION),)), 0.0)
     assert node.incarnation == MAX_INCARNATION
 
 
 def test_an_acknowledgment_of_another_ping_does_not_keep_a_member_alive():
     node = Membership("a", incarnation=5, chance=random.Random(1))
     node.set_members(["a", "b"])
-    node.receive("b", Message(Kind.PING, 0, "a", (Rumour("b", State.ALIVE, 7),)), 0.0)
+    node.receive("b", SwimMessage(SwimMessageKind.PING, 0, "a", (Rumour("b", Liveness.ALIVE, 7),)), 0.0)
     now = 0.0
     pings = []
     while node.view()["b"].state == "alive":
         now += TICK_S
         assert now < 2
-        pings += [m.number for _, m in node.tick(now) if m.kind is Kind.PING]
-        node.receive("b", Message(Kind.ACK, 1 << 40, "b"), now)  # an old answer, sent again
+        pings += [m.number for _, m in node.tick(now) if m.kind is SwimMessageKind.PING]
+        node.receive("b", SwimMessage(SwimMessageKind.ACK, 1 << 40, "b"), now)  # an old answer, sent again
         for number in pings:
-            node.receive("b", Message(Kind.ACK, number, "a"), now)  # of another subject
+            node.receive("b", SwimMessage(SwimMessageKind.ACK, number, "a"), now)  # of another subject
     assert node.view()["b"].state == "suspect"
 
 
 rumours = st.builds(
     Rumour,
     st.sampled_from(["a", "b", "c", "d", "x"]),
-    st.sampled_from(State),
+    st.sampled_from(Liveness),
     st.integers(0, MAX_INCARNATION),
     st.integers(0, 1 << 62),
-    st.none() | st.builds(Load),
+    st.none() | st.builds(LoadReport),
 )
 messages = st.builds(
-    Message,
-    st.sampled_from(Kind),
+    SwimMessage,
+    st.sampled_from(SwimMessageKind),
     st.integers(0, 50),
     st.sampled_from(["a", "b", "c", "x"]),
     st.lists(rumours, max_size=5).map(tuple),
@@ -340,7 +347,7 @@ def test_random_messages_preserve_the_membership_invariants(received):
     node = Membership("a", incarnation=5, chance=random.Random(1))
     node.set_members(["a", "b", "c", "d"])
     now = 0.0
-    best = {m: (0, State.ALIVE) for m in "bcd"}
+    best = {m: (0, Liveness.ALIVE) for m in "bcd"}
     for sender, message, step in received:
         now += step
         out = node.receive(sender, message, now) + node.tick(now)
@@ -348,8 +355,8 @@ def test_random_messages_preserve_the_membership_invariants(received):
         view = node.view()
         assert set(view) == set("abcd") and view["a"].state == "alive" and node.incarnation <= MAX_INCARNATION
         for member in "bcd":
-            present = (view[member].incarnation, State[view[member].state.upper()])
-            assert present >= best[member] or best[member] == (0, State.ALIVE)
+            present = (view[member].incarnation, Liveness[view[member].state.upper()])
+            assert present >= best[member] or best[member] == (0, Liveness.ALIVE)
             best[member] = present
         assert len(node._relays) <= 256
 
@@ -362,7 +369,7 @@ def test_old_rumours_are_not_repeated_indefinitely():
     before = world.sent
     world.run(30)
     assert world.sent - before <= 6 * 2 * (30 / 0.3) * 1.05
-    _, message = world.nodes["m0"].receive("m1", Message(Kind.PING, 1, "m0"), world.now)[0]
+    _, message = world.nodes["m0"].receive("m1", SwimMessage(SwimMessageKind.PING, 1, "m0"), world.now)[0]
     assert [r.member for r in message.rumours] == ["m0"]
 
 
@@ -371,13 +378,13 @@ def test_an_announcement_costs_each_member_one_load_report_and_no_reply():
     for member in members.values():
         member.set_members(set(members) - {member.me})
     for name, member in members.items():
-        member.set_load(Load(sessions=7))
+        member.set_load(LoadReport(sessions=7))
         for to, message in member.announcement():
             (rumor,) = message.rumours
             assert members[to].is_new_load(name, 1, rumor.load_seq)
             assert members[to].receive(name, message, 0.0) == []
             assert not members[to].is_new_load(name, 1, rumor.load_seq) and members[to].is_new_load(name, 2, 0)
-        assert all(other.load_of(name) == Load(sessions=7) for other in members.values())
+        assert all(other.load_of(name) == LoadReport(sessions=7) for other in members.values())
 
 
 @pytest.mark.parametrize("seed", range(5))

@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 from raftmft.core import commands as c
 from raftmft.core import levels
 from raftmft.core.levels import BASELINE, ENCRYPTION, LEVELS, Features, Level
-from raftmft.core.machine.state_machine import Entry, Machine
+from raftmft.core.machine.state_machine import CommittedEntry, Machine
 from raftmft.core.outcome import Code, Outcome
 from raftmft.errors import ProgramTooOld
 from raftmft.wire.commands import decode_outcome, encode_outcome
@@ -173,7 +173,7 @@ def test_an_outdated_program_refuses_a_newer_state_or_snapshot(risen: NextWorld,
     for attempt in (old.check, old.load):
         with pytest.raises(ProgramTooOld, match=rf"copy: {LINE}"):
             attempt(str(tmp_path / "copy"))
-    old.apply_batch([Entry(1, 1, c.Envelope(BOOTSTRAP))])  # it still holds its own state
+    old.apply_batch([CommittedEntry(1, 1, c.Envelope(BOOTSTRAP))])  # it still holds its own state
     again = next_machine(risen.file)
     assert again.digest() == digest and again.settings.level == NEXT
 
@@ -208,7 +208,7 @@ class BusyAuthor(Author):
 
     def __init__(self, world: World, level: int) -> None:
         self.level = level
-        self.tried = list[Entry]()
+        self.tried = list[CommittedEntry]()
         super().__init__(world)
         if level > BASELINE:
             self.send(c.FeatureRaise(level), False)
@@ -223,7 +223,7 @@ class BusyAuthor(Author):
             if self.world.machine.settings.level == NEXT:
                 return super().send(marked, has_id)
             self.world.index += 1  # only who knows the command can decode it
-            self.tried.append(Entry(self.world.index, self.world.now_ms + HOUR_MS, c.Envelope(marked)))
+            self.tried.append(CommittedEntry(self.world.index, self.world.now_ms + HOUR_MS, c.Envelope(marked)))
         return super().send(command, has_id)
 
 

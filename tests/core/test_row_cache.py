@@ -18,7 +18,7 @@ from raftmft.core.identity.access.permissions import session_of
 from raftmft.core.identity.access.views import View
 from raftmft.core.levels import CURRENT
 from raftmft.core.machine.database import open_reader
-from raftmft.core.machine.state_machine import Entry, Machine
+from raftmft.core.machine.state_machine import CommittedEntry, Machine
 from raftmft.core.outcome import Code
 from raftmft.core.row_cache import RowCache
 from raftmft.core.rules.registry import READ_HERE
@@ -111,7 +111,7 @@ def test_a_change_applies_to_the_next_entry_of_the_same_batch(ready: Any, change
     probe = c.BeginUpload(session, path("d/f"))
     commands = [probe, c.EndUpload(session, world.index + 1), change(session), probe]
     *before, last = world.machine.apply_batch(
-        [Entry(world.index + at, world.now_ms, c.Envelope(command)) for at, command in enumerate(commands, 1)]
+        [CommittedEntry(world.index + at, world.now_ms, c.Envelope(command)) for at, command in enumerate(commands, 1)]
     )
     assert all(outcome.ok for outcome in before)
     assert last.rejection.code == code

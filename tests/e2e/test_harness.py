@@ -54,14 +54,14 @@ def test_settle_waits_for_a_worker_with_old_settings(lone) -> None:
 
 
 def test_timings_reach_constants_defaults_and_dataclasses(tmp_path) -> None:
-    timings = {"node.chunks.reclaimer.SETTLE_S": 0.125, "raft.timing.Timing.stall_s": 0.25}
+    timings = {"node.chunks.reclaimer.SETTLE_S": 0.125, "raft.timing.RaftTiming.stall_s": 0.25}
     program = (
         injection.prelude(tmp_path, timings)
         + """
 import inspect
 from raftmft.node.chunks import reclaimer
-from raftmft.raft.timing import Timing
-print(reclaimer.SETTLE_S, inspect.signature(reclaimer.Reclaimer).parameters["settle_s"].default, Timing().stall_s)
+from raftmft.raft.timing import RaftTiming
+print(reclaimer.SETTLE_S, inspect.signature(reclaimer.Reclaimer).parameters["settle_s"].default, RaftTiming().stall_s)
 """
     )
     assert subprocess.check_output([sys.executable, "-c", program]).split() == [b"0.125", b"0.125", b"0.25"]

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from raftmft.core.commands import CommandId, Envelope
-from raftmft.core.machine.divergence import Claim
+from raftmft.core.machine.divergence import DigestClaim
 from raftmft.core.outcome import Code, Outcome, Rejection
 from raftmft.errors import ConfigError
 from raftmft.raft import configuration
@@ -50,7 +50,9 @@ def command_seeds() -> Sequence[bytes]:
         for_choice(1, commands.encode_outcome(Outcome(7, {"a": [b"x", None, {"b": True}]}, None))),
         for_choice(1, commands.encode_outcome(Outcome(7, {}, Rejection(Code.QUOTA, "full")))),
         for_choice(2, Configuration(("a", "b"), ("c",)).encode()[1:]),
-        for_choice(3, digests.encode_claims([Claim(10_000, b"c" * 32, b"r" * 32), Claim(20_000, b"c" * 32, b"")])),
+        for_choice(
+            3, digests.encode_claims([DigestClaim(10_000, b"c" * 32, b"r" * 32), DigestClaim(20_000, b"c" * 32, b"")])
+        ),
     ]
 
 

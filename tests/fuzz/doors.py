@@ -8,7 +8,7 @@ from collections.abc import Sequence
 import msgpack
 from blake3 import blake3
 
-from raftmft.coordination.swim import Kind, Load, Message, Rumour, State
+from raftmft.coordination.swim import Liveness, LoadReport, Rumour, SwimMessage, SwimMessageKind
 from raftmft.wire import gossip, preface, proxy_header
 from raftmft.wire.frames import FrameError
 from raftmft.wire.gossip import GossipCodec
@@ -18,7 +18,7 @@ from tests.fuzz.target import Target, chosen, comes_back, cut, for_choice, refus
 
 KEY = preface.preface_key(b"k" * 32)
 SAMPLE = Preface("192.0.2.7", 50022, "n1", "n2", 1_700_000_000_000, b"n" * 16, 29_500)
-LOAD = Load(3, 1 << 40, 0.25, 1 << 44, "active", 99, 7, "0.1.0", True)
+LOAD = LoadReport(3, 1 << 40, 0.25, 1 << 44, "active", 99, 7, "0.1.0", True)
 
 
 def run_preface(data: bytes) -> None:
@@ -83,7 +83,7 @@ def _codecs() -> tuple[GossipCodec, GossipCodec]:
     chance = random.Random(1)
     a, b = (GossipCodec(name, b"secret", random_bytes=chance.randbytes) for name in "ab")
     at = {"a": a, "b": b}
-    queue = [("b", a.encode("b", Message(Kind.PING, 7, "")))]
+    queue = [("b", a.encode("b", SwimMessage(SwimMessageKind.PING, 7, "")))]
     while queue:
         to, datagram = queue.pop()
         queue += at[to].decode(datagram, {"a", "b", "c"}, 0.0).replies
@@ -91,7 +91,7 @@ def _codecs() -> tuple[GossipCodec, GossipCodec]:
 
 
 A, B = _codecs()
-A_BODY = msgpack.unpackb(A.encode("b", Message(Kind.PING, 7, ""))[gossip._HEAD :])
+A_BODY = msgpack.unpackb(A.encode("b", SwimMessage(SwimMessageKind.PING, 7, ""))[gossip._HEAD :])
 
 
 def run_gossip(data: bytes) -> None:
@@ -115,9 +115,12 @@ def run_gossip(data: bytes) -> None:
 
 def gossip_seeds() -> Sequence[bytes]:
     """A whole datagram, its body, and what of it a member says."""
-    rumours = (Rumour("a", State.ALIVE, 5, 2, LOAD), Rumour("c", State.DEAD, 9))
+    rumours = (Rumour("a", Liveness.ALIVE, 5, 2, LOAD), Rumour("c", Liveness.DEAD, 9))
     found = []
-    for message in (Message(Kind.PING, 7, "b", rumours), Message(Kind.PING_REQUEST, 8, "c", rumours)):
+    for message in (
+        SwimMessage(SwimMessageKind.PING, 7, "b", rumours),
+        SwimMessage(SwimMessageKind.PING_REQUEST, 8, "c", rumours),
+    ):
         datagram = A.encode("b", message)
         body = datagram[gossip._HEAD :]
         said = b"".join(msgpack.packb(value) for value in msgpack.unpackb(body)[7:])

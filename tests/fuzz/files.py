@@ -21,7 +21,7 @@ from raftmft.errors import CorruptFile
 from raftmft.raft import segment, snapshots, streaming
 from raftmft.raft.configuration import Configuration
 from raftmft.raft.journal import Journal
-from raftmft.raft.snapshots import Snapshot
+from raftmft.raft.snapshots import SnapshotHeader
 from raftmft.store import format, scan
 from raftmft.store.format import Hint, RecordCodec
 from raftmft.wire.frames import FrameError
@@ -62,7 +62,7 @@ def _journal_batch(records: bytes) -> None:
 def _snapshot_header(body: bytes) -> None:
     found = refused(lambda: snapshots.read_header(body), FrameError)
     if found is not None:
-        comes_back(found, Snapshot.header, snapshots.read_header)
+        comes_back(found, SnapshotHeader.header, snapshots.read_header)
     refused(lambda: streaming.read_stream(streaming.MAGIC + body), FrameError)
 
 
@@ -80,7 +80,7 @@ def _snapshot_of_block(block: bytes) -> None:
 
 
 def _snapshot(block: bytes, raw_bytes: int) -> bytes:
-    header = Snapshot(5, 1, b"", raw_bytes, ((len(block), snapshots.digest(block)),)).header()
+    header = SnapshotHeader(5, 1, b"", raw_bytes, ((len(block), snapshots.digest(block)),)).header()
     footer = struct.pack("<QII", snapshots.HEAD_BYTES + len(block), len(header), zlib.crc32(header))
     return (
         snapshots._HEAD.pack(snapshots.MAGIC, snapshots.VERSION)
@@ -159,7 +159,7 @@ def seeds() -> Sequence[bytes]:
         chunks += bytes(-len(chunks) % format.ALIGNMENT)
     hint = format.pack_hint(Hint(format.pack_entry(b"i" * 32, 80, 100), 4096, STORE_SALT))
     block = zlib.compress(bytes(100))
-    header = Snapshot(5, 1, b"", 100, ((len(block), snapshots.digest(block)),)).header()
+    header = SnapshotHeader(5, 1, b"", 100, ((len(block), snapshots.digest(block)),)).header()
     key = b"k" * 32
     return [
         for_choice(choice, content)

@@ -109,12 +109,12 @@ def seeds() -> Sequence[bytes]:
     renew = joining.RenewRequest("m", b"pem", b"pem", 5, b"signature")
     back = joining.ReturnRequest("m", b"pem", b"pem", "f" * 64, "h", 1, 2, 3, 5, "0.1.0", 2, b"signature", b"proof")
     entry = Configuration(("a", "b")).encode()
-    talk: list[raft.Message] = [
+    talk: list[raft.RaftMessage] = [
         raft.AppendEntries(3, 4, 5, 2, [(b"\0one", 6, 2), (b"\0two", 7, 3), (entry, 8, 3)]),
         raft.AppendReply(3, True, 5, 8, 99),
         raft.RequestVote(4, 8, 3, True),
         raft.Vote(4),
-        raft.Forward(3, 9, [(1, b"x"), (2, b"y")]),
+        raft.ForwardedCommands(3, 9, [(1, b"x"), (2, b"y")]),
         raft.ForwardReply(3, [(1, 9), (2, 0)]),
         raft.TimeoutNow(3),
         raft.PreVote(3, 1, 8, 3),

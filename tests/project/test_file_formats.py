@@ -24,7 +24,7 @@ from raftmft.cluster import keyexport, keyring, repair_queue
 from raftmft.cluster.certificates import write_file
 from raftmft.cluster.repairer import Marker
 from raftmft.core.machine import database
-from raftmft.node.chunks.scrubber import Mark, MarkFile
+from raftmft.node.chunks.scrubber import MarkFile, ScrubPosition
 from raftmft.node.chunks.surplus_mark import SurplusMark, write_mark
 from raftmft.node.host import datadir, export_receipts, jsonfile
 from raftmft.node.host.datadir import DataDir
@@ -83,9 +83,9 @@ def template(tmp_path_factory: pytest.TempPathFactory) -> Path:
     ChunkIndex(data_dir.chunks, persistent=True).close()
     Marker(data_dir.repair_mark).move(0, 0)
     Marker(data_dir.stand_in_mark).move(0, 0)
-    trio.run(repair_queue.RepairQueue(data_dir.stand_in_queue).save, repair_queue.Progress((0, 0), 0, 0, {}))
+    trio.run(repair_queue.RepairQueue(data_dir.stand_in_queue).save, repair_queue.RepairProgress((0, 0), 0, 0, {}))
     write_mark(data_dir.surplus_mark, SurplusMark())
-    MarkFile(data_dir.scrub_mark).write(Mark())
+    MarkFile(data_dir.scrub_mark).write(ScrubPosition())
     return folder
 
 
@@ -185,7 +185,7 @@ def test_a_node_starts_on_the_unmodified_fixture_and_writes_only_known_files(mem
             node.kill()
             node.wait()
     assert unknown_files(member.path) == []
-    assert member.is_stamped() and clean_stop.is_untouched(member, checkpoint.Checkpoint(member.checkpoint))
+    assert member.is_stamped() and clean_stop.is_untouched(member, checkpoint.StateCheckpoint(member.checkpoint))
     assert {pattern for pattern in KNOWN if not list(member.path.glob(pattern))} == set()
     (member.path / "state" / "notes").write_bytes(b"x")
     assert unknown_files(member.path) == ["state/notes"]

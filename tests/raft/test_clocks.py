@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from raftmft.core.machine.state_machine import Entry
+from raftmft.core.machine.state_machine import CommittedEntry
 from raftmft.raft import patches
 from raftmft.raft.clocks import HEARD_WITHIN_S, Clocks
 from raftmft.raft.messages import AppendEntries, AppendReply
@@ -91,7 +91,7 @@ class Stamps:
         for name, member in world.members.items():
             member.machine._on_entry = lambda entry, name=name: self._applied(name, entry)
 
-    def _applied(self, name: str, entry: Entry) -> None:
+    def _applied(self, name: str, entry: CommittedEntry) -> None:
         self.now_ms[name] = max(self.now_ms[name], entry.stamp_ms)
 
 

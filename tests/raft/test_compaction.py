@@ -22,12 +22,12 @@ import trio.testing
 
 from raftmft.core.commands import CommandId, Envelope, NoOp
 from raftmft.core.machine.database import open_reader
-from raftmft.core.machine.state_machine import Entry
+from raftmft.core.machine.state_machine import CommittedEntry
 from raftmft.core.outcome import Outcome
 from raftmft.errors import CorruptFile, ProgramTooOld
 from raftmft.node.chunks import cpu_throttle
 from raftmft.raft import checkpointer, compaction, journal, patches, replica, snapshots, state_file, streaming
-from raftmft.raft.checkpoint import Checkpoint, StateFailed
+from raftmft.raft.checkpoint import StateCheckpoint, StateFailed
 from raftmft.raft.deflate import Deflater
 from raftmft.raft.snapshots import SnapshotFolder
 from raftmft.raft.snapshotter import Snapshotter
@@ -328,7 +328,10 @@ async def test_a_stream_resumes_after_damage_on_either_side(
 
 @pytest.mark.parametrize(
     ("step", "is_installed"),
-    [("raftmft.raft.state_file.StateFile.stop_listing", False), ("raftmft.raft.checkpoint.Checkpoint.replace", True)],
+    [
+        ("raftmft.raft.state_file.StateFile.stop_listing", False),
+        ("raftmft.raft.checkpoint.StateCheckpoint.replace", True),
+    ],
 )
 async def test_an_interrupted_installation_leaves_the_state_that_the_journal_continues(
     cluster: LiveCluster, monkeypatch: pytest.MonkeyPatch, step: str, is_installed: bool
@@ -353,7 +356,7 @@ async def test_the_log_is_kept_while_the_disk_has_no_space_for_a_checkpoint(
     await cluster.start()
     host = await cluster.leader()
     with monkeypatch.context() as full:
-        full.setattr(Checkpoint, "_write_record", write := Mock(side_effect=OSError(errno.ENOSPC, "full")))
+        full.setattr(StateCheckpoint, "_write_record", write := Mock(side_effect=OSError(errno.ENOSPC, "full")))
         await fill(host, 1, 100)
         await until(lambda: write.call_count > 2)
         assert host.base_index == 0
@@ -421,7 +424,7 @@ def slow_entries(monkeypatch: pytest.MonkeyPatch) -> None:
     clock = Mock(ahead_s=0.0)
     apply_batch = StoredMachine.apply_batch
 
-    def apply_slowly(machine: StoredMachine, entries: Sequence[Entry]) -> list[Outcome]:
+    def apply_slowly(machine: StoredMachine, entries: Sequence[CommittedEntry]) -> list[Outcome]:
         clock.ahead_s += checkpointer.REPLAY_S
         return apply_batch(machine, entries)
 

@@ -15,7 +15,7 @@ from raftmft.raft.messages import (
     AppendReply,
     Confirm,
     Confirmed,
-    Forward,
+    ForwardedCommands,
     ForwardReply,
     ReadIndexReply,
     decode,
@@ -115,7 +115,7 @@ async def test_a_lost_forward_ends_as_unknown_and_leaves_no_trace(cluster: LiveC
     follower = follower_of(cluster, leader)
     assert follower.driver
     await until(lambda: follower.driver is not None and follower.driver.status().leader == leader.name)
-    cluster.drop = lambda source, target, body: isinstance(decode(body), Forward)
+    cluster.drop = lambda source, target, body: isinstance(decode(body), ForwardedCommands)
     with pytest.raises(OutcomeUnknown):
         await follower.driver.propose(command(b"x", 1), timeout_s=0.3)
     cluster.drop = lambda source, target, body: isinstance(decode(body), ForwardReply)
@@ -235,7 +235,7 @@ async def test_a_barrier_outlives_the_leader_it_began_with(cluster: LiveCluster,
     assert follower.driver
     driver = follower.driver
     await until(lambda: driver.status().leader == leader.name)
-    cluster.drop = lambda source, target, body: isinstance(decode(body), Forward | ReadIndexReply)
+    cluster.drop = lambda source, target, body: isinstance(decode(body), ForwardedCommands | ReadIndexReply)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(partial(driver.barrier, timeout_s=8, timed=timed))
         reads = driver._replica.reads
@@ -300,7 +300,7 @@ async def _fail_one_disk(cluster: LiveCluster, disks: dict[str, SimDisk]) -> Non
         await driver.propose(command(b"x", 2), timeout_s=5)
     await host.ended()
     assert isinstance(host.error, JournalFailed) and "Input/output error" in str(host.error)
-    promises = [m for m in sent if not isinstance(m, Forward) and not _within(m, on_disk)]
+    promises = [m for m in sent if not isinstance(m, ForwardedCommands) and not _within(m, on_disk)]
     assert not promises, "nothing that promises what is not on disk may leave"
     with pytest.raises(NotApplied):
         await driver.propose(command(b"y", 3), timeout_s=5)

@@ -12,9 +12,9 @@ from raftmft.raft.engine import CANDIDATE, FOLLOWER, LEADER
 from raftmft.raft.messages import (
     AppendEntries,
     AppendReply,
-    Message,
     PreVote,
     PreVoteReply,
+    RaftMessage,
     RequestVote,
     TimeoutNow,
     Vote,
@@ -97,7 +97,7 @@ def test_answers_to_an_earlier_round_do_not_count(five: Bench) -> None:
 
 
 @pytest.mark.parametrize("between", [AppendEntries(0, 1, 1, 0, []), RequestVote(2, 1, 0)], ids=["leader", "candidate"])
-def test_a_leader_or_another_candidate_ends_the_round(five: Bench, between: Message) -> None:
+def test_a_leader_or_another_candidate_ends_the_round(five: Bench, between: RaftMessage) -> None:
     question = five.ask()
     five.tell("b", grant(question))
     five.tell("d", between)

@@ -27,10 +27,10 @@ from raftmft.raft.messages import (
     AppendReply,
     Confirm,
     Confirmed,
-    Forward,
+    ForwardedCommands,
     ForwardReply,
-    Message,
     PreVoteReply,
+    RaftMessage,
     ReadIndexReply,
     ReadIndexRequest,
     RequestVote,
@@ -92,7 +92,7 @@ def test_followers_are_notified_of_a_commit_immediately(bench: Bench) -> None:
     while not bench.tick():
         pass  # until a heartbeat left: the next one is five ticks away
     payload = encode_envelope(Envelope(NoOp()))
-    bench.tell("c", Forward(bench.engine.term(), 1, [(1, payload)]))
+    bench.tell("c", ForwardedCommands(bench.engine.term(), 1, [(1, payload)]))
     bench.tick()
     last = bench.replica.journal.last_index
     term = bench.engine.term()
@@ -290,12 +290,12 @@ def test_acknowledgements_count_in_their_own_term_and_within_the_log(bench: Benc
 def test_a_higher_term_in_any_message_deposes_a_leader(bench: Bench, kind: int) -> None:
     bench.lead()
     term = bench.engine.term() + 3
-    message: Message = (
+    message: RaftMessage = (
         AppendEntries(term, 1, 1, 0, []),
         AppendReply(term, False, 1, 1),
         RequestVote(term, 1, 0, True),
         Vote(term),
-        Forward(term, 1, [(1, b"x")]),
+        ForwardedCommands(term, 1, [(1, b"x")]),
         ForwardReply(term, [(1, 2)]),
         ReadIndexRequest(term, 1),
         ReadIndexReply(term, 1, 1),
@@ -398,13 +398,13 @@ def test_forwarded_commands_are_appended_once_and_answered_once(bench: Bench) ->
     term = bench.engine.term()
     payload = encode_envelope(Envelope(NoOp(b"x")))
     last = bench.replica.journal.last_index
-    forward = Forward(term, 9, [(1, payload), (2, payload)])
+    forward = ForwardedCommands(term, 9, [(1, payload), (2, payload)])
     bench.tell("c", forward)
     bench.tell("c", forward)
     answers = [m for _, m in bench.tick() if isinstance(m, ForwardReply)]
     assert answers == [ForwardReply(term, [(1, last + 1), (2, last + 2)])]
     assert bench.replica.journal.last_index == last + 2
-    late = Forward(term - 1, 9, [(3, payload)])
+    late = ForwardedCommands(term - 1, 9, [(3, payload)])
     assert bench.tell("c", late) == [], "of another term: it may have been placed there"
     bench.tick()
     assert bench.replica.journal.last_index == last + 2
@@ -412,7 +412,7 @@ def test_forwarded_commands_are_appended_once_and_answered_once(bench: Bench) ->
 
 def test_a_follower_refuses_forwarded_commands(bench: Bench) -> None:
     bench.tell("a", AppendEntries(1, 1, 1, 0, []))
-    assert bench.tell("c", Forward(1, 9, [(1, b"x")])) == [("c", ForwardReply(1, [(1, 0)]))]
+    assert bench.tell("c", ForwardedCommands(1, 9, [(1, b"x")])) == [("c", ForwardReply(1, [(1, 0)]))]
 
 
 def test_a_failed_forward_ends_as_not_applied_or_outcome_unknown(bench: Bench) -> None:
@@ -421,7 +421,7 @@ def test_a_failed_forward_ends_as_not_applied_or_outcome_unknown(bench: Bench) -
     taken = bench.propose()
     lost = bench.propose()
     ((_, forward),) = bench.tick()
-    assert isinstance(forward, Forward) and forward.term == 1
+    assert isinstance(forward, ForwardedCommands) and forward.term == 1
     requests = [request for request, _ in forward.commands]
     bench.tell("a", ForwardReply(1, [(requests[0], 0), (requests[1], 2)]))
     assert isinstance(refused.error, NotApplied)

@@ -14,14 +14,14 @@ from raftmft.core.outcome import Outcome
 from raftmft.raft import patches
 from raftmft.raft.lease_grants import CLOCK_MARGIN, ROUNDS_PER_LEASE, SUSPENSION_LEASES
 from raftmft.raft.messages import LeaseMessage, decode
-from raftmft.raft.timing import Timing
+from raftmft.raft.timing import RaftTiming
 from tests.sim.cluster import Cluster
 from tests.sim.machine import MODE
 from tests.sim.member import Member
 
 pytestmark = pytest.mark.slow
 
-LEASE_S = Timing().lease_s
+LEASE_S = RaftTiming().lease_s
 SLACK_S = 0.15
 """A tick, and the slowest syncs of the simulation on the leader and a follower."""
 OFF = 1

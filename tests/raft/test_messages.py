@@ -22,11 +22,11 @@ from raftmft.raft.messages import (
     AppendEntries,
     AppendReply,
     CommitIndexRequest,
-    Forward,
+    ForwardedCommands,
     ForwardReply,
-    Message,
     PreVote,
     PreVoteReply,
+    RaftMessage,
     RequestVote,
     TimeoutNow,
     Vote,
@@ -41,7 +41,7 @@ from tests.support.tiers import scaled
 
 pytestmark = pytest.mark.slow
 
-GOOD: list[Message] = [
+GOOD: list[RaftMessage] = [
     AppendEntries(3, 4, 1, 0, [(b"\x01", 2, 1), (b"\x00abc", 3, 1), (b"\x01", 4, 3)]),
     AppendEntries(3, 4, 9, 3, []),
     AppendReply(3, True, 1, 5),
@@ -53,7 +53,7 @@ GOOD: list[Message] = [
     TimeoutNow(4),
     Vote(4),
     CommitIndexRequest(4, 7, 1 << 47),
-    Forward(4, 77, [(1, b"x"), (5, b"y")]),
+    ForwardedCommands(4, 77, [(1, b"x"), (5, b"y")]),
     ForwardReply(4, [(1, 10), (5, 0)]),
 ]
 BAD: list[list[Any]] = [
@@ -106,7 +106,7 @@ BAD: list[list[Any]] = [
 
 
 @pytest.mark.parametrize("message", GOOD, ids=lambda m: type(m).__name__)
-def test_a_message_round_trips(message: Message) -> None:
+def test_a_message_round_trips(message: RaftMessage) -> None:
     assert decode(encode(message)) == message
 
 
@@ -127,7 +127,7 @@ def test_random_bytes_decode_or_raise_frame_error(body: bytes) -> None:
 
 @settings(max_examples=scaled(100, 300), deadline=None)
 @given(st.sampled_from(GOOD), st.integers(0, 1 << 30))
-def test_a_damaged_message_never_harms_a_replica(message: Message, seed: int) -> None:
+def test_a_damaged_message_never_harms_a_replica(message: RaftMessage, seed: int) -> None:
     rng = Random(seed)
     body = bytearray(encode(message))
     for _ in range(rng.randrange(1, 4)):

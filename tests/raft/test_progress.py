@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from raftmft.raft.progress import WINDOW_BYTES, WINDOW_MESSAGES, Progress
+from raftmft.raft.progress import WINDOW_BYTES, WINDOW_MESSAGES, FollowerProgress
 
 
 def test_an_acknowledgement_never_resends_what_is_in_flight() -> None:
-    progress = Progress(2)
+    progress = FollowerProgress(2)
     for last in (10, 20, 30):
         progress.sent(last, 100)
     progress.acknowledged(10)
@@ -16,7 +16,7 @@ def test_an_acknowledgement_never_resends_what_is_in_flight() -> None:
 
 
 def test_the_window_closes_and_opens() -> None:
-    progress = Progress(2)
+    progress = FollowerProgress(2)
     progress.sent(2, WINDOW_BYTES)
     assert not progress.may_send()
     progress.acknowledged(2)
@@ -27,7 +27,7 @@ def test_the_window_closes_and_opens() -> None:
 
 
 def test_a_refusal_starts_probing_and_stale_refusals_are_ignored() -> None:
-    progress = Progress(50)
+    progress = FollowerProgress(50)
     progress.sent(60, 1)
     assert progress.refused(49, 10) and progress.next == 10 and progress.may_send()
     progress.sent(20, 1)
@@ -39,14 +39,14 @@ def test_a_refusal_starts_probing_and_stale_refusals_are_ignored() -> None:
 
 
 def test_a_refusal_of_acknowledged_entries_is_ignored() -> None:
-    progress = Progress(2)
+    progress = FollowerProgress(2)
     progress.sent(30, 1)
     progress.acknowledged(30)
     assert not progress.refused(30, 5) and progress.next == 31
 
 
 def test_replication_resumes_from_the_acknowledged_index_at_the_heartbeat_after_a_lost_link() -> None:
-    progress = Progress(2)
+    progress = FollowerProgress(2)
     progress.sent(30, 1)
     progress.acknowledged(10)
     progress.lost()

@@ -14,7 +14,7 @@ from raftmft.raft.messages import (
     CommitIndexRequest,
     Confirm,
     Confirmed,
-    Message,
+    RaftMessage,
     ReadIndexReply,
     ReadIndexRequest,
     Vote,
@@ -50,11 +50,11 @@ def asked(bench: Bench) -> list[int]:
     return told
 
 
-def of(kind: type, sent: list[tuple[str, Message]]) -> list[tuple[str, Message]]:
+def of(kind: type, sent: list[tuple[str, RaftMessage]]) -> list[tuple[str, RaftMessage]]:
     return [pair for pair in sent if isinstance(pair[1], kind)]
 
 
-def confirm(sent: list[tuple[str, Message]], to: str = "acde") -> Confirm:
+def confirm(sent: list[tuple[str, RaftMessage]], to: str = "acde") -> Confirm:
     """The one that went to all others, or to those named."""
     confirms = of(Confirm, sent)
     assert [member for member, _ in confirms] == list(to) and len({id(m) for _, m in confirms}) <= 4
@@ -178,7 +178,7 @@ def test_a_confirmation_request_is_resent_to_voters_that_did_not_answer(leader: 
     question = confirm(leader.tick())
     leader.tell("a", Confirmed(term, question.round))
     ends = leader.now + leader.engine.timing.heartbeat_s + 0.1
-    again: list[tuple[str, Message]] = []
+    again: list[tuple[str, RaftMessage]] = []
     while leader.now < ends:
         again += of(Confirm, leader.tick())
     # Once when the round is late, and again after a heartbeat.

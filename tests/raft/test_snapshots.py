@@ -15,7 +15,7 @@ from raftmft.errors import CorruptFile
 from raftmft.raft import snapshots as snapshots_module
 from raftmft.raft.configuration import Configuration
 from raftmft.raft.deflate import NICE, Deflater
-from raftmft.raft.snapshots import Snapshot, SnapshotFolder, SnapshotWriter, digest, read_header
+from raftmft.raft.snapshots import SnapshotFolder, SnapshotHeader, SnapshotWriter, digest, read_header
 from raftmft.wire.frames import FrameError
 
 pytestmark = pytest.mark.slow
@@ -218,11 +218,11 @@ def test_a_block_that_decompresses_beyond_the_limit_is_refused(folder: SnapshotF
         b"",
         b"\xc0",
         b"\x96\x01\x01\xa0\x01\xa0\xa0",
-        Snapshot(1, 1, b"", 5, ()).header(),
-        Snapshot(0, 1, b"", 5, ((5, bytes(32)),)).header(),
-        Snapshot(1, 1, b"", 1 << 40, ((5, bytes(32)),)).header(),
-        Snapshot(1, 1, b"", 5, ((1 << 21, bytes(32)),)).header(),
-        Snapshot(1, 1, b"", 5, ((5, bytes(31)),)).header(),
+        SnapshotHeader(1, 1, b"", 5, ()).header(),
+        SnapshotHeader(0, 1, b"", 5, ((5, bytes(32)),)).header(),
+        SnapshotHeader(1, 1, b"", 1 << 40, ((5, bytes(32)),)).header(),
+        SnapshotHeader(1, 1, b"", 5, ((1 << 21, bytes(32)),)).header(),
+        SnapshotHeader(1, 1, b"", 5, ((5, bytes(31)),)).header(),
     ],
 )
 def test_a_malformed_header_is_refused(header: bytes) -> None:

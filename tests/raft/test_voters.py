@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from raftmft.raft.configuration import Configuration, next_step
 from raftmft.raft.replica import RaftStatus
-from raftmft.raft.voters import PROBATION_S, REPLACE_AFTER_S, Candidate, VoterPolicy
+from raftmft.raft.voters import PROBATION_S, REPLACE_AFTER_S, VoterCandidate, VoterPolicy
 
 
 class Group:
@@ -20,7 +20,9 @@ class Group:
     """
 
     def __init__(self, zones: str, voters: str = "abcde", limit: int = 5) -> None:
-        self.members = {name: Candidate(name, zone.strip(".")) for name, zone in zip("abcdefghi", zones, strict=False)}
+        self.members = {
+            name: VoterCandidate(name, zone.strip(".")) for name, zone in zip("abcdefghi", zones, strict=False)
+        }
         self.configuration = Configuration(tuple(voters), tuple(sorted(set(self.members) - set(voters))))
         self.policy = VoterPolicy()
         self.limit = limit
@@ -116,7 +118,7 @@ def test_a_drained_voter_is_replaced_unless_that_risks_the_quorum(zones: str, de
 
 def test_a_witness_and_the_larger_of_two_zones_are_preferred() -> None:
     group = Group("......")
-    group.members["f"] = Candidate("f", is_witness=True)
+    group.members["f"] = VoterCandidate("f", is_witness=True)
     assert group.run() == "+f -e"
     assert Group("xxxyyyy").run() == "+f -c"
 

@@ -6,20 +6,20 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 import trio
 
-from raftmft.coordination.swim import Disk
+from raftmft.coordination.swim import DiskStatus
 from raftmft.core.members.registry import MemberRow
-from raftmft.node.members.facts import Facts
+from raftmft.node.members.facts import StatusFacts
 from raftmft.node.members.faults import Faults, why_not
 
 
 def facts(modes=("active",) * 3, dead="", full="", **more):
     rows = [MemberRow(name, name, "h", 1, 1, 2, "", mode) for name, mode in zip("abcde", modes, strict=False)]
     return replace(
-        Facts(
+        StatusFacts(
             "c",
             rows,
             {m.id: "dead" if m.id in dead else "alive" for m in rows},
-            {m.id: {"has_quorum": True, "disk": Disk.FULL if m.id in full else Disk.FINE} for m in rows},
+            {m.id: {"has_quorum": True, "disk": DiskStatus.FULL if m.id in full else DiskStatus.FINE} for m in rows},
             {},
             "a",
             1,

@@ -19,7 +19,7 @@ from blake3 import blake3
 
 from raftmft.cluster import gossip, links
 from raftmft.cluster.replicator import NotEnoughHolders, Replicator
-from raftmft.coordination.swim import Load, Membership, Message, Outgoing
+from raftmft.coordination.swim import LoadReport, Membership, Outgoing, SwimMessage
 from raftmft.core import commands as c
 from raftmft.errors import NoQuorum, OutcomeUnknown
 from raftmft.node.chunks import reclaimer
@@ -32,7 +32,7 @@ from raftmft.node.runtime.state import ReplicatedState
 from raftmft.raft.driver import RaftDriver
 from raftmft.raft.journal import Journal
 from raftmft.raft.replica import Replica
-from raftmft.raft.timing import Timing
+from raftmft.raft.timing import RaftTiming
 from raftmft.store.disk import SegmentStore
 from raftmft.wakeups import beat
 from tests.sim.disk import SimDisk
@@ -98,7 +98,7 @@ class Node:
             IDS,
             Journal("journal", disk=SimDisk()),
             state,
-            timing=Timing(),
+            timing=RaftTiming(),
             rng=Random(cluster.rng.random()),
             wall_ms=lambda: START_MS + int(1000 * trio.current_time()),
         )
@@ -133,7 +133,7 @@ class Node:
     def _send_gossip(self, outgoing: Outgoing) -> None:
         for to, message in outgoing:
 
-            def arrive(node: Node, message: Message = message) -> None:
+            def arrive(node: Node, message: SwimMessage = message) -> None:
                 node._send_gossip(node.membership.receive(self.me, message, trio.current_time()))
 
             self.cluster.post("gossip", self.me, to, arrive)
@@ -272,7 +272,7 @@ async def test_the_sessions_of_a_dead_member_expire_after_three_seconds(role: st
         assert state.sessions.count(node.me) == 1
         cluster.cut_off(node)
         took_s = await seconds_until(lambda: not state.sessions.count(node.me))
-        assert 3 - 2 * Timing().heartbeat_s <= took_s <= limit_s
+        assert 3 - 2 * RaftTiming().heartbeat_s <= took_s <= limit_s
         assert state.members.epoch(node.me) > node.epoch.number
 
 
@@ -297,7 +297,7 @@ async def test_no_request_fails_when_one_link_fails_in_one_direction(
     async with running(seed) as cluster:
         nodes = [leader := cluster.one("leader"), *cluster.others(leader)]
         for node in nodes:
-            node.membership.set_load(Load(sessions=1))
+            node.membership.set_load(LoadReport(sessions=1))
         await trio.sleep(2)
         term = leader.driver.status().term
         cluster.broken_at[nodes[source].me, nodes[target].me] = trio.current_time()
@@ -320,7 +320,7 @@ async def test_leadership_leaves_a_broken_link_while_writes_never_pause(monkeypa
     async with running(0) as cluster, trio.open_nursery() as writers:
         leader = cluster.one("leader")
         lost = cluster.one("follower")
-        lost.membership.set_load(Load(sessions=1))
+        lost.membership.set_load(LoadReport(sessions=1))
         await trio.sleep(2)
         cluster.broken_at[leader.me, lost.me] = trio.current_time()
         writers.start_soon(lost.epoch.value, c.NoOp())
@@ -335,7 +335,7 @@ async def test_leadership_stays_if_no_voter_reaches_more_members() -> None:
     async with running(0) as cluster:
         leader = cluster.one("leader")
         lost = cluster.one("follower")
-        lost.membership.set_load(Load(sessions=1))
+        lost.membership.set_load(LoadReport(sessions=1))
         await trio.sleep(2)
         cluster.broken_at[leader.me, lost.me] = trio.current_time()
         await trio.sleep(1.2)  # When the leader asks, the third member has still heard from it recently.
@@ -366,7 +366,7 @@ def mirror(member: chunk_cluster.Member, store: SegmentStore) -> None:
 async def test_space_is_reclaimed_on_every_member_within_two_minutes(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, how: str
 ) -> None:
-    monkeypatch.setattr(reclaimer, "Pace", lambda is_busy: lambda size: None)  # it sleeps in real time
+    monkeypatch.setattr(reclaimer, "ReclaimThrottle", lambda is_busy: lambda size: None)  # it sleeps in real time
     cluster = chunk_cluster.Cluster(tmp_path, 1, chunk_cluster.MEMBERS)
     cluster.random.random = lambda: 0.5  # type: ignore[method-assign]  # nothing fails
 

@@ -9,7 +9,7 @@ import trio
 from raftmft.core.levels import RELEASE_0_5, RELEASE_0_6
 from raftmft.core.members.registry import MemberRow
 from raftmft.errors import RaftmftError
-from raftmft.node.members.facts import Facts
+from raftmft.node.members.facts import StatusFacts
 from raftmft.node.members.faults import RESERVATION_S, RESERVE, START, Faults
 
 NAMES = ("a1", "a2", "b1", "b2", "w1")
@@ -28,7 +28,7 @@ def facts(names=NAMES, older="", dead=""):
     ]
     states = {name: "dead" if name == dead else "alive" for name in names}
     loads = {name: {"has_quorum": True} for name in names}
-    return Facts("c", rows, states, loads, {}, "a1", 1, 1, True, 3, 10, names, level=RELEASE_0_6)
+    return StatusFacts("c", rows, states, loads, {}, "a1", 1, 1, True, 3, 10, names, level=RELEASE_0_6)
 
 
 class Sites:

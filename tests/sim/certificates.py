@@ -20,10 +20,10 @@ from raftmft.cluster import certificates as certs
 from raftmft.cluster import hello
 from raftmft.cluster.renewing import utc
 from raftmft.cluster.succession import succeed
-from raftmft.cluster.tls import TlsStream
+from raftmft.cluster.tls import PeerTlsStream
 from raftmft.core import commands as c
 from raftmft.core.levels import RELEASE_0_4, RELEASE_0_5
-from raftmft.core.machine.state_machine import Entry
+from raftmft.core.machine.state_machine import CommittedEntry
 from raftmft.errors import RaftmftError
 from raftmft.node.host.datadir import Seed
 from raftmft.node.keys.authority import Authority
@@ -78,7 +78,7 @@ class Member:
     def clock_ms(self) -> int:
         return self.world.now_ms + self.error_ms
 
-    def issued(self) -> certs.Issued:
+    def issued(self) -> certs.IssuedCertificate:
         return certs.load_member(self.files)
 
     async def barrier(self, *, timed: bool = False) -> None:
@@ -95,7 +95,7 @@ class World:
         self.folder = folder
         self.random = random.Random(seed)
         self.now_ms = START_MS
-        self.log = list[Entry]()
+        self.log = list[CommittedEntry]()
         self.level = RELEASE_0_4 if seed % 3 == 2 else RELEASE_0_5
         created = utc(START_MS + ERRORS_MS[(seed + 4) % len(ERRORS_MS)])
         authority = certs.make_authority("files", now=created)
@@ -120,7 +120,7 @@ class World:
         return statistics.median_low(member.clock_ms() for member in self.running)
 
     def commit(self, command: c.Command) -> dict[str, Any]:
-        self.log.append(Entry(len(self.log) + 1, self.stamp_ms(), c.Envelope(command)))
+        self.log.append(CommittedEntry(len(self.log) + 1, self.stamp_ms(), c.Envelope(command)))
         outcomes = [member.state.apply_batch(self.log[member.state.applied :])[-1] for member in self.running]
         return value_of(outcomes[0])
 
@@ -199,16 +199,18 @@ class World:
             member = self.random.choice([member for member in self.members if member.name != name])
             authority = member.authority.for_members()
             new = certs.issue_member(authority, name)
-            for shown in (old, certs.Issued(succeed(old, new.certificate, CLUSTER, name), new.key)):
+            for shown in (old, certs.IssuedCertificate(succeed(old, new.certificate, CLUSTER, name), new.key)):
                 host = hello.LocalIdentity.load(name, CLUSTER, self._write("host", authority, shown), hello.nobody_else)
                 assert not await _links(host, member.roster.directory, member), f"an old key of {name} opened a link"
 
-    def _is_valid(self, issued: certs.Issued, for_days: int = 0) -> bool:
+    def _is_valid(self, issued: certs.IssuedCertificate, for_days: int = 0) -> bool:
         now = utc(self.now_ms)
         until = utc(self.now_ms + for_days * DAY_MS)
         return certs.begins_at(issued.certificate) <= now and until < certs.expires_at(issued.certificate)
 
-    def _write(self, name: str, authority: certs.Issued, issued: certs.Issued) -> certs.CertificateFiles:
+    def _write(
+        self, name: str, authority: certs.IssuedCertificate, issued: certs.IssuedCertificate
+    ) -> certs.CertificateFiles:
         files = certs.CertificateFiles(*(self.folder / f"{name}.{kind}" for kind in ("ca", "crt", "key")))
         certs.write_member_files(files, authority.certificate, issued)
         return files
@@ -220,7 +222,7 @@ async def _links(me: hello.LocalIdentity, directory: hello.Directory, member: Me
     async def answer() -> None:
         await trio.lowlevel.wait_readable(port)
         with (
-            closing(TlsStream(port.accept()[0], member.me.server, server_side=True)) as stream,
+            closing(PeerTlsStream(port.accept()[0], member.me.server, server_side=True)) as stream,
             suppress(RaftmftError, trio.BrokenResourceError),
         ):
             await hello.answer(member.me, stream, member.roster.directory)

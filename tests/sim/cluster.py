@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from raftmft.core.commands import CommandId, Envelope, NoOp
-from raftmft.core.machine.state_machine import Entry
+from raftmft.core.machine.state_machine import CommittedEntry
 from raftmft.core.outcome import Outcome
 from raftmft.errors import NotApplied
 from raftmft.raft.base import LEADER
@@ -18,14 +18,14 @@ from raftmft.raft.configuration import Configuration, decode
 from raftmft.raft.messages import Confirmed
 from raftmft.raft.messages import decode as decode_message
 from raftmft.raft.proposals import Proposal
-from raftmft.raft.timing import Timing
+from raftmft.raft.timing import RaftTiming
 from raftmft.wire.commands import encode_envelope
 from tests.sim.machine import MemoryState, SqliteState
 from tests.sim.member import Member
 from tests.sim.voters import Voting
 from tests.sim.world import World
 
-TICK_S = Timing().tick_s
+TICK_S = RaftTiming().tick_s
 
 
 class Cluster(World):
@@ -40,7 +40,7 @@ class Cluster(World):
         repeat: float = 0.02,
         skip_barrier: bool = False,
         joiners: int = 0,
-        timing: Timing | None = None,
+        timing: RaftTiming | None = None,
         machine: type[MemoryState] | type[SqliteState] = MemoryState,
         is_leased: bool = False,
     ) -> None:
@@ -61,7 +61,7 @@ class Cluster(World):
         self.confirms_late = False
         """Rounds for reads take so long that writes are committed meanwhile."""
         self.lateness: Callable[[bytes], float] | None = None
-        self.timing = timing or Timing()
+        self.timing = timing or RaftTiming()
         self.make_state = machine
         self.founders = [f"n{i}" for i in range(size)]
         self.names = [f"n{i}" for i in range(size + joiners)]
@@ -71,7 +71,7 @@ class Cluster(World):
         """Limits the number of voters. Without it, every listed member votes."""
         self.cut: set[frozenset[str]] = set()
         self.cut_ways: set[tuple[str, str]] = set()
-        self.entries: dict[int, tuple[Entry, Outcome]] = {}
+        self.entries: dict[int, tuple[CommittedEntry, Outcome]] = {}
         self.effects: dict[CommandId, int] = {}
         self.leaders: dict[int, str] = {}
         self.acknowledged: dict[CommandId, Outcome] = {}
@@ -138,7 +138,7 @@ class Cluster(World):
             member.replica.connected(other)
 
     # --- what must hold ---------------------------------------------------------------------------------------------
-    def applied(self, member: Member, entry: Entry, outcome: Outcome) -> None:
+    def applied(self, member: Member, entry: CommittedEntry, outcome: Outcome) -> None:
         """Called for each entry that any member applies."""
         known = self.entries.setdefault(entry.index, (entry, outcome))
         assert known[0] == entry, f"{member.name} applied another entry {entry.index}: {entry}, not {known[0]}"

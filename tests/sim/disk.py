@@ -7,7 +7,7 @@ from random import Random
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from raftmft.raft.journal import Batch
+    from raftmft.raft.journal import JournalBatch
 
 SECTOR = 64
 """Smaller than a real one, so that small batches tear too."""
@@ -96,7 +96,7 @@ class SimDisk:
             self.files[path].lose_power(rng)
 
 
-def tear(disk: SimDisk, batch: Batch, part: float) -> None:
+def tear(disk: SimDisk, batch: JournalBatch, part: float) -> None:
     """The process ends while it puts `batch`: `part` of its bytes were written. A new segment is there whole or not."""
     if not batch.fresh:
         with suppress(OSError):  # a full disk: nobody is left to hear of it

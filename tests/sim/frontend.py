@@ -1,6 +1,6 @@
 """What a node does for its clients, without trio: boot epoch, ids, retries under one id, deadlines, read barriers.
 
-It judges by the program's own rules (Numbers, Attempts, Barriers); only the waiting is the simulation's.
+It judges by the program's own rules (Numbers, ProposalAttempts, Barriers); only the waiting is the simulation's.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from raftmft.errors import NotApplied, RaftmftError
 from raftmft.raft import patches
 from raftmft.raft.barriers import PAUSE_S, ROUND_S, Barriers
 from raftmft.raft.proposals import Proposal
-from raftmft.raft.proposer import ATTEMPT_S, Attempts, EpochOver, Numbers
+from raftmft.raft.proposer import ATTEMPT_S, EpochOver, Numbers, ProposalAttempts
 from raftmft.wire.commands import encode_envelope
 
 if TYPE_CHECKING:
@@ -68,7 +68,7 @@ class Frontend:
         self._open[token] = lambda: done(None, envelope.id)
         numbers = self._numbers
         deadline = self.cluster.now + OPERATION_LIMIT_S
-        attempts = Attempts()
+        attempts = ProposalAttempts()
 
         def attempt() -> None:
             left_s = deadline - self.cluster.now

@@ -10,10 +10,10 @@ from hashlib import sha256
 from itertools import combinations
 
 from raftmft.core.commands import MemberBoot
-from raftmft.core.machine.state_machine import Entry
+from raftmft.core.machine.state_machine import CommittedEntry
 from raftmft.core.members.timeline import extended
 from raftmft.core.outcome import Outcome
-from raftmft.raft.history import Action, History, Record, Standing, decide
+from raftmft.raft.history import GreetingAction, HistoryRecord, HistoryStanding, ReplicaHistory, decide
 from raftmft.wire.history import Finding, Verdict
 from tests.sim.cluster import Cluster
 from tests.sim.disk import SimDisk
@@ -22,13 +22,13 @@ from tests.sim.member import Member
 from tests.sim.snapshots import SimSnapshot
 
 GREET_EVERY_S = 0.1
-Image = tuple[SimDisk, list[SimSnapshot], Record]
+Image = tuple[SimDisk, list[SimSnapshot], HistoryRecord]
 
 
 class TimelineState(MemoryState):
     timeline = b""
 
-    def _apply(self, entry: Entry) -> Outcome:
+    def _apply(self, entry: CommittedEntry) -> Outcome:
         if isinstance(command := entry.envelope.command, MemberBoot):
             self.timeline = extended(self.timeline, entry.index, sha256(repr(command).encode()).digest())
         return super()._apply(entry)
@@ -41,9 +41,9 @@ class Host(Member):
 
     def __init__(self, cluster: CheckedCluster, name: str) -> None:
         super().__init__(cluster, name)
-        self.record = Record()
+        self.record = HistoryRecord()
         self.continues_run = False
-        self.actions: set[Action] = set()
+        self.actions: set[GreetingAction] = set()
 
     def start(self) -> None:
         super().start()
@@ -54,7 +54,7 @@ class Host(Member):
         if not self.continues_run:
             self.record.begin_run(self.cluster.rng.randbytes(8), self.replica.journal)
         self.continues_run = False
-        self.history = History(self.replica, self.record, lambda: self.state.timeline)
+        self.history = ReplicaHistory(self.replica, self.record, lambda: self.state.timeline)
 
     def _end(self, how: str) -> None:
         self.cluster.unlink(self)
@@ -142,15 +142,15 @@ class CheckedCluster(Cluster):
         for host, peer in sides:
             action = decide(verdicts[host].finding, verdicts[peer], has_quorum=host.replica.engine.has_quorum())
             host.actions.add(action)
-            if action is Action.LINK:
+            if action is GreetingAction.LINK:
                 assert verdicts[peer].finding is Finding.CONSISTENT
                 self.links[frozenset((one.name, other.name))] = object()
                 host.history.accept(peer.name, peer.record.runs[-1])
                 host.replica.connected(peer.name)
-            elif action is Action.ISOLATE:
-                host.record.standing = Standing.REVERTED
+            elif action is GreetingAction.ISOLATE:
+                host.record.standing = HistoryStanding.REVERTED
                 self.unlink(host)
-            elif action is Action.REJOIN:
+            elif action is GreetingAction.REJOIN:
                 self._rejoin(host)
 
     def _rejoin(self, host: Host) -> None:

@@ -11,7 +11,7 @@ from typing import Protocol
 
 from raftmft.core import commands as c
 from raftmft.core.commands import CommandId, NoOp
-from raftmft.core.machine.state_machine import Entry, Machine
+from raftmft.core.machine.state_machine import CommittedEntry, Machine
 from raftmft.core.outcome import Code, Outcome, Rejection
 from raftmft.wire.commands import decode_outcome, encode_outcome
 from tests.support.database_images import image_of, load_image
@@ -24,7 +24,7 @@ MODE = KEYS
 class MemoryMachine:
     """Remembers NoOp payloads, applies one command id once, survives or loses a crash. "2=17" writes register 2."""
 
-    def __init__(self, on_entry: Callable[[Entry], None] | None = None) -> None:
+    def __init__(self, on_entry: Callable[[CommittedEntry], None] | None = None) -> None:
         self.applied = 0
         self.payloads: list[bytes] = []
         self.outcomes: dict[CommandId, Outcome] = {}
@@ -33,12 +33,12 @@ class MemoryMachine:
         self.fail: Exception | None = None
         self._on_entry = on_entry
 
-    def apply_batch(self, entries: Sequence[Entry]) -> list[Outcome]:
+    def apply_batch(self, entries: Sequence[CommittedEntry]) -> list[Outcome]:
         if self.fail:
             raise self.fail
         return [self._apply(entry) for entry in entries]
 
-    def _apply(self, entry: Entry) -> Outcome:
+    def _apply(self, entry: CommittedEntry) -> Outcome:
         assert entry.index > self.applied, "applied twice"
         self.applied = entry.index
         if self._on_entry:
@@ -85,7 +85,7 @@ class State(Protocol):
     @property
     def applied(self) -> int: ...
 
-    def apply_batch(self, entries: Sequence[Entry]) -> list[Outcome]: ...
+    def apply_batch(self, entries: Sequence[CommittedEntry]) -> list[Outcome]: ...
 
     def save(self) -> bytes: ...
 

@@ -7,12 +7,12 @@ from collections.abc import Callable, Sequence
 from random import Random
 from typing import TYPE_CHECKING
 
-from raftmft.core.machine.state_machine import Entry
+from raftmft.core.machine.state_machine import CommittedEntry
 from raftmft.core.outcome import Outcome
 from raftmft.raft.base import LEADER
 from raftmft.raft.journal import Journal, JournalFailed
 from raftmft.raft.read_window import ReadWindow
-from raftmft.raft.replica import Replica, Work
+from raftmft.raft.replica import Replica, ReplicaWork
 from raftmft.raft.transport import Outgoing
 from tests.sim.disk import SimDisk, tear
 from tests.sim.frontend import Frontend
@@ -69,7 +69,7 @@ class Watched:
         """As the machine's."""
         return self._state.applied
 
-    def apply_batch(self, entries: Sequence[Entry]) -> list[Outcome]:
+    def apply_batch(self, entries: Sequence[CommittedEntry]) -> list[Outcome]:
         """As the machine's."""
         outcomes = self._state.apply_batch(entries)
         for entry, outcome in zip(entries, outcomes, strict=True):
@@ -93,7 +93,7 @@ class Member:
         self.frontend: Frontend | None = None
         self.life = 0
         self.was_started = self.is_lost = False
-        self.syncing: Work | None = None
+        self.syncing: ReplicaWork | None = None
         self.paused_until = 0.0
         self.stall_s = 0.0
         self.wall_offset_ms = 0
@@ -311,7 +311,7 @@ class Member:
         ready = {m for m, progress in replica.engine.progress.items() if progress.match >= last - CAUGHT_UP_ENTRIES}
         replica.want_members(listed, ready)
 
-    def _synced(self, life: int, work: Work) -> None:
+    def _synced(self, life: int, work: ReplicaWork) -> None:
         replica = self.replica
         if life != self.life or replica is None:
             return

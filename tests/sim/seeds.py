@@ -12,7 +12,7 @@ from random import Random
 from raftmft.core.commands import NoOp, UserSet
 from raftmft.core.machine import outcome_cache
 from raftmft.raft import compaction, journal, patches, stamped, voters
-from raftmft.raft.timing import Timing
+from raftmft.raft.timing import RaftTiming
 from tests.sim.clients import Clients
 from tests.sim.cluster import Cluster
 from tests.sim.machine import MemoryState, SqliteState
@@ -69,7 +69,7 @@ def run_seed(seed: int, seconds: float = SECONDS, *, verbose: bool = False) -> R
     taste = Random(f"raftmft {seed}")
     real = taste.random() < 0.25
     narrow = taste.random() < 0.3  # elections collide more often
-    timing = Timing(tick_s=taste.choice((0.02, 0.05)), election_max_s=0.6 if narrow else 1.0)
+    timing = RaftTiming(tick_s=taste.choice((0.02, 0.05)), election_max_s=0.6 if narrow else 1.0)
     cluster = Cluster(
         seed,
         taste.choice((3, 3, 5)),

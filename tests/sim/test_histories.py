@@ -8,12 +8,12 @@ from collections.abc import Iterator
 import pytest
 
 from raftmft.raft import patches
-from raftmft.raft.history import Action, Record
+from raftmft.raft.history import GreetingAction, HistoryRecord
 from tests.sim.histories import CheckedCluster, Host
 from tests.sim.seeds import small_bounds
 
 pytestmark = pytest.mark.slow
-HARMLESS = {Action.LINK, Action.RETRY}
+HARMLESS = {GreetingAction.LINK, GreetingAction.RETRY}
 
 
 @pytest.fixture(params=range(int(os.environ.get("RAFTMFT_HISTORY_SEEDS", "2"))))
@@ -44,7 +44,7 @@ def test_crashes_partitions_and_lost_records_cause_no_false_alarm(sim: CheckedCl
         host, fault = sim.rng.choice(list(sim.members.values())), sim.rng.random()
         if host.replica is None:
             if fault < 0.2:
-                host.record = Record()
+                host.record = HistoryRecord()
             host.start()
         elif fault < 0.25:
             host.crash(power=fault < 0.15)
@@ -120,7 +120,7 @@ def test_a_reverted_majority_keeps_its_logs_and_elects_nobody(sim: CheckedCluste
         host.revert(image)
     restart(reverted)
     sim.run(3)
-    assert all(Action.ISOLATE in host.actions and not host.is_lost for host in reverted)
+    assert all(GreetingAction.ISOLATE in host.actions and not host.is_lost for host in reverted)
     for host in intact:
         host.stop()
     restart(reverted)
@@ -154,5 +154,5 @@ def test_the_sides_of_a_fork_never_connect(
     sim.run(1)
     journals = intact[0].replica.journal, reverted[0].replica.journal
     assert (max(one.base_index for one in journals) > min(one.last_index for one in journals)) == (400 in commands)
-    assert all(host.actions - HARMLESS == {Action.REPORT_FORK} for host in intact + reverted)
+    assert all(host.actions - HARMLESS == {GreetingAction.REPORT_FORK} for host in intact + reverted)
     assert [host.state.digest() for host in intact] == digests

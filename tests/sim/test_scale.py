@@ -6,7 +6,7 @@ import pytest
 
 from raftmft.raft.messages import decode
 from raftmft.raft.readindex import ReadMessage
-from raftmft.raft.timing import Timing
+from raftmft.raft.timing import RaftTiming
 from tests.sim import scale
 from tests.sim.clients import Clients
 from tests.support.tiers import scaled
@@ -41,7 +41,7 @@ def test_followers_that_stop_silently_delay_one_commit_by_about_a_tick(size: int
 
 def test_a_commit_costs_the_messages_of_a_majority() -> None:
     cost = scale.upload_cost(9, sessions=1, barriers=0, seconds=0.5)
-    heartbeat_messages = 2 * 8 * (0.5 / Timing().heartbeat_s + 1)
+    heartbeat_messages = 2 * 8 * (0.5 / RaftTiming().heartbeat_s + 1)
     assert cost.uploads > 50
     # The command, its position and its commit, and the entry and its acknowledgment for four followers.
     assert cost.total <= 3 + 2 * 4 + heartbeat_messages / cost.uploads

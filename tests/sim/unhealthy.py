@@ -10,11 +10,11 @@ from random import Random
 
 from raftmft.cluster.gossip import TICK_S
 from raftmft.coordination.health import Assessment, HealthJudge
-from raftmft.coordination.swim import Load, Membership, Message, Outgoing, Work
+from raftmft.coordination.swim import LoadReport, Membership, Outgoing, SwimMessage, WorkReport
 from raftmft.coordination.work_meters import SAMPLE_S, GapMeter, PauseMeter, SyncMeter
 from raftmft.node.members.raft_health import apply_health
 from raftmft.raft import patches, replica
-from raftmft.raft.voters import Candidate
+from raftmft.raft.voters import VoterCandidate
 from tests.sim.cluster import Cluster
 from tests.sim.member import Member
 from tests.sim.voters import Voting
@@ -43,7 +43,7 @@ class Host(Member):
         self._tick_gossip()
         self.later(cluster.rng.uniform(0, SAMPLE_S), partial(self._sample, math.inf))
 
-    def _synced(self, life: int, work: replica.Work) -> None:
+    def _synced(self, life: int, work: replica.ReplicaWork) -> None:
         if life != self.life or self.replica is None:
             return
         if self.replica.persisting_s < self.sync_s:
@@ -63,7 +63,7 @@ class Host(Member):
         times = self._meter.sample(self._last_sync, max(self.replica.persisting_s, now - self._probe_began_s))
         if self._meter.is_probe_due(now):
             self._probe_began_s = min(self._probe_began_s, now)
-        work = Work(
+        work = WorkReport(
             times,
             has_leader=engine.has_quorum(),
             pause_ms=self._pauses.sample(now - due_s),
@@ -71,7 +71,7 @@ class Host(Member):
                 engine.term(), engine.heard_leader_at, max(now - due_s, self.assessment.pause_s), now
             ),
         )
-        self._gossip.set_load(Load(applied_index=self.state.applied, work=work))
+        self._gossip.set_load(LoadReport(applied_index=self.state.applied, work=work))
         self.assessment = self._judge.assess(
             self._gossip.view(), engine.configuration.voters, engine.contacts(), now, engine.leader()
         )
@@ -90,16 +90,16 @@ class Host(Member):
             if (host := self.cluster.hosts[name]).replica is not None:
                 host.later(0.001, partial(host._receive_gossip, self.name, message))
 
-    def _receive_gossip(self, sender: str, message: Message) -> None:
+    def _receive_gossip(self, sender: str, message: SwimMessage) -> None:
         self._send_gossip(self._gossip.receive(sender, message, self.cluster.now))
 
 
 class _JudgedVoting(Voting):
     _cluster: JudgedCluster
 
-    def candidates(self, listed: set[str]) -> list[Candidate]:
+    def candidates(self, listed: set[str]) -> list[VoterCandidate]:
         avoided = self._cluster.leading_host().assessment.avoided
-        return [Candidate(name, is_avoided=name in avoided) for name in sorted(listed)]
+        return [VoterCandidate(name, is_avoided=name in avoided) for name in sorted(listed)]
 
 
 class JudgedCluster(Cluster):

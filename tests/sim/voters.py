@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from raftmft.raft import voters
 from raftmft.raft.configuration import Configuration
 from raftmft.raft.replica import Replica
-from raftmft.raft.voters import Candidate, VoterPolicy
+from raftmft.raft.voters import VoterCandidate, VoterPolicy
 
 if TYPE_CHECKING:
     from tests.sim.cluster import Cluster
@@ -22,11 +22,11 @@ class Voting:
     def __init__(self, cluster: Cluster) -> None:
         self._cluster = cluster
         self.limit = 3
-        self._changed: dict[str, Candidate] = {}
+        self._changed: dict[str, VoterCandidate] = {}
 
-    def candidates(self, listed: set[str]) -> list[Candidate]:
+    def candidates(self, listed: set[str]) -> list[VoterCandidate]:
         """Returns the listed members with their zones and modes."""
-        return [self._changed.get(name, Candidate(name)) for name in sorted(listed)]
+        return [self._changed.get(name, VoterCandidate(name)) for name in sorted(listed)]
 
     def is_reached(self, configuration: Configuration, listed: set[str]) -> bool:
         """Whether exactly the listed hosts are members, and as many vote as the limit allows."""
@@ -39,7 +39,7 @@ class Voting:
         rng = self._cluster.rng
         self.limit = rng.choice((3, 3, 3, 5, 0))
         for name in rng.sample(self._cluster.names, 2):
-            self._changed[name] = Candidate(name, rng.choice("abc"), is_retiring=rng.random() < 0.4)
+            self._changed[name] = VoterCandidate(name, rng.choice("abc"), is_retiring=rng.random() < 0.4)
         self._cluster.note(f"at most {self.limit} voters of {list(self._changed.values())}")
         return True
 

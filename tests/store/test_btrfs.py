@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from raftmft.raft.checkpoint import Checkpoint, StateFailed, opened
+from raftmft.raft.checkpoint import StateCheckpoint, StateFailed, opened
 from raftmft.store import file_system
 from raftmft.store.disk import SegmentStore
 from raftmft.store.errors import StoreFull
@@ -110,7 +110,7 @@ def test_a_full_disk_keeps_its_reserve_and_is_compacted(disk: Path) -> None:
 def test_a_checkpoint_of_the_state_survives_a_full_disk(disk: Path, spare_bytes: int) -> None:
     """Btrfs needs space to overwrite the copy. If only the record fits, the node stops, and recovers at its start."""
     (state := disk / "state").write_bytes(os.urandom(MIB))
-    (checkpoint := Checkpoint(disk / "checkpoint")).folder.mkdir()
+    (checkpoint := StateCheckpoint(disk / "checkpoint")).folder.mkdir()
     shutil.copy(state, checkpoint.path)
     checkpoint.hash_file(state)
     checkpoint.seal(1)
@@ -130,7 +130,7 @@ def test_a_checkpoint_of_the_state_survives_a_full_disk(disk: Path, spare_bytes:
 
     filler.unlink()
     assert free_bytes(disk) > MIB
-    checkpoint = Checkpoint(checkpoint.folder)
+    checkpoint = StateCheckpoint(checkpoint.folder)
     assert checkpoint.load() and checkpoint.reconcile(state, checkpoint.blocks)
     assert checkpoint.index == (2 if spare_bytes else 1)
     assert checkpoint.path.read_bytes() == state.read_bytes()

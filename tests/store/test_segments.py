@@ -311,7 +311,7 @@ def test_a_record_is_bound_to_its_segment_and_its_place():
     codec = format.RecordCodec(b"s" * 16)
     other = format.RecordCodec(b"t" * 16)
     head = codec.pack(bytes(32), 100, 800, 0)
-    assert codec.parse(head, 800) == format.Record(bytes(32), 848, 100, 0)
+    assert codec.parse(head, 800) == format.RecordHeader(bytes(32), 848, 100, 0)
     assert other.parse(head, 800) is None and codec.parse(head, 808) is None and codec.parse(head[:-1], 800) is None
     for bit in range(len(head) * 8):
         bad = bytearray(head)

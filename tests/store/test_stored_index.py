@@ -188,8 +188,10 @@ def test_a_chunk_that_the_index_has_silently_lost_is_not_reclaimed(tmp_path, mon
         ((victim, data), place), *others = filled(store, [9000] * 40)
         for (chunk_id, _), location in others[1:]:
             store.drop(chunk_id, location)
-        find = runs.Run.find
-        monkeypatch.setattr(runs.Run, "find", lambda run, key, prefix: b"" if key == victim else find(run, key, prefix))
+        find = runs.IndexRun.find
+        monkeypatch.setattr(
+            runs.IndexRun, "find", lambda run, key, prefix: b"" if key == victim else find(run, key, prefix)
+        )
         assert store.find(victim) is None
         reclaimed(store)
         assert store.read(place, victim) == data

@@ -11,7 +11,7 @@ import pytest
 from raftmft.store import walk
 from raftmft.store.disk import SegmentStore
 from raftmft.store.format import Location
-from raftmft.store.walk import Copy, SegmentWalk, Step
+from raftmft.store.walk import Copy, SegmentWalk, WalkStep
 from raftmft.store.writer import SegmentWriter
 from tests.support.store.chunks import chunk
 
@@ -34,11 +34,11 @@ def store(folder: Path, *, finished: bool = True) -> tuple[SegmentStore, list[Co
     return opened, where
 
 
-def walked(opened: SegmentStore, start: int = 0) -> list[Step]:
+def walked(opened: SegmentStore, start: int = 0) -> list[WalkStep]:
     """The steps through its only segment."""
     (segment,) = opened.index.segments.names
     walker = SegmentWalk(opened.index, opened.directory, segment, start)
-    steps = list[Step]()
+    steps = list[WalkStep]()
     try:
         while not steps or steps[-1].end is not None:
             steps.append(walker.step())

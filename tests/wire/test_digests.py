@@ -9,15 +9,15 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from raftmft.core.machine.divergence import KEPT_POINTS, Claim
+from raftmft.core.machine.divergence import KEPT_POINTS, DigestClaim
 from raftmft.wire.digests import MAX_BODY_BYTES, decode_claims, encode_claims
 from raftmft.wire.frames import FrameError
 
-FULL = [Claim(10_000 * at, bytes([at]) * 32, b"r" * 32 if at % 2 else b"") for at in range(1, KEPT_POINTS + 1)]
+FULL = [DigestClaim(10_000 * at, bytes([at]) * 32, b"r" * 32 if at % 2 else b"") for at in range(1, KEPT_POINTS + 1)]
 
 
 @pytest.mark.parametrize("claims", [[], FULL[:1], FULL], ids=len)
-def test_digest_claims_round_trip(claims: list[Claim]) -> None:
+def test_digest_claims_round_trip(claims: list[DigestClaim]) -> None:
     assert decode_claims(encode_claims(claims)) == claims
 
 
@@ -46,7 +46,7 @@ def test_malformed_claims_are_refused(value: Any) -> None:
 
 
 def test_an_oversized_body_is_refused_before_it_is_parsed() -> None:
-    assert len(encode_claims([Claim(1 << 52, b"x" * 32, b"y" * 32)] * KEPT_POINTS)) <= MAX_BODY_BYTES
+    assert len(encode_claims([DigestClaim(1 << 52, b"x" * 32, b"y" * 32)] * KEPT_POINTS)) <= MAX_BODY_BYTES
     with pytest.raises(FrameError, match="over the limit"):
         decode_claims(bytes(MAX_BODY_BYTES + 1))
 

@@ -13,16 +13,16 @@ from hypothesis import strategies as st
 
 from raftmft.coordination.swim import (
     MAX_INCARNATION,
-    Activity,
-    Disk,
-    Kind,
-    Load,
-    Message,
+    ActivityReport,
+    DiskStatus,
+    Liveness,
+    LoadReport,
     Reach,
     Rumour,
-    State,
+    SwimMessage,
+    SwimMessageKind,
     SyncTimes,
-    Work,
+    WorkReport,
     member_tag,
 )
 from raftmft.wire import gossip
@@ -32,7 +32,7 @@ pytestmark = pytest.mark.slow
 
 KEY = b"the cluster's secret"
 MEMBERS = {"a", "b", "c"}
-LOAD = Load(
+LOAD = LoadReport(
     3,
     1 << 40,
     0.25,
@@ -46,9 +46,11 @@ LOAD = Load(
     copied_bytes_per_s=9,
     ftps_audience=7,
     is_wrapped=True,
-    work=Work(SyncTimes(1, 2, 3), SyncTimes(4, 5, 6), True, 7, 8),
+    work=WorkReport(SyncTimes(1, 2, 3), SyncTimes(4, 5, 6), True, 7, 8),
 )
-PING = Message(Kind.PING, 7, "b", (Rumour("a", State.ALIVE, 5, 2, LOAD), Rumour("c", State.DEAD, 9)))
+PING = SwimMessage(
+    SwimMessageKind.PING, 7, "b", (Rumour("a", Liveness.ALIVE, 5, 2, LOAD), Rumour("c", Liveness.DEAD, 9))
+)
 
 
 class Net:
@@ -183,7 +185,7 @@ def test_replayed_datagrams_are_never_accepted_and_do_not_break_communication(se
         net.now += 0.3
         number += 1
         sender, to = net.chance.sample(["a", "b"], 2)
-        message = Message(Kind.PING, number, to)
+        message = SwimMessage(SwimMessageKind.PING, number, to)
         fresh = net.at[sender].encode(to, message)
         for target, old in net.chance.sample(net.captured, min(4, len(net.captured))):
             assert net.deliver(target, old) == [], f"step {step}"
@@ -378,7 +380,7 @@ def test_the_replay_window_handles_huge_jumps_of_the_sequence_number():
 # --- what goes in comes out ------------------------------------------------------------------------
 texts = st.text(max_size=20)
 loads = st.builds(
-    Load,
+    LoadReport,
     st.integers(0, 1 << 30),
     st.integers(0, 1 << 50),
     st.floats(0, 1),
@@ -388,19 +390,19 @@ loads = st.builds(
     st.integers(0, 1 << 40),
     st.text(max_size=10),
     st.booleans(),
-    st.sampled_from(Disk),
+    st.sampled_from(DiskStatus),
     *[st.integers(0, (1 << 32) - 1)] * 5,
 )
 messages = st.builds(
-    Message,
-    st.sampled_from(Kind),
+    SwimMessage,
+    st.sampled_from(SwimMessageKind),
     st.integers(0, (1 << 63) - 1),
     texts,
     st.lists(
         st.builds(
             Rumour,
             st.text("abc", min_size=1, max_size=20),
-            st.sampled_from(State),
+            st.sampled_from(Liveness),
             st.integers(0, MAX_INCARNATION),
             st.integers(0, 1 << 62),
             st.none() | loads,
@@ -419,12 +421,14 @@ def test_every_message_round_trips(message):
 def test_the_largest_message_fits():
     name = "\N{LATIN SMALL LETTER A WITH DIAERESIS}" * 20 + "x" * 24
     most = (1 << 63) - 1
-    full = Load(most, most, 1 / 3, most, "w" * 16, most, most, "v" * 32, True, Disk.STUCK, most, most, most, most, most)
-    message = Message(
-        Kind.PING,
+    full = LoadReport(
+        most, most, 1 / 3, most, "w" * 16, most, most, "v" * 32, True, DiskStatus.STUCK, most, most, most, most, most
+    )
+    message = SwimMessage(
+        SwimMessageKind.PING,
         (1 << 63) - 1,
         "x" * 64,
-        tuple(Rumour("x" * 63 + str(n), State.DEAD, MAX_INCARNATION, (1 << 62), full) for n in range(5)),
+        tuple(Rumour("x" * 63 + str(n), Liveness.DEAD, MAX_INCARNATION, (1 << 62), full) for n in range(5)),
     )
     codec = GossipCodec("a" * 64, KEY)
     codec._seq = 1 << 60
@@ -435,43 +439,45 @@ def test_the_largest_message_fits():
 def test_rumours_that_do_not_fit_are_left_out_from_the_end():
     net = acquainted()
     wide = "\N{GRINNING FACE}" * 64
-    message = Message(Kind.ACK, 1, "a", tuple(Rumour(wide, State.ALIVE, n) for n in range(1, 9)))
+    message = SwimMessage(SwimMessageKind.ACK, 1, "a", tuple(Rumour(wide, Liveness.ALIVE, n) for n in range(1, 9)))
     ((_, _, got),) = net.send("a", "b", message)
     assert 1 <= len(got.rumours) <= 5 and got.rumours == message.rumours[: len(got.rumours)]
-    narrow = Message(Kind.ACK, 1, "a", tuple(Rumour("c", State.ALIVE, n) for n in range(1, 9)))
+    narrow = SwimMessage(SwimMessageKind.ACK, 1, "a", tuple(Rumour("c", Liveness.ALIVE, n) for n in range(1, 9)))
     ((_, _, got),) = net.send("a", "b", narrow)
     assert got.rumours == narrow.rumours[:5]
 
 
 def test_a_members_activity_arrives_and_an_invalid_one_is_ignored():
-    rumour = Rumour("a", State.ALIVE, 1, 1, Load(activity=Activity(*range(10))))
-    ((_, _, got),) = acquainted().send("a", "b", Message(Kind.PING, 1, "b", (rumour,)))
+    rumour = Rumour("a", Liveness.ALIVE, 1, 1, LoadReport(activity=ActivityReport(*range(10))))
+    ((_, _, got),) = acquainted().send("a", "b", SwimMessage(SwimMessageKind.PING, 1, "b", (rumour,)))
     assert got.rumours == (rumour,)
-    assert gossip._activity_in([[*range(10), "later"]]) == Activity(*range(10))
+    assert gossip._activity_in([[*range(10), "later"]]) == ActivityReport(*range(10))
     assert {gossip._activity_in(more) for more in ([], [None], [[1]], [[-1] * 10], ["0123456789"])} == {None}
 
 
 def test_a_members_position_arrives_and_an_invalid_one_is_ignored():
-    rumour = Rumour("a", State.ALIVE, 1, 1, Load(position=gossip.Position(1, 2, (3,))))
-    ((_, _, got),) = acquainted().send("a", "b", Message(Kind.PING, 1, "b", (rumour,)))
+    rumour = Rumour("a", Liveness.ALIVE, 1, 1, LoadReport(position=gossip.DistanceReport(1, 2, (3,))))
+    ((_, _, got),) = acquainted().send("a", "b", SwimMessage(SwimMessageKind.PING, 1, "b", (rumour,)))
     assert got.rumours == (rumour,)
     assert {gossip._position_in(more) for more in ([], [None], [[1]], [[-1, 1, []]], [[1, 1, ["x"]]])} == {None}
 
 
 def test_an_invalid_load_is_sent_as_a_valid_one():
     net = acquainted()
-    odd = Load(-5, 1 << 80, math.nan, -1, "m" * 99, 3.7, 0, "v" * 99, True)  # type: ignore[arg-type]
-    ((_, _, got),) = net.send("a", "b", Message(Kind.PING, 1, "b", (Rumour("a", State.ALIVE, 1, 1, odd),)))
-    assert got.rumours[0].load == Load(0, (1 << 63) - 1, 1.0, 0, "m" * 16, 3, 0, "v" * 32, True)
+    odd = LoadReport(-5, 1 << 80, math.nan, -1, "m" * 99, 3.7, 0, "v" * 99, True)  # type: ignore[arg-type]
+    ((_, _, got),) = net.send(
+        "a", "b", SwimMessage(SwimMessageKind.PING, 1, "b", (Rumour("a", Liveness.ALIVE, 1, 1, odd),))
+    )
+    assert got.rumours[0].load == LoadReport(0, (1 << 63) - 1, 1.0, 0, "m" * 16, 3, 0, "v" * 32, True)
 
 
 def test_the_disk_fields_of_a_load_report_are_optional() -> None:
     load = [3, 5, 0.5, 7, "active", 9, 0, "0.1.0", True]
-    wanted = Load(3, 5, 0.5, 7, "active", 9, 0, "0.1.0", True)
+    wanted = LoadReport(3, 5, 0.5, 7, "active", 9, 0, "0.1.0", True)
     assert gossip._load_in(load) == wanted
     assert gossip._load_in([*load, 2, 10, 4, 3, 1, 60]) == gossip._load_in([*load, 2, 10, 4, 3, 1, 60, "later"])
-    assert gossip._load_in([*load, 2, 10, 4, 3, 1, 60]).disk is Disk.FULL
-    assert gossip._load_in([*load, 99, 10, 4, 3, 1, 60]).disk is Disk.STUCK, "worse than any that is known"
+    assert gossip._load_in([*load, 2, 10, 4, 3, 1, 60]).disk is DiskStatus.FULL
+    assert gossip._load_in([*load, 99, 10, 4, 3, 1, 60]).disk is DiskStatus.STUCK, "worse than any that is known"
     for nonsense in ([-1, 1, 1, 1, 1, 1], [2], [2, 10, 4, 3, 1, "x"]):
         assert gossip._load_in([*load, *nonsense]) == wanted
 
@@ -481,13 +487,16 @@ def test_a_known_load_report_is_not_decoded_but_its_rumor_is():
     net.at["b"] = GossipCodec("b", KEY, is_new_load=lambda *report: report != ("a", 5, 2))
     net.send("a", "b")
     ((_, _, message),) = net.send("a", "b")
-    assert message.rumours == (Rumour("a", State.ALIVE, 5, 2), PING.rumours[1])
+    assert message.rumours == (Rumour("a", Liveness.ALIVE, 5, 2), PING.rumours[1])
 
 
 def test_a_report_about_a_partition_of_the_largest_cluster_fits_in_a_datagram():
     tags = tuple(member_tag(f"m{number}") for number in range(63))
-    message = Message(
-        Kind.PING, 1, "b", (Rumour("a", State.ALIVE, 1, 1, Load(reach=Reach(tags, tags, True, True, 9))),)
+    message = SwimMessage(
+        SwimMessageKind.PING,
+        1,
+        "b",
+        (Rumour("a", Liveness.ALIVE, 1, 1, LoadReport(reach=Reach(tags, tags, True, True, 9))),),
     )
     ((_, _, got),) = acquainted().send("a", "b", message)
     assert got == message

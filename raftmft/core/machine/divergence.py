@@ -31,7 +31,7 @@ _DIGESTS = ("outcomes", "rows")
 
 
 @immutable
-class Claim:
+class DigestClaim:
     """A member's digests at `point`. `rows` is empty if the member did not compute a digest of rows there."""
 
     point: int
@@ -40,7 +40,7 @@ class Claim:
 
 
 @immutable
-class Difference:
+class DigestMismatch:
     """A mismatch at `point`. The members in `agreeing` have this member's digest, and those in `differing` do not.
 
     `is_odd` is True if a majority of the voters share a digest that differs from this member's.
@@ -59,10 +59,10 @@ class DigestComparison:
     def __init__(self, me: str, kept_points: int = KEPT_POINTS) -> None:
         self._me = me
         self._kept_points = kept_points
-        self._claims: dict[str, dict[int, Claim]] = {me: {}}
+        self._claims: dict[str, dict[int, DigestClaim]] = {me: {}}
         self._reported: set[tuple[int, str, tuple[str, ...]]] = set()
 
-    def add(self, member: str, claim: Claim) -> bool:
+    def add(self, member: str, claim: DigestClaim) -> bool:
         """Stores a claim, replacing any earlier one for its point. Keeps the newest `kept_points` of each member.
 
         Returns whether anything has changed.
@@ -76,15 +76,15 @@ class DigestComparison:
             del claims[min(claims)]
         return is_new and claim.point in claims
 
-    def own(self) -> list[Claim]:
+    def own(self) -> list[DigestClaim]:
         """Returns this member's claims, oldest first."""
         return [claim for _, claim in sorted(self._claims[self._me].items())]
 
-    def judge(self, voters: Collection[str]) -> list[Difference]:
+    def judge(self, voters: Collection[str]) -> list[DigestMismatch]:
         """Returns the differences from this member's claims. Each is returned only once, unless it has `is_odd` set."""
         for member in self._claims.keys() - set(voters) - {self._me}:
             del self._claims[member]
-        found: list[Difference] = []
+        found: list[DigestMismatch] = []
         for claim in self.own():
             for what in _DIGESTS:
                 if (difference := self._compare(claim, what, voters)) is not None:
@@ -110,7 +110,7 @@ class DigestComparison:
         """Returns whether another member has a claim at `point`, and this one has none."""
         return point not in self._claims[self._me] and any(point in claims for claims in self._claims.values())
 
-    def _compare(self, mine: Claim, what: str, voters: Collection[str]) -> Difference | None:
+    def _compare(self, mine: DigestClaim, what: str, voters: Collection[str]) -> DigestMismatch | None:
         groups: dict[bytes, list[str]] = {}
         for member in sorted(self._claims):
             claim = self._claims[member].get(mine.point)
@@ -122,10 +122,10 @@ class DigestComparison:
         agreeing = groups.pop(own_value)
         most_voters = max(len(set(group).intersection(voters)) for group in groups.values())
         differing = tuple(sorted(member for group in groups.values() for member in group))
-        return Difference(mine.point, what, differing, tuple(agreeing), is_odd=2 * most_voters > len(voters))
+        return DigestMismatch(mine.point, what, differing, tuple(agreeing), is_odd=2 * most_voters > len(voters))
 
 
-def _value(claim: Claim, what: str) -> bytes:
+def _value(claim: DigestClaim, what: str) -> bytes:
     return claim.chain if what == "outcomes" else claim.rows
 
 

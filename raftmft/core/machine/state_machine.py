@@ -60,7 +60,7 @@ SWEEP_EVERY_MS = 60_000
 
 
 @dataclass(slots=True)
-class Entry:
+class CommittedEntry:
     """A committed entry of the Raft log: its index, the leader's timestamp in milliseconds, and the command."""
 
     index: int
@@ -200,7 +200,7 @@ class Machine(Domains):
         database.close_synced(self._db, self.path)
 
     # --- apply ---------------------------------------------------------------------------------------------------
-    def apply_batch(self, entries: Sequence[Entry]) -> list[Outcome]:
+    def apply_batch(self, entries: Sequence[CommittedEntry]) -> list[Outcome]:
         """Applies committed entries in index order, in one transaction, and returns one outcome for each entry.
 
         If the batch crosses a comparison point (divergence.py), the transaction is committed before the first entry at
@@ -228,7 +228,7 @@ class Machine(Domains):
                     self.on_point(points_passed * POINT_EVERY, self._state.chain)
         return outcomes + self._transact(entries[first:])
 
-    def _transact(self, entries: Sequence[Entry]) -> list[Outcome]:
+    def _transact(self, entries: Sequence[CommittedEntry]) -> list[Outcome]:
         if self._failed:
             raise RaftmftError(
                 f"an earlier update of the state database {self.path} failed; stop the node and start it again"
@@ -264,7 +264,7 @@ class Machine(Domains):
         state.applied = state.index
         return outcomes
 
-    def _apply(self, entry: Entry) -> Outcome:
+    def _apply(self, entry: CommittedEntry) -> Outcome:
         """Advances the index and the time, does the periodic work that is due, and applies the command at most once."""
         state = self._state
         level = entry.envelope.command.feature_level
@@ -449,7 +449,7 @@ class Machine(Domains):
         self.options.forget()
         self.bans.forget()
 
-    def _skipped(self, entry: Entry) -> Outcome:
+    def _skipped(self, entry: CommittedEntry) -> Outcome:
         stored = self._outcomes.peek(entry.envelope.id) if entry.envelope.id is not None else None
         if stored is not None:
             return self._decode(stored)
@@ -475,4 +475,4 @@ def _is_local_failure(error: Exception) -> bool:
     return isinstance(error, (OSError, MemoryError, ProgramTooOld))
 
 
-__all__ = ["SWEEP_EVERY_MS", "Entry", "Machine", "discard", "open_reader"]
+__all__ = ["SWEEP_EVERY_MS", "CommittedEntry", "Machine", "discard", "open_reader"]

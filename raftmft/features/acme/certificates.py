@@ -8,7 +8,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 
-from raftmft.cluster.certificates import Issued, common_name, key_pem, make_key
+from raftmft.cluster.certificates import IssuedCertificate, common_name, key_pem, make_key
 from raftmft.core.acme.state import UNUSABLE
 from raftmft.errors import ConfigError
 from raftmft.features.acme.client import AcmeError, base64url
@@ -57,7 +57,7 @@ def checked(chain: bytes, key: bytes, names: list[str], now: datetime) -> tuple[
     """Returns the chain as PEM and its description, if it can replace a working certificate. Raises AcmeError."""
     advice = "see the CA's log, and then run raftmft https acme renew"
     try:
-        certificate = usable(Issued(chain, key))
+        certificate = usable(IssuedCertificate(chain, key))
         if missing := [name for name in names if name not in certificate.names]:
             raise ConfigError(f"it lacks the name {missing[0]}")
         if not certificate.begin_s - MAX_SKEW_S <= now.timestamp() < certificate.end_s:

@@ -18,7 +18,7 @@ from raftmft.core.as2.commands import As2Expire, As2Pack, Proof
 from raftmft.core.commands import COMMANDS, ClusterResume, ConfigSet
 from raftmft.core.manifest import Manifest
 from raftmft.core.retention.enforcement.policies import MAX_GAP_MS
-from raftmft.node.chunks.contents import Contents
+from raftmft.node.chunks.contents import ContentStore
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.state import ReplicatedState
 from raftmft.node.runtime.tasks import Task
@@ -31,7 +31,7 @@ STORE_LIMIT_S = 60.0
 class Archive:
     """The leader does the work. Without messages, no timer runs."""
 
-    def __init__(self, state: ReplicatedState, epoch: Epoch, contents: Contents) -> None:
+    def __init__(self, state: ReplicatedState, epoch: Epoch, contents: ContentStore) -> None:
         self._messages = state.machine.as2.messages
         self._epoch = epoch
         self._contents = contents

@@ -17,7 +17,7 @@ from raftmft.core.commands import ConfigSet, FeatureRaise, Refound
 from raftmft.core.options import KEEP_RECORDS_KEY
 from raftmft.errors import RaftmftError
 from raftmft.features.audit.reading import AuditReader
-from raftmft.node.chunks.contents import Contents
+from raftmft.node.chunks.contents import ContentStore
 from raftmft.node.chunks.cpu_throttle import WORK_SHARE
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.errors import Rejected
@@ -43,7 +43,12 @@ class Packer:
     """
 
     def __init__(
-        self, state: ReplicatedState, epoch: Epoch, reader: AuditReader, contents: Contents, leads: Callable[[], bool]
+        self,
+        state: ReplicatedState,
+        epoch: Epoch,
+        reader: AuditReader,
+        contents: ContentStore,
+        leads: Callable[[], bool],
     ) -> None:
         self._machine = state.machine
         self._epoch = epoch

@@ -35,7 +35,7 @@ from raftmft.node.api.operations import ADMIN, V1, Call, Operation
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.errors import Rejected
 from raftmft.node.runtime.state import ReplicatedState
-from raftmft.raft.snapshots import HEAD_BYTES, MAX_BLOCKS, Snapshot, SnapshotFolder, digest, file_bytes
+from raftmft.raft.snapshots import HEAD_BYTES, MAX_BLOCKS, SnapshotFolder, SnapshotHeader, digest, file_bytes
 from raftmft.raft.snapshotter import Snapshotter
 
 log = logging.getLogger(__name__)
@@ -61,7 +61,7 @@ _Key = tuple[str, str]
 @immutable
 class _OpenBackup:
     fd: int
-    snapshot: Snapshot
+    snapshot: SnapshotHeader
     offsets: tuple[int, ...]
     packs: tuple[Pack, ...]
 

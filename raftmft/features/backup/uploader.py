@@ -6,7 +6,7 @@ from typing import Any
 
 import trio
 
-from raftmft.cluster.fetcher import ChunkUnavailable, Fetcher
+from raftmft.cluster.fetcher import ChunkFetcher, ChunkUnavailable
 from raftmft.cluster.links import PeerLinks
 from raftmft.cluster.local_chunks import LocalChunks
 from raftmft.core.machine.state_machine import Machine
@@ -37,7 +37,7 @@ class Uploader:
         links: PeerLinks,
         access: TargetAccess,
         local_chunks: LocalChunks,
-        fetcher: Fetcher,
+        fetcher: ChunkFetcher,
         failover: Failover,
     ) -> None:
         self._machine = machine

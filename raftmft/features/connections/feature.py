@@ -10,7 +10,7 @@ import trio
 
 from raftmft.core.command import PULL_JOBS
 from raftmft.core.connections.commands import ConnectionSet, ConnectionUsed
-from raftmft.core.machine.state_machine import Entry
+from raftmft.core.machine.state_machine import CommittedEntry
 from raftmft.errors import RaftmftError
 from raftmft.features.base import Feature, Node
 from raftmft.features.connections import document, reachability, specs
@@ -50,7 +50,7 @@ class ConnectionsFeature(Feature):
             node.failover.checks[kind] = partial(reachability.check, node)
         node.state.subscribe(self._hasten_checks, (ConnectionSet, ConnectionUsed))
 
-    def _hasten_checks(self, entries: Sequence[Entry], _: object) -> None:
+    def _hasten_checks(self, entries: Sequence[CommittedEntry], _: object) -> None:
         for entry in entries:
             match entry.envelope.command:
                 case ConnectionSet(name=name) | ConnectionUsed(name=name, purpose="test"):

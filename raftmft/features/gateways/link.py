@@ -17,9 +17,9 @@ import trio
 
 from raftmft.cluster.certificates import SealBroken
 from raftmft.cluster.gateway_tls import member_context
-from raftmft.cluster.limited_log import LimitedLog
+from raftmft.cluster.limited_log import TrioLimitedLog
 from raftmft.cluster.relay import connect
-from raftmft.cluster.tls import TlsStream
+from raftmft.cluster.tls import PeerTlsStream
 from raftmft.core.gateways.commands import GatewayEnroll
 from raftmft.core.gateways.registry import SEALED_AS, Gateway, token_hash
 from raftmft.core.identity.credentials.bans import parse_host
@@ -67,7 +67,7 @@ class LinkState:
 class Channel:
     """The messages of one TLS connection. Its methods raise one of _FAILURES."""
 
-    def __init__(self, stream: TlsStream) -> None:
+    def __init__(self, stream: PeerTlsStream) -> None:
         self._stream = stream
         self._reader = wire.MessageReader()
         self._sending = trio.Lock()
@@ -109,7 +109,7 @@ class GatewayLink:
         self._lost_at_s = math.inf
         self._lost: set[str] = set()
         self._opening = self._handled = 0
-        self._failures = LimitedLog(log)
+        self._failures = TrioLimitedLog(log)
 
     def update(self, gateway: Gateway) -> None:
         """Follows a change of the gateway's address or certificate."""
@@ -166,7 +166,7 @@ class GatewayLink:
         context = member_context(gateway.member_certificate, node.vault.open(SEALED_AS, gateway.sealed_member_key))
         with await connect(gateway.host, gateway.port) as sock:
             address = sock.getpeername()[:2]
-            with closing(TlsStream(sock, context, server_side=False)) as stream:
+            with closing(PeerTlsStream(sock, context, server_side=False)) as stream:
                 await stream.handshake(wire.SILENCE_S)
                 channel = Channel(stream)
                 await self._authenticate(channel, stream.peer_certificate())

@@ -25,7 +25,7 @@ from raftmft.core.manifest import EMPTY, ENCRYPTION_BYTES, Manifest
 from raftmft.core.outcome import Code, Outcome
 from raftmft.core.state import Refuse
 from raftmft.errors import OutcomeUnknown, RaftmftError, first_exception
-from raftmft.node.chunks.contents import Contents
+from raftmft.node.chunks.contents import ContentStore
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.errors import BadRequest, Rejected
 from raftmft.node.services.inspector import Inspector
@@ -48,7 +48,7 @@ class Writer:
         self,
         machine: Machine,
         epoch: Epoch,
-        contents: Contents,
+        contents: ContentStore,
         inspector: Inspector,
         may_log_content: Callable[[bool, int], bool],
     ) -> None:

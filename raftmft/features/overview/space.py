@@ -18,7 +18,7 @@ from raftmft.core.audit.formats import iso, iso_or_none
 from raftmft.core.validity import DAY_MS
 from raftmft.errors import ConfigError
 from raftmft.node.host import jsonfile
-from raftmft.node.members.facts import Facts
+from raftmft.node.members.facts import StatusFacts
 from raftmft.node.members.status import describe
 
 EVERY_MS = 3_600_000
@@ -51,7 +51,7 @@ class Sample(NamedTuple):
     used_bytes: int
 
 
-def usage_of(facts: Facts) -> Usage | None:
+def usage_of(facts: StatusFacts) -> Usage | None:
     """Returns the cluster's usage. Copies that are still to be made count, so a change of members does not move it.
 
     Returns None while a live member has not reported, as after a restart, because its disk would count as full.

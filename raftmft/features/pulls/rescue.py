@@ -24,7 +24,7 @@ from raftmft.errors import RaftmftError
 from raftmft.features.pulls.calls import SESSION_ENDED
 from raftmft.features.pulls.fetcher import MAX_STORING_S, OpenSession
 from raftmft.features.pulls.recorder import SHORT_PAUSE_MS
-from raftmft.node.chunks.contents import Contents
+from raftmft.node.chunks.contents import ContentStore
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.wire import pull
 from raftmft.wire.pull import Kind, Offer, Result
@@ -36,7 +36,7 @@ class Rescuer:
     """The rescued files of one attempt's job. Methods raise RaftmftError."""
 
     def __init__(
-        self, machine: Machine, epoch: Epoch, contents: Contents, job: Job, run: Run, open_session: OpenSession
+        self, machine: Machine, epoch: Epoch, contents: ContentStore, job: Job, run: Run, open_session: OpenSession
     ) -> None:
         self._pending = machine.inspection.pending
         self._epoch = epoch

@@ -53,7 +53,7 @@ from raftmft.features.rules.private_results import PrivateResults, PrivateUnpack
 from raftmft.features.rules.unpacking import Unpacker, anonymous, check_rights
 from raftmft.features.transfers.service import Transfers
 from raftmft.immutable import immutable
-from raftmft.node.chunks.contents import Contents
+from raftmft.node.chunks.contents import ContentStore
 from raftmft.node.egress.answers import sanitized
 from raftmft.node.egress.errors import Failed, TargetTaken
 from raftmft.node.host.settings import Settings
@@ -70,7 +70,7 @@ class Services:
     machine: Machine
     epoch: Epoch
     vault: Vault
-    contents: Contents
+    contents: ContentStore
     inspection_runner: InspectionRunner
     settings: Settings
     volume: results.Volume = lambda: (0, 0)

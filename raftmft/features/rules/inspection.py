@@ -37,7 +37,7 @@ from raftmft.features.rules.facts import placeholder_values
 from raftmft.features.rules.specs import opened
 from raftmft.logs.lines import fields
 from raftmft.logs.rate_limit import LimitedLog
-from raftmft.node.chunks.contents import Contents
+from raftmft.node.chunks.contents import ContentStore
 from raftmft.node.egress.errors import Failed
 from raftmft.node.host.clock import now_ms
 from raftmft.node.host.settings import Settings
@@ -94,7 +94,7 @@ class InspectionRunner:
         state: ReplicatedState,
         epoch: Epoch,
         vault: Vault,
-        contents: Contents,
+        contents: ContentStore,
         settings: Settings,
         living: Callable[[], list[str]],
     ) -> None:

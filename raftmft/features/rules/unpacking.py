@@ -44,7 +44,7 @@ from raftmft.features.rules.actions.zip_paths import listing_of
 from raftmft.features.rules.actions.zip_reader import BadArchive, Entry, ZipReader
 from raftmft.features.rules.actions.zips import directory_of
 from raftmft.features.rules.inspection import Read
-from raftmft.node.chunks.contents import Contents
+from raftmft.node.chunks.contents import ContentStore
 from raftmft.node.egress.errors import Failed
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.errors import Rejected
@@ -123,7 +123,7 @@ class Unpacker:
         self,
         machine: Machine,
         epoch: Epoch,
-        contents: Contents,
+        contents: ContentStore,
         volume: results.Volume,
         judge: Judge,
         archive: Event,

@@ -23,7 +23,7 @@ from typing import TypeVar
 
 import trio
 
-from raftmft.coordination.swim import Disk
+from raftmft.coordination.swim import DiskStatus
 from raftmft.core.audit.commands import AuditExpire, AuditPack
 from raftmft.core.audit.log import AuditLog
 from raftmft.core.audit.packs import PackUnreadable
@@ -100,7 +100,7 @@ class Transfers:
         state: ReplicatedState,
         barrier: Callable[[], Awaitable[None]],
         audit: AuditReader,
-        disk: Callable[[], Disk] = lambda: Disk.FINE,
+        disk: Callable[[], DiskStatus] = lambda: DiskStatus.FINE,
         is_witness: Callable[[], bool] = lambda: False,
         had_crashed: bool = False,
         *,
@@ -418,7 +418,7 @@ class Transfers:
     def _has_space(self) -> bool:
         """A disk that takes no more content still has a reserve. A little of it is used to show the refused uploads."""
         disk = self._disk()
-        return disk.has_space or (disk is not Disk.STUCK and self._backlog() <= MAX_BACKLOG_IN_RESERVE)
+        return disk.has_space or (disk is not DiskStatus.STUCK and self._backlog() <= MAX_BACKLOG_IN_RESERVE)
 
     def _check_space(self) -> None:
         if not self._has_space():

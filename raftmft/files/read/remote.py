@@ -17,7 +17,7 @@ from blake3 import blake3
 from raftmft.core.members import placement
 from raftmft.files.read.serving import GET
 from raftmft.logs.lines import fields
-from raftmft.transport.connection import Reply
+from raftmft.transport.connection import TransportReply
 from raftmft.transport.peers import Peers
 
 log = logging.getLogger(__name__)
@@ -64,7 +64,7 @@ class RemoteChunks:
         Returns None if no owner supplies it, or if this member is an owner, whose node should then store the chunk.
         """
         candidates = self._candidates(chunk_id)
-        asked: dict[asyncio.Future[Reply], str] = {}
+        asked: dict[asyncio.Future[TransportReply], str] = {}
         latest = None
         waits = 0
         patience_s = self.patience_s
@@ -120,7 +120,9 @@ class RemoteChunks:
         source.demoted_until = now + DEMOTED_S
         return True
 
-    def _verified(self, member: str, answer: asyncio.Future[Reply], chunk_id: bytes, length: int) -> memoryview | None:
+    def _verified(
+        self, member: str, answer: asyncio.Future[TransportReply], chunk_id: bytes, length: int
+    ) -> memoryview | None:
         """Returns the chunk in a completed answer, if it is there and intact."""
         source = self._sources[member]
         source.waiting -= 1

@@ -19,7 +19,7 @@ from hypercorn.typing import ConnectionState
 from hypercorn.utils import wrap_app
 
 from raftmft.cluster.accepting import Listener
-from raftmft.cluster.limited_log import LimitedLog
+from raftmft.cluster.limited_log import TrioLimitedLog
 from raftmft.errors import RaftmftError, first_exception
 from raftmft.node.api.guard import App
 from raftmft.node.api.tls import AdminTls
@@ -61,7 +61,7 @@ async def run(app: App, listener: socket.socket, tls: AdminTls | None = None) ->
         finally:
             open_now -= 1
 
-    accepting: Any = Listener(listener, LimitedLog(log), "the admin API")
+    accepting: Any = Listener(listener, TrioLimitedLog(log), "the admin API")
     await trio.serve_listeners(handle, [accepting])
 
 

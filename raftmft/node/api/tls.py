@@ -21,7 +21,7 @@ import trio
 from cryptography import x509
 from cryptography.hazmat.primitives import serialization as pem
 
-from raftmft.cluster.certificates import Issued, sign_server, write_file
+from raftmft.cluster.certificates import IssuedCertificate, sign_server, write_file
 from raftmft.cluster.wrapping import read_key_file
 from raftmft.core.validity import Validity
 from raftmft.errors import ConfigError, RaftmftError
@@ -52,7 +52,7 @@ class AdminTls:
         settings: Settings,
         data_dir: DataDir,
         bound: str,
-        authority: Callable[[], Issued],
+        authority: Callable[[], IssuedCertificate],
         *,
         look_every_s: float = LOOK_EVERY_S,
     ) -> None:
@@ -68,12 +68,12 @@ class AdminTls:
         """The address at which browsers reach the port."""
         self.context: ssl.SSLContext | None = None
         self.validity = Validity()
-        self._installed: Issued | None = None
+        self._installed: IssuedCertificate | None = None
         self._uses_site_certificate = False
         self._last_problem = ""
         if self.is_on:  # a host that has just joined cannot sign yet
             files = data_dir.certificates
-            self._install(Issued(read_file(files.certificate), read_key_file(files.key)))
+            self._install(IssuedCertificate(read_file(files.certificate), read_key_file(files.key)))
             self._refresh(self._signer())
 
     async def run(self) -> None:
@@ -82,13 +82,13 @@ class AdminTls:
             await trio.sleep(self.look_every_s)
             await trio.to_thread.run_sync(self._refresh, self._signer(), abandon_on_cancel=True)
 
-    def _signer(self) -> Issued | None:
+    def _signer(self) -> IssuedCertificate | None:
         try:
             return self._authority()
         except RaftmftError:
             return None
 
-    def _refresh(self, signer: Issued | None) -> None:
+    def _refresh(self, signer: IssuedCertificate | None) -> None:
         settings = self._settings
         folder = self._data_dir.path
         problem = ""
@@ -107,7 +107,7 @@ class AdminTls:
             log.warning("the admin port keeps its current certificate; %s", problem)
         self._last_problem = problem
 
-    def _own(self, signer: Issued) -> Issued:
+    def _own(self, signer: IssuedCertificate) -> IssuedCertificate:
         """Returns this host's certificate. The stored one is reused while it is valid, since browsers remember it."""
         files = self._data_dir.certificates
         names = _names(self._settings)
@@ -121,12 +121,12 @@ class AdminTls:
                 and found.not_valid_before_utc < datetime.now(UTC) < found.not_valid_after_utc - RENEW_BEFORE
                 and set(names) <= set(found.extensions.get_extension_for_class(x509.SubjectAlternativeName).value)
             ):
-                return Issued(kept, key)
+                return IssuedCertificate(kept, key)
         issued = sign_server(signer, key, names)
         write_file(self._data_dir.admin_certificate, issued, mode=0o644)
-        return Issued(issued, key)
+        return IssuedCertificate(issued, key)
 
-    def _install(self, files: Issued) -> None:
+    def _install(self, files: IssuedCertificate) -> None:
         """Starts using a certificate and its key. Raises ConfigError, and changes nothing, if they are unusable."""
         if files == self._installed:
             return

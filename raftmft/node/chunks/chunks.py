@@ -20,7 +20,7 @@ from functools import partial
 
 import trio
 
-from raftmft.cluster.fetcher import Fetcher
+from raftmft.cluster.fetcher import ChunkFetcher
 from raftmft.cluster.local_chunks import look_up
 from raftmft.cluster.put_state import Demand
 from raftmft.cluster.repairer import Repairer
@@ -53,7 +53,7 @@ FETCH_LIMIT_S = 30.0
 
 
 @dataclass(slots=True, eq=False)
-class Upload:
+class RunningUpload:
     """A running upload: the worker that writes it, and its pending and failed puts."""
 
     worker: Worker
@@ -76,7 +76,7 @@ class Upload:
     source: Manifest = EMPTY
     """The file that it last copied from, which has been checked for missing chunks."""
 
-    def if_running(self) -> Upload | None:
+    def if_running(self) -> RunningUpload | None:
         """Returns this upload, or None if it has ended."""
         return None if self.ended else self
 
@@ -106,7 +106,7 @@ class Chunks:
         me: str,
         storage: SegmentStore,
         replicator: Replicator,
-        fetcher: Fetcher,
+        fetcher: ChunkFetcher,
         repairer: Repairer,
         members: Callable[[], placement.Members],
         replicas: Callable[[], int],
@@ -132,7 +132,7 @@ class Chunks:
         self._repairer = repairer
         self._members = members
         self._replicas = replicas
-        self._uploads: dict[int, Upload] = {}
+        self._uploads: dict[int, RunningUpload] = {}
         self._last_staged = 0
 
     def locate(self, ids: list[bytes]) -> list[Place | None]:
@@ -147,7 +147,7 @@ class Chunks:
         under which that was acknowledged, or 0 if unknown. With `has_old_rest`, it is confirmed again at the publish.
         """
         self._policy.ended(self._uploads.get(upload))
-        self._uploads[upload] = Upload(worker, oldest_epoch=placement, has_old_rest=has_old_rest)
+        self._uploads[upload] = RunningUpload(worker, oldest_epoch=placement, has_old_rest=has_old_rest)
         self.in_use.begun(upload, content)
 
     def begin_staged(self, worker: Worker, uid: int) -> int:
@@ -260,7 +260,7 @@ class Chunks:
             )
             self._storage.drop(chunk_id, location)
 
-    def _reported(self, worker: Worker, request: PutChunk) -> tuple[Upload, bytes, Location]:
+    def _reported(self, worker: Worker, request: PutChunk) -> tuple[RunningUpload, bytes, Location]:
         """Validates the request and marks its chunk as in use. Returns the upload and the chunk's id and location."""
         chunk_id = _valid_id(request.id)
         location = _valid_location(request)
@@ -292,7 +292,7 @@ class Chunks:
 
     def _reported_for_others(
         self, worker: Worker, request: PutHeldChunk | PassChunk, length: int
-    ) -> tuple[Upload, Sequence[str]]:
+    ) -> tuple[RunningUpload, Sequence[str]]:
         """Like `_reported`, for a chunk without a local copy. Returns the upload and the members to store it."""
         if not 0 < length <= MAX_STORED:
             raise ValueError("the chunk is empty or too large")
@@ -307,7 +307,7 @@ class Chunks:
         copies = len(members) if is_index else min(self._replicas(), len(members))
         return placement.owners(chunk_id, members, copies)
 
-    def _demand(self, upload: Upload, reply: Responder[None] | Responder[bool], *, has_own_copy: bool) -> Demand:
+    def _demand(self, upload: RunningUpload, reply: Responder[None] | Responder[bool], *, has_own_copy: bool) -> Demand:
         """Returns what a chunk must wait for. It is pending until the reply, and an error fails the upload."""
         epoch = self._coverage.epoch()
         demand = self._policy.demand(has_own_copy=has_own_copy, upload=upload.if_running)
@@ -355,13 +355,13 @@ class Chunks:
         finally:
             upload.put_ends(epoch)
 
-    def _running_upload(self, worker: Worker, number: int) -> Upload:
+    def _running_upload(self, worker: Worker, number: int) -> RunningUpload:
         upload = self._uploads.get(number)
         if upload is None or upload.worker is not worker:
             raise RaftmftError("the upload has ended")
         return upload
 
-    def _note_copies(self, upload: Upload, copies: int) -> None:
+    def _note_copies(self, upload: RunningUpload, copies: int) -> None:
         """Records that a chunk of the upload may be acknowledged with this many copies."""
         if copies < write_quorum(self._replicas()):
             upload.oldest_epoch = 0  # absent owners may be back when it is published, and are then asked again

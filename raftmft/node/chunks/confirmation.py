@@ -38,7 +38,7 @@ Placed = tuple[int, placement.Members, int]
 """The placement epoch, the storing members and the number of copies."""
 
 
-class Confirmation:
+class ChunkConfirmation:
     """Confirms the chunks of `logged` while `run` is running.
 
     - `markers(epoch)` returns the repair markers of those members that answer and have one for this placement epoch.

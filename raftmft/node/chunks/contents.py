@@ -16,7 +16,7 @@ from typing import TypeVar
 import trio
 from blake3 import blake3
 
-from raftmft.cluster.fetcher import Fetcher
+from raftmft.cluster.fetcher import ChunkFetcher
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.manifest import CHUNK_SIZE, MAX_FILE_SIZE, MAX_STORED, Manifest, pack_ids, split_ids
 from raftmft.core.members.commands import MemberWrites
@@ -38,7 +38,7 @@ ANNOUNCED_CHUNKS = 64
 """How many chunks at a time are announced for read-ahead."""
 
 
-class Contents:
+class ContentStore:
     """Reads and stores content. `secrets` returns the content encryption keys, with the newest last."""
 
     def __init__(
@@ -46,7 +46,7 @@ class Contents:
         me: str,
         machine: Machine,
         epoch: Epoch,
-        fetcher: Fetcher,
+        fetcher: ChunkFetcher,
         coverage: Coverage,
         in_use: InUse,
         secrets: Callable[[], Sequence[bytes]],

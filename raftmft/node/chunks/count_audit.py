@@ -42,7 +42,7 @@ PARTS_PER_STEP = 8
 
 
 @immutable
-class Report:
+class CountAuditReport:
     """The content of `gc.json`. `is_wanted` means that an audit has begun, so a restart continues it."""
 
     audited_ms: int = 0
@@ -122,7 +122,7 @@ class CountAudit:
             await self._counts.rebuild()
         except OSError as error:
             raise RaftmftError(f"cannot delete {self._counts.path} ({error.strerror}); check the disk") from None
-        await self._request(Report(audited_ms=self.report.audited_ms))
+        await self._request(CountAuditReport(audited_ms=self.report.audited_ms))
 
     def _is_due(self) -> bool:
         if not self._counts.is_active or not (days := self._days()):
@@ -197,19 +197,21 @@ class CountAudit:
             log.error("%s", problem, extra=fields(count=disagreements))
         else:
             log.info("the audit has confirmed the reference counts")
-        self._set(Report(now_ms(), disagreements=disagreements, problem=problem, is_distrusted=bool(disagreements)))
+        self._set(
+            CountAuditReport(now_ms(), disagreements=disagreements, problem=problem, is_distrusted=bool(disagreements))
+        )
         self._counts.on_work()
 
     def _damaged(self, problem: str) -> None:
         self._set(replace(self.report, disagreements=self.report.disagreements + 1, problem=problem, is_wanted=True))
         self._wake.set()
 
-    async def _request(self, report: Report) -> None:
+    async def _request(self, report: CountAuditReport) -> None:
         self._set(report)
         self._wake.set()
         await self._save()
 
-    def _set(self, report: Report) -> None:
+    def _set(self, report: CountAuditReport) -> None:
         self.report = report
         self._counts.is_distrusted = report.is_distrusted
         self._publish(report.problem)
@@ -235,16 +237,16 @@ class CountAudit:
             await trio.to_thread.run_sync(discard, self._recount_path)
 
 
-def _read(path: Path) -> Report:
+def _read(path: Path) -> CountAuditReport:
     """Reads the report. An unreadable one may have recorded a disagreement, so it is treated as one."""
     with suppress(OSError, RaftmftError, TypeError, ValueError):
-        report = Report(**jsonfile.read(path, KIND, FORMAT)) if path.exists() else Report()
-        if _field_types(report) == _field_types(Report()):
+        report = CountAuditReport(**jsonfile.read(path, KIND, FORMAT)) if path.exists() else CountAuditReport()
+        if _field_types(report) == _field_types(CountAuditReport()):
             return report
     problem = f"{path} cannot be read, so the reference counts are not used; run raftmft gc rebuild"
     log.error("%s", problem, extra=fields(file=str(path)))
-    return Report(disagreements=1, problem=problem, is_distrusted=True)
+    return CountAuditReport(disagreements=1, problem=problem, is_distrusted=True)
 
 
-def _field_types(report: Report) -> list[type]:
+def _field_types(report: CountAuditReport) -> list[type]:
     return [type(value) for value in astuple(report)]

@@ -13,7 +13,7 @@ from contextlib import suppress
 
 import trio
 
-from raftmft.cluster.fetcher import Fetcher
+from raftmft.cluster.fetcher import ChunkFetcher
 from raftmft.cluster.links import PeerLinks
 from raftmft.cluster.local_chunks import LocalChunks
 from raftmft.cluster.replicator import Replicator
@@ -46,7 +46,7 @@ class Coverage:
         me: str,
         links: PeerLinks,
         local_chunks: LocalChunks,
-        fetcher: Fetcher,
+        fetcher: ChunkFetcher,
         replicator: Replicator,
         storing: Callable[[], placement.Members],
         replicas: Callable[[], int],

@@ -58,7 +58,7 @@ class Placing:
 
 
 @dataclass(slots=True)
-class Health:
+class ContentHealth:
     """The health of some content. `verdict` is one of:
 
     - "ok": every member that should store a chunk does.
@@ -82,13 +82,13 @@ class Health:
 
 
 class HealthQuery:
-    """Checks the chunks of many files in shared batches. Their Health objects are complete after `flush`."""
+    """Checks the chunks of many files in shared batches. Their ContentHealth objects are complete after `flush`."""
 
     def __init__(self, placing: Placing, who_holds: WhoHolds) -> None:
         self._placing = placing
         self._who_holds = who_holds
         self._members = [member.id for member in placing.members]
-        self._asked: list[tuple[Health, bytes, bool]] = []
+        self._asked: list[tuple[ContentHealth, bytes, bool]] = []
         self.silent: set[str] = set()
         """The members that failed to answer. They are not asked again, because each request would have to time out."""
         self.wanted: dict[str, list[bytes]] = {}
@@ -96,7 +96,7 @@ class HealthQuery:
         self.chunks = 0
         self._is_backup_silent = False
 
-    async def add(self, health: Health, ids: Sequence[bytes], *, is_index: bool = False) -> None:
+    async def add(self, health: ContentHealth, ids: Sequence[bytes], *, is_index: bool = False) -> None:
         """Queues distinct chunks. They are checked by the next `flush` at the latest."""
         for chunk_id in ids:
             self._asked.append((health, chunk_id, is_index))
@@ -104,7 +104,7 @@ class HealthQuery:
                 await self.flush()
 
     async def flush(self) -> None:
-        """Checks all queued chunks and updates their Health objects."""
+        """Checks all queued chunks and updates their ContentHealth objects."""
         asked = self._asked
         self._asked = []
         if not asked:
@@ -135,7 +135,9 @@ class HealthQuery:
         """Returns the verdict for a chunk that no member has reported."""
         return UNKNOWN if self.silent else LOST
 
-    def _judge(self, health: Health, chunk_id: bytes, is_index: bool, holders: set[str], *, is_restoring: bool) -> None:
+    def _judge(
+        self, health: ContentHealth, chunk_id: bytes, is_index: bool, holders: set[str], *, is_restoring: bool
+    ) -> None:
         owners = self._placing.owners(chunk_id, is_index=is_index)
         lacking = [member for member in owners if member not in holders]
         if not lacking:
@@ -161,9 +163,9 @@ def content_totals(machine: Machine) -> tuple[int, int]:
     return files + others + size // CHUNK_SIZE, size
 
 
-async def examine(manifest: Manifest, placing: Placing, who_holds: WhoHolds, read_index: ReadIndex) -> Health:
+async def examine(manifest: Manifest, placing: Placing, who_holds: WhoHolds, read_index: ReadIndex) -> ContentHealth:
     """Checks every chunk of one file. Missing chunks are reported in the result rather than raised."""
-    health = Health()
+    health = ContentHealth()
     query = HealthQuery(placing, who_holds)
     for part in range(parts(manifest)):
         await add_part(manifest, part, health, query, read_index)
@@ -176,7 +178,9 @@ def parts(manifest: Manifest) -> int:
     return 1 + len(dict.fromkeys(manifest.index_ids()))
 
 
-async def add_part(manifest: Manifest, part: int, health: Health, query: HealthQuery, read_index: ReadIndex) -> None:
+async def add_part(
+    manifest: Manifest, part: int, health: ContentHealth, query: HealthQuery, read_index: ReadIndex
+) -> None:
     """Adds the chunks of one part to the query. An unavailable index chunk makes the file lost or unknown."""
     index_ids = list(dict.fromkeys(manifest.index_ids()))
     if not part:

@@ -6,7 +6,7 @@ import logging
 
 import trio
 
-from raftmft.node.chunks.reclaimer import Pace
+from raftmft.node.chunks.reclaimer import ReclaimThrottle
 from raftmft.store.checkpoints import StoredTable
 from raftmft.store.errors import StoreFull
 
@@ -23,7 +23,7 @@ async def keep_index(index: StoredTable) -> None:
     limiter = trio.CapacityLimiter(1)  # other work that occupies all threads must not delay a checkpoint
 
     def work() -> None:
-        pace = Pace(is_busy=lambda: False)
+        pace = ReclaimThrottle(is_busy=lambda: False)
         while index.maintain():
             pace(size=0)
 

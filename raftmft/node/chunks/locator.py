@@ -10,7 +10,7 @@ from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 import trio
 
 from raftmft.cluster.links import PeerLinks
-from raftmft.cluster.local_chunks import Place
+from raftmft.cluster.local_chunks import ChunkLocation
 from raftmft.core.manifest import ID_SIZE
 from raftmft.errors import RaftmftError
 
@@ -24,7 +24,10 @@ class ChunkLocator:
     """Asks other members, and answers their requests. `find_many` is that of LocalChunks."""
 
     def __init__(
-        self, me: str, links: PeerLinks, find_many: Callable[[Sequence[bytes]], Awaitable[Sequence[Place | None]]]
+        self,
+        me: str,
+        links: PeerLinks,
+        find_many: Callable[[Sequence[bytes]], Awaitable[Sequence[ChunkLocation | None]]],
     ) -> None:
         self._me = me
         self._links = links

@@ -15,7 +15,7 @@ from raftmft.node.host.damaged_files import set_aside
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.runtime.clean_stop import matches_stamp
 from raftmft.raft.anchor import LogImage
-from raftmft.raft.checkpoint import Checkpoint
+from raftmft.raft.checkpoint import StateCheckpoint
 from raftmft.raft.disk import OsDisk
 from raftmft.raft.journal import Journal
 from raftmft.raft.salvage import Salvage
@@ -73,14 +73,14 @@ class LogOpener:
             and (matches_stamp(data_dir) if data_dir.is_stamped() else data_dir.state_is_whole())
         ):
             return index_of(str(data_dir.state))
-        checkpoint = Checkpoint(data_dir.checkpoint)
+        checkpoint = StateCheckpoint(data_dir.checkpoint)
         if checkpoint.load():
             return checkpoint.index
         return self._snapshot_index()
 
     def reaches(self, base_index: int) -> bool:
         """Returns whether any saved state includes this entry, even one that was being installed."""
-        incoming = Checkpoint(self._data_dir.checkpoint).incoming()
+        incoming = StateCheckpoint(self._data_dir.checkpoint).incoming()
         if incoming.load() and incoming.index == base_index:
             return True
         return max(self.saved_index(), self._snapshot_index()) >= base_index

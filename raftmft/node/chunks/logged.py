@@ -23,11 +23,11 @@ from collections.abc import Callable, Iterator, Sequence
 import trio
 from blake3 import blake3
 
-from raftmft.cluster.local_chunks import LocalChunks, Place, Storage
+from raftmft.cluster.local_chunks import ChunkLocation, ChunkStorage, LocalChunks
 from raftmft.core.as2.commands import As2Receive
 from raftmft.core.fs.commands import PublishInline, PutFile, ResumablePut
 from raftmft.core.imports.commands import ImportEntry
-from raftmft.core.machine.state_machine import Entry
+from raftmft.core.machine.state_machine import CommittedEntry
 from raftmft.core.outcome import Outcome
 from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields
@@ -55,7 +55,7 @@ class LoggedChunks:
         self,
         state: ReplicatedState,
         replica: Replica,
-        storage: Storage,
+        storage: ChunkStorage,
         local_chunks: LocalChunks,
         owns: Callable[[bytes], bool],
     ) -> None:
@@ -64,7 +64,7 @@ class LoggedChunks:
         self._owns = owns
         self._storage = storage
         self._local_chunks = local_chunks
-        self._unsynced: dict[str, Place] = {}
+        self._unsynced: dict[str, ChunkLocation] = {}
         """For each segment, the last chunk in it that has to be synced."""
         self.unconfirmed: dict[bytes, int] = {}
         """The unconfirmed chunks, each with the index of the latest entry that contains it."""
@@ -169,7 +169,7 @@ class LoggedChunks:
         except LogDamaged:
             return []
 
-    def _applied(self, entries: Sequence[Entry], outcomes: Sequence[Outcome]) -> None:
+    def _applied(self, entries: Sequence[CommittedEntry], outcomes: Sequence[Outcome]) -> None:
         for entry, outcome in zip(entries, outcomes, strict=True):
             command = entry.envelope.command
             assert isinstance(command, _WITH_CHUNK)
@@ -188,7 +188,7 @@ class LoggedChunks:
             elif self.recall_from is None:
                 self.recall_from = entry.index
 
-    def _applied_other(self, entries: Sequence[Entry], _: Sequence[Outcome]) -> None:
+    def _applied_other(self, entries: Sequence[CommittedEntry], _: Sequence[Outcome]) -> None:
         self.last_gap = max(self.last_gap, entries[-1].index)
 
     def _installed(self) -> None:

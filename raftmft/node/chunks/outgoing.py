@@ -68,7 +68,7 @@ class OutgoingCopies:
         return sum(budget.used for budget in self._budgets.values())
 
     def send(self, chunk: WorkerChunk, members: Sequence[str], on_result: OnResult, in_task: InTask) -> None:
-        """See Source. An order needs a task only if it has to wait for its budget, or fails."""
+        """See ChunkSource. An order needs a task only if it has to wait for its budget, or fails."""
         if chunk.worker.link.is_gone:
             return in_task(_raise_worker_gone)
         key = chunk.worker.name, members[0]
@@ -160,7 +160,7 @@ async def _raise_worker_gone() -> None:
 
 @dataclass(slots=True)
 class WorkerChunk:
-    """The replicator's Source for a chunk in a worker's segment, or with the number `source` in its outbox."""
+    """The replicator's ChunkSource for a chunk in a worker's segment, or with the number `source` in its outbox."""
 
     copies: OutgoingCopies
     worker: Worker
@@ -169,14 +169,14 @@ class WorkerChunk:
     size: int
 
     def send(self, members: Sequence[str], on_result: OnResult, in_task: InTask) -> None:
-        """See Source."""
+        """See ChunkSource."""
         self.copies.send(self, members, on_result, in_task)
 
     async def read(self) -> Buffer:
-        """See Source."""
+        """See ChunkSource."""
         return await self.copies.read(self)
 
     def release(self) -> None:
-        """See Source."""
+        """See ChunkSource."""
         if isinstance(self.source, int):
             self.worker.link.notify(ReleaseChunk(self.source))

@@ -111,7 +111,7 @@ class Reclaimer:
     async def _reclaim(self) -> None:
         try:
             while await trio.to_thread.run_sync(
-                self._storage.reclaim, Pace(lambda: self._client_bytes_s() > BUSY_BYTES_S)
+                self._storage.reclaim, ReclaimThrottle(lambda: self._client_bytes_s() > BUSY_BYTES_S)
             ):
                 pass
         except StoreBroken:
@@ -163,7 +163,7 @@ class Reclaimer:
         return not awaited
 
 
-class Pace:
+class ReclaimThrottle:
     """Throttles one thread to the limits above. The thread calls it before it processes `size` bytes.
 
     Raises trio.Cancelled once the task that waits for the thread is cancelled.

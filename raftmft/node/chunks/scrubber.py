@@ -74,7 +74,7 @@ class Round:
 
 
 @dataclass(slots=True)
-class Mark:
+class ScrubPosition:
     """The scrub's position. All segments whose names sort before `segment` are done, as is that one up to `offset`.
 
     `bad` lists the damaged copies that have not been replaced, whether the scrub or a reader found them.
@@ -100,23 +100,23 @@ class MarkFile:
     def __init__(self, path: Path) -> None:
         self._path = path
 
-    def write(self, mark: Mark) -> None:
+    def write(self, mark: ScrubPosition) -> None:
         """Writes the mark durably. Raises OSError."""
         body = self._HEAD.pack(self._MAGIC, self._VERSION) + msgpack.packb(astuple(mark))
         write_file(self._path, body + struct.pack(">I", crc32(body)))
 
-    def read(self) -> Mark:
+    def read(self) -> ScrubPosition:
         """Returns the last saved mark. If there is none that this version can read, a new mark restarts the round."""
         try:
             data = self._path.read_bytes()
         except FileNotFoundError:
-            return Mark()
+            return ScrubPosition()
         body = data[: -self._CRC_BYTES]
         crc = int.from_bytes(data[-self._CRC_BYTES :], "big")
         try:
             if crc32(body) == crc and self._HEAD.unpack_from(data) == (self._MAGIC, self._VERSION):
                 now, last, is_asked, offset, segment, bad = unpack(body[self._HEAD.size :])
-                return Mark(
+                return ScrubPosition(
                     Round(*now),
                     Round(*last),
                     is_asked,
@@ -131,7 +131,7 @@ class MarkFile:
             self._path,
             extra=fields(file=self._path),
         )
-        return Mark()
+        return ScrubPosition()
 
 
 class Scrubber:
@@ -179,7 +179,9 @@ class Scrubber:
         """Starts a full-speed round unless one is already in progress, and returns its start time in ms."""
         if not self._mark.is_asked:
             last = self._mark.last
-            self._mark = Mark(now=Round(began_ms=max(self._now_ms(), last.began_ms + 1)), last=last, is_asked=True)
+            self._mark = ScrubPosition(
+                now=Round(began_ms=max(self._now_ms(), last.began_ms + 1)), last=last, is_asked=True
+            )
             self._unrepaired.clear()
             self._wake.set()
         return self._mark.now.began_ms
@@ -325,7 +327,7 @@ class Scrubber:
         needed_bytes_s = 2 * self._all_bytes / (max(1, self._days()) * DAY_S)  # reads all in half of the period
         return max(took_s * REST_FACTOR, size / max(QUIET_BYTES_S, needed_bytes_s) - took_s)
 
-    def _record_step(self, segment: str, step: walk.Step) -> None:
+    def _record_step(self, segment: str, step: walk.WalkStep) -> None:
         """Counts what a step has read, drops the damaged copies, and schedules their repair."""
         bad = [copy for copy in step.bad if self._drop_damaged(copy)]
         now = self._mark.now
@@ -400,4 +402,4 @@ class Scrubber:
         )
         self._unrepaired.clear()
         next_ms = max(self._now_ms(), last.began_ms + self._days() * DAY_S * 1000)
-        self._mark = Mark(now=Round(began_ms=next_ms), last=last)
+        self._mark = ScrubPosition(now=Round(began_ms=next_ms), last=last)

@@ -16,7 +16,7 @@ from typing import NamedTuple
 
 from raftmft.cluster.repairer import Repairer
 from raftmft.coordination.survival import write_quorum
-from raftmft.coordination.swim import Share
+from raftmft.coordination.swim import ShareStatus
 from raftmft.core.members.placement import Members, StorageMember
 
 MAX_PASS_S = 8.0
@@ -34,7 +34,7 @@ class ShareTracker:
     """`update` must be called at least once a second. `reported(member)` returns a member's last report."""
 
     def __init__(
-        self, me: str, repairer: Repairer, is_working: Callable[[str], bool], reported: Callable[[str], Share]
+        self, me: str, repairer: Repairer, is_working: Callable[[str], bool], reported: Callable[[str], ShareStatus]
     ) -> None:
         self._me = me
         self._repairer = repairer
@@ -44,46 +44,46 @@ class ShareTracker:
         self._skipped_at = -math.inf
         """When an upload may last have been acknowledged without this member's copy, or one in its place."""
 
-    def update(self, now: float, storing: Members, replicas: int, *, has_space: bool, is_short: bool) -> Share:
+    def update(self, now: float, storing: Members, replicas: int, *, has_space: bool, is_short: bool) -> ShareStatus:
         """Returns the share to report. `is_short` is whether WritePolicy.few_copies is reported."""
         repairer = self._repairer
         ids = [member.id for member in storing]
         if self._me not in ids:
             self._baseline = None
-            return Share.UNCHECKED
+            return ShareStatus.UNCHECKED
         others = {self._reported(member) for member in ids if member != self._me}
         all_are_working = all(map(self._is_working, ids))
-        if Share.SHORT in others or not (all_are_working or self._is_working(self._me)):
+        if ShareStatus.SHORT in others or not (all_are_working or self._is_working(self._me)):
             self._skipped_at = now
         if repairer.is_checked and not repairer.lacking:
             self._baseline = _Baseline(
                 frozenset(storing),
                 replicas,
                 repairer.losses,
-                were_all_checked=all_are_working and Share.UNCHECKED not in others,
+                were_all_checked=all_are_working and ShareStatus.UNCHECKED not in others,
             )
         elif all_are_working and has_space and 0 < repairer.lacking <= repairer.given_up:
-            return Share.LOST
+            return ShareStatus.LOST
         if self._baseline is not None and replicas < self._baseline.replicas:
             self._baseline = self._baseline._replace(replicas=replicas)  # new uploads get only this many copies
         share = self._since_baseline(frozenset(storing), replicas)
-        if share is not Share.COMPLETE:
+        if share is not ShareStatus.COMPLETE:
             return share
         if repairer.looking_since <= min(self._skipped_at, now - MAX_PASS_S):
-            return Share.TRAILING
-        return Share.SHORT if is_short else Share.COMPLETE
+            return ShareStatus.TRAILING
+        return ShareStatus.SHORT if is_short else ShareStatus.COMPLETE
 
-    def _since_baseline(self, storing: frozenset[StorageMember], replicas: int) -> Share:
+    def _since_baseline(self, storing: frozenset[StorageMember], replicas: int) -> ShareStatus:
         baseline = self._baseline
         if baseline is None or baseline.losses != self._repairer.losses:
-            return Share.UNCHECKED
+            return ShareStatus.UNCHECKED
         owned_everything = baseline.replicas == len(baseline.storing)
         only_added = storing >= baseline.storing and replicas <= baseline.replicas
         if (owned_everything or only_added) and not self._repairer.lacking:
-            return Share.COMPLETE
+            return ShareStatus.COMPLETE
         keeps_quorum = (
             baseline.were_all_checked
             and write_quorum(replicas) <= baseline.replicas
             and all(self._is_working(member.id) for member in baseline.storing - storing)
         )
-        return Share.TRAILING if only_added or keeps_quorum else Share.UNCHECKED
+        return ShareStatus.TRAILING if only_added or keeps_quorum else ShareStatus.UNCHECKED

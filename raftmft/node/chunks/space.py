@@ -19,12 +19,12 @@ from collections.abc import Callable, Iterable
 from typing import Any
 
 from raftmft.coordination.survival import write_quorum
-from raftmft.coordination.swim import Disk, Load
+from raftmft.coordination.swim import DiskStatus, LoadReport
 from raftmft.core.manifest import CHUNK_SIZE
 from raftmft.immutable import immutable
 from raftmft.logs.lines import fields
 from raftmft.store.reserve import floor_bytes, reserve_bytes
-from raftmft.store.space import Usage
+from raftmft.store.space import StoreUsage
 
 log = logging.getLogger(__name__)
 
@@ -42,14 +42,14 @@ ANSWERS_S = 0.5
 PACE_S = 20.0
 """The window over which the current rate is measured."""
 _DESCRIPTIONS = {
-    Disk.FILLING: "disk {percent} % full",
-    Disk.FULL: "disk full, accepts no new content",
-    Disk.STALLED: "disk does not respond",
-    Disk.STUCK: "disk completely full, nothing can be written",
+    DiskStatus.FILLING: "disk {percent} % full",
+    DiskStatus.FULL: "disk full, accepts no new content",
+    DiskStatus.STALLED: "disk does not respond",
+    DiskStatus.STUCK: "disk completely full, nothing can be written",
 }
 
 
-def describe_disk(name: str, disk: Disk, percent: int) -> str:
+def describe_disk(name: str, disk: DiskStatus, percent: int) -> str:
     """Returns the one-line description of a disk for `status` and the log, or "" if the disk is healthy."""
     text = _DESCRIPTIONS.get(disk, "")
     return f"{name}: {text.format(percent=percent)}" if text else ""
@@ -92,7 +92,7 @@ def look_at(directory: str | os.PathLike[str], segment_bytes: int) -> DiskUsage:
     )
 
 
-class DiskSpace:
+class DiskMonitor:
     """This member's disk. Call `look` several times per second. It blocks for microseconds.
 
     `load_of` returns a member's last reported load. `syncing_s` returns the duration of this node's sync in progress,
@@ -104,9 +104,9 @@ class DiskSpace:
         name: str,
         directory: str,
         segment_bytes: int,
-        load_of: Callable[[str], Load | None],
+        load_of: Callable[[str], LoadReport | None],
         syncing_s: Callable[[], float],
-        usage: Callable[[], Usage],
+        usage: Callable[[], StoreUsage],
     ) -> None:
         self._name = name
         self._directory = directory
@@ -115,10 +115,10 @@ class DiskSpace:
         self._syncing_s = syncing_s
         self._usage = usage
         self.now = look_at(directory, segment_bytes)
-        self.disk = Disk.FINE
+        self.disk = DiskStatus.FINE
         self.counts_as_full = False  # in a drill
 
-    def look(self) -> Disk:
+    def look(self) -> DiskStatus:
         """Measures the disk, logs any change of its state, and returns the state."""
         try:
             self.now = look_at(self._directory, self._segment_bytes)
@@ -134,7 +134,7 @@ class DiskSpace:
         return self.disk
 
     def report(self) -> dict[str, Any]:
-        """Measures the disk, and returns the disk-related fields of this member's Load."""
+        """Measures the disk, and returns the disk-related fields of this member's LoadReport."""
         disk = self.look()
         now = self.now
         used = self._usage()
@@ -170,7 +170,7 @@ class DiskSpace:
 
     def answers(self) -> bool:
         """Returns whether writes currently reach the disk promptly."""
-        return self._syncing_s() < ANSWERS_S and self.disk is not Disk.STUCK
+        return self._syncing_s() < ANSWERS_S and self.disk is not DiskStatus.STUCK
 
     def takes(self, member: str) -> bool:
         """Returns whether a member accepts new content, according to its last report."""
@@ -186,20 +186,20 @@ class DiskSpace:
         copies = min(replicas, len(loads))
         return files_bytes(sizes, copies), files_bytes(rooms, copies)
 
-    def _judge(self) -> Disk:
+    def _judge(self) -> DiskStatus:
         now = self.now
         if now.is_stuck:
-            return Disk.STUCK
+            return DiskStatus.STUCK
         if self._syncing_s() >= STALLED_S:
-            return Disk.STALLED
+            return DiskStatus.STALLED
         needed_bytes = LEAST_ROOM_BYTES
         if not self.has_space():
             needed_bytes += min(now.size // RESUME_SHARE, MAX_RESUME_BYTES)
         if now.room < needed_bytes or self.counts_as_full:
-            return Disk.FULL
-        return Disk.FILLING if now.room < now.size // FILLING_SHARE else Disk.FINE
+            return DiskStatus.FULL
+        return DiskStatus.FILLING if now.room < now.size // FILLING_SHARE else DiskStatus.FINE
 
-    def _log_change(self, before: Disk) -> None:
+    def _log_change(self, before: DiskStatus) -> None:
         text = describe_disk(self._name, self.disk, self.now.percent)
         extra = fields(file=self._directory)
         if not self.disk.has_space:
@@ -208,7 +208,7 @@ class DiskSpace:
             log.warning(
                 "%s: disk accepts new content again, it is %d %% full", self._name, self.now.percent, extra=extra
             )
-        elif before is Disk.STALLED:
+        elif before is DiskStatus.STALLED:
             log.warning("%s: disk responds again", self._name, extra=extra)
         elif text:
             log.warning("%s", text, extra=extra)

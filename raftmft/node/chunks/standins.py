@@ -22,7 +22,7 @@ from contextlib import suppress
 import trio
 from blake3 import blake3
 
-from raftmft.cluster.fetcher import Fetcher
+from raftmft.cluster.fetcher import ChunkFetcher
 from raftmft.cluster.local_chunks import LocalChunks
 from raftmft.cluster.repair_intake import Copies
 from raftmft.cluster.repair_marker import Marker
@@ -55,7 +55,7 @@ class StandIns:
         manifests_since: ManifestsSince,
         applied: Callable[[], int],
         local_chunks: LocalChunks,
-        fetcher: Fetcher,
+        fetcher: ChunkFetcher,
         marker: Marker,
         copies: Copies | None = None,
         is_busy: Callable[[], bool] = lambda: False,

@@ -25,7 +25,7 @@ from raftmft.core.fs.browser import Label
 from raftmft.core.fs.content_registry import Reference
 from raftmft.core.manifest import Manifest
 from raftmft.errors import RaftmftError
-from raftmft.node.chunks.health import OK, Health, HealthQuery, Placing, ReadIndex, WhoHolds, add_part, parts
+from raftmft.node.chunks.health import OK, ContentHealth, HealthQuery, Placing, ReadIndex, WhoHolds, add_part, parts
 from raftmft.node.chunks.locator import ids_in
 from raftmft.node.runtime.asking import MemberRequest
 from raftmft.node.runtime.state import ReplicatedState
@@ -46,7 +46,7 @@ MAX_IDS = 1024
 """The maximum number of ids in one message. The member's repairer finds the rest on its own."""
 
 
-class Position(NamedTuple):
+class SurveyPosition(NamedTuple):
     """Everything up to position `after` has been checked, and `part` parts of the content at the next position.
     Positions above `through` are not checked.
     """
@@ -56,22 +56,22 @@ class Position(NamedTuple):
     through: int
 
 
-class Found(NamedTuple):
+class SurveyFinding(NamedTuple):
     """A reference to content that lacks copies, as far as it was checked."""
 
     reference: Reference
     label: Label
-    health: Health
+    health: ContentHealth
 
 
-class Page(NamedTuple):
+class SurveyPage(NamedTuple):
     """`next` is None after the last page."""
 
     files: int
     chunks: int
     silent: set[str]
-    found: list[Found]
-    next: Position | None
+    found: list[SurveyFinding]
+    next: SurveyPosition | None
 
 
 class _Part(NamedTuple):
@@ -82,11 +82,11 @@ class _Part(NamedTuple):
     """The part's index among the parts of all manifests at this position."""
 
 
-def _unhealthy(healths: dict[_Part, Health]) -> dict[_Part, Health]:
+def _unhealthy(healths: dict[_Part, ContentHealth]) -> dict[_Part, ContentHealth]:
     return {part: health for part, health in healths.items() if health.verdict != OK}
 
 
-class Survey:
+class ContentSurvey:
     """Runs surveys, and answers other members' requests. `read_index` reads an index chunk from any member."""
 
     def __init__(
@@ -116,44 +116,44 @@ class Survey:
         self._owed_request = MemberRequest(me, links, OWED, self._answer_owed)
         links.handle(LACKING, self._answer_lacking)
 
-    def begin(self) -> Position:
+    def begin(self) -> SurveyPosition:
         """Returns the starting position for a survey of everything that is currently published."""
-        return Position(after=0, part=0, through=self._state.applied)
+        return SurveyPosition(after=0, part=0, through=self._state.applied)
 
-    async def look(self, position: Position, *, owed: bool = False) -> Page:
+    async def look(self, position: SurveyPosition, *, owed: bool = False) -> SurveyPage:
         """Returns the page at `position`. With `owed`, checks only files for which a member reports missing copies."""
         placing = self._placing()
         versions = await self._all_owed(placing) if owed else None
         until = trio.current_time() + self.page_s
         query = HealthQuery(placing, self._who_holds)
-        healths = dict[_Part, Health]()
+        healths = dict[_Part, ContentHealth]()
         files = 0
-        following: Position | None = None
+        following: SurveyPosition | None = None
         walk = Walk()
         async for part in walk.over(self._parts(position, versions), cost=1 if versions is None else QUERY_COST):
             if part is None:
                 continue
             if healths and (trio.current_time() >= until or files >= MAX_FILES):
-                following = Position(after=part.version - 1, part=part.number, through=position.through)
+                following = SurveyPosition(after=part.version - 1, part=part.number, through=position.through)
                 break
             if part.part == 0:
                 files += 1
-            healths[part] = Health()
+            healths[part] = ContentHealth()
             await add_part(part.manifest, part.part, healths[part], query, self._read_index)
         await query.flush()
         chunks = query.chunks
         silent = query.silent
         healths = await self._after_repair(placing, _unhealthy(healths), query)
         browser = self._state.machine.browser
-        found: list[Found] = []
+        found: list[SurveyFinding] = []
         async for bad, health in walk.over(healths.items(), cost=MAX_REFERENCES):
             found += [
-                Found(reference, browser.label(reference), health)
+                SurveyFinding(reference, browser.label(reference), health)
                 for reference in browser.contents.references(bad.version, bad.manifest, MAX_REFERENCES)
             ]
-        return Page(files, chunks, silent, found, following)
+        return SurveyPage(files, chunks, silent, found, following)
 
-    def _parts(self, position: Position, versions: list[int] | None) -> Iterator[_Part | None]:
+    def _parts(self, position: SurveyPosition, versions: list[int] | None) -> Iterator[_Part | None]:
         """Yields the parts to be checked, in order, and None for each of `versions` that is no longer referenced."""
         after = position.after
         while True:
@@ -180,8 +180,8 @@ class Survey:
                 return
 
     async def _after_repair(
-        self, placing: Placing, bad: dict[_Part, Health], query: HealthQuery
-    ) -> dict[_Part, Health]:
+        self, placing: Placing, bad: dict[_Part, ContentHealth], query: HealthQuery
+    ) -> dict[_Part, ContentHealth]:
         """Notifies members of what they lack, waits, and returns the content that is still unhealthy."""
         for member, ids in query.wanted.items():
             await self._notify(member, ids[:MAX_IDS])
@@ -191,7 +191,7 @@ class Survey:
             await trio.sleep(pause_s)
             pause_s *= 2
             query = HealthQuery(placing, self._who_holds)
-            bad = {part: Health() for part in bad}
+            bad = {part: ContentHealth() for part in bad}
             async for part, health in Walk().over(bad.items()):
                 await add_part(part.manifest, part.part, health, query, self._read_index)
             await query.flush()

@@ -3,7 +3,7 @@ independently.
 
 A *pass* has five steps, none of which depends on elapsed time:
 
-1. Start recording the chunks that new log entries reference (`Names`).
+1. Start recording the chunks that new log entries reference (`RecentReferences`).
 2. Find chunks that the replicated state does not reference at one moment after that. They are the entries of the
    deletion queue whose count is zero (count_file.py). If the counts cannot be used, a *full sweep* marks all references
    and lists the local chunks without a mark.
@@ -58,7 +58,7 @@ from raftmft.core.fs.content_registry import all_contents
 from raftmft.core.fs.reference_log import all_changes
 from raftmft.core.levels import ENCRYPTION, RELEASE_0_4
 from raftmft.core.machine.database import open_reader
-from raftmft.core.machine.state_machine import Entry
+from raftmft.core.machine.state_machine import CommittedEntry
 from raftmft.core.manifest import Manifest
 from raftmft.core.outcome import Outcome
 from raftmft.core.sqlite_errors import read_failure
@@ -122,7 +122,7 @@ def _commands_that_free(frees: Frees) -> list[type[c.Command]]:
     return [kind for kind in c.COMMANDS.values() if kind.frees is frees]
 
 
-def contents_of(entries: Sequence[Entry]) -> list[Manifest]:
+def contents_of(entries: Sequence[CommittedEntry]) -> list[Manifest]:
     """Returns the values of all Manifest fields in the entries' commands."""
     commands = (entry.envelope.command for entry in entries)
     return [
@@ -133,7 +133,7 @@ def contents_of(entries: Sequence[Entry]) -> list[Manifest]:
     ]
 
 
-class Names:
+class RecentReferences:
     """The chunks that log entries have referenced since this object was created."""
 
     def __init__(self) -> None:
@@ -149,7 +149,7 @@ class Names:
         if not self.is_complete:
             raise RaftmftError("this member installed a snapshot during the sweep")
 
-    def applied(self, entries: Sequence[Entry]) -> None:
+    def applied(self, entries: Sequence[CommittedEntry]) -> None:
         """Records the chunks that these entries reference, regardless of their outcomes."""
         for content in contents_of(entries):
             self.keys.update(keys_of(content.ids))
@@ -197,7 +197,7 @@ class Sweeper:
         """Why the last pass could not use the counts, or ""."""
         self._waited_s = 0.0
         """How long the current pass has waited for other members, which does not count as its work."""
-        self._names: Names | None = None
+        self._names: RecentReferences | None = None
         self._marking = trio.CancelScope()
         self._changed = trio.Event()
         self._changed.set()
@@ -322,7 +322,7 @@ class Sweeper:
         Raises RaftmftError if the pass cannot be completed. Some copies may already have been dropped.
         """
         # Step 1 comes before the state is read, so that every reference is either in that state or in `names`.
-        names = self._names = Names()
+        names = self._names = RecentReferences()
         self._has_more = False
         try:
             try:
@@ -337,7 +337,7 @@ class Sweeper:
         finally:
             self._names = None
 
-    async def _look_at_queue(self, names: Names) -> int:
+    async def _look_at_queue(self, names: RecentReferences) -> int:
         has_old_copies = await self._examine_all_copies()
         has_new_copies = await self._examine_new_copies()
         has_long_queue = False
@@ -355,14 +355,14 @@ class Sweeper:
         self._has_spared = bool(self._counts.queue.length)
         return dropped
 
-    async def _full_sweep(self, names: Names) -> int:
+    async def _full_sweep(self, names: RecentReferences) -> int:
         self._turn += 1
         with trio.CancelScope() as self._marking:
             unmarked = await trio.to_thread.run_sync(self._unmarked, await self._mark())
         names.require_complete()  # raises if `_installed` has cancelled the marking
         return await self._delete(unmarked, names)
 
-    async def _delete(self, ids: list[bytes], names: Names) -> int:
+    async def _delete(self, ids: list[bytes], names: RecentReferences) -> int:
         """Performs steps 3 to 5, and returns the number of dropped copies."""
         try:
             condemned = await self._condemn(ids)
@@ -556,7 +556,7 @@ class Sweeper:
         machine = self._state.machine
         return bool(machine.sessions.count(member) or machine.writers.has(member))
 
-    async def _drop(self, condemned: dict[bytes, list[Location]], names: Names) -> int:
+    async def _drop(self, condemned: dict[bytes, list[Location]], names: RecentReferences) -> int:
         """Drops the copies that are still condemned and unreferenced from the index, and returns their number."""
         ids = list(condemned)
         chunks = 0
@@ -596,7 +596,7 @@ class Sweeper:
         return pack_keys(list(await self._in_use.among(keys)))
 
     # --- state changes ------------------------------------------------------------------------------------------------
-    def _record_references(self, entries: Sequence[Entry], _: Sequence[Outcome]) -> None:
+    def _record_references(self, entries: Sequence[CommittedEntry], _: Sequence[Outcome]) -> None:
         if self._names is not None:
             self._names.applied(entries)
 

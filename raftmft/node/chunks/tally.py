@@ -84,7 +84,7 @@ def _weight(chunk_id: bytes) -> int:
 
 
 @dataclass(slots=True)
-class Progress:
+class TallyProgress:
     """The root of the checksums, which is saved with a CRC in every transaction."""
 
     cursor: Cursor
@@ -144,7 +144,7 @@ class Tally:
             if self._value("SELECT count(*) FROM sqlite_master"):
                 self.progress = self._load()
                 return
-            self.progress = Progress(head, now_ms())
+            self.progress = TallyProgress(head, now_ms())
             with self._transaction():
                 for statement in (
                     *self.SCHEMA,
@@ -303,7 +303,7 @@ class Tally:
         self._db.execute("DELETE FROM unexpanded WHERE id = ? AND owner = ? AND delta = 0", (index_id, owner))
         self.progress.unexpanded += delta * _weight(index_id)
 
-    def _load(self) -> Progress:
+    def _load(self) -> TallyProgress:
         application_id = self._value("PRAGMA application_id")
         version = self._value("PRAGMA user_version")
         if application_id != APPLICATION_ID or version != FORMAT_VERSION:
@@ -312,7 +312,7 @@ class Tally:
         if not isinstance(value, bytes) or zlib.crc32(value) != crc:
             raise InvalidContent("its root does not match its CRC")
         cursor, *rest = json.loads(value)
-        return Progress(Cursor(*cursor), *rest)
+        return TallyProgress(Cursor(*cursor), *rest)
 
     @contextmanager
     def _transaction(self) -> Iterator[None]:

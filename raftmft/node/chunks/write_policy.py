@@ -25,7 +25,7 @@ REPORTED_S = 10.0
 """How long a report lasts. The owners' repairers notice a missing copy within that time."""
 
 
-class View(Protocol):
+class PolicyView(Protocol):
     """The part of ClusterView that the policy uses."""
 
     def layout(self) -> ClusterModel: ...
@@ -66,7 +66,9 @@ class WritePolicy:
     `announce` sends this member's load report at once. Call `ended` for each `upload` that a method was given.
     """
 
-    def __init__(self, me: str, view: View, has_space: Callable[[str], bool], announce: Callable[[], None]) -> None:
+    def __init__(
+        self, me: str, view: PolicyView, has_space: Callable[[str], bool], announce: Callable[[], None]
+    ) -> None:
         self._me = me
         self._view = view
         self._has_space = has_space

@@ -18,7 +18,7 @@ from raftmft.core.identity.commands import PlanStart, PlanStartStaged, PlanStep,
 from raftmft.core.identity.staging import PART_BYTES
 from raftmft.core.levels import SAFE_TRASH, not_yet
 from raftmft.core.machine.database import open_reader
-from raftmft.core.machine.state_machine import Entry, Machine
+from raftmft.core.machine.state_machine import CommittedEntry, Machine
 from raftmft.core.outcome import Code, Outcome
 from raftmft.errors import NotApplied, OutcomeUnknown, RaftmftError
 from raftmft.node.config import excerpt
@@ -149,7 +149,7 @@ def _apply_to_copy(
     def apply(command: Command) -> Outcome:
         copy.catalog.rows("DELETE FROM audit")  # the records of a large plan would take tens of megabytes
         stamp_ms = min(copy.now_ms, now_ms())  # the clocks may have been set back
-        return copy.apply_batch([Entry(copy.applied + 1, stamp_ms, Envelope(command))])[0]
+        return copy.apply_batch([CommittedEntry(copy.applied + 1, stamp_ms, Envelope(command))])[0]
 
     copy = Machine(":memory:", encode_outcome=encode_outcome, decode_outcome=decode_outcome)
     try:

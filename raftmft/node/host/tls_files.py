@@ -12,7 +12,7 @@ from cryptography import x509
 from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from cryptography.hazmat.primitives import serialization as pem
 
-from raftmft.cluster.certificates import Issued
+from raftmft.cluster.certificates import IssuedCertificate
 from raftmft.errors import ConfigError
 from raftmft.memory_file import memory_file
 from raftmft.text.encodings import text_of_bytes
@@ -22,9 +22,9 @@ UNUSABLE = (ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm, x509.
 """What cryptography raises for a damaged certificate."""
 
 
-def read_pair(folder: Path, certificate: str, key: str) -> Issued:
+def read_pair(folder: Path, certificate: str, key: str) -> IssuedCertificate:
     """Reads two files, relative to `folder`. If `key` is "", the first file contains both. Raises ConfigError."""
-    return Issued(read_file(folder / certificate), read_file(folder / (key or certificate)))
+    return IssuedCertificate(read_file(folder / certificate), read_file(folder / (key or certificate)))
 
 
 def read_file(path: Path) -> bytes:
@@ -36,7 +36,7 @@ def read_file(path: Path) -> bytes:
         raise ConfigError(f"{path} cannot be read: {error.strerror}") from None
 
 
-def as_pem(files: Issued) -> bytes:
+def as_pem(files: IssuedCertificate) -> bytes:
     """Converts DER, or PEM in any order and encoding, into the PEM that OpenSSL expects. Raises ConfigError."""
 
     def is_der(data: bytes) -> bool:

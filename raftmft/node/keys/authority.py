@@ -9,7 +9,7 @@ from pathlib import Path
 from cryptography import x509
 
 from raftmft.cluster import authority_file
-from raftmft.cluster.certificates import Issued, certificate_pem, expires_at, load_key
+from raftmft.cluster.certificates import IssuedCertificate, certificate_pem, expires_at, load_key
 from raftmft.cluster.keyring import KeyMissing
 from raftmft.core.members.authorities import AuthorityRow
 from raftmft.node.runtime.state import ReplicatedState
@@ -72,15 +72,15 @@ class Authority:
             raise KeyMissing("this node has not caught up with a rotation of the cluster's CA yet; try again")
         return keys
 
-    def for_members(self) -> Issued:
+    def for_members(self) -> IssuedCertificate:
         """Returns the CA that issues members' certificates. Its `certificate` is the whole `file_content`."""
-        return Issued(self.file_content(), self.keys()[0])
+        return IssuedCertificate(self.file_content(), self.keys()[0])
 
-    def for_clients(self) -> list[Issued]:
+    def for_clients(self) -> list[IssuedCertificate]:
         """Returns `bundle` with the private keys."""
         keys = dict(zip(self.rows(), self.keys(), strict=True))
-        return [Issued(row.certificate.encode(), keys[row]) for row in self.bundle()]
+        return [IssuedCertificate(row.certificate.encode(), keys[row]) for row in self.bundle()]
 
-    def for_ports(self) -> Issued:
+    def for_ports(self) -> IssuedCertificate:
         """Returns the CA from which the certificates of the admin, HTTPS and FTPS ports come at present."""
         return self.for_clients()[-1]

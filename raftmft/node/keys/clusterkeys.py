@@ -20,7 +20,7 @@ from raftmft.cluster.keyring import KeyRing
 from raftmft.cluster.links import PeerLinks, PeerUnreachable, RequestFailed, RequestLost
 from raftmft.cluster.rotation import Rotation
 from raftmft.core.commands import Command, KeyRotate, Refound
-from raftmft.core.machine.state_machine import Entry
+from raftmft.core.machine.state_machine import CommittedEntry
 from raftmft.core.options import ENCRYPTION_KEY, ON
 from raftmft.core.outcome import Outcome
 from raftmft.errors import RaftmftError
@@ -125,7 +125,7 @@ class ClusterKeys:
         return settings.key not in self._ring or (self._leads() and bool(settings.owes_rotation or self.needs_vault()))
 
     # --- the current key ----------------------------------------------------------------------------------------------
-    def _applied(self, entries: Sequence[Entry], outcomes: Sequence[Outcome]) -> None:
+    def _applied(self, entries: Sequence[CommittedEntry], outcomes: Sequence[Outcome]) -> None:
         for entry, outcome in zip(entries, outcomes, strict=True):
             command = entry.envelope.command
             if isinstance(command, (KeyRotate, Refound)) and outcome.rejection is None:

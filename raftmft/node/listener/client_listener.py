@@ -27,7 +27,7 @@ from typing import NamedTuple
 import trio
 
 from raftmft.cluster.accepting import accept
-from raftmft.cluster.limited_log import LimitedLog
+from raftmft.cluster.limited_log import TrioLimitedLog
 from raftmft.core.identity.credentials.bans import Address, Network, covers, parse_host
 from raftmft.core.protocols import SFTP
 from raftmft.errors import Overloaded
@@ -131,10 +131,10 @@ class ClientListener:
         self._queued_from: dict[trio.CancelScope, str] = {}
         self._headers: dict[socket.socket, ProxyHeader] = {}
         self._logs = {
-            what: LimitedLog(log, logging.INFO if what == "banned" else logging.WARNING) for what in _CLOSE_MESSAGES
+            what: TrioLimitedLog(log, logging.INFO if what == "banned" else logging.WARNING) for what in _CLOSE_MESSAGES
         }
-        self._unaccepted = LimitedLog(log)
-        self._untaken = LimitedLog(log)
+        self._unaccepted = TrioLimitedLog(log)
+        self._untaken = TrioLimitedLog(log)
         self.accepted = 0
         self.counts: Counter[str] = Counter()
         """The number of closed connections by reason: "rate", or a key of _CLOSE_MESSAGES."""

@@ -48,7 +48,7 @@ class FtpRouting:
 
     @property
     def audience(self) -> int:
-        """This node's `Load.ftps_audience`."""
+        """This node's `LoadReport.ftps_audience`."""
         certificate = self._certificate()
         return certificate.short_fingerprint if certificate is not None and self._node.settings.has_ftp else 0
 

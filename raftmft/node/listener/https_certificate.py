@@ -23,7 +23,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives.asymmetric.rsa import RSAPublicKey
 from cryptography.hazmat.primitives.hashes import SHA256
 
-from raftmft.cluster.certificates import Issued, SealBroken
+from raftmft.cluster.certificates import IssuedCertificate, SealBroken
 from raftmft.cluster.https_certificates import Template, https_authority, issue_https, period_start
 from raftmft.core.acme.state import CERTIFICATE_KEY, AcmeState
 from raftmft.core.settings import Settings as ClusterSettings
@@ -94,8 +94,8 @@ class CertificateSource:
         self.current: Certificate | None = None
         self.problem = ""
         self.is_acme_problem = False
-        self._loaded: dict[str, tuple[Issued, Certificate]] = {}
-        self._acme: Issued | RaftmftError | None = None
+        self._loaded: dict[str, tuple[IssuedCertificate, Certificate]] = {}
+        self._acme: IssuedCertificate | RaftmftError | None = None
         self.template: Template | None = None
         """That of the cluster's certificate, once it has been issued."""
         self._issued_for: tuple[list[str], datetime, bytes] | None = None
@@ -107,7 +107,7 @@ class CertificateSource:
         except RaftmftError as error:
             self._acme = error
 
-    def refresh(self, hosts: Iterable[str], cluster_authority: Issued | None) -> None:
+    def refresh(self, hosts: Iterable[str], cluster_authority: IssuedCertificate | None) -> None:
         """Brings `current` up to date. `hosts` are those that the cluster's certificate must contain.
 
         It reads files, and may run in a thread.
@@ -143,13 +143,13 @@ class CertificateSource:
     def _read(self, certificate: str, key: str) -> Certificate:
         return self._parse(certificate, read_pair(self._data_dir.path, certificate, key), SITE)
 
-    def _parse(self, path: str, files: Issued, source: str) -> Certificate:
+    def _parse(self, path: str, files: IssuedCertificate, source: str) -> Certificate:
         if path not in self._loaded or files != self._loaded[path][0]:
             self._loaded[path] = files, usable(files, source)
         return self._loaded[path][1]
 
     def _load_acme(self) -> None:
-        if not isinstance(self._acme, Issued):
+        if not isinstance(self._acme, IssuedCertificate):
             raise RaftmftError(str(self._acme))
         self.current = self._parse("", self._acme, ACME)
         self._issued_for = None
@@ -165,7 +165,7 @@ class CertificateSource:
             raise ConfigError("it must have an RSA key, and https_certificate another type, such as ECDSA")
         self.current = _paired(main, rsa)
 
-    def _issue(self, hosts: Iterable[str], cluster_authority: Issued) -> None:
+    def _issue(self, hosts: Iterable[str], cluster_authority: IssuedCertificate) -> None:
         names = sorted({host.lower().rstrip(".") for host in (*hosts, *LOOPBACK)})
         now = datetime.now(UTC)
         if (names, period_start(now), cluster_authority.certificate) != self._issued_for:
@@ -176,17 +176,17 @@ class CertificateSource:
             self._issued_for = names, period_start(now), cluster_authority.certificate
 
 
-def acme_certificate(settings: ClusterSettings, vault: Sealer) -> Issued | None:
+def acme_certificate(settings: ClusterSettings, vault: Sealer) -> IssuedCertificate | None:
     """Returns the chain and key that ACME has stored, if any. Raises KeyMissing or SealBroken."""
     if (stored := AcmeState.read(settings).certificate) is None:
         return None
     try:
-        return Issued(stored.chain.encode(), vault.open(CERTIFICATE_KEY, bytes.fromhex(stored.sealed_key)))
+        return IssuedCertificate(stored.chain.encode(), vault.open(CERTIFICATE_KEY, bytes.fromhex(stored.sealed_key)))
     except SealBroken:
         raise SealBroken("its key was lost in a restore; the cluster orders another one unless it is paused") from None
 
 
-def usable(files: Issued, source: str = ACME) -> Certificate:
+def usable(files: IssuedCertificate, source: str = ACME) -> Certificate:
     """Returns the certificate if OpenSSL accepts it, so that no worker gets another. Raises one of UNREADABLE."""
     chain_and_key = as_pem(files)
     server_context(chain_and_key)

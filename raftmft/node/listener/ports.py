@@ -12,7 +12,7 @@ from urllib.parse import urlsplit
 
 import trio
 
-from raftmft.cluster.certificates import Issued
+from raftmft.cluster.certificates import IssuedCertificate
 from raftmft.cluster.https_certificates import PERIOD, https_authority, period_start
 from raftmft.cluster.links import PeerLinks
 from raftmft.coordination.routing import RANKS
@@ -329,7 +329,7 @@ class ClientPorts:
             *node.settings.certificate_hosts(member.name for member in members),
         ]
 
-    def _issuer(self) -> Issued | None:
+    def _issuer(self) -> IssuedCertificate | None:
         try:
             return self._node.authority.for_ports()
         except RaftmftError:  # A host that has just joined does not have the cluster key yet.

@@ -14,7 +14,7 @@ from functools import partial
 
 import trio
 
-from raftmft.cluster.limited_log import LimitedLog
+from raftmft.cluster.limited_log import TrioLimitedLog
 from raftmft.cluster.relay import PrefaceGuard, reach
 from raftmft.core.protocols import SFTP
 from raftmft.errors import RaftmftError
@@ -46,7 +46,7 @@ class Relays:
         self._count = 0
         self._signers: dict[int, Callable[[], bytes]] = {}
         self._clients: dict[int, tuple[str, str]] = {}
-        self._failures = LimitedLog(log)
+        self._failures = TrioLimitedLog(log)
 
     def clients(self) -> dict[str, list[str]]:
         """Returns the addresses of the relayed clients, by the member that serves them."""

@@ -17,7 +17,7 @@ from dataclasses import replace
 import trio
 
 from raftmft.cluster import rsa_migration
-from raftmft.cluster.certificates import Issued
+from raftmft.cluster.certificates import IssuedCertificate
 from raftmft.cluster.https_certificates import PERIOD, Template, issue_rsa, make_rsa_key
 from raftmft.core.members.commands import RsaKeyAdd
 from raftmft.core.members.rsa_keys import sealed_rsa_key
@@ -80,7 +80,7 @@ class RsaCertificates:
             issued = await self._existing(template) or await self._new_or_previous(template)
             return issued.certificate + issued.key
 
-    async def _existing(self, template: Template) -> Issued | None:
+    async def _existing(self, template: Template) -> IssuedCertificate | None:
         settings = self._state.machine.settings
         if sealed := sealed_rsa_key(settings, template.label):
             return issue_rsa(template, self._vault.open(_secret_name(template), sealed))
@@ -88,7 +88,7 @@ class RsaCertificates:
             return await trio.to_thread.run_sync(rsa_migration.issue, template, abandon_on_cancel=True)
         return None
 
-    async def _new_or_previous(self, template: Template) -> Issued:
+    async def _new_or_previous(self, template: Template) -> IssuedCertificate:
         reason = "this member has no quorum"
         if self._has_quorum():
             key = await trio.to_thread.run_sync(make_rsa_key, abandon_on_cancel=True)

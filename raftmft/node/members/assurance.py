@@ -8,12 +8,12 @@ import trio
 
 from raftmft.cluster.gossip import Gossip
 from raftmft.cluster.repairer import Repairer
-from raftmft.coordination.health import Condition, gossip_delay_s
+from raftmft.coordination.health import MemberCondition, gossip_delay_s
 from raftmft.coordination.log_window import INITIAL_BYTES, LogWindow
 from raftmft.coordination.routing import SERVING
-from raftmft.coordination.swim import Reach, Share, member_tag
+from raftmft.coordination.swim import Reach, ShareStatus, member_tag
 from raftmft.node.chunks.share import ShareTracker
-from raftmft.node.chunks.space import DiskSpace
+from raftmft.node.chunks.space import DiskMonitor
 from raftmft.node.chunks.write_policy import WritePolicy
 from raftmft.node.members.commit_watch import CommitWatch
 from raftmft.node.members.view import ClusterView
@@ -24,7 +24,7 @@ class Assurance:
     """Has no task of its own: `sample` must be called before each load report."""
 
     def __init__(
-        self, me: str, view: ClusterView, driver: RaftDriver, gossip: Gossip, repairer: Repairer, space: DiskSpace
+        self, me: str, view: ClusterView, driver: RaftDriver, gossip: Gossip, repairer: Repairer, space: DiskMonitor
     ) -> None:
         self._me = me
         self._view = view
@@ -35,7 +35,7 @@ class Assurance:
         self._tracker = ShareTracker(me, repairer, self.is_working, self._reported_share)
         self.write_policy = WritePolicy(me, view, space.takes, view.announce)
         self.log_window = LogWindow()
-        self.share = Share.UNCHECKED
+        self.share = ShareStatus.UNCHECKED
         view.is_blocked = lambda: self._commits.is_blocked(driver.status().commit_index)
 
     def reach(self) -> Reach:
@@ -86,9 +86,9 @@ class Assurance:
 
     def _can_acknowledge(self, voter: str) -> bool:
         health = self._view.health(voter)
-        if health.condition is Condition.STALLED:  # a stalled content disk does not stop the log
+        if health.condition is MemberCondition.STALLED:  # a stalled content disk does not stop the log
             return (health.log_sync_s or 0.0) < (health.content_sync_s or 0.0) / 2
-        return health.is_working or (health.condition is not Condition.BEHIND and self._view.is_here(voter))
+        return health.is_working or (health.condition is not MemberCondition.BEHIND and self._view.is_here(voter))
 
     def _zone_line_rate(self) -> int:
         """Returns the rate of the best line to a second zone if all such lines are slow, and otherwise 0."""
@@ -126,6 +126,6 @@ class Assurance:
                     remote.append(row.id)
         return remote
 
-    def _reported_share(self, member: str) -> Share:
+    def _reported_share(self, member: str) -> ShareStatus:
         load = self._gossip.load_of(member)
-        return Share.UNCHECKED if load is None else load.share
+        return ShareStatus.UNCHECKED if load is None else load.share

@@ -12,7 +12,7 @@ from raftmft.cluster.gossip import Gossip
 from raftmft.cluster.links import PeerLinks
 from raftmft.coordination.distance import Distances, assess, locate
 from raftmft.coordination.leader_placement import LeaderPlacement
-from raftmft.coordination.swim import Load, Position
+from raftmft.coordination.swim import DistanceReport, LoadReport
 from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields
 from raftmft.node.members.view import ClusterView
@@ -53,7 +53,7 @@ class DistanceMonitor:
         self._view = view
         self._on_change = on_change
         self._placement = LeaderPlacement()
-        self.position: Position | None = None
+        self.position: DistanceReport | None = None
         links.handle(KEEP_LEADING, self._asked_to_keep)
 
     async def run(self) -> None:
@@ -108,7 +108,7 @@ class DistanceMonitor:
         if distances.distant != before.distant:
             self._on_change()
 
-    async def _place_leader(self, loads: dict[str, Load]) -> None:
+    async def _place_leader(self, loads: dict[str, LoadReport]) -> None:
         view = self._view
         engine = self._replica.engine
         working = [voter for voter in engine.configuration.voters if view.health(voter).is_working]

@@ -21,7 +21,13 @@ import trio
 
 from raftmft.core.levels import RELEASE_0_4
 from raftmft.core.machine.database import digest, open_reader
-from raftmft.core.machine.divergence import Claim, Difference, DigestComparison, DigestSchedule, is_catching_up
+from raftmft.core.machine.divergence import (
+    DigestClaim,
+    DigestComparison,
+    DigestMismatch,
+    DigestSchedule,
+    is_catching_up,
+)
 from raftmft.core.machine.row_slices import Tables, digest_slices
 from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields
@@ -74,7 +80,7 @@ class _PinnedState(NamedTuple):
     """An open read transaction on the state at the claim's point. `sliced` is as for `_timed_digest`."""
 
     comparison: DigestComparison
-    claim: Claim
+    claim: DigestClaim
     reader: sqlite3.Connection
     sliced: Tables | None
 
@@ -123,7 +129,7 @@ class Divergence:
 
     def _at_point(self, point: int, chain: bytes) -> None:
         """Records the digest at `point`. Called between transactions, so a reader sees the state at that point."""
-        claim = Claim(point, chain)
+        claim = DigestClaim(point, chain)
         self._comparison.add(self._me, claim)
         self._news.set()
         if self._pinned is not None or is_catching_up(point, self._raft.status().commit_index):
@@ -141,9 +147,9 @@ class Divergence:
         is_possible = self._pinned is None and machine.settings.level >= RELEASE_0_4
         if is_possible and (is_due or self._idle.is_awaited(machine.applied)):
             self._idle_digest_at = now
-            self._pin(self._idle, Claim(machine.applied, machine.chain), machine.tables)
+            self._pin(self._idle, DigestClaim(machine.applied, machine.chain), machine.tables)
 
-    def _pin(self, comparison: DigestComparison, claim: Claim, sliced: Tables | None) -> None:
+    def _pin(self, comparison: DigestComparison, claim: DigestClaim, sliced: Tables | None) -> None:
         """Holds the current rows in a read transaction, so that `_digest_rows` can add their digest to the claim."""
         try:
             reader = open_reader(self._state.machine.path)
@@ -182,7 +188,7 @@ class Divergence:
             if self._pinned is not None:
                 self._pinned.reader.close()
 
-    def _report_difference(self, difference: Difference) -> None:
+    def _report_difference(self, difference: DigestMismatch) -> None:
         what = "the outcomes of commands" if difference.what == "outcomes" else "the rows of the state"
         where = f"at entry {difference.point} {what} here differ from those of {', '.join(difference.differing)}"
         if difference.is_odd:
@@ -218,7 +224,7 @@ class Divergence:
                 self._pinned = None
                 reader.close()
                 self._schedule.ended(began, took_s)
-            comparison.add(self._me, Claim(claim.point, claim.chain, rows))
+            comparison.add(self._me, DigestClaim(claim.point, claim.chain, rows))
             self._news.set()
 
 

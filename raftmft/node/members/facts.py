@@ -7,10 +7,10 @@ from dataclasses import dataclass, field, replace
 from typing import Any
 
 from raftmft.coordination.distance import Distances
-from raftmft.coordination.health import Condition, Health
+from raftmft.coordination.health import MemberCondition, MemberHealth
 from raftmft.coordination.routing import SERVING
-from raftmft.coordination.survival import ClusterModel, Member
-from raftmft.coordination.swim import CopyLag, Disk, Load, Reach, Share, member_tag
+from raftmft.coordination.survival import ClusterModel, LayoutMember
+from raftmft.coordination.swim import CopyLag, DiskStatus, LoadReport, Reach, ShareStatus, member_tag
 from raftmft.core.levels import BASELINE
 from raftmft.core.members.registry import MemberRow
 from raftmft.immutable import immutable
@@ -26,7 +26,7 @@ class BrokenRule:
 
 
 @dataclass(frozen=True, slots=True)
-class Facts:
+class StatusFacts:
     """The input of the status document.
 
     - `loads` has each member's gossiped load as a dict, which is empty until its first report.
@@ -63,7 +63,7 @@ class Facts:
     """A line about each reverted or forked member (history_guard.py)."""
     is_given_up: bool = False
     """Whether this member has stopped serving after a recovery elsewhere, which `history_problems` explains."""
-    health: Mapping[str, Health] = field(default_factory=dict)
+    health: Mapping[str, MemberHealth] = field(default_factory=dict)
     is_blocked: bool = False
     """Whether nothing could be committed for some seconds (commit_watch.py)."""
     distances: Distances = field(default_factory=Distances)
@@ -81,12 +81,12 @@ class Facts:
         members = []
         for row in self.members:
             load = self.load_of(row)
-            reach = load.reach or Reach(is_short=load.share is Share.SHORT)  # there is none before version 0.6.0
+            reach = load.reach or Reach(is_short=load.share is ShareStatus.SHORT)  # there is none before version 0.6.0
             member = replace(
                 layout_of(row, self.voters),
                 serves=bool(row.joined) and row.mode in SERVING and load.mode in SERVING,
                 is_working=self.is_working(row),
-                has_space=Disk(load.disk).has_space,
+                has_space=DiskStatus(load.disk).has_space,
                 share=self.share_of(row),
                 has_single_zone_copies=reach.has_single_zone_copies,
                 is_short=reach.is_short,
@@ -95,11 +95,11 @@ class Facts:
             members.append(member)
         return ClusterModel(tuple(members), self.replicas, self.can_commit)
 
-    def health_of(self, member: MemberRow) -> Health:
+    def health_of(self, member: MemberRow) -> MemberHealth:
         """Returns the member's health."""
         if self.states.get(member.id) != "alive":
-            return Health(Condition.UNREACHABLE, "it does not answer")
-        return self.health.get(member.id, Health())
+            return MemberHealth(MemberCondition.UNREACHABLE, "it does not answer")
+        return self.health.get(member.id, MemberHealth())
 
     def is_working(self, member: MemberRow) -> bool:
         """Returns whether the cluster can rely on the member."""
@@ -110,14 +110,14 @@ class Facts:
         state = self.states.get(member.id, "dead")
         return self.health_of(member).condition.value if state == "alive" else state
 
-    def share_of(self, member: MemberRow) -> Share:
+    def share_of(self, member: MemberRow) -> ShareStatus:
         """Returns what is known of a storing member's content. For earlier versions, that is inferred."""
         load = self.load_of(member)
         if not self.chunk_count:
-            return Share.COMPLETE
-        if load.share is Share.UNREPORTED:
-            return Share.UNCHECKED if load.missing_chunks or member.id not in self.loads else Share.COMPLETE
-        return Share.TRAILING if load.copy_lag and load.share is Share.COMPLETE else load.share
+            return ShareStatus.COMPLETE
+        if load.share is ShareStatus.UNREPORTED:
+            return ShareStatus.UNCHECKED if load.missing_chunks or member.id not in self.loads else ShareStatus.COMPLETE
+        return ShareStatus.TRAILING if load.copy_lag and load.share is ShareStatus.COMPLETE else load.share
 
     def copy_lag_of(self, member: MemberRow) -> CopyLag | None:
         """Returns how far a live member is behind with the copies that uploads have deferred, or None."""
@@ -125,20 +125,20 @@ class Facts:
 
     def has_share(self, member: MemberRow) -> bool:
         """Returns whether the member is known to store every chunk that it owns, apart from copies in transit."""
-        return self.share_of(member) in (Share.COMPLETE, Share.SHORT)
+        return self.share_of(member) in (ShareStatus.COMPLETE, ShareStatus.SHORT)
 
-    def load_of(self, member: MemberRow) -> Load:
+    def load_of(self, member: MemberRow) -> LoadReport:
         """Returns the member's last reported load."""
-        return Load(**self.loads.get(member.id, {}))
+        return LoadReport(**self.loads.get(member.id, {}))
 
     def is_reporting(self, member: MemberRow) -> bool:
         """Returns whether the member's load is known and current."""
         return self.states.get(member.id) == "alive" and member.id in self.loads
 
 
-def layout_of(row: MemberRow, voters: Collection[str]) -> Member:
+def layout_of(row: MemberRow, voters: Collection[str]) -> LayoutMember:
     """Returns the model's description of a member, as if it were healthy."""
-    return Member(
+    return LayoutMember(
         row.id,
         row.name,
         row.zone,
@@ -149,7 +149,7 @@ def layout_of(row: MemberRow, voters: Collection[str]) -> Member:
     )
 
 
-def _unreachable(load: Load, loads: Mapping[str, Load]) -> frozenset[str]:
+def _unreachable(load: LoadReport, loads: Mapping[str, LoadReport]) -> frozenset[str]:
     if load.reach is None:  # version 0.5.0 does not report the other end of a broken peer link
         return frozenset(member for member, other in loads.items() if load.has_broken_link and other.has_broken_link)
     tags = load.reach.unreachable

@@ -25,7 +25,7 @@ from raftmft.core.levels import RELEASE_0_6
 from raftmft.core.members.registry import MemberRow
 from raftmft.errors import RaftmftError
 from raftmft.immutable import immutable
-from raftmft.node.members.facts import Facts
+from raftmft.node.members.facts import StatusFacts
 from raftmft.node.members.redundancy import why_needed
 
 log = logging.getLogger(__name__)
@@ -52,7 +52,7 @@ Harm = Callable[[float], Awaitable[None]]
 """Causes a fault for the given number of seconds."""
 
 
-def why_not(facts: Facts, member: str, kind: str = KILL) -> str:
+def why_not(facts: StatusFacts, member: str, kind: str = KILL) -> str:
     """Returns why the cluster cannot currently tolerate this fault of this member, or "" if it can."""
     refusal = _why_unwell(facts) or why_needed(facts, member)
     if refusal or kind != DISK_FULL:
@@ -62,14 +62,14 @@ def why_not(facts: Facts, member: str, kind: str = KILL) -> str:
     return replace(facts.model, members=members).obstacle()
 
 
-def why_not_zone(facts: Facts, zone: str) -> str:
+def why_not_zone(facts: StatusFacts, zone: str) -> str:
     """Returns why the cluster cannot currently tolerate the loss of this zone, or "" if it can."""
     if older := sorted(one.name for one in facts.members if one.joined and one.supports < RELEASE_0_6):
         return f"every member needs version 0.6.0 or later, so upgrade {', '.join(older)}"
     return _why_unwell(facts) or facts.model.zone_obstacle(zone)
 
 
-def _why_unwell(facts: Facts) -> str:
+def _why_unwell(facts: StatusFacts) -> str:
     for one in facts.members:
         if not facts.is_working(one) or not one.joined:
             return f"{one.name} is {facts.condition_of(one) if one.joined else 'joining'}"
@@ -95,7 +95,7 @@ class Faults:
         self,
         me: str,
         links: PeerLinks,
-        facts: Callable[[], Facts],
+        facts: Callable[[], StatusFacts],
         injectors: Mapping[str, Harm],
         not_ready: Callable[[], str | None],
     ) -> None:

@@ -11,8 +11,8 @@ import trio
 
 from raftmft.cluster.gossip import Gossip
 from raftmft.cluster.local_chunks import LocalChunks
-from raftmft.coordination.health import Assessment, Health, HealthJudge
-from raftmft.coordination.swim import Work
+from raftmft.coordination.health import Assessment, HealthJudge, MemberHealth
+from raftmft.coordination.swim import WorkReport
 from raftmft.coordination.work_meters import SAMPLE_S, GapMeter, PauseMeter, SyncMeter
 from raftmft.logs.lines import fields
 from raftmft.node.host.datadir import DataDir
@@ -44,7 +44,7 @@ class HealthMonitor:
         self._gossip = gossip
         self._view = view
         self._on_change = on_change
-        self.work = Work()
+        self.work = WorkReport()
 
     async def run(self) -> None:
         """Runs until cancelled."""
@@ -67,7 +67,7 @@ class HealthMonitor:
                 log_sync = max(replica.last_sync, log_probe.last_sync)
                 log_pending_s = max(replica.persisting_s, log_probe.pending_s)
                 pause_s = max(late_s, self._view.assessment.pause_s)
-                self.work = Work(
+                self.work = WorkReport(
                     log=log_meter.sample(log_sync, log_pending_s),
                     content=content_meter.sample(
                         content_probe.last_sync, content_probe.pending_s, bulk_s=self._chunks.syncing_s
@@ -96,13 +96,13 @@ class HealthMonitor:
         self._view.assessment = assessment
         apply_health(self._replica, assessment)  # the driver's next tick sends a resulting message
         for member, health in assessment.members.items():
-            earlier = before.members.get(member) or Health()
+            earlier = before.members.get(member) or MemberHealth()
             if health.condition is not earlier.condition and health.is_working != earlier.is_working:
                 self._log_change(member, health)
         if assessment.avoided != before.avoided:
             self._on_change()
 
-    def _log_change(self, member: str, health: Health) -> None:
+    def _log_change(self, member: str, health: MemberHealth) -> None:
         name = row.name if (row := self._view.member(member)) else member
         if health.is_working:
             log.info("member %s is working again", name, extra=fields(member=member))

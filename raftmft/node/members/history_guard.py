@@ -27,7 +27,7 @@ from raftmft.node.host.history_file import HistoryFile
 from raftmft.node.members.roster import Roster
 from raftmft.node.runtime.state import ReplicatedState
 from raftmft.node.runtime.tasks import note_error, note_run
-from raftmft.raft.history import Action, History, Record, Sighting, Standing, decide
+from raftmft.raft.history import GreetingAction, HistoryRecord, HistoryStanding, ReplicaHistory, Sighting, decide
 from raftmft.raft.replica import Replica
 from raftmft.wakeups import beat
 from raftmft.wire.frames import unpack
@@ -84,7 +84,7 @@ class HistoryGuard:
     def __init__(
         self,
         file: HistoryFile,
-        record: Record,
+        record: HistoryRecord,
         replica: Replica,
         state: ReplicatedState,
         links: PeerLinks,
@@ -99,7 +99,7 @@ class HistoryGuard:
         self._roster = roster
         self._restart = restart
         self._is_other_host = is_other_host
-        self._history = History(replica, record, lambda: state.machine.settings.get(TIMELINE, b""))
+        self._history = ReplicaHistory(replica, record, lambda: state.machine.settings.get(TIMELINE, b""))
         self._checked: set[str] = set()
         """The members whose latest link was opened with a check, which releases before 0.5.0 do not have."""
         self._nonces: defaultdict[str, deque[bytes]] = defaultdict(lambda: deque(maxlen=MAX_NONCES))
@@ -115,7 +115,7 @@ class HistoryGuard:
 
     def problems(self) -> list[str]:
         """Returns a line for `status` about each reverted or forked member."""
-        own = [] if self._record.standing is Standing.INTACT else [_SELF_REVERTED]
+        own = [] if self._record.standing is HistoryStanding.INTACT else [_SELF_REVERTED]
         return own + [
             self._problems[row.id].format(row.name) for row in self._roster.rows() if row.id in self._problems
         ]
@@ -147,13 +147,13 @@ class HistoryGuard:
             finding = Finding.FORKED if member in self._contradicting else self._history.judge(account, seen)
         verdict = decode_verdict(await exchange(Verdict(finding, self._history.can_readmit(member))))
         action = decide(finding, verdict, has_quorum=self._engine.has_quorum())
-        if action is not Action.LINK:
+        if action is not GreetingAction.LINK:
             raise PeerRefused(self._refuse(member, action))
         self._ensure_intact()
         latest = self._record.sightings.get(member)
         seen_run = seen.run if seen else None
         if latest is not None and latest.run not in (account.runs[-1], seen_run):
-            raise PeerRefused(self._refuse(member, Action.RETRY))  # another process has connected meanwhile
+            raise PeerRefused(self._refuse(member, GreetingAction.RETRY))  # another process has connected meanwhile
         self._history.accept(member, account.runs[-1])
         self._checked.add(member)
         self._problems.pop(member, None)
@@ -174,31 +174,31 @@ class HistoryGuard:
         return args["nonce"] in self._nonces[member]
 
     def _ensure_intact(self) -> None:
-        if self._record.standing is not Standing.INTACT:
+        if self._record.standing is not HistoryStanding.INTACT:
             raise PeerRefused(_SELF_REVERTED)
 
-    def _refuse(self, member: str, action: Action) -> str:
+    def _refuse(self, member: str, action: GreetingAction) -> str:
         """Performs the action, and returns the reason for closing the connection."""
-        if action is Action.RETRY:
+        if action is GreetingAction.RETRY:
             return f"the history of member {self._name(member)} cannot be compared yet; retrying"
-        if action is Action.REFUSE_CLONE:
+        if action is GreetingAction.REFUSE_CLONE:
             return f"is a clone of member {self._name(member)}, which is running; the clone is refused"
-        if action in (Action.REPORT_FORK, Action.REFUSE_REVERTED):
+        if action in (GreetingAction.REPORT_FORK, GreetingAction.REFUSE_REVERTED):
             self._links.cut_off(member)
-            return self._report(member, _FORKED if action is Action.REPORT_FORK else _REVERTED)
-        if action is Action.EXIT or self._is_other_host():
-            self._isolate(Standing.CLONE)
+            return self._report(member, _FORKED if action is GreetingAction.REPORT_FORK else _REVERTED)
+        if action is GreetingAction.EXIT or self._is_other_host():
+            self._isolate(HistoryStanding.CLONE)
             return str(MemberCloned())
-        self._isolate(Standing.REJOINING if action is Action.REJOIN else Standing.REVERTED)
+        self._isolate(HistoryStanding.REJOINING if action is GreetingAction.REJOIN else HistoryStanding.REVERTED)
         return _SELF_REVERTED
 
-    def _isolate(self, standing: Standing) -> None:
+    def _isolate(self, standing: HistoryStanding) -> None:
         """Closes all peer links, and records the standing unless the recorded one is at least as bad."""
-        order = list(Standing)
+        order = list(HistoryStanding)
         if order.index(standing) > order.index(self._record.standing):
             self._record.standing = standing
             self._changed.set()
-            log.error("%s", MemberCloned() if standing is Standing.CLONE else _SELF_REVERTED)
+            log.error("%s", MemberCloned() if standing is HistoryStanding.CLONE else _SELF_REVERTED)
         for member in self._links.connected():
             self._links.cut_off(member)
 
@@ -215,7 +215,7 @@ class HistoryGuard:
     # --- open links ---------------------------------------------------------------------------------------------------
     def link_up(self, member: str) -> None:
         """Reports this member's position. Closes a link whose greeting ended just before this member was isolated."""
-        if self._record.standing is not Standing.INTACT:
+        if self._record.standing is not HistoryStanding.INTACT:
             self._links.cut_off(member)
         elif member in self._checked:
             self._links.send(member, POSITION, msgpack.packb(self._history.position()))
@@ -229,7 +229,7 @@ class HistoryGuard:
     def contradicted(self, member: str) -> None:
         """Refuses a leader that has contradicted a committed entry, for as long as this process runs."""
         self._contradicting.add(member)
-        self._refuse(member, Action.REPORT_FORK)
+        self._refuse(member, GreetingAction.REPORT_FORK)
 
     def _reported(self, member: str, body: bytes) -> None:
         if member in self._checked:
@@ -268,14 +268,14 @@ class HistoryGuard:
         """Reports positions and saves the record until cancelled. Raises MemberCloned if this host is a clone."""
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._follow_positions)
-            while self._record.standing is not Standing.CLONE or self._changed.is_set():
+            while self._record.standing is not HistoryStanding.CLONE or self._changed.is_set():
                 await self._changed.wait()
                 self._changed = trio.Event()
                 standing = self._record.standing
                 if not await self.save():
                     await beat(SAVE_EVERY_LOOKS * LOOK_EVERY_S)
                     self._changed.set()
-                elif standing is Standing.REJOINING:
+                elif standing is HistoryStanding.REJOINING:
                     self._restart()
             nursery.cancel_scope.cancel()
         raise MemberCloned

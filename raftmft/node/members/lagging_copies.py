@@ -15,7 +15,7 @@ from raftmft.cluster.links import PeerLinks
 from raftmft.cluster.repair_pipeline import RateBudget
 from raftmft.cluster.repairer import Repairer
 from raftmft.cluster.replicator import Replicator
-from raftmft.cluster.tls import TlsStream
+from raftmft.cluster.tls import PeerTlsStream
 from raftmft.coordination.copy_lag import LagMeter, RepairState
 from raftmft.coordination.lines import map_lines
 from raftmft.core.command import RELEASE_0_5
@@ -52,7 +52,7 @@ class LaggingCopies:
         view: ClusterView,
         gossip: Gossip,
         links: PeerLinks,
-        dial: Callable[[str], Awaitable[TlsStream]],
+        dial: Callable[[str], Awaitable[PeerTlsStream]],
         replicator: Replicator,
         repairer: Repairer,
         budget: RateBudget,

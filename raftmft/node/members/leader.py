@@ -25,7 +25,7 @@ from raftmft.logs.lines import fields
 from raftmft.node.runtime.state import ReplicatedState
 from raftmft.node.runtime.tasks import idle_until, note_error, note_run
 from raftmft.raft.driver import RaftDriver
-from raftmft.raft.voters import Candidate, VoterPolicy
+from raftmft.raft.voters import VoterCandidate, VoterPolicy
 
 log = logging.getLogger(__name__)
 
@@ -131,7 +131,7 @@ class LeaderDuties:
         if status.role != "leader":
             return
         candidates = [
-            Candidate(
+            VoterCandidate(
                 row.id,
                 row.zone,
                 is_retiring=row.mode in ("draining", "leaving"),

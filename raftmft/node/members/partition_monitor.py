@@ -14,7 +14,7 @@ import trio
 from raftmft.cluster.gossip import Gossip
 from raftmft.cluster.links import Addresses
 from raftmft.cluster.listener import can_connect
-from raftmft.coordination.health import Condition
+from raftmft.coordination.health import MemberCondition
 from raftmft.coordination.partitions import SideChooser
 from raftmft.coordination.survival import ClusterModel
 from raftmft.coordination.swim import Reach, member_tag
@@ -132,7 +132,8 @@ class PartitionMonitor:
         failed_disks = {
             member: health
             for member, health in facts.health.items()
-            if health.condition in (Condition.SLOW, Condition.STALLED) and member in self._view.assessment.failed
+            if health.condition in (MemberCondition.SLOW, MemberCondition.STALLED)
+            and member in self._view.assessment.failed
         }
         return replace(facts, states=states, health=failed_disks, is_blocked=False).model
 

@@ -7,10 +7,10 @@ from dataclasses import replace
 from typing import Any
 
 from raftmft.cluster.links import PeerLinks, RequestFailed
-from raftmft.coordination.health import Condition
+from raftmft.coordination.health import MemberCondition
 from raftmft.core.members.registry import MemberRow
 from raftmft.errors import RaftmftError
-from raftmft.node.members.facts import Facts
+from raftmft.node.members.facts import StatusFacts
 from raftmft.node.members.status import hindrance
 from raftmft.text.display import counted
 
@@ -20,7 +20,7 @@ ITS_ANSWER = "its answer"
 """The item of `waiting_for` for an unresponsive member. The CLI of any version reads it, so it cannot be reworded."""
 
 
-def why_needed(facts: Facts, member: str) -> str:
+def why_needed(facts: StatusFacts, member: str) -> str:
     """Returns why the cluster needs this member, or "" if it would keep serving without it."""
     model = facts.model
     # A member that is still starting counts for the failure tolerance, but cannot take over the sessions yet.
@@ -34,7 +34,7 @@ class RedundancyCheck:
     relays.
     """
 
-    def __init__(self, me: str, links: PeerLinks, facts: Callable[[], Facts], relays: Callable[[], int]) -> None:
+    def __init__(self, me: str, links: PeerLinks, facts: Callable[[], StatusFacts], relays: Callable[[], int]) -> None:
         self._me = me
         self._links = links
         self._facts = facts
@@ -64,7 +64,10 @@ class RedundancyCheck:
     def why_not_leader(self, member: MemberRow) -> str:
         """Returns why a member that answers is unfit to take the leadership, or ""."""
         facts = self._facts()
-        if member.id == facts.leader or facts.condition_of(member) not in (Condition.SLOW, Condition.STALLED):
+        if member.id == facts.leader or facts.condition_of(member) not in (
+            MemberCondition.SLOW,
+            MemberCondition.STALLED,
+        ):
             return ""
         return f"{member.name} is {facts.condition_of(member)}: {facts.health_of(member).reason}"
 

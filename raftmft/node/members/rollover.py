@@ -8,7 +8,7 @@ from collections.abc import Callable
 import trio
 
 from raftmft.cluster import certificates
-from raftmft.cluster.certificates import BACKDATED, Issued, begins_at, seal, succeed_authority
+from raftmft.cluster.certificates import BACKDATED, IssuedCertificate, begins_at, seal, succeed_authority
 from raftmft.cluster.renewing import utc
 from raftmft.core import commands as c
 from raftmft.core.levels import RELEASE_0_4
@@ -152,7 +152,7 @@ class Rollover:
             raise ConfigError(
                 "the cluster's CA is not valid yet; correct this host's clock, or use --overlap 0s if it is right"
             )
-        new, cross = succeed_authority(Issued(base.encode(), keys[0]), utc(now_ms))
+        new, cross = succeed_authority(IssuedCertificate(base.encode(), keys[0]), utc(now_ms))
         sealed = seal(self._cluster_key(), AUTHORITY_KEY, b"".join([new.key, *keys][:MAX_AUTHORITIES]))
         until_ms = min(now_ms + overlap_ms, self._authority.end_ms() - MARGIN_MS) if overlap_ms else 0
         await self._epoch.value(

@@ -24,7 +24,7 @@ from raftmft.cluster.certificates import fingerprint as fingerprint_of
 from raftmft.cluster.succession import WAS_REMOVED, objection
 from raftmft.core import commands as c
 from raftmft.core.commands import MemberSpec
-from raftmft.core.machine.state_machine import Entry
+from raftmft.core.machine.state_machine import CommittedEntry
 from raftmft.core.members.certificates import LISTED
 from raftmft.core.members.registry import MAX_MEMBERS, MemberRow
 from raftmft.core.outcome import Outcome
@@ -258,7 +258,7 @@ class Roster:
             self._introduced = _NO_INTRODUCTION
             self._changed()
 
-    def _applied(self, entries: Sequence[Entry], _: Sequence[Outcome]) -> None:
+    def _applied(self, entries: Sequence[CommittedEntry], _: Sequence[Outcome]) -> None:
         if any(type(entry.envelope.command) in _CHANGES for entry in entries):
             self._changed()
         else:

@@ -21,11 +21,11 @@ from raftmft.coordination.distance import Distances
 from raftmft.coordination.partitions import describe_partitions
 from raftmft.coordination.shortage import EFFECTS, of_cluster
 from raftmft.coordination.survival import ClusterModel, Members
-from raftmft.coordination.swim import Disk, Load
+from raftmft.coordination.swim import DiskStatus, LoadReport
 from raftmft.core.members.registry import MemberRow
 from raftmft.node.chunks.space import describe_disk, files_bytes, percent_full
 from raftmft.node.members.copies import count_copies
-from raftmft.node.members.facts import BrokenRule, Facts
+from raftmft.node.members.facts import BrokenRule, StatusFacts
 from raftmft.text.ages import age_text
 from raftmft.text.amounts import size_text
 from raftmft.text.display import counted
@@ -48,7 +48,7 @@ class _ContentState(NamedTuple):
     under_replicated: int
 
 
-def describe(facts: Facts) -> dict[str, Any]:
+def describe(facts: StatusFacts) -> dict[str, Any]:
     """Returns the status document."""
     document = _document(facts)
     if facts.is_given_up:  # It has cut its own links, so advice about the other members would mislead.
@@ -57,7 +57,7 @@ def describe(facts: Facts) -> dict[str, Any]:
     return document
 
 
-def _document(facts: Facts) -> dict[str, Any]:
+def _document(facts: StatusFacts) -> dict[str, Any]:
     model = facts.model
     live = [m for m in model.members if facts.states.get(m.id) == "alive"]
     content = _content_state(facts, model, live)
@@ -70,7 +70,7 @@ def _document(facts: Facts) -> dict[str, Any]:
     shortages = _shortage_reasons(facts)
     slow_lines = _slow_line_reasons(facts)
     # A stalled disk is omitted, because it is reported as part of the member's health.
-    with_disks = [m for m in facts.members if not _is_dead(facts, m) and _disk(facts, m) is not Disk.STALLED]
+    with_disks = [m for m in facts.members if not _is_dead(facts, m) and _disk(facts, m) is not DiskStatus.STALLED]
     warnings = [f"{copies.text} ({copies.advice})"] if copies.are_too_few else []
     warnings += _rule_warnings(facts.broken_rules)
     degradations = [
@@ -87,7 +87,7 @@ def _document(facts: Facts) -> dict[str, Any]:
 
     if outage:
         availability = "no-quorum"
-    elif degradations or any(_disk(facts, m) > Disk.FILLING for m in with_disks):
+    elif degradations or any(_disk(facts, m) > DiskStatus.FILLING for m in with_disks):
         availability = "degraded"
     else:
         availability = "ok"
@@ -141,18 +141,18 @@ def _document(facts: Facts) -> dict[str, Any]:
     }
 
 
-def hindrance(facts: Facts, member: MemberRow) -> str:
+def hindrance(facts: StatusFacts, member: MemberRow) -> str:
     """Returns why the member cannot accept sessions, or "" if it can."""
     if (state := facts.states.get(member.id, "dead")) != "alive":
         return state
     return routing.hindrance(member, facts.load_of(member)) if member.joined else "joining"
 
 
-def _is_dead(facts: Facts, member: MemberRow) -> bool:
+def _is_dead(facts: StatusFacts, member: MemberRow) -> bool:
     return facts.states.get(member.id) == "dead"
 
 
-def _content_state(facts: Facts, model: ClusterModel, live: Members) -> _ContentState:
+def _content_state(facts: StatusFacts, model: ClusterModel, live: Members) -> _ContentState:
     living = [m for m in facts.members if m.stores and not _is_dead(facts, m)]
     dead = [m for m in facts.members if m.stores and _is_dead(facts, m)]
     with_space = [m for m in living if _disk(facts, m).has_space]
@@ -170,7 +170,9 @@ def _tolerated_disks(model: ClusterModel, content: _ContentState) -> int:
     return max(0, min(copies, model.proven_copies()) - 1)
 
 
-def _outage_reasons(facts: Facts, model: ClusterModel, *, has_partitions: bool, has_non_voters: bool) -> list[str]:
+def _outage_reasons(
+    facts: StatusFacts, model: ClusterModel, *, has_partitions: bool, has_non_voters: bool
+) -> list[str]:
     """Returns the one reason why this member cannot commit, or none if it can."""
     if facts.can_commit:
         return []
@@ -181,12 +183,12 @@ def _outage_reasons(facts: Facts, model: ClusterModel, *, has_partitions: bool, 
     return [f"a majority of the {'voters' if has_non_voters else 'members'} is unreachable"]
 
 
-def _liveness_reasons(facts: Facts) -> list[str]:
+def _liveness_reasons(facts: StatusFacts) -> list[str]:
     dead = [f"member {m.name} is dead" for m in facts.members if _is_dead(facts, m)]
     return dead + [f"member {m.name} is suspect" for m in facts.members if facts.states.get(m.id) == "suspect"]
 
 
-def _health_reasons(facts: Facts) -> list[str]:
+def _health_reasons(facts: StatusFacts) -> list[str]:
     return [
         f"member {m.name} is {facts.condition_of(m)}: {facts.health_of(m).reason}"
         for m in facts.members
@@ -203,7 +205,7 @@ def _missing_reasons(chunks: int) -> list[str]:
     ]
 
 
-def _udp_reasons(facts: Facts) -> list[str]:
+def _udp_reasons(facts: StatusFacts) -> list[str]:
     # The panel (web/pages/cluster.js) selects these reasons by the word "UDP".
     return [
         f"member {m.name} answers by TCP but not by UDP: firewall? (raftmft doctor)"
@@ -221,7 +223,7 @@ def _zones(model: ClusterModel) -> list[dict[str, object]]:
     return zones
 
 
-def _dead_copies_note(facts: Facts, dead: Sequence[MemberRow], living: int, replicas: int) -> str:
+def _dead_copies_note(facts: StatusFacts, dead: Sequence[MemberRow], living: int, replicas: int) -> str:
     """Explains why `under_replicated` exceeds `to_copy` while storing members are dead. Returns "" if it does not."""
     if not dead or not facts.chunk_count:
         return ""
@@ -239,7 +241,7 @@ def _dead_copies_note(facts: Facts, dead: Sequence[MemberRow], living: int, repl
     )
 
 
-def _cut_off_note(facts: Facts, names: Sequence[str]) -> str:
+def _cut_off_note(facts: StatusFacts, names: Sequence[str]) -> str:
     if not names or not facts.chunk_count:
         return ""
     return f"new files get no copy on {' and '.join(sorted(names))} until the links between the members work again"
@@ -266,7 +268,7 @@ def _rule_warnings(rules: Sequence[BrokenRule]) -> list[str]:
     return lines
 
 
-def _serving(facts: Facts) -> dict[str, dict[str, object]]:
+def _serving(facts: StatusFacts) -> dict[str, dict[str, object]]:
     """Returns, by member id, whether the member receives new sessions and why."""
     ranks = {
         m.id: (not facts.is_working(m), routing.rank(m, facts.load_of(m)))
@@ -290,7 +292,7 @@ def _serving(facts: Facts) -> dict[str, dict[str, object]]:
     return {m.id: {"serves": m.id in ranks and ranks[m.id] == best, "why": why(m)} for m in facts.members}
 
 
-def _scores(facts: Facts, serving: Sequence[MemberRow]) -> dict[str, dict[str, object]]:
+def _scores(facts: StatusFacts, serving: Sequence[MemberRow]) -> dict[str, dict[str, object]]:
     """Returns each member's routing score by id. Only the members that receive new sessions have one."""
     weights = {m.id: m.weight for m in serving}
     loads = {m.id: facts.load_of(m) for m in serving}
@@ -300,7 +302,7 @@ def _scores(facts: Facts, serving: Sequence[MemberRow]) -> dict[str, dict[str, o
     return described
 
 
-def _health(facts: Facts, member: MemberRow) -> dict[str, object]:
+def _health(facts: StatusFacts, member: MemberRow) -> dict[str, object]:
     health = facts.health_of(member)
     return {
         "health": health.condition.value,
@@ -312,7 +314,7 @@ def _health(facts: Facts, member: MemberRow) -> dict[str, object]:
     }
 
 
-def _distance(facts: Facts, member: MemberRow) -> dict[str, object]:
+def _distance(facts: StatusFacts, member: MemberRow) -> dict[str, object]:
     distances = facts.distances if facts.is_reporting(member) else Distances()
     return {
         "is_distant": member.id in distances.distant,
@@ -326,23 +328,23 @@ def _rounded(seconds: float | None, digits: int) -> float | None:
     return None if seconds is None else round(float(seconds), digits)
 
 
-def _room_bytes(load: Load) -> int:
+def _room_bytes(load: LoadReport) -> int:
     """Returns the bytes available for content. Version 0.1.0 reports only the free space."""
     return load.room_mib << 20 if load.disk_mib else load.disk_free
 
 
-def _disk(facts: Facts, member: MemberRow) -> Disk:
-    return Disk(facts.load_of(member).disk)
+def _disk(facts: StatusFacts, member: MemberRow) -> DiskStatus:
+    return DiskStatus(facts.load_of(member).disk)
 
 
-def _shortage_reasons(facts: Facts) -> list[str]:
+def _shortage_reasons(facts: StatusFacts) -> list[str]:
     alive = {m: facts.load_of(m).shortage for m in facts.members if facts.states.get(m.id) == "alive"}
     if shortage := of_cluster([own for m, own in alive.items() if m.id in facts.voters], len(facts.voters)):
         return [EFFECTS[shortage]]
     return [f"{m.name}: almost no disk space for the Raft log and the metadata" for m, own in alive.items() if own]
 
 
-def _slow_line_reasons(facts: Facts) -> list[str]:
+def _slow_line_reasons(facts: StatusFacts) -> list[str]:
     rates = {
         m.zone: reach.zone_line_bytes_per_s
         for m in facts.members
@@ -358,7 +360,7 @@ def _slow_line_reasons(facts: Facts) -> list[str]:
     return reasons
 
 
-def _lag_reasons(facts: Facts) -> list[str]:
+def _lag_reasons(facts: StatusFacts) -> list[str]:
     reasons = []
     for member in facts.members:
         if lag := facts.copy_lag_of(member):
@@ -371,12 +373,12 @@ def _lag_reasons(facts: Facts) -> list[str]:
     return reasons
 
 
-def _disk_reason(facts: Facts, member: MemberRow) -> str:
+def _disk_reason(facts: StatusFacts, member: MemberRow) -> str:
     load = facts.load_of(member)
-    return describe_disk(member.name, Disk(load.disk), percent_full(load.disk_mib << 20, load.disk_free))
+    return describe_disk(member.name, DiskStatus(load.disk), percent_full(load.disk_mib << 20, load.disk_free))
 
 
-def _to_copy(facts: Facts, loads: Sequence[Load]) -> dict[str, int | None]:
+def _to_copy(facts: StatusFacts, loads: Sequence[LoadReport]) -> dict[str, int | None]:
     """Returns what the members with these loads lack, and how long the slowest will take at its current rate.
 
     The time is None without progress.
@@ -392,7 +394,7 @@ def _to_copy(facts: Facts, loads: Sequence[Load]) -> dict[str, int | None]:
     }
 
 
-def _remaining_s(load: Load, limit_bytes_per_s: int) -> int | None:
+def _remaining_s(load: LoadReport, limit_bytes_per_s: int) -> int | None:
     """Divides a member's remaining work by its recent work. Only bytes count while it runs near `repair.rate`."""
     if not load.copied_per_min:
         return None
@@ -405,7 +407,7 @@ def _remaining_s(load: Load, limit_bytes_per_s: int) -> int | None:
     return max(at_limit_s, (load.missing_bytes + overhead * load.missing_chunks) // per_s)
 
 
-def _role(facts: Facts, member: MemberRow) -> str:
+def _role(facts: StatusFacts, member: MemberRow) -> str:
     if member.id == facts.leader:
         return "leader"
     if member.id not in facts.voters:
@@ -413,10 +415,10 @@ def _role(facts: Facts, member: MemberRow) -> str:
     return "witness" if member.is_witness else "follower"
 
 
-def _member(facts: Facts, member: MemberRow) -> dict[str, object]:
+def _member(facts: StatusFacts, member: MemberRow) -> dict[str, object]:
     is_reporting = facts.is_reporting(member)
     last_load = facts.load_of(member)
-    load = last_load if is_reporting else Load()
+    load = last_load if is_reporting else LoadReport()
     reports_sessions = is_reporting and "sessions" in facts.loads[member.id]
     lag = facts.copy_lag_of(member)
     return {
@@ -433,7 +435,7 @@ def _member(facts: Facts, member: MemberRow) -> dict[str, object]:
         "version": last_load.version or member.version,
         "feature_level": member.supports,
         "is_wrapped": load.is_wrapped if is_reporting else None,
-        "disk": Disk(load.disk).name.lower() if is_reporting else "unknown",
+        "disk": DiskStatus(load.disk).name.lower() if is_reporting else "unknown",
         "disk_size_bytes": load.disk_mib << 20,
         "room_bytes": _room_bytes(load),
         "live_bytes": load.live_mib << 20,

@@ -12,16 +12,16 @@ from raftmft.cluster.gossip import Gossip
 from raftmft.cluster.line_meter import LineMeter
 from raftmft.coordination import routing
 from raftmft.coordination.distance import Distances
-from raftmft.coordination.health import Assessment, Condition, Health
+from raftmft.coordination.health import Assessment, MemberCondition, MemberHealth
 from raftmft.coordination.relay_lines import RelayLines
 from raftmft.coordination.survival import ClusterModel
-from raftmft.coordination.swim import Disk, Load, MemberView
+from raftmft.coordination.swim import DiskStatus, LoadReport, MemberView
 from raftmft.core.members import placement
 from raftmft.core.members.registry import MemberRow
 from raftmft.core.options import ENCRYPTION_KEY, ON, REPAIR_RATE_KEY
 from raftmft.node.chunks.health import content_totals
 from raftmft.node.host.datadir import Seed
-from raftmft.node.members.facts import Facts, layout_of
+from raftmft.node.members.facts import StatusFacts, layout_of
 from raftmft.node.members.roster import Roster
 from raftmft.node.runtime.state import ReplicatedState
 from raftmft.raft.driver import RaftDriver
@@ -66,7 +66,7 @@ class ClusterView:
         self.slow_lines: Callable[[], Collection[str]] = lambda: self.lines.map.slow
         """Returns the members to which this one has measured a much slower line than to the others."""
 
-    def listen_to(self, gossip: Gossip, my_load: Callable[[], Load], hears: Callable[[str], bool]) -> None:
+    def listen_to(self, gossip: Gossip, my_load: Callable[[], LoadReport], hears: Callable[[str], bool]) -> None:
         """Connects the sources of liveness and load, which are created after this view.
 
         `my_load` returns this node's current load rather than its last report. `hears` returns whether the peer link to
@@ -206,11 +206,11 @@ class ClusterView:
         assert self._gossip is not None, "the view is asked before it listens to the gossip"
         return member_id == self._seed.me or self._gossip.state_of(member_id) == "alive"
 
-    def health(self, member_id: str) -> Health:
+    def health(self, member_id: str) -> MemberHealth:
         """Returns whether a member, which may be this one, does its work. The call is cheap."""
         if not self.alive(member_id):
-            return Health(Condition.UNREACHABLE, "it does not answer")
-        return self.assessment.members.get(member_id) or Health()
+            return MemberHealth(MemberCondition.UNREACHABLE, "it does not answer")
+        return self.assessment.members.get(member_id) or MemberHealth()
 
     def is_avoided(self, member_id: str) -> bool:
         """Returns whether the member should get only work that no other can do."""
@@ -294,7 +294,7 @@ class ClusterView:
             self.relay_lines.used.add(chosen)
         return chosen
 
-    def standing(self) -> routing.Standing | None:
+    def standing(self) -> routing.RoutingScore | None:
         """Returns how a gateway should rate this member, or None if it cannot serve a session."""
         loads = self._live_loads()
         leader = self._driver.leader()
@@ -302,7 +302,7 @@ class ClusterView:
             self.members(), loads, self._seed.me, leader, self.distances.gateway_delays_s(loads, leader)
         )
 
-    def _live_loads(self) -> dict[str, Load]:
+    def _live_loads(self) -> dict[str, LoadReport]:
         loads = {
             member: view.load
             for member, view in self._seen().items()
@@ -310,11 +310,11 @@ class ClusterView:
         }
         loads[self._seed.me] = self._my_load()
         for member in self.assessment.avoided.intersection(loads):  # routing makes a stalled member the last resort
-            loads[member] = replace(loads[member], disk=max(loads[member].disk, Disk.STALLED))
+            loads[member] = replace(loads[member], disk=max(loads[member].disk, DiskStatus.STALLED))
         return loads
 
     def arrivals(self) -> tuple[int, int]:
-        """Returns `Activity.arrivals` and `Activity.burst` for this member."""
+        """Returns `ActivityReport.arrivals` and `ActivityReport.burst` for this member."""
         return self._router.arrivals(trio.current_time())
 
     def announce(self) -> None:
@@ -339,13 +339,13 @@ class ClusterView:
         """Like `dead`, with an infinite time for each member that is alive but has failed."""
         return self.dead() | dict.fromkeys(self.assessment.failed, float("inf"))
 
-    def facts(self) -> Facts:
+    def facts(self) -> StatusFacts:
         """Collects the input of the status document."""
         status = self._driver.status()
         machine = self._state.machine
         chunks, size = content_totals(machine)
         replicas = machine.options.row("replicas")
-        return Facts(
+        return StatusFacts(
             cluster=self._seed.cluster,
             members=self.members(),
             states=self.states(),

@@ -10,18 +10,18 @@ from pathlib import Path
 from raftmft.cluster.certificates import write_file
 from raftmft.node.host.datadir import DataDir
 from raftmft.raft import state_file
-from raftmft.raft.checkpoint import Checkpoint, blocks_in, content_of, opened
+from raftmft.raft.checkpoint import StateCheckpoint, blocks_in, content_of, opened
 
 MAGIC = b"raftmft stamp 1\n"
 
 
-def leave_stamp(data_dir: DataDir, checkpoint: Checkpoint) -> None:
+def leave_stamp(data_dir: DataDir, checkpoint: StateCheckpoint) -> None:
     """Marks the stop as clean. The state file must be closed, synced and equal to `checkpoint`."""
     write_file(data_dir.state_stamp, MAGIC + checkpoint.root + _identity(data_dir.state))
     data_dir.leave_clean_mark(is_stamped=True)
 
 
-def is_untouched(data_dir: DataDir, checkpoint: Checkpoint) -> bool:
+def is_untouched(data_dir: DataDir, checkpoint: StateCheckpoint) -> bool:
     """Loads `checkpoint`, and returns whether it and the state file are those that the stamp describes."""
     if not checkpoint.load() or not checkpoint.path.exists() or checkpoint.path.stat().st_size != checkpoint.size_bytes:
         return False
@@ -36,7 +36,7 @@ def is_untouched(data_dir: DataDir, checkpoint: Checkpoint) -> bool:
 
 def matches_stamp(data_dir: DataDir) -> bool:
     """Returns whether the state file has the content of the stop. It reads the whole file, and needs no checkpoint."""
-    found = Checkpoint(data_dir.checkpoint)
+    found = StateCheckpoint(data_dir.checkpoint)
     found.hash_file(data_dir.state)
     return content_of(data_dir.state_stamp).startswith(MAGIC + found.root)
 

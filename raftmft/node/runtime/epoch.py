@@ -27,7 +27,7 @@ from raftmft.core.command import TypedCommand, V
 from raftmft.core.commands import Command, Envelope, ExpireMember, Login, MemberBoot
 from raftmft.core.identity.credentials.commands import TotpTry
 from raftmft.core.levels import BASELINE
-from raftmft.core.machine.state_machine import Entry
+from raftmft.core.machine.state_machine import CommittedEntry
 from raftmft.core.outcome import OUT_OF_ORDER, Code, Outcome, Rejection
 from raftmft.errors import FailureCondition, NotApplied, OutcomeUnknown, RaftmftError
 from raftmft.logs.lines import fields
@@ -35,7 +35,7 @@ from raftmft.node.runtime import meters, oplog
 from raftmft.node.runtime.errors import value_of
 from raftmft.node.runtime.ordering import ORDERED, Position
 from raftmft.node.runtime.space_gate import SpaceGate
-from raftmft.raft.callbacks import Reply
+from raftmft.raft.callbacks import AwaitedResult
 from raftmft.raft.driver import RaftDriver
 from raftmft.raft.proposer import Done, EpochOver, Proposer
 
@@ -79,7 +79,7 @@ class Epoch:
         """Whether this node has an epoch that has not ended, as far as it knows."""
         return self._proposer is not None and not self.over.is_set()
 
-    def applied(self, entries: Sequence[Entry], _: Sequence[Outcome]) -> None:
+    def applied(self, entries: Sequence[CommittedEntry], _: Sequence[Outcome]) -> None:
         """Ends the epoch if the leader has expired this member. A subscriber of the replicated state."""
         if any(type(entry.envelope.command) is ExpireMember for entry in entries):
             self._end_if_superseded()
@@ -176,7 +176,7 @@ class Epoch:
                 raise EpochOver("this node was declared dead during the login; log in again with a new one-time code")
 
     async def _propose(self, command: Command, timeout_s: float) -> Outcome:
-        reply: Reply[Outcome] = Reply()
+        reply: AwaitedResult[Outcome] = AwaitedResult()
         operation = oplog.CURRENT.get() if type(command) in ORDERED else None
         position = None if operation is None else operation.position
         outcome = await reply.wait(self.submit(command, reply.set, timeout_s=timeout_s, position=position))
@@ -250,7 +250,7 @@ class Epoch:
         If `timed`, the state's time is also brought up to date.
         """
         await trio.lowlevel.checkpoint_if_cancelled()
-        reply: Reply[int] = Reply()
+        reply: AwaitedResult[int] = AwaitedResult()
         await reply.wait(self.read_then(reply.set, timed=timed))
 
     def read_then(

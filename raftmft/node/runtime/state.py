@@ -19,7 +19,7 @@ from raftmft.core.command import Command, Envelope
 from raftmft.core.levels import RELEASE_0_4
 from raftmft.core.machine import database
 from raftmft.core.machine.database import check_format
-from raftmft.core.machine.state_machine import Entry, Machine, discard
+from raftmft.core.machine.state_machine import CommittedEntry, Machine, discard
 from raftmft.core.manifest import Manifest
 from raftmft.core.members.commands import FeatureRaise
 from raftmft.core.outcome import Outcome
@@ -29,14 +29,14 @@ from raftmft.node.host.damaged_files import set_aside
 from raftmft.node.host.datadir import DAMAGED, STARTED, DataDir
 from raftmft.node.host.heartbeat import HEARTBEAT
 from raftmft.node.runtime.clean_stop import is_untouched, leave_stamp, matches_stamp
-from raftmft.raft.checkpoint import Checkpoint
+from raftmft.raft.checkpoint import StateCheckpoint
 from raftmft.raft.journal import Journal
-from raftmft.raft.snapshots import GUARD, Snapshot, SnapshotFolder
+from raftmft.raft.snapshots import GUARD, SnapshotFolder, SnapshotHeader
 from raftmft.raft.state_file import roll_back
 from raftmft.wire.commands import decode_outcome, encode_outcome
 
 log = logging.getLogger(__name__)
-Subscriber = Callable[[Sequence[Entry], Sequence[Outcome]], None]
+Subscriber = Callable[[Sequence[CommittedEntry], Sequence[Outcome]], None]
 FEATURES = "raftmft.features."
 
 
@@ -57,7 +57,7 @@ class ReplicatedState:
         """The Raft index of the last applied entry."""
         return self.machine.applied
 
-    def apply_batch(self, entries: Sequence[Entry]) -> list[Outcome]:
+    def apply_batch(self, entries: Sequence[CommittedEntry]) -> list[Outcome]:
         """Applies committed entries in one transaction."""
         present = {type(entry.envelope.command) for entry in entries}
         if FeatureRaise in present:  # Its migration takes longer the larger the state is, and a restart repeats it.
@@ -82,13 +82,15 @@ class ReplicatedState:
                 self._callback_failed(subscriber, error)
         return outcomes
 
-    def _with_nested(self, entries: Sequence[Entry], outcomes: Sequence[Outcome]) -> tuple[list[Entry], list[Outcome]]:
+    def _with_nested(
+        self, entries: Sequence[CommittedEntry], outcomes: Sequence[Outcome]
+    ) -> tuple[list[CommittedEntry], list[Outcome]]:
         """Returns the batch with an entry for each nested command that took effect, after the one that contained it."""
         pairs = list(zip(entries, outcomes, strict=True))
         stamps_ms = {entry.index: entry.stamp_ms for entry, outcome in pairs if outcome.ok}
         for index, command, value in self.machine.nested:
             if index in stamps_ms:
-                pairs.append((Entry(index, stamps_ms[index], Envelope(command)), Outcome(index, value)))
+                pairs.append((CommittedEntry(index, stamps_ms[index], Envelope(command)), Outcome(index, value)))
         pairs.sort(key=lambda pair: pair[0].index)
         return [entry for entry, _ in pairs], [outcome for _, outcome in pairs]
 
@@ -154,7 +156,7 @@ def open_state(data_dir: DataDir) -> ReplicatedState:
 
 def prepare_state(
     data_dir: DataDir, journal: Journal, snapshots: SnapshotFolder, *, verifies_all: bool = False
-) -> Checkpoint:
+) -> StateCheckpoint:
     """Makes the state file and its checkpoint equal. It can be interrupted at any point.
 
     The source is the state of a clean stop, the checkpoint, a snapshot file or an empty state, in this order. Raises
@@ -165,7 +167,7 @@ def prepare_state(
     set_aside(data_dir.damaged, *map(Path, snapshots.unread))
     for leftover in ("incoming", "copy", "old"):  # the last is from earlier releases
         Path(f"{path}.{leftover}").unlink(missing_ok=True)
-    checkpoint = Checkpoint(data_dir.checkpoint)
+    checkpoint = StateCheckpoint(data_dir.checkpoint)
     if verifies_all:
         checkpoint.forget_changes()
     was_clean = data_dir.was_clean() and data_dir.state.exists()
@@ -200,7 +202,7 @@ def prepare_state(
     return checkpoint
 
 
-def _restore_checkpoint(data_dir: DataDir, journal: Journal) -> Checkpoint | None:
+def _restore_checkpoint(data_dir: DataDir, journal: Journal) -> StateCheckpoint | None:
     path = data_dir.state
     if not path.exists():
         if data_dir.started_mark.exists():  # A new or restored member starts without the file.
@@ -230,7 +232,7 @@ def _restore_newest(path: str, journal: Journal, snapshots: SnapshotFolder) -> b
     Newer snapshots that are damaged are removed, so that they are not offered to other members. If no snapshot is
     valid, all of them are kept.
     """
-    damaged: list[Snapshot] = []
+    damaged: list[SnapshotHeader] = []
     for snapshot in reversed(snapshots.held):
         if snapshot.index < journal.base_index:
             break
@@ -257,7 +259,7 @@ def _restore_newest(path: str, journal: Journal, snapshots: SnapshotFolder) -> b
 
 
 def close_state(
-    state: ReplicatedState, data_dir: DataDir, saved: Checkpoint | None = None, *, journal_is_whole: bool = True
+    state: ReplicatedState, data_dir: DataDir, saved: StateCheckpoint | None = None, *, journal_is_whole: bool = True
 ) -> None:
     """Closes the state and marks the stop as clean, so that the next start need not replay the journal.
 

@@ -168,7 +168,7 @@ class JournalService:
         else:
             await trio.to_thread.run_sync(path.unlink)
 
-    async def _replay(self, name: str, contents: open_journal.Contents) -> str:
+    async def _replay(self, name: str, contents: open_journal.OpenJournalContents) -> str:
         """Commits a journal's records and its end. Returns its problem, or ""."""
         opens = [(end, opened) for end, payload in contents.records if (opened := decode_open(payload)) is not None]
         count = len(opens)

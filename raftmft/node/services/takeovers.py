@@ -21,7 +21,7 @@ from raftmft.core.commands import (
     ResumableOpen,
     ResumableRevoke,
 )
-from raftmft.core.machine.state_machine import Entry
+from raftmft.core.machine.state_machine import CommittedEntry
 from raftmft.core.outcome import Outcome
 from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields
@@ -46,7 +46,7 @@ class Takeovers:
         self._revoked: list[RevokeUpload] = []  # bounded by the uploads that are open on this node
         self._wake = trio.Event()
 
-    def applied(self, entries: Sequence[Entry], outcomes: Sequence[Outcome]) -> None:
+    def applied(self, entries: Sequence[CommittedEntry], outcomes: Sequence[Outcome]) -> None:
         """Records which uploads of this node were revoked."""
         for entry, outcome in zip(entries, outcomes, strict=True):
             if type(entry.envelope.command) in REVOKING and outcome.ok and "revoked" in outcome.value:

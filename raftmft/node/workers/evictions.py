@@ -15,7 +15,7 @@ from raftmft.core.command import WEB_ACCESS
 from raftmft.core.commands import COMMANDS, BanAdd, ConfigSet, SessionKill, UserRemove, UserSet, UserTotp
 from raftmft.core.identity.commands import Arrange, PlanStep
 from raftmft.core.identity.credentials.bans import Network, covers, parse_host, parse_network
-from raftmft.core.machine.state_machine import Entry
+from raftmft.core.machine.state_machine import CommittedEntry
 from raftmft.core.outcome import Outcome
 from raftmft.logs.lines import fields
 from raftmft.node.runtime.tasks import note_run
@@ -55,7 +55,7 @@ class Evictions:
         self._networks: set[Network] = set()
         self._wake = trio.Event()
 
-    def applied(self, entries: Sequence[Entry], outcomes: Sequence[Outcome]) -> None:
+    def applied(self, entries: Sequence[CommittedEntry], outcomes: Sequence[Outcome]) -> None:
         """Records the users, sessions and networks to disconnect."""
         for entry, outcome in zip(entries, outcomes, strict=True):
             command = entry.envelope.command

@@ -12,7 +12,7 @@ from collections.abc import Callable, Collection
 import trio
 
 from raftmft.coordination.scores import FULL_LAG_MS
-from raftmft.coordination.swim import Activity
+from raftmft.coordination.swim import ActivityReport
 from raftmft.node.host.cpu_limits import CpuLimits, Usage
 from raftmft.node.runtime.meters import LOOP_LAG
 from raftmft.node.workers.workers import Worker
@@ -35,9 +35,9 @@ class PressureMeter:
         self._workers_cpu = self._node_cpu = self._host_cpu = self._quota_cpu = self._lag_ms = 0.0
         self._host = self._quota = Usage()
 
-    def activity(self, arrivals: int, burst: int) -> Activity:
+    def activity(self, arrivals: int, burst: int) -> ActivityReport:
         """Returns the averages and the current number of idle sessions."""
-        return Activity(
+        return ActivityReport(
             idle_sessions=sum(
                 min(worker.idle_sessions, worker.load) for worker in self._workers() if worker.idle_sessions
             ),

@@ -15,7 +15,7 @@ from raftmft.core.commands import Bootstrap, ConfigSet, FeatureRaise, HostKeyCha
 from raftmft.core.gateways.commands import GatewayAdd, GatewayConfigure, GatewayRemove
 from raftmft.core.identity.credentials.host_keys import ALGORITHMS_KEY, NEXT
 from raftmft.core.levels import RELEASE_0_5
-from raftmft.core.machine.state_machine import Entry
+from raftmft.core.machine.state_machine import CommittedEntry
 from raftmft.core.options import ENCRYPTION_KEY, HTTPS_PROXIES_KEY, KEEPALIVE_KEY, NOTICE_KEY, ON, TLS_CIPHERS_KEY
 from raftmft.core.outcome import Outcome
 from raftmft.errors import RaftmftError
@@ -118,7 +118,7 @@ class WorkerSettings:
             await self.settled()
             note_run()
 
-    def _applied(self, _: Sequence[Entry], outcomes: Sequence[Outcome]) -> None:
+    def _applied(self, _: Sequence[CommittedEntry], outcomes: Sequence[Outcome]) -> None:
         if any(outcome.ok for outcome in outcomes):
             self._change()
 

@@ -13,7 +13,7 @@ from raftmft.core.options import SCRUB_KEY
 from raftmft.node.api.openapi import with_document
 from raftmft.node.api.operations import Call, Operation
 from raftmft.node.chunks.scrubs import Scrubs
-from raftmft.node.chunks.survey import Survey
+from raftmft.node.chunks.survey import ContentSurvey
 from raftmft.node.chunks.unreferenced import UnreferencedCounter
 from raftmft.node.members.departure import Departure
 from raftmft.node.members.faults import Faults
@@ -61,7 +61,7 @@ def admin_api(node: Components, faults: Faults) -> tuple[list[Operation], list[R
     me = node.me
     links = node.links
     redundancy = RedundancyCheck(me, links, node.view.facts, node.ports.lasting_relays)
-    survey = Survey(
+    survey = ContentSurvey(
         me, links, state, node.repairer, node.placing, node.locator.who_holds, node.fetcher.read, node.logged.is_here
     )
     scrubs = Scrubs(me, links, node.scrubber)

@@ -11,7 +11,7 @@ from raftmft.core.members.registry import MemberRow
 from raftmft.node.api.fields import Field
 from raftmft.node.api.operations import V1, Call, Operation
 from raftmft.node.chunks.health import LOST
-from raftmft.node.chunks.survey import Found, Position, Survey
+from raftmft.node.chunks.survey import ContentSurvey, SurveyFinding, SurveyPosition
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.errors import BadRequest
 
@@ -50,7 +50,7 @@ class CheckApi:
     def __init__(
         self,
         epoch: Epoch,
-        survey: Survey,
+        survey: ContentSurvey,
         members: Callable[[], Sequence[MemberRow]],
         files: Callable[[], int],
         differing: Callable[[], set[str]] = set,
@@ -82,7 +82,7 @@ class CheckApi:
             await self._epoch.barrier()
             position = self._survey.begin()
         elif (match := _POSITION.fullmatch(text)) is not None:
-            position = Position(*map(int, match.groups()))
+            position = SurveyPosition(*map(int, match.groups()))
         else:
             raise BadRequest("from must be the value of `next` in the previous response")
         page = await self._survey.look(position, owed=call.query.get("known", False))
@@ -91,7 +91,7 @@ class CheckApi:
         def named(ids: set[str]) -> list[str]:
             return sorted(names.get(member, member) for member in ids)
 
-        def shown(found: Found) -> dict[str, Any]:
+        def shown(found: SurveyFinding) -> dict[str, Any]:
             reference, label, health = found
             return {
                 "user": label.user,

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from raftmft.node.api.attention import Entry, named, only
-from raftmft.node.members.facts import Facts
+from raftmft.node.members.facts import StatusFacts
 
 
-def copy_lag_attention(facts: Facts) -> list[Entry]:
+def copy_lag_attention(facts: StatusFacts) -> list[Entry]:
     """Returns the entry, if any lag keeps growing."""
     names = sorted(member.name for member in facts.members if (lag := facts.copy_lag_of(member)) and lag.is_growing)
     if not names:

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from raftmft.node.api.attention import Entry, named, only
-from raftmft.node.members.facts import Facts
+from raftmft.node.members.facts import StatusFacts
 from raftmft.server.doctor.wrapping import ENCRYPT_COMMAND, by_wrapping
 
 
-def wrapping_attention(facts: Facts) -> list[Entry]:
+def wrapping_attention(facts: StatusFacts) -> list[Entry]:
     """Returns no entries unless a member is wrapped."""
     wrapped, plain = by_wrapping(facts)
     entries = []

@@ -26,7 +26,7 @@ import trio
 from raftmft.cluster.accepting import accept
 from raftmft.cluster.certificates import write_file
 from raftmft.cluster.discovery import DISCOVERY_ERRORS, DiscoveryReply
-from raftmft.cluster.limited_log import LimitedLog
+from raftmft.cluster.limited_log import TrioLimitedLog
 from raftmft.cluster.listener import MAX_HANDSHAKES, open_port
 from raftmft.errors import ConfigError, RaftmftError
 from raftmft.node.host import families
@@ -244,7 +244,7 @@ async def ask_all(auto: Auto, cluster_id: str = "") -> tuple[str, list[Discovery
 
 async def _answer(auto: Auto, me: DiscoveryReply, listening: socket.socket, nursery: trio.Nursery) -> None:
     slots = trio.Semaphore(MAX_HANDSHAKES)
-    unaccepted = LimitedLog(log)
+    unaccepted = TrioLimitedLog(log)
 
     async def standing() -> DiscoveryReply:
         return me

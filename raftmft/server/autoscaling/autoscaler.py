@@ -13,7 +13,7 @@ from collections.abc import Callable
 import trio
 
 from raftmft.errors import RaftmftError
-from raftmft.node.members.facts import Facts
+from raftmft.node.members.facts import StatusFacts
 from raftmft.node.runtime.tasks import Task, every
 from raftmft.server.autoscaling.policy import Trend, decide
 from raftmft.server.autoscaling.stateful_set import ScaledSet
@@ -36,7 +36,7 @@ class Autoscaler:
     def __init__(
         self,
         stateful_set: ScaledSet,
-        facts: Callable[[], Facts],
+        facts: Callable[[], StatusFacts],
         is_paused: Callable[[], bool],
         on_health: Callable[[str, str], None],
     ) -> None:

@@ -14,7 +14,7 @@ from typing import NamedTuple
 from raftmft.core.members.registry import MemberRow
 from raftmft.immutable import immutable
 from raftmft.node.chunks.space import FILLING_SHARE
-from raftmft.node.members.facts import Facts
+from raftmft.node.members.facts import StatusFacts
 from raftmft.node.members.status import describe, hindrance
 from raftmft.server.auto.environment import LEAST_REPLICAS, numbered
 from raftmft.server.impact.verdicts import of_removal
@@ -60,7 +60,9 @@ class Decision(NamedTuple):
     trend: Trend | None
 
 
-def decide(policy: Policy, pods: Pods, facts: Facts, is_paused: bool, trend: Trend | None, now_s: float) -> Decision:
+def decide(
+    policy: Policy, pods: Pods, facts: StatusFacts, is_paused: bool, trend: Trend | None, now_s: float
+) -> Decision:
     """Returns the next decision. `trend` is that of the previous one, or None if the load has not been watched."""
     if pods.replicas < LEAST_REPLICAS:
         return Decision(pods.replicas, "the StatefulSet was scaled down by an operator", None)
@@ -88,7 +90,7 @@ def decide(policy: Policy, pods: Pods, facts: Facts, is_paused: bool, trend: Tre
     return Decision(pods.replicas - 1, load, trend)
 
 
-def why_not_fewer(pods: Pods, facts: Facts) -> str:
+def why_not_fewer(pods: Pods, facts: StatusFacts) -> str:
     """Returns why the highest pod must not be removed now, or "" if it may."""
     last = next((member for member in facts.members if member.name == f"{pods.name}-{pods.replicas - 1}"), None)
     for member in facts.members:
@@ -114,7 +116,7 @@ def why_not_fewer(pods: Pods, facts: Facts) -> str:
     return of_removal(facts, last, is_copied=True).refusal
 
 
-def _why_content_needs(last: MemberRow, facts: Facts) -> str:
+def _why_content_needs(last: MemberRow, facts: StatusFacts) -> str:
     others = [member for member in facts.members if member.stores and member is not last]
     if len(others) < facts.replicas:
         return f"each file needs {counted(facts.replicas, 'copy', 'copies')}"

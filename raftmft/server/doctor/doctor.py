@@ -12,7 +12,7 @@ import trio
 from raftmft.cluster.gossip import Gossip
 from raftmft.cluster.links import PeerLinks
 from raftmft.cluster.relay import FRESH_S
-from raftmft.cluster.tls import TlsStream
+from raftmft.cluster.tls import PeerTlsStream
 from raftmft.core.members.registry import MemberRow
 from raftmft.core.validity import Validity
 from raftmft.errors import ConfigError, RaftmftError
@@ -88,7 +88,7 @@ class Doctor:
         view: ClusterView,
         links: PeerLinks,
         gossip: Gossip,
-        dial: Callable[[str], Awaitable[TlsStream]],
+        dial: Callable[[str], Awaitable[PeerTlsStream]],
         had_crashed: bool,
         admin_validity: Callable[[], Validity],
         https: Callable[[], list[Finding]] = list,

@@ -8,7 +8,7 @@ from raftmft.node.api.finding import OK, PROBLEM, WARNING, Finding, judged
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.settings import Settings
 from raftmft.node.keys.unlocking import unlock
-from raftmft.node.members.facts import Facts
+from raftmft.node.members.facts import StatusFacts
 
 ADVICE = "set wrap_secret in raftmft.toml on each host (docs/operations/keys.md)"
 ENCRYPT_COMMAND = "raftmft config set content.encryption on"
@@ -26,7 +26,7 @@ def secret_finding(settings: Settings, data_dir: DataDir) -> Finding:
     return Finding("keys", OK, "the secret that wraps them is available" if settings.wrap_secret else "not wrapped")
 
 
-def wrapping_finding(facts: Facts) -> Finding:
+def wrapping_finding(facts: StatusFacts) -> Finding:
     """Returns the line of `raftmft doctor`."""
     wrapped, plain = by_wrapping(facts)
     parts = [
@@ -38,7 +38,7 @@ def wrapping_finding(facts: Facts) -> Finding:
     return judged("keys", "; ".join(parts) or "no member has reported yet", ADVICE, warning=bool(wrapped and plain))
 
 
-def by_wrapping(facts: Facts) -> tuple[list[str], list[str]]:
+def by_wrapping(facts: StatusFacts) -> tuple[list[str], list[str]]:
     """Returns the names of the wrapped members and of the others, by their last reports, even if they are down."""
     reported = [row for row in facts.members if row.id in facts.loads]
     wrapped = {row.name for row in reported if facts.load_of(row).is_wrapped}

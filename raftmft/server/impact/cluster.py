@@ -18,14 +18,14 @@ from raftmft.core.outcome import Code
 from raftmft.core.state import Refuse
 from raftmft.node.config.impact import Amount, Impact, some_of
 from raftmft.node.config.view import StateView
-from raftmft.node.members.facts import Facts
+from raftmft.node.members.facts import StatusFacts
 from raftmft.server.impact.verdicts import Verdict, may_have_only_copies
 from raftmft.text import certificate_lists
 from raftmft.text.amounts import size_text
 from raftmft.text.display import counted
 
 
-def member_removal(facts: Facts, member: MemberRow, stored: Amount, force: bool, verdict: Verdict) -> Impact:
+def member_removal(facts: StatusFacts, member: MemberRow, stored: Amount, force: bool, verdict: Verdict) -> Impact:
     """Previews the removal of a member. `stored` counts all files; with `force`, nothing is copied first.
 
     The members are not asked which chunks they have, so the number of files at risk is an upper bound.
@@ -50,14 +50,14 @@ def member_removal(facts: Facts, member: MemberRow, stored: Amount, force: bool,
     return impact
 
 
-def mode_change(facts: Facts, changed: MemberRow, stored: Amount, verdict: Verdict) -> Impact:
+def mode_change(facts: StatusFacts, changed: MemberRow, stored: Amount, verdict: Verdict) -> Impact:
     """Previews another mode of a member. A lower tolerance alone needs no confirmation."""
     impact = Impact(refusal=verdict.refusal, lines=list(verdict.warnings))
     _add_fewer_copies(impact, stored, facts, replace(facts, members=[*_others(facts, changed), changed]))
     return impact
 
 
-def replicas_change(facts: Facts, replicas: int, stored: Amount, verdict: Verdict) -> Impact:
+def replicas_change(facts: StatusFacts, replicas: int, stored: Amount, verdict: Verdict) -> Impact:
     """Previews another value of the option `replicas`."""
     impact = Impact(refusal=verdict.refusal, lines=list(verdict.warnings))
     _add_fewer_copies(impact, stored, facts, replace(facts, replicas=replicas))
@@ -92,11 +92,11 @@ def _retirement(keys: Sequence[HostKey]) -> Impact:
     return impact
 
 
-def _others(facts: Facts, member: MemberRow) -> list[MemberRow]:
+def _others(facts: StatusFacts, member: MemberRow) -> list[MemberRow]:
     return [one for one in facts.members if one.id != member.id]
 
 
-def _add_fewer_copies(impact: Impact, stored: Amount, facts: Facts, changed: Facts) -> None:
+def _add_fewer_copies(impact: Impact, stored: Amount, facts: StatusFacts, changed: StatusFacts) -> None:
     before = facts.model.copies
     after = changed.model.copies
     if after < before:
@@ -107,7 +107,7 @@ def _add_fewer_copies(impact: Impact, stored: Amount, facts: Facts, changed: Fac
         )
 
 
-def _why_at_risk(facts: Facts, member: MemberRow) -> str:
+def _why_at_risk(facts: StatusFacts, member: MemberRow) -> str:
     """Returns why some content may be on this member only, or ""."""
     others = [one for one in _others(facts, member) if one.stores]
     if missing := sum(facts.load_of(one).missing_chunks for one in others):

@@ -8,12 +8,12 @@ from dataclasses import replace
 
 import trio
 
-from raftmft.coordination.swim import Share
+from raftmft.coordination.swim import ShareStatus
 from raftmft.core.members.registry import MemberRow
 from raftmft.core.options import OPTIONS
 from raftmft.core.outcome import Code
 from raftmft.core.settings import Settings
-from raftmft.node.members.facts import Facts
+from raftmft.node.members.facts import StatusFacts
 from raftmft.node.members.handover import STUCK, Handover
 from raftmft.node.runtime.errors import Rejected
 from raftmft.server.impact import verdicts
@@ -29,7 +29,7 @@ LOOK_EVERY_S = 0.2
 class ChangeGuard:
     """Judges changes without making them."""
 
-    def __init__(self, facts: Callable[[], Facts], handover: Handover, settings: Settings) -> None:
+    def __init__(self, facts: Callable[[], StatusFacts], handover: Handover, settings: Settings) -> None:
         self.facts = facts
         self._handover = handover
         self._settings = settings
@@ -69,7 +69,7 @@ class ChangeGuard:
         """Judges the revocation of the certificate that a member uses."""
         return await self._judge(lambda facts: verdicts.of_revocation(facts, member), member.id)
 
-    async def _judge(self, judge: Callable[[Facts], Verdict], excluded: str = "") -> Verdict:
+    async def _judge(self, judge: Callable[[StatusFacts], Verdict], excluded: str = "") -> Verdict:
         """Asks all members except `excluded` for an answer first, because gossip takes seconds to notice a failure."""
         deadline = trio.current_time() + SETTLE_S
         while True:
@@ -81,12 +81,12 @@ class ChangeGuard:
             await trio.sleep(LOOK_EVERY_S)
 
 
-def _doubting(facts: Facts, names: set[str]) -> Facts:
+def _doubting(facts: StatusFacts, names: set[str]) -> StatusFacts:
     """Returns the facts without any reliance on the shares of these members."""
     loads = dict(facts.loads)
     for row in facts.members:
         if row.name in names and row.id in loads:
-            loads[row.id] = {**loads[row.id], "share": Share.UNCHECKED}
+            loads[row.id] = {**loads[row.id], "share": ShareStatus.UNCHECKED}
     return replace(facts, loads=loads)
 
 

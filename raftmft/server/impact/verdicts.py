@@ -12,7 +12,7 @@ from typing import NamedTuple
 from raftmft.coordination.survival import ClusterModel, Need
 from raftmft.core.members.registry import MemberRow
 from raftmft.node.config.impact import some_of
-from raftmft.node.members.facts import Facts, layout_of
+from raftmft.node.members.facts import StatusFacts, layout_of
 from raftmft.text.display import counted
 
 _OUTAGES = {
@@ -29,21 +29,21 @@ class Verdict(NamedTuple):
     warnings: tuple[str, ...] = ()
 
 
-def of_member(facts: Facts, changed: MemberRow, *, is_maintenance: bool = False) -> Verdict:
+def of_member(facts: StatusFacts, changed: MemberRow, *, is_maintenance: bool = False) -> Verdict:
     """Judges another mode, weight or zone. Maintenance, which is draining and undraining, is never refused."""
     after = replace(facts, members=[changed if row.id == changed.id else row for row in facts.members]).model
     refusal = "" if is_maintenance else _refusal(f"this change of {changed.name}", after, _new_needs(facts, after))
     return Verdict(refusal, _warnings(facts, after))
 
 
-def of_replicas(facts: Facts, replicas: int) -> Verdict:
+def of_replicas(facts: StatusFacts, replicas: int) -> Verdict:
     """Judges another value of the option `replicas`."""
     after = replace(facts.model, replicas=replicas)
     refusal = _refusal(f"setting replicas to {replicas}", after, _new_needs(facts, after))
     return Verdict(refusal, _warnings(facts, after))
 
 
-def of_removal(facts: Facts, member: MemberRow, *, is_copied: bool) -> Verdict:
+def of_removal(facts: StatusFacts, member: MemberRow, *, is_copied: bool) -> Verdict:
     """Judges a removal. `is_copied` says whether the others will by then have all content that they can get from it."""
     others = [row for row in facts.members if row.id != member.id]
     if not any(row.stores for row in others):
@@ -65,7 +65,7 @@ def of_removal(facts: Facts, member: MemberRow, *, is_copied: bool) -> Verdict:
     return Verdict(refusal, _warnings(facts, remaining.model))
 
 
-def of_revocation(facts: Facts, member: MemberRow) -> Verdict:
+def of_revocation(facts: StatusFacts, member: MemberRow) -> Verdict:
     """Judges the revocation of a member's certificate, after which it still counts as a voter.
 
     It is the emergency measure against a stolen host, so only an outage that no returning member can end is refused.
@@ -77,7 +77,7 @@ def of_revocation(facts: Facts, member: MemberRow) -> Verdict:
     return Verdict("", _warnings(facts, remaining.model))
 
 
-def may_have_only_copies(facts: Facts, member: MemberRow) -> bool:
+def may_have_only_copies(facts: StatusFacts, member: MemberRow) -> bool:
     """Returns whether some content may be on this member, dead or alive, and on no other working one."""
     is_empty = not member.joined or (member.is_witness and not member.stores and not facts.load_of(member).live_mib)
     if is_empty or not facts.chunk_count:
@@ -90,7 +90,7 @@ def may_have_only_copies(facts: Facts, member: MemberRow) -> bool:
     return Need.CONTENT in replace(model, members=members).obstacles([member.id])
 
 
-def _removal_refusal(facts: Facts, member: MemberRow, remaining: Facts) -> str:
+def _removal_refusal(facts: StatusFacts, member: MemberRow, remaining: StatusFacts) -> str:
     if facts.states.get(member.id, "dead") == "dead":
         return ""  # If the entry is committed, the cluster has a majority without this member.
     action = f"removing {member.name}"
@@ -102,7 +102,7 @@ def _removal_refusal(facts: Facts, member: MemberRow, remaining: Facts) -> str:
     return _refusal(action, after, _new_needs(facts, after)) if is_working else ""
 
 
-def _new_needs(facts: Facts, after: ClusterModel) -> list[Need]:
+def _new_needs(facts: StatusFacts, after: ClusterModel) -> list[Need]:
     new = after.obstacles().keys() - facts.model.obstacles().keys()
     return [need for need in _OUTAGES if need in new]
 
@@ -118,7 +118,7 @@ def _refusal(action: str, after: ClusterModel, needs: list[Need]) -> str:
     return f"{action} would leave {outage}; first {remedy}"
 
 
-def _warnings(facts: Facts, after: ClusterModel) -> tuple[str, ...]:
+def _warnings(facts: StatusFacts, after: ClusterModel) -> tuple[str, ...]:
     if needs := _new_needs(facts, after):
         return tuple(f"This leaves {_OUTAGES[need][0]}." for need in needs)
     before = facts.model.repaired()

@@ -52,12 +52,12 @@ from raftmft.node.keys.retired import read_retired
 from raftmft.node.keys.sshkeys import join_keys, make_host_keys
 from raftmft.node.keys.unlocking import unlock_for_command
 from raftmft.node.keys.vault import AUTHORITY_KEY, HOST_KEY, resealed
-from raftmft.raft.checkpoint import Checkpoint
+from raftmft.raft.checkpoint import StateCheckpoint
 from raftmft.raft.configuration import Configuration
 from raftmft.raft.snapshots import (
     HEAD_BYTES,
-    Snapshot,
     SnapshotFolder,
+    SnapshotHeader,
     SnapshotWriter,
     blocks_of,
     read_open,
@@ -133,7 +133,7 @@ class Origin:
 class _Blocks:
     """Verifies the blocks of an open backup, and separates the state from the audit packs. Raises CorruptFile."""
 
-    def __init__(self, source: BinaryIO, whole: Snapshot) -> None:
+    def __init__(self, source: BinaryIO, whole: SnapshotHeader) -> None:
         self._source = source
         offset = HEAD_BYTES
         self.packs: dict[bytes, tuple[int, int]] = {}
@@ -156,7 +156,7 @@ def open_backup(path: Path) -> BinaryIO:
     """
     if not path.is_dir():
         return open(path, "rb")
-    if not Checkpoint(path).sums_path.exists():
+    if not StateCheckpoint(path).sums_path.exists():
         raise CorruptFile(f"{path} is a directory; give a backup file, or a member's raft/checkpoint directory")
     with tempfile.TemporaryDirectory(prefix="raftmft-") as scratch:
         state = Path(scratch, "state.db")
@@ -209,7 +209,7 @@ def verify_state(
         raise failure(error, f"the database in {path}", CorruptFile, "use another backup") from None
 
 
-def _header(source: BinaryIO) -> Snapshot:
+def _header(source: BinaryIO) -> SnapshotHeader:
     try:
         return read_open(source, source.name)
     except FrameError as error:
@@ -408,7 +408,7 @@ def _store_packs(blocks: _Blocks, made: DataDir, settings: Settings) -> None:
                 store.append(chunk_id, blocks.pack(chunk_id))
 
 
-def _store_snapshot(source: BinaryIO, snapshot: Snapshot, made: DataDir, me: str) -> None:
+def _store_snapshot(source: BinaryIO, snapshot: SnapshotHeader, made: DataDir, me: str) -> None:
     folder = SnapshotFolder(str(made.snapshots))
     with SnapshotWriter(folder, snapshot.index) as writer:
         for (_, block_id), block in zip(snapshot.blocks, blocks_of(source, source.name, snapshot), strict=True):

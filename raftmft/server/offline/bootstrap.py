@@ -13,7 +13,7 @@ from pathlib import Path
 
 from raftmft.cluster.certificates import (
     CLUSTER_KEY_SIZE,
-    Issued,
+    IssuedCertificate,
     issue_member,
     make_authority,
     seal,
@@ -102,7 +102,7 @@ def write_member(
     data_dir: DataDir,
     settings: Settings,
     authority_certificate: bytes,
-    issued: Issued,
+    issued: IssuedCertificate,
     cluster_key: bytes,
     seed: Seed,
     admin_token: str | None = None,

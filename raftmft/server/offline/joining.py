@@ -12,7 +12,7 @@ import trio
 
 from raftmft import __version__
 from raftmft.cluster import echo
-from raftmft.cluster.certificates import Issued, make_key, public_key_of
+from raftmft.cluster.certificates import IssuedCertificate, make_key, public_key_of
 from raftmft.cluster.joining import ask_to_join
 from raftmft.core import levels
 from raftmft.core.commands import MemberSpec
@@ -82,7 +82,7 @@ def join_cluster(
             data_dir,
             settings,
             authority,
-            Issued(admitted.certificate, key),
+            IssuedCertificate(admitted.certificate, key),
             admitted.cluster_key,
             seed_of(admitted),
             key_name=admitted.key_name,

@@ -33,8 +33,8 @@ from raftmft.node.keys.unlocking import unlock_for_command
 from raftmft.node.keys.vault import AUTHORITY_KEY, HOST_KEY, resealed
 from raftmft.node.runtime.state import prepare_state
 from raftmft.raft import offline
-from raftmft.raft.checkpoint import Checkpoint
-from raftmft.raft.offline import Standing
+from raftmft.raft.checkpoint import StateCheckpoint
+from raftmft.raft.offline import LogStanding
 from raftmft.raft.snapshots import SnapshotFolder
 from raftmft.raft.stamped import command_of
 from raftmft.server.offline.surviving_log import SurvivingLog
@@ -57,7 +57,7 @@ class Survivor:
     cluster_id: str
     me: MemberRow
     others: tuple[MemberRow, ...]
-    standing: Standing
+    standing: LogStanding
     users: int
     files: int
     file_bytes: int
@@ -218,7 +218,7 @@ class Stopped:
         self.raft_log.accept()
         self.data_dir.rejoin_record.unlink(missing_ok=True)  # No member is left that could readmit it.
         if self.is_state_unverified:
-            Checkpoint(self.data_dir.checkpoint).delete()
+            StateCheckpoint(self.data_dir.checkpoint).delete()
             settle(str(self.data_dir.state))
             self.data_dir.leave_clean_mark()
         return cluster_id

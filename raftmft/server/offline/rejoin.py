@@ -33,7 +33,7 @@ import trio
 
 from raftmft import __version__
 from raftmft.cluster.certificates import (
-    Issued,
+    IssuedCertificate,
     fingerprint,
     fingerprint_of_pem,
     load_member,
@@ -43,7 +43,7 @@ from raftmft.cluster.certificates import (
     write_key_file,
     write_member_files,
 )
-from raftmft.cluster.joining import Lost, ask
+from raftmft.cluster.joining import ResponseLost, ask
 from raftmft.cluster.keyring import KeyRing
 from raftmft.cluster.wrapping import read_key_file
 from raftmft.core import levels
@@ -58,7 +58,7 @@ from raftmft.node.host.history_file import HistoryFile
 from raftmft.node.host.settings import Settings
 from raftmft.node.members.history_guard import STILL_RUNNING
 from raftmft.node.members.spare import Other, read_spare
-from raftmft.raft.history import Record, Standing
+from raftmft.raft.history import HistoryRecord, HistoryStanding
 from raftmft.server.offline.joining import seed_of
 from raftmft.store.files import fsync_directory
 from raftmft.text.addresses import address_text
@@ -184,7 +184,7 @@ async def _ask_all(data_dir: DataDir, settings: Settings, record: RejoinRecord) 
         for address in token.addresses:
             try:
                 status, value, authority = await ask(token, address, request, now_ms)
-            except Lost:
+            except ResponseLost:
                 errors.append(f"{address} did not answer the request")
             except (RaftmftError, OSError, trio.BrokenResourceError, trio.TooSlowError) as error:
                 errors.append(f"{address}: {getattr(error, 'strerror', None) or error or 'no answer in time'}")
@@ -216,7 +216,7 @@ async def _ask_all(data_dir: DataDir, settings: Settings, record: RejoinRecord) 
 def _mark_as_clone(data_dir: DataDir) -> None:
     """Abandons the rejoin for good. Otherwise, this host would replace the original as soon as that restarts."""
     data_dir.history.parent.mkdir(mode=0o700, exist_ok=True)
-    HistoryFile(data_dir, data_dir.read_seed()).write(Record(standing=Standing.CLONE))
+    HistoryFile(data_dir, data_dir.read_seed()).write(HistoryRecord(standing=HistoryStanding.CLONE))
     _remove_record(data_dir)
 
 
@@ -260,7 +260,7 @@ def _write_new_member(data_dir: DataDir, record: RejoinRecord, answer: Admitted,
     if data_dir.journal.parent.is_dir():
         set_aside(data_dir.damaged, *_worth_keeping(data_dir, record.what))
     data_dir.forget_member()
-    write_member_files(data_dir.certificates, authority, Issued(answer.certificate, record.new_key))
+    write_member_files(data_dir.certificates, authority, IssuedCertificate(answer.certificate, record.new_key))
     KeyRing.make(data_dir.cluster_key, answer.cluster_key, answer.key_name)
     data_dir.write_seed(seed_of(answer))
     _remove_record(data_dir)

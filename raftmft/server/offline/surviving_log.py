@@ -17,7 +17,7 @@ from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.settings import load
 from raftmft.node.host.volumes import check_disks
 from raftmft.raft.anchor import LogImage
-from raftmft.raft.checkpoint import Checkpoint
+from raftmft.raft.checkpoint import StateCheckpoint
 from raftmft.raft.disk import OsDisk
 from raftmft.raft.journal import Journal
 from raftmft.raft.salvage import Salvage
@@ -58,7 +58,7 @@ class SurvivingLog:
         if not Journal.exists(str(self._data_dir.journal)):
             raise PromisesLost(f"{self._data_dir.journal} is lost")
         journal = self._opener.open()
-        checkpoint = Checkpoint(self._data_dir.checkpoint)
+        checkpoint = StateCheckpoint(self._data_dir.checkpoint)
         if checkpoint.load() and (
             checkpoint.index > journal.last_index
             or (checkpoint.index < journal.base_index and not self._opener.reaches(journal.base_index))

@@ -10,7 +10,7 @@ from starlette.requests import Request
 from starlette.responses import JSONResponse, RedirectResponse, Response
 from starlette.routing import Route
 
-from raftmft.cluster.limited_log import LimitedLog
+from raftmft.cluster.limited_log import TrioLimitedLog
 from raftmft.core.identity.admins.accounts import Provider
 from raftmft.core.identity.admins.commands import AdminVouched
 from raftmft.core.outcome import Code
@@ -54,7 +54,7 @@ class Oidc:
         self._attempts = attempts
         self._url = url
         self._cookie = f"{tickets.cookie}-oidc"
-        self._failures = LimitedLog(log)
+        self._failures = TrioLimitedLog(log)
 
     def operations(self) -> list[Operation]:
         """Returns the route that starts a sign-in."""

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from raftmft.cluster import keyexport
-from raftmft.cluster.keyexport import KeyExport, WrongPassphrase, decode_export, encode_export
+from raftmft.cluster.keyexport import KeyExport, WrongExportPassphrase, decode_export, encode_export
 from raftmft.cluster.keyring import FIRST, NO_BASE, KeyRing, RingKey, name_of
 from raftmft.errors import CorruptFile
 from raftmft.node.host.datadir import DataDir
@@ -140,7 +140,7 @@ def test_a_bit_flip_or_truncation_at_any_position_is_detected(monkeypatch: pytes
         for data in (whole[:at], whole[:at] + bytes([whole[at] ^ 1]) + whole[at + 1 :]):
             with pytest.raises(CorruptFile, match="^f "):
                 decode_export("f", data, PASSPHRASE)
-    with pytest.raises(WrongPassphrase):
+    with pytest.raises(WrongExportPassphrase):
         decode_export("f", whole, PASSPHRASE + " ")
 
 
@@ -149,7 +149,7 @@ def test_a_modified_export_with_a_corrected_checksum_does_not_open(monkeypatch: 
     whole = encode_export(KeyExport("files", "c1", 5, (RingKey(FIRST, NO_BASE, K1),)), PASSPHRASE)
     for at in range(16, len(whole)):
         rest = whole[16:at] + bytes([whole[at] ^ 1]) + whole[at + 1 :]
-        with pytest.raises(WrongPassphrase):
+        with pytest.raises(WrongExportPassphrase):
             decode_export("f", whole[:12] + zlib.crc32(rest).to_bytes(4, "big") + rest, PASSPHRASE)
 
 
@@ -179,7 +179,7 @@ def test_older_exports_still_open_with_their_unnormalized_passphrase(monkeypatch
         typed = encode_export(export, apart)
     assert decode_export("f", marked, PASSPHRASE) == decode_export("f", typed, apart) == export
     assert decode_export("f", encode_export(export, apart), "café au lait, s'il vous plaît") == export
-    with pytest.raises(WrongPassphrase):
+    with pytest.raises(WrongExportPassphrase):
         decode_export("f", marked, apart)
 
 

@@ -14,11 +14,11 @@ import pytest
 from click.testing import CliRunner
 
 from raftmft.cli.server import pre_stop, stateful_set
-from raftmft.coordination.swim import Load
+from raftmft.coordination.swim import LoadReport
 from raftmft.core.members.registry import MemberRow
 from raftmft.errors import NodeUnreachable, NoQuorum, RaftmftError
 from raftmft.node.host.settings import FILE_NAME, Settings, render
-from raftmft.node.members.facts import Facts
+from raftmft.node.members.facts import StatusFacts
 from raftmft.node.members.redundancy import why_needed
 from raftmft.node.members.status import describe
 from raftmft.server.auto.leaving import is_hook_running
@@ -58,7 +58,7 @@ class Pod:
             raise NodeUnreachable("no node answers")
         words = {f"files-{number}": word for number, word in enumerate(["up", *self.others.split()])}
         has_quorum = 2 * sum(word != "dead" for word in words.values()) > len(words)
-        facts = Facts(
+        facts = StatusFacts(
             "files",
             [
                 replace(self._row, id=name, name=name, mode="witness" if word == "witness" else "active")
@@ -66,7 +66,7 @@ class Pod:
             ],
             {name: "dead" if word == "dead" else "alive" for name, word in words.items()},
             {
-                name: asdict(Load(disk_free=1 << 40, has_quorum=True)) | LOADS.get(word, {})
+                name: asdict(LoadReport(disk_free=1 << 40, has_quorum=True)) | LOADS.get(word, {})
                 for name, word in words.items()
             },
             {},

@@ -10,7 +10,7 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from raftmft.core.machine.state_machine import Entry, Machine
+from raftmft.core.machine.state_machine import CommittedEntry, Machine
 from raftmft.wire.commands import decode_envelope, encode_envelope, encode_outcome
 from tests.support.core.machine_world import World, open_machine
 from tests.support.core.random_commands import STEPS, Author
@@ -79,7 +79,7 @@ def test_state_does_not_depend_on_batches_reopening_replay_or_encoding(
         check_invariants(machine)
         digest = machine.digest()
         machine.close()
-        carried = [Entry(e.index, e.stamp_ms, decode_envelope(encode_envelope(e.envelope))) for e in entries]
+        carried = [CommittedEntry(e.index, e.stamp_ms, decode_envelope(encode_envelope(e.envelope))) for e in entries]
 
         whole = open_machine(folder / "whole")
         assert list(map(encode_outcome, whole.apply_batch(carried))) == list(map(encode_outcome, first.outcomes))

@@ -13,12 +13,12 @@ from raftmft.core.machine.divergence import (
     KEPT_POINTS,
     MAX_MEMBERS,
     POINT_EVERY,
-    Claim,
-    Difference,
+    DigestClaim,
     DigestComparison,
+    DigestMismatch,
     DigestSchedule,
 )
-from raftmft.core.machine.state_machine import Entry, Machine, open_reader
+from raftmft.core.machine.state_machine import CommittedEntry, Machine, open_reader
 from tests.support.core.machine_world import World, open_machine
 
 A = b"a" * 32
@@ -28,7 +28,7 @@ B = b"b" * 32
 def comparison(me: str, **claims: bytes) -> DigestComparison:
     made = DigestComparison(me)
     for member, chain in claims.items():
-        made.add(member, Claim(POINT_EVERY, chain))
+        made.add(member, DigestClaim(POINT_EVERY, chain))
     return made
 
 
@@ -39,10 +39,10 @@ def test_equal_digests_report_no_difference() -> None:
 
 def test_the_member_that_differs_from_two_others_is_divergent_and_both_name_it() -> None:
     claims = {"a": A, "b": A, "c": B}
-    assert comparison("c", **claims).judge("abc") == [Difference(POINT_EVERY, "outcomes", ("a", "b"), ("c",), True)]
+    assert comparison("c", **claims).judge("abc") == [DigestMismatch(POINT_EVERY, "outcomes", ("a", "b"), ("c",), True)]
     for me in "ab":
         made = comparison(me, **claims)
-        assert made.judge("abc") == [Difference(POINT_EVERY, "outcomes", ("c",), ("a", "b"), False)]
+        assert made.judge("abc") == [DigestMismatch(POINT_EVERY, "outcomes", ("c",), ("a", "b"), False)]
         assert made.judge("abc") == [], "it is told once"
 
 
@@ -56,7 +56,7 @@ def test_a_third_member_breaks_a_tie_between_two_digests() -> None:
     made = comparison("a", a=A, b=B)
     (difference,) = made.judge("abc")
     assert not difference.is_odd
-    made.add("c", Claim(POINT_EVERY, B))
+    made.add("c", DigestClaim(POINT_EVERY, B))
     (difference,) = made.judge("abc")
     assert difference.is_odd
 
@@ -83,18 +83,18 @@ def test_three_different_values_make_no_member_divergent() -> None:
 def test_only_digests_at_the_same_index_are_compared() -> None:
     made = comparison("a", a=A)
     for member in "bc":
-        made.add(member, Claim(2 * POINT_EVERY, B))
+        made.add(member, DigestClaim(2 * POINT_EVERY, B))
     assert made.judge("abc") == []
 
 
 def test_row_digests_are_compared_only_between_members_that_report_them() -> None:
     made = DigestComparison("a")
-    made.add("a", Claim(POINT_EVERY, A, A))
-    made.add("b", Claim(POINT_EVERY, A))
-    made.add("c", Claim(POINT_EVERY, A, B))
+    made.add("a", DigestClaim(POINT_EVERY, A, A))
+    made.add("b", DigestClaim(POINT_EVERY, A))
+    made.add("c", DigestClaim(POINT_EVERY, A, B))
     (difference,) = made.judge("abc")
     assert difference.what == "rows" and not difference.is_odd
-    made.add("b", Claim(POINT_EVERY, A, B))
+    made.add("b", DigestClaim(POINT_EVERY, A, B))
     (difference,) = made.judge("abc")
     assert difference.is_odd
 
@@ -102,19 +102,19 @@ def test_row_digests_are_compared_only_between_members_that_report_them() -> Non
 def test_a_rebuilt_member_withdraws_its_claim() -> None:
     made = comparison("a", a=A, b=A, c=B)
     assert made.judge("abc")
-    made.add("c", Claim(POINT_EVERY, A))
+    made.add("c", DigestClaim(POINT_EVERY, A))
     assert made.judge("abc") == []
 
 
 def test_the_number_of_stored_digests_is_bounded() -> None:
     made = DigestComparison("a")
     for at in range(1, 50):
-        made.add("a", Claim(at * POINT_EVERY, A))
-        made.add("b", Claim(at * POINT_EVERY, B))
+        made.add("a", DigestClaim(at * POINT_EVERY, A))
+        made.add("b", DigestClaim(at * POINT_EVERY, B))
         assert len(made.judge("abc")) == 1
     assert len(made.own()) == KEPT_POINTS and len(made._reported) <= KEPT_POINTS
     for number in range(2 * MAX_MEMBERS):
-        made.add(f"m{number}", Claim(1, A))
+        made.add(f"m{number}", DigestClaim(1, A))
     assert len(made._claims) == MAX_MEMBERS
 
 
@@ -148,11 +148,13 @@ def points(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(state_machine, "POINT_EVERY", 10)
 
 
-def entries(count: int) -> list[Entry]:
-    return [Entry(index, index * 7, c.Envelope(c.UserAdd(f"user{index % 17}"))) for index in range(2, count, 3)]
+def entries(count: int) -> list[CommittedEntry]:
+    return [
+        CommittedEntry(index, index * 7, c.Envelope(c.UserAdd(f"user{index % 17}"))) for index in range(2, count, 3)
+    ]
 
 
-def seen_by(made: Machine, batches: list[list[Entry]]) -> list[tuple[int, bytes, int, str]]:
+def seen_by(made: Machine, batches: list[list[CommittedEntry]]) -> list[tuple[int, bytes, int, str]]:
     """(point, chain, applied, digest) at each point, as a reader finds them."""
     seen: list[tuple[int, bytes, int, str]] = []
 
@@ -194,7 +196,7 @@ def test_the_hash_chain_depends_on_the_outcome_and_the_time() -> None:
     def chain_after_rejection(user: str, time_ms: int) -> bytes:
         """A rejection has no audit record, which would change the chain by itself."""
         machine = open_machine(":memory:")
-        (outcome,) = machine.apply_batch([Entry(2, time_ms, c.Envelope(c.UserRemove(user)))])
+        (outcome,) = machine.apply_batch([CommittedEntry(2, time_ms, c.Envelope(c.UserRemove(user)))])
         assert outcome.rejection is not None
         return machine.chain
 

@@ -13,7 +13,7 @@ from click.testing import CliRunner
 from raftmft.cli.main import cli
 from raftmft.core import commands as c
 from raftmft.core.machine import database
-from raftmft.core.machine.state_machine import Entry
+from raftmft.core.machine.state_machine import CommittedEntry
 from raftmft.core.sqlite_errors import Cause, cause_of, describe
 from raftmft.errors import ConfigError, CorruptFile, RaftmftError
 from raftmft.features.transfers.database import is_damage
@@ -105,7 +105,7 @@ def test_an_sql_error_in_apply_stops_the_member_without_an_outcome(tmp_path: Pat
     machine = open_machine(str(tmp_path / "state.db"))
     machine._handlers[c.UserAdd] = lambda _: machine._db.execute(WRONG)
     with closing(machine._db):
-        assert_sql_error(lambda: machine.apply_batch([Entry(1, 1, c.Envelope(c.UserAdd("ann")))]))
+        assert_sql_error(lambda: machine.apply_batch([CommittedEntry(1, 1, c.Envelope(c.UserAdd("ann")))]))
     assert machine.applied == 0
 
 

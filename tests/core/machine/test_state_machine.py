@@ -11,7 +11,7 @@ import pytest
 from raftmft.core import commands as c
 from raftmft.core.machine.database import FORMAT_VERSION
 from raftmft.core.machine.outcome_cache import MAX_KEPT
-from raftmft.core.machine.state_machine import Entry, Machine, discard, open_reader
+from raftmft.core.machine.state_machine import CommittedEntry, Machine, discard, open_reader
 from raftmft.core.outcome import Code, Outcome
 from raftmft.core.state import Refuse
 from raftmft.errors import CorruptFile, RaftmftError
@@ -28,7 +28,7 @@ def envelope(command: c.Command, seq: int, epoch: int, acked_below: int = 0) -> 
 # --- batches and applied -----------------------------------------------------------------------------------------
 def test_outcomes_are_in_the_order_of_the_entries_and_name_their_index(world: World) -> None:
     start = world.index
-    entries = [Entry(start + 1 + i, 5, c.Envelope(c.UserAdd(f"user{i}"))) for i in range(3)]
+    entries = [CommittedEntry(start + 1 + i, 5, c.Envelope(c.UserAdd(f"user{i}"))) for i in range(3)]
     outcomes = world.machine.apply_batch(entries)
     assert [o.index for o in outcomes] == [start + 1, start + 2, start + 3]
     assert [o.value["uid"] for o in outcomes] == [1000, 1001, 1002]
@@ -102,7 +102,9 @@ def test_a_retried_command_is_applied_once_and_gives_the_same_outcome_byte_for_b
 def test_a_retry_within_one_batch_is_applied_once(world: World) -> None:
     epoch = world.boot()
     one = envelope(c.UserAdd("ann"), 1, epoch)
-    first, second = world.machine.apply_batch([Entry(world.index + 1, 1, one), Entry(world.index + 2, 1, one)])
+    first, second = world.machine.apply_batch(
+        [CommittedEntry(world.index + 1, 1, one), CommittedEntry(world.index + 2, 1, one)]
+    )
     assert first == second and first.ok
 
 
@@ -169,12 +171,14 @@ def test_a_command_is_not_made_stale_by_its_own_acknowledged_sequence_number(wor
 def test_a_member_that_never_acknowledges_takes_bounded_space(world: World) -> None:
     epoch = world.boot()
     count = MAX_KEPT + 500
-    entries = [Entry(world.index + 1 + i, 1, envelope(c.NoOp(), i, epoch)) for i in range(count)]
+    entries = [CommittedEntry(world.index + 1 + i, 1, envelope(c.NoOp(), i, epoch)) for i in range(count)]
     for i in range(0, count, 1000):
         world.machine.apply_batch(entries[i : i + 1000])
     (kept,) = world.machine._db.execute("SELECT count(*) FROM outcomes").fetchone()
     assert kept == MAX_KEPT
-    late = world.machine.apply_batch([Entry(world.index + count + 1, 1, envelope(c.UserAdd("ann"), 499, epoch))])
+    late = world.machine.apply_batch(
+        [CommittedEntry(world.index + count + 1, 1, envelope(c.UserAdd("ann"), 499, epoch))]
+    )
     assert late[0].rejection is not None and late[0].rejection.code == Code.STALE_COMMAND
 
 
@@ -220,9 +224,9 @@ def test_a_failing_entry_does_not_touch_its_neighbours_in_the_batch(world: World
     index = world.index
     outcomes = world.machine.apply_batch(
         [
-            Entry(index + 1, 1, c.Envelope(c.UserAdd("bob"))),
-            Entry(index + 2, 1, c.Envelope(huge)),
-            Entry(index + 3, 1, c.Envelope(c.UserAdd("cat"))),
+            CommittedEntry(index + 1, 1, c.Envelope(c.UserAdd("bob"))),
+            CommittedEntry(index + 2, 1, c.Envelope(huge)),
+            CommittedEntry(index + 3, 1, c.Envelope(c.UserAdd("cat"))),
         ]
     )
     assert [o.rejection.code if o.rejection else None for o in outcomes] == [None, Code.INTERNAL, None]
@@ -256,11 +260,14 @@ def test_a_local_error_stops_the_state_machine_and_commits_nothing(world: World,
     told = RaftmftError if isinstance(error, sqlite3.Error) else type(error)
     with pytest.raises(told, match=str(error) if told is RaftmftError else None):
         world.machine.apply_batch(
-            [Entry(applied + 1, 1, c.Envelope(c.UserAdd("ann"))), Entry(applied + 2, 1, c.Envelope(c.UserSet("ann")))]
+            [
+                CommittedEntry(applied + 1, 1, c.Envelope(c.UserAdd("ann"))),
+                CommittedEntry(applied + 2, 1, c.Envelope(c.UserSet("ann"))),
+            ]
         )
     assert world.machine.applied == applied and world.state() == before
     with pytest.raises(RaftmftError, match="stop the node"):
-        world.machine.apply_batch([Entry(applied + 1, 1, c.Envelope(c.NoOp()))])
+        world.machine.apply_batch([CommittedEntry(applied + 1, 1, c.Envelope(c.NoOp()))])
     with pytest.raises(RaftmftError, match="discard"):
         world.machine.close()
     world.machine = open_machine(world.file)

@@ -49,7 +49,7 @@ def add_user(cluster: PoweredCluster, name: str, node: str) -> None:
 
 
 @pytest.mark.soak
-@pytest.mark.timings({"raft.timing.Timing.stall_s": 6.0})  # a busy machine prolongs the short stall
+@pytest.mark.timings({"raft.timing.RaftTiming.stall_s": 6.0})  # a busy machine prolongs the short stall
 def test_leadership_moves_after_a_long_disk_stall_but_not_a_short_one(cluster: PoweredCluster) -> None:
     leader = cluster.leader()
     other = next(name for name in cluster.names if name != leader)

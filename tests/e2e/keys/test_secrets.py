@@ -21,7 +21,7 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from raftmft.cluster import hello
 from raftmft.cluster.certificates import (
     CertificateFiles,
-    Issued,
+    IssuedCertificate,
     fingerprint_of_pem,
     issue_member,
     load_member,
@@ -32,7 +32,7 @@ from raftmft.cluster.hello import LocalIdentity, PeerRefused, PeerUnreachable
 from raftmft.cluster.keyring import FIRST, KeyRing
 from raftmft.cluster.relay import PrefaceGuard
 from raftmft.cluster.succession import succeed
-from raftmft.coordination.swim import Kind, Message
+from raftmft.coordination.swim import SwimMessage, SwimMessageKind
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.keys.sshkeys import split_keys
 from raftmft.node.keys.vault import AUTHORITY_KEY, HOST_KEY
@@ -81,7 +81,7 @@ class Thief:
         with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sock:
             wait_for("the port", functools.partial(bound, sock, self.gossip))
             give_up = time.monotonic() + within_s
-            sock.sendto(codec.encode(to, Message(Kind.PING, 1, "")), self._address(name, "gossip"))
+            sock.sendto(codec.encode(to, SwimMessage(SwimMessageKind.PING, 1, "")), self._address(name, "gossip"))
             while (left := give_up - time.monotonic()) > 0:
                 sock.settimeout(left)
                 try:
@@ -98,14 +98,14 @@ class Thief:
         """Another certificate: signed with the authority's key, and vouched for by the stolen one."""
         files = self.data_dir.certificates
         folder = self.data_dir.path / "successor"
-        authority = Issued(
+        authority = IssuedCertificate(
             files.authority.read_bytes(), unseal(self.key, AUTHORITY_KEY, bytes.fromhex(self.seed.sealed_ca_key))
         )
         made = issue_member(authority, self.seed.me)
         chained = succeed(load_member(files), made.certificate, self.seed.cluster_id, self.seed.me)
         folder.mkdir(exist_ok=True)
         written = CertificateFiles(*(folder / path.name for path in (files.authority, files.certificate, files.key)))
-        write_member_files(written, authority.certificate, Issued(chained, made.key))
+        write_member_files(written, authority.certificate, IssuedCertificate(chained, made.key))
         return written
 
     def link(self, name: str, files: CertificateFiles | None = None) -> str:

@@ -19,7 +19,7 @@ from raftmft.core.audit.removed import SETTING
 from raftmft.core.command import RELEASE_0_4
 from raftmft.core.fs.downloads import CLOSED
 from raftmft.core.identity.access.fields import OPTION, Change
-from raftmft.core.machine.state_machine import Entry
+from raftmft.core.machine.state_machine import CommittedEntry
 from raftmft.core.manifest import Manifest
 from raftmft.core.options import DELETE_AFTER_KEY, TEMPORARY_KEY
 from raftmft.core.retention import audit_expiry
@@ -76,7 +76,7 @@ class Site(Node):
     def apply(self, command):
         if isinstance(command, c.FeatureRaise):
             return super().apply(command)
-        return self.state.apply_batch([Entry(self.machine.applied + 1, self.now_ms, c.Envelope(command))])[0]
+        return self.state.apply_batch([CommittedEntry(self.machine.applied + 1, self.now_ms, c.Envelope(command))])[0]
 
     async def value(self, command, **_):
         return await super().value(command)

@@ -127,6 +127,6 @@ def test_a_backup_has_more_blocks_than_one_message_can_list(tmp_path):
 
 
 def test_the_header_of_a_backup_may_exceed_a_message():
-    snapshot = snapshots.Snapshot(1, 1, b"", 1, ((1, bytes(32)),) * (MAX_FRAME // 32 + 1))
+    snapshot = snapshots.SnapshotHeader(1, 1, b"", 1, ((1, bytes(32)),) * (MAX_FRAME // 32 + 1))
     header = snapshot.header()
     assert snapshots.frame_of(header)[1].startswith(header)

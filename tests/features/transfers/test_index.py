@@ -16,7 +16,7 @@ from click.testing import CliRunner
 import raftmft
 from raftmft.cli.audit.audit import audit
 from raftmft.cli.transfers import transfer
-from raftmft.coordination.swim import Disk
+from raftmft.coordination.swim import DiskStatus
 from raftmft.core.audit.formats import iso
 from raftmft.core.audit.kinds import KINDS
 from raftmft.core.audit.log import stored_kind
@@ -206,10 +206,10 @@ def test_the_command_waits_for_the_index_and_fails_if_it_cannot_be_updated(node,
     done = run("list")
     assert "waiting for this node" in done.stderr and done.stdout.count("upload") == 30
     node.grow(1)
-    node.disk = Disk.STUCK
+    node.disk = DiskStatus.STUCK
     with pytest.raises(RaftmftError, match="cannot be updated: this node's disk is full"):
         run("list")
-    node.disk = Disk.FULL  # no more content fits, but the reserve is left
+    node.disk = DiskStatus.FULL  # no more content fits, but the reserve is left
     assert run("list").stdout.count("upload") == 31
 
 

@@ -9,7 +9,7 @@ from raftmft.core import commands as c
 from raftmft.core.command import RELEASE_0_4, RELEASE_0_5
 from raftmft.core.identity.brute_force import FIRST_DELAY_MS, MAX_SECRETS, SECRET_KEPT_MS
 from raftmft.core.identity.credentials.api_key_format import render_api_key
-from raftmft.core.machine.state_machine import Entry
+from raftmft.core.machine.state_machine import CommittedEntry
 from raftmft.node.auth import failed_logins, logins
 from raftmft.node.auth.sign_in_attempts import MAX_FAILURES, Attempts
 from raftmft.node.host.clock import now_ms
@@ -28,7 +28,7 @@ class Site(Node):
         self.ok(c.ConfigSet("login.protocols", "all"))
 
     def apply(self, command):
-        entry = Entry(self.machine.applied + 1, now_ms() + self.ahead_ms, c.Envelope(command))
+        entry = CommittedEntry(self.machine.applied + 1, now_ms() + self.ahead_ms, c.Envelope(command))
         return self.state.apply_batch([entry])[0]
 
     def restarted(self, key=bytes(32)):

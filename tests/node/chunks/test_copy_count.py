@@ -6,7 +6,7 @@ from raftmft.core import commands as c
 from raftmft.core.levels import SAFE_TRASH
 from raftmft.core.members.registry import MemberRow
 from raftmft.node.api.operations import ADMIN, OPERATOR
-from raftmft.node.members.facts import Facts
+from raftmft.node.members.facts import StatusFacts
 from raftmft.node.members.status import describe
 from raftmft.server.admin.members import MembersApi
 from tests.support.node.api_world import MEMBERS, Client, World, bearer
@@ -22,7 +22,7 @@ N3 = "/api/v1/members/n3"
 def status(members, replicas, is_set):
     ids = [member.id for member in members]
     return describe(
-        Facts(
+        StatusFacts(
             "c",
             members,
             dict.fromkeys(ids, "alive"),

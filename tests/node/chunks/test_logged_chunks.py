@@ -18,7 +18,7 @@ from raftmft.core.manifest import Manifest
 from raftmft.core.members.placement import StorageMember, ranking
 from raftmft.errors import RaftmftError
 from raftmft.node.chunks import logged
-from raftmft.node.chunks.confirmation import Confirmation
+from raftmft.node.chunks.confirmation import ChunkConfirmation
 from raftmft.node.chunks.log_opening import LogOpener
 from raftmft.node.chunks.log_scrubber import LogScrubber
 from raftmft.node.chunks.logged import LoggedChunks
@@ -103,7 +103,7 @@ class Member:
         )
         checkpointer = Checkpointer(self.driver, self.state, data_dir.state, checkpoint, self.logged.sync)
         self.snapshotter = Snapshotter(self.driver, snapshots, checkpointer, None)
-        self.confirmation = Confirmation(
+        self.confirmation = ChunkConfirmation(
             ME,
             self.logged,
             lambda: self.state.applied,

@@ -10,7 +10,7 @@ import trio.testing
 from blake3 import blake3
 
 from raftmft.node.chunks import reclaimer as module
-from raftmft.node.chunks.reclaimer import Pace, Reclaimer
+from raftmft.node.chunks.reclaimer import Reclaimer, ReclaimThrottle
 from raftmft.store.disk import SegmentStore
 from raftmft.store.writer import SegmentWriter
 from raftmft.wire.worker.chunks import TidySegment
@@ -168,7 +168,7 @@ async def test_reclaiming_is_rate_limited_and_can_be_cancelled(monkeypatch):
     )
     for is_busy, expected in ((False, 10.0), (True, 10.0 * module.BUSY_FACTOR)):
         slept.clear()
-        pace = Pace(lambda is_busy=is_busy: is_busy)
+        pace = ReclaimThrottle(lambda is_busy=is_busy: is_busy)
 
         def work(pace=pace):
             for _ in range(500):

@@ -13,10 +13,10 @@ from blake3 import blake3
 
 from raftmft.cluster.local_chunks import LocalChunks
 from raftmft.node.chunks import scrubber as module
-from raftmft.node.chunks.scrubber import DAY_S, Mark, MarkFile, Round, Scrubber
+from raftmft.node.chunks.scrubber import DAY_S, MarkFile, Round, Scrubber, ScrubPosition
 from raftmft.store.disk import SegmentStore
 from raftmft.store.format import Location
-from raftmft.store.walk import Step
+from raftmft.store.walk import WalkStep
 from tests.support.steady_clock import GUARD_S, steady_clock  # noqa: F401
 from tests.support.task_steps import StepMeter
 
@@ -179,7 +179,7 @@ async def test_a_copy_that_is_dropped_during_the_scrub_does_not_count_as_damaged
     chunk_id = world.damage(0)
     real = module.SegmentWalk.step
 
-    def step(walker: module.SegmentWalk) -> Step:
+    def step(walker: module.SegmentWalk) -> WalkStep:
         done = real(walker)
         for copy in done.bad:
             world.store.drop(*copy)
@@ -265,8 +265,8 @@ async def test_a_manual_scrub_runs_even_if_scheduled_scrubs_are_off(world: World
 
 def test_saved_progress_is_read_back_and_a_damaged_file_resets_it(tmp_path: Path) -> None:
     file = MarkFile(tmp_path / "mark")
-    assert file.read() == Mark()
-    mark = Mark(
+    assert file.read() == ScrubPosition()
+    mark = ScrubPosition(
         Round(5, 0, 7, 8, 2, 1),
         Round(1, 2, 3, 4, 5, 6),
         True,
@@ -279,7 +279,7 @@ def test_saved_progress_is_read_back_and_a_damaged_file_resets_it(tmp_path: Path
     data = (tmp_path / "mark").read_bytes()
     for other in (b"", b"x", data[:-1], data[:40] + b"\xff" + data[41:]):
         (tmp_path / "mark").write_bytes(other)
-        assert file.read() == Mark()
+        assert file.read() == ScrubPosition()
 
 
 async def test_a_bad_copy_that_no_file_needs_is_not_left_as_unrepaired(

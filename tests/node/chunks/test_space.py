@@ -10,18 +10,18 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from raftmft.coordination.swim import Disk, Load
+from raftmft.coordination.swim import DiskStatus, LoadReport
 from raftmft.node.chunks import space
-from raftmft.node.chunks.space import DiskSpace, DiskUsage, GrowthRate, cluster_bytes, files_bytes
+from raftmft.node.chunks.space import DiskMonitor, DiskUsage, GrowthRate, cluster_bytes, files_bytes
 from raftmft.store.reserve import floor_bytes, reserve_bytes
-from raftmft.store.space import Usage
+from raftmft.store.space import StoreUsage
 
 pytestmark = pytest.mark.slow
 
 GIB = 1 << 30
 
 
-class Told(DiskSpace):
+class Told(DiskMonitor):
     """A disk of 1000 GiB that has the room that it is told."""
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -31,7 +31,7 @@ class Told(DiskSpace):
         monkeypatch.setattr(
             space, "look_at", lambda *_: DiskUsage(1000 * GIB, self.room_bytes + GIB, self.room_bytes, self.is_stuck)
         )
-        super().__init__("n3", "/data", 256 << 20, lambda member: None, lambda: self.syncing, lambda: Usage(1, 3))
+        super().__init__("n3", "/data", 256 << 20, lambda member: None, lambda: self.syncing, lambda: StoreUsage(1, 3))
 
 
 def test_a_disk_fills_up_and_is_freed_and_each_change_is_logged_once(
@@ -56,15 +56,15 @@ def test_a_disk_fills_up_and_is_freed_and_each_change_is_logged_once(
         for _ in range(3):
             seen.append(disk.look())
     wanted = [
-        Disk.FINE,
-        Disk.FILLING,
-        Disk.FILLING,
-        Disk.FULL,
-        Disk.STUCK,
-        Disk.FULL,
-        Disk.FULL,
-        Disk.FILLING,
-        Disk.FINE,
+        DiskStatus.FINE,
+        DiskStatus.FILLING,
+        DiskStatus.FILLING,
+        DiskStatus.FULL,
+        DiskStatus.STUCK,
+        DiskStatus.FULL,
+        DiskStatus.FULL,
+        DiskStatus.FILLING,
+        DiskStatus.FINE,
     ]
     assert seen[::3] == wanted and seen[1::3] == wanted
     assert [record.getMessage() for record in caplog.records] == [
@@ -79,9 +79,9 @@ def test_a_disk_fills_up_and_is_freed_and_each_change_is_logged_once(
 def test_a_sync_that_takes_long_is_a_stall(monkeypatch: pytest.MonkeyPatch) -> None:
     disk = Told(monkeypatch)
     disk.syncing = space.STALLED_S
-    assert disk.look() is Disk.STALLED and disk.has_space()
+    assert disk.look() is DiskStatus.STALLED and disk.has_space()
     disk.syncing = 0.1
-    assert disk.look() is Disk.FINE
+    assert disk.look() is DiskStatus.FINE
 
 
 def test_the_reserve_is_small_on_small_disks() -> None:
@@ -108,9 +108,9 @@ def test_cluster_capacity_accounts_for_all_replicas(rooms: list[int], replicas: 
 
 def test_the_cluster_has_as_much_space_as_its_members_together(monkeypatch: pytest.MonkeyPatch) -> None:
     loads = {
-        "a": Load(disk_free=5 * GIB, disk_mib=10 << 10, room_mib=4 << 10),
-        "b": Load(disk_free=5 * GIB, disk_mib=10 << 10, room_mib=2 << 10),
-        "old": Load(disk_free=3 * GIB),
+        "a": LoadReport(disk_free=5 * GIB, disk_mib=10 << 10, room_mib=4 << 10),
+        "b": LoadReport(disk_free=5 * GIB, disk_mib=10 << 10, room_mib=2 << 10),
+        "old": LoadReport(disk_free=3 * GIB),
     }
     disk = Told(monkeypatch)
     disk._load_of = loads.get
@@ -132,6 +132,6 @@ def test_the_growth_rate_is_computed_from_recent_samples() -> None:
 
 
 def test_a_failed_free_space_query_leaves_the_disk_state_unchanged(tmp_path: Path) -> None:
-    disk = DiskSpace("n1", str(tmp_path), 1 << 20, lambda member: None, lambda: 0.0, lambda: Usage(0, 0))
+    disk = DiskMonitor("n1", str(tmp_path), 1 << 20, lambda member: None, lambda: 0.0, lambda: StoreUsage(0, 0))
     disk._directory = str(tmp_path / "gone")
-    assert disk.look() is Disk.FINE
+    assert disk.look() is DiskStatus.FINE

@@ -14,7 +14,7 @@ from raftmft.core.members.placement import StorageMember
 from raftmft.errors import RaftmftError
 from raftmft.node.chunks import survey as module
 from raftmft.node.chunks.health import Placing
-from raftmft.node.chunks.survey import LACKING, OWED, Survey
+from raftmft.node.chunks.survey import LACKING, OWED, ContentSurvey
 from raftmft.server.admin.check import CheckApi
 from tests.support.node.api_world import MEMBERS, Client, World
 from tests.support.steady_clock import steady_clock  # noqa: F401
@@ -60,7 +60,7 @@ class Cluster:
         links: Any = self
         epoch: Any = self.world
         placing = Placing(MEMBERS, [StorageMember(member, 100) for member in ALL], 3)
-        self.survey = Survey(
+        self.survey = ContentSurvey(
             "id-n1",
             links,
             self.world.state,
@@ -233,7 +233,7 @@ async def test_the_survey_yields_while_it_skips_deleted_files_with_known_gaps(cl
     state = cluster.world.state
     monkeypatch.setattr(state, "manifests_since", meter.counting(state.manifests_since))
     cluster.repairer.owes = list(range(1, 201))
-    await cluster.survey.look(module.Position(0, 0, 200), owed=True)
+    await cluster.survey.look(module.SurveyPosition(0, 0, 200), owed=True)
     assert meter.total == 200 and meter.most <= 20
 
 

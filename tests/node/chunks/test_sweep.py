@@ -27,7 +27,7 @@ from raftmft.node.chunks.count_file import CountFile, Taken
 from raftmft.node.chunks.coverage import Coverage
 from raftmft.node.chunks.inuse import InUse
 from raftmft.node.chunks.surplus import Surplus
-from raftmft.node.chunks.sweep import Names, Sweeper
+from raftmft.node.chunks.sweep import RecentReferences, Sweeper
 from raftmft.wire.worker.chunks import OfferChunk
 from tests.support.node.chunk_cluster import (
     CHUNK_SIZE,
@@ -152,7 +152,7 @@ MUTANTS: dict[str, tuple[int, type, str, Callable[..., Any]]] = {
     "unreferenced is enough": (31, Sweeper, "_spare_what_is_used", _nobody_is_asked),
     "open reads do not count": (36, InUse, "opened", lambda *_: None),
     "what is stored does not count": (10, InUse, "stores", lambda *_: None),
-    "entries meanwhile do not count": (16, Names, "applied", lambda *_: None),
+    "entries meanwhile do not count": (16, RecentReferences, "applied", lambda *_: None),
     "acknowledgements of two placements count": (18, Coverage, "ensure", _as_it_is),
 }
 """With a seed that notices, which is tried first: after a change of the program it may be another."""
@@ -311,7 +311,7 @@ RARE = {
     a_checkpoint_under_a_new_placement_covers_only_the_start: (Coverage, "ensure", _as_it_is),
     two_files_share_a_chunk_and_one_is_removed: (CountFile, "_stage", _count_one_too_low),
     a_reference_appears_while_its_chunk_is_queued: (CountFile, "take", _queued_is_enough),
-    a_reference_appears_after_its_count_was_read: (Names, "applied", lambda *_: None),
+    a_reference_appears_after_its_count_was_read: (RecentReferences, "applied", lambda *_: None),
     a_publish_comes_after_its_upload_was_given_up: (InUse, "ended", lambda self, upload: self._uploads.pop(upload)),
     an_owner_is_late_to_fetch_its_new_share: (Surplus, "_confirmed", _all_confirm),
     refuse_is_counted_on_right_after_all_were_asked: (LocalChunks, "find", lambda self, id_: self._storage.find(id_)),

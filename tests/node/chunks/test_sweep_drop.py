@@ -2,14 +2,14 @@
 
 from unittest.mock import Mock
 
-from raftmft.node.chunks.sweep import Names, Sweeper
+from raftmft.node.chunks.sweep import RecentReferences, Sweeper
 from raftmft.store.format import Location
 
 FIRST_INDEX, SECOND_INDEX, FIRST_DATA, SECOND_DATA, GARBAGE = (bytes([number]) * 32 for number in range(5))
 
 
 async def test_a_large_file_that_is_published_during_the_read_keeps_its_chunks():
-    names = Names()
+    names = RecentReferences()
     place = Location("node-1.seg", 80, 1)
     unpublished = [SECOND_INDEX]
     names.index_ids.append(FIRST_INDEX)

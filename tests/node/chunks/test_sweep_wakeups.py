@@ -11,7 +11,7 @@ import pytest
 import trio
 
 from raftmft.core import commands as c
-from raftmft.core.machine.state_machine import Entry
+from raftmft.core.machine.state_machine import CommittedEntry
 from raftmft.node.chunks.sweep import LOOK_EVERY_S, PAUSE_S, SETTLE_S, Sweeper
 from raftmft.node.runtime.state import ReplicatedState
 from tests.support.core.machine_world import World, content, path
@@ -33,7 +33,7 @@ class Watched:
     def wakes(self, command: c.Command) -> bool:
         self.sweeper._changed = trio.Event()
         self.world.index += 1
-        (outcome,) = self.state.apply_batch([Entry(self.world.index, self.world.now_ms, c.Envelope(command))])
+        (outcome,) = self.state.apply_batch([CommittedEntry(self.world.index, self.world.now_ms, c.Envelope(command))])
         assert outcome.ok, outcome
         return self.sweeper._changed.is_set()
 
@@ -97,6 +97,8 @@ async def test_a_running_upload_starts_one_pass_a_minute_and_its_end_starts_one_
     passes = sweeper.look.await_count
     assert 8 <= passes <= 10
     watched.world.begin(watched.session, "a")
-    watched.state.apply_batch([Entry(watched.world.index + 1, 0, c.Envelope(c.Logout(watched.session, "closed")))])
+    watched.state.apply_batch(
+        [CommittedEntry(watched.world.index + 1, 0, c.Envelope(c.Logout(watched.session, "closed")))]
+    )
     await trio.sleep(PAUSE_S + SETTLE_S)
     assert sweeper.look.await_count > passes

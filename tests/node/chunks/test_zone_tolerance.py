@@ -8,10 +8,10 @@ from itertools import product
 import pytest
 
 from raftmft.cli.cluster.status import describe_missing_zones, describe_zones
-from raftmft.coordination.swim import Share
+from raftmft.coordination.swim import ShareStatus
 from raftmft.core.members.placement import StorageMember, owners
 from raftmft.core.members.registry import MemberRow
-from raftmft.node.members.facts import Facts
+from raftmft.node.members.facts import StatusFacts
 from raftmft.node.members.status import describe
 
 pytestmark = pytest.mark.slow
@@ -27,8 +27,8 @@ def zones(places: str, replicas: int = 3, dead: Sequence[str] = (), trailing: Se
         for name in names
     ]
     states = {name: "dead" if name in dead else "alive" for name in names}
-    loads = {name: {"share": Share.TRAILING if name in trailing else Share.COMPLETE} for name in names}
-    return describe(Facts("c", rows, states, loads, {}, names[0], 1, 1, True, replicas, 50, names))["zones"]
+    loads = {name: {"share": ShareStatus.TRAILING if name in trailing else ShareStatus.COMPLETE} for name in names}
+    return describe(StatusFacts("c", rows, states, loads, {}, names[0], 1, 1, True, replicas, 50, names))["zones"]
 
 
 def lost(places: str, replicas: int = 3, **conditions: Sequence[str]) -> dict[str, str]:

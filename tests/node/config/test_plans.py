@@ -14,7 +14,7 @@ from raftmft.core.identity.access.fields import Change, encode
 from raftmft.core.identity.commands import Arrange, PlanStep
 from raftmft.core.levels import EVENT_ORDER, RELEASE_0_4, SAFE_TRASH
 from raftmft.core.machine.divergence import POINT_EVERY
-from raftmft.core.machine.state_machine import Entry
+from raftmft.core.machine.state_machine import CommittedEntry
 from raftmft.core.manifest import Manifest
 from raftmft.core.names import check_path
 from raftmft.core.retention.commands import RetentionSet
@@ -321,7 +321,7 @@ async def test_subscribers_get_nothing_from_a_step_that_is_rolled_back_or_repeat
     start(w, c.BanAdd("192.0.2.0/24"), Change("set", "option", "scrub.days", {"value": "9"}), USERS[0], USERS[0])
     step = c.Envelope(PlanStep("plan"), c.CommandId("id-n1", w.machine.members.epoch("id-n1"), 1))
     for _ in range(2):
-        assert w.state.apply_batch([Entry(w.machine.applied + 1, w.now_ms, step)])[0].ok
+        assert w.state.apply_batch([CommittedEntry(w.machine.applied + 1, w.now_ms, step)])[0].ok
     assert "u00 exists already" in w.apply(PlanStep("plan")).rejection.text
     assert commands == [c.BanAdd("192.0.2.0/24")]
 
@@ -333,7 +333,7 @@ async def test_nested_commands_keep_their_place_and_value_in_a_batch_that_spans_
     session = w.login("ann")
     start(w, c.BanAdd("198.51.100.0/24"), Change("set", "user", "ann", {"enabled": False}))
     batch = enumerate([PlanStep("plan"), c.BanAdd("203.0.113.0/24"), PlanStep("plan")], POINT_EVERY - 1)
-    w.state.apply_batch([Entry(index, w.now_ms, c.Envelope(command)) for index, command in batch])
+    w.state.apply_batch([CommittedEntry(index, w.now_ms, c.Envelope(command)) for index, command in batch])
     assert [(entry.index - POINT_EVERY, outcome.value.get("network")) for entry, outcome in got] == [
         (-1, "198.51.100.0/24"),
         (0, "203.0.113.0/24"),

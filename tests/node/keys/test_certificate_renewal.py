@@ -75,7 +75,7 @@ async def test_a_renewal_needs_the_listed_certificate_and_key_of_the_member(tmp_
     elif how == "removed":
         await world.epoch.value(c.MemberRemove("b"))
     elif how == "another key":
-        old = certs.Issued(old.certificate, certs.make_key())
+        old = certs.IssuedCertificate(old.certificate, certs.make_key())
     elif how == "unlisted":
         old = certs.issue_member(world.authority, "b", now=NOW - timedelta(days=100))
     else:

@@ -11,7 +11,7 @@ from types import SimpleNamespace
 import pytest
 
 from raftmft.cluster import certificates
-from raftmft.cluster.certificates import Issued, is_signed_by, make_authority, make_key, sign
+from raftmft.cluster.certificates import IssuedCertificate, is_signed_by, make_authority, make_key, sign
 from raftmft.cluster.https_certificates import (
     PERIOD,
     Template,
@@ -100,7 +100,7 @@ def test_the_clusters_certificate_gets_a_new_key_long_before_it_expires() -> Non
 def test_members_share_clients_only_if_names_and_root_are_the_same(tmp_path: Path) -> None:
     source = source_in(tmp_path, https_certificate="site.pem")
 
-    def audience(leaf: Issued, *chain: Issued) -> int:
+    def audience(leaf: IssuedCertificate, *chain: IssuedCertificate) -> int:
         (tmp_path / "site.pem").write_bytes(b"".join(one.certificate for one in (*chain, leaf)) + leaf.key)
         source.refresh(HOSTS, CLUSTER)
         assert source.current.is_from_site and not source.problem

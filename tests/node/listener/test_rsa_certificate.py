@@ -9,7 +9,7 @@ from types import SimpleNamespace
 import pytest
 import trio
 
-from raftmft.cluster.certificates import Issued, make_authority
+from raftmft.cluster.certificates import IssuedCertificate, make_authority
 from raftmft.cluster.https_certificates import PERIOD, Template, https_authority, period_start
 from raftmft.core import commands as c
 from raftmft.core.levels import RELEASE_0_4, RELEASE_0_5
@@ -62,7 +62,7 @@ class Site(World):
 
 @pytest.fixture
 def site(tmp_path, monkeypatch):
-    monkeypatch.setattr("raftmft.cluster.rsa_migration.issue", lambda _: Issued(OF_0_4, b""))
+    monkeypatch.setattr("raftmft.cluster.rsa_migration.issue", lambda _: IssuedCertificate(OF_0_4, b""))
     site = Site(tmp_path)
     yield site
     site.machine.close()

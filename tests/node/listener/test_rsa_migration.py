@@ -8,7 +8,7 @@ import pytest
 from cryptography.hazmat.primitives.asymmetric import ec
 
 from raftmft.cluster import rsa_migration
-from raftmft.cluster.certificates import Issued, key_pem, make_authority
+from raftmft.cluster.certificates import IssuedCertificate, key_pem, make_authority
 from raftmft.cluster.https_certificates import period_start
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.settings import Settings
@@ -25,6 +25,6 @@ DIGEST_OF_0_4 = "2722eaabf159a153b12a03d76dc6d1bc7e47a99701b875c2023a7ae52acde0d
 
 def test_the_certificate_and_key_equal_those_of_0_4_0(tmp_path):
     source = CertificateSource(Settings("a", "a.example", https_port=443), DataDir(tmp_path))
-    source.refresh(HOSTS, Issued(make_authority("files").certificate, CA_KEY))
+    source.refresh(HOSTS, IssuedCertificate(make_authority("files").certificate, CA_KEY))
     issued = rsa_migration.issue(replace(source.template, begin=period_start(DAY)))
     assert sha256(issued.certificate + issued.key).hexdigest() == DIGEST_OF_0_4

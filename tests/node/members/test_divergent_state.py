@@ -12,7 +12,7 @@ import trio
 
 from raftmft.core import commands as c
 from raftmft.core.machine import state_machine
-from raftmft.core.machine.state_machine import Entry, Machine
+from raftmft.core.machine.state_machine import CommittedEntry, Machine
 from raftmft.node.members.divergence import Diverged, Divergence
 from raftmft.node.runtime.state import ReplicatedState
 from raftmft.raft.configuration import Configuration
@@ -81,7 +81,7 @@ class Group:
         for _ in range(count):
             self.index += 1
             entries.append(
-                Entry(
+                CommittedEntry(
                     self.index,
                     self.index,
                     c.Envelope(c.BanAdd(f"10.{self.index // 250}.{self.index % 250}.0/24", 10**9, "reason", "me")),

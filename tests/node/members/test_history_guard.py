@@ -22,10 +22,10 @@ from raftmft.node.host.history_file import HistoryFile
 from raftmft.node.members import history_guard
 from raftmft.node.members.history_guard import GREETED, HistoryGuard
 from raftmft.raft.driver import RaftDriver
-from raftmft.raft.history import History, Record, Sighting, Standing, has_gone_back
+from raftmft.raft.history import HistoryRecord, HistoryStanding, ReplicaHistory, Sighting, has_gone_back
 from raftmft.raft.journal import Journal
 from raftmft.raft.messages import AppendEntries, encode
-from raftmft.raft.progress import Progress
+from raftmft.raft.progress import FollowerProgress
 from raftmft.raft.replica import Replica
 from raftmft.wire import peer
 from raftmft.wire.frames import FrameError, unpack
@@ -44,14 +44,14 @@ def new_replica(name: str = "a", *commands: bytes) -> Replica:
     return replica
 
 
-def new_history(replica: Replica) -> History:
-    record = Record()
+def new_history(replica: Replica) -> ReplicaHistory:
+    record = HistoryRecord()
     record.begin_run(b"first id", replica.journal)
-    return History(replica, record, bytes)
+    return ReplicaHistory(replica, record, bytes)
 
 
 class Process(Node):
-    def __init__(self, cluster: Cluster, name: str, record: Record | None = None) -> None:
+    def __init__(self, cluster: Cluster, name: str, record: HistoryRecord | None = None) -> None:
         super().__init__(cluster, name, MemoryStorage())
         self.replica = new_replica(name, b"\x01")
         self.record = record or new_history(self.replica).record
@@ -96,7 +96,7 @@ async def test_a_clone_with_the_same_memory_is_refused(tmp_path: Path, earlier_r
             await b.copy().greet(a)
         with pytest.raises(RaftmftError, match=history_guard.STILL_RUNNING):
             await a.guard.ensure_stopped("b")
-        assert a.events == [("up", "b")] and not a.guard.problems() and b.record.standing is Standing.INTACT
+        assert a.events == [("up", "b")] and not a.guard.problems() and b.record.standing is HistoryStanding.INTACT
 
 
 async def test_a_leader_of_an_earlier_release_does_not_keep_a_member_from_rejoining(tmp_path: Path) -> None:
@@ -143,7 +143,7 @@ async def test_a_leader_that_contradicts_a_commit_is_disconnected(tmp_path: Path
 @pytest.mark.parametrize(("earlier_release", "advice"), [("b", "join --replace"), ("", "rejoins automatically")])
 async def test_a_leader_notices_lost_acknowledgments(tmp_path: Path, earlier_release: str, advice: str) -> None:
     async with linked(tmp_path, earlier_release) as (a, _):
-        progress = a.replica.engine.progress["b"] = Progress(1)
+        progress = a.replica.engine.progress["b"] = FollowerProgress(1)
         for is_late in (True, True, False, False):
             assert not a.guard.problems() and a.links.connected()
             if is_late:
@@ -200,9 +200,9 @@ def test_a_damaged_or_foreign_history_file_is_ignored(tmp_path: Path) -> None:
     record.sightings["b"] = Sighting(record.runs[0], Position(3, 4))
     file.write(record)
     assert file.open() == record
-    file.write(Record(standing=Standing.REJOINING))
+    file.write(HistoryRecord(standing=HistoryStanding.REJOINING))
     with pytest.raises(PromisesLost, match="gone back in time"):
         file.open()
-    assert HistoryFile(data_dir, Mock(cluster_id="recovered", me="a")).open() == Record()
+    assert HistoryFile(data_dir, Mock(cluster_id="recovered", me="a")).open() == HistoryRecord()
     data_dir.history.write_bytes(data_dir.history.read_bytes()[:-1])
-    assert file.open() == Record()
+    assert file.open() == HistoryRecord()

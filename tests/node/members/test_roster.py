@@ -14,7 +14,7 @@ import pytest
 from raftmft.cluster import certificates as certs
 from raftmft.cluster.succession import WAS_REMOVED, chain_of, succeed
 from raftmft.core import commands as c
-from raftmft.core.machine.state_machine import Entry
+from raftmft.core.machine.state_machine import CommittedEntry
 from raftmft.node.host.datadir import Seed
 from raftmft.node.members.roster import Roster
 from raftmft.node.runtime.state import ReplicatedState
@@ -39,7 +39,7 @@ class World:
 
     def ok(self, command: c.Command) -> None:
         self.index += 1
-        (outcome,) = self.state.apply_batch([Entry(self.index, 1_700_000_000_000, c.Envelope(command))])
+        (outcome,) = self.state.apply_batch([CommittedEntry(self.index, 1_700_000_000_000, c.Envelope(command))])
         assert outcome.ok, outcome
 
     def join(self, spec: c.MemberSpec = NEW) -> None:
@@ -161,7 +161,9 @@ class Line:
         world.ok(c.CertAdd(member, self.held[0].fingerprint, 5))
         while len(self.held) < count:
             new = certs.issue_member(AUTHORITY, member, now=NOW)
-            self.held.append(certs.Issued(succeed(self.held[-1], new.certificate, "c0ffee", member), new.key))
+            self.held.append(
+                certs.IssuedCertificate(succeed(self.held[-1], new.certificate, "c0ffee", member), new.key)
+            )
         self.fingerprints = [issued.fingerprint for issued in self.held]
 
     def show(self, number: int = -1, member: str = "") -> str:

@@ -9,7 +9,7 @@ import pytest
 import trio
 import trio.testing
 
-from raftmft.coordination.swim import Load
+from raftmft.coordination.swim import LoadReport
 from raftmft.core import levels
 from raftmft.core.commands import Envelope, ExpireMember, Login, MemberBoot, NoOp
 from raftmft.core.identity.credentials.commands import TotpTry
@@ -105,7 +105,7 @@ async def test_a_node_is_not_ready_between_two_epochs() -> None:
         stop=trio.Event(),
         serving=epoch.begun,
         _was_ready=True,
-        measured=Load(),
+        measured=LoadReport(),
         workers=SimpleNamespace(live={1: None}, load=0),
         watch=SimpleNamespace(has_given_up=False),
         view=SimpleNamespace(has_quorum=lambda: True, states=dict, arrivals=tuple),
@@ -116,13 +116,13 @@ async def test_a_node_is_not_ready_between_two_epochs() -> None:
         replicator=SimpleNamespace(owed=0),
         mode=lambda: "active",
         _is_joined=lambda: True,
-        distance_monitor=Load(),
+        distance_monitor=LoadReport(),
         settings=SimpleNamespace(https_port=0, wrap_secret=""),
         health_monitor=SimpleNamespace(work=None),
-        reserve=Load(),
-        assurance=SimpleNamespace(share=Load().share, reach=lambda: None, why_unfit=lambda: None),
-        partition_monitor=Load(),
-        ports=SimpleNamespace(audience=Load().https_audience, ftp_routing=SimpleNamespace(audience=0)),
+        reserve=LoadReport(),
+        assurance=SimpleNamespace(share=LoadReport().share, reach=lambda: None, why_unfit=lambda: None),
+        partition_monitor=LoadReport(),
+        ports=SimpleNamespace(audience=LoadReport().https_audience, ftp_routing=SimpleNamespace(audience=0)),
     )
     await epoch.execute(NoOp())
     assert "declared dead" in str(Node.not_ready(node)) and "declared dead" in str(Node.not_wanted(node))

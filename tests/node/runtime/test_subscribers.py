@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from raftmft.core.commands import BanRemove, Command, Envelope, Mkdir, NoOp
-from raftmft.core.machine.state_machine import Entry, Machine
+from raftmft.core.machine.state_machine import CommittedEntry, Machine
 from raftmft.node.runtime.state import ReplicatedState
 from raftmft.wire.commands import decode_outcome, encode_outcome
 
@@ -25,7 +25,7 @@ def test_a_subscriber_gets_the_entries_of_its_types_with_their_outcomes(tmp_path
         )
 
     def apply(*commands: Command) -> None:
-        state.apply_batch([Entry(state.applied + at, 0, Envelope(one)) for at, one in enumerate(commands, 1)])
+        state.apply_batch([CommittedEntry(state.applied + at, 0, Envelope(one)) for at, one in enumerate(commands, 1)])
 
     subscribe("mkdir", [Mkdir])
     subscribe("all", None)
@@ -46,10 +46,10 @@ async def test_only_the_callback_of_a_feature_may_fail_without_stopping_the_node
     state.subscribe(fail)
     state.subscribe(lambda entries, _: later.extend(entries))
     with pytest.raises(KeyError):
-        state.apply_batch([Entry(1, 0, Envelope(NoOp()))])
+        state.apply_batch([CommittedEntry(1, 0, Envelope(NoOp()))])
     fail.__module__ = "raftmft.features.pulls.service"
     for index in (2, 3):
-        state.apply_batch([Entry(index, 0, Envelope(NoOp()))])
+        state.apply_batch([CommittedEntry(index, 0, Envelope(NoOp()))])
     state.machine.close()
     assert len(later) == 2
     with pytest.raises(KeyError):

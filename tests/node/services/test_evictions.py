@@ -10,7 +10,7 @@ import trio
 import trio.testing
 
 from raftmft.core.commands import BanAdd, Command, Envelope, SessionKill, UserRemove, UserSet
-from raftmft.core.machine.state_machine import Entry
+from raftmft.core.machine.state_machine import CommittedEntry
 from raftmft.core.outcome import Code, Outcome, Rejection
 from raftmft.node.workers.evictions import LOOK_AGAIN_S, LOOKS, Evictions
 
@@ -42,7 +42,7 @@ class FakeWorkers:
 
 
 def apply(evictions: Evictions, command: Command, outcome: Outcome | None = None) -> None:
-    evictions.applied([Entry(9, 0, Envelope(command))], [outcome or Outcome(9)])
+    evictions.applied([CommittedEntry(9, 0, Envelope(command))], [outcome or Outcome(9)])
 
 
 @pytest.mark.parametrize(

@@ -8,7 +8,7 @@ import trio
 import trio.testing
 
 from raftmft.core import commands as c
-from raftmft.core.machine.state_machine import Entry
+from raftmft.core.machine.state_machine import CommittedEntry
 from raftmft.core.outcome import Code, Outcome, Rejection
 from raftmft.node.services.takeovers import Takeovers
 from raftmft.wire.worker.uploads import RevokeUpload
@@ -31,7 +31,7 @@ class FakeWorker:
 
 
 def applied(takeovers: Takeovers, command: c.Command, value: dict[str, Any], no: Rejection | None = None) -> None:
-    takeovers.applied([Entry(7, 0, c.Envelope(command))], [Outcome(7, value, no)])
+    takeovers.applied([CommittedEntry(7, 0, c.Envelope(command))], [Outcome(7, value, no)])
 
 
 BEGIN = c.BeginUpload(1, (b"f",))

@@ -10,7 +10,7 @@ from click.testing import CliRunner
 
 from raftmft.cli.cluster.status import status as status_command
 from raftmft.cli.common.client import Client
-from raftmft.coordination.swim import Activity
+from raftmft.coordination.swim import ActivityReport
 from raftmft.core.members.registry import MemberRow
 from raftmft.node.members.status import describe
 from tests.support.node.member_facts import ALIVE, FACTS
@@ -39,7 +39,7 @@ def test_non_voters_affect_the_tolerated_failures_only_as_copies(dead: str, tole
 
 def test_the_members_that_serve_have_a_score() -> None:
     loads = {
-        member: {"sessions": 2, "has_quorum": True, "activity": Activity(workers_percent=100 * (member == "id1"))}
+        member: {"sessions": 2, "has_quorum": True, "activity": ActivityReport(workers_percent=100 * (member == "id1"))}
         for member in ALIVE
     }
     members = status(loads=loads, states={**ALIVE, "id3": "dead"})["members"]

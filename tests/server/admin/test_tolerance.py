@@ -8,11 +8,11 @@ from typing import Any
 
 import pytest
 
-from raftmft.coordination.health import Condition, Health
-from raftmft.coordination.swim import CopyLag, Disk, Share
+from raftmft.coordination.health import MemberCondition, MemberHealth
+from raftmft.coordination.swim import CopyLag, DiskStatus, ShareStatus
 from raftmft.core.members.registry import MemberRow
 from raftmft.node.members.commit_watch import CommitWatch
-from raftmft.node.members.facts import Facts
+from raftmft.node.members.facts import StatusFacts
 from raftmft.node.members.faults import why_not
 from raftmft.node.members.redundancy import why_needed
 from raftmft.node.members.status import describe
@@ -20,7 +20,7 @@ from raftmft.server.attention.copy_lag import copy_lag_attention
 from raftmft.server.autoscaling.policy import Pods, why_not_fewer
 
 
-def facts(members: str, **changes: Any) -> Facts:
+def facts(members: str, **changes: Any) -> StatusFacts:
     """Each word describes one voter in a zone of its own: "ok", "full", "cut", a mode, a condition or a share."""
     words = {f"n-{number}": word for number, word in enumerate(members.split())}
     rows = [
@@ -32,15 +32,19 @@ def facts(members: str, **changes: Any) -> Facts:
     loads = {
         name: {
             "has_quorum": True,
-            "share": Share.__members__.get(word.upper(), Share.COMPLETE),
-            "disk": Disk.FULL if word == "full" else Disk.FINE,
+            "share": ShareStatus.__members__.get(word.upper(), ShareStatus.COMPLETE),
+            "disk": DiskStatus.FULL if word == "full" else DiskStatus.FINE,
             "has_broken_link": word == "cut",
         }
         for name, word in words.items()
     }
-    health = {name: Health(Condition(word), "why") for name, word in words.items() if word in list(Condition)}
+    health = {
+        name: MemberHealth(MemberCondition(word), "why")
+        for name, word in words.items()
+        if word in list(MemberCondition)
+    }
     return replace(
-        Facts(
+        StatusFacts(
             "c", rows, dict.fromkeys(words, "alive"), loads, {}, "n-0", 1, 1, True, 3, 50, list(words), health=health
         ),
         **changes,
@@ -167,5 +171,5 @@ def test_a_member_that_is_cut_off_points_to_the_other_side_only_while_a_majority
 def test_every_chunk_may_lack_its_copy_on_a_member_that_is_cut_off():
     broken_link = facts("cut cut witness")
     assert describe(broken_link)["under_replicated"] == 0
-    status = describe(replace(broken_link, health={"n-1": Health(Condition.BEHIND, "it is cut off")}))
+    status = describe(replace(broken_link, health={"n-1": MemberHealth(MemberCondition.BEHIND, "it is cut off")}))
     assert status["under_replicated"] == 50 and "no copy on n-1" in status["under_replicated_note"]

@@ -13,10 +13,10 @@ import pytest
 import trio
 import trio.testing
 
-from raftmft.coordination.swim import Load
+from raftmft.coordination.swim import LoadReport
 from raftmft.core.members.registry import MemberRow
 from raftmft.errors import ConfigError, RaftmftError
-from raftmft.node.members.facts import Facts
+from raftmft.node.members.facts import StatusFacts
 from raftmft.outbound.kubernetes import AccessDenied, Conflict
 from raftmft.server.autoscaling import stateful_set
 from raftmft.server.autoscaling.autoscaler import FAILURES_TO_REPORT, Autoscaler, raise_default_size
@@ -28,7 +28,7 @@ from tests.support.core.machine_world import World
 pytestmark = pytest.mark.slow
 
 POLICY = Policy(min_replicas=3, max_replicas=7, sessions_per_member=10, up_after_s=30, down_after_s=600)
-HEALTHY = Load(disk_free=60 << 30, disk_mib=100_000, room_mib=60_000, live_mib=30_000, has_quorum=True)
+HEALTHY = LoadReport(disk_free=60 << 30, disk_mib=100_000, room_mib=60_000, live_mib=30_000, has_quorum=True)
 ROWS: list[MemberRow] = []
 
 
@@ -48,7 +48,7 @@ def cluster(
     state: str = "alive",
     mode: str = "active",
     **load: Any,
-) -> Facts:
+) -> StatusFacts:
     """Returns a cluster whose sessions are on files-0. `state`, `mode` and `load` are those of files-1."""
     names = [f"files-{number}" for number in range(members)]
     rows = [
@@ -58,7 +58,7 @@ def cluster(
     loads = {name: asdict(HEALTHY) for name in names}
     loads["files-0"]["sessions"] = sessions
     loads["files-1"] |= load
-    return Facts(
+    return StatusFacts(
         "files",
         rows,
         dict.fromkeys(names, "alive") | {"files-1": state},
@@ -211,7 +211,7 @@ def api(monkeypatch: pytest.MonkeyPatch) -> Api:
     return made
 
 
-def run_rounds(*facts: Facts, seconds_apart: float = 0, is_paused: bool = False) -> list[str]:
+def run_rounds(*facts: StatusFacts, seconds_apart: float = 0, is_paused: bool = False) -> list[str]:
     """Runs a round for each of the facts, and returns what was reported about the task's health."""
     reported: list[str] = []
     current = [facts[0]]

@@ -7,13 +7,13 @@ from types import SimpleNamespace
 
 import pytest
 
-from raftmft.coordination.health import Condition, Health
+from raftmft.coordination.health import MemberCondition, MemberHealth
 from raftmft.core.members.registry import MemberRow
 from raftmft.core.validity import Validity
 from raftmft.node.chunks.space import DiskUsage
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.settings import Settings
-from raftmft.node.members.facts import Facts
+from raftmft.node.members.facts import StatusFacts
 from raftmft.server.doctor import doctor, host
 from raftmft.server.offline.bootstrap import FirstMember, make_cluster
 from tests.support.suite.host_keys import shared_rsa_key  # noqa: F401
@@ -39,7 +39,7 @@ async def test_doctor_reports_each_problem_of_a_host_with_advice(tmp_path, monke
     monkeypatch.setattr(host, "look_at", lambda *_: DiskUsage(1 << 40, 1 << 31, 1 << 30, False))
     monkeypatch.setattr(host.resource, "getrlimit", lambda _: (1024, 1024))
     rows = [MemberRow(name, name, "localhost", 1, 1, 2, "", version=name) for name in "ab"]
-    facts = Facts(
+    facts = StatusFacts(
         "c",
         rows,
         dict.fromkeys("ab", "alive"),
@@ -52,7 +52,7 @@ async def test_doctor_reports_each_problem_of_a_host_with_advice(tmp_path, monke
         3,
         0,
         is_replicas_set=True,
-        health={"b": Health(Condition.SLOW, "why")},
+        health={"b": MemberHealth(MemberCondition.SLOW, "why")},
     )
     parts = SimpleNamespace(
         members=lambda: rows,

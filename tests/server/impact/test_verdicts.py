@@ -5,12 +5,12 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from raftmft.coordination.health import Condition, Health
-from raftmft.coordination.swim import Disk, Share
+from raftmft.coordination.health import MemberCondition, MemberHealth
+from raftmft.coordination.swim import DiskStatus, ShareStatus
 from raftmft.core import commands as c
 from raftmft.core.levels import RELEASE_0_6
 from raftmft.core.members.registry import MemberRow
-from raftmft.node.members.facts import Facts
+from raftmft.node.members.facts import StatusFacts
 from raftmft.node.members.handover import FULL, STUCK, Lacking
 from raftmft.server.admin.config import ConfigApi
 from raftmft.server.admin.documents import DocumentsApi
@@ -23,7 +23,7 @@ from tests.support.node.change_guard import facts_of, handover
 pytestmark = pytest.mark.slow
 
 MODES = {"witness": "witness", "drained": "draining", "leaving": "leaving"}
-LOADS = {"full": {"disk": Disk.FULL}, "empty": {"share": Share.UNCHECKED}}
+LOADS = {"full": {"disk": DiskStatus.FULL}, "empty": {"share": ShareStatus.UNCHECKED}}
 N2 = "/api/v1/members/n2"
 
 
@@ -36,9 +36,9 @@ def cluster(layout, replicas=3, zones=""):
     ]
     states = {name: word if word in ("dead", "suspect") else "alive" for name, word in words.items()}
     loads = {name: LOADS.get(word, {}) for name, word in words.items()}
-    health = {name: Health(Condition.STALLED, "disk") for name, word in words.items() if word == "stalled"}
+    health = {name: MemberHealth(MemberCondition.STALLED, "disk") for name, word in words.items() if word == "stalled"}
     voters = [name for name, word in words.items() if word != "non-voter"]
-    return Facts("c", rows, states, loads, {}, "n1", 1, 1, True, replicas, 9, voters, health=health)
+    return StatusFacts("c", rows, states, loads, {}, "n1", 1, 1, True, replicas, 9, voters, health=health)
 
 
 @pytest.mark.parametrize(
@@ -140,7 +140,7 @@ async def test_a_removal_is_judged_again_if_another_one_is_committed_first(world
 
     async def overtaken(command):
         world.ok(c.MemberRemove("id-n3"))
-        world.loads["id-n1"] = {"share": Share.UNCHECKED}
+        world.loads["id-n1"] = {"share": ShareStatus.UNCHECKED}
         return await propose(command)
 
     world.value = overtaken
@@ -150,7 +150,7 @@ async def test_a_removal_is_judged_again_if_another_one_is_committed_first(world
 
 async def test_a_leaving_member_is_kept_for_content_that_does_not_fit_but_not_for_lost_content(world):
     world.ok(c.MemberSet("id-n2", mode="leaving"))
-    world.loads["id-n1"] = world.loads["id-n3"] = {"share": Share.UNCHECKED}
+    world.loads["id-n1"] = world.loads["id-n3"] = {"share": ShareStatus.UNCHECKED}
     world.handover.lacking.return_value = [Lacking("n1", FULL)]
     assert "only copy" in (await world.api.refused("DELETE", N2))[1]
     world.handover.lacking.return_value = [Lacking("n1", STUCK)]
@@ -159,7 +159,7 @@ async def test_a_leaving_member_is_kept_for_content_that_does_not_fit_but_not_fo
 
 async def test_more_replicas_are_refused_if_uploads_would_stop(world):
     world.ok(c.ConfigSet("replicas", "1"))
-    world.loads["id-n2"] = world.loads["id-n3"] = {"disk": Disk.FULL}
+    world.loads["id-n2"] = world.loads["id-n3"] = {"disk": DiskStatus.FULL}
     for request in (
         ("PUT", "/api/v1/config/replicas", {"value": "3"}),
         ("POST", "/api/v1/apply", {"document": {"options": {"replicas": 3}}}),

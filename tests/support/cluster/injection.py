@@ -21,7 +21,7 @@ from raftmft.coordination import routing
 
 Timings = Mapping[str, float]
 """New values by their path below `raftmft`: a constant (`node.chunks.sweep.PAUSE_S`), or a field of a dataclass
-(`raft.timing.Timing.stall_s`, `coordination.swim.Timing.suspicion_s`).
+(`raft.timing.RaftTiming.stall_s`, `coordination.swim.SwimTiming.suspicion_s`).
 """
 
 FAST_SWEEP: Timings = {

@@ -10,12 +10,12 @@ from tests.support.cluster.injection import Timings
 from tests.support.suite import forked
 
 STEADY_LEADER: Timings = {
-    "raft.timing.Timing.election_min_s": 2.0,
-    "raft.timing.Timing.election_max_s": 3.0,
-    "raft.timing.Timing.step_down_s": 2.9,
+    "raft.timing.RaftTiming.election_min_s": 2.0,
+    "raft.timing.RaftTiming.election_max_s": 3.0,
+    "raft.timing.RaftTiming.step_down_s": 2.9,
 }
 """For tests that compare terms and kill no leader: a pause of a busy machine causes no election."""
-STEADY_GOSSIP: Timings = {"coordination.swim.Timing.suspicion_s": 30.0}
+STEADY_GOSSIP: Timings = {"coordination.swim.SwimTiming.suspicion_s": 30.0}
 """For tests in which no member fails: a pause of a busy machine declares nobody dead."""
 STEADY_COPIES: Timings = {
     **STEADY_GOSSIP,

@@ -12,7 +12,7 @@ from typing import Any, Self
 
 from raftmft.core import commands as c
 from raftmft.core.levels import LEVELS
-from raftmft.core.machine.state_machine import Entry, Machine
+from raftmft.core.machine.state_machine import CommittedEntry, Machine
 from raftmft.core.manifest import CHUNK_SIZE, ID_SIZE, IDS_PER_INDEX, INLINE_IDS, Manifest, chunk_count
 from raftmft.core.outcome import Code, Outcome
 from raftmft.wire.commands import decode_outcome, encode_outcome
@@ -62,7 +62,7 @@ class World:
         self.machine = open_machine(file)
         self.index = self.machine.applied
         self.now_ms = 1_700_000_000_000
-        self.entries: list[Entry] = []
+        self.entries: list[CommittedEntry] = []
         if bootstrap:
             self.ok(BOOTSTRAP)
 
@@ -86,7 +86,7 @@ class World:
     ) -> Outcome:
         """One entry in its own batch."""
         self.index += 1
-        entry = Entry(self.index, self.now_ms, c.Envelope(command, identity, acked_below, after))
+        entry = CommittedEntry(self.index, self.now_ms, c.Envelope(command, identity, acked_below, after))
         self.entries.append(entry)
         (outcome,) = self.machine.apply_batch([entry])
         if outcome.ok and identity is None:  # a repeated id may get the outcome of another command

@@ -8,11 +8,13 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes
 
 from raftmft.cluster import certificates
-from raftmft.cluster.certificates import Issued, load_key, make_key
+from raftmft.cluster.certificates import IssuedCertificate, load_key, make_key
 from raftmft.node.host.tls_files import alternative_names
 
 
-def issue(issuer: Issued | None, subject: str, *names: str, days: float = 90, age_days: float = 10) -> Issued:
+def issue(
+    issuer: IssuedCertificate | None, subject: str, *names: str, days: float = 90, age_days: float = 10
+) -> IssuedCertificate:
     """A site's certificate for these names, or without names a CA's. It is self-signed if there is no issuer."""
     key = make_key()
     name = certificates.common_name(subject)
@@ -26,6 +28,6 @@ def issue(issuer: Issued | None, subject: str, *names: str, days: float = 90, ag
         signer.public_key(),
     )
     extension = x509.SubjectAlternativeName(alternative_names(names)) if names else x509.BasicConstraints(True, None)
-    return Issued(
+    return IssuedCertificate(
         certificates.certificate_pem(builder.add_extension(extension, False).sign(signer, hashes.SHA256())), key
     )

@@ -11,7 +11,7 @@ from typing import Any
 from urllib.parse import quote, urlencode
 
 from raftmft.core import commands as c
-from raftmft.core.machine.state_machine import Entry
+from raftmft.core.machine.state_machine import CommittedEntry
 from raftmft.core.outcome import Outcome
 from raftmft.node.api.guard import App, Authenticate, Guard
 from raftmft.node.api.operations import Caller, Operation, build
@@ -61,7 +61,7 @@ class World:
         """One committed entry."""
         envelope = decode_envelope(encode_envelope(c.Envelope(command)))
         with first_raise.remembered(self.machine) if isinstance(command, c.FeatureRaise) else nullcontext():
-            (outcome,) = self.state.apply_batch([Entry(self.machine.applied + 1, self.now_ms, envelope)])
+            (outcome,) = self.state.apply_batch([CommittedEntry(self.machine.applied + 1, self.now_ms, envelope)])
         return outcome
 
     def ok(self, command: c.Command) -> dict[str, Any]:

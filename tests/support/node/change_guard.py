@@ -2,7 +2,7 @@
 
 from unittest.mock import AsyncMock
 
-from raftmft.node.members.facts import Facts
+from raftmft.node.members.facts import StatusFacts
 from raftmft.server.impact.guard import ChangeGuard
 
 
@@ -11,7 +11,9 @@ def facts_of(machine, dead=()):
     members = machine.members.list()
     states = {row.id: "dead" if row.name in dead else "alive" for row in members}
     loads = {row.id: {} for row in members}
-    return Facts("test", members, states, loads, {}, members[0].id, 1, 1, True, machine.settings.replicas, 1, [*states])
+    return StatusFacts(
+        "test", members, states, loads, {}, members[0].id, 1, 1, True, machine.settings.replicas, 1, [*states]
+    )
 
 
 def handover():

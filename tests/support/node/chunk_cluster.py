@@ -19,7 +19,7 @@ from typing import Any
 import trio
 from blake3 import blake3
 
-from raftmft.cluster.fetcher import Fetcher
+from raftmft.cluster.fetcher import ChunkFetcher
 from raftmft.cluster.hello import PeerUnreachable
 from raftmft.cluster.local_chunks import ChunkDamaged, LocalChunks
 from raftmft.cluster.repairer import Repairer
@@ -28,7 +28,7 @@ from raftmft.core import commands as c
 from raftmft.core.fs.content_registry import all_contents
 from raftmft.core.levels import LEVELS, RELEASE_0_5
 from raftmft.core.machine.database import open_reader
-from raftmft.core.machine.state_machine import Entry
+from raftmft.core.machine.state_machine import CommittedEntry
 from raftmft.core.manifest import CHUNK_SIZE, Manifest
 from raftmft.core.members import placement
 from raftmft.errors import OutcomeUnknown, RaftmftError
@@ -192,7 +192,7 @@ class Cluster:
         self.random = random.Random(seed)
         self.replicas = replicas
         self.quorum = write_quorum(self.replicas)
-        self.log: list[Entry] = []
+        self.log: list[CommittedEntry] = []
         self.newest = share_raises(open_machine(folder / "newest.db"))
         self.members = [Member(self, f"n{number}", folder) for number in range(MEMBERS)]
         self.counts: Counter[str] = Counter()
@@ -216,7 +216,9 @@ class Cluster:
 
     def append(self, command: c.Command, later_ms: int = 0) -> int:
         """The command is committed."""
-        self.log.append(Entry(len(self.log) + 1, 1_700_000_000_000 + len(self.log) + later_ms, c.Envelope(command)))
+        self.log.append(
+            CommittedEntry(len(self.log) + 1, 1_700_000_000_000 + len(self.log) + later_ms, c.Envelope(command))
+        )
         (self.last_outcome,) = self.newest.apply_batch(self.log[-1:])
         if isinstance(command, c.Publish | c.PublishStaged) and self.last_outcome.rejection is None:
             self._check_copies(command.manifest.id_list())
@@ -257,7 +259,7 @@ class Member(CallbackEpoch, CallbackReplicator):
         self.begun = trio.Event()
         self.state = ReplicatedState(self.machine)
         self.local_chunks = LocalChunks(self.disk)  # type: ignore[arg-type]
-        self.fetcher = Fetcher(
+        self.fetcher = ChunkFetcher(
             self.name, self._get, self.local_chunks, lambda member: self._peer(member).is_up, self._ranked
         )
         self.counts = ReferenceCounts(

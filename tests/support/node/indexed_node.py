@@ -4,7 +4,7 @@ import trio
 from blake3 import blake3
 
 from raftmft.cli.common import client
-from raftmft.coordination.swim import Disk
+from raftmft.coordination.swim import DiskStatus
 from raftmft.core import commands as c
 from raftmft.core.audit.commands import AuditPack
 from raftmft.core.audit.log import AuditWriter
@@ -35,7 +35,7 @@ class Node(World):
         self.chunks = {}
         self.lost = set()
         self.fetched = 0
-        self.disk = Disk.FINE
+        self.disk = DiskStatus.FINE
         self.seconds = 0
         self.restart()
 

@@ -8,16 +8,16 @@ from types import SimpleNamespace
 import trio
 from blake3 import blake3
 
-from raftmft.cluster.fetcher import Fetcher
+from raftmft.cluster.fetcher import ChunkFetcher
 from raftmft.cluster.hello import PeerUnreachable
 from raftmft.cluster.replicator import Replicator
 from raftmft.coordination.health import Assessment
-from raftmft.coordination.survival import ClusterModel, Member
-from raftmft.coordination.swim import Disk, Reach, Share, member_tag
+from raftmft.coordination.survival import ClusterModel, LayoutMember
+from raftmft.coordination.swim import DiskStatus, Reach, ShareStatus, member_tag
 from raftmft.core.members.registry import MemberRow
 from raftmft.node.chunks.coverage import Coverage
 from raftmft.node.chunks.write_policy import WritePolicy
-from raftmft.node.members.facts import Facts
+from raftmft.node.members.facts import StatusFacts
 from raftmft.node.members.view import ClusterView
 from raftmft.store.errors import StoreFull
 
@@ -26,7 +26,7 @@ NEAR_S = 0.001
 
 def fixed_policy(quorum, me="a") -> WritePolicy:
     """Returns a policy that only asks for the write quorum `quorum()`."""
-    layout = ClusterModel((Member(me, me),), 1)
+    layout = ClusterModel((LayoutMember(me, me),), 1)
     return WritePolicy(me, SimpleNamespace(layout=lambda: layout, write_quorum=quorum), lambda _: True, lambda: None)
 
 
@@ -82,12 +82,14 @@ class Layout:
             node.view.excluded = names
             node.view.assessment = Assessment(avoided=names, failed=names)
 
-    def facts(self) -> Facts:
+    def facts(self) -> StatusFacts:
         """Returns what `status` would know now."""
         loads = {name: node.load() for name, node in self.nodes.items()}
         states = {name: "dead" if name in self.down else "alive" for name in self.hosts}
         leader = self.voters[0]
-        return Facts("c", self.rows, states, loads, {}, leader, 1, 1, self.has_quorum(), self.replicas, 1, self.voters)
+        return StatusFacts(
+            "c", self.rows, states, loads, {}, leader, 1, 1, self.has_quorum(), self.replicas, 1, self.voters
+        )
 
 
 class Node:
@@ -116,7 +118,7 @@ class Node:
             keep=self.put,
         )
         self.replicator._nursery = layout.nursery
-        self.fetcher = Fetcher(name, self.get, self, view.alive, view.places, has_space=lambda: False)
+        self.fetcher = ChunkFetcher(name, self.get, self, view.alive, view.places, has_space=lambda: False)
         links = SimpleNamespace(handle=lambda *_: None, request=self.ask_durable)
         self.coverage = Coverage(
             name, links, self, self.fetcher, self.replicator, view.storing, view.replicas, lambda: 1, self.policy
@@ -130,11 +132,11 @@ class Node:
 
     def load(self):
         has_space = self.layout.has_space(self.name)
-        share = Share.SHORT if self.policy.few_copies.is_reported else Share.COMPLETE
+        share = ShareStatus.SHORT if self.policy.few_copies.is_reported else ShareStatus.COMPLETE
         unreachable = tuple(member_tag(to) for sender, to in self.layout.cut if sender == self.name)
         return {
-            "share": share if has_space else Share.TRAILING,
-            "disk": Disk.FINE if has_space else Disk.FULL,
+            "share": share if has_space else ShareStatus.TRAILING,
+            "disk": DiskStatus.FINE if has_space else DiskStatus.FULL,
             "reach": Reach(unreachable, (), self.policy.single_zone.is_reported, self.policy.few_copies.is_reported),
         }
 

@@ -1,11 +1,11 @@
 """The facts of a healthy cluster of three members, from which tests derive other situations."""
 
 from raftmft.core.members.registry import MemberRow
-from raftmft.node.members.facts import Facts
+from raftmft.node.members.facts import StatusFacts
 
 THREE = [MemberRow(f"id{n}", f"n{n}", "h", 1, 1, 1, "f") for n in (1, 2, 3)]
 ALIVE = {m.id: "alive" for m in THREE}
-FACTS = Facts(
+FACTS = StatusFacts(
     "c",
     THREE,
     ALIVE,

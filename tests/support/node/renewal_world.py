@@ -16,7 +16,7 @@ from raftmft.cluster.hello import LocalIdentity
 from raftmft.cluster.joining import JoinServer
 from raftmft.cluster.listener import PeerListener, open_port
 from raftmft.core import commands as c
-from raftmft.core.machine.state_machine import Entry
+from raftmft.core.machine.state_machine import CommittedEntry
 from raftmft.node.keys.authority import Authority
 from raftmft.node.keys.vault import AUTHORITY_KEY
 from raftmft.node.members.admitting import Admitting
@@ -48,7 +48,7 @@ class Epoch:
     async def value(self, command: c.Command) -> dict[str, Any]:
         await trio.lowlevel.checkpoint()
         self.index += 1
-        (outcome,) = self.state.apply_batch([Entry(self.index, now_ms(), c.Envelope(command))])
+        (outcome,) = self.state.apply_batch([CommittedEntry(self.index, now_ms(), c.Envelope(command))])
         return value_of(outcome)
 
 

@@ -9,16 +9,16 @@ import trio
 import trio.testing
 
 from raftmft.node.chunks import count_file
-from raftmft.node.chunks.contents import Contents
+from raftmft.node.chunks.contents import ContentStore
 from raftmft.node.host.clock import now_ms
 
 SETTLED_S = 600.0
 """Virtual seconds after which all must be as it should be."""
 
 
-def contents_of(member) -> Contents:
+def contents_of(member) -> ContentStore:
     member.number = member.machine.members.epoch(member.name)
-    return Contents(
+    return ContentStore(
         member.name,
         member.machine,
         member,

@@ -8,7 +8,7 @@ from raftmft.core import commands as c
 from raftmft.core.fs.downloads import CLOSED
 from raftmft.core.identity.access.fields import Change, encode
 from raftmft.core.levels import EXPECTED_FILES
-from raftmft.core.machine.state_machine import Entry
+from raftmft.core.machine.state_machine import CommittedEntry
 from raftmft.core.manifest import Manifest
 from raftmft.features.audit.api import AuditApi
 from raftmft.features.audit.evidence_api import EvidenceApi
@@ -57,7 +57,9 @@ class Partners(World):
         yield self.contents[manifest.ids]
 
     def apply(self, command):
-        (outcome,) = self.state.apply_batch([Entry(self.machine.applied + 1, self.now_ms, c.Envelope(command))])
+        (outcome,) = self.state.apply_batch(
+            [CommittedEntry(self.machine.applied + 1, self.now_ms, c.Envelope(command))]
+        )
         return outcome
 
     def upload(self, session, name, data=b"content", has_digest=True):

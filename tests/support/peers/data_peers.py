@@ -73,7 +73,7 @@ class Member(Peers):
         self.accepted: list[Tap] = []
         self.accepting = asyncio.create_task(self._accept())
 
-    def renew(self, authority: certificates.Issued = AUTHORITY) -> None:
+    def renew(self, authority: certificates.IssuedCertificate = AUTHORITY) -> None:
         files, self.fingerprint = make_files(self.folder, self.name, authority)
         files.authority.write_bytes(AUTHORITY.certificate)
         self.update(credentials_of(files))

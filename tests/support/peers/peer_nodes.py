@@ -15,7 +15,7 @@ from raftmft.cluster import certificates, hello
 from raftmft.cluster.bulk import BulkPool
 from raftmft.cluster.bulk_server import BulkServer
 from raftmft.cluster.certificates import CertificateFiles
-from raftmft.cluster.fetcher import Fetcher
+from raftmft.cluster.fetcher import ChunkFetcher
 from raftmft.cluster.forwarding import Forwarding
 from raftmft.cluster.hello import LocalIdentity
 from raftmft.cluster.links import PeerLinks
@@ -30,7 +30,7 @@ from tests.support.steady_clock import GUARD_S
 CLUSTER = "c-1"
 
 
-def make_files(folder: Path, member: str, authority: certificates.Issued) -> tuple[CertificateFiles, str]:
+def make_files(folder: Path, member: str, authority: certificates.IssuedCertificate) -> tuple[CertificateFiles, str]:
     """A member's TLS files in `folder`, and its fingerprint."""
     folder.mkdir(parents=True, exist_ok=True)
     files = CertificateFiles(folder / "ca.pem", folder / "node.pem", folder / "node.key")
@@ -39,7 +39,7 @@ def make_files(folder: Path, member: str, authority: certificates.Issued) -> tup
     return files, issued.fingerprint
 
 
-def make_self(folder: Path, member: str, authority: certificates.Issued) -> tuple[LocalIdentity, str]:
+def make_self(folder: Path, member: str, authority: certificates.IssuedCertificate) -> tuple[LocalIdentity, str]:
     files, fingerprint = make_files(folder, member, authority)
     return LocalIdentity(
         member, CLUSTER, certificates.server_context(files), certificates.client_context(files)
@@ -188,7 +188,7 @@ class Node:
             cluster.ranking,
             timings=PutTimings(**timings.get("puts", {})),
         )
-        self.fetcher = Fetcher(
+        self.fetcher = ChunkFetcher(
             name,
             self.pool.get,
             self.local_chunks,

@@ -7,7 +7,7 @@ import os
 import trio
 from blake3 import blake3
 
-from raftmft.cluster.fetcher import Fetcher
+from raftmft.cluster.fetcher import ChunkFetcher
 from raftmft.cluster.local_chunks import LocalChunks
 from raftmft.cluster.repair_queue import RepairQueue
 from raftmft.cluster.repairer import Marker, Repairer
@@ -28,7 +28,7 @@ class World:
         self.owned = lambda chunk_id: True
         self.storage = MemoryStorage()
         self.local_chunks = LocalChunks(self.storage)
-        self.fetcher = Fetcher(
+        self.fetcher = ChunkFetcher(
             "n1", self.get, self.local_chunks, lambda m: True, lambda i: ("n2", "n1"), get_many=self.get_many
         )
         self.batches: list[int] = []

@@ -6,7 +6,7 @@ import heapq
 import random
 from collections import defaultdict
 
-from raftmft.coordination.swim import MAX_RUMOURS, Event, Membership, Message
+from raftmft.coordination.swim import MAX_RUMOURS, Membership, SwimEvent, SwimMessage
 
 TICK_S = 0.05
 
@@ -25,9 +25,9 @@ class World:
         self.cut: set[frozenset[str] | tuple[str, str]] = set()
         self.paused: set[str] = set()
         self.boots: dict[str, int] = defaultdict(int)
-        self.events: list[tuple[float, str, Event]] = []
-        self.flying: list[tuple[float, int, str, str, Message]] = []
-        self.waiting: dict[str, list[tuple[str, Message]]] = defaultdict(list)
+        self.events: list[tuple[float, str, SwimEvent]] = []
+        self.flying: list[tuple[float, int, str, str, SwimMessage]] = []
+        self.waiting: dict[str, list[tuple[str, SwimMessage]]] = defaultdict(list)
         if start:
             for name in self.names:
                 self.boot(name)

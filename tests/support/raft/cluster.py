@@ -14,7 +14,7 @@ import trio
 
 from raftmft.core.commands import CommandId, Envelope, NoOp
 from raftmft.core.machine import database
-from raftmft.core.machine.state_machine import Entry
+from raftmft.core.machine.state_machine import CommittedEntry
 from raftmft.core.outcome import Outcome
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.runtime.state import prepare_state
@@ -25,10 +25,10 @@ from raftmft.raft.journal import Journal
 from raftmft.raft.replica import Replica
 from raftmft.raft.snapshots import SnapshotFolder
 from raftmft.raft.snapshotter import Snapshotter
-from raftmft.raft.timing import Timing
+from raftmft.raft.timing import RaftTiming
 from tests.sim.machine import MemoryMachine
 
-QUICK = Timing(tick_s=0.01, heartbeat_s=0.03, election_min_s=0.15, election_max_s=0.3, step_down_s=0.2)
+QUICK = RaftTiming(tick_s=0.01, heartbeat_s=0.03, election_min_s=0.15, election_max_s=0.3, step_down_s=0.2)
 
 
 @pytest.fixture(autouse=True)
@@ -63,7 +63,7 @@ class StoredMachine:
     def applied(self) -> int:
         return self._memory.applied
 
-    def apply_batch(self, entries: Sequence[Entry]) -> list[Outcome]:
+    def apply_batch(self, entries: Sequence[CommittedEntry]) -> list[Outcome]:
         outcomes = self._memory.apply_batch(entries)
         self.db.execute("BEGIN IMMEDIATE")
         self.db.execute("REPLACE INTO settings VALUES ('memory', ?)", (self._memory.save(),))

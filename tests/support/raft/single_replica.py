@@ -14,11 +14,11 @@ from raftmft.raft.journal import Journal
 from raftmft.raft.messages import (
     AppendEntries,
     AppendReply,
-    Forward,
+    ForwardedCommands,
     LogEntry,
-    Message,
     PreVote,
     PreVoteReply,
+    RaftMessage,
     Vote,
     decode,
     encode,
@@ -31,7 +31,7 @@ from tests.sim.machine import MemoryMachine
 
 IDS = ["a", "b", "c"]
 NO_OPS: list[LogEntry] = [(b"\x01", index, 1) for index in range(2, 12)]
-Sent = list[tuple[str, Message]]
+Sent = list[tuple[str, RaftMessage]]
 ROUTINE = Envelope(NoOp(b"file traffic"))
 URGENT = Envelope(UserAdd("alice"))
 
@@ -62,11 +62,11 @@ class Bench:
     def engine(self):  # type: ignore[no-untyped-def]
         return self.replica.engine
 
-    def tell(self, member: str, message: Message) -> list[tuple[str, Message]]:
+    def tell(self, member: str, message: RaftMessage) -> list[tuple[str, RaftMessage]]:
         self.replica.receive(member, encode(message))
         return self.flush()
 
-    def flush(self) -> list[tuple[str, Message]]:
+    def flush(self) -> list[tuple[str, RaftMessage]]:
         """What leaves, with the disk in between."""
         work = self.replica.collect()
         if work.batch is not None:
@@ -74,10 +74,10 @@ class Bench:
             self.replica.persisted(work.batch)
         return [(out.member, decode(out.body)) for out in (*work.early, *work.late)]
 
-    def tick(self, seconds: float = 0.02) -> list[tuple[str, Message]]:
+    def tick(self, seconds: float = 0.02) -> list[tuple[str, RaftMessage]]:
         """Time passes in ticks; returns what the last of them sent."""
         end = self.now + seconds
-        sent: list[tuple[str, Message]] = []
+        sent: list[tuple[str, RaftMessage]] = []
         while self.now < end - 1e-9:
             self.now += 0.02
             self.replica.tick()
@@ -91,7 +91,7 @@ class Bench:
             if questions:
                 return questions[0]
 
-    def stand(self) -> list[tuple[str, Message]]:
+    def stand(self) -> list[tuple[str, RaftMessage]]:
         """It hears no leader, asks, gets its pre-votes and is a candidate; what that sent."""
         question = self.ask()
         for other in self.engine.configuration.voters:
@@ -157,5 +157,5 @@ def with_entries(sent: Sent) -> str:
 
 
 def forward(bench: Bench, member: str) -> Sent:
-    bench.tell(member, Forward(bench.engine.term(), 1, [(1, encode_envelope(ROUTINE))]))
+    bench.tell(member, ForwardedCommands(bench.engine.term(), 1, [(1, encode_envelope(ROUTINE))]))
     return step(bench)

@@ -14,8 +14,8 @@ from raftmft.core.commands import CommandId, Envelope, NoOp
 from raftmft.raft.engine import LEADER
 from raftmft.raft.journal import Journal
 from raftmft.raft.proposals import Proposal
-from raftmft.raft.replica import Replica, Work
-from raftmft.raft.timing import Timing
+from raftmft.raft.replica import Replica, ReplicaWork
+from raftmft.raft.timing import RaftTiming
 from raftmft.raft.transport import Outgoing
 from raftmft.wire.commands import encode_envelope
 from tests.sim.disk import SimDisk
@@ -32,14 +32,14 @@ class Member:
         self.machine = MemoryMachine()
         self.wall_jump_s = 0.0
         self.stopped = self.hangs = False
-        self.syncing: Work | None = None
+        self.syncing: ReplicaWork | None = None
         self.inbox: deque[tuple[str, bytes]] = deque()
         self.replica = Replica(
             name,
             world.names,
             Journal("journal", disk=SimDisk()),
             self.machine,
-            timing=Timing(),
+            timing=RaftTiming(),
             rng=Random(world.rng.random()),
             wall_ms=self.wall_ms,
         )

@@ -13,7 +13,7 @@ from hashlib import sha256
 
 from raftmft.core import levels
 from raftmft.core.commands import FeatureRaise
-from raftmft.core.machine.state_machine import Entry, Machine
+from raftmft.core.machine.state_machine import CommittedEntry, Machine
 from raftmft.core.outcome import Outcome
 from tests.support.database_images import image_of
 
@@ -46,7 +46,7 @@ def share_raises(machine: Machine) -> Machine:
     """
     really_apply = machine.apply_batch
 
-    def apply_batch(entries: Sequence[Entry]) -> list[Outcome]:
+    def apply_batch(entries: Sequence[CommittedEntry]) -> list[Outcome]:
         for at, entry in enumerate(entries):
             command = entry.envelope.command
             if isinstance(command, FeatureRaise) and command.level > machine.settings.level:
@@ -60,7 +60,9 @@ def share_raises(machine: Machine) -> Machine:
     return machine
 
 
-def _raise(machine: Machine, entry: Entry, really_apply: Callable[[list[Entry]], list[Outcome]]) -> list[Outcome]:
+def _raise(
+    machine: Machine, entry: CommittedEntry, really_apply: Callable[[list[CommittedEntry]], list[Outcome]]
+) -> list[Outcome]:
     layout = tuple(statement for level in levels.CURRENT._levels for statement in level.changes)
     key = (sha256(image_of(machine._db)).digest(), repr(entry), layout)
     if key in _results:

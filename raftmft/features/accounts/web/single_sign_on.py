@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from functools import partial
 
-from raftmft.cluster.limited_log import LimitedLog
+from raftmft.cluster.limited_log import TrioLimitedLog
 from raftmft.core.command import RELEASE_0_4, RELEASE_0_5
 from raftmft.core.identity.access.fields import EMAIL, USER, Change, Fields
 from raftmft.core.identity.admins.accounts import Provider
@@ -88,7 +88,7 @@ class SingleSignOn:
         self._flow = Flow(vault, cluster_key, USER_CLIENT_SECRET, "user oidc sign-in", proxy)
         self._provisioner = Provisioner(state.machine, epoch, logins.directories)
         self._attempts = Attempts(partial(logins.record_refusal, protocol=HTTPS))
-        self._failures = LimitedLog(log)
+        self._failures = TrioLimitedLog(log)
 
     @handles
     def _has_provider(self, _: Worker, request: HasProvider) -> bool:

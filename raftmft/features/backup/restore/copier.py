@@ -23,7 +23,7 @@ from math import inf
 
 import trio
 
-from raftmft.cluster.fetcher import Fetcher
+from raftmft.cluster.fetcher import ChunkFetcher
 from raftmft.cluster.repair_intake import MAX_ASKED, Copies
 from raftmft.cluster.repair_marker import Marker
 from raftmft.cluster.walks import Walk, WalkObsolete
@@ -99,7 +99,7 @@ class Copier:
         view: ClusterView,
         source: BackupSource,
         storage: SegmentStore,
-        fetcher: Fetcher,
+        fetcher: ChunkFetcher,
         marker: Marker,
         *,
         is_here: Callable[[bytes], bool],

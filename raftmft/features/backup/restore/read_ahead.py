@@ -12,13 +12,15 @@ from contextlib import suppress
 
 import trio
 
-from raftmft.cluster.fetcher import Fetcher
+from raftmft.cluster.fetcher import ChunkFetcher
 from raftmft.errors import RaftmftError
 
 AHEAD = 8
 """The number of chunks that are fetched beyond the one that is being read."""
 MAX_FETCHES = 8
-"""For all readers together. It is below the Fetcher's limit, so that the chunks that they wait for have priority."""
+"""For all readers together. It is below the ChunkFetcher's limit, so that the chunks that they wait for have
+priority.
+"""
 NOTED_AT_ONCE = 64
 MAX_NOTED = 4096
 
@@ -26,7 +28,7 @@ MAX_NOTED = 4096
 class ReadAhead:
     """Reads ahead while `is_wanted()` is true. `run` must be running. `is_here` returns whether a chunk is stored."""
 
-    def __init__(self, fetcher: Fetcher, is_here: Callable[[bytes], bool], is_wanted: Callable[[], bool]) -> None:
+    def __init__(self, fetcher: ChunkFetcher, is_here: Callable[[bytes], bool], is_wanted: Callable[[], bool]) -> None:
         self._fetcher = fetcher
         self._is_here = is_here
         self._is_wanted = is_wanted

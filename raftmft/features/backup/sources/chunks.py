@@ -17,7 +17,7 @@ from typing import Protocol
 
 import trio
 
-from raftmft.cluster.fetcher import ChunkUnavailable, Fetcher
+from raftmft.cluster.fetcher import ChunkFetcher, ChunkUnavailable
 from raftmft.core.command import Path
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.manifest import CHUNK_SIZE, ID_SIZE, IDS_PER_INDEX, MAX_STORED, Manifest, split_ids
@@ -76,7 +76,7 @@ class ChunkImport:
         me: str,
         machine: Machine,
         epoch: Epoch,
-        fetcher: Fetcher,
+        fetcher: ChunkFetcher,
         coverage: Coverage,
         in_use: InUse,
         locator: ChunkLocator,

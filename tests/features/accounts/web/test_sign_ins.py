@@ -15,7 +15,7 @@ from raftmft.core import commands as c
 from raftmft.core.identity.access.fields import Change, encode
 from raftmft.core.identity.credentials.totp import MAX_TRIES, NOT_ENROLLED
 from raftmft.core.levels import EXPECTED_FILES, RELEASE_0_4, WEB_ACCESS
-from raftmft.core.machine.state_machine import Entry
+from raftmft.core.machine.state_machine import CommittedEntry
 from raftmft.core.web_accounts.sign_ins import LONGEST_MS
 from raftmft.features.accounts.api.directories import DirectoriesApi
 from raftmft.features.accounts.model import USER_CLIENT_SECRET
@@ -63,7 +63,7 @@ class Node(World):
         return bytes(32)
 
     def apply(self, command: c.Command) -> Any:
-        return self.state.apply_batch([Entry(self.machine.applied + 1, self.clock(), c.Envelope(command))])[0]
+        return self.state.apply_batch([CommittedEntry(self.machine.applied + 1, self.clock(), c.Envelope(command))])[0]
 
     async def barrier(self, *, timed: bool = False) -> None:
         await trio.lowlevel.checkpoint()
