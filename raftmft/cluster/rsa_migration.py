@@ -20,7 +20,7 @@ from raftmft.cluster.certificates import IssuedCertificate
 from raftmft.cluster.https_certificates import Template, derive_key, issue_for, serial_of
 from raftmft.core.levels import BASELINE, RELEASE_0_5
 from raftmft.core.members.rsa_keys import RSA_MIGRATED_MS
-from raftmft.core.settings import Settings
+from raftmft.core.settings import ClusterSettings
 
 PRIME_BITS = 1024
 EXPONENT = 65537
@@ -32,7 +32,7 @@ _PAUSE_S = 0.005
 """`pow` holds the interpreter lock for about this long. A pause after each leaves the event loop half of the time."""
 
 
-def applies(settings: Settings, template: Template) -> bool:
+def applies(settings: ClusterSettings, template: Template) -> bool:
     """Returns whether the cluster may have run an earlier version during the template's period."""
     if settings.level < RELEASE_0_5:
         return settings.level > BASELINE

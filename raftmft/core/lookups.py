@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterable
 from typing import Any
 
 from raftmft.core.command import RELEASE_0_4
-from raftmft.core.settings import Settings
+from raftmft.core.settings import ClusterSettings
 from raftmft.core.state import State
 
 MAX_PREFIX_BYTES = 48
@@ -39,7 +39,7 @@ def key_of(*parts: object) -> Key:
 class Lookup:
     """The index of one kind of item. `items` returns the name and the keys of each stored item."""
 
-    def __init__(self, state: State, settings: Settings, kind: str, items: Items) -> None:
+    def __init__(self, state: State, settings: ClusterSettings, kind: str, items: Items) -> None:
         self._state = state
         self._settings = settings
         self._kind = kind

@@ -26,7 +26,7 @@ from raftmft.core.options import (
     VOTERS_KEY,
 )
 from raftmft.core.outcome import Code
-from raftmft.core.settings import Settings
+from raftmft.core.settings import ClusterSettings
 from raftmft.core.state import Refuse, State
 from raftmft.immutable import immutable
 from raftmft.text.display import clipped
@@ -50,7 +50,7 @@ class OptionRow:
 class Options:
     """Reads the cluster options and applies ConfigSet."""
 
-    def __init__(self, state: State, settings: Settings, audit: AuditWriter) -> None:
+    def __init__(self, state: State, settings: ClusterSettings, audit: AuditWriter) -> None:
         self._state = state
         self._settings = settings
         self._audit = audit

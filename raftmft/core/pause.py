@@ -25,7 +25,7 @@ from raftmft.core.rules.commands import EventRetry
 from raftmft.core.rules.events import AT_ONCE, MAX_RETRIED
 from raftmft.core.rules.triggers import SCHEDULE
 from raftmft.core.rules.wiring import RulesDomain
-from raftmft.core.settings import PAUSE, Settings
+from raftmft.core.settings import PAUSE, ClusterSettings
 from raftmft.core.state import Refuse
 from raftmft.core.values import NoValue, ResumeValue
 from raftmft.core.wiring import Context
@@ -73,7 +73,7 @@ class Pause:
         )
 
 
-def current_pause(settings: Settings) -> Pause | None:
+def current_pause(settings: ClusterSettings) -> Pause | None:
     """Returns the pause, or None if the cluster is not paused."""
     stored = settings.get(PAUSE, "")
     return Pause(**json.loads(stored)) if stored else None

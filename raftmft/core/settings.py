@@ -18,7 +18,7 @@ PAUSE = "pause"
 """The key under which a restored cluster's pause is stored (pause.py)."""
 
 
-class Settings:
+class ClusterSettings:
     """Reads and writes the `settings` table. Values are empty or have their defaults until the cluster is created."""
 
     def __init__(self, state: State) -> None:

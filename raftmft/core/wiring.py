@@ -8,7 +8,7 @@ from typing import NamedTuple, Protocol
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import Command, Handlers
 from raftmft.core.option_store import Options
-from raftmft.core.settings import Settings
+from raftmft.core.settings import ClusterSettings
 from raftmft.core.state import State
 
 
@@ -16,7 +16,7 @@ class Context(NamedTuple):
     """The parts of the state machine that all domains share."""
 
     state: State
-    settings: Settings
+    settings: ClusterSettings
     options: Options
     audit: AuditWriter
 

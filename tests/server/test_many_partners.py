@@ -17,7 +17,7 @@ from raftmft.core.identity import plans
 from raftmft.core.links import records
 from raftmft.core.manifest import EMPTY
 from raftmft.core.pulls.files import RemoteFile
-from raftmft.core.pulls.runs import Report
+from raftmft.core.pulls.runs import PullRunReport
 from raftmft.core.rules import registry
 from raftmft.features.accounts.api.api_keys import ApiKeysApi
 from raftmft.features.accounts.api.sessions import SessionsApi
@@ -116,7 +116,7 @@ async def site_with(folder, count):
             site.ok(c.HoldAdd(name, f"/{name}/held"))
         run = site.ok(c.PullBegin(name, "id-n1"))["run"]
         site.ok(c.PullNote(run, 1, RemoteFile(b"old", 0, 1000).encode(), "skipped", "too old"))
-        site.ok(c.PullEnd(run, 1, "", Report().encode()))
+        site.ok(c.PullEnd(run, 1, "", PullRunReport().encode()))
     return site
 
 

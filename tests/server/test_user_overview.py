@@ -5,7 +5,7 @@ import pytest
 from raftmft.core import commands as c
 from raftmft.core.command import RELEASE_0_4, Attrs, Verdict
 from raftmft.core.manifest import EMPTY
-from raftmft.core.pulls.runs import Report
+from raftmft.core.pulls.runs import PullRunReport
 from raftmft.node.api.operations import V1, Caller
 from tests.support.node import many_partners
 from tests.support.node.document_world import Cluster
@@ -183,7 +183,7 @@ async def test_the_unused_filter_excludes_new_and_recently_active_accounts(site,
     assert await names(site, "users", unused_s=period_s) == ["acme", "p00000", "p00001", "p00002"]
     site.ok(c.Logout(long_session))
     site.ok(c.Logout(site.login("p00000")))
-    site.ok(c.PullEnd(site.ok(c.PullBegin("p00001", "id-n1"))["run"], 1, "", Report().encode()))
+    site.ok(c.PullEnd(site.ok(c.PullBegin("p00001", "id-n1"))["run"], 1, "", PullRunReport().encode()))
     assert await names(site, "users", unused_s=period_s) == ["acme", "p00002"]
     assert await names(site, "users", unused_s=period_s, offset=1, limit=1) == ["p00002"]
     site.caller = Caller("admin token desk", "manager")

@@ -9,7 +9,7 @@ from urllib.parse import quote
 
 from raftmft.cli.common.client import Client
 from raftmft.core.protocols import SFTP
-from raftmft.core.rules.selection import Directory, selection_of
+from raftmft.core.rules.selection import DirectoryLocation, selection_of
 
 TRIGGERS = {"login", "mkdir", "inspect", "upload", "download", "delete"}
 """What such traffic does if nothing fails."""
@@ -26,7 +26,7 @@ def rules_for_benchmark(client: Client, user: str, directory: str, names: Sequen
     path = posixpath.join(client.get(f"{route}/effective").get("start_directory", "/"), directory)
     folder = client.get(f"{route}/effective", path=path)["rules"][0]["folder"]
     tree = f"/:{folder}" if folder else f"/{account['name']}"
-    location = Directory(tree + path, user, None)
+    location = DirectoryLocation(tree + path, user, None)
 
     def selects(rule: dict[str, Any]) -> bool:
         wanted = rule.get("path", "")

@@ -27,12 +27,12 @@ from raftmft.core.acme.state import (
     REFUSED,
     UNUSABLE,
     WEEK_MS,
+    AcmeCertificate,
+    AcmeHistoryEntry,
     AcmeState,
-    Certificate,
     Failure,
-    Job,
     Order,
-    Record,
+    OrderJob,
     Registration,
     Window,
 )
@@ -159,7 +159,7 @@ class AcmeOrders:
             max_age_ms = schedule.max_order_age_ms(acme) if self._is_upgraded else schedule.MAX_ORDER_AGE_MS
             if acme.order and abs(now_ms - acme.order.since_ms) > max_age_ms:
                 acme.order = None
-        acme.job = Job(command.job, command.attempt, member.id, member.epoch)
+        acme.job = OrderJob(command.job, command.attempt, member.id, member.epoch)
         acme.last_job = command.job
 
     def _save(self, acme: AcmeState, command: AcmeSave) -> None:
@@ -226,7 +226,7 @@ class AcmeOrders:
         directory, names, key_type, acme.issued_profile = acme.subject
         acme.window = None
         acme.window_error = ""
-        acme.certificate = Certificate(
+        acme.certificate = AcmeCertificate(
             directory, names, key_type, command.chain, acme.order.sealed_key, command.end_ms, renew_ms
         )
         self._count_certificate(acme)
@@ -273,7 +273,7 @@ class AcmeOrders:
 
     def _record(self, acme: AcmeState, kind: str, period_ms: int) -> None:
         now_ms = self._state.stamp_ms
-        record = Record(kind, acme.spec["directory"], acme.spec["names"], now_ms, now_ms + period_ms)
+        record = AcmeHistoryEntry(kind, acme.spec["directory"], acme.spec["names"], now_ms, now_ms + period_ms)
         acme.history = [*(one for one in acme.history if one.until_ms > now_ms), record][-MAX_RECORDS:]
 
     def _require_active(self, acme: AcmeState) -> None:
@@ -300,7 +300,7 @@ def _skip_backoff(acme: AcmeState) -> None:
         acme.order = None
 
 
-def _require_attempt(acme: AcmeState, job: int, attempt: int) -> Job:
+def _require_attempt(acme: AcmeState, job: int, attempt: int) -> OrderJob:
     if acme.job is None or acme.job[:2] != (job, attempt):
         raise Refuse(Code.CONFLICT, "the order was canceled, or has moved to another member")
     return acme.job

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from zlib import crc32
 
-from raftmft.core.acme.state import HOUR_MS, ISSUED, AcmeState, Certificate, Window
+from raftmft.core.acme.state import HOUR_MS, ISSUED, AcmeCertificate, AcmeState, Window
 from raftmft.core.validity import DAY_MS
 
 MINUTE_MS = 60_000
@@ -22,7 +22,7 @@ def default_renewal_ms(begin_ms: int, end_ms: int, chain: str) -> int:
     return end_ms - lifetime_ms // (2 if lifetime_ms < SHORT_LIFETIME_MS else 3) - _part_of(lifetime_ms // 100, chain)
 
 
-def suggested_renewal_ms(acme: AcmeState, certificate: Certificate, begin_ms: int, window: Window) -> int:
+def suggested_renewal_ms(acme: AcmeState, certificate: AcmeCertificate, begin_ms: int, window: Window) -> int:
     """Returns a time in the CA's window, with two exceptions.
 
     It leaves 30% of the lifetime, so that the renewal precedes the warnings of core/validity.py. And each certificate

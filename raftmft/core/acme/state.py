@@ -15,7 +15,7 @@ import json
 from dataclasses import asdict, dataclass, field
 from typing import Any, NamedTuple
 
-from raftmft.core.settings import Settings
+from raftmft.core.settings import ClusterSettings
 
 LETS_ENCRYPT = "https://acme-v02.api.letsencrypt.org/directory"
 
@@ -50,7 +50,7 @@ _SINCE_LEVEL_14 = (
 """These fields are stored only while they are set, so that the document of an older cluster does not change."""
 
 
-class Certificate(NamedTuple):
+class AcmeCertificate(NamedTuple):
     """The current certificate, and the settings for which it was ordered."""
 
     directory: str
@@ -88,7 +88,7 @@ class Window(NamedTuple):
     explanation_url: str
 
 
-class Job(NamedTuple):
+class OrderJob(NamedTuple):
     """The attempt that is ordering a certificate."""
 
     job: int
@@ -116,7 +116,7 @@ class Failure(NamedTuple):
     backoff_ms: int
 
 
-class Record(NamedTuple):
+class AcmeHistoryEntry(NamedTuple):
     """An entry of the history. It counts toward a limit until `until_ms`."""
 
     kind: str
@@ -143,12 +143,12 @@ class AcmeState:
     account_url: str = ""
     is_requested: bool = False
     last_job: int = 0
-    certificate: Certificate | None = None
-    job: Job | None = None
+    certificate: AcmeCertificate | None = None
+    job: OrderJob | None = None
     order: Order | None = None
     failure: Failure | None = None
     challenges: list[list[str]] = field(default_factory=list)
-    history: list[Record] = field(default_factory=list)
+    history: list[AcmeHistoryEntry] = field(default_factory=list)
     registration: Registration | None = None
     """An account from 0.4.0 has none, and is assumed to match the settings."""
     sealed_next_key: str = ""
@@ -158,21 +158,21 @@ class AcmeState:
     window_error: str = ""
 
     @classmethod
-    def read(cls, settings: Settings) -> AcmeState:
+    def read(cls, settings: ClusterSettings) -> AcmeState:
         """Returns a copy of the stored state."""
         stored = json.loads(settings.get(_KEY, "{}"))
         for name, kind in (
-            ("certificate", Certificate),
-            ("job", Job),
+            ("certificate", AcmeCertificate),
+            ("job", OrderJob),
             ("order", Order),
             ("failure", Failure),
             ("registration", Registration),
             ("window", Window),
         ):
             stored[name] = kind(*stored[name]) if stored.get(name) else None
-        return cls(**stored | {"history": [Record(*one) for one in stored.get("history", ())]})
+        return cls(**stored | {"history": [AcmeHistoryEntry(*one) for one in stored.get("history", ())]})
 
-    def write(self, settings: Settings) -> None:
+    def write(self, settings: ClusterSettings) -> None:
         """Stores it. Only `apply` may call this."""
         stored = {name: value for name, value in asdict(self).items() if value or name not in _SINCE_LEVEL_14}
         settings.put(_KEY, json.dumps(stored, sort_keys=True))

@@ -6,7 +6,7 @@ import base64
 from collections.abc import Callable
 from dataclasses import field
 
-from raftmft.core.as2.profiles import Certificate, Partner, ProfileStore, active_of
+from raftmft.core.as2.profiles import Partner, ProfileCertificate, ProfileStore, active_of
 from raftmft.core.audit.formats import iso
 from raftmft.errors import RaftmftError
 from raftmft.immutable import immutable
@@ -43,12 +43,12 @@ class Agreement:
     requested_mic: bool = False
 
 
-def sealed_as(certificate: Certificate) -> str:
+def sealed_as(certificate: ProfileCertificate) -> str:
     """Returns the name under which the vault seals a certificate's key."""
     return f"as2 key {certificate.fingerprint}"
 
 
-def key_of(certificate: Certificate, unseal: Unseal) -> bytes:
+def key_of(certificate: ProfileCertificate, unseal: Unseal) -> bytes:
     """Returns a private key, or b"" if it is unavailable, such as after `apply` or a restore without it."""
     try:
         return unseal(sealed_as(certificate), base64.b64decode(certificate.sealed_key))
@@ -56,7 +56,7 @@ def key_of(certificate: Certificate, unseal: Unseal) -> bytes:
         return b""
 
 
-def expiry_notice(partner: Partner, certificate: Certificate) -> str:
+def expiry_notice(partner: Partner, certificate: ProfileCertificate) -> str:
     """Explains that a partner's certificate is no longer used."""
     return (
         f"the partner's certificate {certificate.fingerprint[:16]} expired on {iso(certificate.end_ms)[:10]}; add "

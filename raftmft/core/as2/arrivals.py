@@ -12,7 +12,7 @@ from __future__ import annotations
 from typing import Any, NamedTuple
 
 from raftmft.core.as2.commands import Arrival, As2Receive, As2Repeat
-from raftmft.core.as2.messages import IN, RECEIVED, Body, Message, MessageStore
+from raftmft.core.as2.messages import IN, RECEIVED, As2Message, Body, MessageStore
 from raftmft.core.as2.outbox import MdnOutbox
 from raftmft.core.as2.profiles import Partner, ProfileStore
 from raftmft.core.command import Attrs, Handlers, TypedHandlers
@@ -41,7 +41,7 @@ KNOWN = "a message with this Message-ID was already received"
 _CHANGED = "the settings of the AS2 partner were changed meanwhile; send the message again"
 
 
-class Target(NamedTuple):
+class ArrivalTarget(NamedTuple):
     """Where a new message would be stored now. `unnumbered` is its name without the number that makes it unique."""
 
     who: Principal
@@ -80,7 +80,7 @@ class Arrivals:
             raise Refuse(Code.STALE_CREDENTIAL, _CHANGED)
         return name
 
-    def target_of(self, session: int, arrival: Arrival) -> Target:
+    def target_of(self, session: int, arrival: Arrival) -> ArrivalTarget:
         """Returns where a message would be stored. Raises Refuse, whose text is KNOWN for a repeated Message-ID."""
         who, partner = self._sender(session, arrival)
         if self._known(arrival) is not None:
@@ -104,9 +104,9 @@ class Arrivals:
             resolved = find(free)
         elif resolved.kind == LINK or (resolved.kind is not None and partner.if_exists != REPLACE):
             raise Refuse(Code.EXISTS, f"{text_of(name)} already exists; send the file under another name")
-        return Target(who, partner, resolved, name)
+        return ArrivalTarget(who, partner, resolved, name)
 
-    def check_upload(self, target: Target, size_bytes: int) -> None:
+    def check_upload(self, target: ArrivalTarget, size_bytes: int) -> None:
         """Raises the refusals that can be foreseen before any content is stored."""
         who = target.who
         resolved = target.resolved
@@ -115,7 +115,7 @@ class Arrivals:
         old = self._namespace.content(resolved.inode)
         check_space(Space(self._namespace.quota(who, resolved.tree), size_bytes, replaced=old[1].size if old else 0))
 
-    def case_of(self, target: Target, content: Manifest, digest: str) -> Case | None:
+    def case_of(self, target: ArrivalTarget, content: Manifest, digest: str) -> Case | None:
         """Returns the case whose verdict As2Receive needs, or None if no inspection rule matches."""
         who = target.who
         resolved = target.resolved
@@ -147,7 +147,7 @@ class Arrivals:
         self._uploads.check_content(body, command.placement)
         if "refused" in (value := self._publish(command, target)):
             return value
-        message = Message(
+        message = As2Message(
             IN,
             target.partner.name,
             arrival.our_id,
@@ -166,7 +166,7 @@ class Arrivals:
         self._queue_mdn(command, target.who, target.partner)
         return {}
 
-    def _publish(self, command: As2Receive, target: Target) -> PublishValue:
+    def _publish(self, command: As2Receive, target: ArrivalTarget) -> PublishValue:
         resolved = target.resolved
         self._namespace.sent_names.put(resolved.parent, resolved.name, [target.unnumbered])
         try:
@@ -208,7 +208,7 @@ class Arrivals:
             raise Refuse(Code.CONFLICT, _CHANGED)
         return who, partner
 
-    def _known(self, arrival: Arrival) -> Message | None:
+    def _known(self, arrival: Arrival) -> As2Message | None:
         return self._messages.find(IN, arrival.our_id, arrival.their_id, arrival.message_id)
 
     def _is_free(self, resolved: Resolved) -> bool:

@@ -8,7 +8,7 @@ from __future__ import annotations
 from typing import Any
 
 from raftmft.core.as2.commands import As2Await, As2MdnIgnored
-from raftmft.core.as2.messages import AWAITING, DELIVERED, FAILED, MESSAGE_LABEL, SENDING, Message, MessageStore
+from raftmft.core.as2.messages import AWAITING, DELIVERED, FAILED, MESSAGE_LABEL, SENDING, As2Message, MessageStore
 from raftmft.core.command import Handlers
 from raftmft.core.outcome import Code
 from raftmft.core.rules.event import Wait
@@ -26,7 +26,7 @@ class AwaitedMdns:
         self._waits.on_timeout = self._timed_out
         self.handlers: Handlers = {As2Await: self._await, As2MdnIgnored: self._ignored}
 
-    def settle(self, message: Message) -> None:
+    def settle(self, message: As2Message) -> None:
         """Completes or fails the step that awaits a message's verdict, if there are both."""
         if (event := self._waits.find(message.event, message.id)) is None:
             return

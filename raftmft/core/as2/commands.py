@@ -44,7 +44,7 @@ class As2ProfileSet(Command):
 # --- received messages -----------------------------------------------------------------------------------------------
 @immutable
 class Arrival:
-    """A verified message, with the fields of `Message`. With `is_async`, its MDN is queued for the partner's URL."""
+    """A verified message, with the fields of `As2Message`. With `is_async`, its MDN is queued for the partner's URL."""
 
     our_id: str
     their_id: str

@@ -62,7 +62,7 @@ the stored format, and cannot be reworded.
 MAX_SEARCHED = 10_000
 
 
-class Message(NamedTuple):
+class As2Message(NamedTuple):
     """One message. `message_id` has no angle brackets, and `digest` is the file's BLAKE3 in hex, if it is known.
 
     `detail` explains the state, and `protection` names the algorithms. `event` and `connection` are the delivery
@@ -121,7 +121,7 @@ class Body(NamedTuple):
     withheld: str = ""
 
 
-_LEVEL_14_FIELDS = Message._fields[: Message._fields.index("outcome")]
+_LEVEL_14_FIELDS = As2Message._fields[: As2Message._fields.index("outcome")]
 
 
 class MessageStore:
@@ -137,16 +137,16 @@ class MessageStore:
         """Whether outcomes and inconclusive MDNs are stored."""
         return self._settings.level >= RELEASE_0_6
 
-    def get(self, number: int) -> Message | None:
+    def get(self, number: int) -> As2Message | None:
         """Returns the message with this `id`, unless it has expired."""
         return next(iter(self.select("id = ?", number)), None)
 
-    def find(self, direction: str, our_id: str, their_id: str, message_id: str) -> Message | None:
+    def find(self, direction: str, our_id: str, their_id: str, message_id: str) -> As2Message | None:
         """Returns the message with these IDs."""
         where = "message_id = ? AND their_id = ? AND our_id = ? AND direction = ?"
         return next(iter(self.select(where, message_id, their_id, our_id, direction)), None)
 
-    def of_event(self, event: int) -> list[Message]:
+    def of_event(self, event: int) -> list[As2Message]:
         """Returns the messages that an event has sent, oldest first."""
         return self.select("event > 0 AND event = ? ORDER BY id", event)
 
@@ -155,22 +155,22 @@ class MessageStore:
         outcomes = [message.outcome for message in self.of_event(event)]
         return UNKNOWN in outcomes or (state != FAILED and outcomes[-1:] == [MADE])
 
-    def select(self, where: str, *values: Any) -> list[Message]:
+    def select(self, where: str, *values: Any) -> list[As2Message]:
         """Returns the messages that match an SQL condition."""
-        columns = ", ".join(Message._fields if self.has_outcomes else _LEVEL_14_FIELDS)
+        columns = ", ".join(As2Message._fields if self.has_outcomes else _LEVEL_14_FIELDS)
         rows = self._rows(f"SELECT {columns} FROM as2_messages WHERE {where}", *values)
-        return [_with_outcome(Message(*row)) for row in rows]
+        return [_with_outcome(As2Message(*row)) for row in rows]
 
-    def receipts(self, message: Message) -> dict[int, bytes]:
+    def receipts(self, message: As2Message) -> dict[int, bytes]:
         """Returns the MDNs that have left a message's outcome unknown, by slot. Slot 0 is the last."""
         query = "SELECT slot, data FROM as2_receipts WHERE message = ? ORDER BY slot DESC"
         return dict(self._rows(query, message.id)) if self.has_outcomes else {}
 
-    def may_trust_duplicate(self, message: Message) -> bool:
+    def may_trust_duplicate(self, message: As2Message) -> bool:
         """Returns whether a lost answer explains a duplicate warning, and the content would outlive its file."""
         return message.is_in_doubt and not message.was_refused and self.body_of(message) is not None
 
-    def page(self, limit: int, before: int = END, name: str = "*", **equal: str) -> tuple[list[Message], int | None]:
+    def page(self, limit: int, before: int = END, name: str = "*", **equal: str) -> tuple[list[As2Message], int | None]:
         """Returns the newest matches among MAX_SEARCHED messages, and the next value of `before` if there is one.
 
         `equal` has the wanted values of columns. Only the most selective of them is looked up in its index.
@@ -195,7 +195,7 @@ class MessageStore:
         )
         return found[:limit], found[limit - 1].id if len(found) > limit else last or None
 
-    def last_resent(self, partner: str) -> Message | None:
+    def last_resent(self, partner: str) -> As2Message | None:
         """Returns the first message of the partner's latest series that has a repeat; see `_join_series`."""
         latest = "SELECT max(first) FROM as2_series WHERE partner = ? AND first < message"
         found = self.select(f"id = ({latest})", partner) if self._settings.level >= RELEASE_0_6 else []
@@ -226,7 +226,7 @@ class MessageStore:
         """Returns the size of all bodies and packs, including the bodies that share their chunks with a file."""
         return sum(size for (size,) in self._rows("SELECT content_bytes FROM as2_totals"))
 
-    def body_of(self, message: Message) -> Body | None:
+    def body_of(self, message: As2Message) -> Body | None:
         """Returns a message's body, if it is kept."""
         for tree, withheld, *content in self._rows(
             "SELECT tree, withheld, size, depth, ids FROM as2_contents WHERE message = ?", message.id
@@ -236,8 +236,8 @@ class MessageStore:
 
     # --- apply ---------------------------------------------------------------------------------------------------
     def add(
-        self, message: Message, signed: Proof | None, body: Body | None, mdn: Proof | None = None, **audited: Any
-    ) -> Message:
+        self, message: As2Message, signed: Proof | None, body: Body | None, mdn: Proof | None = None, **audited: Any
+    ) -> As2Message:
         """Adds a message that `find` does not know. An entry can add only one, after it has stored the file.
 
         `audited` has further fields of the audit record, such as `user`, `member` and `address`.
@@ -260,7 +260,7 @@ class MessageStore:
         self.record(message, f"{message.state}: MIC {message.mic}", **audited)
         return message
 
-    def revise(self, message: Message, signed: Proof | None, body: Body | None, **audited: Any) -> Message:
+    def revise(self, message: As2Message, signed: Proof | None, body: Body | None, **audited: Any) -> As2Message:
         """Stores the changed MIC and file of an outgoing message that keeps its Message-ID."""
         self.proofs.remove(message.signed)
         if body and (former := self.body_of(message)):
@@ -278,14 +278,14 @@ class MessageStore:
             signed=self.proofs.add(signed, SIGNED_PART),
         )
 
-    def repeat(self, message: Message, **audited: Any) -> Message:
+    def repeat(self, message: As2Message, **audited: Any) -> As2Message:
         """Records that a message was received or sent again."""
         self.record(message, "repeated", **audited)
         return self._update(message, repeats=message.repeats + 1, repeated_ms=self._state.now_ms)
 
     def set_state(
-        self, message: Message, state: str, detail: str = "", mdn: Proof | None = None, **audited: Any
-    ) -> Message:
+        self, message: As2Message, state: str, detail: str = "", mdn: Proof | None = None, **audited: Any
+    ) -> As2Message:
         """Changes a message's state. `mdn` replaces the stored MDN."""
         detail = clipped(detail, MAX_DETAIL_CHARS)
         if mdn is not None:
@@ -296,18 +296,18 @@ class MessageStore:
         self.record(message, state + (detail and f": {detail}"), **audited)
         return self._update(message, state=state, detail=detail, state_ms=self._state.now_ms)
 
-    def set_outcome(self, message: Message, outcome: str, reason: str) -> Message:
+    def set_outcome(self, message: As2Message, outcome: str, reason: str) -> As2Message:
         """Stores an outcome with the message's two flags, from feature level 15."""
         flags = {"is_in_doubt": message.is_in_doubt, "was_refused": message.was_refused}
         return self._update(message, outcome=outcome, reason=reason, **flags) if self.has_outcomes else message
 
-    def keep_receipt(self, message: Message, slot: int, data: bytes) -> None:
+    def keep_receipt(self, message: As2Message, slot: int, data: bytes) -> None:
         """Stores an inconclusive MDN. Only the one in slot 0 is ever replaced."""
         if data not in self.receipts(message).values():
             conflict = "IGNORE" if slot else "REPLACE"
             self._rows(f"INSERT OR {conflict} INTO as2_receipts VALUES (?,?,?)", message.id, slot, data)
 
-    def record(self, message: Message, outcome: str, **audited: Any) -> None:
+    def record(self, message: As2Message, outcome: str, **audited: Any) -> None:
         """Writes an audit record about a message."""
         party = f"{'from' if message.direction == IN else 'to'} {message.partner}"
         self._audit.record(
@@ -334,7 +334,7 @@ class MessageStore:
                 MAX_RECALLED,
             )
 
-    def _join_series(self, message: Message) -> Message:
+    def _join_series(self, message: As2Message) -> As2Message:
         """Marks a message as a repeat if it closely follows one with the same name and content, but another ID."""
         name = "" if message.name.startswith("as2-") else message.name  # a nameless file is named after its ID
         mark = _mark(EMPTY, f"{message.partner}/{name}/{message.digest}")
@@ -347,7 +347,7 @@ class MessageStore:
         self._rows("INSERT INTO as2_series VALUES (?,?,?,?)", message.id, message.partner, mark, first)
         return message if first == message.id else message._replace(detail=f"repeat of message {first}")
 
-    def _keep(self, message: Message, body: Body | None) -> None:
+    def _keep(self, message: As2Message, body: Body | None) -> None:
         if body is not None and self._options.get(AS2_KEEP_CONTENT_KEY):
             content = body.content
             withheld = UNINSPECTED if self._rows("SELECT 1 FROM held WHERE id = ?", message.id) else body.withheld
@@ -364,7 +364,7 @@ class MessageStore:
                 content.ids,
             )
 
-    def _update(self, message: Message, **columns: Any) -> Message:
+    def _update(self, message: As2Message, **columns: Any) -> As2Message:
         self._rows(
             f"UPDATE as2_messages SET {', '.join(f'{column} = ?' for column in columns)} WHERE id = ?",
             *columns.values(),
@@ -376,7 +376,7 @@ class MessageStore:
         return self._state.db.execute(query, values).fetchall() if self._settings.level >= RELEASE_0_5 else []
 
 
-def _with_outcome(message: Message) -> Message:
+def _with_outcome(message: As2Message) -> As2Message:
     """Derives what feature level 14 has not stored. Any MDN of an undelivered message may have replaced a refusal."""
     if message.outcome or message.direction == IN:
         return message

@@ -20,7 +20,7 @@ from typing import Any, ClassVar
 from raftmft.core.command import RELEASE_0_5
 from raftmft.core.identity.access.views import View
 from raftmft.core.paging import names_in
-from raftmft.core.settings import Settings
+from raftmft.core.settings import ClusterSettings
 from raftmft.core.state import State
 from raftmft.immutable import immutable
 from raftmft.text.display import clipped
@@ -35,7 +35,7 @@ DEFAULT_MAX_SIZE = 4 << 30
 
 
 @immutable
-class Certificate:
+class ProfileCertificate:
     """A certificate of a profile. `encoded` is its DER, and `sealed_key` an identity's private key, both in base64.
 
     `active_ms` is the time from which it is used for sending, or None until an administrator decides that.
@@ -68,7 +68,7 @@ class Profile:
     name: str
     version: int
     as2_id: str
-    certificates: tuple[Certificate, ...] = ()
+    certificates: tuple[ProfileCertificate, ...] = ()
     note: str = ""
 
     def spec(self) -> str:
@@ -111,7 +111,7 @@ class Partner(Profile):
         """The names of which `directory` consists."""
         return tuple(filter(None, self.directory.encode().split(b"/")))
 
-    def accepts(self, certificate: Certificate, now_ms: int) -> bool:
+    def accepts(self, certificate: ProfileCertificate, now_ms: int) -> bool:
         """Returns whether one of the partner's certificates may still be used."""
         return self.allow_expired or now_ms < certificate.end_ms
 
@@ -120,7 +120,7 @@ class Partner(Profile):
         return tuple(one.der for one in self.certificates if one.usage != ENCRYPTION and self.accepts(one, now_ms))
 
 
-def active_of(certificates: Collection[Certificate], now_ms: int) -> Certificate | None:
+def active_of(certificates: Collection[ProfileCertificate], now_ms: int) -> ProfileCertificate | None:
     """Returns the certificate for sending. It is an expired one only if no scheduled or other one is valid."""
     begun = [one for one in certificates if one.active_ms is not None and one.active_ms <= now_ms]
     chosen = max(begun, key=lambda one: one.active_ms or 0, default=None)
@@ -133,7 +133,7 @@ def active_of(certificates: Collection[Certificate], now_ms: int) -> Certificate
 def fields_of(spec: str) -> dict[str, Any]:
     """Returns the arguments of Identity or Partner that a spec contains."""
     fields = json.loads(spec)
-    return {**fields, "certificates": tuple(Certificate(**one) for one in fields.get("certificates", ()))}
+    return {**fields, "certificates": tuple(ProfileCertificate(**one) for one in fields.get("certificates", ()))}
 
 
 def missing(kind: str, name: str) -> str:
@@ -144,7 +144,7 @@ def missing(kind: str, name: str) -> str:
 class ProfileStore:
     """The stored identities and partners. Below feature level 14, there are none."""
 
-    def __init__(self, state: State, settings: Settings) -> None:
+    def __init__(self, state: State, settings: ClusterSettings) -> None:
         self._state = state
         self._settings = settings
 

@@ -15,7 +15,7 @@ from typing import Any
 
 from raftmft.core.as2 import messages as as2
 from raftmft.core.as2.commands import As2Outcome, As2Sending, As2Settle, As2Verdict, Proof
-from raftmft.core.as2.messages import CONFIRMED, DELIVERED, FAILED, OUT, SENDING, SENT, Body, Message, MessageStore
+from raftmft.core.as2.messages import CONFIRMED, DELIVERED, FAILED, OUT, SENDING, SENT, As2Message, Body, MessageStore
 from raftmft.core.command import Handlers
 from raftmft.core.outcome import Code
 from raftmft.core.rules.commands import EventProgress
@@ -27,7 +27,7 @@ from raftmft.core.state import Refuse
 class Sending:
     """Applies the commands for outgoing messages. `on_verdict` is called with a message that has a new verdict."""
 
-    def __init__(self, messages: MessageStore, events: Events, on_verdict: Callable[[Message], None]) -> None:
+    def __init__(self, messages: MessageStore, events: Events, on_verdict: Callable[[As2Message], None]) -> None:
         self._messages = messages
         self._events = events
         self._on_verdict = on_verdict
@@ -55,7 +55,7 @@ class Sending:
         }
         message = store.find(OUT, command.our_id, command.their_id, command.message_id)
         if message is None:
-            message = Message(
+            message = As2Message(
                 OUT,
                 command.partner,
                 command.our_id,

@@ -11,7 +11,7 @@ from raftmft.core.audit.packs import fitting
 from raftmft.core.command import AUTOMATION, Handlers
 from raftmft.core.manifest import Manifest
 from raftmft.core.outcome import Code
-from raftmft.core.settings import Settings
+from raftmft.core.settings import ClusterSettings
 from raftmft.core.state import Refuse, State
 
 
@@ -34,7 +34,11 @@ class AuditArchive:
     """
 
     def __init__(
-        self, state: State, settings: Settings, check_content: Callable[[Manifest, int], None], audit: AuditWriter
+        self,
+        state: State,
+        settings: ClusterSettings,
+        check_content: Callable[[Manifest, int], None],
+        audit: AuditWriter,
     ) -> None:
         self._state = state
         self._settings = settings

@@ -22,7 +22,7 @@ from raftmft.core.audit.kinds import KINDS
 from raftmft.core.audit.merkle import root_of
 from raftmft.core.audit.packs import MAX_RECORDS, Pack, PackUnreadable, ReadChunk, listed, may_hold, unpack
 from raftmft.core.audit.protocols import RecordProtocols
-from raftmft.core.audit.query import END, AuditQuery, Period, Record
+from raftmft.core.audit.query import END, AuditQuery, NamePeriod, Record
 from raftmft.core.audit.removed import Removed, stated_by, summary_in
 from raftmft.core.state import State
 from raftmft.errors import RaftmftError
@@ -245,7 +245,7 @@ class AuditLog:
         since: int = 0,
         until: int = END,
         before: int = END,
-        periods: tuple[Period, ...] = (),
+        periods: tuple[NamePeriod, ...] = (),
         limit: int = 100,
     ) -> tuple[list[dict[str, Any]], int | None]:
         """Runs one step of a search, at a bounded cost, going backward from the index `before`.

@@ -18,7 +18,7 @@ from raftmft.core.audit.removed import too_old
 from raftmft.errors import RaftmftError
 
 
-class Draft(NamedTuple):
+class PackDraft(NamedTuple):
     """The bytes of a new pack, and the values that AuditPack needs for it."""
 
     data: bytes
@@ -28,13 +28,13 @@ class Draft(NamedTuple):
     bloom: bytes
 
 
-def draft(log: AuditLog, most: int) -> Draft:
+def draft(log: AuditLog, most: int) -> PackDraft:
     """Builds the next pack from at most `most` records. The state must contain that many. Raises ChainBroken."""
     records = list(islice(log.unpacked_lines(), packs.fitting(log.packed()[0], most)))
     while (data := packs.encode([line for line, _ in records])) is None:
         del records[len(records) // 2 :]
     keys = {key for line, _ in records for key in keys_of(_record(line))}
-    return Draft(data, len(records), records[-1][1], root_of(records), packs.bloom_of(keys))
+    return PackDraft(data, len(records), records[-1][1], root_of(records), packs.bloom_of(keys))
 
 
 def prove(log: AuditLog, records: int, index: int = -1) -> tuple[bytes, list[dict[str, Any]]]:

@@ -16,7 +16,7 @@ _SEARCHED = ("path", "target", "address", "digest")
 Record = dict[str, Any]
 
 
-class Period(NamedTuple):
+class NamePeriod(NamedTuple):
     """The Raft indexes, with since <= index < until, at which a user name in a record means one account."""
 
     name: str
@@ -45,7 +45,7 @@ class AuditQuery:
     before: int = END
     since: int = 0
     until: int = END
-    periods: tuple[Period, ...] = ()
+    periods: tuple[NamePeriod, ...] = ()
 
     def sql(self) -> tuple[str, list[Any]]:
         """Returns an SQL condition for the `audit` table, and its parameters."""

@@ -14,7 +14,7 @@ WAITING, RUNNING, DONE, FAILED, CANCELLED = STATES = ("waiting", "running", "don
 
 
 @immutable
-class Job:
+class BackupJob:
     """One run, prune or verification. A target has at most one running job, and the others wait in order.
 
     `id` is the Raft index at which it was queued, and `actor` is "" if the leader started it. `member` performs the
@@ -36,7 +36,7 @@ class Job:
     result: Mapping[str, Any]
 
     @classmethod
-    def of(cls, row: Sequence[Any]) -> Job:
+    def of(cls, row: Sequence[Any]) -> BackupJob:
         """Builds a job from the values of COLUMNS."""
         values = dict(zip(_NAMES, row, strict=True))
         return cls(**values | {name: json.loads(values[name]) for name in ("arguments", "result")})
@@ -47,5 +47,5 @@ class Job:
         return self.state not in (WAITING, RUNNING)
 
 
-_NAMES = [one.name for one in fields(Job)]
+_NAMES = [one.name for one in fields(BackupJob)]
 COLUMNS = ", ".join(_NAMES)

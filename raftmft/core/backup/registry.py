@@ -23,8 +23,8 @@ from raftmft.core.backup.commands import (
     BackupTargetSet,
     BackupVerified,
 )
-from raftmft.core.backup.jobs import CANCELLED, DONE, FAILED, KINDS, PRUNE, RUN, RUNNING, VERIFY, WAITING, Job
-from raftmft.core.backup.targets import NAME, NAME_RULE, Target, TargetSettings
+from raftmft.core.backup.jobs import CANCELLED, DONE, FAILED, KINDS, PRUNE, RUN, RUNNING, VERIFY, WAITING, BackupJob
+from raftmft.core.backup.targets import NAME, NAME_RULE, BackupTarget, TargetSettings
 from raftmft.core.command import FULL_BACKUPS, RELEASE_0_4, Handlers
 from raftmft.core.members.registry import Members
 from raftmft.core.outcome import Code
@@ -66,23 +66,23 @@ class Backups:
         }
 
     # --- queries ---------------------------------------------------------------------------------
-    def targets(self) -> list[Target]:
+    def targets(self) -> list[BackupTarget]:
         """Returns all targets, by name."""
         return self._targets("ORDER BY name")
 
-    def target(self, name: str) -> Target | None:
+    def target(self, name: str) -> BackupTarget | None:
         """Returns the target with this name, or None."""
         return next(iter(self._targets("WHERE name = ?", name)), None)
 
-    def jobs(self, target: str) -> list[Job]:
+    def jobs(self, target: str) -> list[BackupJob]:
         """Returns the target's unfinished and recent jobs, oldest first."""
         return self._jobs("target = ?", target)
 
-    def job(self, job: int) -> Job | None:
+    def job(self, job: int) -> BackupJob | None:
         """Returns the job with this id, or None if it is unknown or has been forgotten."""
         return next(iter(self._jobs("id = ?", job)), None)
 
-    def running(self) -> list[Job]:
+    def running(self) -> list[BackupJob]:
         """Returns the running job of each target that has one."""
         return self._jobs("state = ?", RUNNING)
 
@@ -92,17 +92,17 @@ class Backups:
             self._rows("SELECT 1 FROM backup_jobs WHERE id = ? AND attempt = ? AND state = ?", job, attempt, RUNNING)
         )
 
-    def _targets(self, clause: str, *values: str) -> list[Target]:
+    def _targets(self, clause: str, *values: str) -> list[BackupTarget]:
         return [
-            Target.of(row)
+            BackupTarget.of(row)
             for row in self._rows(
                 f"SELECT {targets.columns(self._settings.level)} FROM backup_targets {clause}", *values
             )
         ]
 
-    def _jobs(self, condition: str, value: str | int) -> list[Job]:
+    def _jobs(self, condition: str, value: str | int) -> list[BackupJob]:
         return [
-            Job.of(row)
+            BackupJob.of(row)
             for row in self._rows(f"SELECT {jobs.COLUMNS} FROM backup_jobs WHERE {condition} ORDER BY id", value)
         ]
 
@@ -160,7 +160,7 @@ class Backups:
         if len(self.targets()) >= MAX_TARGETS:
             raise Refuse(Code.LIMIT, f"a cluster can have at most {MAX_TARGETS} backup targets; remove one first")
 
-    def _check_change(self, target: Target, base: int, settings: TargetSettings) -> None:
+    def _check_change(self, target: BackupTarget, base: int, settings: TargetSettings) -> None:
         if target.version != base:
             raise Refuse(Code.CONFLICT, f"the backup target {target.name} was changed meanwhile; try again")
         if target.settings.append_only and not settings.append_only:
@@ -232,7 +232,7 @@ class Backups:
         )
         return {}
 
-    def _require(self, name: str) -> Target:
+    def _require(self, name: str) -> BackupTarget:
         if (target := self.target(name)) is None:
             raise Refuse(Code.NOT_FOUND, no_target(name))
         return target
@@ -340,7 +340,7 @@ class Backups:
         self._advance(job.target)
         return {}
 
-    def _update_health(self, target: Target, job: Job, command: BackupEnd, error: str) -> None:
+    def _update_health(self, target: BackupTarget, job: BackupJob, command: BackupEnd, error: str) -> None:
         errors = {kind: text for kind in KINDS if (text := error if kind == job.kind else target.errors.get(kind))}
         if job.kind == RUN and not error and command.damaged is not None and self._settings.level >= RELEASE_0_4:
             errors.pop(VERIFY, None)  # The run has verified the target again.
@@ -365,7 +365,7 @@ class Backups:
         target = self._require(command.target)
         return {"jobs": self._cancel_jobs(self.jobs(target.name), "an administrator cancelled it", command.actor)}
 
-    def _cancel_jobs(self, candidates: list[Job], reason: str, actor: str = "") -> list[int]:
+    def _cancel_jobs(self, candidates: list[BackupJob], reason: str, actor: str = "") -> list[int]:
         """Cancels those of one target's jobs that are unfinished, and returns their ids."""
         unfinished = [job for job in candidates if not job.is_over]
         for job in unfinished:
@@ -396,7 +396,7 @@ class Backups:
             MAX_ENDED_JOBS,
         )
 
-    def _current(self, job: int, attempt: int) -> Job:
+    def _current(self, job: int, attempt: int) -> BackupJob:
         if (found := self.job(job)) is None or not self.is_current(job, attempt):
             raise Refuse(Code.CONFLICT, f"the backup job {job} has ended, or has moved to another member")
         return found

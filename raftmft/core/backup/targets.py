@@ -76,7 +76,7 @@ _TYPES = {"location": str, "options": dict, "schedule": str, "keep": dict, "appe
 
 
 @immutable
-class Target:
+class BackupTarget:
     """A target and its health.
 
     - `version` is the Raft index of the last change to its settings.
@@ -108,7 +108,7 @@ class Target:
     verified_ms: int = 0
 
     @classmethod
-    def of(cls, row: Sequence[Any]) -> Target:
+    def of(cls, row: Sequence[Any]) -> BackupTarget:
         """Builds a target from the values of `columns`."""
         values = dict(zip(_NAMES, row, strict=True))
         decoded = {
@@ -124,9 +124,9 @@ class Target:
         return "; ".join(self.errors.values())
 
 
-_NAMES = [one.name for one in fields(Target)]
+_NAMES = [one.name for one in fields(BackupTarget)]
 
 
 def columns(level: int) -> str:
-    """Returns the SQL that selects the fields of a Target at a feature level."""
+    """Returns the SQL that selects the fields of a BackupTarget at a feature level."""
     return ", ".join("0" if name == "verified_ms" and level < RELEASE_0_4 else name for name in _NAMES)

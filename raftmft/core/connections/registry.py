@@ -11,7 +11,14 @@ from typing import Any
 from raftmft.core.command import PULL_JOBS, RELEASE_0_4, RELEASE_0_5, RELEASE_0_6, Handlers, TypedHandlers
 from raftmft.core.connections import rule_references
 from raftmft.core.connections.commands import ConnectionSet, ConnectionUsed, PushHandOver
-from raftmft.core.connections.store import Connection, ConnectionStore, Reference, leads_elsewhere, missing, only_sends
+from raftmft.core.connections.store import (
+    ConnectionReference,
+    ConnectionStore,
+    StoredConnection,
+    leads_elsewhere,
+    missing,
+    only_sends,
+)
 from raftmft.core.identity.access.fields import MAX_TEXT
 from raftmft.core.lookups import Lookup, scope_of
 from raftmft.core.names import NAME_RULE, user_name_problem
@@ -41,20 +48,20 @@ class Connections(ConnectionStore):
         self.lookup = Lookup(context.state, context.settings, "push", partial(rule_references.indexed_versions, self))
         self.jobs_using: Callable[[str], list[str]] = lambda name: []
         """Returns the sorted names of the pull jobs that need a connection."""
-        self.on_redirect: Callable[[Connection], None] = lambda before: None
+        self.on_redirect: Callable[[StoredConnection], None] = lambda before: None
         """Called with the previous version of a connection that gets another server, user or directory."""
         self.on_success: Callable[[str], None] = lambda name: None
         self.handlers: Handlers = {ConnectionSet: self._set, ConnectionUsed: self._used, PushHandOver: self._hand_over}
 
-    def references(self, name: str) -> list[Reference]:
+    def references(self, name: str) -> list[ConnectionReference]:
         """Returns what needs a connection."""
         versions = list(map(int, self.lookup.names(scope_of(name))))
         return [
             *rule_references.of_versions(self, name, versions),
-            *(Reference(name, "job", job) for job in self.jobs_using(name)),
+            *(ConnectionReference(name, "job", job) for job in self.jobs_using(name)),
         ]
 
-    def require(self, name: str) -> Connection:
+    def require(self, name: str) -> StoredConnection:
         """Returns a connection. Raises Refuse if it does not exist."""
         if (connection := self.get(name)) is None:
             raise Refuse(Code.NOT_FOUND, missing(name))
@@ -141,14 +148,14 @@ class Connections(ConnectionStore):
         self._state.db.execute("DELETE FROM connection_uses WHERE name = ?", (name,))
         return {}
 
-    def _remove(self, connection: Connection, actor: str) -> None:
+    def _remove(self, connection: StoredConnection, actor: str) -> None:
         if references := self.references(connection.name):
             raise Refuse(Code.CONFLICT, in_use(connection.name, references))
         self._state.db.execute("DELETE FROM connections WHERE name = ?", (connection.name,))
         self._audit.admin(clipped(f"connection remove {connection.name}: {connection.url}", MAX_TEXT), actor=actor)
 
 
-def in_use(name: str, references: Sequence[Reference]) -> str:
+def in_use(name: str, references: Sequence[ConnectionReference]) -> str:
     """Returns the error message for the removal of a connection that is needed."""
     named = ", ".join(map(str, references[:MAX_NAMED_REFERENCES]))
     more = f" and {len(references) - MAX_NAMED_REFERENCES} more" if len(references) > MAX_NAMED_REFERENCES else ""
@@ -186,7 +193,7 @@ def changes_of(before: dict[str, Any] | None, new: dict[str, Any]) -> list[str]:
     ]
 
 
-def _audit_text(command: ConnectionSet, before: Connection | None) -> str:
+def _audit_text(command: ConnectionSet, before: StoredConnection | None) -> str:
     details = changes_of(before.spec if before else None, _parsed(command.spec))
     if before is not None and before.sealed != command.sealed:
         details.append("secrets replaced")

@@ -8,7 +8,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from typing import Any
 
-from raftmft.core.connections.store import ConnectionStore, Reference
+from raftmft.core.connections.store import ConnectionReference, ConnectionStore
 from raftmft.core.lookups import Key, key_of
 from raftmft.core.rules.store import all_actions, part_version
 
@@ -42,7 +42,7 @@ def indexed_versions(store: ConnectionStore) -> Iterator[tuple[str, list[Key]]]:
         yield str(version), keys_of(spec)
 
 
-def of_versions(store: ConnectionStore, connection: str, versions: list[int]) -> list[Reference]:
+def of_versions(store: ConnectionStore, connection: str, versions: list[int]) -> list[ConnectionReference]:
     """Returns the rules that have one of these versions, also disabled ones, and then the waiting events that follow
     an earlier one. A failed event needs none, because a retry follows the version that is current then.
     """
@@ -55,16 +55,16 @@ def of_versions(store: ConnectionStore, connection: str, versions: list[int]) ->
     )
     waiting = [_waiting_rule(store, version) for version in sorted(versions) if version not in current]
     return [
-        *(Reference(connection, RULE, rule) for rule in sorted(current.values())),
-        *(Reference(connection, WAITING_EVENTS, rule) for rule in dict.fromkeys(waiting) if rule),
+        *(ConnectionReference(connection, RULE, rule) for rule in sorted(current.values())),
+        *(ConnectionReference(connection, WAITING_EVENTS, rule) for rule in dict.fromkeys(waiting) if rule),
     ]
 
 
-def of_waiting_events(store: ConnectionStore) -> Iterator[Reference]:
+def of_waiting_events(store: ConnectionStore) -> Iterator[ConnectionReference]:
     """Yields the references of all waiting events. This scans all rules, so call it in a thread."""
     for version, spec in store.rows(f"SELECT version, spec FROM rule_specs WHERE {_NAMES_ONE} ORDER BY version"):
         if rule := _waiting_rule(store, version):
-            yield from (Reference(name, WAITING_EVENTS, rule) for name in connections_of(json.loads(spec)))
+            yield from (ConnectionReference(name, WAITING_EVENTS, rule) for name in connections_of(json.loads(spec)))
 
 
 def _waiting_rule(store: ConnectionStore, version: int) -> str:

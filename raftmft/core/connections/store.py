@@ -8,12 +8,12 @@ from typing import Any, NamedTuple
 
 from raftmft.core.command import PULL_JOBS
 from raftmft.core.paging import names_in
-from raftmft.core.settings import Settings
+from raftmft.core.settings import ClusterSettings
 from raftmft.core.state import State
 from raftmft.text.display import clipped
 
 
-class Connection(NamedTuple):
+class StoredConnection(NamedTuple):
     """A connection. `version` is the Raft index at which it was last set, and `since_ms` is the time of that change.
 
     `spec` has no secrets, only their names in "secrets". `sealed` has their values, or is empty if `apply` lacked them.
@@ -40,7 +40,7 @@ class Use(NamedTuple):
     error: str
 
 
-class Reference(NamedTuple):
+class ConnectionReference(NamedTuple):
     """Something that needs a connection, such as the `kind` "rule" with its `name`."""
 
     connection: str
@@ -54,7 +54,7 @@ class Reference(NamedTuple):
 class ConnectionStore:
     """The stored connections. Below feature level 12, there are none."""
 
-    def __init__(self, state: State, settings: Settings) -> None:
+    def __init__(self, state: State, settings: ClusterSettings) -> None:
         self._state = state
         self._settings = settings
 
@@ -62,7 +62,7 @@ class ConnectionStore:
         """Runs a query. Returns no rows if the tables of this package do not exist yet."""
         return self._state.db.execute(query, values).fetchall() if self._settings.level >= PULL_JOBS else []
 
-    def all(self) -> list[Connection]:
+    def all(self) -> list[StoredConnection]:
         """Returns all connections, sorted by name."""
         return [_connection(*row) for row in self.rows("SELECT * FROM connections ORDER BY name")]
 
@@ -70,7 +70,7 @@ class ConnectionStore:
         """Yields the names of all connections, sorted. The caller may pause between them."""
         return names_in(self.rows, "connections")
 
-    def get(self, name: str) -> Connection | None:
+    def get(self, name: str) -> StoredConnection | None:
         """Returns a connection, or None if it does not exist."""
         rows = self.rows("SELECT * FROM connections WHERE name = ?", name)
         return _connection(*rows[0]) if rows else None
@@ -96,5 +96,5 @@ def only_sends(name: str) -> str:
     return f"a job cannot fetch files through the AS2 connection {name}, since AS2 only sends; use another connection"
 
 
-def _connection(name: str, version: int, since_ms: int, spec: str, sealed: bytes) -> Connection:
-    return Connection(name, version, since_ms, json.loads(spec), sealed)
+def _connection(name: str, version: int, since_ms: int, spec: str, sealed: bytes) -> StoredConnection:
+    return StoredConnection(name, version, since_ms, json.loads(spec), sealed)

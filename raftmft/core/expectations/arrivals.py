@@ -22,7 +22,7 @@ from raftmft.core.imports.records import ImportRecords
 from raftmft.core.names import bytes_of
 from raftmft.core.rules.detached import REQUEST
 from raftmft.core.rules.registry import Facts, sent_names_of
-from raftmft.core.rules.selection import Selection
+from raftmft.core.rules.selection import FileSelection
 from raftmft.core.rules.wiring import RulesDomain
 from raftmft.core.state import Refuse, State
 
@@ -99,7 +99,7 @@ class Arrivals:
         before = self._registry.facts(user=facts["user"], path=facts["before"])["file"]
         self._arrive(self._arrival(facts, file), before, from_client=True)
 
-    def entered(self, user: str, before: str, after: str) -> list[Selection]:
+    def entered(self, user: str, before: str, after: str) -> list[FileSelection]:
         """Returns the selections of the expectations that can gain files when a user moves a directory."""
         return [watch.selection for watch in self._store.entered(user, before, after)]
 

@@ -1,4 +1,6 @@
-"""Commands for expected files. The fields `opens_ms`, `deadline_ms`, `names` and `label` are a Period (records.py)."""
+"""Commands for expected files. The fields `opens_ms`, `deadline_ms`, `names` and `label` are a DeadlinePeriod
+(records.py).
+"""
 
 from __future__ import annotations
 

@@ -26,10 +26,10 @@ from raftmft.core.expectations.records import (
     MAX_COUNT,
     OPEN,
     Arrival,
-    Expectation,
+    DeadlinePeriod,
+    ExpectationProgress,
     Miss,
-    Period,
-    Progress,
+    StoredExpectation,
     Terms,
 )
 from raftmft.core.expectations.store import ExpectationStore, Watch
@@ -92,7 +92,7 @@ class Deadlines:
         """Returns whether a provisional upload is waiting for ExpectationsTick."""
         return bool(self._store.rows("SELECT 1 FROM arrivals WHERE ready_ms > 0 AND ready_ms <= ? LIMIT 1", now_ms))
 
-    def counted(self, progress: Progress, limit: int) -> list[Arrival]:
+    def counted(self, progress: ExpectationProgress, limit: int) -> list[Arrival]:
         """Returns the newest files that count for the current deadline."""
         return [
             Arrival(*row)
@@ -179,7 +179,7 @@ class Deadlines:
                 self._assign(expectation.terms, progress, arrival)
         return len(rows)
 
-    def _assign(self, terms: Terms, progress: Progress, arrival: Arrival) -> None:
+    def _assign(self, terms: Terms, progress: ExpectationProgress, arrival: Arrival) -> None:
         """Chooses the deadline for a file that arrived no later than the current one."""
         name = progress.name
         earlier = self._store.rows(
@@ -267,7 +267,7 @@ class Deadlines:
             or (not self._is_decidable(command.name, command.passed_ms, self._state.stamp_ms))
         ):
             return {"decided": False}
-        following = Period(command.opens_ms, command.deadline_ms, command.names, command.label)
+        following = DeadlinePeriod(command.opens_ms, command.deadline_ms, command.names, command.label)
         self.decide(expectation, following)
         if command.skipped:
             self._misses.add(command.name, expectation.terms, following.opens_ms, command.skipped)
@@ -275,7 +275,7 @@ class Deadlines:
         self._begin(expectation.terms, command.name, following)
         return {"decided": True}
 
-    def decide(self, expectation: Expectation, following: Period) -> None:
+    def decide(self, expectation: StoredExpectation, following: DeadlinePeriod) -> None:
         """Decides the current deadline, which has passed. The caller must then begin the `following` period."""
         name = expectation.name
         terms = expectation.terms
@@ -319,7 +319,7 @@ class Deadlines:
             (name, deadline_ms),
         )
 
-    def restart(self, watch: Watch, period: Period) -> None:
+    def restart(self, watch: Watch, period: DeadlinePeriod) -> None:
         """Begins a period after the expectation has changed. The files of its previous period are assigned again."""
         db = self._state.db
         name = watch.name
@@ -336,7 +336,7 @@ class Deadlines:
                 db.execute("DELETE FROM arrivals WHERE id = ?", (number,))
         self._begin(watch.terms, name, period)
 
-    def _begin(self, terms: Terms, name: str, period: Period) -> None:
+    def _begin(self, terms: Terms, name: str, period: DeadlinePeriod) -> None:
         db = self._state.db
         undecided_ms = self._store.progress(name).deadline_ms
         db.execute(
@@ -368,7 +368,7 @@ def lateness(miss: Miss, time_ms: int) -> str:
     return duration_text(seconds if seconds < 120 else seconds // 60 * 60)
 
 
-def _is_repeated(progress: Progress, arrival: Arrival, earlier: list[tuple[int, int, str, int]]) -> bool:
+def _is_repeated(progress: ExpectationProgress, arrival: Arrival, earlier: list[tuple[int, int, str, int]]) -> bool:
     """Returns whether a file repeats a recent arrival at its location, or fills one that was empty.
 
     A sender may deliver the same content for each deadline, so "recent" is half of the time between two deadlines.
@@ -380,7 +380,7 @@ def _is_repeated(progress: Progress, arrival: Arrival, earlier: list[tuple[int, 
     )
 
 
-def _miss_text(terms: Terms, progress: Progress, ends_chain: bool) -> str:
+def _miss_text(terms: Terms, progress: ExpectationProgress, ends_chain: bool) -> str:
     what = (
         clipped(progress.names, 200)
         + (terms.user and f" from {terms.user}")

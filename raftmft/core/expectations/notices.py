@@ -13,7 +13,7 @@ import json
 from raftmft.core.command import RELEASE_0_6
 from raftmft.core.expectations.store import ExpectationStore
 from raftmft.core.mail.limits import HOUR_MS
-from raftmft.core.mail.outbox import MAX_WAITING, Message
+from raftmft.core.mail.outbox import MAX_WAITING, MailMessage
 from raftmft.core.mail.wiring import MailDomain
 from raftmft.core.rules.registry import Facts
 from raftmft.core.wiring import Context
@@ -89,7 +89,7 @@ class MissNotices:
                 db.execute("UPDATE miss_notices SET due_ms = ? WHERE address = ?", (due_ms, address))
             else:
                 limits.take(limit)
-                number = self._mail.outbox.add(Message(TEMPLATE, address, "", json.loads(news)), member="")
+                number = self._mail.outbox.add(MailMessage(TEMPLATE, address, "", json.loads(news)), member="")
                 db.execute(
                     "UPDATE miss_notices SET news = ?, message = ? WHERE address = ?", (_NO_NEWS, number, address)
                 )

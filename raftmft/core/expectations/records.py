@@ -74,7 +74,7 @@ class Terms:
         return f"{location}/".startswith(f"{self.folder}/")
 
 
-class Expectation(NamedTuple):
+class StoredExpectation(NamedTuple):
     """An expectation. `version` is the Raft index at which it was last set, and `since_ms` is the time of that."""
 
     name: str
@@ -84,7 +84,7 @@ class Expectation(NamedTuple):
     terms: Terms
 
 
-class Period(NamedTuple):
+class DeadlinePeriod(NamedTuple):
     """The time in which files count for one deadline: after `opens_ms`, up to and including `deadline_ms`.
 
     `names` are the name patterns with that deadline's date filled in, and `label` is the deadline in local time. A
@@ -97,8 +97,8 @@ class Period(NamedTuple):
     label: str = ""
 
 
-class Progress(NamedTuple):
-    """The changing part of an expectation. It begins with the current Period.
+class ExpectationProgress(NamedTuple):
+    """The changing part of an expectation. It begins with the current DeadlinePeriod.
 
     - `files` counts the arrivals for the current deadline, or the files that wait to be collected.
     - `checked_ms` is the last deadline that was decided. Until `late_until_ms`, a file is taken as late for it.

@@ -12,7 +12,7 @@ from raftmft.core.expectations.commands import ExpectationSet, ExpectationsTick
 from raftmft.core.expectations.deadlines import Deadlines
 from raftmft.core.expectations.misses import LAST_MISS, Misses
 from raftmft.core.expectations.notices import MissNotices
-from raftmft.core.expectations.records import MAX_COUNT, OPEN, Expectation, Miss, Period, Terms
+from raftmft.core.expectations.records import MAX_COUNT, OPEN, DeadlinePeriod, Miss, StoredExpectation, Terms
 from raftmft.core.expectations.store import ExpectationStore, Watch
 from raftmft.core.fs.wiring import FsDomain
 from raftmft.core.identity.access.fields import MAX_TEXT
@@ -106,14 +106,16 @@ class Expectations:
         self.forget()
         return {}
 
-    def _write(self, command: ExpectationSet, before: Expectation | None) -> None:
+    def _write(self, command: ExpectationSet, before: StoredExpectation | None) -> None:
         state = self._state
         name = command.name
         spec, terms = _parsed(command.spec)
         self.store.index(name, terms)
         has_deadlines = terms.enabled and not terms.collect_s
         period = (
-            Period(command.opens_ms, command.deadline_ms, command.names, command.label) if (has_deadlines) else Period()
+            DeadlinePeriod(command.opens_ms, command.deadline_ms, command.names, command.label)
+            if (has_deadlines)
+            else DeadlinePeriod()
         )
         self._audit.admin(_audit_text(name, before.spec if before else None, spec), actor=command.actor)
         state.db.execute("INSERT OR IGNORE INTO expectation_progress (name) VALUES (?)", (name,))

@@ -8,7 +8,7 @@ from functools import cache, cached_property, lru_cache
 from typing import Any, NamedTuple
 
 from raftmft.core.command import EXPECTED_FILES
-from raftmft.core.expectations.records import Expectation, Progress, Terms, name_of
+from raftmft.core.expectations.records import ExpectationProgress, StoredExpectation, Terms, name_of
 from raftmft.core.fs.sent_names import SentNames
 from raftmft.core.identity.access.patterns import compiled, literal_prefixes
 from raftmft.core.identity.access.profiles import Profiles
@@ -16,8 +16,8 @@ from raftmft.core.lookups import MAX_KEYS, Key, Lookup, key_of, scope_of
 from raftmft.core.names import is_temporary_user
 from raftmft.core.outcome import Code
 from raftmft.core.paging import names_in
-from raftmft.core.rules.selection import RELATIVE, SCOPED, Directory, Selection, compiled_selection
-from raftmft.core.settings import Settings
+from raftmft.core.rules.selection import RELATIVE, SCOPED, DirectoryLocation, FileSelection, compiled_selection
+from raftmft.core.settings import ClusterSettings
 from raftmft.core.state import Refuse, State
 
 MAX_ALIKE = 5000
@@ -30,7 +30,7 @@ class Watch(NamedTuple):
 
     name: str
     terms: Terms
-    selection: Selection
+    selection: FileSelection
     prefixes: tuple[bytes, ...]
 
     @classmethod
@@ -48,7 +48,7 @@ class Watch(NamedTuple):
 class ExpectationStore:
     """The stored expectations. Below feature level 10, there are none."""
 
-    def __init__(self, state: State, settings: Settings, profiles: Profiles | None = None) -> None:
+    def __init__(self, state: State, settings: ClusterSettings, profiles: Profiles | None = None) -> None:
         self._state = state
         self._settings = settings
         self._profiles = profiles
@@ -63,7 +63,7 @@ class ExpectationStore:
         """Runs a query on the tables of this package. Returns no rows if they do not exist yet."""
         return self._state.db.execute(query, values).fetchall() if self._settings.level >= EXPECTED_FILES else []
 
-    def all(self) -> list[Expectation]:
+    def all(self) -> list[StoredExpectation]:
         """Returns all expectations, sorted by name."""
         return [expectation_of(row) for row in self.rows("SELECT * FROM expectations ORDER BY name")]
 
@@ -71,13 +71,13 @@ class ExpectationStore:
         """Yields the names of all expectations, sorted. The caller may pause between them."""
         return names_in(self.rows, "expectations")
 
-    def get(self, name: str) -> Expectation | None:
+    def get(self, name: str) -> StoredExpectation | None:
         """Returns an expectation, or None if it does not exist."""
         return next(map(expectation_of, self.rows("SELECT * FROM expectations WHERE name = ?", name)), None)
 
-    def progress(self, name: str) -> Progress:
+    def progress(self, name: str) -> ExpectationProgress:
         """Returns the progress of an expectation that exists."""
-        return Progress(*self.rows("SELECT * FROM expectation_progress WHERE name = ?", name)[0])
+        return ExpectationProgress(*self.rows("SELECT * FROM expectation_progress WHERE name = ?", name)[0])
 
     @cached_property
     def is_any_enabled(self) -> bool:
@@ -94,7 +94,9 @@ class ExpectationStore:
             return False
         if is_temporary_user(user) or (self._profiles and self._profiles.is_private(location)):
             return False
-        directory = Directory(location.rpartition("/")[0], user, self._profiles) if watch.selection.is_scoped else None
+        directory = (
+            DirectoryLocation(location.rpartition("/")[0], user, self._profiles) if watch.selection.is_scoped else None
+        )
         return not watch.selection.unmet(
             directory, name_of(location), self._sent_names.of_location(location) if sent is None else sent
         )
@@ -122,7 +124,7 @@ class ExpectationStore:
             scopes.difference_update(_scopes_above(f"{before}/", user))
         scopes.update(self._path_scopes(after, user, below=True))
         watches = [self._watch(name) for names in sorted(map(self.lookup.names, scopes)) for name in names]
-        source, target = (Directory(location, user, self._profiles) for location in (before, after))
+        source, target = (DirectoryLocation(location, user, self._profiles) for location in (before, after))
         return [
             watch
             for watch in watches
@@ -135,7 +137,7 @@ class ExpectationStore:
             return []
         bases = [(sender, tree) for sender in (user, "") for tree in (_tree_of(directory), "")]
         return sorted(
-            Directory(directory, user, self._profiles).scopes(
+            DirectoryLocation(directory, user, self._profiles).scopes(
                 self.lookup, bases, relative=self._has(RELATIVE), below=below
             )
         )
@@ -177,10 +179,10 @@ class ExpectationStore:
         )
 
 
-def expectation_of(row: tuple[str, int, int, str]) -> Expectation:
+def expectation_of(row: tuple[str, int, int, str]) -> StoredExpectation:
     """Converts a row of the table `expectations`."""
     spec = json.loads(row[3])
-    return Expectation(*row[:3], spec, Terms.of(spec))
+    return StoredExpectation(*row[:3], spec, Terms.of(spec))
 
 
 def _keys(terms: Terms) -> list[Key]:

@@ -33,7 +33,7 @@ NO_QUOTA = Quota(0, 0, 0, 0)
 _INSERT = f"INSERT INTO inodes VALUES (?,{FILE},?,?,?,?,?,?,?,?,?,?,?,1,x'')"
 
 
-class Source(NamedTuple):
+class VersionSource(NamedTuple):
     """Where a version comes from. `transfer` is a Raft index of the upload that has led to it, and distinguishes its
     `sender` from a later user of that name. `stem` is the sender's part of a name that a rule composes.
     """
@@ -51,7 +51,7 @@ class Version(NamedTuple):
     rules in this entry, because they are in a higher layer. The times default to the present.
     """
 
-    source: Source
+    source: VersionSource
     tree: int
     name: bytes
     content: Manifest
@@ -123,7 +123,7 @@ class Admission:
         if INSPECTION not in origin.exempt and not version.is_inspected:
             raise Refuse(Code.UNINSPECTED, "the file has not been inspected")
 
-    def check_unwrapped(self, source: Source, path: bytes, size: int) -> None:
+    def check_unwrapped(self, source: VersionSource, path: bytes, size: int) -> None:
         """Raises Refuse(INVALID), which fails the event, if the sender's limits forbid a file that a rule produces."""
         if (sender := sender_of(self._profiles, source.sender, source.transfer)) is None:
             return
@@ -146,7 +146,7 @@ class Admission:
             Code.INVALID, f"{cause} user {source.sender}; ask for another file, or {remedy} and retry the event"
         )
 
-    def _fits_unwrapped(self, source: Source, names: str, name: bytes) -> bool:
+    def _fits_unwrapped(self, source: VersionSource, names: str, name: bytes) -> bool:
         patterns = compiled(names)
         exempt = source.origin.exempt
         if EXCLUDED_NAMES not in exempt and patterns.excludes(name):

@@ -51,7 +51,7 @@ WITHOUT_BYTES = (
 """The query of unfinished.py for the views that have no partial upload."""
 
 
-class Attempts:
+class UploadAttempts:
     """Stores the attempts. The methods that Overwrites has too are interchangeable with those."""
 
     def __init__(self, state: State) -> None:

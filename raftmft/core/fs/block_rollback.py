@@ -14,7 +14,7 @@ from typing import NamedTuple
 from raftmft.core.audit.kinds import RESTORED
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.fs import origins
-from raftmft.core.fs.admission import Admission, Source, Version
+from raftmft.core.fs.admission import Admission, Version, VersionSource
 from raftmft.core.fs.blocks import FRAGMENT, NEW_NAME, RESUMABLE_MS, Sent
 from raftmft.core.fs.namespace import FILE, Namespace
 from raftmft.core.fs.uploads import Uploads
@@ -119,7 +119,7 @@ class BlockRollback:
             "SELECT uid, mode, atime FROM inodes WHERE id = ?", (sent.file,)
         ).fetchone()
         version = Version(
-            Source(origins.ROLLBACK),
+            VersionSource(origins.ROLLBACK),
             tree,
             sent.name,
             Manifest(old.size, old.depth, old.ids),

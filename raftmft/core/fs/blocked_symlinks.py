@@ -14,7 +14,7 @@ from raftmft.core.fs.namespace import VIRTUAL, Namespace
 from raftmft.core.fs.symlinks import LEAVES_MOUNT, Blocked
 from raftmft.core.identity.access.fields import path_of
 from raftmft.core.identity.access.rights import ALL
-from raftmft.core.identity.access.views import Mount, Rule, View
+from raftmft.core.identity.access.views import AccessRule, Mount, View
 from raftmft.core.names import path_text, text_of
 from raftmft.core.state import Refuse, State
 
@@ -86,7 +86,7 @@ class BlockedSymlinks:
     def _reason(self, link: int, mount: Mount, path: Path) -> str:
         try:
             self._namespace.find(
-                View(VIRTUAL, VIRTUAL, [Rule(mount, mount.at, ALL)]), mount.at + path[len(mount.below) :]
+                View(VIRTUAL, VIRTUAL, [AccessRule(mount, mount.at, ALL)]), mount.at + path[len(mount.below) :]
             )
         except Blocked as blocked:
             return blocked.reason if blocked.inode == link else ""

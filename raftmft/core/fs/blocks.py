@@ -31,7 +31,7 @@ from raftmft.core.identity.access.rights import WRITE
 from raftmft.core.option_store import Options
 from raftmft.core.options import FTP_BLOCK_WAIT_KEY, FTP_UPLOAD_WAIT_KEY, MAX_FTP_WAIT_S
 from raftmft.core.protocols import FTPS
-from raftmft.core.settings import Settings
+from raftmft.core.settings import ClusterSettings
 from raftmft.core.state import State
 
 WAITING = "waiting"
@@ -100,7 +100,7 @@ class Blocks:
     called with one whose content has turned out to be only a part of the file.
     """
 
-    def __init__(self, state: State, settings: Settings, options: Options) -> None:
+    def __init__(self, state: State, settings: ClusterSettings, options: Options) -> None:
         self._state = state
         self._settings = settings
         self._options = options

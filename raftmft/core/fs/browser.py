@@ -11,7 +11,7 @@ from typing import Any
 
 from raftmft.core.command import Path
 from raftmft.core.fs import content_registry
-from raftmft.core.fs.content_registry import ContentIndex, Reference
+from raftmft.core.fs.content_registry import ContentIndex, ContentReference
 from raftmft.core.fs.namespace import DIRECTORY, Entries, Namespace, entry_of
 from raftmft.core.fs.partials import EXPIRE_AFTER_MS
 from raftmft.core.fs.resumable_store import unfinished_sql
@@ -240,7 +240,7 @@ class FileBrowser:
             *self._state.db.execute("SELECT size, depth, ids FROM kept WHERE version = ?", (version,)).fetchone()
         )
 
-    def label(self, reference: Reference) -> Label:
+    def label(self, reference: ContentReference) -> Label:
         """Describes a reference that `contents` has just returned."""
         kind = reference.kind
         key = reference.key

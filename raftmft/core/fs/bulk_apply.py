@@ -16,11 +16,11 @@ from typing import Any, Protocol
 
 from raftmft.core.audit.kinds import TO_WRITE
 from raftmft.core.fs import origins
-from raftmft.core.fs.admission import Batch, Source, Space, Version
+from raftmft.core.fs.admission import Batch, Space, Version, VersionSource
 from raftmft.core.fs.blocks import Opening
 from raftmft.core.fs.commands import OpenRead, PutFile
 from raftmft.core.fs.inline_uploads import check_length
-from raftmft.core.fs.namespace import Place
+from raftmft.core.fs.namespace import EntryLocation
 from raftmft.core.fs.opens import INSERT_OPEN, Opens
 from raftmft.core.fs.publish import check_file, version_of
 from raftmft.core.fs.wiring import FsDomain
@@ -87,7 +87,7 @@ class NewFiles:
         self._batch = Batch(self._state, fs.namespace)
         self._directories: dict[int, tuple[int, int]] = {}
 
-    def admit(self, command: PutFile) -> tuple[Principal, Place, Version, Space] | None:
+    def admit(self, command: PutFile) -> tuple[Principal, EntryLocation, Version, Space] | None:
         """See Series."""
         state = self._state
         namespace = self._namespace
@@ -111,15 +111,17 @@ class NewFiles:
             return None
         if may_have_rows["attempts"] and self._settings.level >= RELEASE_0_5 and self._uploads.attempts.has_any(*key):
             return None
-        version = version_of(command, principal, Source(origins.UPLOAD, principal.user, state.index), place, target)
+        version = version_of(
+            command, principal, VersionSource(origins.UPLOAD, principal.user, state.index), place, target
+        )
         return principal, place, version, self._batch.admit(version, partial(namespace.quota, principal))
 
-    def _has_partial(self, principal: Principal, place: Place, key: tuple[int, bytes]) -> bool:
+    def _has_partial(self, principal: Principal, place: EntryLocation, key: tuple[int, bytes]) -> bool:
         if not place.label:
             return self._partials.get(principal.uid, *key) is not None
         return bool(self._state.db.execute("SELECT 1 FROM partials WHERE parent = ? AND name = ?", key).fetchone())
 
-    def add(self, command: PutFile, admitted: tuple[Principal, Place, Version, Space]) -> PublishValue:
+    def add(self, command: PutFile, admitted: tuple[Principal, EntryLocation, Version, Space]) -> PublishValue:
         """See Series."""
         principal, place, version, space = admitted
         target = command.target

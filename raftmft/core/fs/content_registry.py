@@ -39,7 +39,7 @@ Positioned = tuple[int, Manifest]
 
 
 @immutable
-class Source:
+class ManifestRows:
     """SQL fragments that select rows with a manifest.
 
     The rows are those of `table`, aliased as `t`, that match `where`. `via` is an optional table that is joined to find
@@ -67,14 +67,14 @@ class ReferenceKind:
     """
 
     name: str
-    sources: tuple[Source, ...]
+    sources: tuple[ManifestRows, ...]
     remedy: str
     condition: str = "1"
     in_file_totals: bool = False
     is_current: bool = False
 
 
-class Reference(NamedTuple):
+class ContentReference(NamedTuple):
     """One row that references content."""
 
     kind: ReferenceKind
@@ -83,36 +83,38 @@ class Reference(NamedTuple):
     manifest: Manifest
 
 
-_INODES = Source("inodes", "t.version", "t.id", "t.uid", "t.version > 0")
+_INODES = ManifestRows("inodes", "t.version", "t.id", "t.uid", "t.version > 0")
 # A removed file has version 0, so its position comes from the opens and uploads that still refer to it.
 _REMOVED = "t.version = 0 AND t.ids != x''"
 _REMOVED_INODES = (
-    Source("inodes", "o.version", "t.id", "t.uid", f"t.id = o.inode AND {_REMOVED}", via="opens o"),
-    Source(
+    ManifestRows("inodes", "o.version", "t.id", "t.uid", f"t.id = o.inode AND {_REMOVED}", via="opens o"),
+    ManifestRows(
         "inodes", "max(u.id, u.base)", "t.id", "t.uid", f"t.id = u.file AND u.file > 0 AND {_REMOVED}", via="uploads u"
     ),
 )
-_PARTIALS = Source("partials", "t.version", "t.begun", "t.uid")
-_RESUMABLE = Source("resumable", "t.version", "t.id", "t.uid", "t.version > 0")
-_SOURCES = Source(
+_PARTIALS = ManifestRows("partials", "t.version", "t.begun", "t.uid")
+_RESUMABLE = ManifestRows("resumable", "t.version", "t.id", "t.uid", "t.version > 0")
+_SOURCES = ManifestRows(
     "sources",
     "t.version",
     "t.upload",
     "(SELECT uid FROM uploads WHERE id = t.upload)",
     "t.size > 0 AND EXISTS (SELECT 1 FROM uploads WHERE id = t.upload)",
 )
-_REPLACED = Source("ftp_replaced", "t.version", "t.id", "t.tree", "t.size > 0")
+_REPLACED = ManifestRows("ftp_replaced", "t.version", "t.id", "t.tree", "t.size > 0")
 # The unary plus prevents SQLite from starting each page's index scan at version 0.
 _KEPT = (
-    Source("kept", "t.version", "t.version", "t.tree", f"+t.version >= 0 AND t.version < {FIRST_SYNTHETIC_VERSION}"),
-    Source("kept", "t.at", "t.version", "t.tree", SYNTHETIC_VERSION),
+    ManifestRows(
+        "kept", "t.version", "t.version", "t.tree", f"+t.version >= 0 AND t.version < {FIRST_SYNTHETIC_VERSION}"
+    ),
+    ManifestRows("kept", "t.at", "t.version", "t.tree", SYNTHETIC_VERSION),
 )
-_EVENTS = Source("events", "t.file_version", "t.id", "t.tree", "t.size > 0 AND t.state != 'done'")
-_RESULTS = Source("event_results", RESULT_POSITION, "t.event", "t.tree", "t.size > 0")
-_LISTED = Source("event_files", "t.file_version", "t.event", "t.tree", "t.size > 0", backed_up="NOT t.is_private")
-_TOMBSTONES = Source("tombstones", "t.version", "t.file", "t.tree", "t.size > 0")
-_PACKS = Source("audit_packs", "t.version", "t.version", "0", depth="0")
-_AS2 = Source("as2_contents", "t.version", "coalesce(t.message, 0)", "t.tree", "t.size > 0")
+_EVENTS = ManifestRows("events", "t.file_version", "t.id", "t.tree", "t.size > 0 AND t.state != 'done'")
+_RESULTS = ManifestRows("event_results", RESULT_POSITION, "t.event", "t.tree", "t.size > 0")
+_LISTED = ManifestRows("event_files", "t.file_version", "t.event", "t.tree", "t.size > 0", backed_up="NOT t.is_private")
+_TOMBSTONES = ManifestRows("tombstones", "t.version", "t.file", "t.tree", "t.size > 0")
+_PACKS = ManifestRows("audit_packs", "t.version", "t.version", "0", depth="0")
+_AS2 = ManifestRows("as2_contents", "t.version", "coalesce(t.message, 0)", "t.tree", "t.size > 0")
 
 _DROP_KEPT = "only a backup may still have it; to give it up, run raftmft file drop {key}"
 _DROP_EVENT = "run raftmft event drop {key}, and upload the file again"
@@ -215,12 +217,12 @@ class ContentIndex:
         """
         return _walk(self._state.db, after, limit)
 
-    def references(self, position: int, manifest: Manifest, limit: int) -> list[Reference]:
+    def references(self, position: int, manifest: Manifest, limit: int) -> list[ContentReference]:
         """Returns the first `limit` references to this content at this position, in the order of KINDS."""
         db = self._state.db
         select = _select(db, "{kind}, {key}", "{position} = ?1 AND t.ids = ?2")
         rows = db.execute(f"SELECT DISTINCT * FROM ({select}) ORDER BY 1, 2 LIMIT ?3", (position, manifest.ids, limit))
-        return [Reference(KINDS[kind], position, key, Manifest(*content)) for kind, key, *content in rows]
+        return [ContentReference(KINDS[kind], position, key, Manifest(*content)) for kind, key, *content in rows]
 
     def totals_outside_quotas(self) -> tuple[int, int]:
         """Estimates (references, bytes) for the kinds that the totals of homes and folders omit.
@@ -275,7 +277,7 @@ def _selects(kinds: tuple[ReferenceKind, ...], tables: frozenset[str], columns: 
     `columns` and `condition` can contain {position}, {key}, {owner}, and {kind}, which is the index into `kinds`. Kinds
     that share a source share its SELECT. Otherwise each page would scan all trash in search of the next version.
     """
-    cases: dict[Source, str] = {}
+    cases: dict[ManifestRows, str] = {}
     for number, kind in enumerate(kinds):
         for source in kind.sources:
             if source.table in tables:

@@ -16,7 +16,7 @@ from raftmft.core.identity.access.fields import FOLDER, USER
 from raftmft.core.option_store import Options
 from raftmft.core.options import DIRECTORIES_KEY
 from raftmft.core.outcome import Code
-from raftmft.core.settings import Settings
+from raftmft.core.settings import ClusterSettings
 from raftmft.core.state import Refuse, State
 
 SCAN_AT_ONCE = 50_000
@@ -26,7 +26,7 @@ _SCANNED = 1 << 62
 class DirectoryLimits:
     """Reads the counts and enforces the limit. Below feature level 7, nothing is counted or limited."""
 
-    def __init__(self, state: State, settings: Settings, options: Options, catalog: Catalog) -> None:
+    def __init__(self, state: State, settings: ClusterSettings, options: Options, catalog: Catalog) -> None:
         self._state = state
         self._settings = settings
         self._options = options

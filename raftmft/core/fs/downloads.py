@@ -41,7 +41,7 @@ MAX_KEPT = 100_000
 EXPIRE_AT_ONCE = 2000
 
 
-class Read(NamedTuple):
+class FinishedRead(NamedTuple):
     """A finished read of a file version.
 
     `at` is the Raft index of its open. `size` is the size of the file, or 0 if the ending is UNKNOWN. A read that
@@ -84,7 +84,7 @@ class Downloads:
         self.on_complete: Callable[[int, str, str, int], None] = lambda session, member, path, size: None
         """Called for each complete download, also of a file in an archive."""
 
-    def completes(self, read: Read) -> bool:
+    def completes(self, read: FinishedRead) -> bool:
         """Records a finished read, and returns whether it completes the user's download.
 
         The caller must already have deleted the read's row in `opens`.
@@ -119,14 +119,14 @@ class Downloads:
         )
         return False
 
-    def _is_resumed(self, progress: _Progress, read: Read) -> bool:
+    def _is_resumed(self, progress: _Progress, read: FinishedRead) -> bool:
         return (
             0 < progress.interrupted_at < progress.resumed_at
             and Ranges([*progress.received, *progress.sent]).covers(progress.size)
             and not self._is_open_elsewhere(read)
         )
 
-    def _is_open_elsewhere(self, read: Read) -> bool:
+    def _is_open_elsewhere(self, read: FinishedRead) -> bool:
         visitor = self.visitor_of(read.session)
         rows = self._state.db.execute(
             "SELECT DISTINCT session FROM opens WHERE inode = ? AND version = ? AND user = ?",
@@ -151,7 +151,7 @@ class Downloads:
         )
 
 
-def _interrupt(progress: _Progress, read: Read) -> None:
+def _interrupt(progress: _Progress, read: FinishedRead) -> None:
     """Adds an interrupted read to the progress.
 
     This invalidates an earlier resume, unless the read began before that resume and its end was only noticed late.

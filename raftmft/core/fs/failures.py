@@ -21,7 +21,7 @@ from raftmft.core.fs.namespace import Namespace
 from raftmft.core.fs.uploads import Uploads
 from raftmft.core.identity.access.permissions import Principal
 from raftmft.core.outcome import Code
-from raftmft.core.settings import Settings
+from raftmft.core.settings import ClusterSettings
 from raftmft.core.state import Refuse, State
 from raftmft.text.display import clipped, one_line
 
@@ -37,7 +37,7 @@ class FailureRecords:
     """Applies RecordFailures, and records the uploads that nobody is left to report."""
 
     def __init__(
-        self, state: State, settings: Settings, namespace: Namespace, uploads: Uploads, audit: AuditWriter
+        self, state: State, settings: ClusterSettings, namespace: Namespace, uploads: Uploads, audit: AuditWriter
     ) -> None:
         self._state = state
         self._settings = settings

@@ -26,7 +26,7 @@ from raftmft.core.identity.access.permissions import Principal
 from raftmft.core.identity.access.rights import ALL, WRITE
 from raftmft.core.option_store import Options
 from raftmft.core.options import TEMPORARY_KEY
-from raftmft.core.settings import Settings
+from raftmft.core.settings import ClusterSettings
 from raftmft.core.state import State
 from raftmft.text.temporary_names import TemporaryNames
 
@@ -56,7 +56,7 @@ class FreshUploads:
     Below feature level 6, no upload is fresh, and only four fixed suffixes mark a name as temporary.
     """
 
-    def __init__(self, state: State, settings: Settings, options: Options) -> None:
+    def __init__(self, state: State, settings: ClusterSettings, options: Options) -> None:
         self._state = state
         self._settings = settings
         self._options = options

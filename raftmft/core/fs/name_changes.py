@@ -25,8 +25,8 @@ from raftmft.core.fs.namespace import (
     LINK,
     LINK_MODE,
     PERMISSION_BITS,
+    EntryLocation,
     Namespace,
-    Place,
     Resolved,
     not_a_directory,
     not_found,
@@ -279,7 +279,7 @@ class NameChanges:
                     "to where you may not read; create a link of your own",
                 ) from None
 
-    def _target_of(self, principal: Principal, command: SetStat) -> tuple[int, Place]:
+    def _target_of(self, principal: Principal, command: SetStat) -> tuple[int, EntryLocation]:
         if command.file:
             return self._open_file(principal, command.file), self._place_of_file(principal, command)
         view = self._namespace.view(principal.user)
@@ -288,7 +288,7 @@ class NameChanges:
             need(resolved.rights, ATTRIBUTES)
             raise not_found(command.path)
         path = resolved.path
-        return resolved.inode, Place(path_text(path), view.label(path), resolved.rights, resolved.tree)
+        return resolved.inode, EntryLocation(path_text(path), view.label(path), resolved.rights, resolved.tree)
 
     def _changed_columns(
         self, principal: Principal, command: SetStat, inode: int, rights: int, *, finisher: int = 0
@@ -395,7 +395,7 @@ class NameChanges:
             raise Refuse(Code.EXISTS, text_of(resolved.name) + EXISTS_SUFFIX)
         self._uploads.check_not_pending(resolved.parent, resolved.name)
 
-    def _place_of_file(self, principal: Principal, command: SetStat) -> Place:
+    def _place_of_file(self, principal: Principal, command: SetStat) -> EntryLocation:
         """Returns the current location of an open file. For a removed file, this is the path by which it was opened, if
         that is known.
         """
@@ -408,7 +408,7 @@ class NameChanges:
         ).fetchone()
         if self._namespace.profiles.catalog.rows("SELECT count(*) FROM inodes WHERE id = ?", command.file) == [(0,)]:
             raise Refuse(Code.NOT_FOUND, "the file is gone with its folder")
-        return Place(path_text(command.path) if row is None else str(row[0]), None, ATTRIBUTES, 0)
+        return EntryLocation(path_text(command.path) if row is None else str(row[0]), None, ATTRIBUTES, 0)
 
     def _open_file(self, principal: Principal, file: int) -> int:
         """Returns `file` if this session has it open, and raises Refuse otherwise. Without this check, a client could

@@ -30,7 +30,7 @@ from raftmft.core.identity.access.fields import FOLDER
 from raftmft.core.identity.access.permissions import Principal, Quota, charge, session_of, visitor_refused
 from raftmft.core.identity.access.profiles import Profiles
 from raftmft.core.identity.access.rights import LIST, MAKING, READ, need
-from raftmft.core.identity.access.views import Mount, Rule, View
+from raftmft.core.identity.access.views import AccessRule, Mount, View
 from raftmft.core.manifest import Manifest
 from raftmft.core.names import check_path, path_text, text_of
 from raftmft.core.outcome import NO_SUCH_FILE, Code, Rejection
@@ -90,7 +90,7 @@ class Resolved(NamedTuple):
     name: bytes
     inode: int
     kind: int | None
-    rule: Rule
+    rule: AccessRule
 
     @property
     def rights(self) -> int:
@@ -104,7 +104,7 @@ class Resolved(NamedTuple):
         return self.rule.mount.tree
 
 
-class Place(NamedTuple):
+class EntryLocation(NamedTuple):
     """The location of a directory entry in a user's view: its path (`text`) and its path in a shared folder (`label`)
     as the audit log records them, the user's rights there, and its tree.
     """
@@ -494,7 +494,7 @@ class Namespace:
         (target,) = self._state.db.execute("SELECT target FROM inodes WHERE id = ?", (link,)).fetchone()
         return bytes(target)
 
-    def place(self, user: Viewer, directory: int, name: bytes) -> Place:
+    def place(self, user: Viewer, directory: int, name: bytes) -> EntryLocation:
         """Returns the location of a directory entry in the user's view. If it is visible at several paths, the first
         path is returned with the combined rights of all of them.
         """
@@ -514,7 +514,7 @@ class Namespace:
         rights = 0
         for path in paths:
             rights |= view.rule(path).rights
-        return Place(
+        return EntryLocation(
             path_text(paths[0] if paths else inside),
             view.label(paths[0]) if paths else None,
             rights,

@@ -414,7 +414,9 @@ class Opens:
         the file is known to have a name and the version that was read.
         """
         _, session, member, user, _, inode, path, _, version, at = row
-        is_complete = self.downloads.completes(downloads.Read(user, session, at, inode, version, size, ending, ranges))
+        is_complete = self.downloads.completes(
+            downloads.FinishedRead(user, session, at, inode, version, size, ending, ranges)
+        )
         if not is_complete or ending != downloads.CLOSED:
             self._record_end(row, sent, _OUTCOMES.get(ending, "failed"))
         if is_complete:

@@ -17,7 +17,7 @@ from raftmft.core.fs.partials import EXPIRE_AFTER_MS
 from raftmft.core.identity.access.permissions import writer
 from raftmft.core.outcome import Code
 from raftmft.core.protocols import FTPS, PULL
-from raftmft.core.settings import Settings
+from raftmft.core.settings import ClusterSettings
 from raftmft.core.state import Refuse, State
 from raftmft.core.values import NoValue
 
@@ -50,7 +50,7 @@ def check_note(state: State, command: NoteOverwrite) -> None:
 class Overwrites:
     """Stores the unfinished overwrites."""
 
-    def __init__(self, state: State, settings: Settings) -> None:
+    def __init__(self, state: State, settings: ClusterSettings) -> None:
         self._state = state
         self._settings = settings
 

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from raftmft.core.audit.log import AuditWriter, Subject
 from raftmft.core.command import Handlers
-from raftmft.core.fs.admission import NO_QUOTA, Admission, Source, Space, Version
+from raftmft.core.fs.admission import NO_QUOTA, Admission, Space, Version, VersionSource
 from raftmft.core.fs.attributes import check_attrs
 from raftmft.core.fs.commands import Publish, PutFile, UploadTarget
-from raftmft.core.fs.namespace import DIRECTORY, FILE, PERMISSION_BITS, Namespace, Place
+from raftmft.core.fs.namespace import DIRECTORY, FILE, PERMISSION_BITS, EntryLocation, Namespace
 from raftmft.core.fs.origins import UPLOAD, Origin
 from raftmft.core.fs.partials import Partials
 from raftmft.core.fs.uploads import Upload, Uploads
@@ -33,7 +33,11 @@ def check_file(command: Publish | PutFile, principal: Principal) -> None:
 
 
 def version_of(
-    command: Publish | PutFile, principal: Principal, source: Source, place: Place, target: Upload | UploadTarget
+    command: Publish | PutFile,
+    principal: Principal,
+    source: VersionSource,
+    place: EntryLocation,
+    target: Upload | UploadTarget,
 ) -> Version:
     """Returns an upload as the version of a new file. Inspection wraps the handlers that publish one."""
     attrs = command.attrs
@@ -76,7 +80,7 @@ class Publisher:
 
     def write(
         self, command: Publish, principal: Principal, upload: Upload, origin: Origin = UPLOAD
-    ) -> tuple[int, int, Place]:
+    ) -> tuple[int, int, EntryLocation]:
         """Writes the content to a new or existing file, and returns its ID, mtime and location. Raises Refuse."""
         if command.base not in (0, upload.base) and not (upload.append and upload.file):
             raise Refuse(Code.INVALID, "only what is appended may go to another version than the one that was opened")
@@ -91,7 +95,7 @@ class Publisher:
             self._namespace.visitors.check_new_file(principal, parent, name)
         self._uploads.check_settled(parent, name)
         place = self._namespace.place(principal.user, parent, name)
-        version = version_of(command, principal, Source(origin, principal.user, upload.id), place, upload)
+        version = version_of(command, principal, VersionSource(origin, principal.user, upload.id), place, upload)
         fresh = self._namespace.fresh
         undo = fresh.blocks.prepare_undo(principal, upload.opening, (parent, name), file or 0)
         if file is None:
@@ -164,7 +168,7 @@ class Publisher:
         self._namespace.unlink(upload.parent, upload.name, file)
         return None
 
-    def _write_new(self, version: Version, principal: Principal, upload: Upload, place: Place) -> int:
+    def _write_new(self, version: Version, principal: Principal, upload: Upload, place: EntryLocation) -> int:
         """Creates the file. bulk_apply.py must have the same effects."""
         partial = self._partials.get(principal.uid, upload.parent, upload.name)
         quota = self._quota(principal, upload, place)
@@ -180,7 +184,7 @@ class Publisher:
         self._namespace.changed(upload.parent)
         return file
 
-    def _quota(self, principal: Principal, upload: Upload, place: Place) -> Quota:
+    def _quota(self, principal: Principal, upload: Upload, place: EntryLocation) -> Quota:
         """Without rights, the tree may not exist any more, and the admission fails before it needs the quota."""
         return self._namespace.quota(principal, place.tree, [upload.id]) if place.rights else NO_QUOTA
 
@@ -192,7 +196,7 @@ class Publisher:
         upload: Upload,
         file: int,
         name: bytes,
-        place: Place,
+        place: EntryLocation,
     ) -> None:
         manifest = command.manifest
         state = self._state

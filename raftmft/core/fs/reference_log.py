@@ -44,7 +44,7 @@ class LogGap(RaftmftError):
     """The log does not continue at the reader's cursor, so the reader must start again."""
 
 
-class LogDamaged(LogGap):
+class ReferenceLogDamaged(LogGap):
     """A row of the log does not match its echo."""
 
 
@@ -93,7 +93,7 @@ def read(db: sqlite3.Connection, cursor: Cursor, until: int) -> tuple[list[Chang
     if rows != last - cursor.seq:
         raise LogGap("the state's log of references is incomplete")
     if intact != rows:
-        raise LogDamaged("the state's log of references is damaged; check this host's disk and memory")
+        raise ReferenceLogDamaged("the state's log of references is damaged; check this host's disk and memory")
     changes = _changes(
         db,
         "delta, owner, position, key * (source = 0), size, depth",

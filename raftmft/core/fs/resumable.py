@@ -47,8 +47,8 @@ from raftmft.core.fs.commands import (
     ResumableSpec,
 )
 from raftmft.core.fs.inline_uploads import MAX_INLINE_BYTES
-from raftmft.core.fs.namespace import FILE, FILE_MODE, Place, Resolved
-from raftmft.core.fs.resumable_store import Owner, Resumable, ResumableStore
+from raftmft.core.fs.namespace import FILE, FILE_MODE, EntryLocation, Resolved
+from raftmft.core.fs.resumable_store import Resumable, ResumableOwner, ResumableStore
 from raftmft.core.fs.uploads import Upload
 from raftmft.core.fs.wiring import FsDomain
 from raftmft.core.identity.access.permissions import Principal, reader, session_of, writer
@@ -119,7 +119,7 @@ class ResumableUploads:
         """Returns whether a writer may still change the upload's offset."""
         return row.offset != row.length and bool(self._store.writers(row))
 
-    def check_open(self, command: ResumableOpen) -> tuple[Principal, Resumable, Place]:
+    def check_open(self, command: ResumableOpen) -> tuple[Principal, Resumable, EntryLocation]:
         """Checks that a request may continue an unfinished upload. Returns the row with the request's length."""
         row = self.find(command.session, command.key)
         principal = writer(self._state, command.session, self._check_visitor)
@@ -261,7 +261,7 @@ class ResumableUploads:
         if "refused" in value:
             self._store.delete(row)
         else:
-            self._store.limit_completed(Owner(row.uid, row.link))
+            self._store.limit_completed(ResumableOwner(row.uid, row.link))
         return value
 
     def expire(self) -> bool:
@@ -272,7 +272,7 @@ class ResumableUploads:
             self._drop(row, user, Failure("connection lost", "the upload was not resumed, and has expired"))
         return len(rows) == EXPIRE_AT_ONCE
 
-    def abandon(self, owner: Owner, key: bytes, why: str) -> None:
+    def abandon(self, owner: ResumableOwner, key: bytes, why: str) -> None:
         """Deletes an upload that nobody will continue, if it exists, and records it as failed."""
         if (row := self._store.get(owner, key)) is not None:
             (user,) = self._state.db.execute("SELECT name FROM users WHERE uid = ?", (row.uid,)).fetchone()
@@ -288,16 +288,20 @@ class ResumableUploads:
     def _check_visitor(self, principal: Principal) -> None:
         self._namespace.visitors.check_upload(principal)
 
-    def _owner(self, principal: Principal) -> Owner:
+    def _owner(self, principal: Principal) -> ResumableOwner:
         (source,) = self._state.db.execute("SELECT source FROM sessions WHERE id = ?", (principal.session,)).fetchone()
-        return Owner(principal.uid, source if source.startswith(("link:", "pull:")) else "")
+        return ResumableOwner(principal.uid, source if source.startswith(("link:", "pull:")) else "")
 
-    def _new_row(self, principal: Principal, owner: Owner, resolved: Resolved, spec: ResumableSpec) -> Resumable:
+    def _new_row(
+        self, principal: Principal, owner: ResumableOwner, resolved: Resolved, spec: ResumableSpec
+    ) -> Resumable:
         if principal.is_visitor:
             self._namespace.sent_names.put(resolved.parent, resolved.name, spec.path[-1:])
         return self._row_for(principal, owner, resolved, spec)
 
-    def _row_for(self, principal: Principal, owner: Owner, resolved: Resolved, spec: ResumableSpec) -> Resumable:
+    def _row_for(
+        self, principal: Principal, owner: ResumableOwner, resolved: Resolved, spec: ResumableSpec
+    ) -> Resumable:
         return Resumable(
             self._state.index,
             *owner,
@@ -320,7 +324,7 @@ class ResumableUploads:
             touched_ms=self._state.now_ms,
         )
 
-    def _limit_unfinished(self, principal: Principal, owner: Owner) -> None:
+    def _limit_unfinished(self, principal: Principal, owner: ResumableOwner) -> None:
         if principal.is_visitor and self._settings.level >= RELEASE_0_4:
             oldest = self._store.by_id(
                 self._namespace.visitors.add_resumable(principal, self._state.now_ms - REPLACEABLE_AFTER_MS)
@@ -333,7 +337,7 @@ class ResumableUploads:
             raise Refuse(Code.LIMIT, f"at most {MAX_UNFINISHED} uploads can be unfinished; finish or cancel some first")
         self._drop(oldest, principal.user, Failure("limit", "the upload was not resumed, and newer ones replaced it"))
 
-    def _admit(self, principal: Principal, owner: Owner, row: Resumable) -> Place:
+    def _admit(self, principal: Principal, owner: ResumableOwner, row: Resumable) -> EntryLocation:
         """Checks the length of a new upload.
 
         A client that has lost an upload's URL starts over, and cannot delete what it has sent. If the quota requires
@@ -350,7 +354,7 @@ class ResumableUploads:
                 self._drop(earlier, principal.user, Failure("connection lost", "the client started the upload again"))
         return self._check_size(principal, row, row.length or 0)
 
-    def _check_size(self, principal: Principal, row: Resumable, size: int) -> Place:
+    def _check_size(self, principal: Principal, row: Resumable, size: int) -> EntryLocation:
         """Checks that the user may write `size` bytes in all to the upload. As for any other overwrite, the size of the
         file that it will replace does not count toward the quota.
         """
@@ -443,7 +447,7 @@ class ResumableUploads:
         revoked = self._end_writers(row)
         return {"revoked": revoked} if revoked else {}
 
-    def _record_open(self, principal: Principal, place: Place, size: int) -> None:
+    def _record_open(self, principal: Principal, place: EntryLocation, size: int) -> None:
         self._audit.record(
             "open",
             user=principal.user,

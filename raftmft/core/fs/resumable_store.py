@@ -30,7 +30,7 @@ def unfinished_sql(level: int) -> str:
     )
 
 
-class Owner(NamedTuple):
+class ResumableOwner(NamedTuple):
     """Who may continue an upload: a user, and the link or job that created it ("link:7", "pull:3"), or ""."""
 
     uid: int
@@ -82,7 +82,7 @@ class ResumableStore:
     def __init__(self, state: State) -> None:
         self._state = state
 
-    def get(self, owner: Owner, key: bytes) -> Resumable | None:
+    def get(self, owner: ResumableOwner, key: bytes) -> Resumable | None:
         """Returns the owner's upload with this key."""
         return next(iter(self._select("uid = ? AND link = ? AND key = ?", *owner, key)), None)
 
@@ -98,7 +98,7 @@ class ResumableStore:
         )
         return [upload for (upload,) in rows]
 
-    def unfinished(self, owner: Owner) -> int:
+    def unfinished(self, owner: ResumableOwner) -> int:
         """Returns the number of the owner's unfinished uploads."""
         return int(
             self._state.db.execute(
@@ -106,11 +106,11 @@ class ResumableStore:
             ).fetchone()[0]
         )
 
-    def least_recent(self, owner: Owner) -> Resumable:
+    def least_recent(self, owner: ResumableOwner) -> Resumable:
         """Returns the owner's unfinished upload that has been idle for the longest time. There must be one."""
         return self._select("uid = ? AND link = ? AND is_complete = 0 ORDER BY touched_ms, id LIMIT 1", *owner)[0]
 
-    def at(self, owner: Owner, parent: int, name: bytes) -> list[Resumable]:
+    def at(self, owner: ResumableOwner, parent: int, name: bytes) -> list[Resumable]:
         """Returns the owner's unfinished uploads to a name, oldest first."""
         return self._select("parent = ? AND name = ? AND +uid = ? AND link = ? ORDER BY id", parent, name, *owner)
 
@@ -147,7 +147,7 @@ class ResumableStore:
         """Marks an upload as complete, and releases its content."""
         return self.touch(row, is_complete=1, parent=0, name=b"", size=0, depth=0, ids=b"", version=0, upload=0)
 
-    def limit_completed(self, owner: Owner) -> None:
+    def limit_completed(self, owner: ResumableOwner) -> None:
         """Forgets the owner's oldest completed uploads beyond MAX_COMPLETED."""
         self._state.db.execute(
             "DELETE FROM resumable WHERE id IN (SELECT id FROM resumable WHERE uid = ? AND link = ? AND "

@@ -15,7 +15,7 @@ from collections.abc import Iterable
 
 from raftmft.core.command import RELEASE_0_4
 from raftmft.core.names import MAX_NAME_BYTES, bytes_of
-from raftmft.core.settings import Settings
+from raftmft.core.settings import ClusterSettings
 from raftmft.core.state import State
 
 MAX_SENT_NAMES = 8
@@ -38,7 +38,7 @@ _IS_ARRIVING = (
 class SentNames:
     """Reads and changes the table. Below feature level 13, no file has a sent name."""
 
-    def __init__(self, state: State, settings: Settings) -> None:
+    def __init__(self, state: State, settings: ClusterSettings) -> None:
         self._state = state
         self._settings = settings
 

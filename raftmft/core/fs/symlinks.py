@@ -25,7 +25,7 @@ from typing import NamedTuple
 from raftmft.core.command import RELEASE_0_4, Path
 from raftmft.core.identity.access.profiles import Profiles
 from raftmft.core.identity.access.rights import READ
-from raftmft.core.identity.access.views import Mount, Rule, View
+from raftmft.core.identity.access.views import AccessRule, Mount, View
 from raftmft.core.names import MAX_PATH_BYTES, text_of
 from raftmft.core.option_store import Options
 from raftmft.core.options import OFF, SYMLINKS_KEY
@@ -232,12 +232,12 @@ def _has_access(view: View, tree: Mount) -> bool:
     return any(mount.root == tree.root for mount in view.mounts.values())
 
 
-def _rules_at(view: View, tree: Mount, place: Path) -> list[Rule]:
+def _rules_at(view: View, tree: Mount, place: Path) -> list[AccessRule]:
     """Returns the rule for a path of the tree, once for each mount through which the view shows that path."""
     return [view.rule(path) for path in view.paths(tree.root, place)]
 
 
-def _rights(rules: list[Rule]) -> int:
+def _rights(rules: list[AccessRule]) -> int:
     rights = 0
     for rule in rules:
         rights |= rule.rights

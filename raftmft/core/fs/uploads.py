@@ -25,7 +25,7 @@ from raftmft.core.audit.kinds import TO_WRITE
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import Handlers, Path
 from raftmft.core.fs.admission import Space, check_name, check_size, check_space
-from raftmft.core.fs.attempts import Attempts
+from raftmft.core.fs.attempts import UploadAttempts
 from raftmft.core.fs.blocks import Opening
 from raftmft.core.fs.clients import Clients
 from raftmft.core.fs.commands import BeginUpload, Checkpoint, EndUpload, NoteOverwrite
@@ -42,7 +42,7 @@ from raftmft.core.manifest import Manifest
 from raftmft.core.names import path_text, text_of
 from raftmft.core.outcome import Code
 from raftmft.core.protocols import HTTPS
-from raftmft.core.settings import Settings
+from raftmft.core.settings import ClusterSettings
 from raftmft.core.state import Refuse, State
 from raftmft.core.values import BeginValue, NoValue, OverwriteValue, PublishValue
 
@@ -82,7 +82,7 @@ class Uploads:
     """The live uploads of all sessions."""
 
     def __init__(
-        self, state: State, settings: Settings, namespace: Namespace, partials: Partials, audit: AuditWriter
+        self, state: State, settings: ClusterSettings, namespace: Namespace, partials: Partials, audit: AuditWriter
     ) -> None:
         self._state = state
         self._settings = settings
@@ -92,7 +92,7 @@ class Uploads:
         self._transient: Upload | None = None
         self.partials = partials
         self.clients = Clients(state, settings)
-        self.attempts = Attempts(state)
+        self.attempts = UploadAttempts(state)
         self.old_overwrites = Overwrites(state, settings)
         partials.on_displaced = self._partial_displaced
         self.handlers: Handlers = {
@@ -103,7 +103,7 @@ class Uploads:
         }
 
     @property
-    def overwrites(self) -> Attempts | Overwrites:
+    def overwrites(self) -> UploadAttempts | Overwrites:
         """The store of unfinished overwrites at the current feature level."""
         return self.attempts if self._settings.level >= RELEASE_0_5 else self.old_overwrites
 

@@ -18,7 +18,7 @@ import json
 from collections.abc import Callable
 from typing import Any, NamedTuple
 
-from raftmft.core.audit.query import END, Period
+from raftmft.core.audit.query import END, NamePeriod
 from raftmft.core.command import RELEASE_0_5
 from raftmft.core.identity.access.catalog import Catalog
 from raftmft.core.state import State
@@ -42,7 +42,7 @@ class AccountNames:
         self._state = state
         self._catalog = catalog
 
-    def periods(self, name: str) -> list[Period]:
+    def periods(self, name: str) -> list[NamePeriod]:
         """Returns the periods of the account that has this name now, oldest first, or [] if there is none."""
         rows = self._rows(
             f"SELECT name, since, {_UNTIL} FROM account_names a WHERE account = (SELECT account FROM "
@@ -50,8 +50,8 @@ class AccountNames:
             name,
         )
         if not rows and self._state.db.execute("SELECT 1 FROM users WHERE name = ?", (name,)).fetchone():
-            return [Period(name)]
-        return list(map(Period._make, rows))
+            return [NamePeriod(name)]
+        return list(map(NamePeriod._make, rows))
 
     def former(self, name: str) -> list[FormerName]:
         """Returns the other names of the account that has this name now, each once, newest first."""
@@ -116,10 +116,10 @@ class AccountNames:
         current = self.current(name)
         return None if current == name else current
 
-    def renamed_away(self, name: str) -> dict[Period, str]:
+    def renamed_away(self, name: str) -> dict[NamePeriod, str]:
         """Returns the periods of a name that are listed under another, with that name, oldest first."""
         return {
-            Period(name, since, until): latest
+            NamePeriod(name, since, until): latest
             for since, until, latest in self._rows(
                 f"SELECT since, {_UNTIL}, {_LATEST} AS latest FROM account_names a WHERE name = ? AND latest != name "
                 "ORDER BY since",
@@ -127,11 +127,13 @@ class AccountNames:
             )
         }
 
-    def omitted(self, name: str) -> list[Period]:
+    def omitted(self, name: str) -> list[NamePeriod]:
         """Returns the periods of a name that a filter for it omits. There are none while nobody has the name."""
         return list(self.renamed_away(name)) if self.periods(name) else []
 
-    def selected(self, name: str, narrowed: Callable[[Period], Period] = lambda period: period) -> list[Period]:
+    def selected(
+        self, name: str, narrowed: Callable[[NamePeriod], NamePeriod] = lambda period: period
+    ) -> list[NamePeriod]:
         """Returns the periods that a filter for a name selects. `narrowed` may correct those of renamed accounts."""
         bounds = [0, *(index for one in map(narrowed, self.omitted(name)) for index in (one.since, one.until)), END]
         former = self._rows(
@@ -139,8 +141,8 @@ class AccountNames:
             f"(SELECT account FROM account_names WHERE name = ?1) AND {_LATEST} = ?1",
             name,
         )
-        own = [Period(name, *pair) for pair in zip(bounds[::2], bounds[1::2], strict=True) if pair[0] < pair[1]]
-        return own + [narrowed(Period(*row)) for row in former]
+        own = [NamePeriod(name, *pair) for pair in zip(bounds[::2], bounds[1::2], strict=True) if pair[0] < pair[1]]
+        return own + [narrowed(NamePeriod(*row)) for row in former]
 
     def had_other_holder(self, name: str, user: str) -> bool:
         """Returns whether an account other than this user's has given up a name."""

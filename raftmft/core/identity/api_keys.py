@@ -16,7 +16,7 @@ from raftmft.core.identity.credentials.commands import ApiKeyAdd, ApiKeyRevoke, 
 from raftmft.core.identity.sessions import Sessions
 from raftmft.core.outcome import Code
 from raftmft.core.protocols import HTTPS
-from raftmft.core.settings import Settings
+from raftmft.core.settings import ClusterSettings
 from raftmft.core.state import Refuse, State
 from raftmft.immutable import immutable
 from raftmft.text.display import clipped
@@ -57,7 +57,7 @@ class ApiKeyRow:
 class ApiKeys:
     """The API keys of all users, and the handlers that change them."""
 
-    def __init__(self, state: State, settings: Settings, sessions: Sessions, audit: AuditWriter) -> None:
+    def __init__(self, state: State, settings: ClusterSettings, sessions: Sessions, audit: AuditWriter) -> None:
         self._state = state
         self._settings = settings
         self._sessions = sessions

@@ -39,7 +39,7 @@ from raftmft.core.identity.admins.tokens import MANAGER
 from raftmft.core.identity.commands import SessionKill, UserRemove
 from raftmft.core.lookups import Key, Lookup, key_of, scope_of
 from raftmft.core.outcome import Code
-from raftmft.core.settings import Settings
+from raftmft.core.settings import ClusterSettings
 from raftmft.core.state import Refuse, State
 
 _ACTORS = (("admin:", "admins", ""), ("admin token ", "admin_tokens", "token:"))
@@ -58,7 +58,7 @@ _EXEMPTIONS = {TOTP_EXEMPT: "the second factor", PASSWORD_AGE_EXEMPT: "the maxim
 class Managers:
     """Restricts commands according to the actor that they name."""
 
-    def __init__(self, state: State, settings: Settings, catalog: Catalog) -> None:
+    def __init__(self, state: State, settings: ClusterSettings, catalog: Catalog) -> None:
         self._state = state
         self._catalog = catalog
         self.lookup = Lookup(state, settings, GROUP, self._indexed)

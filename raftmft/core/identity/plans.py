@@ -36,7 +36,7 @@ from raftmft.core.identity.config_changes import ConfigChanges
 from raftmft.core.identity.credentials.commands import BanAdd
 from raftmft.core.identity.staging import KEPT_MS, Staging
 from raftmft.core.outcome import Code
-from raftmft.core.settings import Settings
+from raftmft.core.settings import ClusterSettings
 from raftmft.core.state import Refuse, State
 
 CHANGES = "changes"
@@ -102,7 +102,7 @@ class Plans:
     def __init__(
         self,
         state: State,
-        settings: Settings,
+        settings: ClusterSettings,
         staging: Staging,
         config_changes: ConfigChanges,
         handlers: Handlers,

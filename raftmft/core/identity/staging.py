@@ -9,7 +9,7 @@ from raftmft.core.command import RELEASE_0_4, Handlers
 from raftmft.core.identity.access.fields import Change
 from raftmft.core.identity.commands import Arrange, Stage
 from raftmft.core.outcome import Code
-from raftmft.core.settings import Settings
+from raftmft.core.settings import ClusterSettings
 from raftmft.core.state import Refuse, State
 
 PART_BYTES = 256 << 10
@@ -25,7 +25,7 @@ KEPT_MS = 600_000
 class Staging:
     """Applies Stage."""
 
-    def __init__(self, state: State, settings: Settings) -> None:
+    def __init__(self, state: State, settings: ClusterSettings) -> None:
         self._state = state
         self._settings = settings
         self.handlers: Handlers = {Stage: self.stage}

@@ -13,7 +13,7 @@ from typing import Any, NamedTuple
 from raftmft.core.audit.kinds import IMPORT
 from raftmft.core.command import RELEASE_0_5, Handlers
 from raftmft.core.fs import origins
-from raftmft.core.fs.admission import Admission, Source, Space, Version, check_space
+from raftmft.core.fs.admission import Admission, Space, Version, VersionSource, check_space
 from raftmft.core.fs.attributes import MAX_TIME_S
 from raftmft.core.fs.inline_uploads import MAX_INLINE_BYTES
 from raftmft.core.fs.namespace import DIRECTORY, FILE, LINK, PERMISSION_BITS
@@ -23,7 +23,7 @@ from raftmft.core.identity.access.permissions import Quota
 from raftmft.core.identity.access.private_storage import STORAGE
 from raftmft.core.identity.access.views import View
 from raftmft.core.imports.commands import ImportEntry, ImportStart
-from raftmft.core.imports.records import ImportRecords, Record, identity
+from raftmft.core.imports.records import ImportedEntryRecord, ImportRecords, identity
 from raftmft.core.imports.stamps import CLUSTER, Stamp
 from raftmft.core.inspection.scope import Case
 from raftmft.core.inspection.verdicts import uninspected
@@ -53,7 +53,7 @@ CONFLICT = "the cluster has another {} here, which an import does not replace; t
 WORDS = {DIRECTORY: "directory", FILE: "file", LINK: "link"}
 
 
-class Plan(NamedTuple):
+class ImportEntryPlan(NamedTuple):
     """What an entry needs. `is_written` is true if its content must be created or replaced.
 
     `parent` is the deepest directory of the path that exists, and `missing` the number of directories below that which
@@ -65,7 +65,7 @@ class Plan(NamedTuple):
     root: int
     parent: int
     missing: int
-    record: Record | None
+    record: ImportedEntryRecord | None
     inode: int = 0
     is_written: bool = False
     replaced_bytes: int = 0
@@ -87,7 +87,7 @@ class Imports:
         self.handlers: Handlers = {ImportStart: self._start, ImportEntry: self._import}
 
     # --- decisions -----------------------------------------------------------------------------------------------
-    def preview(self, entry: ImportEntry) -> Plan:
+    def preview(self, entry: ImportEntry) -> ImportEntryPlan:
         """Returns what the entry would do now. Raises Refuse if it would be refused, except by an inspector."""
         plan = self.plan(entry)
         if plan.inode and plan.result == CHANGED and entry.kind != DIRECTORY:
@@ -132,7 +132,7 @@ class Imports:
             raise Refuse(Code.NO_USER, "the user or folder was removed during the import")
         return row
 
-    def plan(self, entry: ImportEntry) -> Plan:
+    def plan(self, entry: ImportEntry) -> ImportEntryPlan:
         """Compares an entry with its record and with what is at its path. Raises Refuse for a conflict."""
         _check_shape(entry)
         tree_name, root = self.tree(entry.tree)
@@ -158,8 +158,8 @@ class Imports:
         was_imported = record is not None and (record.stamp == entry.stamp or record.identity == identity_of(entry))
         if not inode:
             if record is None or entry.restores or not (was_imported or lacks_digest):
-                return Plan(NEW, *place, is_written=True)
-            return Plan(SUPERSEDED if was_imported else NEEDS_DIGEST, *place)
+                return ImportEntryPlan(NEW, *place, is_written=True)
+            return ImportEntryPlan(SUPERSEDED if was_imported else NEEDS_DIGEST, *place)
 
         version, size, digest, target, mode, mtime, names = self._state.db.execute(
             "SELECT version, size, digest, target, mode, mtime, nlink FROM inodes WHERE id = ?", (inode,)
@@ -173,25 +173,25 @@ class Imports:
         )
         if kind == entry.kind == DIRECTORY:
             if is_touched:
-                return Plan(SUPERSEDED, *place)
-            return Plan(NEW if record is None else UNCHANGED if has_attributes else CHANGED, *place, inode)
+                return ImportEntryPlan(SUPERSEDED, *place)
+            return ImportEntryPlan(NEW if record is None else UNCHANGED if has_attributes else CHANGED, *place, inode)
         is_own = record is not None and record[:2] == (inode, version) and names == 1 and not is_touched
         if was_imported and not is_own:
-            return Plan(SUPERSEDED, *place)
+            return ImportEntryPlan(SUPERSEDED, *place)
         if lacks_digest and ((kind == FILE and size == entry.size) or (record is not None and not is_own)):
-            return Plan(NEEDS_DIGEST, *place)
+            return ImportEntryPlan(NEEDS_DIGEST, *place)
         is_same = kind == entry.kind and (
             target == entry.target if kind == LINK else not lacks_digest and digest == entry.digest
         )
         if is_own and is_same:
-            return Plan(UNCHANGED if has_attributes else CHANGED, *place, inode)
+            return ImportEntryPlan(UNCHANGED if has_attributes else CHANGED, *place, inode)
         if is_own and kind == entry.kind:
-            return Plan(CHANGED, *place, inode, is_written=True, replaced_bytes=size)
+            return ImportEntryPlan(CHANGED, *place, inode, is_written=True, replaced_bytes=size)
         if is_same:
-            return Plan(SUPERSEDED, *place)
+            return ImportEntryPlan(SUPERSEDED, *place)
         raise Refuse(Code.CONFLICT, CONFLICT.format(WORDS[kind]))
 
-    def describe(self, entry: ImportEntry, plan: Plan) -> dict[str, str]:
+    def describe(self, entry: ImportEntry, plan: ImportEntryPlan) -> dict[str, str]:
         """Returns the `result` of a plan before it is applied and, from feature level 14, the `detail` of a change."""
         if plan.result != CHANGED or self._settings.level < RELEASE_0_5:
             return {"result": plan.result}
@@ -203,7 +203,7 @@ class Imports:
             )
         return {"result": CHANGED, "detail": ", ".join(changes) or "time"}
 
-    def check_idle(self, plan: Plan, name: bytes) -> None:
+    def check_idle(self, plan: ImportEntryPlan, name: bytes) -> None:
         """Raises Refuse if an unfinished upload has the name of the path's first missing entry, or of its last."""
         state = self._state
         if is_busy(state, plan.parent, name, plan.inode):
@@ -214,7 +214,7 @@ class Imports:
         ):
             raise Refuse(Code.CONFLICT, "an interrupted upload has this name; see raftmft file unfinished")
 
-    def _check_writable(self, entry: ImportEntry, plan: Plan) -> None:
+    def _check_writable(self, entry: ImportEntry, plan: ImportEntryPlan) -> None:
         self.check_idle(plan, entry.path[-1 - plan.missing])
         self._namespace.directories.check(entry.tree, plan.missing + (entry.kind != FILE and not plan.inode))
         if entry.kind == FILE:
@@ -252,13 +252,15 @@ class Imports:
             version = version if entry.kind == FILE else 0
             if plan.result != UNCHANGED:
                 self._set_attributes(entry, inode)
-        self.records.put(entry.tree, entry.path, Record(inode, version, self._stamp(entry, plan), identity_of(entry)))
+        self.records.put(
+            entry.tree, entry.path, ImportedEntryRecord(inode, version, self._stamp(entry, plan), identity_of(entry))
+        )
         if plan.result in (NEW, CHANGED):
             verb = "updated" if not plan.is_written else "replaced" if plan.inode else "created"
             self.audit(entry, plan, f"{WORDS[entry.kind]} {verb}{outcome and ', '}{outcome}")
         return value
 
-    def _stamp(self, entry: ImportEntry, plan: Plan) -> str:
+    def _stamp(self, entry: ImportEntry, plan: ImportEntryPlan) -> str:
         """Returns the stamp for an entry's record. An entry belongs to the source that has written it."""
         if plan.is_written or self._settings.level < RELEASE_0_5:
             return entry.stamp
@@ -281,7 +283,7 @@ class Imports:
             raise uninspected()
         return True, f"accepted by {', '.join(rule.name for rule in case.rules)}"
 
-    def _write(self, entry: ImportEntry, plan: Plan) -> int:
+    def _write(self, entry: ImportEntry, plan: ImportEntryPlan) -> int:
         """Creates the entry or replaces its content, and returns its inode."""
         state = self._state
         namespace = self._namespace
@@ -307,7 +309,7 @@ class Imports:
             namespace.symlinks.add(state.index, is_old=True)
         return int(state.index)
 
-    def _make_parents(self, entry: ImportEntry, plan: Plan) -> int:
+    def _make_parents(self, entry: ImportEntry, plan: ImportEntryPlan) -> int:
         db = self._state.db
         (mtime,) = db.execute("SELECT mtime FROM inodes WHERE id = ?", (plan.parent,)).fetchone()
         parent = self._trash_store.make_directories(View(entry.tree, plan.root), entry.path[:-1], max(entry.tree, 0))
@@ -323,7 +325,7 @@ class Imports:
             (entry.mode, entry.atime, entry.mtime, self._state.now_s, inode),
         )
 
-    def audit(self, entry: ImportEntry, plan: Plan, outcome: str) -> None:
+    def audit(self, entry: ImportEntry, plan: ImportEntryPlan, outcome: str) -> None:
         """Writes the audit record of an entry."""
         self._audit.record(
             IMPORT,
@@ -336,10 +338,10 @@ class Imports:
         )
 
 
-def version_of(entry: ImportEntry, plan: Plan) -> Version:
+def version_of(entry: ImportEntry, plan: ImportEntryPlan) -> Version:
     """Returns the version that a file's entry writes, once inspection has accepted it."""
     return Version(
-        Source(origins.IMPORT),
+        VersionSource(origins.IMPORT),
         entry.tree,
         entry.path[-1],
         entry.manifest,

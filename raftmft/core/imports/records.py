@@ -23,7 +23,7 @@ INSERT_RECORD = "INSERT OR REPLACE INTO imported VALUES (?,?,?,?,?,?)"
 _BELOW = "tree = :tree AND path >= :top AND path < :end AND (path = :top OR path >= :first)"
 
 
-class Record(NamedTuple):
+class ImportedEntryRecord(NamedTuple):
     """The record of an imported entry.
 
     `inode` is 0 if the import found the same content there. `identity` is a hash of the source's content and mtime.
@@ -53,14 +53,14 @@ class ImportRecords:
     def __init__(self, state: State) -> None:
         self._state = state
 
-    def get(self, tree: int, path: Path) -> Record | None:
+    def get(self, tree: int, path: Path) -> ImportedEntryRecord | None:
         """Returns the record of a path, or None."""
         row = self._state.db.execute(
             "SELECT inode, version, stamp, identity FROM imported WHERE tree = ? AND path = ?", (tree, b"/".join(path))
         ).fetchone()
-        return None if row is None else Record(*row)
+        return None if row is None else ImportedEntryRecord(*row)
 
-    def put(self, tree: int, path: Path, record: Record) -> None:
+    def put(self, tree: int, path: Path, record: ImportedEntryRecord) -> None:
         """Adds or replaces the record of a path."""
         self._state.db.execute(INSERT_RECORD, (tree, b"/".join(path), *record))
 
@@ -68,7 +68,7 @@ class ImportRecords:
         """Deletes the record of a path."""
         self._state.db.execute("DELETE FROM imported WHERE tree = ? AND path = ?", (tree, b"/".join(path)))
 
-    def is_untouched(self, record: Record) -> bool:
+    def is_untouched(self, record: ImportedEntryRecord) -> bool:
         """Returns whether the record's inode, which must exist, has one name and the imported content and attributes.
 
         The mtime of a directory does not count, because it changes with the entries.

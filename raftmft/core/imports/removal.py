@@ -37,7 +37,7 @@ MAX_NAMES = MAX_PATH_BYTES // 2
 """The limit for the names in all paths of one command. It admits the deepest path."""
 
 
-class Decision(NamedTuple):
+class RemovalDecision(NamedTuple):
     """The result for one entry. The other fields are set only for REMOVED."""
 
     result: str
@@ -57,7 +57,7 @@ class ImportRemovals:
         self._imports = imports
         self.handlers: Handlers = {ImportRemove: self._remove_all}
 
-    def decide(self, tree: int, path: Path, stamp: str) -> Decision:
+    def decide(self, tree: int, path: Path, stamp: str) -> RemovalDecision:
         """Returns what would happen to an entry, assuming that a directory is empty by then. It changes nothing.
 
         Raises Refuse if the tree does not exist.
@@ -66,26 +66,26 @@ class ImportRemovals:
         records = self._imports.records
         tree_name, inode = self._imports.tree(tree)
         if not path or (record := records.get(tree, path)) is None:
-            return Decision(ABSENT)
+            return RemovalDecision(ABSENT)
         for name in path:
             parent = inode
             inode, kind = namespace.lookup(inode, name) or (0, None)
             if not inode:
                 is_moved = namespace.where(record.inode, parent, name) is not None
-                return Decision(KEPT, "it was moved in the cluster") if is_moved else Decision(ABSENT)
+                return RemovalDecision(KEPT, "it was moved in the cluster") if is_moved else RemovalDecision(ABSENT)
         if record.stamp != stamp:
-            return Decision(KEPT, "another import has just updated it")
+            return RemovalDecision(KEPT, "another import has just updated it")
         if inode != record.inode or Stamp.parse(stamp).source == CLUSTER or not records.is_untouched(record):
-            return Decision(KEPT, "it was changed in the cluster")
+            return RemovalDecision(KEPT, "it was changed in the cluster")
         if kind == DIRECTORY and tree < 0 and path in namespace.profiles.division(tree_name[2:]).mount_points:
-            return Decision(KEPT, "a grant mounts it")
+            return RemovalDecision(KEPT, "a grant mounts it")
         if self._is_written(parent, path[-1], inode):
-            return Decision(LEFT_OUT, "an upload to it is unfinished; see raftmft file unfinished")
+            return RemovalDecision(LEFT_OUT, "an upload to it is unfinished; see raftmft file unfinished")
         try:
             predict_protection(namespace.gate, tree, inode, is_directory=kind == DIRECTORY)
         except Refuse as refusal:
-            return Decision(LEFT_OUT, refusal.rejection.text)
-        return Decision(REMOVED, "", parent, inode, kind)
+            return RemovalDecision(LEFT_OUT, refusal.rejection.text)
+        return RemovalDecision(REMOVED, "", parent, inode, kind)
 
     def _is_written(self, parent: int, name: bytes, inode: int) -> bool:
         return is_busy(self._state, parent, name, inode) or has_partials(self._state, parent, name, inode)

@@ -7,7 +7,7 @@ from typing import Any
 from raftmft.core.fs.admission import Batch, Space, Version
 from raftmft.core.fs.wiring import FsDomain
 from raftmft.core.imports.commands import ImportEntry
-from raftmft.core.imports.handlers import NEW, Imports, Plan, identity_of, version_of
+from raftmft.core.imports.handlers import NEW, ImportEntryPlan, Imports, identity_of, version_of
 from raftmft.core.imports.records import INSERT_RECORD
 from raftmft.core.state import State
 
@@ -23,7 +23,7 @@ class ImportedFiles:
         self._tree = 0
         self._records: list[tuple[Any, ...]] = []
 
-    def admit(self, entry: ImportEntry) -> tuple[Plan, Version, Space] | None:
+    def admit(self, entry: ImportEntry) -> tuple[ImportEntryPlan, Version, Space] | None:
         """See Series."""
         if not entry.has_content or entry.placement is not None or entry.manifest.problem():
             return None
@@ -40,7 +40,7 @@ class ImportedFiles:
         space = self._batch.admit(version, self._imports.quota)
         return (plan, version, space) if self._imports.case_of(entry) is None else None
 
-    def add(self, entry: ImportEntry, admitted: tuple[Plan, Version, Space]) -> dict[str, Any]:
+    def add(self, entry: ImportEntry, admitted: tuple[ImportEntryPlan, Version, Space]) -> dict[str, Any]:
         """See Series."""
         plan, version, space = admitted
         file = self._state.index

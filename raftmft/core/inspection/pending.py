@@ -12,7 +12,7 @@ from contextlib import AbstractContextManager
 from typing import Any, NamedTuple
 
 from raftmft.core.command import AUTOMATION, SAFE_TRASH, Attrs, Path
-from raftmft.core.fs.admission import NO_QUOTA, Admission, Source, Space, Version
+from raftmft.core.fs.admission import NO_QUOTA, Admission, Space, Version, VersionSource
 from raftmft.core.fs.commands import Publish
 from raftmft.core.fs.namespace import FILE, Entry, Namespace, entry_of
 from raftmft.core.fs.origins import RESCUE, UPLOAD
@@ -21,7 +21,7 @@ from raftmft.core.fs.uploads import Upload
 from raftmft.core.identity.access.permissions import Principal, charge
 from raftmft.core.inspection import uploaders
 from raftmft.core.manifest import Manifest
-from raftmft.core.settings import Settings
+from raftmft.core.settings import ClusterSettings
 from raftmft.core.state import Refuse, State
 
 MAX_PENDING = 10_000
@@ -99,7 +99,7 @@ class PendingFiles:
     each file that stops being pending.
     """
 
-    def __init__(self, state: State, settings: Settings, namespace: Namespace) -> None:
+    def __init__(self, state: State, settings: ClusterSettings, namespace: Namespace) -> None:
         self._state = state
         self._settings = settings
         self._namespace = namespace
@@ -178,7 +178,7 @@ class PendingFiles:
         """
         state = self._state
         place = self._namespace.place(principal.user, *where)
-        version = version_of(command, principal, Source(UPLOAD, principal.user, upload.id), place, upload)
+        version = version_of(command, principal, VersionSource(UPLOAD, principal.user, upload.id), place, upload)
         space = Space(self._admission.quota(place.tree), command.manifest.size)
         number = self._admission.store(version._replace(needed_rights=0), space)
         self.set(number, nlink=0)
@@ -201,7 +201,9 @@ class PendingFiles:
 
     def add_rescued(self, name: bytes, user: str, member: str, content: Manifest, digest: str, reason: str) -> None:
         """Adds a rescued file. It counts toward no quota, and outlives the user."""
-        number = self._admission.store(Version(Source(RESCUE, user), 0, name, content, digest), Space(NO_QUOTA, 0))
+        number = self._admission.store(
+            Version(VersionSource(RESCUE, user), 0, name, content, digest), Space(NO_QUOTA, 0)
+        )
         self.set(number, nlink=0)
         self._rows(
             "INSERT INTO held (id, parent, name, session, member, address, user, passed, since_ms, error) "

@@ -16,8 +16,8 @@ from raftmft.core.rules.registry import (
     SELECTION,
     SIZES,
     Facts,
-    Rule,
     RuleRegistry,
+    StoredRule,
     sent_names_of,
     with_sent_names,
     without,
@@ -41,7 +41,7 @@ class Case(NamedTuple):
     `version` is the file's version if it is already published.
     """
 
-    rules: list[Rule]
+    rules: list[StoredRule]
     facts: Facts
     content: Manifest
     version: int = 0
@@ -51,7 +51,7 @@ class Case(NamedTuple):
         return self._replace(rules=[rule for rule in self.rules if rule.version not in passed])
 
 
-class Scope:
+class InspectionScope:
     """Computes cases, and changes nothing."""
 
     def __init__(self, state: State, namespace: Namespace, registry: RuleRegistry) -> None:
@@ -125,7 +125,7 @@ class Scope:
         rules = list({rule.name: rule for pair in pairs for rule in self._gained_by_move(source, *pair)}.values())
         return Case(rules, {**after, "before": before["path"], "digest": digest}, content, version)
 
-    def _gained_by_move(self, source: Resolved, before: Facts, after: Facts) -> list[Rule]:
+    def _gained_by_move(self, source: Resolved, before: Facts, after: Facts) -> list[StoredRule]:
         rules = self._gained(source.kind, before, after)
         if source.kind == DIRECTORY and (among := self._registry.reaching(INSPECT, after, before)):
             paths = {source.inode: ""}
@@ -153,7 +153,7 @@ class Scope:
         ]
         return Case(rules, facts, content)
 
-    def of_symlink(self, principal: Principal, resolved: Resolved) -> list[Rule]:
+    def of_symlink(self, principal: Principal, resolved: Resolved) -> list[StoredRule]:
         """Returns the rules that match a new symbolic link. Size conditions are ignored, because the link can later
         point to any content.
         """
@@ -163,7 +163,9 @@ class Scope:
         """Returns (inode, name, kind, size, parent) for a directory and up to MAX_MOVED entries, parents first."""
         return self._state.db.execute(_BELOW, (directory, MAX_MOVED + 1)).fetchall()
 
-    def _gained(self, kind: int | None, before: Facts, after: Facts, among: Sequence[Rule] = ()) -> list[Rule]:
+    def _gained(
+        self, kind: int | None, before: Facts, after: Facts, among: Sequence[StoredRule] = ()
+    ) -> list[StoredRule]:
         if kind == LINK:
             # A link to a directory would show files of any name that were stored outside the selection.
             return self._matching(after, *SIZES, among=among) or [
@@ -189,7 +191,7 @@ class Scope:
         ]
         return [facts, *(facts | {key: place[key] for key in ("path", "file", "folder")} for place in places)]
 
-    def _matching(self, facts: Facts, *ignored: str, among: Sequence[Rule] = ()) -> list[Rule]:
+    def _matching(self, facts: Facts, *ignored: str, among: Sequence[StoredRule] = ()) -> list[StoredRule]:
         return [
             rule
             for rule in among or self._registry.candidates(INSPECT, facts)

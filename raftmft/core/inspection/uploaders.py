@@ -14,7 +14,7 @@ from raftmft.core.fs.namespace import VIRTUAL, Namespace
 from raftmft.core.identity.access.fields import Fields
 from raftmft.core.identity.access.profiles import Profile
 from raftmft.core.identity.access.rights import ALL
-from raftmft.core.identity.access.views import Mount, Rule, View
+from raftmft.core.identity.access.views import AccessRule, Mount, View
 from raftmft.core.names import bytes_of, path_text
 
 
@@ -45,7 +45,7 @@ def _view_of_removed(namespace: Namespace, uploader: dict[str, str], uid: int, p
     ):
         # The directory may have been moved out of the part that was mounted.
         for at, below in ((_names(uploader["at"]), _names(uploader["below"])), ((folder.encode(),), ())):
-            view = View(uid, VIRTUAL, [Rule(Mount(at, tree, tree, folder, below), at, ALL)])
+            view = View(uid, VIRTUAL, [AccessRule(Mount(at, tree, tree, folder, below), at, ALL)])
             if namespace.place(view, parent, b"").rights:
                 return view
     return View(uid, VIRTUAL)

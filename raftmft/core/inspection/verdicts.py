@@ -24,7 +24,7 @@ from raftmft.core.command import (
     Verdict,
 )
 from raftmft.core.fs import origins
-from raftmft.core.fs.admission import Admission, Source, Space, Version, check_space
+from raftmft.core.fs.admission import Admission, Space, Version, VersionSource, check_space
 from raftmft.core.fs.commands import Publish
 from raftmft.core.fs.namespace import FILE, Namespace
 from raftmft.core.fs.partials import Partials
@@ -35,12 +35,12 @@ from raftmft.core.identity.access.permissions import Principal, writer
 from raftmft.core.identity.access.rights import WRITE
 from raftmft.core.inspection.commands import IN_DOUBT, HeldDecide, HeldVerdict, ScreenedPublish
 from raftmft.core.inspection.pending import MAX_PENDING, PendingFile, PendingFiles
-from raftmft.core.inspection.scope import Case, Scope
+from raftmft.core.inspection.scope import Case, InspectionScope
 from raftmft.core.names import MAX_NAME_BYTES, bytes_of, text_of
 from raftmft.core.outcome import Code
 from raftmft.core.rules.registry import RuleRegistry
 from raftmft.core.rules.triggers import INSPECT
-from raftmft.core.settings import Settings
+from raftmft.core.settings import ClusterSettings
 from raftmft.core.state import Refuse, State
 from raftmft.core.values import PublishValue
 from raftmft.text.display import clipped
@@ -72,7 +72,7 @@ class Inspection:
     def __init__(
         self,
         state: State,
-        settings: Settings,
+        settings: ClusterSettings,
         namespace: Namespace,
         partials: Partials,
         uploads: Uploads,
@@ -90,7 +90,7 @@ class Inspection:
         self._audit = audit
         self._settings = settings
         self._admission = Admission(state, namespace)
-        self.scope = Scope(state, namespace, registry)
+        self.scope = InspectionScope(state, namespace, registry)
         self.pending = PendingFiles(state, settings, namespace)
         self.on_release: list[Callable[[int], None]] = []
         """Called with the ID of a pending file before it is published."""
@@ -387,7 +387,9 @@ class Inspection:
         except Refuse as refusal:
             raise Refuse(Code.CONFLICT, f"the quarantine does not take it: {refusal.rejection.text}") from None
         self._partials.drop_all(parent=root, name=name)
-        version = Version(Source(origins.QUARANTINE, principal.user), root, name, case.content, case.facts["digest"])
+        version = Version(
+            VersionSource(origins.QUARANTINE, principal.user), root, name, case.content, case.facts["digest"]
+        )
         namespace.add_name(root, name, self._admission.store(version), FILE)
         namespace.changed(root)
         self.record(principal, case, f"{kinds.QUARANTINED_BY}{verdict.text}", f"/:{folder}/{text_of(name)}")

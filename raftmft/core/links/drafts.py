@@ -47,7 +47,7 @@ _UNFINISHED = " UNION ALL ".join(
 )
 
 
-class Draft(NamedTuple):
+class SendingDraft(NamedTuple):
     """A sending without a link. `inode` is its directory, and `protections` are those that its link must have."""
 
     id: int
@@ -68,10 +68,10 @@ class Drafts:
         self._trash_store = trash_store
         self.handlers: Handlers = {DraftCreate: self._create, DraftProtect: self._protect}
 
-    def of(self, uid: int, kind: str = SHARE) -> list[Draft]:
+    def of(self, uid: int, kind: str = SHARE) -> list[SendingDraft]:
         """Returns a user's drafts, oldest first."""
         return [
-            Draft(*row)
+            SendingDraft(*row)
             for row in self._state.db.execute(
                 "SELECT id, inode, delete_ms, protections FROM sendings WHERE uid = ? AND link = 0 AND kind = ? AND "
                 "deleting = '' ORDER BY id",
@@ -79,7 +79,7 @@ class Drafts:
             )
         ]
 
-    def unsent(self, uid: int, number: int, kind: str = SHARE) -> Draft:
+    def unsent(self, uid: int, number: int, kind: str = SHARE) -> SendingDraft:
         """Returns a draft of the user. Raises Refuse(EXISTS) if it was sent, and Refuse(NOT_FOUND) if there is none."""
         row = self._state.db.execute(
             "SELECT link, id, inode, delete_ms, protections FROM sendings WHERE id = ? AND "
@@ -90,7 +90,7 @@ class Drafts:
             raise Refuse(Code.NOT_FOUND, f"there is no draft {number}; it may have expired, so create a new one")
         if row[0]:
             raise Refuse(Code.EXISTS, f"draft {number} was already sent as link {row[0]}")
-        return Draft(*row[1:])
+        return SendingDraft(*row[1:])
 
     def activity(self, directory: int) -> tuple[int, bool]:
         """Returns the time in ms of a draft's last change, and whether an upload to it is unfinished or pending."""
@@ -108,7 +108,7 @@ class Drafts:
             raise Refuse(Code.INVALID, _TOO_MANY)
         self._namespace.quota(owner, owner.uid, for_draft=True).check(size, files)
 
-    def sent_by(self, command: ShareLinkSend) -> Draft | None:
+    def sent_by(self, command: ShareLinkSend) -> SendingDraft | None:
         """Returns the complete draft that a command sends, or None if its path is not that of one. Raises Refuse."""
         if command.path[:-1] != STORAGE or command.names or self._settings.level < RELEASE_0_5:
             return None
@@ -125,7 +125,7 @@ class Drafts:
             self._check_complete(draft)
         return draft
 
-    def bind(self, draft: Draft, link: ShareLink) -> None:
+    def bind(self, draft: SendingDraft, link: ShareLink) -> None:
         """Makes a draft the content of a new link."""
         db = self._state.db
         db.execute("UPDATE sendings SET link = ?, delete_ms = ? WHERE id = ?", (link.id, link.expires_ms, draft.id))
@@ -140,7 +140,7 @@ class Drafts:
             )
         ]
 
-    def _check_complete(self, draft: Draft) -> None:
+    def _check_complete(self, draft: SendingDraft) -> None:
         def first(query: str) -> Any:
             return self._state.db.execute(f"{_BELOW} {query}", (draft.inode,)).fetchone()[0]
 

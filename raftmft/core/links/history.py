@@ -63,7 +63,7 @@ class LinkRecord(NamedTuple):
         return _PROBLEMS.get(self.reason, "")
 
 
-class History:
+class ShareLinkHistory:
     """Stores, finds and finally deletes the records of links."""
 
     def __init__(self, context: Context, records: ShareLinkRecords, namespace: Namespace) -> None:

@@ -10,7 +10,7 @@ from raftmft.core.links import unlocking
 from raftmft.core.links.history import LINK_ENDED
 from raftmft.core.links.notices import UNDELIVERED, Notices
 from raftmft.core.links.records import ShareLinkRecords
-from raftmft.core.mail.outbox import ADDRESS, NEEDS_UTF8, UNEXPLAINED, Message, Outbox
+from raftmft.core.mail.outbox import ADDRESS, NEEDS_UTF8, UNEXPLAINED, MailMessage, Outbox
 from raftmft.core.rules.events import FAILED, WAITING, Event
 from raftmft.core.wiring import Context
 
@@ -52,7 +52,7 @@ class MailProblems:
         )
         return _OF_CAUSE.get(row, _OTHERWISE.get(row[0], "")) if row else ""
 
-    def _attempted(self, event: Event, message: Message, state: str) -> None:
+    def _attempted(self, event: Event, message: MailMessage, state: str) -> None:
         db = self._state.db
         kind, _, number = message.about.partition(":")
         if self._settings.level < RELEASE_0_5 or not number.isdecimal():

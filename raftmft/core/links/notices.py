@@ -11,7 +11,7 @@ from raftmft.core.command import RELEASE_0_4
 from raftmft.core.identity.access.fields import EMAIL
 from raftmft.core.identity.access.profiles import Profiles
 from raftmft.core.links.records import ShareLink
-from raftmft.core.mail.outbox import Message
+from raftmft.core.mail.outbox import MailMessage
 from raftmft.core.mail.wiring import MailDomain
 from raftmft.core.state import State
 
@@ -53,7 +53,7 @@ class Notices:
                 FIRST_AFTER_MS, min(NEXT_AFTER_MS, due_ms + NEXT_AFTER_MS - now_ms), self._limits.reserve(limit)
             )
             values = {"link": link.id, "facts": [fact], "more": 0}
-            number = self._outbox.add(Message(TEMPLATE, address, link.user, values), member, delay_ms)
+            number = self._outbox.add(MailMessage(TEMPLATE, address, link.user, values), member, delay_ms)
             db.execute(
                 "UPDATE link_details SET notice = ?, notice_ms = ? WHERE link = ?", (number, now_ms + delay_ms, link.id)
             )

@@ -19,7 +19,7 @@ from raftmft.core.identity.sessions import Sessions
 from raftmft.core.links.commands import ShareLinkCreate, ShareLinkRefused, ShareLinkRevoke, ShareLinkSend
 from raftmft.core.links.contents import MAX_SENT_ENTRIES, MAX_SHARED_ENTRIES
 from raftmft.core.links.finished import TEMPORARY
-from raftmft.core.links.history import LINK_ENDED, OWNER_REMOVED, REVOKED, History
+from raftmft.core.links.history import LINK_ENDED, OWNER_REMOVED, REVOKED, ShareLinkHistory
 from raftmft.core.links.records import (
     CREATED,
     DAY_MS,
@@ -62,7 +62,7 @@ class ShareLinkRegistry:
         managers: Managers,
         outbox: Outbox,
         audit: AuditWriter,
-        history: History,
+        history: ShareLinkHistory,
     ) -> None:
         self._state = state
         self._records = records

@@ -34,7 +34,7 @@ from raftmft.core.links.records import (
 )
 from raftmft.core.links.registry import MAX_EMAILS, MAX_HASH_CHARS, ShareLinkRegistry
 from raftmft.core.links.selection import MAX_SELECTED, Selected
-from raftmft.core.mail.outbox import Message
+from raftmft.core.mail.outbox import MailMessage
 from raftmft.core.mail.wiring import MailDomain
 from raftmft.core.manifest import MAX_FILE_SIZE
 from raftmft.core.names import check_path, text_of
@@ -238,7 +238,7 @@ class Sending:
             raise Refuse(Code.EXISTS, "another link has this token; try again")
         self._limits.take(self._limits.of_address("link", recipient.email))
         number = self._outbox.add(
-            Message(
+            MailMessage(
                 f"link-{link.kind}",
                 recipient.email,
                 link.user,
@@ -255,13 +255,13 @@ class Sending:
             (link.id, recipient.email, recipient.token_hash, number, WAITING),
         )
 
-    def _obstacle(self, message: Message) -> str:
+    def _obstacle(self, message: MailMessage) -> str:
         """Disabling an account that sends spam must also stop what it has queued."""
         link = self._records.get(int(message.about.partition(":")[2]))
         problem = link and self._records.owner_problem(link, self._state.now_ms)
         return f"the link is not sent while {problem}" if problem else ""
 
-    def _mail_changed(self, message: Message, state: str, _error: str) -> None:
+    def _mail_changed(self, message: MailMessage, state: str, _error: str) -> None:
         link = self._records.get(int(message.about.partition(":")[2]))
         state = {WAITING: WAITING, DONE: SENT}.get(state, FAILED)
         is_news = (

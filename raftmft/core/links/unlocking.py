@@ -25,7 +25,7 @@ from raftmft.core.links.commands import (
     ShareLinkWrongPassword,
 )
 from raftmft.core.links.records import ShareLink, ShareLinkRecords
-from raftmft.core.mail.outbox import Message
+from raftmft.core.mail.outbox import MailMessage
 from raftmft.core.mail.wiring import MailDomain
 from raftmft.core.outcome import Code
 from raftmft.core.rules.events import FAILED
@@ -125,7 +125,7 @@ class Unlocking:
         self._mail.limits.take(self._mail.limits.of_address(TEMPLATE, command.email))
         link = self._records.usable(command.link)
         self._mail.outbox.add(
-            Message(
+            MailMessage(
                 TEMPLATE,
                 command.email,
                 link.user,
@@ -138,7 +138,7 @@ class Unlocking:
         )
         return {}
 
-    def _mail_changed(self, message: Message, state: str, error: str) -> None:
+    def _mail_changed(self, message: MailMessage, state: str, error: str) -> None:
         if state == FAILED and (link := self._records.get(int(message.about.partition(":")[2]))) is not None:
             self._records.record(link, f"refused: link {link.id}: no code was sent to {message.to}: {error}")
 

@@ -16,7 +16,7 @@ from typing import NamedTuple
 
 from raftmft.core.identity.access.fields import SHARE
 from raftmft.core.links.contents import MAX_PATH_CHARS, MAX_SENT_ENTRIES, PAGE_FILES, Files
-from raftmft.core.links.history import History
+from raftmft.core.links.history import ShareLinkHistory
 from raftmft.core.links.identities import Identities, Visitor
 from raftmft.core.links.notices import DOWNLOADED, REFUSED, UPLOADED, Notices
 from raftmft.core.links.records import ShareLink
@@ -57,7 +57,7 @@ class _Pending(NamedTuple):
 class Uses:
     """Records and lists the uses of links."""
 
-    def __init__(self, state: State, history: History, identities: Identities, notices: Notices) -> None:
+    def __init__(self, state: State, history: ShareLinkHistory, identities: Identities, notices: Notices) -> None:
         self._state = state
         self._history = history
         self._identities = identities

@@ -8,7 +8,7 @@ from raftmft.core.inspection.verdicts import Inspection
 from raftmft.core.links.changes import LinkChanges
 from raftmft.core.links.downloads import DownloadCounter
 from raftmft.core.links.drafts import Drafts
-from raftmft.core.links.history import History
+from raftmft.core.links.history import ShareLinkHistory
 from raftmft.core.links.identities import Identities
 from raftmft.core.links.mail_problems import MailProblems
 from raftmft.core.links.notices import Notices
@@ -38,7 +38,7 @@ class ShareLinksDomain:
         state = context.state
         namespace = fs.namespace
         self.records = ShareLinkRecords(context, namespace)
-        self.history = History(context, self.records, namespace)
+        self.history = ShareLinkHistory(context, self.records, namespace)
         self.registry = ShareLinkRegistry(
             state,
             self.records,

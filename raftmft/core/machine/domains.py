@@ -58,7 +58,7 @@ from raftmft.core.rules.batches.wiring import wire_batches
 from raftmft.core.rules.reruns.resends import Resends
 from raftmft.core.rules.reruns.runs import Runs
 from raftmft.core.rules.wiring import RulesDomain
-from raftmft.core.settings import Settings
+from raftmft.core.settings import ClusterSettings
 from raftmft.core.state import State
 from raftmft.core.values import PublishValue
 from raftmft.core.web_accounts.acceptance import Acceptance
@@ -77,7 +77,7 @@ class Domains:
         # Components register callbacks with earlier ones, and those run in the order of construction.
         self._handlers: Handlers = {c.NoOp: lambda _: {}}
         audit = AuditWriter(state)
-        self.settings = Settings(state)
+        self.settings = ClusterSettings(state)
         self.options = Options(state, self.settings, audit)
         self.catalog = Catalog(state, self.settings)
         self.profiles = Profiles(state, self.catalog, self.options)

@@ -21,7 +21,7 @@ from raftmft.core.inspection.pending import PendingFiles
 from raftmft.core.machine.database import open_reader
 from raftmft.core.option_store import Options
 from raftmft.core.rules.actions.tombstones import Tombstones
-from raftmft.core.settings import Settings
+from raftmft.core.settings import ClusterSettings
 from raftmft.core.state import State
 from raftmft.core.wiring import Context
 
@@ -76,7 +76,7 @@ class StateView:
             db.close()
             raise
         self._applied = -1
-        self._settings = Settings(state)
+        self._settings = ClusterSettings(state)
         audit = AuditWriter(state)
         self.options = Options(state, self._settings, audit)
         self._profiles = Profiles(state, Catalog(state, self._settings), self.options)

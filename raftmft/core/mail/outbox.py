@@ -39,7 +39,7 @@ _ADDRESSED_BY_USERS = ("link-share", "link-request", "link-code")
 _FACT = "message"
 
 
-class Message(NamedTuple):
+class MailMessage(NamedTuple):
     """One message to one address. `values` are JSON. `sealed` is a secret for the template, sealed as SEALED_AS.
 
     `user` is the account that it concerns. It is not sent after `expires_ms`, unless that is 0. `about` is "KIND:ID",
@@ -55,10 +55,10 @@ class Message(NamedTuple):
     about: str = ""
 
 
-def message_of(event: Event) -> Message:
+def message_of(event: Event) -> MailMessage:
     """Returns the message of an event of the rule MAIL that is not done."""
     stored = event.facts[_FACT]
-    return Message(**{**stored, "sealed": bytes.fromhex(stored["sealed"])})
+    return MailMessage(**{**stored, "sealed": bytes.fromhex(stored["sealed"])})
 
 
 def concerns_only_user(template: str, cause: str) -> bool:
@@ -73,11 +73,11 @@ class Outbox:
         self._registry = rules.registry
         self._events = rules.events
         self._settings = context.settings
-        self.observers: dict[str, Callable[[Message, str, str], None]] = {}
+        self.observers: dict[str, Callable[[MailMessage, str, str], None]] = {}
         """For each kind of `about`: gets the message, its new state (or events.DROPPED), and the last error."""
-        self.obstacles: dict[str, Callable[[Message], str]] = {}
+        self.obstacles: dict[str, Callable[[MailMessage], str]] = {}
         """For each kind of `about`: see `obstacle`."""
-        self.on_turn: Callable[[Event, Message, str], None] = lambda event, message, state: None
+        self.on_turn: Callable[[Event, MailMessage, str], None] = lambda event, message, state: None
         """Like an observer, for all messages."""
         self._events.on_built_in[MAIL] = self._changed
 
@@ -96,7 +96,7 @@ class Outbox:
         if self.is_full:
             raise Refuse(Code.LIMIT, "too many messages are waiting for the mail server; tell an administrator")
 
-    def add(self, message: Message, member: str, delay_ms: int = 0) -> int:
+    def add(self, message: MailMessage, member: str, delay_ms: int = 0) -> int:
         """Queues a message, which `member` should send. The caller checks the limits. Raises Refuse(LIMIT)."""
         self.check_space()
         facts = {
@@ -106,17 +106,17 @@ class Outbox:
         }
         return self._events.add_built_in(MAIL_RULE, facts, member, delay_ms)
 
-    def waiting(self, number: int) -> Message | None:
+    def waiting(self, number: int) -> MailMessage | None:
         """Returns a message that is still going to be sent, or None."""
         event = self._event(number)
         return message_of(event) if event is not None and event.state == WAITING else None
 
-    def obstacle(self, message: Message) -> str:
+    def obstacle(self, message: MailMessage) -> str:
         """Returns why a waiting message must not be sent at the moment, or ""."""
         check = self.obstacles.get(message.about.partition(":")[0])
         return check(message) if check else ""
 
-    def replace(self, number: int, message: Message) -> None:
+    def replace(self, number: int, message: MailMessage) -> None:
         """Changes a waiting message. If it is being sent at this moment, the new one is sent as well."""
         if (event := self._event(number)) is not None and event.state == WAITING:
             self._events.restate(event, {**event.facts, _FACT: _stored(message)})
@@ -157,5 +157,5 @@ class Outbox:
         return len(refused) <= MAX_UNEXPLAINED
 
 
-def _stored(message: Message) -> dict[str, Any]:
+def _stored(message: MailMessage) -> dict[str, Any]:
     return {**message._asdict(), "sealed": message.sealed.hex()}

@@ -10,7 +10,7 @@ from raftmft.core.mail.commands import MailServerSet, MailTokenLease, MailTokenR
 from raftmft.core.outcome import Code
 from raftmft.core.rules.destinations.mail import SERVER_SETTING
 from raftmft.core.rules.events import Events
-from raftmft.core.settings import Settings
+from raftmft.core.settings import ClusterSettings
 from raftmft.core.state import Refuse
 from raftmft.core.wiring import Context
 from raftmft.text.display import clipped
@@ -30,13 +30,13 @@ class StoredServer(NamedTuple):
     sealed: bytes
 
 
-def stored_server(settings: Settings) -> StoredServer | None:
+def stored_server(settings: ClusterSettings) -> StoredServer | None:
     """Returns the cluster's mail server, or None if it has none."""
     spec = settings.get(_SPEC, "")
     return StoredServer(json.loads(spec), settings.get(_SEALED, b"")) if spec else None
 
 
-def rotated_token(settings: Settings) -> bytes:
+def rotated_token(settings: ClusterSettings) -> bytes:
     """Returns the newest refresh token that a provider has issued, sealed (features/mail/refresh_tokens.py), or b""."""
     return settings.get(_ROTATED, b"")
 

@@ -14,7 +14,7 @@ from raftmft.core.command import Handlers
 from raftmft.core.members.certificates import MAX_TIME_MS, Certificates
 from raftmft.core.members.commands import AuthorityAdopt, AuthorityFinish, AuthorityRotate
 from raftmft.core.outcome import Code
-from raftmft.core.settings import Settings
+from raftmft.core.settings import ClusterSettings
 from raftmft.core.state import Refuse, State
 from raftmft.core.values import NoValue
 from raftmft.immutable import immutable
@@ -45,7 +45,7 @@ class AuthorityRow:
 class Authorities:
     """Applies the commands of a rotation."""
 
-    def __init__(self, state: State, settings: Settings, certificates: Certificates, audit: AuditWriter) -> None:
+    def __init__(self, state: State, settings: ClusterSettings, certificates: Certificates, audit: AuditWriter) -> None:
         self._state = state
         self._settings = settings
         self._certificates = certificates

@@ -13,7 +13,7 @@ from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import PULL_JOBS, Handlers
 from raftmft.core.members.commands import CertAdd, CertRetire, CertRevoke, KeyRotate
 from raftmft.core.outcome import Code
-from raftmft.core.settings import Settings
+from raftmft.core.settings import ClusterSettings
 from raftmft.core.state import Refuse, State
 from raftmft.core.values import MemberValue, NoValue
 from raftmft.immutable import immutable
@@ -50,7 +50,7 @@ _COLUMNS = "fingerprint, member, name, not_after_ms, added_ms, state"
 class Certificates:
     """The members' certificates, and the handlers that change them or rotate the cluster key."""
 
-    def __init__(self, state: State, settings: Settings, audit: AuditWriter) -> None:
+    def __init__(self, state: State, settings: ClusterSettings, audit: AuditWriter) -> None:
         self._state = state
         self._settings = settings
         self._audit = audit

@@ -11,7 +11,7 @@ from raftmft.core.command import FULL_BACKUPS, Handlers
 from raftmft.core.members.certificates import MAX_TIME_MS
 from raftmft.core.members.commands import KeyExported
 from raftmft.core.outcome import Code
-from raftmft.core.settings import Settings
+from raftmft.core.settings import ClusterSettings
 from raftmft.core.state import Refuse
 from raftmft.core.values import NoValue
 
@@ -28,7 +28,7 @@ _MADE = "key_export.made_ms"
 _UNRECORDED = "key_export.unrecorded"
 
 
-def export_state(settings: Settings) -> str:
+def export_state(settings: ClusterSettings) -> str:
     """Returns NONE if the key was never exported, UNKNOWN if that is not recorded, and otherwise CURRENT or OUTDATED.
 
     An export is outdated as soon as a rotation is due.
@@ -38,19 +38,19 @@ def export_state(settings: Settings) -> str:
     return UNKNOWN if settings.level < FULL_BACKUPS or settings.get(_UNRECORDED, 0) else NONE
 
 
-def exported_ms(settings: Settings) -> int:
+def exported_ms(settings: ClusterSettings) -> int:
     """Returns when the recorded export was made, by the clock of the host that made it, or 0."""
     return settings.get(_MADE, 0)
 
 
-def _has_current_key(settings: Settings) -> bool:
+def _has_current_key(settings: ClusterSettings) -> bool:
     return (settings.key or FIRST_KEY) in settings.get(_KEYS, "").split()
 
 
 class KeyExports:
     """Applies KeyExported."""
 
-    def __init__(self, settings: Settings, audit: AuditWriter) -> None:
+    def __init__(self, settings: ClusterSettings, audit: AuditWriter) -> None:
         self._settings = settings
         self._audit = audit
         self.handlers: Handlers = {KeyExported: self.record}

@@ -19,7 +19,7 @@ from raftmft.core.members.commands import Refound
 from raftmft.core.members.registry import Members, check_spec
 from raftmft.core.members.rsa_keys import RSA_KEYS
 from raftmft.core.outcome import Code
-from raftmft.core.settings import Settings
+from raftmft.core.settings import ClusterSettings
 from raftmft.core.state import Refuse, State
 from raftmft.core.values import RefoundValue
 from raftmft.text.display import clipped
@@ -30,7 +30,7 @@ HOWS = ("recover", "restore")
 class ClusterRecovery:
     """Applies Refound."""
 
-    def __init__(self, state: State, settings: Settings, members: Members, audit: AuditWriter) -> None:
+    def __init__(self, state: State, settings: ClusterSettings, members: Members, audit: AuditWriter) -> None:
         self._state = state
         self._settings = settings
         self._members = members

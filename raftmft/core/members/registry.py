@@ -28,7 +28,7 @@ from raftmft.core.members.commands import (
 from raftmft.core.members.timeline import TIMELINE, extended
 from raftmft.core.names import NAME_RULE, user_name_problem
 from raftmft.core.outcome import Code
-from raftmft.core.settings import Settings
+from raftmft.core.settings import ClusterSettings
 from raftmft.core.state import Refuse, State
 from raftmft.core.values import BootValue, EpochEndValue, NoValue, RemovalValue, ZoneValue
 from raftmft.immutable import immutable
@@ -96,7 +96,12 @@ class Members:
     """The member list, and the handlers that change it."""
 
     def __init__(
-        self, state: State, settings: Settings, sessions: Sessions, certificates: Certificates, audit: AuditWriter
+        self,
+        state: State,
+        settings: ClusterSettings,
+        sessions: Sessions,
+        certificates: Certificates,
+        audit: AuditWriter,
     ) -> None:
         self._state = state
         self._settings = settings

@@ -14,7 +14,7 @@ from raftmft.core.members.certificates import Certificates
 from raftmft.core.members.commands import MemberRemove, MemberReturn, MemberSet
 from raftmft.core.members.registry import Members
 from raftmft.core.outcome import Code
-from raftmft.core.settings import Settings
+from raftmft.core.settings import ClusterSettings
 from raftmft.core.state import Refuse, State
 from raftmft.core.values import AdmitValue
 
@@ -28,7 +28,7 @@ class MemberRejoin:
     """Applies MemberReturn."""
 
     def __init__(
-        self, state: State, settings: Settings, members: Members, certificates: Certificates, audit: AuditWriter
+        self, state: State, settings: ClusterSettings, members: Members, certificates: Certificates, audit: AuditWriter
     ) -> None:
         self._state = state
         self._settings = settings

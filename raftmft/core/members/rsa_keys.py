@@ -12,7 +12,7 @@ from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import Handlers
 from raftmft.core.members.commands import RsaKeyAdd
 from raftmft.core.outcome import Code
-from raftmft.core.settings import Settings
+from raftmft.core.settings import ClusterSettings
 from raftmft.core.state import Refuse
 from raftmft.core.values import NoValue
 
@@ -24,19 +24,19 @@ RSA_MIGRATED_MS = "rsa_keys.migrated_ms"
 """The setting with the time at which an upgraded cluster reached level 14 (cluster/rsa_migration.py)."""
 
 
-def sealed_rsa_key(settings: Settings, label: str) -> bytes:
+def sealed_rsa_key(settings: ClusterSettings, label: str) -> bytes:
     """Returns the key with this label, or b""."""
     return bytes.fromhex(_stored(settings).get(label, ""))
 
 
-def _stored(settings: Settings) -> dict[str, str]:
+def _stored(settings: ClusterSettings) -> dict[str, str]:
     return dict(json.loads(settings.get(RSA_KEYS, "[]")))
 
 
 class RsaKeys:
     """Applies RsaKeyAdd."""
 
-    def __init__(self, settings: Settings, audit: AuditWriter) -> None:
+    def __init__(self, settings: ClusterSettings, audit: AuditWriter) -> None:
         self._settings = settings
         self._audit = audit
         self.handlers: Handlers = {RsaKeyAdd: self.add}

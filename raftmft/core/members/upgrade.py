@@ -14,7 +14,7 @@ from raftmft.core.members.registry import Members
 from raftmft.core.members.rsa_keys import RSA_MIGRATED_MS
 from raftmft.core.option_store import Options
 from raftmft.core.outcome import Code
-from raftmft.core.settings import Settings
+from raftmft.core.settings import ClusterSettings
 from raftmft.core.state import Refuse, State
 from raftmft.core.values import LevelValue
 from raftmft.errors import ProgramTooOld
@@ -26,7 +26,7 @@ class FeatureUpgrade:
     def __init__(
         self,
         state: State,
-        settings: Settings,
+        settings: ClusterSettings,
         members: Members,
         known: Features,
         options: Options,

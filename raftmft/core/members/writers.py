@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from raftmft.core.command import AUTOMATION, Handlers
 from raftmft.core.members.commands import MemberWrites
-from raftmft.core.settings import Settings
+from raftmft.core.settings import ClusterSettings
 from raftmft.core.state import State
 from raftmft.core.values import NoValue
 
@@ -17,7 +17,7 @@ from raftmft.core.values import NoValue
 class Writers:
     """The members that are writers in their current boot epoch."""
 
-    def __init__(self, state: State, settings: Settings) -> None:
+    def __init__(self, state: State, settings: ClusterSettings) -> None:
         self._state = state
         self._settings = settings
         self.handlers: Handlers = {MemberWrites: self.add}

@@ -26,7 +26,7 @@ from raftmft.core.pulls.files import (
     RemoteFile,
     retired_key,
 )
-from raftmft.core.pulls.jobs import Job
+from raftmft.core.pulls.jobs import StoredPullJob
 from raftmft.core.pulls.records import MAX_FILES, MAX_RECORDS, FileRecords, decoded
 from raftmft.core.pulls.runs import MAX_LINE_CHARS
 from raftmft.core.pulls.store import AT_PATH, LOST_FILES, PullStore
@@ -173,7 +173,7 @@ class FileAccounting:
             )
         return {"files": len(files)}
 
-    def _is_settled(self, job: Job, file: RemoteFile) -> bool:
+    def _is_settled(self, job: StoredPullJob, file: RemoteFile) -> bool:
         record = self._store.file(job.id, file.key(job.settings.connection))
         return record is not None and record.state in (*READ, EXISTING)
 

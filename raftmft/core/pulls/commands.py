@@ -61,7 +61,7 @@ class PullAssign(Command):
 class PullEnd(Command):
     """Ends a run, which has failed if there is an `error`. Value: {}.
 
-    `report` is the JSON form of Report. With `wants_retry`, the job runs again before its next scheduled time.
+    `report` is the JSON form of PullRunReport. With `wants_retry`, the job runs again before its next scheduled time.
     """
 
     run: int

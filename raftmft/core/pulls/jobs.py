@@ -201,7 +201,7 @@ class JobSettings:
 
 
 @immutable
-class Job:
+class StoredPullJob:
     """A job and its totals. `id` is never used again, and `version` is the Raft index of the last change.
 
     `uid` is the account that `settings.user` named when it was set. `due_ms` is the time for which the last scheduled
@@ -234,7 +234,7 @@ class Job:
     location: str
 
     @classmethod
-    def of(cls, row: Sequence[Any]) -> Job:
+    def of(cls, row: Sequence[Any]) -> StoredPullJob:
         """Builds a job from the values of COLUMNS."""
         values = dict(zip(_NAMES, row, strict=True))
         values["settings"] = JobSettings.of(json.loads(values["settings"]))
@@ -246,7 +246,7 @@ class Job:
         return f"{SOURCE_KIND}:{self.id}"
 
 
-_NAMES = [one.name for one in fields(Job)]
+_NAMES = [one.name for one in fields(StoredPullJob)]
 COLUMNS = ", ".join(_NAMES)
 
 

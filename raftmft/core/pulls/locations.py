@@ -12,7 +12,7 @@ import shlex
 from raftmft.core.identity.access.profiles import Profiles
 from raftmft.core.identity.access.views import View
 from raftmft.core.names import path_text
-from raftmft.core.pulls.jobs import Job, JobSettings
+from raftmft.core.pulls.jobs import JobSettings, StoredPullJob
 
 
 def location_of(settings: JobSettings, view: View) -> str:
@@ -25,13 +25,13 @@ def has_other_target(old: JobSettings, new: JobSettings) -> bool:
     return (old.user, old.target_path) != (new.user, new.target_path)
 
 
-def location_problem(job: Job, profiles: Profiles) -> str:
+def location_problem(job: StoredPullJob, profiles: Profiles) -> str:
     """Returns the error message if the target has left its location. It is "" otherwise, and for a missing user."""
     profile = profiles.get(job.settings.user)
     return moved_text(job, location_of(job.settings, profile.view)) if profile is not None else ""
 
 
-def moved_text(job: Job, location: str) -> str:
+def moved_text(job: StoredPullJob, location: str) -> str:
     """Returns the error message for a job whose target leads to `location`, or "" if that is the recorded one."""
     if location == job.location:
         return ""

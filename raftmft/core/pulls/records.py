@@ -10,7 +10,7 @@ from typing import Any
 
 from raftmft.core.command import RELEASE_0_4, RELEASE_0_5, Handlers
 from raftmft.core.fs.resumable import ResumableUploads
-from raftmft.core.fs.resumable_store import Owner
+from raftmft.core.fs.resumable_store import ResumableOwner
 from raftmft.core.inspection.pending import NOWHERE
 from raftmft.core.outcome import Code
 from raftmft.core.pulls.commands import PullMark, PullMarkShared, PullNote
@@ -30,10 +30,10 @@ from raftmft.core.pulls.files import (
     RemoteFile,
     retired_key,
 )
-from raftmft.core.pulls.jobs import Job
+from raftmft.core.pulls.jobs import StoredPullJob
 from raftmft.core.pulls.runs import MAX_LINE_CHARS, Run
 from raftmft.core.pulls.store import PullStore
-from raftmft.core.settings import Settings
+from raftmft.core.settings import ClusterSettings
 from raftmft.core.state import Refuse, State
 from raftmft.text.display import clipped
 
@@ -53,7 +53,7 @@ DELETE_AT_ONCE = 2000
 class FileRecords:
     """Applies PullNote, PullMark and PullMarkShared, and writes records for the other handlers."""
 
-    def __init__(self, state: State, settings: Settings, store: PullStore, resumable: ResumableUploads) -> None:
+    def __init__(self, state: State, settings: ClusterSettings, store: PullStore, resumable: ResumableUploads) -> None:
         self._state = state
         self._settings = settings
         self._store = store
@@ -62,7 +62,7 @@ class FileRecords:
 
     def put(
         self,
-        job: Job,
+        job: StoredPullJob,
         file: RemoteFile,
         state: str,
         *,
@@ -97,7 +97,7 @@ class FileRecords:
         row = record if self._settings.level >= RELEASE_0_5 else record[:-1]
         self._store.rows(f"INSERT INTO pull_files VALUES ({','.join('?' * len(row))})", *row)
 
-    def check_space(self, job: Job) -> None:
+    def check_space(self, job: StoredPullJob) -> None:
         """Raises Refuse(LIMIT) if the job cannot record another file."""
         if job.records >= MAX_RECORDS:
             raise Refuse(
@@ -139,10 +139,10 @@ class FileRecords:
             job,
         )
 
-    def abandon(self, job: Job, keys: list[bytes], why: str) -> None:
+    def abandon(self, job: StoredPullJob, keys: list[bytes], why: str) -> None:
         """Deletes the job's partial uploads of these files."""
         for key in keys:
-            self._resumable.abandon(Owner(job.uid, job.session_source), key, why)
+            self._resumable.abandon(ResumableOwner(job.uid, job.session_source), key, why)
 
     def sweep(self) -> bool:
         """Deletes some records of removed jobs. Returns True if there may be more."""
@@ -157,7 +157,7 @@ class FileRecords:
             self._store.lookup.put(str(job))
         return True
 
-    def _after_restore_ms(self, job: Job) -> int:
+    def _after_restore_ms(self, job: StoredPullJob) -> int:
         """Returns the state's time, or the moment after the job's last restore if that time has stood still since."""
         if self._settings.level < RELEASE_0_5:
             return self._state.now_ms
@@ -254,7 +254,7 @@ class FileRecords:
             self._removed(job, run, command.keys, [job])
         return {}
 
-    def _removed(self, job: Job, run: Run, keys: tuple[bytes, ...], jobs: list[Job]) -> None:
+    def _removed(self, job: StoredPullJob, run: Run, keys: tuple[bytes, ...], jobs: list[StoredPullJob]) -> None:
         """Marks the files in all jobs that have taken them, since whatever appears under their keys is new to each."""
         for key in filter(self._store.rescued(job).__contains__, keys):
             self._store.rows(
@@ -281,7 +281,7 @@ class FileRecords:
                     MAX_REMOVED_RECORDS,
                 )
 
-    def _each(self, statement: str, job: Job, keys: tuple[bytes, ...]) -> int:
+    def _each(self, statement: str, job: StoredPullJob, keys: tuple[bytes, ...]) -> int:
         return self._state.db.executemany(statement, [(job.id, key) for key in keys]).rowcount
 
 

@@ -11,7 +11,7 @@ from typing import Any
 
 from raftmft.core.command import RELEASE_0_4, RELEASE_0_5, RELEASE_0_6, Handlers
 from raftmft.core.connections.registry import Connections
-from raftmft.core.connections.store import Connection, only_sends
+from raftmft.core.connections.store import StoredConnection, only_sends
 from raftmft.core.identity.access.profiles import Profiles
 from raftmft.core.identity.sessions import Sessions
 from raftmft.core.members.registry import Members
@@ -29,10 +29,10 @@ from raftmft.core.pulls.commands import (
     PullRewind,
 )
 from raftmft.core.pulls.files import HELD, LOST
-from raftmft.core.pulls.jobs import MOVE, NAME, NAME_RULE, InvalidSetting, Job, JobSettings
+from raftmft.core.pulls.jobs import MOVE, NAME, NAME_RULE, InvalidSetting, JobSettings, StoredPullJob
 from raftmft.core.pulls.locations import has_other_target, location_of, location_problem
 from raftmft.core.pulls.records import FileRecords
-from raftmft.core.pulls.runs import CANCELLED, DONE, FAILED, MAX_LINE_CHARS, RUNNING, Report, Run
+from raftmft.core.pulls.runs import CANCELLED, DONE, FAILED, MAX_LINE_CHARS, RUNNING, PullRunReport, Run
 from raftmft.core.pulls.store import AT_PATH, REMOVED_JOB, PullStore, connection_key
 from raftmft.core.rules.destinations.health import REFUSED
 from raftmft.core.rules.destinations.names import CONNECTION
@@ -97,7 +97,7 @@ class PullJobs:
         }
 
     # --- jobs ------------------------------------------------------------------------------------
-    def _redirected(self, before: Connection) -> None:
+    def _redirected(self, before: StoredConnection) -> None:
         """What was read from one server must neither be continued from another, nor justify a removal there."""
         why = "the job's connection was changed"
         for job in self._store.using(before.name):
@@ -105,7 +105,7 @@ class PullJobs:
             self._restart(job, why)
             self._records.abandon(job, self._store.partials(job), why)
 
-    def _remember(self, job: Job, connection: Connection) -> None:
+    def _remember(self, job: StoredPullJob, connection: StoredConnection) -> None:
         """Keeps where a connection has led, because the relative paths in the job's records begin there."""
         if self._settings.level >= RELEASE_0_5 and job.records:
             latest = [
@@ -186,7 +186,7 @@ class PullJobs:
     def _location_of(self, settings: JobSettings) -> str:
         return location_of(settings, self._profiles.of(settings.user).view)
 
-    def _change(self, job: Job, settings: JobSettings, command: PullJobSet) -> Value:
+    def _change(self, job: StoredPullJob, settings: JobSettings, command: PullJobSet) -> Value:
         old = job.settings
         if job.version != command.base:
             raise Refuse(Code.CONFLICT, f"the job {job.name} was changed meanwhile; try again")
@@ -272,7 +272,7 @@ class PullJobs:
             if job.error and (last := self._store.last_finished(job.id)) and not last.is_manual:
                 self._update(job, retry_ms=max(self._settings.schedule_ms, job.due_ms + 1), retries=0)
 
-    def _update(self, job: Job, **columns: object) -> None:
+    def _update(self, job: StoredPullJob, **columns: object) -> None:
         self._store.rows(
             f"UPDATE pull_jobs SET {', '.join(f'{name} = ?' for name in columns)} WHERE id = ?",
             *columns.values(),
@@ -353,7 +353,7 @@ class PullJobs:
         self._restart(job, "the run has moved to another member")
         return {}
 
-    def _restart(self, job: Job, why: str) -> None:
+    def _restart(self, job: StoredPullJob, why: str) -> None:
         """Begins the next attempt of the job's run, if it has one."""
         self._store.rows("UPDATE pull_runs SET attempt = attempt + 1 WHERE job = ? AND ended_ms = 0", job.id)
         self._sessions.end_by_source(job.session_source, why)
@@ -363,7 +363,7 @@ class PullJobs:
         error = clipped(command.error, MAX_LINE_CHARS)
         now_ms = self._settings.schedule_ms
         try:
-            report = Report.decode(command.report)
+            report = PullRunReport.decode(command.report)
         except (ValueError, TypeError, RecursionError):
             raise Refuse(Code.INVALID, "the report of the run is malformed") from None
         previous = self._store.last_finished(job.id)
@@ -404,13 +404,13 @@ class PullJobs:
         self._cancel_run(job, "an administrator cancelled it", command.actor)
         return {"run": run.id if run is not None else 0}
 
-    def _cancel_run(self, job: Job, why: str, actor: str = "") -> None:
+    def _cancel_run(self, job: StoredPullJob, why: str, actor: str = "") -> None:
         if (run := self._store.unfinished(job.id)) is None:
             return
         self._audit.admin(f"job run {job.name}: run {run.id} was cancelled: {why}", actor=actor)
-        self._close(job, run, CANCELLED, why, Report())
+        self._close(job, run, CANCELLED, why, PullRunReport())
 
-    def _close(self, job: Job, run: Run, state: str, error: str, report: Report) -> None:
+    def _close(self, job: StoredPullJob, run: Run, state: str, error: str, report: PullRunReport) -> None:
         """Ends a run and its session, and forgets the oldest runs."""
         self._store.rows(
             "UPDATE pull_runs SET state = ?, ended_ms = ?, error = ?, report = ? WHERE id = ?",
@@ -434,7 +434,7 @@ def _placement(settings: JobSettings) -> tuple[object, ...]:
     return settings.connection, settings.source_path, settings.target_path, settings.if_exists
 
 
-def _summary(job: Job, run: Run, error: str, report: Report) -> str:
+def _summary(job: StoredPullJob, run: Run, error: str, report: PullRunReport) -> str:
     parts = [f"took {counted(run.taken, 'file')}"]
     if run.removed:
         parts.append(f"{'moved' if job.settings.after == MOVE else 'deleted'} {run.removed} on the server")

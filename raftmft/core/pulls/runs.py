@@ -19,7 +19,7 @@ LEVEL_13_COUNTS = ("ignored", "unchanged", "lost")
 
 
 @dataclass(slots=True)
-class Report:
+class PullRunReport:
     """What the last attempt of a run has found on the server, as numbers of files.
 
     `listed` counts the files that match the job. `waiting` are still changing, lack their marker, or await inspection.
@@ -58,7 +58,7 @@ class Report:
         )
 
     @classmethod
-    def decode(cls, text: str) -> Report:
+    def decode(cls, text: str) -> PullRunReport:
         """Reverses `encode`. Raises ValueError or TypeError."""
         report = cls(**json.loads(text))
         if any(
@@ -110,13 +110,13 @@ class Run:
     taken_bytes: int
     removed: int
     repeats: int
-    report: Report
+    report: PullRunReport
 
     @classmethod
     def of(cls, row: Sequence[Any]) -> Run:
         """Builds a run from the values of COLUMNS."""
         values = dict(zip(_NAMES, row, strict=True))
-        values["report"] = Report.decode(values["report"])
+        values["report"] = PullRunReport.decode(values["report"])
         return cls(**values)
 
     @property

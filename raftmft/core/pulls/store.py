@@ -25,9 +25,9 @@ from raftmft.core.pulls.files import (
     WAITING,
     FileRecord,
 )
-from raftmft.core.pulls.jobs import Job, no_job
+from raftmft.core.pulls.jobs import StoredPullJob, no_job
 from raftmft.core.pulls.runs import Assignment, Run
-from raftmft.core.settings import Settings
+from raftmft.core.settings import ClusterSettings
 from raftmft.core.state import Refuse, State
 
 AT_PATH = "pull_files INDEXED BY pull_files_by_path WHERE job = ? AND path = ?"
@@ -41,7 +41,7 @@ _LAST = 1 << 62
 class PullStore:
     """Reads the jobs, their runs and their file records. `job` parameters are ids."""
 
-    def __init__(self, state: State, settings: Settings) -> None:
+    def __init__(self, state: State, settings: ClusterSettings) -> None:
         self._state = state
         self._settings = settings
         self.lookup = Lookup(state, settings, "job", self._indexed)
@@ -51,7 +51,7 @@ class PullStore:
         return self._state.db.execute(sql, values).fetchall() if self._settings.level >= PULL_JOBS else []
 
     # --- jobs ------------------------------------------------------------------------------------
-    def jobs(self) -> list[Job]:
+    def jobs(self) -> list[StoredPullJob]:
         """Returns all jobs, by name."""
         return self._jobs("1 ORDER BY name")
 
@@ -59,21 +59,21 @@ class PullStore:
         """Yields the names of all jobs, sorted. The caller may pause between them."""
         return names_in(self.rows, "pull_jobs")
 
-    def job(self, name: str) -> Job | None:
+    def job(self, name: str) -> StoredPullJob | None:
         """Returns the job with this name, or None."""
         return next(iter(self._jobs("name = ?", name)), None)
 
-    def job_by_id(self, job: int) -> Job | None:
+    def job_by_id(self, job: int) -> StoredPullJob | None:
         """Returns the job with this id, or None."""
         return next(iter(self._jobs("id = ?", job)), None)
 
-    def require(self, name: str) -> Job:
+    def require(self, name: str) -> StoredPullJob:
         """Returns the job with this name. Raises Refuse(NOT_FOUND)."""
         if (job := self.job(name)) is None:
             raise Refuse(Code.NOT_FOUND, no_job(name))
         return job
 
-    def using(self, connection: str) -> list[Job]:
+    def using(self, connection: str) -> list[StoredPullJob]:
         """Returns the jobs that use a connection, by name."""
         if not self.lookup.is_replicated:
             return self._jobs("json_extract(settings, '$.connection') = ? ORDER BY name", connection)
@@ -82,7 +82,7 @@ class PullStore:
             json.dumps(list(map(int, self.lookup.names(connection_key(connection)[0])))),
         )
 
-    def of_users(self, users: Iterable[str]) -> list[Job]:
+    def of_users(self, users: Iterable[str]) -> list[StoredPullJob]:
         """Returns the jobs of these users, by name. This scans all jobs, so call it in a thread."""
         return self._jobs(
             "json_extract(settings, '$.user') IN (SELECT value FROM json_each(?)) ORDER BY name",
@@ -115,7 +115,7 @@ class PullStore:
             return int(self.lookup.first(REMOVED_JOB[0]) or 0)
         return next(self._removed_jobs(), 0)
 
-    def user_problem(self, job: Job, now_ms: int) -> str:
+    def user_problem(self, job: StoredPullJob, now_ms: int) -> str:
         """Returns why the job cannot store files as its user, or "" if it can."""
         user = job.settings.user
         rows = self.rows(
@@ -150,8 +150,11 @@ class PullStore:
             *((str(job), [REMOVED_JOB]) for job in self._removed_jobs()),
         ]
 
-    def _jobs(self, condition: str, *values: object) -> list[Job]:
-        return [Job.of(row) for row in self.rows(f"SELECT {jobs.COLUMNS} FROM pull_jobs WHERE {condition}", *values)]
+    def _jobs(self, condition: str, *values: object) -> list[StoredPullJob]:
+        return [
+            StoredPullJob.of(row)
+            for row in self.rows(f"SELECT {jobs.COLUMNS} FROM pull_jobs WHERE {condition}", *values)
+        ]
 
     # --- runs ------------------------------------------------------------------------------------
     def runs(self, job: int, limit: int = -1) -> list[Run]:
@@ -187,7 +190,7 @@ class PullStore:
         """Returns whether this attempt is the one that should be running."""
         return bool(self.rows("SELECT 1 FROM pull_runs WHERE id = ? AND attempt = ? AND ended_ms = 0", run, attempt))
 
-    def current(self, run: int, attempt: int) -> tuple[Job, Run]:
+    def current(self, run: int, attempt: int) -> tuple[StoredPullJob, Run]:
         """Returns the job and the run of the current attempt. Raises Refuse(CONFLICT) for any other attempt."""
         found = self.run(run)
         if found is None or found.is_over or found.attempt != attempt:
@@ -224,7 +227,7 @@ class PullStore:
             return 0
         return int(self.rows(f"SELECT count(*) FROM {LOST_FILES}", job)[0][0])
 
-    def rescued(self, job: Job) -> dict[bytes, FileRecord]:
+    def rescued(self, job: StoredPullJob) -> dict[bytes, FileRecord]:
         """Returns the records of the job's rescued files (rescued.py) by their keys, oldest first."""
         rows = self.rows(
             f"SELECT f.* FROM held CROSS JOIN pull_files f INDEXED BY pull_files_held ON number = id AND "
@@ -235,7 +238,7 @@ class PullStore:
         )
         return {record.key: record for record in (FileRecord(*row) for row in rows)}
 
-    def removal_problem(self, job: Job) -> str:
+    def removal_problem(self, job: StoredPullJob) -> str:
         """Returns why the job cannot be removed, or "" if it can."""
         return (
             (
@@ -287,7 +290,7 @@ class PullStore:
             )
         )
 
-    def partials(self, job: Job) -> list[bytes]:
+    def partials(self, job: StoredPullJob) -> list[bytes]:
         """Returns the keys of the files that the job has stored a part of."""
         return [
             key

@@ -17,7 +17,7 @@ from raftmft.core.command import PULL_JOBS, RELEASE_0_4, Handlers, Path, TypedHa
 from raftmft.core.fs.admission import check_name
 from raftmft.core.fs.commands import Mkdir, Publish, ResumableCreate, ResumablePut, ResumableSpec
 from raftmft.core.fs.namespace import LINK, Resolved
-from raftmft.core.fs.resumable_store import Owner, ResumableStore
+from raftmft.core.fs.resumable_store import ResumableOwner, ResumableStore
 from raftmft.core.fs.wiring import FsDomain
 from raftmft.core.identity.access.permissions import Principal, session_of
 from raftmft.core.identity.access.private_storage import RESERVED
@@ -26,7 +26,7 @@ from raftmft.core.inspection.pending import PendingFiles
 from raftmft.core.names import path_text, text_of
 from raftmft.core.outcome import Code
 from raftmft.core.pulls.files import HELD, REFUSED, STORED, TAKEN, RemoteFile, name_problem
-from raftmft.core.pulls.jobs import RENAME, REPLACE, SOURCE_KIND, Job, below
+from raftmft.core.pulls.jobs import RENAME, REPLACE, SOURCE_KIND, StoredPullJob, below
 from raftmft.core.pulls.locations import location_problem
 from raftmft.core.pulls.records import FileRecords, decoded
 from raftmft.core.pulls.store import PullStore
@@ -76,7 +76,7 @@ class PullUploads:
         """Returns whether a session is a job's, whose server may hand out each file only once."""
         return self._settings.level >= RELEASE_0_4 and self._job_of(session) is not None
 
-    def _job_of(self, session: int) -> Job | None:
+    def _job_of(self, session: int) -> StoredPullJob | None:
         """Returns the job whose session this is, or None for any other session."""
         if self._settings.level < PULL_JOBS or not self._state.cache.may_have_rows["pull_jobs"]:
             return None
@@ -93,7 +93,7 @@ class PullUploads:
         if (job := self._job_of(command.session)) is None:
             return self._inner[ResumableCreate](command)
         spec, resolved = self._admit(job, session_of(self._state, command.session), decoded(command.spec.metadata))
-        owner = Owner(job.uid, job.session_source)
+        owner = ResumableOwner(job.uid, job.session_source)
         row = self._resumables.get(owner, spec.key)
         if row is not None and (row.parent != resolved.parent or not _is_resumable(row.metadata, spec.metadata)):
             self._records.abandon(job, [spec.key], "the file cannot be resumed, and is fetched again")
@@ -145,7 +145,7 @@ class PullUploads:
         return value
 
     # --- helpers ---------------------------------------------------------------------------------
-    def _admit(self, job: Job, who: Principal, file: RemoteFile) -> tuple[ResumableSpec, Resolved]:
+    def _admit(self, job: StoredPullJob, who: Principal, file: RemoteFile) -> tuple[ResumableSpec, Resolved]:
         """Returns the upload for a remote file, and where it leads. Raises Refuse."""
         settings = job.settings
         names = below(settings.source_path, file.path)
@@ -171,7 +171,7 @@ class PullUploads:
             file.encode(self._settings.level),
         ), resolved
 
-    def _check_new(self, job: Job, file: RemoteFile) -> None:
+    def _check_new(self, job: StoredPullJob, file: RemoteFile) -> None:
         record = self._store.file(job.id, file.key(job.settings.connection))
         if file.rescued_key:
             if file.rescued_key not in self._store.rescued(job):
@@ -179,11 +179,11 @@ class PullUploads:
         elif record is not None and record.state in STORED:
             raise Refuse(Code.CONFLICT, ALREADY_TAKEN)
 
-    def _check_location(self, job: Job) -> None:
+    def _check_location(self, job: StoredPullJob) -> None:
         if problem := location_problem(job, self._namespace.profiles):
             raise Refuse(Code.PERMISSION, problem)
 
-    def _resolve(self, job: Job, who: Principal, path: Path) -> Resolved:
+    def _resolve(self, job: StoredPullJob, who: Principal, path: Path) -> Resolved:
         """Resolves a path. Raises Refuse if it leaves the target through a symbolic link or a mounted folder."""
         self._check_location(job)
         view = self._namespace.view(who.user)
@@ -211,7 +211,7 @@ class PullUploads:
 
     def _record(
         self,
-        job: Job,
+        job: StoredPullJob,
         who: Principal,
         file: RemoteFile,
         where: tuple[int, bytes],

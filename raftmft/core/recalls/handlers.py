@@ -17,7 +17,7 @@ from raftmft.core.command import Handlers
 from raftmft.core.expectations.records import Arrival
 from raftmft.core.expectations.registry import Expectations
 from raftmft.core.fs import origins
-from raftmft.core.fs.admission import NO_QUOTA, Admission, Source, Space, Version
+from raftmft.core.fs.admission import NO_QUOTA, Admission, Space, Version, VersionSource
 from raftmft.core.fs.namespace import DIRECTORY, FILE
 from raftmft.core.fs.wiring import FsDomain
 from raftmft.core.identity.sessions import Sessions
@@ -30,7 +30,7 @@ from raftmft.core.recalls.queries import (
     AT_ONCE,
     CHANGED,
     RESTORABLE_DAYS,
-    Location,
+    RecallLocation,
     RecallQueries,
 )
 from raftmft.core.retention.commands import RestorePut
@@ -134,7 +134,7 @@ class Recalls:
         self._record(command, MOVED if target else REMOVED, (file.content or EMPTY).size, file.digest)
         return stopped
 
-    def _recall_kept(self, command: FileRecall, source: Location) -> dict[str, Any]:
+    def _recall_kept(self, command: FileRecall, source: RecallLocation) -> dict[str, Any]:
         content, digest = self._queries.kept(source, command.version)
         if source.kind == FILE:
             self._gate.check(source.inode)
@@ -165,7 +165,7 @@ class Recalls:
                     events.append(batch.event)
         return {"sessions": sessions, "why": SESSION_ENDED, "events": events, "again": again}
 
-    def _remove(self, command: FileRecall, source: Location, file: RestorePut) -> None:
+    def _remove(self, command: FileRecall, source: RecallLocation, file: RestorePut) -> None:
         namespace = self._namespace
         inode = command.inode
         path = path_text(source.names)
@@ -184,7 +184,7 @@ class Recalls:
             )
         self._hide(command, [*versions, *self._same_content(source, content, file.digest)])
 
-    def _same_content(self, at: Location, content: Manifest, digest: str) -> list[int]:
+    def _same_content(self, at: RecallLocation, content: Manifest, digest: str) -> list[int]:
         """Returns the recent kept versions of a path that have this content. The file may have been sent twice."""
         return [
             version
@@ -218,13 +218,13 @@ class Recalls:
                 clipped(command.reason, MAX_REASON_CHARS),
             )
 
-    def _create(self, target: Location, file: RestorePut, *, is_same_tree: bool) -> None:
+    def _create(self, target: RecallLocation, file: RestorePut, *, is_same_tree: bool) -> None:
         content = file.content or EMPTY
         name = target.names[-1]
         parent = self._trash.make_directories(target.view, target.names[:-1], file.maker)
         inode = Admission(self._state, self._namespace).store(
             Version(
-                Source(origins.RECALL),
+                VersionSource(origins.RECALL),
                 target.tree,
                 name,
                 content,

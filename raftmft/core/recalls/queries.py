@@ -26,7 +26,7 @@ CHANGED = "it has changed since the preview; look at a new preview, and confirm 
 _OWN_EVENTS = "SELECT id, rule FROM events WHERE file_version = ?1 AND state != 'done' AND size"
 
 
-class Location(NamedTuple):
+class RecallLocation(NamedTuple):
     """A path in a tree. `chain` has the inodes that exist along it, from the root on. `kind` is None if it is free."""
 
     tree_name: str
@@ -56,7 +56,7 @@ class Location(NamedTuple):
         return len(self.names) + 1 - len(self.chain)
 
 
-class Listed(NamedTuple):
+class ListedEvent(NamedTuple):
     """An unfinished event that has a file among several. `position` is None unless it can still leave a batch."""
 
     event: int
@@ -74,7 +74,7 @@ class RecallQueries:
         self._profiles = fs.namespace.profiles
         self._rows = fs.namespace.gate.policies.rows
 
-    def locate(self, where: str) -> Location:
+    def locate(self, where: str) -> RecallLocation:
         """Resolves a path."""
         tree_name, view, names = self._fs.browser.locate(where)
         check_path(names)
@@ -84,17 +84,17 @@ class RecallQueries:
             if kind != DIRECTORY:
                 raise not_a_directory(names[depth - 1])
             if (found := self._namespace.lookup(chain[-1], name)) is None:
-                return Location(tree_name, view, names, tuple(chain), None)
+                return RecallLocation(tree_name, view, names, tuple(chain), None)
             chain.append(found[0])
             kind = found[1]
-        return Location(tree_name, view, names, tuple(chain), kind)
+        return RecallLocation(tree_name, view, names, tuple(chain), kind)
 
-    def check_not_mounted(self, at: Location) -> None:
+    def check_not_mounted(self, at: RecallLocation) -> None:
         """Refuses a path of a home at which its user sees a shared folder."""
         if at.tree > 0 and (shared := self._namespace.view(at.tree_name[1:]).label(at.names)):
             raise Refuse(Code.INVALID, f"{at.tree_name[1:]} sees a shared folder at that path; give {clipped(shared)}")
 
-    def target(self, source: str, to: str, tree: int, *, is_directory: bool) -> Location:
+    def target(self, source: str, to: str, tree: int, *, is_directory: bool) -> RecallLocation:
         """Returns the destination of a move, unless that would replace, hide or expose anything."""
         at = self.locate(to)
         if at.tree != tree:
@@ -115,7 +115,7 @@ class RecallQueries:
         self._namespace.directories.check(tree, at.missing - (not is_directory))
         return at
 
-    def kept(self, at: Location, version: int) -> tuple[Manifest, str]:
+    def kept(self, at: RecallLocation, version: int) -> tuple[Manifest, str]:
         """Returns the content and the digest of a previous version or trash entry of a path."""
         for digest, *content in self._rows(
             "SELECT digest, size, depth, ids FROM kept WHERE version = ? AND +tree = ? AND (+path = ? OR "
@@ -128,7 +128,7 @@ class RecallQueries:
             return Manifest(*content), digest
         raise Refuse(Code.NOT_FOUND, f"no such version of {clipped(at.text)} is kept; see raftmft file versions")
 
-    def is_needed(self, at: Location) -> bool:
+    def is_needed(self, at: RecallLocation) -> bool:
         """Returns whether a directory has entries or unfinished uploads, or belongs to a grant or a sending."""
         return bool(
             not at.names
@@ -169,10 +169,10 @@ class RecallQueries:
             AT_ONCE,
         )
 
-    def lists(self, version: int) -> list[Listed]:
+    def lists(self, version: int) -> list[ListedEvent]:
         """Returns the unfinished batches and other events that have this version among their files."""
         return [
-            Listed(*row)
+            ListedEvent(*row)
             for row in self._rows(
                 "SELECT DISTINCT id, rule, (SELECT n.position FROM batch_names n "
                 "WHERE n.event = f.event AND f.step = 0 AND n.position = f.position) "

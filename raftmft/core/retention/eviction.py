@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import sqlite3
 
-from raftmft.core.retention.enforcement.policies import Policy
+from raftmft.core.retention.enforcement.policies import TreePolicy
 
 MAX_CHOSEN = 100_000
 
@@ -46,5 +46,5 @@ def choose(reader: sqlite3.Connection, tree: int, limit_bytes: int, clock_ms: in
 def choose_now(reader: sqlite3.Connection, tree: int) -> list[tuple[int, int]]:
     """Like `choose`, with the tree's current limit and the current time of the retention clock."""
     row = reader.execute("SELECT clock_ms, p.* FROM policies p, retention WHERE tree = ?", (tree,)).fetchone()
-    limit_bytes = Policy(*row[1:]).limit_bytes if row else 0
+    limit_bytes = TreePolicy(*row[1:]).limit_bytes if row else 0
     return choose(reader, tree, limit_bytes, row[0]) if limit_bytes else []

@@ -19,7 +19,7 @@ from raftmft.core.names import path_text
 from raftmft.core.outcome import Code
 from raftmft.core.retention.commands import KeptDrop, RetentionCheck, RetentionStep, RetentionTick, TrashEvict
 from raftmft.core.retention.enforcement.gate import Protected
-from raftmft.core.retention.enforcement.policies import OFF, RESTORABLE_MS, TICK_MS, Policy
+from raftmft.core.retention.enforcement.policies import OFF, RESTORABLE_MS, TICK_MS, TreePolicy
 from raftmft.core.retention.trash import TrashStore
 from raftmft.core.state import Refuse, State
 from raftmft.text.display import clipped
@@ -66,7 +66,7 @@ class Expiry:
             "full": [policy.tree for policy in policies if _excess(policy) > 0],
         }
 
-    def changed(self, old: Policy, new: Policy) -> None:
+    def changed(self, old: TreePolicy, new: TreePolicy) -> None:
         """Starts the restorable period for existing files if the new policy deletes files sooner than the old one."""
         is_sooner = old.archive or not old.life_ms or new.life_ms < old.life_ms
         if self._policies.is_level_7 and new.life_ms and not new.archive and is_sooner:
@@ -167,12 +167,12 @@ class Expiry:
                     self._postpone(policy, file, since, now, error if turn == since else "")
         return {}
 
-    def _with_pins(self, policies: list[Policy], now: int) -> list[Policy]:
+    def _with_pins(self, policies: list[TreePolicy], now: int) -> list[TreePolicy]:
         """Counts a restore in progress as a hold on no file, which suspends purging but not expiry."""
         pinned = self._gate.history.pinned([policy.tree for policy in policies], now)
         return [policy._replace(holds=policy.holds + 1) if policy.tree in pinned else policy for policy in policies]
 
-    def _due_ms(self, policy: Policy, now: int) -> int:
+    def _due_ms(self, policy: TreePolicy, now: int) -> int:
         """Returns the earliest time at which work can be due in the tree, including for files that are added later."""
         if policy.scanned is not None or _is_over(policy):
             return now
@@ -200,7 +200,7 @@ class Expiry:
             ]
         return min(times)
 
-    def _end_protection(self, policy: Policy, now: int) -> None:
+    def _end_protection(self, policy: TreePolicy, now: int) -> None:
         """Turns files whose period has ended (`RetentionGate.protect`) into ordinary trash."""
         for version, deleted in self._rows(
             "SELECT version, deleted_ms FROM protected_trash WHERE tree = ? AND until_ms <= ? "
@@ -212,7 +212,7 @@ class Expiry:
             self._rows("UPDATE kept SET gone_ms = ? WHERE version = ?", deleted, version)
             self._rows("DELETE FROM protected_trash WHERE version = ?", version)
 
-    def _scan(self, policy: Policy, now: int) -> None:
+    def _scan(self, policy: TreePolicy, now: int) -> None:
         """Updates the ages and versions of the next files for a changed policy.
 
         The age of a file from before the tree had a policy counts from its ctime, which clients cannot set and which is
@@ -240,7 +240,7 @@ class Expiry:
             policy.tree,
         )
 
-    def _purge(self, policy: Policy, now: int) -> None:
+    def _purge(self, policy: TreePolicy, now: int) -> None:
         excess = 0 if self._policies.is_level_7 else _excess(policy)
         for version, path, gone, size, digest in self._rows(
             "SELECT version, path, gone_ms, size, digest FROM kept WHERE tree = ? AND file = 0 "
@@ -260,7 +260,7 @@ class Expiry:
             ):
                 self._purge_one(policy, version, path, size, digest, is_early=False)
 
-    def _after_former_default(self, policy: Policy, most: int) -> list[Any]:
+    def _after_former_default(self, policy: TreePolicy, most: int) -> list[Any]:
         """Returns the oldest trash from after the default was shortened. It can be due before older trash."""
         return (
             self._rows(
@@ -274,7 +274,9 @@ class Expiry:
             else []
         )
 
-    def _purge_one(self, policy: Policy, version: int, path: str, size: int, digest: str, *, is_early: bool) -> None:
+    def _purge_one(
+        self, policy: TreePolicy, version: int, path: str, size: int, digest: str, *, is_early: bool
+    ) -> None:
         self._rows("DELETE FROM kept WHERE version = ?", version)
         self._policies.count_kept(policy.tree, -1, -size)
         self._audit.record(
@@ -285,7 +287,7 @@ class Expiry:
             outcome=f"{PURGED_VERSION}{version}{', for room' * is_early}",
         )
 
-    def _try_expire(self, policy: Policy, file: int) -> str:
+    def _try_expire(self, policy: TreePolicy, file: int) -> str:
         """Deletes or archives a file. Returns "" on success, and otherwise the reason why the file is unchanged."""
         if self._rows("SELECT 1 FROM uploads WHERE file = +? AND file > 0 LIMIT 1", file):
             return "it is being written"
@@ -302,7 +304,7 @@ class Expiry:
         db.execute("RELEASE expiry")
         return error
 
-    def _delete(self, policy: Policy, file: int) -> None:
+    def _delete(self, policy: TreePolicy, file: int) -> None:
         """Removes one name of an expired file. If the file has other names, it remains due."""
         ((parent, name, size, digest),) = self._rows(
             "SELECT parent, name, size, digest FROM dentries JOIN inodes ON id = inode WHERE inode = ? "
@@ -321,7 +323,7 @@ class Expiry:
         self._namespace.unlink(parent, name, file, restorable=is_restorable)
         self._namespace.changed(parent)
 
-    def _postpone(self, policy: Policy, file: int, since: int, now: int, reason: str) -> None:
+    def _postpone(self, policy: TreePolicy, file: int, since: int, now: int, reason: str) -> None:
         """Postpones a file's expiry by as long as it has been overdue, so that the intervals double. A non-empty
         `reason` is recorded in the audit log.
         """
@@ -333,7 +335,7 @@ class Expiry:
                 "retention", path=self._path(policy, file), target=policy.archive or None, outcome=f"put off: {reason}"
             )
 
-    def _forget(self, policy: Policy) -> None:
+    def _forget(self, policy: TreePolicy) -> None:
         files = self._rows(
             "SELECT file FROM ages WHERE tree = ? ORDER BY turn_ms, file LIMIT ?", policy.tree, FILES_AT_ONCE
         )
@@ -341,7 +343,7 @@ class Expiry:
         if len(files) < FILES_AT_ONCE:
             self._policies.remove(policy.tree)
 
-    def _path(self, policy: Policy, file: int) -> str:
+    def _path(self, policy: TreePolicy, file: int) -> str:
         return policy.path + path_text(self._gate.path_of(file))
 
 
@@ -350,12 +352,12 @@ def no_version(version: int) -> str:
     return f"no version {version} is kept; see raftmft file list --damaged"
 
 
-def _excess(policy: Policy) -> int:
+def _excess(policy: TreePolicy) -> int:
     """Returns the bytes by which kept content exceeds its limit; the result is negative if it is below the limit.
     Returns 0 if there is no limit, or if a legal hold prevents purging.
     """
     return policy.kept_bytes - policy.limit_bytes if policy.limit_bytes and not policy.holds else 0
 
 
-def _is_over(policy: Policy) -> bool:
+def _is_over(policy: TreePolicy) -> bool:
     return not policy.holds and not policy.kept_files and policy.terms == OFF and not policy.default_trash_s

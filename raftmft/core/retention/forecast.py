@@ -7,8 +7,8 @@ import sqlite3
 from raftmft.core.command import AUTOMATION, SAFE_TRASH
 from raftmft.core.retention import eviction
 from raftmft.core.retention.commands import RetentionSet
-from raftmft.core.retention.enforcement.policies import MAX_GAP_MS, OFF, RESTORABLE_MS, Policies, Policy
-from raftmft.core.settings import Settings
+from raftmft.core.retention.enforcement.policies import MAX_GAP_MS, OFF, RESTORABLE_MS, Policies, TreePolicy
+from raftmft.core.settings import ClusterSettings
 from raftmft.core.state import State
 from raftmft.immutable import immutable
 from raftmft.text.amounts import size_text
@@ -63,7 +63,7 @@ def forecast(reader: sqlite3.Connection, command: RetentionSet, now_ms: int) -> 
     `database.open_reader`.
     """
     state = State(reader)
-    settings = Settings(state)
+    settings = ClusterSettings(state)
     name = command.path.strip("/")
     if (
         settings.level < AUTOMATION
@@ -78,7 +78,7 @@ def forecast(reader: sqlite3.Connection, command: RetentionSet, now_ms: int) -> 
     clock_ms, stamp_ms = reader.execute("SELECT clock_ms, stamp_ms FROM retention").fetchone()
     clock_ms += max(0, min(now_ms - stamp_ms, MAX_GAP_MS))
     policies = Policies(state, settings)
-    old = policies.get(row[0]) or Policy(row[0], f"/{name}", clock_ms - now_ms)
+    old = policies.get(row[0]) or TreePolicy(row[0], f"/{name}", clock_ms - now_ms)
     new = old.with_terms({term: value for term in OFF if (value := getattr(command, term)) is not None})
     files, size = (
         (0, 0)
@@ -125,7 +125,7 @@ def forecast(reader: sqlite3.Connection, command: RetentionSet, now_ms: int) -> 
     )
 
 
-def _oldest(reader: sqlite3.Connection, policy: Policy) -> list[tuple[int, int]]:
+def _oldest(reader: sqlite3.Connection, policy: TreePolicy) -> list[tuple[int, int]]:
     """Returns (version, size) for the oldest trash in excess of the size limit.
 
     Below feature level 7, that trash is purged.

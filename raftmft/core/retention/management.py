@@ -16,7 +16,7 @@ from raftmft.core.fs.uploads import Uploads
 from raftmft.core.names import NAME_RULE, path_text, user_name_problem
 from raftmft.core.outcome import Code
 from raftmft.core.retention import commands as c
-from raftmft.core.retention.enforcement.policies import FOREVER_S, MAX_VERSIONS, OFF, Policy, period_text
+from raftmft.core.retention.enforcement.policies import FOREVER_S, MAX_VERSIONS, OFF, TreePolicy, period_text
 from raftmft.core.retention.expiry import Expiry
 from raftmft.core.retention.keepers import Keepers
 from raftmft.core.retention.trash import TrashStore
@@ -156,7 +156,7 @@ class Retention:
         self._rows("UPDATE policies SET holds = holds - 1, scanned = 0 WHERE tree = ?", tree)
         return {"done": True}
 
-    def _policy(self, path: str, tree: int) -> Policy:
+    def _policy(self, path: str, tree: int) -> TreePolicy:
         """Returns the tree's policy, or a new, empty one. Raises Refuse(LIMIT) if there are too many policies."""
         policy = self.policies.get(tree)
         is_level_13 = self.policies.is_level_13
@@ -165,7 +165,7 @@ class Retention:
         counted, most = (_IS_CONFIGURED, MAX_POLICIES) if is_level_13 else ("1", MAX_POLICIES_BELOW_13)
         if self.policies.count() >= most and self._rows(f"SELECT count(*) FROM policies WHERE {counted}")[0][0] >= most:
             raise Refuse(Code.LIMIT, f"{most} homes and folders have a policy or hold already; remove some")
-        return policy or Policy(tree, path, self.policies.clock_ms() - self._state.stamp_ms)
+        return policy or TreePolicy(tree, path, self.policies.clock_ms() - self._state.stamp_ms)
 
     def _whole(self, where: str) -> tuple[str, int]:
         tree, view, names = self._locate(where)
@@ -186,7 +186,7 @@ class Retention:
         return path
 
 
-def _check(policy: Policy) -> None:
+def _check(policy: TreePolicy) -> None:
     if not all(0 <= period <= FOREVER_S for period in (policy.expire_s, policy.trash_s, policy.write_once_s)):
         raise Refuse(Code.INVALID, "a period is at most 1000 years")
     if not 0 <= policy.versions <= MAX_VERSIONS or policy.max_kept_bytes < 0:

@@ -90,7 +90,7 @@ _LEVEL_13 = (
     "CREATE INDEX protected_trash_by_deletion ON protected_trash (tree, deleted_ms)",
     "CREATE TRIGGER kept_deleted AFTER DELETE ON kept BEGIN "
     "DELETE FROM protected_trash WHERE version = old.version; END",
-    # The queue of `History.sweep`.
+    # The queue of `RetentionHistory.sweep`.
     "CREATE TABLE stale_histories (tree INTEGER PRIMARY KEY)",
     "INSERT INTO stale_histories SELECT tree FROM histories",
     f"CREATE TRIGGER history_advanced AFTER UPDATE OF since_ms ON histories WHEN {is_stale_history('new')} "

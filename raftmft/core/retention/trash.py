@@ -8,7 +8,7 @@ from raftmft.core.audit.kinds import RESTORED
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import RELEASE_0_5, Path
 from raftmft.core.fs import origins
-from raftmft.core.fs.admission import Admission, Source, Version
+from raftmft.core.fs.admission import Admission, Version, VersionSource
 from raftmft.core.fs.browser import FileBrowser
 from raftmft.core.fs.namespace import DIRECTORY, DIRECTORY_MODE, FILE, Namespace, not_a_directory
 from raftmft.core.fs.partials import Partials
@@ -19,7 +19,7 @@ from raftmft.core.names import MAX_NAME_BYTES, check_path, path_text
 from raftmft.core.ordering import order_by
 from raftmft.core.outcome import Code, Rejection
 from raftmft.core.retention.commands import FileRestore
-from raftmft.core.retention.enforcement.policies import Policy
+from raftmft.core.retention.enforcement.policies import TreePolicy
 from raftmft.core.state import Refuse, State
 from raftmft.text.display import clipped
 
@@ -142,7 +142,7 @@ class TrashStore:
             namespace.unlink(parent, names[-1], there[0])
         file = self._admission.store(
             Version(
-                Source(origins.KEPT_VERSION),
+                VersionSource(origins.KEPT_VERSION),
                 view.uid,
                 names[-1],
                 Manifest(size, depth, ids),
@@ -170,7 +170,7 @@ class TrashStore:
         )
         return {"path": target, "version": version}
 
-    def archive(self, policy: Policy, file: int) -> None:
+    def archive(self, policy: TreePolicy, file: int) -> None:
         """Moves a file with all its names to the same paths in the archive. It never replaces a file there: if a name
         is taken, the version number is appended. Raises Refuse.
         """

@@ -10,17 +10,17 @@ from raftmft.core.command import EXPECTED_FILES, Handlers
 from raftmft.core.rules.commands import EventAttempt, EventRetry, EventStep
 from raftmft.core.rules.events import DONE, Event, Events
 from raftmft.core.rules.registry import RuleRegistry
-from raftmft.core.settings import Settings
+from raftmft.core.settings import ClusterSettings
 from raftmft.text.display import clipped
 
 MAX_ACTION_CHARS = 300
 MAX_ANSWER_CHARS = 500
 
 
-class Attempts:
+class EventAttempts:
     """Applies EventAttempt, and records the other ways in which an event's step ends."""
 
-    def __init__(self, settings: Settings, registry: RuleRegistry, events: Events, audit: AuditWriter) -> None:
+    def __init__(self, settings: ClusterSettings, registry: RuleRegistry, events: Events, audit: AuditWriter) -> None:
         self._settings = settings
         self._registry = registry
         self._events = events

@@ -22,7 +22,7 @@ DETACHED = -1
 """The inode of a detached event."""
 
 
-class Stored(NamedTuple):
+class StoredVersion(NamedTuple):
     """The content of a file, a version or the trash. See fs/content_registry.py for `position`."""
 
     version: int
@@ -39,7 +39,7 @@ def is_resent(facts: Facts) -> bool:
     return ORIGINAL_TIME in facts
 
 
-def stored(db: sqlite3.Connection, version: int) -> Stored | None:
+def stored(db: sqlite3.Connection, version: int) -> StoredVersion | None:
     """Returns the content with a version number, unless it is gone or pending inspection."""
     row = db.execute(
         "SELECT version, uid, gid, mode, digest, size, depth, ids FROM inodes WHERE version = ?1 AND version > 0 AND "
@@ -47,7 +47,7 @@ def stored(db: sqlite3.Connection, version: int) -> Stored | None:
         "ids FROM kept WHERE version = ?1",
         (version,),
     ).fetchone()
-    return Stored._make((version, *row[:5], Manifest(*row[5:]))) if row else None
+    return StoredVersion._make((version, *row[:5], Manifest(*row[5:]))) if row else None
 
 
 def columns_of(db: sqlite3.Connection, facts: Facts) -> tuple[Any, ...]:

@@ -28,10 +28,10 @@ from raftmft.core.rules.event import Event as Event
 from raftmft.core.rules.file_lists import ALL_LISTS, BATCH, NO_LIST, FileLists, comparable_lines
 from raftmft.core.rules.markers import SOURCE, role_of
 from raftmft.core.rules.order import EventOrder
-from raftmft.core.rules.registry import Facts, Rule, RuleRegistry
+from raftmft.core.rules.registry import Facts, RuleRegistry, StoredRule
 from raftmft.core.rules.store import BUILT_IN, MAIL, MAIL_RULE, counter_of, is_batched, kind_of
 from raftmft.core.rules.tables import AWAITING
-from raftmft.core.settings import Settings
+from raftmft.core.settings import ClusterSettings
 from raftmft.core.state import Refuse, State
 from raftmft.text.display import clipped, counted
 
@@ -71,7 +71,7 @@ class Events:
     def __init__(
         self,
         state: State,
-        settings: Settings,
+        settings: ClusterSettings,
         options: Options,
         members: Members,
         registry: RuleRegistry,
@@ -90,7 +90,7 @@ class Events:
         self.order.markers.retry = self.retry
         self.on_failed: Callable[[Event, str], None] = lambda event, error: None
         self.before_retry: Callable[[Event, EventRetry], None] = lambda event, command: None
-        self.collect: Callable[[Rule, Sequence[tuple[Facts, int]], int], None] = lambda rule, subjects, delay_ms: None
+        self.collect: Callable[[StoredRule, Sequence[tuple[Facts, int]], int], None] = lambda *_: None
         self.on_delay: Callable[[int, int, int | None], None] = lambda file, version, due_ms: None
         self.on_end: Callable[[Event, bool], None] = lambda event, is_done: None
         self.on_state: Callable[[Event, str], None] = lambda event, state: None
@@ -176,7 +176,7 @@ class Events:
             )
         )
 
-    def after_retry(self, event: Event, rule: Rule) -> Event:
+    def after_retry(self, event: Event, rule: StoredRule) -> Event:
         """Returns the event with the version, step and records that a retry under this rule gives it."""
         old = self._registry.spec_of(event.version)
         step = retries.first_changed_step(event, old, rule.spec, self._settings.level)
@@ -194,7 +194,7 @@ class Events:
         )
         return after._replace(progress=after.resumed_progress)
 
-    def _restarts_list(self, event: Event, rule: Rule) -> bool:
+    def _restarts_list(self, event: Event, rule: StoredRule) -> bool:
         return self.files.has_any(event) and not self.files.can_continue(event, rule.spec)
 
     def is_awaited(self, version: int) -> bool:
@@ -248,7 +248,7 @@ class Events:
             self._state.db.execute("INSERT OR REPLACE INTO rule_marks VALUES (?,?,?)", (rule, subject, mark))
         return is_new
 
-    def add(self, rule: Rule, trigger: str, facts: Facts, file: int = 0, delay_ms: int = 0) -> None:
+    def add(self, rule: StoredRule, trigger: str, facts: Facts, file: int = 0, delay_ms: int = 0) -> None:
         """Creates an event. This never raises Refuse, because the operation has already happened: a full queue or a
         loop is only counted. An event with a delay can be withdrawn until it has run.
         """
@@ -257,7 +257,7 @@ class Events:
         else:
             self.add_all(rule, trigger, [(facts, file)], delay_ms)
 
-    def add_all(self, rule: Rule, trigger: str, subjects: Sequence[tuple[Facts, int]], delay_ms: int = 0) -> None:
+    def add_all(self, rule: StoredRule, trigger: str, subjects: Sequence[tuple[Facts, int]], delay_ms: int = 0) -> None:
         """Like `add`, for all (facts, file) pairs of one request. One rename can cause 10,000 events, so they are
         inserted together.
         """
@@ -314,7 +314,7 @@ class Events:
         if position and (added := self.get(first)) is not None:
             self.order.update(added)
 
-    def add_built_in(self, rule: Rule, facts: Facts, member: str, delay_ms: int = 0) -> int:
+    def add_built_in(self, rule: StoredRule, facts: Facts, member: str, delay_ms: int = 0) -> int:
         """Creates an event of a built-in rule, and returns its ID. It begins in turn 1, so it is never provisional."""
         state = self._state
         number = self._settings.get("last_event", 0) + 1
@@ -340,7 +340,7 @@ class Events:
             self.route(event)
         return number
 
-    def sweep_built_in(self, rule: Rule) -> bool:
+    def sweep_built_in(self, rule: StoredRule) -> bool:
         """Deletes a built-in rule's events that failed KEEP_FAILED_MS ago. Returns True if there may be more."""
         if not self._registry.counts(rule.name)[FAILED]:
             return False

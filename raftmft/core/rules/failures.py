@@ -15,10 +15,10 @@ from raftmft.core.command import RELEASE_0_5
 from raftmft.core.rules.commands import EventRetry
 from raftmft.core.rules.events import DONE, INCOMPLETE, Event, Events
 from raftmft.core.rules.file_lists import BATCH_FACTS, FILES_OF, without_list_facts
-from raftmft.core.rules.registry import Facts, Rule, RuleRegistry
+from raftmft.core.rules.registry import Facts, RuleRegistry, StoredRule
 from raftmft.core.rules.restorable import AFTER_DOWNLOAD
 from raftmft.core.rules.store import ACTION_FAILED, BUILT_IN, failure_parts, kind_of, part_version
-from raftmft.core.settings import Settings
+from raftmft.core.settings import ClusterSettings
 from raftmft.core.state import State
 
 _HANDLER = "failure_handler"
@@ -45,7 +45,7 @@ def failure_facts(registry: RuleRegistry, event: Event, error: str) -> Facts:
 class Failures:
     """Follows the failures and retries of events."""
 
-    def __init__(self, state: State, settings: Settings, registry: RuleRegistry, events: Events) -> None:
+    def __init__(self, state: State, settings: ClusterSettings, registry: RuleRegistry, events: Events) -> None:
         self._state = state
         self._settings = settings
         self._registry = registry
@@ -76,7 +76,7 @@ class Failures:
         if found and is_own and found.state != DONE and (not command.drop or FILES_OF in found.facts):
             self._events.delete(found)
 
-    def _add(self, rule: Rule, facts: Facts, source: Event | None) -> None:
+    def _add(self, rule: StoredRule, facts: Facts, source: Event | None) -> None:
         number = self._settings.get("last_event", 0) + 1
         if source is not None and self._events.files.first(source, 0):
             facts = facts | {FILES_OF: source.id}

@@ -25,7 +25,7 @@ from raftmft.core.rules.event import ALL_FILES, Event
 from raftmft.core.rules.registry import Facts, RuleRegistry
 from raftmft.core.rules.store import FAILURE_FACTS, NOTIFICATIONS
 from raftmft.core.rules.tables import PRIVATE_CONTENT
-from raftmft.core.settings import Settings
+from raftmft.core.settings import ClusterSettings
 from raftmft.core.state import State
 
 MARKER = "marker"
@@ -152,7 +152,7 @@ def work_of(line: str) -> dict[str, str]:
 class FileLists:
     """Stores the lists. Below feature level 14, all of them are empty."""
 
-    def __init__(self, state: State, settings: Settings, registry: RuleRegistry) -> None:
+    def __init__(self, state: State, settings: ClusterSettings, registry: RuleRegistry) -> None:
         self._state = state
         self._settings = settings
         self._registry = registry

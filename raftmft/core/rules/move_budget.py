@@ -17,11 +17,11 @@ from raftmft.core.identity.access.permissions import Principal, writer
 from raftmft.core.inspection.commands import ScreenedRename
 from raftmft.core.names import path_text
 from raftmft.core.outcome import Code
-from raftmft.core.rules.registry import Rule, RuleRegistry
-from raftmft.core.rules.selection import SCOPED, Selection, selection_of
+from raftmft.core.rules.registry import RuleRegistry, StoredRule
+from raftmft.core.rules.selection import SCOPED, FileSelection, selection_of
 from raftmft.core.rules.store import is_batched
 from raftmft.core.rules.triggers import INSPECT, UPLOAD, Triggers
-from raftmft.core.settings import Settings
+from raftmft.core.settings import ClusterSettings
 from raftmft.core.state import Refuse, State
 from raftmft.core.values import InspectedValue
 
@@ -57,7 +57,7 @@ class MoveBudget:
     def __init__(
         self,
         state: State,
-        settings: Settings,
+        settings: ClusterSettings,
         namespace: Namespace,
         registry: RuleRegistry,
         triggers: Triggers,
@@ -113,14 +113,16 @@ class MoveBudget:
                 f"move at most {max(1, len(rows) * MAX_WORK_NS // work_ns)} at a time",
             )
 
-    def _batches_ns(self, source: Resolved, rows: Rows, rules: list[Rule]) -> int:
+    def _batches_ns(self, source: Resolved, rows: Rows, rules: list[StoredRule]) -> int:
         work_ns = sum(is_batched(rule.spec) for rule in rules) * sum(row[0] == DIRECTORY for row in rows) * BATCH_NS
         for patterns in filter(None, (rule.spec.get("batch_marker") for rule in rules)):
             names = self._state.db.execute(_NAMES, (source.inode, len(rows)))
             work_ns += sum(compiled(patterns).fits(name) for (name,) in names) * MARKER_NS
         return work_ns
 
-    def _work_ns(self, principal: Principal, source: Resolved, target: Resolved, rows: Rows, rules: list[Rule]) -> int:
+    def _work_ns(
+        self, principal: Principal, source: Resolved, target: Resolved, rows: Rows, rules: list[StoredRule]
+    ) -> int:
         lists = self._namespace.profiles.of(principal.user).each("names")
         is_kept = False
         lists += [rule.spec[key] for rule in rules for key in ("names", "batch_marker") if rule.spec.get(key)]
@@ -136,7 +138,7 @@ class MoveBudget:
         )
 
 
-def _scoped_ns(scoped: list[Selection], rows: Rows, *ends: Resolved) -> int:
+def _scoped_ns(scoped: list[FileSelection], rows: Rows, *ends: Resolved) -> int:
     """Estimates the time for matching each old and new path against the selections."""
     names = sum(len(rows) * len(end.path) + sum(row[3] for row in rows) for end in ends)
     size = sum(len(rows) * len(path_text(end.path)) + sum(row[2] for row in rows) for end in ends)

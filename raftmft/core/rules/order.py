@@ -26,7 +26,7 @@ from raftmft.core.rules.markers import Markers
 from raftmft.core.rules.registry import Facts, RuleRegistry
 from raftmft.core.rules.store import ACTION_FAILED, kind_of
 from raftmft.core.rules.tables import AWAITING, DATA, MARKER
-from raftmft.core.settings import Settings
+from raftmft.core.settings import ClusterSettings
 from raftmft.core.state import State
 
 MAX_COUNTED = 1000
@@ -51,7 +51,7 @@ class EventOrder:
     def __init__(
         self,
         state: State,
-        settings: Settings,
+        settings: ClusterSettings,
         registry: RuleRegistry,
         get: Callable[[int], Event | None],
         stirred: set[tuple[str, str]],

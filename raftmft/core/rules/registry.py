@@ -26,7 +26,15 @@ from raftmft.core.names import NAME_RULE, bytes_of, is_temporary_user, text_of, 
 from raftmft.core.outcome import Code
 from raftmft.core.rules.changes import audit_records
 from raftmft.core.rules.commands import RuleSet
-from raftmft.core.rules.selection import RELATIVE, SCOPED, Directory, check_selection, is_scoped, selection_of, split
+from raftmft.core.rules.selection import (
+    RELATIVE,
+    SCOPED,
+    DirectoryLocation,
+    check_selection,
+    is_scoped,
+    selection_of,
+    split,
+)
 from raftmft.core.rules.store import (
     BUILT_IN,
     MAIL,
@@ -41,8 +49,8 @@ from raftmft.core.rules.store import (
     part_version,
     triggers_of,
 )
-from raftmft.core.rules.store import Rule as Rule
-from raftmft.core.settings import Settings
+from raftmft.core.rules.store import StoredRule as StoredRule
+from raftmft.core.settings import ClusterSettings
 from raftmft.core.state import Refuse, State
 from raftmft.text.display import clipped
 
@@ -83,7 +91,7 @@ SENT_AS = "sent_as"
 """The fact with a file's sent names (fs/sent_names.py). Most files lack it."""
 
 
-def without(rule: Rule, *conditions: str) -> Rule:
+def without(rule: StoredRule, *conditions: str) -> StoredRule:
     """Returns the rule without these conditions."""
     return rule._replace(spec=rule.spec | dict.fromkeys(conditions))
 
@@ -118,7 +126,7 @@ def with_sent_names(facts: Facts, sent: Sequence[bytes]) -> Facts:
 class RuleRegistry:
     """Stores and matches the rules."""
 
-    def __init__(self, state: State, settings: Settings, profiles: Profiles, audit: AuditWriter) -> None:
+    def __init__(self, state: State, settings: ClusterSettings, profiles: Profiles, audit: AuditWriter) -> None:
         self._settings = settings
         self._sent_names = SentNames(state, settings)
         self._state = state
@@ -158,24 +166,26 @@ class RuleRegistry:
         """Whether there is any rule, or an event of a built-in rule is waiting."""
         return self.exist or any(self._settings.get(counter_of(rule, "waiting"), 0) for rule in BUILT_IN)
 
-    def of_events(self, name: str) -> Rule | None:
+    def of_events(self, name: str) -> StoredRule | None:
         """Like `all.get`, but also finds the built-in rules."""
         if name == MDN:
             return MDN_RULE
         return MAIL_RULE if name == MAIL and self._settings.level >= RELEASE_0_4 else self.all.get(name)
 
-    def for_retry(self, name: str, version: int) -> Rule | None:
+    def for_retry(self, name: str, version: int) -> StoredRule | None:
         """Returns what an event of this rule and version follows after a retry."""
         if (rule := self.of_events(name)) is None or version >= 0:
             return rule
         version = part_version(rule.version, -version % MAX_PARTS)
         return rule._replace(version=version, spec=self.spec_of(version))
 
-    def on(self, trigger: str) -> list[Rule]:
+    def on(self, trigger: str) -> list[StoredRule]:
         """Returns all enabled rules that have this trigger, by name. Where there are facts, use `candidates`."""
         return [self.all[name] for name in self.lookup.names(scope_of(trigger))] if self.has(trigger) else []
 
-    def candidates(self, trigger: str, facts: Facts, *, any_name: bool = False, below: bool = False) -> list[Rule]:
+    def candidates(
+        self, trigger: str, facts: Facts, *, any_name: bool = False, below: bool = False
+    ) -> list[StoredRule]:
         """Like `on`, but omits most rules that are for other users, groups, folders, paths or names. Not for schedules.
 
         With `below`, the facts describe a directory, and the rules are for anything in it.
@@ -199,7 +209,7 @@ class RuleRegistry:
         names = {name for scope in scopes for one in file_names for name in self.lookup.matching(scope, one)}
         return [self.all[name] for name in sorted(names)]
 
-    def reaching(self, trigger: str, facts: Facts, before: Facts | None = None) -> list[Rule]:
+    def reaching(self, trigger: str, facts: Facts, before: Facts | None = None) -> list[StoredRule]:
         """Returns the rules that can match a file below the directory that the facts describe.
 
         If it was moved there from `before` in the same tree, the rules that cannot gain a file are omitted.
@@ -217,18 +227,18 @@ class RuleRegistry:
             and not self.unmet(without(rule, *SELECTION, *SIZES), facts)
         ]
 
-    def marked(self, trigger: str, subject: str) -> list[Rule]:
+    def marked(self, trigger: str, subject: str) -> list[StoredRule]:
         """Like `on`, but may omit the rules that have no mark for a subject."""
         if not self.lookup.is_replicated:
             return self.on(trigger)
         rows = self._rows("SELECT rule FROM rule_marks WHERE subject = ? AND mark != 0 ORDER BY rule", subject)
         return [self.all[name] for (name,) in rows if trigger in triggers_of(self.all[name].spec)]
 
-    def matching(self, trigger: str, facts: Facts) -> list[Rule]:
+    def matching(self, trigger: str, facts: Facts) -> list[StoredRule]:
         """Returns the enabled rules that have this trigger and whose conditions match the facts."""
         return [rule for rule in self.candidates(trigger, facts) if not self.unmet(rule, facts)]
 
-    def unmet(self, rule: Rule, facts: Facts) -> str:
+    def unmet(self, rule: StoredRule, facts: Facts) -> str:
         """Returns the name of the first condition that the facts do not match, or "" if all match."""
         if self._is_test(facts):
             return "users"
@@ -277,10 +287,10 @@ class RuleRegistry:
             return min(selection.unmet(directory, one) for one in (name, *sent))
         return selection.unmet(directory, name, sent)
 
-    def directory(self, facts: Facts, *, is_parent: bool = False) -> Directory:
+    def directory(self, facts: Facts, *, is_parent: bool = False) -> DirectoryLocation:
         """Returns the directory that the facts describe or, with `is_parent`, the one that contains their file."""
         location = facts["file"].rpartition("/")[0] if is_parent else facts["file"]
-        return Directory(location, facts["user"], self._profiles)
+        return DirectoryLocation(location, facts["user"], self._profiles)
 
     def facts(self, *, user: str = "", address: str = "", path: str = "", size: int = 0, file: str = "") -> Facts:
         """Returns the facts of an operation, against which conditions are matched.
@@ -404,7 +414,7 @@ class RuleRegistry:
             f"DELETE FROM rule_specs WHERE {_UNUSED_SPEC} AND version IN ({{ids}})", [replaced, *versions]
         )
 
-    def _record(self, command: RuleSet, before: Rule | None) -> None:
+    def _record(self, command: RuleSet, before: StoredRule | None) -> None:
         if self._settings.level >= SAFE_TRASH:
             after = json.loads(command.spec) if command.spec else None
             records = audit_records(command.name, before.spec if before else None, after)

@@ -24,7 +24,7 @@ RELATIVE = ":relative"
 """The scope of an index that lists all items with a relative path."""
 
 
-class Directory:
+class DirectoryLocation:
     """The location of a directory, in an operation of `user`. Without `profiles`, grants are ignored."""
 
     def __init__(self, location: str, user: str, profiles: Profiles | None) -> None:
@@ -68,7 +68,7 @@ class Directory:
         return found
 
 
-class Selection:
+class FileSelection:
     """The files that a path, name patterns and exclusions select. Without a path, each tree is selected."""
 
     def __init__(self, path: str, names: str, exclude: tuple[str, ...]) -> None:
@@ -80,14 +80,14 @@ class Selection:
         """What the selection adds to the scopes under which its item is indexed."""
         self.kind_keys: list[Key] = [key_of(SCOPED)] * self.is_scoped + [key_of(RELATIVE)] * self._is_relative
 
-    def unmet(self, directory: Directory | None, name: bytes, sent: Sequence[bytes] = ()) -> str:
+    def unmet(self, directory: DirectoryLocation | None, name: bytes, sent: Sequence[bytes] = ()) -> str:
         """Like `Selector.unmet`. The file's directory is needed only if the selection is scoped."""
         if directory is None:
             return self.selector.unmet((name,), sent)
         found = {self.selector.unmet((*path, name), sent) for path in self._paths(directory)}
         return min(found - {PATH}, default=PATH)
 
-    def reaches(self, directory: Directory, source: Directory | None = None) -> bool:
+    def reaches(self, directory: DirectoryLocation, source: DirectoryLocation | None = None) -> bool:
         """Returns whether a file below a directory can be selected, and was not if the directory was at `source`."""
         wanted = self.selector.directory
         if any(len(path) < len(wanted) and path == wanted[: len(path)] for path in self._paths(directory)) or (
@@ -98,7 +98,7 @@ class Selection:
             source is None or all(map(self.selector.excludes_paths_below, self._inside(source)))
         )
 
-    def _inside(self, directory: Directory) -> list[Path]:
+    def _inside(self, directory: DirectoryLocation) -> list[Path]:
         """Returns a directory's path from each selected directory that contains it and does not exclude it."""
         depth = len(self.selector.directory)
         return [
@@ -107,16 +107,16 @@ class Selection:
             if path[:depth] == self.selector.directory and not self.selector.excludes(path[depth:])
         ]
 
-    def _paths(self, directory: Directory) -> list[Path]:
+    def _paths(self, directory: DirectoryLocation) -> list[Path]:
         if self._is_relative:
             return directory.from_roots()
         return [directory.path if self._is_absolute else directory.path[1:]]
 
 
-compiled_selection = lru_cache(maxsize=4096)(Selection)
+compiled_selection = lru_cache(maxsize=4096)(FileSelection)
 
 
-def selection_of(spec: Mapping[str, Any]) -> Selection:
+def selection_of(spec: Mapping[str, Any]) -> FileSelection:
     """Returns the selection of a rule."""
     return compiled_selection(spec.get(PATH) or "", spec["names"], tuple(spec.get(EXCLUDE) or ()))
 

@@ -34,7 +34,7 @@ _REPLACEMENT = "\ufffd".encode()
 _SELECT = "SELECT name, version, since_ms, spec FROM rules CROSS JOIN rule_specs USING (version)"
 
 
-class Rule(NamedTuple):
+class StoredRule(NamedTuple):
     """A rule. `version` is the Raft index at which it was last set, and `since_ms` is the time of that change."""
 
     name: str
@@ -43,9 +43,9 @@ class Rule(NamedTuple):
     spec: dict[str, Any]
 
 
-MAIL_RULE = Rule(MAIL, 0, 0, {"actions": [{"line": "mail", "sealed": ""}], "attempts": 200, "parallel": 2})
+MAIL_RULE = StoredRule(MAIL, 0, 0, {"actions": [{"line": "mail", "sealed": ""}], "attempts": 200, "parallel": 2})
 """Its attempts last for about a day and a half. Mail servers limit the parallel connections of one account."""
-MDN_RULE = Rule(MDN, MDN_VERSION, 0, {"actions": [{"line": "mdn", "sealed": ""}], "attempts": 100, "parallel": 4})
+MDN_RULE = StoredRule(MDN, MDN_VERSION, 0, {"actions": [{"line": "mdn", "sealed": ""}], "attempts": 100, "parallel": 4})
 """Its attempts last for about 17 hours."""
 BUILT_IN = (MAIL, MDN)
 
@@ -55,14 +55,14 @@ def counter_of(rule: str, count: str) -> str:
     return f"{rule.removeprefix(':')}_{count}"
 
 
-class RuleStore(Mapping[str, Rule]):
+class RuleStore(Mapping[str, StoredRule]):
     """The rules in the order of their names, read on demand. Below feature level 5, there are none."""
 
     def __init__(self, catalog: Catalog) -> None:
         self._catalog = catalog
         self._cached = lru_cache(MAX_CACHED_RULES)(self.read)
 
-    def __getitem__(self, name: str) -> Rule:
+    def __getitem__(self, name: str) -> StoredRule:
         if (rule := self._cached(name)) is None:
             raise KeyError(name)
         return rule
@@ -76,14 +76,14 @@ class RuleStore(Mapping[str, Rule]):
     def __bool__(self) -> bool:
         return bool(self._rows("SELECT 1 FROM rules LIMIT 1"))
 
-    def read(self, name: str) -> Rule | None:
+    def read(self, name: str) -> StoredRule | None:
         """Like `get`, but bypasses the cache, whose contents a walk over all rules would displace."""
         try:
             return next(self._select("name = ?", name), None)
         except UnicodeEncodeError:  # a request may contain lone surrogates
             return None
 
-    def revision(self, rule: Rule) -> int:
+    def revision(self, rule: StoredRule) -> int:
         """Returns the number that a change must give: the rule's version, or the Raft index of a later rename of a
         user that it names. Such a rename changes many rules in one entry, so it cannot give each a version.
         """
@@ -92,7 +92,7 @@ class RuleStore(Mapping[str, Rule]):
         rows = self._rows("SELECT renamed_at FROM rules WHERE name = ?", rule.name)
         return max([rule.version, *(int(index) for (index,) in rows)])
 
-    def containing(self, text: str) -> Iterator[Rule]:
+    def containing(self, text: str) -> Iterator[StoredRule]:
         """Yields the rules whose JSON contains a text. This scans all rules, so call it in a thread."""
         return self._select("instr(spec, ?) ORDER BY name", text)
 
@@ -104,9 +104,9 @@ class RuleStore(Mapping[str, Rule]):
         """Clears the cache."""
         self._cached.cache_clear()
 
-    def _select(self, condition: str, value: str) -> Iterator[Rule]:
+    def _select(self, condition: str, value: str) -> Iterator[StoredRule]:
         for name, version, since_ms, spec in self._rows(f"{_SELECT} WHERE {condition}", value):
-            yield Rule(name, version, since_ms, json.loads(spec))
+            yield StoredRule(name, version, since_ms, json.loads(spec))
 
     def _rows(self, query: str, *values: Any) -> list[Any]:
         return self._catalog.rows(query, *values) if self._catalog.level >= AUTOMATION else []

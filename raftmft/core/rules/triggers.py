@@ -26,8 +26,8 @@ from raftmft.core.names import bytes_of
 from raftmft.core.protocols import PULL
 from raftmft.core.rules.commands import Happened, RuleRewind
 from raftmft.core.rules.events import Events
-from raftmft.core.rules.registry import Facts, Rule, RuleRegistry
-from raftmft.core.rules.selection import Selection, is_scoped
+from raftmft.core.rules.registry import Facts, RuleRegistry, StoredRule
+from raftmft.core.rules.selection import FileSelection, is_scoped
 from raftmft.core.rules.store import ACTION_FAILED, triggers_of
 from raftmft.core.rules.store import SCHEDULE as SCHEDULE
 from raftmft.core.rules.uploads import LEVEL_5_SUFFIXES, LINK, RENAME, UploadEvents, is_level_5_finish
@@ -94,7 +94,7 @@ class UploadObserver(Protocol):
     def linked(self, facts: Facts, file: int) -> None:
         """A client has created a hard link to a file."""
 
-    def entered(self, user: str, before: str, after: str) -> list[Selection]:
+    def entered(self, user: str, before: str, after: str) -> list[FileSelection]:
         """Returns what the files of a directory would be matched against if a user moved it."""
 
     def delivered(self, facts: Facts, file: int) -> None:
@@ -221,7 +221,7 @@ class Triggers:
             file = self._file(facts, fields[2]) if trigger in WITH_FILE and self._registry.has(trigger) else 0
             self.fire(trigger if file or not facts["before"] else RENAME, facts, file)
 
-    def heard_as(self, rule: Rule, trigger: str, facts: Facts) -> tuple[str, str]:
+    def heard_as(self, rule: StoredRule, trigger: str, facts: Facts) -> tuple[str, str]:
         """Returns the trigger that an audit record represents for this rule, and the first condition that does not
         match, or "". This serves `rule test`.
         """

@@ -18,7 +18,7 @@ from raftmft.core.fs.moves import MAX_MOVED
 from raftmft.core.fs.namespace import DIRECTORY, FILE, Namespace
 from raftmft.core.names import bytes_of, text_of
 from raftmft.core.rules.events import Events
-from raftmft.core.rules.registry import Facts, Rule, RuleRegistry, sent_names_of, with_sent_names
+from raftmft.core.rules.registry import Facts, RuleRegistry, StoredRule, sent_names_of, with_sent_names
 from raftmft.core.rules.selection import SCOPED, is_scoped
 from raftmft.core.state import Refuse, State
 
@@ -49,7 +49,7 @@ class UploadEvents:
         self._registry = registry
         self._events = events
 
-    def unmet(self, rule: Rule, facts: Facts) -> str:
+    def unmet(self, rule: StoredRule, facts: Facts) -> str:
         """Like `RuleRegistry.unmet`, but a temporary name matches only a rule that explicitly selects temporary names,
         for example with `--names '*.tmp'`.
         """
@@ -64,7 +64,7 @@ class UploadEvents:
         is_asked = asked and not self._registry.unmet(rule._replace(spec=spec), facts)
         return "" if is_asked else "upload.temporary_names"
 
-    def is_arrival(self, rule: Rule, facts: Facts) -> bool:
+    def is_arrival(self, rule: StoredRule, facts: Facts) -> bool:
         """Returns whether the rename of a file that is not fresh counts as an upload for this rule."""
         return UPLOAD in rule.spec["on"] and self._arrives(rule, self._before(facts), facts, False)
 
@@ -76,7 +76,7 @@ class UploadEvents:
         """Returns how long an upload that was just closed is provisional for any reason, or 0."""
         return max(self.provisional_ms(name, size), self._fresh.blocks.delay_ms(file))
 
-    def _arrives(self, rule: Rule, before: Facts, facts: Facts, is_fresh: bool) -> bool:
+    def _arrives(self, rule: StoredRule, before: Facts, facts: Facts, is_fresh: bool) -> bool:
         if self.unmet(rule, facts):
             return False
         changes_tree = before["folder"] != facts["folder"]
@@ -138,7 +138,7 @@ class UploadEvents:
             self._events.add(rule, UPLOAD, self._stamped(rule, facts), file)
         return {rule.name for rule in rules}
 
-    def _stamped(self, rule: Rule, facts: Facts) -> Facts:
+    def _stamped(self, rule: StoredRule, facts: Facts) -> Facts:
         return facts | {ENTERED_MS: self._state.stamp_ms} if is_scoped(rule.spec) else facts
 
     def _is_still_at(self, location: str, file: int) -> bool:

@@ -13,7 +13,7 @@ from typing import Any
 
 from raftmft.core.audit.kinds import SENT, ActionResult
 from raftmft.core.command import Handlers
-from raftmft.core.rules.attempts import Attempts
+from raftmft.core.rules.attempts import EventAttempts
 from raftmft.core.rules.commands import EventAttempt, EventRetry, EventsTimeOut
 from raftmft.core.rules.event import Event, Wait
 from raftmft.core.rules.events import FAILED, MAX_DELAY_MS, WAITING, Events
@@ -29,7 +29,7 @@ _AWAITING = f"events INDEXED BY events_awaiting WHERE blocked = {AWAITING}"
 class Waits:
     """Begins and ends the waits. `on_timeout` gets the token and may extend the error; `report` ends the step."""
 
-    def __init__(self, state: State, registry: RuleRegistry, events: Events, attempts: Attempts) -> None:
+    def __init__(self, state: State, registry: RuleRegistry, events: Events, attempts: EventAttempts) -> None:
         self._state = state
         self._registry = registry
         self._events = events

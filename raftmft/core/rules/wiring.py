@@ -6,7 +6,7 @@ from raftmft.core.command import Handlers, TypedHandlers
 from raftmft.core.fs.commands import BeginUpload, EndUpload, Publish, PublishStaged, RegisterUpload
 from raftmft.core.fs.wiring import FsDomain
 from raftmft.core.members.wiring import MembersDomain
-from raftmft.core.rules.attempts import Attempts
+from raftmft.core.rules.attempts import EventAttempts
 from raftmft.core.rules.backlog import Backlog
 from raftmft.core.rules.blocks import BlockEvents
 from raftmft.core.rules.events import Events
@@ -25,7 +25,7 @@ class RulesDomain:
         state, settings, options, audit = context
         self.registry = RuleRegistry(state, settings, fs.namespace.profiles, audit)
         self.events = Events(state, settings, options, members.registry, self.registry, audit)
-        self.attempts = Attempts(settings, self.registry, self.events, audit)
+        self.attempts = EventAttempts(settings, self.registry, self.events, audit)
         self.waits = Waits(state, self.registry, self.events, self.attempts)
         self.failures = Failures(state, settings, self.registry, self.events)
         self.backlog = Backlog(state, self.registry)

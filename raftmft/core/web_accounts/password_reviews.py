@@ -15,7 +15,7 @@ from raftmft.core.identity.access.profiles import Profiles
 from raftmft.core.identity.commands import PasswordsReview
 from raftmft.core.identity.password_ages import EXPIRED, REMINDED, UNANNOUNCED, WARNED, Age, Password, PasswordAges
 from raftmft.core.identity.users import Users
-from raftmft.core.mail.outbox import Message
+from raftmft.core.mail.outbox import MailMessage
 from raftmft.core.mail.server import stored_server
 from raftmft.core.mail.wiring import MailDomain
 from raftmft.core.options import PUBLIC_URL_KEY
@@ -104,7 +104,7 @@ class PasswordReviews:
             "protocols": [protocol for protocol in usable if protocol in (HTTPS, SFTP)],
             "has_url": bool(self._options.get(PUBLIC_URL_KEY)),
         }
-        message = Message(PASSWORD_EXPIRY, address, user, values, expires_ms=self._state.access_ms + SOON_MS)
+        message = MailMessage(PASSWORD_EXPIRY, address, user, values, expires_ms=self._state.access_ms + SOON_MS)
         return self._mail.outbox.add(message, member, self._mail.limits.reserve(limit))
 
     def _withdraw_message(self, uid: int) -> None:

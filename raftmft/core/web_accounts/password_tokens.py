@@ -26,7 +26,7 @@ from raftmft.core.identity.credentials.bans import parse_host
 from raftmft.core.identity.users import UserRow
 from raftmft.core.identity.wiring import IdentityDomain
 from raftmft.core.mail.limits import HOUR_MS, Limit
-from raftmft.core.mail.outbox import Message
+from raftmft.core.mail.outbox import MailMessage
 from raftmft.core.mail.server import stored_server
 from raftmft.core.mail.wiring import MailDomain
 from raftmft.core.members.commands import Refound
@@ -331,7 +331,7 @@ class PasswordTokens:
         if not self._limits.wait_ms(limit := self._limits.of_address(PASSWORD_CHANGED, address)):
             self._limits.take(limit)
             values = {"user": user.name, "time_ms": self._state.stamp_ms}
-            self._outbox.add(Message(PASSWORD_CHANGED, address, user.name, values), member)
+            self._outbox.add(MailMessage(PASSWORD_CHANGED, address, user.name, values), member)
 
     def end_all_of(self, uid: int) -> int:
         """Deletes the user's tokens, withdraws their messages, and returns the number of tokens."""
@@ -369,7 +369,7 @@ class PasswordTokens:
             if not self._profiles.allows_protocol(user.name, HTTPS):
                 values["protocols"] = self._profiles.protocols(user.name)
             event = self._outbox.add(
-                Message(
+                MailMessage(
                     token.kind, token.sent_to, user.name, values, sealed, token.expires_ms, f"{_ABOUT}:{token.hash}"
                 ),
                 member,
@@ -399,7 +399,7 @@ class PasswordTokens:
         db.execute(f"DELETE FROM password_tokens WHERE {condition}", values)
         return len(events)
 
-    def _mail_changed(self, message: Message, state: str, _error: str) -> None:
+    def _mail_changed(self, message: MailMessage, state: str, _error: str) -> None:
         self._state.db.execute(
             "UPDATE password_tokens SET mail_state = ? WHERE hash = ?", (state, message.about.partition(":")[2])
         )

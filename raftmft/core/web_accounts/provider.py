@@ -13,9 +13,9 @@ from typing import NamedTuple
 
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import WEB_ACCESS
-from raftmft.core.identity.admins.accounts import Provider
+from raftmft.core.identity.admins.accounts import StoredProvider
 from raftmft.core.outcome import Code
-from raftmft.core.settings import Settings
+from raftmft.core.settings import ClusterSettings
 from raftmft.core.state import Refuse, State
 from raftmft.core.web_accounts.commands import UserProviderSet, UserProviderSetWithGroups
 from raftmft.text.display import clipped
@@ -39,12 +39,12 @@ class Binding(NamedTuple):
 class UserProvider:
     """The users' identity provider and their bindings. Neither exists below feature level 11."""
 
-    def __init__(self, state: State, settings: Settings, audit: AuditWriter) -> None:
+    def __init__(self, state: State, settings: ClusterSettings, audit: AuditWriter) -> None:
         self._state = state
         self._settings = settings
         self._audit = audit
 
-    def get(self) -> Provider | None:
+    def get(self) -> StoredProvider | None:
         """Returns the provider, or None. Its `claim` contains the user's name, and it has no `grants`."""
         if self._settings.level < WEB_ACCESS:
             return None
@@ -52,7 +52,7 @@ class UserProvider:
         if row is None:
             return None
         since, issuer, client_id, sealed_secret, scope, claim, *groups = row
-        provider = Provider(since, issuer, client_id, sealed_secret, scope, claim, {})
+        provider = StoredProvider(since, issuer, client_id, sealed_secret, scope, claim, {})
         return provider._replace(groups_claim=groups[0], group_map=tuple(json.loads(groups[1]))) if groups else provider
 
     def bindings(self, after: str = "", limit: int = -1) -> list[Binding]:

@@ -37,7 +37,7 @@ MAX_IMPOSED = MAX_KEYS
 """The maximum number of removed keys per user whose restrictions are remembered."""
 
 
-class Owner(NamedTuple):
+class AccountOwner(NamedTuple):
     """The user of a session that may manage the account. `sign_in` is None if the session began with the password."""
 
     user: UserRow
@@ -79,7 +79,7 @@ class SelfService:
         is_own = self._state.db.execute("SELECT 1 FROM own_totp WHERE uid = ?", (user.uid,)).fetchone() is not None
         return not is_own and self._totp.get(user.name) is not None
 
-    def owner(self, session: int) -> Owner:
+    def owner(self, session: int) -> AccountOwner:
         """Returns who may see the account in this session. Raises Refuse for a session of an API key or a link."""
         who = session_of(self._state, session)
         user = self._users.get(who.user)
@@ -90,23 +90,23 @@ class SelfService:
         row = self._state.db.execute("SELECT protocol, source FROM sessions WHERE id = ?", (session,)).fetchone()
         if sign_in is None and tuple(row) != (HTTPS, ""):
             raise Refuse(Code.PERMISSION, "an API key cannot manage its account; sign in, or use the password")
-        return Owner(user, sign_in)
+        return AccountOwner(user, sign_in)
 
-    def permitted(self, session: int) -> Owner:
+    def permitted(self, session: int) -> AccountOwner:
         """Like `owner`, but also raises Refuse if self-service is off."""
         owner = self.owner(session)
         if not self.is_on_for(owner.user.name):
             raise Refuse(Code.PERMISSION, "self-service is turned off; ask an administrator to make this change")
         return owner
 
-    def confirmed(self, session: int, now_ms: int) -> Owner:
+    def confirmed(self, session: int, now_ms: int) -> AccountOwner:
         """Like `permitted`, but also raises Refuse(STALE_CREDENTIAL) unless the user has authenticated recently."""
         owner = self.permitted(session)
         if owner.sign_in is not None and now_ms - owner.sign_in.confirmed_ms > RECENT_MS:
             raise Refuse(Code.STALE_CREDENTIAL, "confirm your password, or sign in again, to make this change")
         return owner
 
-    def with_password(self, session: int) -> Owner:
+    def with_password(self, session: int) -> AccountOwner:
         """Like `permitted`, but also raises Refuse unless the user has a password that is stored here."""
         owner = self.permitted(session)
         if not self.is_local(owner.user.name):

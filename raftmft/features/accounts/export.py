@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from raftmft.core.identity.access.fields import DIRECTORY, USER, Fields
-from raftmft.core.identity.admins.accounts import Provider
+from raftmft.core.identity.admins.accounts import StoredProvider
 from raftmft.features.accounts import model
 from raftmft.node.auth.directory import model as directory_model
 from raftmft.node.config.impact import some_of
@@ -89,8 +89,8 @@ def secrets_of_providers(export: Export) -> Iterator[str]:
         yield f"the client secret of the users' identity provider: for another cluster, provide {SECRETS}/user_oidc"
 
 
-def provider_fields(provider: Provider) -> Fields:
-    """Returns the fields of the model `Provider`."""
+def provider_fields(provider: StoredProvider) -> Fields:
+    """Returns the fields of the model `StoredProvider`."""
     return {
         "issuer": provider.issuer,
         "client_id": provider.client_id,
@@ -100,13 +100,13 @@ def provider_fields(provider: Provider) -> Fields:
     }
 
 
-def user_provider_fields(provider: Provider) -> Fields:
+def user_provider_fields(provider: StoredProvider) -> Fields:
     """Returns the fields of the model `UserProvider`."""
     fields = {field: getattr(provider, field) for field in model.UserProvider.fields()}
     return fields | {"group_map": list(provider.group_map)}
 
 
-def _has_client_secret(provider: Provider, keyring: Keyring, name: str = model.CLIENT_SECRET) -> bool:
+def _has_client_secret(provider: StoredProvider, keyring: Keyring, name: str = model.CLIENT_SECRET) -> bool:
     """A public client has an empty secret, which is encrypted like any other."""
     return keyring.peek(name, provider.sealed_secret) != b""
 

@@ -21,7 +21,7 @@ from raftmft.core.identity.access.catalog import Catalog
 from raftmft.core.identity.access.divisions import GRANTS_QUERY, USER_PLACEHOLDER, subdirectory_of
 from raftmft.core.identity.access.fields import DIRECTORY, GROUP, SUBDIRECTORY, USER, Change, Fields, path_of
 from raftmft.core.identity.access.rights import rights_of, rights_text
-from raftmft.core.identity.access.views import Mount, Rule, View
+from raftmft.core.identity.access.views import AccessRule, Mount, View
 from raftmft.core.names import path_text
 from raftmft.node.config.impact import MAX_LINES, some_of
 from raftmft.text.display import counted
@@ -171,7 +171,9 @@ def _view(user: str, grants: Iterable[tuple[str, Fields]], trees: dict[str, int]
         at = path_of(grant["at"])
         tree = trees[grant["folder"]]
         mount = Mount(at, tree, tree, grant["folder"], subdirectory_of(grant.get(SUBDIRECTORY, ""), user))
-        rules.append(Rule(mount, at + path_of(grant["path"]), rights_of(grant["rights"]), (group,) if group else ()))
+        rules.append(
+            AccessRule(mount, at + path_of(grant["path"]), rights_of(grant["rights"]), (group,) if group else ())
+        )
     return View(0, 0, rules)
 
 

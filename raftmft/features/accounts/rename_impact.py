@@ -13,7 +13,7 @@ from raftmft.core.options import FTP_CAS_KEY
 from raftmft.core.renaming.directories import of_template
 from raftmft.core.renaming.plan import RenamePlan
 from raftmft.core.renaming.translation import Json, Translation
-from raftmft.core.rules.selection import Directory, is_scoped, selection_of
+from raftmft.core.rules.selection import DirectoryLocation, is_scoped, selection_of
 from raftmft.core.rules.store import NOTIFICATIONS, RuleStore, all_actions, kind_of
 from raftmft.core.rules.triggers import INSPECT
 from raftmft.core.state import Refuse
@@ -172,7 +172,7 @@ def _coverage(translation: Translation, before: Json, after: Json) -> Iterator[t
 
     def selected(spec: Json, location: str) -> int:
         selection = selection_of(spec)
-        directory = Directory(location, "", None)
+        directory = DirectoryLocation(location, "", None)
         if not selection.reaches(directory):
             return _NONE
         return _SOME if selection.reaches(directory, directory) else _ALL

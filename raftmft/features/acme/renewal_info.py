@@ -6,7 +6,7 @@ import re
 
 from pydantic import ValidationError
 
-from raftmft.core.acme.state import Certificate
+from raftmft.core.acme.state import AcmeCertificate
 from raftmft.features.acme import certificates
 from raftmft.features.acme.client import AcmeError, RenewalInfo, Send, fetch, read_directory
 from raftmft.features.acme.egress import LocalError
@@ -18,7 +18,7 @@ _ADVICE = "ask the CA's operator"
 _INVALID = f"the CA's response has no valid window; {_ADVICE}"
 
 
-async def read(send: Send, certificate: Certificate) -> Reading:
+async def read(send: Send, certificate: AcmeCertificate) -> Reading:
     """Raises Failed if this member cannot reach the CA."""
     try:
         base = (await read_directory(send, certificate.directory)).renewalInfo

@@ -11,7 +11,7 @@ import trio
 from cryptography import x509
 
 from raftmft.core.as2.agreement import sealed_as
-from raftmft.core.as2.profiles import BOTH, IDENTITY, SIGNING, Certificate, Partner, Profile, active_of
+from raftmft.core.as2.profiles import BOTH, IDENTITY, SIGNING, Partner, Profile, ProfileCertificate, active_of
 from raftmft.core.audit.formats import iso
 from raftmft.core.levels import RELEASE_0_6, not_yet
 from raftmft.features.as2 import key_files
@@ -27,7 +27,7 @@ MAX_KEY_WORK_S = 60.0
 MIN_PREFIX = 8
 
 
-async def key_pair(as2_id: str, given: Fields, vault: Sealer) -> Certificate:
+async def key_pair(as2_id: str, given: Fields, vault: Sealer) -> ProfileCertificate:
     """Imports or generates a certificate of ours, and seals its key. Also raises RaftmftError."""
     error = f"the key was not ready within {MAX_KEY_WORK_S:.0f} s; check the load of this member"
     with trio.move_on_after(MAX_KEY_WORK_S):
@@ -39,18 +39,18 @@ async def key_pair(as2_id: str, given: Fields, vault: Sealer) -> Certificate:
     return replace(one, sealed_key=base64.b64encode(await vault.seal(sealed_as(one), bytes(key))).decode())
 
 
-def in_file(file: str, usage: str = "", *, is_ours: bool = False) -> list[Certificate]:
+def in_file(file: str, usage: str = "", *, is_ours: bool = False) -> list[ProfileCertificate]:
     """Returns the certificates in a file. `usage` replaces what they declare."""
     found = key_files.leaf_certificates(file, may_be_ca=is_ours or bool(usage))
     return [_stored(der, usage or declared) for der, declared in found]
 
 
-def _stored(der: bytes, usage: str) -> Certificate:
+def _stored(der: bytes, usage: str) -> ProfileCertificate:
     facts = facts_of(der)
-    return Certificate(base64.b64encode(der).decode(), usage, begin_ms=facts.begin_ms, end_ms=facts.end_ms)
+    return ProfileCertificate(base64.b64encode(der).decode(), usage, begin_ms=facts.begin_ms, end_ms=facts.end_ms)
 
 
-def added(profile: Profile, new: Sequence[Certificate], now_ms: int) -> Profile:
+def added(profile: Profile, new: Sequence[ProfileCertificate], now_ms: int) -> Profile:
     """Adds certificates, or updates their key and usage. One of them becomes active only if no other is."""
     known = {one.encoded: one for one in _settled(profile, now_ms)}
     for one in new:
@@ -63,7 +63,7 @@ def added(profile: Profile, new: Sequence[Certificate], now_ms: int) -> Profile:
     return replace(profile, certificates=tuple(known.values()))
 
 
-def activated(profile: Profile, chosen: Certificate, at_ms: int, now_ms: int) -> Profile:
+def activated(profile: Profile, chosen: ProfileCertificate, at_ms: int, now_ms: int) -> Profile:
     """Switches to a certificate at a time, and cancels any other scheduled switch."""
     active = active_of(profile.certificates, now_ms)
     if chosen is not active and not chosen.begin_ms <= max(at_ms, now_ms) < chosen.end_ms:
@@ -75,7 +75,7 @@ def activated(profile: Profile, chosen: Certificate, at_ms: int, now_ms: int) ->
     return replace(profile, certificates=tuple(replace(one, active_ms=times.get(one)) for one in profile.certificates))
 
 
-def removed(profile: Profile, chosen: Certificate, now_ms: int) -> Profile:
+def removed(profile: Profile, chosen: ProfileCertificate, now_ms: int) -> Profile:
     """Removes a certificate. No other takes its place."""
     if profile.kind == IDENTITY and chosen is active_of(profile.certificates, now_ms):
         raise ValueError("the identity signs with this certificate; activate another one first")
@@ -83,7 +83,7 @@ def removed(profile: Profile, chosen: Certificate, now_ms: int) -> Profile:
     return replace(profile, certificates=tuple(kept))
 
 
-def find(profile: Profile, fingerprint: str) -> Certificate:
+def find(profile: Profile, fingerprint: str) -> ProfileCertificate:
     """Returns the certificate whose fingerprint begins with these digits."""
     digits = re.sub(r"^sha-?256( fingerprint)?|[\s:=]", "", fingerprint.strip().lower())
     found = [one for one in profile.certificates if one.fingerprint.startswith(digits)]
@@ -129,7 +129,7 @@ def _is_strictly_valid(der: bytes) -> bool:
         return False
 
 
-def _settled(profile: Profile, now_ms: int) -> list[Certificate]:
+def _settled(profile: Profile, now_ms: int) -> list[ProfileCertificate]:
     """Records the switches that have happened, so that adding or removing another certificate cannot undo them."""
     active = active_of(profile.certificates, now_ms)
     scheduled = {one: one.active_ms for one in profile.certificates if (one.active_ms or 0) > now_ms}

@@ -14,7 +14,17 @@ import trio
 
 from raftmft.core.as2.agreement import key_of
 from raftmft.core.as2.commands import ANY_VERSION, As2ProfileSet
-from raftmft.core.as2.profiles import BOTH, IDENTITY, PARTNER, SIGNING, TABLES, Certificate, Partner, Profile, active_of
+from raftmft.core.as2.profiles import (
+    BOTH,
+    IDENTITY,
+    PARTNER,
+    SIGNING,
+    TABLES,
+    Partner,
+    Profile,
+    ProfileCertificate,
+    active_of,
+)
 from raftmft.core.as2.registry import audited
 from raftmft.core.audit.formats import iso
 from raftmft.core.identity.access.fields import USER, Fields, told
@@ -98,12 +108,12 @@ def _plan_one(plan: Plan, before: Profile, given: Fields, identities: list[str])
             plan.lose(f"change AS2 {kind} {name}", impact.of_certificate_removal(profile, one))
 
 
-def _certificates(plan: Plan, profile: Profile, entries: list[Fields]) -> tuple[Certificate, ...]:
+def _certificates(plan: Plan, profile: Profile, entries: list[Fields]) -> tuple[ProfileCertificate, ...]:
     """An entry that says nothing about activation keeps its state, unless another one is declared active."""
     if (declared := sum(bool(entry.get("active")) for entry in entries)) > 1:
         raise ValueError("only one certificate can be active; give its successor active_from instead")
     stored = {one.encoded: replace(one, active_ms=None) if declared else one for one in profile.certificates}
-    wanted = dict[str, Certificate]()
+    wanted = dict[str, ProfileCertificate]()
     undecided = []
     is_ours = profile.kind == IDENTITY
     for entry in entries:
@@ -126,7 +136,7 @@ def _certificates(plan: Plan, profile: Profile, entries: list[Fields]) -> tuple[
     return tuple(wanted.values())
 
 
-def _with_key(plan: Plan, identity: Profile, one: Certificate, entry: Fields) -> Certificate:
+def _with_key(plan: Plan, identity: Profile, one: ProfileCertificate, entry: Fields) -> ProfileCertificate:
     """A missing key is tolerated where it breaks nothing that works, so that another cluster can apply an export."""
     if trio.from_thread.run_sync(key_of, one, plan.keyring.vault.open):
         return one

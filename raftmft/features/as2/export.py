@@ -17,7 +17,7 @@ from raftmft.as2.errors import As2Error
 from raftmft.as2.mdn import RawMdn, parse_mdn, verify_mdn
 from raftmft.as2.mime import Base64Encoder, CanonicalLines
 from raftmft.core.as2.commands import Proof
-from raftmft.core.as2.messages import IN, Message
+from raftmft.core.as2.messages import IN, As2Message
 from raftmft.core.audit.formats import iso
 from raftmft.text.certificate_lists import pem_of
 from raftmft.text.display import one_line
@@ -60,7 +60,7 @@ class _Output(io.RawIOBase):
 
 
 async def evidence_zip(
-    message: Message,
+    message: As2Message,
     signed: Proof | None,
     mdn: Proof | None,
     body: AsyncGenerator[bytes, None] | None,
@@ -109,7 +109,7 @@ def _conversion(signed: Proof) -> str:
     return r"perl -pe 's/\r\n?|\n/\r\n/'" if signed.is_canonical else "cat"
 
 
-def _readme(message: Message, signed: Proof, files: set[str], why_missing: str) -> Iterator[str]:
+def _readme(message: As2Message, signed: Proof, files: set[str], why_missing: str) -> Iterator[str]:
     ids = (message.their_id, message.our_id) if message.direction == IN else (message.our_id, message.their_id)
     facts = {
         "AS2-From": ids[0],

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from functools import partial
 
-from raftmft.core.as2.profiles import ENCRYPTION, IDENTITY, TABLES, Certificate, Profile, active_of
+from raftmft.core.as2.profiles import ENCRYPTION, IDENTITY, TABLES, Profile, ProfileCertificate, active_of
 from raftmft.core.as2.registry import in_use
 from raftmft.core.identity.credentials.saslprep import composed
 from raftmft.features.as2 import certificates
@@ -48,7 +48,7 @@ def of_removal(profile: Profile) -> str:
     return f"Messages and receipts (MDNs) from {profile.as2_id} will be refused. Its files and evidence are kept."
 
 
-def of_certificate_removal(afterwards: Profile, removed: Certificate) -> list[str]:
+def of_certificate_removal(afterwards: Profile, removed: ProfileCertificate) -> list[str]:
     """Says what removing a certificate does."""
     subject = f"the certificate {removed.fingerprint[:16]}"
     if afterwards.kind == IDENTITY:

@@ -14,7 +14,7 @@ from raftmft.as2.errors import As2Error
 from raftmft.as2.headers import message_key
 from raftmft.as2.mdn import RawMdn, parse_mdn
 from raftmft.core.as2.commands import As2MdnIgnored, As2Outcome, Proof
-from raftmft.core.as2.messages import MADE, OUT, UNKNOWN, Message
+from raftmft.core.as2.messages import MADE, OUT, UNKNOWN, As2Message
 from raftmft.core.as2.profiles import PARTNER, missing
 from raftmft.core.as2.terms import ASYNC, Terms
 from raftmft.core.machine.state_machine import Machine
@@ -64,7 +64,7 @@ async def accept(machine: Machine, epoch: Epoch, vault: specs.Opener, name: str,
     return ""
 
 
-def _terms_of(message: Message, machine: Machine) -> Terms:
+def _terms_of(message: As2Message, machine: Machine) -> Terms:
     """Returns the current terms of the message's connection, or the strictest ones if that is gone."""
     connection = machine.connections.get(message.connection)
     terms = Terms.of(connection.spec if connection else {})

@@ -7,7 +7,7 @@ from typing import Any
 from starlette.responses import StreamingResponse
 
 from raftmft.core.as2.commands import As2Export, As2Settle, Proof
-from raftmft.core.as2.messages import CONTENT_STATES, IN, KEPT, NOT_KEPT, OUT, STATES, Message
+from raftmft.core.as2.messages import CONTENT_STATES, IN, KEPT, NOT_KEPT, OUT, STATES, As2Message
 from raftmft.core.audit.formats import iso
 from raftmft.core.outcome import Code
 from raftmft.features.as2.archive import Archive
@@ -141,7 +141,7 @@ class MessagesApi:
             headers={"content-disposition": f'attachment; filename="as2-message-{message.id}.zip"'},
         )
 
-    async def _find(self, call: Call) -> Message:
+    async def _find(self, call: Call) -> As2Message:
         await self._node.epoch.barrier()
         if (message := self._messages.get(call.path["id"])) is None:
             raise Rejected(
@@ -150,7 +150,7 @@ class MessagesApi:
             )
         return message
 
-    def _row(self, message: Message) -> dict[str, Any]:
+    def _row(self, message: As2Message) -> dict[str, Any]:
         body = self._messages.body_of(message)
         shown = {
             "time": iso(message.time_ms),

@@ -10,7 +10,7 @@ from typing import Any, Protocol, TypeVar
 from raftmft.core.audit.formats import iso as iso
 from raftmft.core.audit.log import KIND_CHOICES, MAX_QUERY_RECORDS, AuditLog, rooted, stored_kind
 from raftmft.core.audit.packs import Pack, PackUnreadable
-from raftmft.core.audit.query import END, AuditQuery, Period, Record
+from raftmft.core.audit.query import END, AuditQuery, NamePeriod, Record
 from raftmft.core.audit.removed import Removed
 from raftmft.features.audit.reading import AuditReader
 from raftmft.node.api.fields import Field
@@ -174,7 +174,7 @@ class AuditApi:
         """Replaces the query's user with periods if a rename has affected it, and returns the answer's _HOLDERS."""
         names = self._state.machine.users.names
         user = query.get("user", "")
-        if query.pop("any_holder", False) or (periods := names.selected(user)) == [Period(user)]:
+        if query.pop("any_holder", False) or (periods := names.selected(user)) == [NamePeriod(user)]:
             return {"other_holders": False}
         query |= {"user": None, "periods": tuple(periods)}
         return {"other_holders": bool(names.omitted(user))}

@@ -13,7 +13,7 @@ from raftmft.core.audit.commands import AuditExpire, AuditTick
 from raftmft.core.audit.kinds import CONFIG_SET, FEATURE_LEVEL
 from raftmft.core.audit.log import AuditLog
 from raftmft.core.audit.packs import Pack, PackUnreadable
-from raftmft.core.audit.proofs import Draft, draft
+from raftmft.core.audit.proofs import PackDraft, draft
 from raftmft.core.audit.query import AuditQuery
 from raftmft.core.commands import ClusterResume, ConfigSet, HoldRelease
 from raftmft.core.options import TEMPORARY_KEY
@@ -101,7 +101,7 @@ def removal_of(audit: AuditLog, packs: Sequence[Pack]) -> AuditExpire:
     return AuditExpire(packs[-1].version, tuple(latest.values()))
 
 
-def _draft_of(audit: AuditLog, due: Due) -> Draft | None:
+def _draft_of(audit: AuditLog, due: Due) -> PackDraft | None:
     """On a quiet cluster, records become due before there are enough of them for the packer."""
     records = audit.count_unpacked(*due)
     return draft(audit, records) if records else None

@@ -11,7 +11,7 @@ import trio
 from raftmft.core.audit.commands import AuditPack
 from raftmft.core.audit.log import AuditLog
 from raftmft.core.audit.packs import fitting
-from raftmft.core.audit.proofs import Draft, draft
+from raftmft.core.audit.proofs import PackDraft, draft
 from raftmft.core.command import AUTOMATION
 from raftmft.core.commands import ConfigSet, FeatureRaise, Refound
 from raftmft.core.options import KEEP_RECORDS_KEY
@@ -101,19 +101,19 @@ class Packer:
         return self._machine.audit_archive.records >= self._due_at and self._leads()
 
     async def _pack(self, keep: int) -> None:
-        def drafted(audit: AuditLog) -> Draft | None:
+        def drafted(audit: AuditLog) -> PackDraft | None:
             return draft(audit, keep) if audit.count >= _due_at(audit.packed()[0], keep) else None
 
         await self.pack(drafted)
 
-    async def pack(self, drafted: Callable[[AuditLog], Draft | None]) -> bool:
+    async def pack(self, drafted: Callable[[AuditLog], PackDraft | None]) -> bool:
         """Stores the pack that `drafted` builds in a thread, and returns whether there was one."""
         async with self._packing:
             if (pack := await self._reader.read(drafted)) is not None:
                 await self._store(pack)
         return pack is not None
 
-    async def _store(self, pack: Draft) -> None:
+    async def _store(self, pack: PackDraft) -> None:
         with trio.move_on_after(STORE_LIMIT_S):
             await self._contents.store(
                 _once(pack.data),

@@ -14,7 +14,7 @@ import trio
 
 from raftmft.cluster.certificates import SealBroken
 from raftmft.core.backup.registry import MAX_TARGETS, no_target
-from raftmft.core.backup.targets import Target
+from raftmft.core.backup.targets import BackupTarget
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.members.local_failures import LocalFailure
 from raftmft.core.outcome import Code
@@ -59,7 +59,7 @@ class TargetAccess:
         self._processes = trio.CapacityLimiter(MAX_PROCESSES)
         self._in_use: list[Path] = []
 
-    def require(self, name: str) -> Target:
+    def require(self, name: str) -> BackupTarget:
         """Returns the target with this name. Raises Rejected."""
         if (target := self._machine.backups.target(name)) is None:
             raise Rejected(Code.NOT_FOUND, no_target(name))
@@ -79,7 +79,7 @@ class TargetAccess:
         """Encrypts a target's credentials and the result of `RepositoryKeys.for_cluster` for the replicated state."""
         return await self._vault.seal(f"backup target {name}", msgpack.packb([dict(location.secrets), keys]))
 
-    def unseal(self, target: Target) -> tuple[Location, bytes]:
+    def unseal(self, target: BackupTarget) -> tuple[Location, bytes]:
         """Returns the target's location with its credentials, and its keys. Raises RaftmftError."""
         try:
             credentials, keys = msgpack.unpackb(self._vault.open(f"backup target {target.name}", target.sealed))

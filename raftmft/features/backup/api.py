@@ -26,7 +26,7 @@ from raftmft.core.backup.commands import (
     BackupTargetRemove,
     BackupTargetSet,
 )
-from raftmft.core.backup.jobs import PRUNE, RUN, RUNNING, VERIFY, Job
+from raftmft.core.backup.jobs import PRUNE, RUN, RUNNING, VERIFY, BackupJob
 from raftmft.core.backup.registry import MAX_TARGETS
 from raftmft.core.backup.targets import (
     DEFAULT_VERIFY_EVERY_S,
@@ -34,7 +34,7 @@ from raftmft.core.backup.targets import (
     MAX_VERIFY_EVERY_S,
     NAME,
     NAME_RULE,
-    Target,
+    BackupTarget,
     TargetSettings,
 )
 from raftmft.core.identity.credentials.saslprep import password_of
@@ -452,7 +452,7 @@ class BackupTargetsApi:
         except RaftmftError as error:
             raise Rejected(Code.CONFLICT, str(error)) from None
 
-    async def _shown(self, target: Target) -> dict[str, Any]:
+    async def _shown(self, target: BackupTarget) -> dict[str, Any]:
         settings = target.settings
         now = now_ms()
         job = next((job for job in self._machine.backups.running() if job.target == target.name), None)
@@ -509,7 +509,7 @@ class BackupTargetsApi:
                 await self._service.jobs.changed.wait()
         return await self._shown_job(self._require_job(call.path["id"]))
 
-    def _require_job(self, number: int) -> Job:
+    def _require_job(self, number: int) -> BackupJob:
         if (job := self._machine.backups.job(number)) is None:
             raise Rejected(
                 Code.NOT_FOUND,
@@ -517,7 +517,7 @@ class BackupTargetsApi:
             )
         return job
 
-    async def _shown_job(self, job: Job, *, with_progress: bool = True) -> dict[str, Any]:
+    async def _shown_job(self, job: BackupJob, *, with_progress: bool = True) -> dict[str, Any]:
         row = self._machine.members.get(job.member)
         progress = await self._service.progress_of(job) if with_progress and job.state == RUNNING else None
         return {

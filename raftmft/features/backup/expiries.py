@@ -6,7 +6,7 @@ import shlex
 from collections.abc import Iterable
 from contextlib import suppress
 
-from raftmft.core.backup.targets import Target
+from raftmft.core.backup.targets import BackupTarget
 from raftmft.errors import RaftmftError
 from raftmft.features.backup.access import TargetAccess
 from raftmft.node.api.attention import command_for
@@ -17,7 +17,7 @@ from raftmft.repository.storage.urls import kind_of
 OWNER = "backup-target"
 
 
-def find_expiries(search: ExpirySearch, targets: Iterable[Target], access: TargetAccess) -> None:
+def find_expiries(search: ExpirySearch, targets: Iterable[BackupTarget], access: TargetAccess) -> None:
     """Adds them to the search."""
     for target in targets:
         command = command_for("backup target set", target.name)

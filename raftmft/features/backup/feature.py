@@ -10,7 +10,7 @@ import trio
 from raftmft.cluster.local_chunks import LocalChunks
 from raftmft.cluster.repair_marker import Marker
 from raftmft.cluster.repairer import Repairer
-from raftmft.core.backup.jobs import Job
+from raftmft.core.backup.jobs import BackupJob
 from raftmft.core.command import FULL_BACKUPS
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.pause import Pause
@@ -215,7 +215,7 @@ class BackupFeature(Feature):
         """Returns the progress of the running jobs by id. A member that is slow to answer is left out."""
         progress = {}
 
-        async def ask(job: Job) -> None:
+        async def ask(job: BackupJob) -> None:
             progress[job.id] = await self._service.progress_of(job)
 
         with trio.move_on_after(PROGRESS_LIMIT_S):

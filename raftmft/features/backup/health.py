@@ -13,9 +13,9 @@ from functools import lru_cache
 from typing import Any, NamedTuple
 
 from raftmft.core.audit.formats import iso, iso_or_none
-from raftmft.core.backup.jobs import PRUNE, RUN, VERIFY, Job
+from raftmft.core.backup.jobs import PRUNE, RUN, VERIFY, BackupJob
 from raftmft.core.backup.registry import MAX_TARGETS
-from raftmft.core.backup.targets import Target
+from raftmft.core.backup.targets import BackupTarget
 from raftmft.core.machine.state_machine import Machine
 from raftmft.node.runtime import schedules
 from raftmft.text.ages import age_text
@@ -67,8 +67,8 @@ class Problem(NamedTuple):
 class TargetHealth(NamedTuple):
     """A target, its running job, the age of its last good backup, and its problems in the order of PROBLEMS."""
 
-    target: Target
-    job: Job | None
+    target: BackupTarget
+    job: BackupJob | None
     age_s: int | None
     problems: list[Problem]
 
@@ -91,7 +91,7 @@ def health_of(machine: Machine, now_ms: int) -> list[TargetHealth]:
     return found
 
 
-def backlog_s(target: Target) -> int:
+def backlog_s(target: BackupTarget) -> int:
     """Returns how far the verification of content was behind its schedule after the last good backup."""
     return max(0, target.good_ms - target.verified_ms) // 1000 if target.settings.verify_every_s else 0
 
@@ -130,7 +130,7 @@ def _describe(health: TargetHealth, machine: Machine) -> dict[str, Any]:
     }
 
 
-def _failures(target: Target) -> list[Problem]:
+def _failures(target: BackupTarget) -> list[Problem]:
     name = target.name
     problems = [
         Problem(
@@ -161,7 +161,7 @@ def _failures(target: Target) -> list[Problem]:
     return problems
 
 
-def _overdue(target: Target, age_s: int | None, job: Job | None) -> Problem:
+def _overdue(target: BackupTarget, age_s: int | None, job: BackupJob | None) -> Problem:
     name = target.name
     found = (
         f"target {name} has no good backup"
@@ -176,7 +176,7 @@ def _overdue(target: Target, age_s: int | None, job: Job | None) -> Problem:
     return Problem(OVERDUE, found, advice)
 
 
-def _deadline_ms(target: Target) -> int:
+def _deadline_ms(target: BackupTarget) -> int:
     """Returns when the target becomes overdue, or 0 if it never does."""
     if target.settings.schedule:
         return _scheduled_deadline_ms(target.settings.schedule, target.good_ms or target.added_ms)

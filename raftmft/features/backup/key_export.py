@@ -11,7 +11,7 @@ from typing import Any
 from raftmft.core.audit.formats import iso, iso_or_none
 from raftmft.core.levels import FULL_BACKUPS
 from raftmft.core.members.key_exports import CURRENT, NONE, OUTDATED, UNKNOWN, export_state, exported_ms
-from raftmft.core.settings import Settings
+from raftmft.core.settings import ClusterSettings
 from raftmft.node.api.finding import OK, WARNING, Finding
 
 KEY_EXPORT = {"state": str, "made": (str, None), "rotation_due": bool, "warning": str}
@@ -20,7 +20,7 @@ ADVICE = "create a new one with raftmft key export"
 _UNRECORDED = "the cluster key has been rotated, so a key export from before the rotation cannot restore new backups"
 
 
-def key_export_status(settings: Settings, has_good_backup: bool) -> dict[str, Any]:
+def key_export_status(settings: ClusterSettings, has_good_backup: bool) -> dict[str, Any]:
     """Returns a document of the form KEY_EXPORT. `warning` is empty unless the operator has to act."""
     finding = key_export_finding(settings, has_good_backup)
     made_ms = exported_ms(settings)
@@ -32,7 +32,7 @@ def key_export_status(settings: Settings, has_good_backup: bool) -> dict[str, An
     }
 
 
-def key_export_finding(settings: Settings, has_good_backup: bool) -> Finding:
+def key_export_finding(settings: ClusterSettings, has_good_backup: bool) -> Finding:
     """Returns the line of `raftmft doctor`."""
     state = export_state(settings)
     if state == CURRENT:
@@ -47,7 +47,7 @@ def key_export_finding(settings: Settings, has_good_backup: bool) -> Finding:
     return Finding(CHECK, OK, "none is recorded; only the files of raftmft backup create need one")
 
 
-def backup_file_warning(settings: Settings) -> str:
+def backup_file_warning(settings: ClusterSettings) -> str:
     """Returns why a file of `backup create` may not be restorable with its secrets, or "" if it is."""
     state = export_state(settings)
     if state == CURRENT:
@@ -60,9 +60,9 @@ def backup_file_warning(settings: Settings) -> str:
     return f"restoring the secrets in this backup needs a key export, and {known} (create one with raftmft key export)"
 
 
-def _outdated(settings: Settings) -> str:
+def _outdated(settings: ClusterSettings) -> str:
     return f"the key export of {_day(settings)} cannot restore new backups, because the cluster key has been rotated"
 
 
-def _day(settings: Settings) -> str:
+def _day(settings: ClusterSettings) -> str:
     return iso(exported_ms(settings)).partition("T")[0]

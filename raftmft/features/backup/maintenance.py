@@ -5,8 +5,8 @@ from __future__ import annotations
 from dataclasses import replace
 
 from raftmft.core.ancestors import ancestors_of
-from raftmft.core.backup.jobs import Job
-from raftmft.core.backup.targets import Target
+from raftmft.core.backup.jobs import BackupJob
+from raftmft.core.backup.targets import BackupTarget
 from raftmft.core.machine.state_machine import Machine
 from raftmft.errors import RaftmftError
 from raftmft.features.backup.agent import Agent
@@ -20,7 +20,7 @@ SNAPSHOTS = "raftmft.features.backup.tasks.snapshots"
 
 
 async def prune(
-    machine: Machine, epoch: Epoch, job: Job, target: Target, agent: Agent, progress: Progress
+    machine: Machine, epoch: Epoch, job: BackupJob, target: BackupTarget, agent: Agent, progress: Progress
 ) -> JobResult:
     """Deletes the snapshots that the target does not keep, and their data. Raises RaftmftError."""
 
@@ -63,7 +63,7 @@ async def prune(
 
 
 async def verify(
-    machine: Machine, target: Target, agent: Agent, progress: Progress, read_percent: int = 0
+    machine: Machine, target: BackupTarget, agent: Agent, progress: Progress, read_percent: int = 0
 ) -> JobResult:
     """Verifies the target, and determines its newest good snapshot again. Raises RaftmftError.
 

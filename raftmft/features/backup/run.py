@@ -15,8 +15,8 @@ from typing import Any
 
 import trio
 
-from raftmft.core.backup.jobs import Job
-from raftmft.core.backup.targets import Target
+from raftmft.core.backup.jobs import BackupJob
+from raftmft.core.backup.targets import BackupTarget
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.members import placement
 from raftmft.core.members.commands import MemberWrites
@@ -74,7 +74,9 @@ class RunServices:
 class BackupRun:
     """One attempt, on the member to which it is assigned. Cancellation leaves only packs, which the next run uses."""
 
-    def __init__(self, services: RunServices, job: Job, target: Target, agent: Agent, progress: Progress) -> None:
+    def __init__(
+        self, services: RunServices, job: BackupJob, target: BackupTarget, agent: Agent, progress: Progress
+    ) -> None:
         self._node = services
         self._job = job
         self._target = target

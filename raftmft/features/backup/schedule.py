@@ -6,7 +6,7 @@ from contextlib import suppress
 
 from raftmft.core.backup.commands import BackupBegin, BackupRewind
 from raftmft.core.backup.jobs import PRUNE, RUN
-from raftmft.core.backup.targets import Target
+from raftmft.core.backup.targets import BackupTarget
 from raftmft.core.levels import RELEASE_0_4
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.members.local_failures import ranked
@@ -28,7 +28,7 @@ MAX_RETRIES = 3
 _ARGUMENTS = {RUN: "{}", PRUNE: '{"incremental": true}'}
 
 
-def due(target: Target, now: int) -> tuple[str, int] | None:
+def due(target: BackupTarget, now: int) -> tuple[str, int] | None:
     """Returns the kind of job that is due at `now`, and when it became due. Times are Unix milliseconds.
 
     After an outage, only the most recent missed run is due. A prune comes first, because runs that take longer than
@@ -46,7 +46,7 @@ def due(target: Target, now: int) -> tuple[str, int] | None:
     return (RUN, retry) if 0 < target.failed_runs <= MAX_RETRIES and target.due_ms < retry <= now else None
 
 
-def rewind(target: Target, now: int) -> BackupRewind | None:
+def rewind(target: BackupTarget, now: int) -> BackupRewind | None:
     """Returns the command that corrects a target's times, if they were recorded with a clock that was ahead."""
     due_ms = schedules.rewound(target.settings.schedule, target.due_ms, now)
     is_ahead = schedules.is_ahead(max(target.added_ms, target.pruned_ms, target.good_ms, target.failed_ms), now)

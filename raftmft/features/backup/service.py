@@ -9,9 +9,9 @@ from typing import Any
 
 from raftmft.core.backup import commands
 from raftmft.core.backup.commands import BackupAssign, BackupClaimed, BackupEnd
-from raftmft.core.backup.jobs import PRUNE, VERIFY, Job
+from raftmft.core.backup.jobs import PRUNE, VERIFY, BackupJob
 from raftmft.core.backup.registry import MAX_ATTEMPTS
-from raftmft.core.backup.targets import Target
+from raftmft.core.backup.targets import BackupTarget
 from raftmft.errors import FailureCondition, condition_of
 from raftmft.features.backup import maintenance
 from raftmft.features.backup.access import CHECK, SERVICE, TargetAccess, service_of
@@ -76,7 +76,7 @@ class BackupService:
             Task("backup-cleanup", self._clean_up),
         ]
 
-    async def progress_of(self, job: Job) -> dict[str, Any] | None:
+    async def progress_of(self, job: BackupJob) -> dict[str, Any] | None:
         """Returns the fields of a running job's Progress, or None if its member does not report any."""
         return await self.jobs.progress_of(job.member, job.id, job.attempt)
 
@@ -104,7 +104,7 @@ class _Attempt:
     """A backup, verification or prune on this member."""
 
     def __init__(
-        self, services: RunServices, access: TargetAccess, failover: Failover, job: Job, progress: Progress
+        self, services: RunServices, access: TargetAccess, failover: Failover, job: BackupJob, progress: Progress
     ) -> None:
         self._node = services
         self._machine = services.machine
@@ -121,7 +121,7 @@ class _Attempt:
         self._progress.begin("starting")
         self._result = await self._perform(job, self._progress)
 
-    async def _perform(self, job: Job, progress: Progress) -> JobResult:
+    async def _perform(self, job: BackupJob, progress: Progress) -> JobResult:
         target = self._access.require(job.target)
         async with self._access.open(target.name) as agent:
             await agent.call(CHECK)
@@ -136,7 +136,7 @@ class _Attempt:
                 return await maintenance.prune(self._machine, self._node.epoch, job, target, agent, progress)
             return await BackupRun(self._node, job, target, agent, progress).perform()
 
-    async def _claim(self, target: Target, agent: Agent) -> None:
+    async def _claim(self, target: BackupTarget, agent: Agent) -> None:
         settings = self._machine.settings
         await agent.call(
             CLAIM,
@@ -176,5 +176,5 @@ class _Attempt:
         )
 
 
-def _title(job: Job) -> str:
+def _title(job: BackupJob) -> str:
     return f"backup {job.kind} {job.target}"

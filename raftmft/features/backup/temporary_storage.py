@@ -10,7 +10,7 @@ import time
 from functools import lru_cache
 
 from raftmft.core.backup.registry import MAX_TARGETS
-from raftmft.core.backup.targets import Target
+from raftmft.core.backup.targets import BackupTarget
 from raftmft.errors import ConfigError
 from raftmft.node.api.finding import WARNING, Finding
 from raftmft.node.host.mounts import why_temporary
@@ -19,7 +19,7 @@ from raftmft.repository.storage import urls
 REFRESH_S = 10
 
 
-def storage_finding(target: Target, host: str) -> Finding | None:
+def storage_finding(target: BackupTarget, host: str) -> Finding | None:
     """Returns the advisory line of `raftmft doctor`, if there is one. `host` is this member's name."""
     if not (reason := _reason(target.settings.location, time.monotonic() // REFRESH_S)):
         return None
@@ -33,7 +33,7 @@ def storage_finding(target: Target, host: str) -> Finding | None:
     )
 
 
-def storage_warning(target: Target, host: str) -> str:
+def storage_warning(target: BackupTarget, host: str) -> str:
     """Returns `storage_finding` as one line, or ""."""
     finding = storage_finding(target, host)
     return "" if finding is None else f"{finding.found} ({finding.advice})"

@@ -12,8 +12,8 @@ from contextlib import suppress
 from dataclasses import replace
 
 from raftmft.core.backup.commands import BackupVerified
-from raftmft.core.backup.jobs import Job
-from raftmft.core.backup.targets import Target
+from raftmft.core.backup.jobs import BackupJob
+from raftmft.core.backup.targets import BackupTarget
 from raftmft.core.machine.state_machine import Machine
 from raftmft.errors import NotApplied, OutcomeUnknown, RaftmftError
 from raftmft.features.backup import maintenance
@@ -40,7 +40,7 @@ class Upkeep:
     """Surrounds the saving of snapshots in one attempt at a run."""
 
     def __init__(
-        self, machine: Machine, epoch: Epoch, job: Job, target: Target, agent: Agent, progress: Progress
+        self, machine: Machine, epoch: Epoch, job: BackupJob, target: BackupTarget, agent: Agent, progress: Progress
     ) -> None:
         self._machine = machine
         self._epoch = epoch

@@ -12,7 +12,7 @@ from raftmft.core.as2.terms import Terms
 from raftmft.core.audit.formats import iso
 from raftmft.core.connections.commands import ConnectionSet, ConnectionUsed
 from raftmft.core.connections.outages import MAX_PAUSE_MS
-from raftmft.core.connections.store import Connection, missing
+from raftmft.core.connections.store import StoredConnection, missing
 from raftmft.core.identity.credentials.saslprep import composed
 from raftmft.core.levels import PULL_JOBS, RELEASE_0_5, not_yet
 from raftmft.core.machine.state_machine import Machine
@@ -211,7 +211,7 @@ class ConnectionsApi:
         report = await self._run_test(
             name, endpoints.assembled(draft.spec, draft.secrets), actor, self._trial(draft.spec, False)
         )
-        shown = self._shown(Connection(name, 0, 0, draft.spec, b""), {})
+        shown = self._shown(StoredConnection(name, 0, 0, draft.spec, b""), {})
         return shown | {"problems": [], "test": report}
 
     async def _test(self, call: Call) -> Any:
@@ -283,12 +283,12 @@ class ConnectionsApi:
             )
         return name
 
-    def _known(self, name: str) -> Connection:
+    def _known(self, name: str) -> StoredConnection:
         if (connection := self._machine.connections.get(composed(name))) is None:
             raise Rejected(Code.NOT_FOUND, missing(name))
         return connection
 
-    def _shown(self, connection: Connection, member_names: Mapping[str, str]) -> dict[str, Any]:
+    def _shown(self, connection: StoredConnection, member_names: Mapping[str, str]) -> dict[str, Any]:
         server = endpoints.assembled(connection.spec, {})
         use = self._machine.connections.last_use(connection.name)
         return {

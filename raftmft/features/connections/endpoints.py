@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import replace
 
-from raftmft.core.connections.store import Connection, missing
+from raftmft.core.connections.store import StoredConnection, missing
 from raftmft.core.machine.state_machine import Machine
 from raftmft.features.connections import mounts, specs, urls
 from raftmft.node.config.common.model import Fields
@@ -25,14 +25,14 @@ async def endpoint_of(name: str, machine: Machine, vault: specs.Opener, settings
     return await resolved(unsealed(known(name, machine), vault), machine, settings)
 
 
-def known(name: str, machine: Machine) -> Connection:
+def known(name: str, machine: Machine) -> StoredConnection:
     """Returns a connection. Raises Failed."""
     if (connection := machine.connections.get(name)) is None:
         raise Failed(missing(name))
     return connection
 
 
-def unsealed(connection: Connection, vault: specs.Opener) -> Endpoint:
+def unsealed(connection: StoredConnection, vault: specs.Opener) -> Endpoint:
     """Returns the endpoint without addresses. Raises Failed or KeyMissing."""
     if (secrets := specs.secrets_of(connection, vault)) is None:
         raise Failed(f"connection {connection.name}: {specs.NO_SECRETS}")

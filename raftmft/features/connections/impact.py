@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from raftmft.core.connections.registry import in_use
-from raftmft.core.connections.store import Connection, leads_elsewhere
+from raftmft.core.connections.store import StoredConnection, leads_elsewhere
 from raftmft.core.identity.access.fields import Fields
 from raftmft.core.identity.credentials.saslprep import composed
 from raftmft.core.machine.state_machine import Machine
@@ -40,7 +40,7 @@ def connection_removal(machine: Machine, name: str) -> Impact:
     return impact
 
 
-def of_connection_change(pulls: PullStore, before: Connection | None, spec: Fields) -> list[str]:
+def of_connection_change(pulls: PullStore, before: StoredConnection | None, spec: Fields) -> list[str]:
     """Returns what a new spec of a connection does to the jobs that use it."""
     if before is None or not leads_elsewhere(before.spec, spec) or not (jobs := pulls.using(before.name)):
         return []

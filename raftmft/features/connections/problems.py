@@ -5,7 +5,7 @@ from __future__ import annotations
 from contextlib import suppress
 
 from raftmft.core.as2.terms import Terms
-from raftmft.core.connections.store import Connection
+from raftmft.core.connections.store import StoredConnection
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.options import HOSTS_KEY
 from raftmft.errors import RaftmftError
@@ -14,7 +14,7 @@ from raftmft.node.egress import allowed_addresses
 from raftmft.text.addresses import address_text
 
 
-def problems_of(connection: Connection, machine: Machine, vault: specs.Opener | None = None) -> list[str]:
+def problems_of(connection: StoredConnection, machine: Machine, vault: specs.Opener | None = None) -> list[str]:
     """Returns one line for each problem. Only with a vault does it notice secrets whose key was lost."""
     lacks_secrets = not connection.sealed
     with suppress(RaftmftError):  # this member does not have the cluster key yet

@@ -15,7 +15,7 @@ from typing import Protocol
 
 from raftmft.cluster.certificates import SealBroken
 from raftmft.core.connections.commands import ConnectionSet
-from raftmft.core.connections.store import Connection
+from raftmft.core.connections.store import StoredConnection
 from raftmft.features.connections import model, urls
 from raftmft.immutable import immutable
 from raftmft.node.config.common.model import Fields
@@ -44,12 +44,12 @@ class Draft:
     spec: Fields
     secrets: dict[str, str] | None = field(repr=False)
 
-    def command(self, name: str, before: Connection | None, sealed: bytes, actor: str) -> ConnectionSet:
+    def command(self, name: str, before: StoredConnection | None, sealed: bytes, actor: str) -> ConnectionSet:
         """Returns the command that stores it."""
         return ConnectionSet(name, json.dumps(self.spec), sealed, before.version if before else 0, actor)
 
 
-def secrets_of(connection: Connection, vault: Opener) -> dict[str, str] | None:
+def secrets_of(connection: StoredConnection, vault: Opener) -> dict[str, str] | None:
     """Returns the secrets, or None if they were never given or their key was lost in a restore. Raises KeyMissing."""
     if connection.spec.get("secrets") == []:
         return {}
@@ -59,7 +59,7 @@ def secrets_of(connection: Connection, vault: Opener) -> dict[str, str] | None:
 
 
 def drafted(
-    before: Connection | None, stored: Mapping[str, str] | None, spec: Fields, secrets: Mapping[str, str | None]
+    before: StoredConnection | None, stored: Mapping[str, str] | None, spec: Fields, secrets: Mapping[str, str | None]
 ) -> Draft:
     """Checks the complete fields `spec` together with the secrets. Raises ValueError with one line.
 
@@ -90,7 +90,7 @@ def drafted(
     return Draft(spec, {name: stored[name] for name in unknown} | known)
 
 
-def from_request(before: Connection | None, stored: Mapping[str, str] | None, body: Fields) -> Draft:
+def from_request(before: StoredConnection | None, stored: Mapping[str, str] | None, body: Fields) -> Draft:
     """Returns `before`, changed by the body of a request, in which "" removes a secret. Raises ValueError."""
     spec = fields_from(before, body)
     secrets = kept_secrets(before, spec)
@@ -103,7 +103,7 @@ def from_request(before: Connection | None, stored: Mapping[str, str] | None, bo
     return draft
 
 
-def fields_from(before: Connection | None, body: Fields) -> Fields:
+def fields_from(before: StoredConnection | None, body: Fields) -> Fields:
     """Returns the fields of `before`, changed by the body of a request. Raises ValueError."""
     fields = model.Connection.read({name: value for name, value in body.items() if name not in model.SECRETS})
     if body.get("access_key"):  # keys replace a credential process, and the reverse
@@ -111,7 +111,7 @@ def fields_from(before: Connection | None, body: Fields) -> Fields:
     return model.changed(before.spec if before else {}, fields)
 
 
-def kept_secrets(before: Connection | None, spec: Fields) -> dict[str, str | None]:
+def kept_secrets(before: StoredConnection | None, spec: Fields) -> dict[str, str | None]:
     """Returns the secrets of `before` that apply to a connection with these fields, each as None."""
     if spec.get("s3_credential_process"):
         return {}
@@ -119,7 +119,7 @@ def kept_secrets(before: Connection | None, spec: Fields) -> dict[str, str | Non
     return {name: None for name in (before.spec.get("secrets", ()) if before else ()) if model.applies(name, kind)}
 
 
-def kept_seal(before: Connection | None, stored: Mapping[str, str] | None, draft: Draft) -> bytes | None:
+def kept_seal(before: StoredConnection | None, stored: Mapping[str, str] | None, draft: Draft) -> bytes | None:
     """Returns the sealed secrets of a draft, or None if they are new and must be sealed.
 
     Secrets whose key was lost are not kept for another recipient, because the key may come back.

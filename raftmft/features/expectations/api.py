@@ -10,7 +10,7 @@ import trio
 from raftmft.core.audit.formats import iso, iso_or_none
 from raftmft.core.expectations.collection import MAX_UNCOLLECTED
 from raftmft.core.expectations.commands import ExpectationSet, MissDismiss
-from raftmft.core.expectations.records import MISS_STATES, Expectation, Miss, Progress, Terms
+from raftmft.core.expectations.records import MISS_STATES, ExpectationProgress, Miss, StoredExpectation, Terms
 from raftmft.core.expectations.registry import missing
 from raftmft.core.identity.access import catalog
 from raftmft.core.identity.access.fields import FOLDER
@@ -310,7 +310,7 @@ class ExpectationsApi:
             return await self._epoch.value(MissDismiss((call.body["id"],), "", call.actor))
         return await self._epoch.value(MissDismiss((), (await self._known(call.body["name"])).name, call.actor))
 
-    async def _known(self, name: str) -> Expectation:
+    async def _known(self, name: str) -> StoredExpectation:
         await self._epoch.barrier()
         if (expectation := self._expectations.store.get(composed(name))) is None:
             raise Rejected(Code.NOT_FOUND, missing(name))
@@ -346,7 +346,7 @@ class ExpectationsApi:
             remedy = f"add an address to notify ({command_for('expect set', name)} --notify ADDRESS), or {remedy}"
         return [f"nobody will be told of a miss; {remedy}"]
 
-    def _shown(self, expectation: Expectation, exists: Callable[[str, str], bool]) -> dict[str, Any]:
+    def _shown(self, expectation: StoredExpectation, exists: Callable[[str, str], bool]) -> dict[str, Any]:
         name = expectation.name
         spec = expectation.spec
         terms = expectation.terms
@@ -412,7 +412,7 @@ def _spec(before: Fields, body: Fields, moment_ms: int) -> tuple[Fields, Holiday
     return model.changed(spec, {"holidays": holidays_of([*spec["holidays"], *file.taken])}), file
 
 
-def state_of(terms: Terms, progress: Progress, open_misses: int) -> str:
+def state_of(terms: Terms, progress: ExpectationProgress, open_misses: int) -> str:
     """Returns the state that lists show."""
     if open_misses or not terms.enabled:
         return MISSED if open_misses else DISABLED

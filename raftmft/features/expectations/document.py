@@ -68,7 +68,7 @@ def _has_rule_on_misses(plan: Plan) -> bool:
     return any(FILE_MISSED in triggers_of(spec) for spec in (*kept, *changed_specs))
 
 
-def _plan_one(plan: Plan, name: str, given: Fields, present: records.Expectation | None) -> Fields:
+def _plan_one(plan: Plan, name: str, given: Fields, present: records.StoredExpectation | None) -> Fields:
     if plan.stored.level < EXPECTED_FILES:
         raise ValueError(not_yet(EXPECTED_FILES, plan.stored.level))
     spec = changed({}, given)

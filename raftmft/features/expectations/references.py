@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 
 from raftmft.core.command import EXPECTED_FILES
-from raftmft.core.expectations.records import Expectation, Terms
+from raftmft.core.expectations.records import StoredExpectation, Terms
 from raftmft.core.expectations.store import expectation_of
 from raftmft.core.identity.access.fields import USER, owner_of
 from raftmft.core.machine.state_machine import Machine
@@ -36,12 +36,12 @@ def problems(terms: Terms, exists: Callable[[str, str], bool]) -> list[str]:
     ]
 
 
-def is_broken(machine: Machine, one: Expectation) -> bool:
+def is_broken(machine: Machine, one: StoredExpectation) -> bool:
     """Returns whether an expectation's user or folder is missing."""
     return bool(problems(one.terms, machine.catalog.has))
 
 
-def naming(expectations: Iterable[Expectation], kind: str, name: str) -> list[str]:
+def naming(expectations: Iterable[StoredExpectation], kind: str, name: str) -> list[str]:
     """Returns one sentence for each enabled expectation that names a user or folder, with the effect of removing it."""
     return [
         f"Expectation {one.name} names {kind} {name}; without that {kind}, {consequence(one.terms)}."

@@ -15,7 +15,7 @@ from itertools import islice
 from zoneinfo import ZoneInfo
 
 from raftmft.core.expectations.commands import ExpectationSet
-from raftmft.core.expectations.records import PLACEHOLDER, Period
+from raftmft.core.expectations.records import PLACEHOLDER, DeadlinePeriod
 from raftmft.features.expectations.model import BUSINESS, weekdays_in
 from raftmft.node.config.common.model import Fields
 from raftmft.node.runtime import schedules
@@ -62,15 +62,15 @@ class Schedule:
         """Returns the next `count` deadlines."""
         return list(islice(self.after(moment_ms), count))
 
-    def period_after(self, moment_ms: int) -> Period:
+    def period_after(self, moment_ms: int) -> DeadlinePeriod:
         """Returns the period of the first deadline after a moment."""
         if not (deadline_ms := next(self.after(moment_ms), 0)):
-            return Period()
+            return DeadlinePeriod()
         window_ms = 1000 * self._spec["window_s"]
         opens_ms = max(next(self.until(moment_ms), 0), window_ms and deadline_ms - window_ms)
         day = self._shifted(self.day_of(deadline_ms))
         names = PLACEHOLDER.sub(lambda match: day.strftime(_FORMATS[match[1]]), self._spec["names"])
-        return Period(opens_ms, deadline_ms, names, self.label(deadline_ms))
+        return DeadlinePeriod(opens_ms, deadline_ms, names, self.label(deadline_ms))
 
     def label(self, moment_ms: int) -> str:
         """Returns a moment in local time, like "2027-03-01 06:00 Europe/Berlin"."""

@@ -16,7 +16,7 @@ import trio
 
 from raftmft.cluster.walks import QUERY_COST, Walk
 from raftmft.core.expectations.commands import ExpectationDue, ExpectationSet, ExpectationsTick
-from raftmft.core.expectations.records import Expectation
+from raftmft.core.expectations.records import StoredExpectation
 from raftmft.core.expectations.registry import MAX_STEP_BACK_MS
 from raftmft.features.expectations.schedule import Schedule, set_command
 from raftmft.logs.lines import fields
@@ -109,7 +109,7 @@ class ExpectationScheduler:
                 with suppress(ValueError):  # it has no further deadline
                     await self._epoch.execute(set_command(name, expectation.spec, expectation.version, now, ""))
 
-    def _schedule(self, expectation: Expectation) -> Schedule | None:
+    def _schedule(self, expectation: StoredExpectation) -> Schedule | None:
         try:
             return Schedule(expectation.spec)
         except ValueError as error:

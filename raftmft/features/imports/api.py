@@ -27,7 +27,7 @@ from raftmft.core.imports.removal import RESTORABLE_DAYS
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.names import MAX_PATH_BYTES, bytes_of, check_path, path_text, text_of
 from raftmft.core.outcome import Code
-from raftmft.core.retention.enforcement.policies import Policy, period_text
+from raftmft.core.retention.enforcement.policies import TreePolicy, period_text
 from raftmft.core.state import Refuse
 from raftmft.features.imports.removal import preview_removal, remove
 from raftmft.features.imports.visibility import regions
@@ -334,7 +334,7 @@ def _command(sent: SentEntry, call: Call) -> ImportEntry:
     )
 
 
-def _warnings(name: str, policy: Policy | None) -> list[str]:
+def _warnings(name: str, policy: TreePolicy | None) -> list[str]:
     warnings = []
     if policy is not None and policy.life_ms:
         fate = f"moves them to {policy.archive}" if policy.archive else "deletes them"

@@ -17,7 +17,7 @@ from raftmft.core.levels import PULL_JOBS, RELEASE_0_4, not_yet
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.outcome import Code
 from raftmft.core.pulls.commands import PullJobRemove, PullJobSet
-from raftmft.core.pulls.jobs import Job, JobSettings, no_job
+from raftmft.core.pulls.jobs import JobSettings, StoredPullJob, no_job
 from raftmft.core.pulls.runs import MAX_WARNINGS
 from raftmft.errors import RaftmftError
 from raftmft.features.pulls import impact, subdirectories
@@ -70,7 +70,7 @@ _LIST = PagedList(
 )
 
 
-async def known_job(machine: Machine, epoch: Epoch, name: str) -> Job:
+async def known_job(machine: Machine, epoch: Epoch, name: str) -> StoredPullJob:
     """Returns the current job with this name. Raises Rejected(NOT_FOUND)."""
     await epoch.barrier()
     if (job := machine.pulls.job(name)) is None:
@@ -213,7 +213,7 @@ class PullJobsApi:
         listed = await self._service.listing(job)
         return {"files": await skip_listed(self._machine, self._epoch, job, listed, call.actor)}
 
-    def _check(self, settings: JobSettings, before: Job | None, *, names_user: bool) -> None:
+    def _check(self, settings: JobSettings, before: StoredPullJob | None, *, names_user: bool) -> None:
         """Refuses only problems that the request introduces, so that a broken job can still be disabled."""
         if (connection := self._machine.connections.get(settings.connection)) is None:
             raise BadRequest(no_connection(settings.connection))
@@ -233,7 +233,7 @@ class PullJobsApi:
         job = await known_job(self._machine, self._epoch, call.query["name"])
         return impact.job_removal(self._machine.pulls, job).document()
 
-    def _shown(self, job: Job, progress: dict[int, Document | None]) -> Document:
+    def _shown(self, job: StoredPullJob, progress: dict[int, Document | None]) -> Document:
         health = JobHealth(self._machine, job, now_ms())
         of_run = progress.get(health.running.id) if health.running else None
         location = health.target.location if health.target else ""

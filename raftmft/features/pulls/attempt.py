@@ -21,10 +21,10 @@ from raftmft.core.command import RELEASE_0_5
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.names import text_of
 from raftmft.core.pulls.files import FAILED, HELD, OUTSTANDING, READ, READY, SKIPPED, TAKEN, WAITING, RemoteFile
-from raftmft.core.pulls.jobs import KEEP, REPLACE, Job
+from raftmft.core.pulls.jobs import KEEP, REPLACE, StoredPullJob
 from raftmft.core.pulls.locations import location_problem
 from raftmft.core.pulls.records import MAX_FILES
-from raftmft.core.pulls.runs import Report, Run
+from raftmft.core.pulls.runs import PullRunReport, Run
 from raftmft.errors import RaftmftError
 from raftmft.features.pulls import subdirectories
 from raftmft.features.pulls.calls import Times
@@ -107,7 +107,7 @@ class Attempt:
         self,
         machine: Machine,
         epoch: Epoch,
-        job: Job,
+        job: StoredPullJob,
         run: Run,
         fetcher: Fetcher,
         open_session: OpenSession,
@@ -143,7 +143,7 @@ class Attempt:
         """The files that this attempt has stored, and must remove from the server once they have passed inspection."""
         self._has_worked = self._has_moving_times = self._has_checked_waste = False
         self._broken_files = 0
-        self.report = Report()
+        self.report = PullRunReport()
         self.has_unsettled = False
 
     async def perform(self) -> None:
@@ -213,7 +213,7 @@ class Attempt:
         self._held = []
 
     async def _work_through(self, listing: Listing, *, rechecks: bool) -> None:
-        self.report = Report(unchanged=self.report.unchanged, lost=self.report.lost)
+        self.report = PullRunReport(unchanged=self.report.unchanged, lost=self.report.lost)
         self.has_unsettled = False
         for path, reason in listing.problems:
             self.report.add_problem(path, reason)

@@ -29,7 +29,7 @@ from raftmft.core.pulls.jobs import JobSettings, below, joined
 from raftmft.core.rules.actions.files import MAX_CHAIN
 from raftmft.core.rules.commands import RuleSet
 from raftmft.core.rules.file_lists import BASE, without_list_facts
-from raftmft.core.rules.registry import SELECTION, SIZES, Facts, Rule, RuleRegistry, without
+from raftmft.core.rules.registry import SELECTION, SIZES, Facts, RuleRegistry, StoredRule, without
 from raftmft.core.rules.selection import is_scoped, selection_of
 from raftmft.core.rules.store import failure_spec, triggers_of
 from raftmft.core.rules.uploads import RENAME, UPLOAD
@@ -99,8 +99,8 @@ class _Search:
         self._jobs = dict[str, JobSettings]()
         self._jobs_at: dict[tuple[Account, bytes], list[str]] = defaultdict(list)
         """The jobs by their accounts and the last names of their directories."""
-        self._new_rules: dict[str, list[Rule]] = defaultdict(list)
-        self._nearby: dict[tuple[str, str, str], list[Rule]] = {}
+        self._new_rules: dict[str, list[StoredRule]] = defaultdict(list)
+        self._nearby: dict[tuple[str, str, str], list[StoredRule]] = {}
         self._hints: dict[tuple[str, tuple[bytes, ...]], None] = {}
         """The patterns and directories that the current sample has come near."""
 
@@ -137,7 +137,7 @@ class _Search:
             elif isinstance(step, RuleSet) and step.spec:
                 spec = json.loads(step.spec)
                 for key in spec["users"] or spec["folders"] or spec["groups"] or [""]:
-                    self._new_rules[key].append(Rule(step.name, 0, 0, spec))
+                    self._new_rules[key].append(StoredRule(step.name, 0, 0, spec))
         for name, settings in jobs.items():
             if settings.enabled and (server := self._connection(settings.connection)):
                 self._jobs[name] = settings
@@ -280,10 +280,10 @@ class _Search:
                         elif len(chain) < MAX_CHAIN:
                             yield from self._pushes(without_list_facts(written), file if is_renamed else None, way, job)
 
-    def _matching(self, trigger: str, facts: Facts, job: JobSettings) -> list[Rule]:
+    def _matching(self, trigger: str, facts: Facts, job: JobSettings) -> list[StoredRule]:
         """Returns the rules for an event, and notes the hints of those that only want another name or directory."""
 
-        def candidates(facts: Facts, ignored: Sequence[str], **options: bool) -> list[Rule]:
+        def candidates(facts: Facts, ignored: Sequence[str], **options: bool) -> list[StoredRule]:
             keys = dict.fromkeys(("", facts["user"], facts["folder"], *self._profiles.groups_of(facts["user"])))
             rules = [rule for key in keys for rule in self._new_rules[key] if trigger in triggers_of(rule.spec)]
             rules += [

@@ -18,7 +18,7 @@ import trio
 
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.pulls.files import FileRecord, RemoteFile
-from raftmft.core.pulls.jobs import MOVE, Job, ancestors, rebased
+from raftmft.core.pulls.jobs import MOVE, StoredPullJob, ancestors, rebased
 from raftmft.features.connections.urls import server_of
 from raftmft.features.pulls.fetcher import Fetcher
 from raftmft.features.pulls.listing import MAX_DEPTH, Listing, sliced
@@ -97,7 +97,7 @@ class JobIndex:
         for directory in directories:
             del self._sorted[account][bisect_left(self._sorted[account], (directory, job))]
 
-    def _put(self, job: Job | None) -> None:
+    def _put(self, job: StoredPullJob | None) -> None:
         if job is not None and (server := _server(self._machine, job)) is not None:
             self.drop(job.id)
             paths = (job.settings.source_path, *job.settings.archive_paths[:1])
@@ -109,7 +109,7 @@ class JobIndex:
 class Neighbor(NamedTuple):
     """Another job on the same account, with the real paths of its directory and of its archives."""
 
-    job: Job
+    job: StoredPullJob
     selection: Selection
     source: bytes
     archives: list[bytes]
@@ -118,7 +118,7 @@ class Neighbor(NamedTuple):
 class Directories:
     """The remote directories of one job, for one attempt. Coroutines may ask the server, and raise RemoteError."""
 
-    def __init__(self, machine: Machine, index: JobIndex, job: Job, fetcher: Fetcher) -> None:
+    def __init__(self, machine: Machine, index: JobIndex, job: StoredPullJob, fetcher: Fetcher) -> None:
         self._machine = machine
         self._index = index
         self._job = job
@@ -212,12 +212,12 @@ class Directories:
                         found[key] = record
         return found
 
-    def _connections(self, job: Job, server: Endpoint) -> list[tuple[str, Endpoint]]:
+    def _connections(self, job: StoredPullJob, server: Endpoint) -> list[tuple[str, Endpoint]]:
         """Returns the job's connection, and those through which it has reached the same account before."""
         former = [(name, server_of(spec)) for name, spec in self._machine.pulls.former_connections(job.id)]
         return [(job.settings.connection, server), *(one for one in former if account_of(one[1]) == self._account)]
 
-    async def _located(self, job: Job, server: Endpoint) -> Neighbor:
+    async def _located(self, job: StoredPullJob, server: Endpoint) -> Neighbor:
         settings = job.settings
         source = await self._real(server, settings.source_path)
         archives = [
@@ -253,6 +253,6 @@ class Directories:
         return b""
 
 
-def _server(machine: Machine, job: Job) -> Endpoint | None:
+def _server(machine: Machine, job: StoredPullJob) -> Endpoint | None:
     connection = machine.connections.get(job.settings.connection)
     return None if connection is None else server_of(connection.spec)

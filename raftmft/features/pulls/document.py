@@ -9,7 +9,7 @@ from raftmft.core.identity.access.fields import DEFAULTS, FOLDER, GROUP, USER, C
 from raftmft.core.identity.credentials.saslprep import composed
 from raftmft.core.levels import PULL_JOBS, not_yet
 from raftmft.core.pulls.commands import PullJobRemove, PullJobSet
-from raftmft.core.pulls.jobs import NAME, NAME_RULE, Job, JobSettings
+from raftmft.core.pulls.jobs import NAME, NAME_RULE, JobSettings, StoredPullJob
 from raftmft.core.pulls.locations import has_other_target, moved_text
 from raftmft.features.accounts.impact import without_grants
 from raftmft.features.pulls import impact, placeholders, subdirectories
@@ -87,7 +87,7 @@ def _new_name(name: str) -> str:
     return name
 
 
-def _plan_one(plan: Plan, name: str, present: Job | None, given: Fields, afterwards: Lookup) -> bool:
+def _plan_one(plan: Plan, name: str, present: StoredPullJob | None, given: Fields, afterwards: Lookup) -> bool:
     """Returns whether the job is added or changed. One that is already broken stays, since an export contains it."""
     if plan.stored.level < PULL_JOBS:
         raise ValueError(not_yet(PULL_JOBS, plan.stored.level))
@@ -139,7 +139,7 @@ def _plan_one(plan: Plan, name: str, present: Job | None, given: Fields, afterwa
     return bool(words)
 
 
-def _has_other_account(plan: Plan, job: Job, settings: JobSettings) -> bool:
+def _has_other_account(plan: Plan, job: StoredPullJob, settings: JobSettings) -> bool:
     """Returns whether the job keeps its user's name, although the account that had the name was removed."""
     return settings.user == job.settings.user and not plan.stored.view.rows(
         "SELECT 1 FROM users WHERE uid = ? AND name = ?", job.uid, settings.user

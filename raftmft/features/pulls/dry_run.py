@@ -11,7 +11,7 @@ from raftmft.core.identity.access.permissions import Principal
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.names import path_text, text_of
 from raftmft.core.pulls.files import RemoteFile
-from raftmft.core.pulls.jobs import REPLACE, Job
+from raftmft.core.pulls.jobs import REPLACE, StoredPullJob
 from raftmft.core.state import Refuse
 from raftmft.features.pulls import subdirectories
 from raftmft.features.pulls.directories import Directories
@@ -40,7 +40,9 @@ class DryRun(NamedTuple):
     warnings: list[str]
 
 
-async def dry_run(machine: Machine, job: Job, listing: Listing, directories: Directories, limit: int) -> DryRun:
+async def dry_run(
+    machine: Machine, job: StoredPullJob, listing: Listing, directories: Directories, limit: int
+) -> DryRun:
     """Returns the plan of a run on request. It has every listed entry, and the files that the run finds lost."""
     planner = Planner(machine, job, directories, retries_at_once=True)
     survey = await planner.survey(listing)
@@ -69,7 +71,7 @@ async def dry_run(machine: Machine, job: Job, listing: Listing, directories: Dir
     return DryRun(files[:limit], {action.value: counts[action] for action in Action}, sorted(warnings))
 
 
-def _foreseen(machine: Machine, job: Job, planner: Planner, decision: Decision) -> Decision:
+def _foreseen(machine: Machine, job: StoredPullJob, planner: Planner, decision: Decision) -> Decision:
     """Adds what a run finds out only when it acts on a decision."""
     file = decision.file
     if decision.action == Action.TAKE:
@@ -83,7 +85,7 @@ def _foreseen(machine: Machine, job: Job, planner: Planner, decision: Decision) 
     return decision._replace(action=Action.PROBLEM) if decision.reason == BEFORE_RESTORE else decision
 
 
-def _check_limits(machine: Machine, job: Job, planner: Planner, file: RemoteFile) -> None:
+def _check_limits(machine: Machine, job: StoredPullJob, planner: Planner, file: RemoteFile) -> None:
     """Raises Refuse if the user's rights or limits would refuse this file, even if it were the only one."""
     user = job.settings.user
     namespace = machine.namespace

@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from raftmft.core.audit.formats import iso
 from raftmft.core.machine.state_machine import Machine
-from raftmft.core.pulls.jobs import KEEP, Job
+from raftmft.core.pulls.jobs import KEEP, StoredPullJob
 from raftmft.core.pulls.locations import moved_text
 from raftmft.core.pulls.runs import DONE, FAILED, Run
 from raftmft.core.rules.destinations.health import REFUSED
@@ -27,7 +27,7 @@ NEXT_CHANCE_MS = 15 * 60_000
 """A job that has failed less often needs attention only if it does not run again within this time."""
 
 
-def next_run(job: Job, now_ms: int) -> int:
+def next_run(job: StoredPullJob, now_ms: int) -> int:
     """Returns when the job is due next, which may be in the past, or 0 if it never is. Times are Unix milliseconds.
 
     After an outage, only the most recent missed run is due.
@@ -45,7 +45,7 @@ def next_run(job: Job, now_ms: int) -> int:
 class JobHealth:
     """The health of one job. Each part is read when it is first needed."""
 
-    def __init__(self, machine: Machine, job: Job, now_ms: int) -> None:
+    def __init__(self, machine: Machine, job: StoredPullJob, now_ms: int) -> None:
         self._machine = machine
         self._pulls = machine.pulls
         self._now_ms = now_ms

@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterable, Iterator
 from raftmft.core.command import RELEASE_0_4
 from raftmft.core.identity.access.selector import Selector
 from raftmft.core.names import text_of
-from raftmft.core.pulls.jobs import KEEP, SKIP, Job, JobSettings, ancestors, below
+from raftmft.core.pulls.jobs import KEEP, SKIP, JobSettings, StoredPullJob, ancestors, below
 from raftmft.core.pulls.store import PullStore
 from raftmft.features.pulls.targets import Lookup, target_of
 from raftmft.node.config.impact import Amount, Impact, some_of
@@ -15,7 +15,7 @@ from raftmft.node.config.view import StateView
 from raftmft.text.display import counted
 
 
-def job_removal(pulls: PullStore, job: Job) -> Impact:
+def job_removal(pulls: PullStore, job: StoredPullJob) -> Impact:
     """Previews the removal of a job."""
     impact = Impact(refusal=pulls.removal_problem(job))
     if (run := pulls.unfinished(job.id)) is not None:
@@ -39,7 +39,7 @@ def job_removal(pulls: PullStore, job: Job) -> Impact:
     return impact
 
 
-def of_change(before: Job | None, settings: JobSettings, level: int) -> Iterator[str]:
+def of_change(before: StoredPullJob | None, settings: JobSettings, level: int) -> Iterator[str]:
     """Yields what new settings do to the files that a job has already taken, or has left out."""
     if before is None:
         return
@@ -89,7 +89,7 @@ def _enters(settings: JobSettings, archive: bytes) -> bool:
     return not Selector(exclude=settings.exclude).excludes(names)
 
 
-def target_changes(jobs: Iterable[Job], now: Lookup, afterwards: Lookup) -> Iterator[str]:
+def target_changes(jobs: Iterable[StoredPullJob], now: Lookup, afterwards: Lookup) -> Iterator[str]:
     """Yields a sentence for each enabled job that a change of users, groups or grants stops."""
     for job in jobs:
         user = job.settings.user
@@ -106,7 +106,7 @@ def target_changes(jobs: Iterable[Job], now: Lookup, afterwards: Lookup) -> Iter
             )
 
 
-def add_resumed_jobs(impact: Impact, jobs: list[Job]) -> None:
+def add_resumed_jobs(impact: Impact, jobs: list[StoredPullJob]) -> None:
     """Adds the jobs that start again when the pause after a restore ends."""
     scheduled = [job for job in jobs if job.settings.enabled and job.settings.schedule]
     if not scheduled:

@@ -13,7 +13,7 @@ from contextlib import suppress
 import trio
 
 from raftmft.core.pulls.files import MAX_ZONE_SHIFT_S, RemoteFile
-from raftmft.core.pulls.jobs import Job, joined
+from raftmft.core.pulls.jobs import StoredPullJob, joined
 from raftmft.core.pulls.store import PullStore
 from raftmft.features.pulls.calls import TICK_S
 from raftmft.features.pulls.fetcher import Fetcher
@@ -24,7 +24,7 @@ from raftmft.outbound.remote.base import FileError
 
 
 async def list_job(
-    fetcher: Fetcher, store: PullStore, job: Job, selection: Selection, *, is_suspected: bool = False
+    fetcher: Fetcher, store: PullStore, job: StoredPullJob, selection: Selection, *, is_suspected: bool = False
 ) -> Listing:
     """Like `list_source`, without moving times. Directories are listed twice if the server `is_suspected` of those, or
     if a recent file differs from its record.

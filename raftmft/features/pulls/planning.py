@@ -10,7 +10,7 @@ from raftmft.core.machine.state_machine import Machine
 from raftmft.core.names import path_text, text_of
 from raftmft.core.protocols import PULL
 from raftmft.core.pulls.files import EXISTING, FAILED, HELD, REFUSED, SKIPPED, TAKEN, FileRecord, RemoteFile
-from raftmft.core.pulls.jobs import KEEP, MOVE, SKIP, Job
+from raftmft.core.pulls.jobs import KEEP, MOVE, SKIP, StoredPullJob
 from raftmft.core.pulls.records import MAX_PAUSE_MS
 from raftmft.core.rules.registry import SIZES, without
 from raftmft.core.rules.reruns.runs import is_marker
@@ -69,7 +69,9 @@ class Decision(NamedTuple):
 class Planner:
     """The decisions for one job. With `retries_at_once`, the pauses after failures do not apply."""
 
-    def __init__(self, machine: Machine, job: Job, directories: Directories, *, retries_at_once: bool) -> None:
+    def __init__(
+        self, machine: Machine, job: StoredPullJob, directories: Directories, *, retries_at_once: bool
+    ) -> None:
         self._machine = machine
         self._store = machine.pulls
         self._job = job
@@ -227,7 +229,7 @@ class Planner:
             for rule in rules.candidates(UPLOAD, facts)
         )
 
-    def records_of_others(self, file: RemoteFile) -> list[tuple[Job, FileRecord | None]]:
+    def records_of_others(self, file: RemoteFile) -> list[tuple[StoredPullJob, FileRecord | None]]:
         """Returns the other jobs that want a file, each with its record of it."""
         others = [
             (one.job, self._store.file(one.job.id, listed.key(one.job.settings.connection)))

@@ -12,7 +12,7 @@ from raftmft.core.command import RELEASE_0_5
 from raftmft.core.names import text_of
 from raftmft.core.pulls.commands import PullLose, PullMark, PullMarkShared, PullNote, PullObserve, PullRecognize
 from raftmft.core.pulls.files import TAKEN, WAITING, FileRecord, Mark, RemoteFile
-from raftmft.core.pulls.jobs import Job
+from raftmft.core.pulls.jobs import StoredPullJob
 from raftmft.core.pulls.records import MAX_FILES, MAX_KEYS
 from raftmft.core.pulls.runs import MAX_LINE_CHARS, Run
 from raftmft.core.pulls.store import PullStore
@@ -38,7 +38,7 @@ class JobEdited(Exception):
 class Recorder:
     """The commands of one attempt. Methods raise RaftmftError, also if the attempt is no longer the current one."""
 
-    def __init__(self, epoch: Epoch, store: PullStore, job: Job, run: Run) -> None:
+    def __init__(self, epoch: Epoch, store: PullStore, job: StoredPullJob, run: Run) -> None:
         self._epoch = epoch
         self._store = store
         self._job = job

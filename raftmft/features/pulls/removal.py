@@ -12,8 +12,8 @@ import trio
 from raftmft.core.command import RELEASE_0_5
 from raftmft.core.names import text_of
 from raftmft.core.pulls.files import TAKEN, FileRecord, Mark, RemoteFile
-from raftmft.core.pulls.jobs import Job
-from raftmft.core.pulls.runs import Report, Run
+from raftmft.core.pulls.jobs import StoredPullJob
+from raftmft.core.pulls.runs import PullRunReport, Run
 from raftmft.core.pulls.store import PullStore
 from raftmft.features.pulls.fetcher import Fetcher, Progress
 from raftmft.features.pulls.listing import Listing, sliced
@@ -38,7 +38,7 @@ class Removal:
     def __init__(
         self,
         store: PullStore,
-        job: Job,
+        job: StoredPullJob,
         run: Run,
         planner: Planner,
         fetcher: Fetcher,
@@ -126,7 +126,7 @@ class Removal:
         self.vanished = set()
         await self.record()
 
-    async def remove_markers(self, listing: Listing, report: Report) -> None:
+    async def remove_markers(self, listing: Listing, report: PullRunReport) -> None:
         """Removes the markers that the job has used and that no listed file of any job needs."""
         directories = self._planner.directories
         own = self._planner.selection

@@ -18,7 +18,7 @@ from raftmft.core.machine.state_machine import Machine
 from raftmft.core.manifest import Manifest
 from raftmft.core.pulls.commands import PullNote, PullRescue
 from raftmft.core.pulls.files import HELD, FileRecord, RemoteFile
-from raftmft.core.pulls.jobs import REPLACE, Job, joined
+from raftmft.core.pulls.jobs import REPLACE, StoredPullJob, joined
 from raftmft.core.pulls.runs import Run
 from raftmft.errors import RaftmftError
 from raftmft.features.pulls.calls import SESSION_ENDED
@@ -36,7 +36,13 @@ class Rescuer:
     """The rescued files of one attempt's job. Methods raise RaftmftError."""
 
     def __init__(
-        self, machine: Machine, epoch: Epoch, contents: ContentStore, job: Job, run: Run, open_session: OpenSession
+        self,
+        machine: Machine,
+        epoch: Epoch,
+        contents: ContentStore,
+        job: StoredPullJob,
+        run: Run,
+        open_session: OpenSession,
     ) -> None:
         self._pending = machine.inspection.pending
         self._epoch = epoch

@@ -11,7 +11,7 @@ from raftmft.core.names import bytes_of
 from raftmft.core.outcome import Code
 from raftmft.core.pulls import files
 from raftmft.core.pulls.commands import PullAcknowledge, PullCancel, PullForget
-from raftmft.core.pulls.jobs import Job, joined
+from raftmft.core.pulls.jobs import StoredPullJob, joined
 from raftmft.core.pulls.runs import Run
 from raftmft.features.pulls.api import known_job
 from raftmft.features.pulls.descriptions import FILE, RUN, Document, mtime_text, progress_of, shown_file, shown_run
@@ -116,7 +116,7 @@ class PullRunsApi:
             ),
         ]
 
-    async def _job(self, call: Call) -> Job:
+    async def _job(self, call: Call) -> StoredPullJob:
         return await known_job(self._machine, self._epoch, call.path["name"])
 
     async def _start(self, call: Call) -> Any:
@@ -206,7 +206,7 @@ class PullRunsApi:
         job = await self._job(call)
         return await self._epoch.value(PullForget(job.name, self._recorded_path(job, call.body["path"]), call.actor))
 
-    def _recorded_path(self, job: Job, text: str) -> bytes:
+    def _recorded_path(self, job: StoredPullJob, text: str) -> bytes:
         """Reads a remote path as `job files` shows it, or one that begins at the job's directory."""
         try:
             path = bytes_of(text)
@@ -216,7 +216,7 @@ class PullRunsApi:
         is_abbreviated = not self._pulls.files_at(job.id, path) and self._pulls.files_at(job.id, in_source)
         return in_source if is_abbreviated else path
 
-    def _require_run(self, job: Job, number: int) -> Run:
+    def _require_run(self, job: StoredPullJob, number: int) -> Run:
         if (run := self._pulls.run(number)) is None or run.job != job.id:
             raise Rejected(Code.NOT_FOUND, f"the job {job.name} has no run {number}; see raftmft job runs {job.name}")
         return run

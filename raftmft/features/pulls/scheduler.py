@@ -8,9 +8,9 @@ from raftmft.core.levels import RELEASE_0_4
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.members.local_failures import ranked
 from raftmft.core.pulls.commands import PullBegin, PullRewind
-from raftmft.core.pulls.jobs import Job
+from raftmft.core.pulls.jobs import StoredPullJob
 from raftmft.core.rules.destinations.health import REFUSED
-from raftmft.core.rules.destinations.names import CONNECTION, Target
+from raftmft.core.rules.destinations.names import CONNECTION, ActionTarget
 from raftmft.errors import RaftmftError
 from raftmft.features.connections import reachability
 from raftmft.features.pulls.health import next_run
@@ -31,7 +31,7 @@ MAX_UNFINISHED_RUNS = 1000
 """While the cluster has this many runs, further due jobs wait, and then start in the order of their due times."""
 
 
-def rewind(job: Job, now: int) -> PullRewind | None:
+def rewind(job: StoredPullJob, now: int) -> PullRewind | None:
     """Returns the command that corrects a job's times, if they were recorded with a clock that was ahead."""
     due_ms = schedules.rewound(job.settings.schedule, job.due_ms, now)
     is_ahead = schedules.is_ahead(max(job.added_ms, job.succeeded_ms, job.taken_ms), now)
@@ -60,7 +60,7 @@ class PullScheduler:
         if not self._machine.settings.is_paused:
             await self.begin_due(self._driver.cluster_time_ms())
 
-    def choose_member(self, job: Job | None = None) -> str:
+    def choose_member(self, job: StoredPullJob | None = None) -> str:
         """Returns the available member with the fewest runs, preferably a near one on which the job has not failed.
         Raises RaftmftError.
         """
@@ -92,9 +92,9 @@ class PullScheduler:
         jobs = map(pulls.job, self._machine.connections.jobs_using(connection))
         return any(job and pulls.unfinished(job.id) for job in jobs)
 
-    def _follows_another(self, job: Job, now: int) -> bool:
+    def _follows_another(self, job: StoredPullJob, now: int) -> bool:
         """Returns whether another job has the head start. This job gets it if none has had it recently."""
-        if not self._machine.events.destinations.has_login(Target(CONNECTION + job.settings.connection)):
+        if not self._machine.events.destinations.has_login(ActionTarget(CONNECTION + job.settings.connection)):
             return False
         first, began_ms = self._first.setdefault(job.settings.connection, (job.id, now))
         return now < began_ms + HEAD_START_MS and self._machine.pulls.unfinished(first) is not None

@@ -16,14 +16,14 @@ from raftmft.core.connections.commands import ConnectionSet
 from raftmft.core.outcome import Code
 from raftmft.core.pulls import commands
 from raftmft.core.pulls.commands import PullAssign, PullBegin, PullEnd, PullLogin
-from raftmft.core.pulls.jobs import KEEP, Job
+from raftmft.core.pulls.jobs import KEEP, StoredPullJob
 from raftmft.core.pulls.locations import location_problem
 from raftmft.core.pulls.registry import MAX_ATTEMPTS
 from raftmft.core.pulls.runs import Run
 from raftmft.core.renaming.commands import UserRename
 from raftmft.core.rules.destinations.commands import DestinationReport
 from raftmft.core.rules.destinations.health import KEEP_MEMBER_MS, KEY_REFUSED, REACHED
-from raftmft.core.rules.destinations.names import Target
+from raftmft.core.rules.destinations.names import ActionTarget
 from raftmft.core.state import Refuse
 from raftmft.errors import NotApplied, RaftmftError
 from raftmft.features.base import Node
@@ -121,13 +121,13 @@ class PullService:
         """Returns the fields of an unfinished run's Progress, or None if its member does not report any."""
         return await self._runs.progress_of(run.member, run.id, run.attempt)
 
-    async def listing(self, job: Job) -> Listing:
+    async def listing(self, job: StoredPullJob) -> Listing:
         """Lists the job's remote files from this member, outside any run. Raises RaftmftError."""
         async with self.listed(job) as (listing, _):
             return listing
 
     @asynccontextmanager
-    async def listed(self, job: Job) -> AsyncIterator[tuple[Listing, Directories]]:
+    async def listed(self, job: StoredPullJob) -> AsyncIterator[tuple[Listing, Directories]]:
         """Like `listing`, and stays connected during the block."""
         self._refuse_if_paused(job)
         if problem := (
@@ -150,11 +150,11 @@ class PullService:
             f"test {job.settings.connection}"
         )
 
-    def _refuse_if_paused(self, job: Job) -> None:
+    def _refuse_if_paused(self, job: StoredPullJob) -> None:
         if self._machine.events.destinations.of_connection(name := job.settings.connection).is_paused(now_ms()):
             raise Rejected(Code.CONFLICT, f"the connection {name} is paused; run raftmft connection resume {name}")
 
-    def _fetcher(self, job: Job, slots: trio.Semaphore, progress: Progress) -> Fetcher:
+    def _fetcher(self, job: StoredPullJob, slots: trio.Semaphore, progress: Progress) -> Fetcher:
         endpoint = partial(endpoint_of, job.settings.connection, self._machine, self._node.vault, self._node.settings)
         return Fetcher(
             endpoint,
@@ -187,7 +187,7 @@ class _AssignedRun:
     def __init__(
         self,
         node: Node,
-        job: Job,
+        job: StoredPullJob,
         run: Run,
         progress: Progress,
         new_fetcher: Callable[[], Fetcher],
@@ -277,7 +277,7 @@ class _AssignedRun:
         store = self._machine.events.destinations
         is_refused = isinstance(error, LoginRefused)
         one = store.of_connection(self._job.settings.connection)
-        result = store.refusal(Target(one.name)) if is_refused else REACHED
+        result = store.refusal(ActionTarget(one.name)) if is_refused else REACHED
         if store.exist and (is_refused or (error is None and one.refusals)):
             with suppress(RaftmftError):
                 await self._node.epoch.execute(

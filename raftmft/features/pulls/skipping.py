@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.pulls.commands import PullSkip
-from raftmft.core.pulls.jobs import Job
+from raftmft.core.pulls.jobs import StoredPullJob
 from raftmft.core.pulls.records import MAX_FILES
 from raftmft.errors import RaftmftError
 from raftmft.features.pulls.listing import Listing, sliced
@@ -15,7 +15,7 @@ from raftmft.features.pulls.selection import Selection
 from raftmft.node.runtime.epoch import Epoch
 
 
-async def skip_listed(machine: Machine, epoch: Epoch, job: Job, listing: Listing, actor: str) -> int:
+async def skip_listed(machine: Machine, epoch: Epoch, job: StoredPullJob, listing: Listing, actor: str) -> int:
     """Skips the listed files that match the job, and returns their number. Raises RaftmftError."""
     if listing.is_cut or listing.unlisted:
         reason = "".join(f" ({path}: {reason})" for path, reason in listing.problems[:1])

@@ -27,7 +27,7 @@ from raftmft.core.pulls.files import (
     Mark,
     RemoteFile,
 )
-from raftmft.core.pulls.jobs import KEEP, Job, below
+from raftmft.core.pulls.jobs import KEEP, StoredPullJob, below
 from raftmft.core.pulls.records import FORGET_AFTER_MS
 from raftmft.core.pulls.store import PullStore
 from raftmft.features.pulls.directories import Directories
@@ -78,7 +78,7 @@ class Surveyor:
     """Makes the survey of one listing. Without `is_accounting` (feature level 13), it only ages records."""
 
     def __init__(
-        self, store: PullStore, job: Job, selection: Selection, listing: Listing, *, is_accounting: bool
+        self, store: PullStore, job: StoredPullJob, selection: Selection, listing: Listing, *, is_accounting: bool
     ) -> None:
         self._store = store
         self._job = job

@@ -10,7 +10,7 @@ import trio
 from raftmft.core.command import RELEASE_0_5
 from raftmft.core.names import text_of
 from raftmft.core.pulls.files import FAILED, READ, SKIPPED, STORED, WAITING, FileRecord, RemoteFile
-from raftmft.core.pulls.jobs import KEEP, REPLACE, SKIP, Job
+from raftmft.core.pulls.jobs import KEEP, REPLACE, SKIP, StoredPullJob
 from raftmft.errors import NotApplied
 from raftmft.features.pulls.calls import TICK_S, Fetched, Times
 from raftmft.features.pulls.fetcher import Fetcher, OpenSession, Progress
@@ -31,7 +31,7 @@ class Taker:
 
     def __init__(
         self,
-        job: Job,
+        job: StoredPullJob,
         planner: Planner,
         fetcher: Fetcher,
         recorder: Recorder,

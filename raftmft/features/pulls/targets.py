@@ -11,9 +11,9 @@ from raftmft.core.identity.access import rights
 from raftmft.core.identity.access.divisions import USER_PLACEHOLDER
 from raftmft.core.identity.access.fields import GROUP, SUBDIRECTORY, USER, Fields, path_of
 from raftmft.core.identity.access.private_storage import RESERVED
-from raftmft.core.identity.access.views import Mount, Rule, View
+from raftmft.core.identity.access.views import AccessRule, Mount, View
 from raftmft.core.machine.state_machine import Machine
-from raftmft.core.pulls.jobs import REPLACE, Job, JobSettings
+from raftmft.core.pulls.jobs import REPLACE, JobSettings, StoredPullJob
 from raftmft.core.pulls.locations import location_of
 from raftmft.features.base import Lookup
 
@@ -60,7 +60,7 @@ def _target(settings: JobSettings, view: View, is_read_only: bool) -> Target:
     return Target(location, rule.rights, problem)
 
 
-def is_retargeted(before: Job | None, settings: JobSettings) -> bool:
+def is_retargeted(before: StoredPullJob | None, settings: JobSettings) -> bool:
     """Returns whether a job is new, or gets another value for a setting that decides which rights it needs."""
     return before is None or any(
         getattr(before.settings, name) != getattr(settings, name) for name in ("user", "target", "if_exists")
@@ -76,5 +76,5 @@ def view_of(user: str, account: Fields, lookup: Lookup) -> View:
             at = path_of(grant["at"])
             below = grant.get(SUBDIRECTORY, "").replace(USER_PLACEHOLDER, user)
             mount = Mount(at, 0, 0, grant["folder"], tuple(below.encode().split(b"/")[1:]))
-            rules.append(Rule(mount, at + path_of(grant["path"]), rights.rights_of(grant["rights"]), groups))
+            rules.append(AccessRule(mount, at + path_of(grant["path"]), rights.rights_of(grant["rights"]), groups))
     return View(0, 0, rules)

@@ -11,7 +11,7 @@ from raftmft.core.fs.namespace import DIRECTORY, FILE, LINK
 from raftmft.core.levels import RELEASE_0_5, not_yet
 from raftmft.core.names import MAX_PATH_BYTES, path_text, text_of
 from raftmft.core.outcome import Code, Rejection
-from raftmft.core.recalls.queries import Location, RecallQueries
+from raftmft.core.recalls.queries import RecallLocation, RecallQueries
 from raftmft.core.retention.enforcement.gate import HELD, WRITTEN
 from raftmft.core.retention.prediction import predict_protection
 from raftmft.core.state import Refuse
@@ -49,8 +49,8 @@ class Plan:
     """`items` has each directory before its entries. `protected` is the item that retention refuses, if any."""
 
     request: Request
-    source: Location
-    target: Location | None
+    source: RecallLocation
+    target: RecallLocation | None
     items: list[Item] = field(default_factory=list)
     refusal: Rejection | None = None
     protected: Item | None = None
@@ -83,7 +83,7 @@ def make_plan(view: StateView, request: Request) -> Plan:
     return plan
 
 
-def _check_source(view: StateView, queries: RecallQueries, source: Location, recursive: bool) -> None:
+def _check_source(view: StateView, queries: RecallQueries, source: RecallLocation, recursive: bool) -> None:
     shown = clipped(source.text)
     if not source.names:
         raise Refuse(Code.INVALID, f"{shown} is a whole home or folder; give a file or directory in it")
@@ -107,7 +107,7 @@ def _check_source(view: StateView, queries: RecallQueries, source: Location, rec
         raise Refuse(Code.IS_A_DIRECTORY, f"{shown} is a directory; add --recursive to include everything in it")
 
 
-def _destination(queries: RecallQueries, source: Location, to: str) -> Location:
+def _destination(queries: RecallQueries, source: RecallLocation, to: str) -> RecallLocation:
     """A directory's destination does not depend on what exists, so that an interrupted move can be repeated."""
     target = queries.locate(to)
     if to.endswith("/") or not target.names or (source.kind, target.kind) == (FILE, DIRECTORY):
@@ -121,7 +121,7 @@ def _destination(queries: RecallQueries, source: Location, to: str) -> Location:
     return target
 
 
-def _walk(view: StateView, source: Location, to: str) -> list[Item]:
+def _walk(view: StateView, source: RecallLocation, to: str) -> list[Item]:
     items = [Item(source.text, to, *view.rows(f"SELECT {_COLUMNS} FROM inodes i WHERE id = ?", source.inode)[0])]
     for above in items:  # the list grows
         if above.kind != DIRECTORY or len(above.path) > 5 * MAX_PATH_BYTES:  # `_predict` refuses such a path

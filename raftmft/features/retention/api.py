@@ -11,7 +11,7 @@ from raftmft.core.command import AUTOMATION
 from raftmft.core.manifest import Manifest
 from raftmft.core.outcome import Code, Rejection
 from raftmft.core.retention import commands as c
-from raftmft.core.retention.enforcement.policies import OFF, Policy
+from raftmft.core.retention.enforcement.policies import OFF, TreePolicy
 from raftmft.core.retention.expiry import no_version
 from raftmft.core.retention.trash import ORDERS
 from raftmft.features.retention.model import RetentionPolicy
@@ -289,7 +289,7 @@ def _policies(paths: list[str], view: StateView) -> list[dict[str, Any]]:
     rows = view.policies.rows(
         "SELECT * FROM policies WHERE path IN (SELECT value FROM json_each(?))", json.dumps(paths)
     )
-    policies = {one.path: one for one in (Policy(*row) for row in rows)}
+    policies = {one.path: one for one in (TreePolicy(*row) for row in rows)}
     overdue = view.retention.overdue()
     return [
         {

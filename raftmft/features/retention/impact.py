@@ -8,7 +8,7 @@ from raftmft.core.command import AUTOMATION, RELEASE_0_5
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.outcome import Code
 from raftmft.core.retention.commands import RetentionSet
-from raftmft.core.retention.enforcement.policies import FOREVER_S, MAX_GAP_MS, Policy
+from raftmft.core.retention.enforcement.policies import FOREVER_S, MAX_GAP_MS, TreePolicy
 from raftmft.core.retention.forecast import forecast
 from raftmft.core.state import Refuse
 from raftmft.features.audit import impact as history
@@ -130,7 +130,7 @@ def _add_due_evidence(impact: Impact, view: StateView, now_ms: int, released_hol
     impact.lose("as2_messages", records, "Retention deletes the records, signatures and receipts of")
 
 
-def _what_is_kept(policy: Policy | None) -> str:
+def _what_is_kept(policy: TreePolicy | None) -> str:
     if policy is None or not policy.trash_ms:
         return "No trash or versions are kept there."
     if not policy.trash_period_s:
@@ -138,7 +138,7 @@ def _what_is_kept(policy: Policy | None) -> str:
     return f"The trash keeps deleted and replaced files {_for(policy.trash_period_s)}."
 
 
-def _purged(view: StateView, policy: Policy, clock_ms: int) -> Amount:
+def _purged(view: StateView, policy: TreePolicy, clock_ms: int) -> Amount:
     """The trash that is overdue, and the oldest trash beyond the policy's size limit."""
     excess = policy.kept_bytes - policy.limit_bytes if policy.limit_bytes else 0
     return view.total(

@@ -20,7 +20,7 @@ from raftmft.core.rules.commands import RuleSet
 from raftmft.core.rules.events import FAILED
 from raftmft.core.rules.failures import failure_facts
 from raftmft.core.rules.file_lists import BASE
-from raftmft.core.rules.registry import COUNTS, Facts, Rule
+from raftmft.core.rules.registry import COUNTS, Facts, StoredRule
 from raftmft.core.rules.store import ACTION_FAILED, FAILURE_FACTS, all_actions, failure_spec
 from raftmft.core.rules.triggers import INSPECT, WITH_FILE
 from raftmft.features.audit.reading import AuditReader
@@ -209,7 +209,7 @@ class RulesApi:
 
     async def _set(self, call: Call) -> Any:
         await self._epoch.barrier()
-        rule = await self._known(call) if call.path else Rule(composed(call.body.pop("name")), 0, 0, {})
+        rule = await self._known(call) if call.path else StoredRule(composed(call.body.pop("name")), 0, 0, {})
         revision = self._machine.rules.all.revision(rule)
         if call.body.pop("version", revision) != revision:
             raise Rejected(Code.CONFLICT, f"the rule {rule.name} was changed meanwhile; load it again")
@@ -226,7 +226,7 @@ class RulesApi:
             "warnings": [*problems, *specs.warnings_of(spec, self._vault), *self._checker().warnings(rule.name, spec)]
         }
 
-    async def _changed(self, rule: Rule, body: dict[str, Any]) -> specs.Spec:
+    async def _changed(self, rule: StoredRule, body: dict[str, Any]) -> specs.Spec:
         level = self._machine.settings.level
         if body.keys().isdisjoint(specs.ACTION_LISTS.values()):
             return await specs.changed(rule.spec, body, self._vault, level)
@@ -348,11 +348,11 @@ class RulesApi:
             ]
         }
 
-    def _simulate_failure(self, rule: Rule, past: Facts) -> list[str]:
+    def _simulate_failure(self, rule: StoredRule, past: Facts) -> list[str]:
         sample = {name: name.upper() for name in FAILURE_FACTS} | {"failed_rule": rule.name}
         return list(self._simulate(rule._replace(spec=failure_spec(rule.spec)), past | sample)["actions"])
 
-    def _simulate(self, rule: Rule, past: Facts) -> dict[str, Any]:
+    def _simulate(self, rule: StoredRule, past: Facts) -> dict[str, Any]:
         trigger, unmet = self._machine.triggers.heard_as(rule, past["event"], past)
         facts = placeholder_values(self._machine, rule.name, {**past, "event": trigger})
         if unmet:
@@ -393,7 +393,7 @@ class RulesApi:
             "sent_name": facts["sent_name"] if moved["name"] == facts["name"] else moved["name"],
         }
 
-    async def _known(self, call: Call) -> Rule:
+    async def _known(self, call: Call) -> StoredRule:
         await self._epoch.barrier()
         if (rule := self._machine.rules.all.get(composed(call.path["name"]))) is None:
             raise Rejected(Code.NOT_FOUND, missing("rule", call.path["name"]))
@@ -402,7 +402,7 @@ class RulesApi:
     def _checker(self) -> RuleChecker:
         return RuleChecker(self._machine, self._settings)
 
-    def _shown(self, rule: Rule, checker: RuleChecker) -> dict[str, Any]:
+    def _shown(self, rule: StoredRule, checker: RuleChecker) -> dict[str, Any]:
         due = rule.spec["schedule"] and rule.spec["enabled"] and schedules.run_after(rule.spec["schedule"], now_ms())
         return {
             "name": rule.name,

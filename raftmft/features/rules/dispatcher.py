@@ -17,7 +17,7 @@ import trio
 from raftmft.cluster.walks import QUERY_COST, Walk
 from raftmft.core.rules.destinations.commands import DestinationReport, EventsExpire, EventsRoute
 from raftmft.core.rules.destinations.health import BROKEN, REACHED, REFUSED, UNREACHABLE, Destination
-from raftmft.core.rules.destinations.names import CLUSTER_MAIL, Target, is_mail_account
+from raftmft.core.rules.destinations.names import CLUSTER_MAIL, ActionTarget, is_mail_account
 from raftmft.core.rules.events import MAX_RETRIED, Event
 from raftmft.core.rules.store import MAIL
 from raftmft.errors import RaftmftError
@@ -50,7 +50,7 @@ class Slot:
     """The permission for one attempt, and what that has found out about its destination."""
 
     event: Event
-    target: Target
+    target: ActionTarget
     capacity: str
     on_connected: Callable[[], None]
     is_connected: bool = False
@@ -253,7 +253,7 @@ class Dispatcher:
         due = self._store.urgent(self._me, name, now_ms()) if rule == MAIL else ()
         return tuple(number for number in due if number not in self._busy)
 
-    def _free_capacity(self, key: str, one: Destination, target: Target, parallel: int, is_urgent: bool) -> str:
+    def _free_capacity(self, key: str, one: Destination, target: ActionTarget, parallel: int, is_urgent: bool) -> str:
         """Returns the capacity that another attempt would use, or "" if it must wait."""
         queues = self._queues[key]
         slots = queues.slots

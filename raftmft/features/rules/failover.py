@@ -11,7 +11,7 @@ from contextlib import suppress
 from raftmft.core.connections.commands import PushHandOver
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.rules.destinations.health import BROKEN, KEEP_MEMBER_MS, REACHED, UNREACHABLE
-from raftmft.core.rules.destinations.names import CONNECTION, Target
+from raftmft.core.rules.destinations.names import CONNECTION, ActionTarget
 from raftmft.core.rules.events import WAITING
 from raftmft.core.rules.store import kind_of
 from raftmft.errors import RaftmftError
@@ -30,7 +30,7 @@ MOVE_EVERY = 10
 """The attempts also move after each multiple of this number of failures."""
 
 
-def service_of(rule: str, kind: str, target: Target) -> Service | None:
+def service_of(rule: str, kind: str, target: ActionTarget) -> Service | None:
     """Returns what an action of this kind needs from its member, apart from the cluster's files."""
     if target.name.startswith(CONNECTION):
         return reachability.service_of(target.name.removeprefix(CONNECTION))

@@ -26,7 +26,7 @@ from raftmft.core.inspection.scope import Case
 from raftmft.core.manifest import EMPTY, Manifest
 from raftmft.core.members.local_failures import LocalFailure
 from raftmft.core.rules.commands import RuleSet
-from raftmft.core.rules.registry import Rule
+from raftmft.core.rules.registry import StoredRule
 from raftmft.core.rules.store import triggers_of
 from raftmft.core.rules.triggers import INSPECT
 from raftmft.errors import RaftmftError, TemporaryOutage
@@ -221,7 +221,7 @@ class InspectionRunner:
                 )
         return Verdict(tuple(rule.version for rule in case.rules), reason=clipped("; ".join(caveats)))
 
-    async def _verdict_of(self, case: Case, rule: Rule, is_awaited: bool, read: Read | None) -> Verdict:
+    async def _verdict_of(self, case: Case, rule: StoredRule, is_awaited: bool, read: Read | None) -> Verdict:
         try:
             is_clean, reason = await self._scan_on_any_member(case, rule, is_awaited, read)
         except (Failed, RaftmftError, OSError) as error:
@@ -231,7 +231,7 @@ class InspectionRunner:
             return Verdict((), rule.name, "internal error; see the member's log", True)
         return Verdict((rule.version,), "", str(reason)) if is_clean is True else Verdict((), rule.name, str(reason))
 
-    async def _scan_on_any_member(self, case: Case, rule: Rule, is_awaited: bool, read: Read | None) -> Any:
+    async def _scan_on_any_member(self, case: Case, rule: StoredRule, is_awaited: bool, read: Read | None) -> Any:
         here = partial(self._scan, case, rule, is_awaited, read)
         if self._delegated is None or not rule.spec["actions"]:
             return await here()
@@ -262,7 +262,7 @@ class InspectionRunner:
         if rule is not None and INSPECT in triggers_of(rule.spec):
             await self._scan(Case([rule], SAMPLE_FACTS, EMPTY), rule, False, read_sample)
 
-    async def _scan(self, case: Case, rule: Rule, is_awaited: bool, read: Read | None) -> tuple[bool, str]:
+    async def _scan(self, case: Case, rule: StoredRule, is_awaited: bool, read: Read | None) -> tuple[bool, str]:
         """Returns whether the rule accepts the file, and a caveat or why not. Raises Failed, RaftmftError, OSError."""
         caveat = ""
         try:
@@ -272,7 +272,9 @@ class InspectionRunner:
             return False, _reason(objection)
         return True, caveat
 
-    async def _inspect(self, case: Case, rule: Rule, step: int, is_awaited: bool, read: Read | None) -> str | None:
+    async def _inspect(
+        self, case: Case, rule: StoredRule, step: int, is_awaited: bool, read: Read | None
+    ) -> str | None:
         machine = self._machine
         name, _, options = opened(rule.spec["actions"][step], self._vault)
         kind = INSPECTORS[name]
@@ -300,7 +302,7 @@ class InspectionRunner:
             f"{name} did not finish within {options['timeout']}; find the cause, or increase timeout=", unavailable=True
         )
 
-    def _slots_of(self, rule: Rule) -> trio.CapacityLimiter:
+    def _slots_of(self, rule: StoredRule) -> trio.CapacityLimiter:
         slots = self._slots.setdefault(rule.name, trio.CapacityLimiter(1))
         slots.total_tokens = rule.spec["parallel"]
         return slots

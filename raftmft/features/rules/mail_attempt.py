@@ -7,7 +7,7 @@ from collections.abc import Callable
 
 from raftmft.core.levels import RELEASE_0_5
 from raftmft.core.machine.state_machine import Machine
-from raftmft.core.mail.outbox import SEALED_AS, Message, concerns_only_user, message_of
+from raftmft.core.mail.outbox import SEALED_AS, MailMessage, concerns_only_user, message_of
 from raftmft.core.rules.commands import EventProgress
 from raftmft.core.rules.events import Event
 from raftmft.errors import RaftmftError
@@ -64,7 +64,7 @@ class MessageAttempt:
                     failure.final = False  # it must not fail with the wrong cause
             raise
 
-    async def _send(self, message: Message) -> None:
+    async def _send(self, message: MailMessage) -> None:
         if obstacle := self._machine.mail.outbox.obstacle(message):
             raise Failed(obstacle)
         if (template := TEMPLATES.get(message.template)) is None:

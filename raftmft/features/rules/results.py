@@ -16,7 +16,7 @@ from __future__ import annotations
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
 from functools import partial
 
-from raftmft.core.fs.admission import Source
+from raftmft.core.fs.admission import VersionSource
 from raftmft.core.fs.namespace import DIRECTORY, FILE
 from raftmft.core.identity.access.fields import FOLDER, owner_of
 from raftmft.core.machine.state_machine import Machine
@@ -113,7 +113,7 @@ def disk_limits(volume: Volume) -> list[Limit]:
     ]
 
 
-def check_sender(machine: Machine, source: Source, path: str, size: int) -> None:
+def check_sender(machine: Machine, source: VersionSource, path: str, size: int) -> None:
     """Raises Failed if the sender's limits forbid a result with this name and at least this size."""
     try:
         machine.file_actions.admission.check_unwrapped(source, bytes_of(path), size)

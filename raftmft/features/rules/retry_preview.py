@@ -9,7 +9,7 @@ from raftmft.core.rules.destinations.names import label_of
 from raftmft.core.rules.event import ALL_FILES, StepRecord
 from raftmft.core.rules.events import FAILED, Event
 from raftmft.core.rules.file_lists import BATCH, options_of
-from raftmft.core.rules.store import NOTIFICATIONS, Rule, kind_of
+from raftmft.core.rules.store import NOTIFICATIONS, StoredRule, kind_of
 from raftmft.node.config.impact import Impact, some_of
 from raftmft.outbound.push_link import ASK_PARTNER
 from raftmft.text.display import clipped, counted
@@ -50,7 +50,9 @@ class RetryPreview:
         self._add_actions(event, rule, after.step, records, name)
         self._add_outcomes(event, records, name)
 
-    def _add_actions(self, event: Event, rule: Rule, first_step: int, records: list[StepRecord], name: str) -> None:
+    def _add_actions(
+        self, event: Event, rule: StoredRule, first_step: int, records: list[StepRecord], name: str
+    ) -> None:
         old = self._machine.rules.spec_of(event.version)
         before = retries.records_now(event, old)
         finished = zip(old["actions"], before, strict=False)

@@ -22,7 +22,7 @@ from raftmft.core.members.certificates import LISTED
 from raftmft.core.paging import paged
 from raftmft.core.rules.actions.commands import TombstonesExpire
 from raftmft.core.rules.commands import EventFilesSweep, EventsTake, EventsTimeOut, Happened, RuleRewind
-from raftmft.core.rules.registry import Rule
+from raftmft.core.rules.registry import StoredRule
 from raftmft.core.rules.store import triggers_of
 from raftmft.core.rules.triggers import BACKUP_FAILED, EXPIRY, MEMBER_DOWN, REWOUND, SCHEDULE
 from raftmft.core.validity import SOON_MS, Validity
@@ -217,7 +217,7 @@ class RuleScheduler:
             await self._epoch.execute(EventsTake(owner, successors))
 
 
-def due_run(machine: Machine, rule: Rule, now: int) -> Happened | None:
+def due_run(machine: Machine, rule: StoredRule, now: int) -> Happened | None:
     """Returns the rule's latest scheduled run, unless it has been started. Raises ValueError for an unknown zone.
 
     The run that preceded a rewind is repeated only if the clock reaches its time again. If the clock jumps past it
@@ -229,12 +229,12 @@ def due_run(machine: Machine, rule: Rule, now: int) -> Happened | None:
     return Happened(rule.name, SCHEDULE, f"{SCHEDULE} {rule.version}", last, time_text(last))
 
 
-def rewind(machine: Machine, rule: Rule, now: int) -> RuleRewind | None:
+def rewind(machine: Machine, rule: StoredRule, now: int) -> RuleRewind | None:
     """Returns the command that corrects a rule's mark, if it was recorded with a clock that was ahead."""
     mark = _mark(machine, rule)
     due_ms = schedules.rewound(rule.spec["schedule"], mark, now)
     return RuleRewind(rule.name, due_ms) if due_ms != mark and machine.settings.level >= RELEASE_0_4 else None
 
 
-def _mark(machine: Machine, rule: Rule) -> int:
+def _mark(machine: Machine, rule: StoredRule) -> int:
     return max(rule.since_ms, machine.events.mark(rule.name, f"{SCHEDULE} {rule.version}"))

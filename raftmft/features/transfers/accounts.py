@@ -9,7 +9,7 @@ from contextlib import contextmanager
 from dataclasses import replace
 from functools import cache
 
-from raftmft.core.audit.query import Period
+from raftmft.core.audit.query import NamePeriod
 from raftmft.core.identity.managers import Managers
 from raftmft.features.transfers.model import PENDING, Transfer
 from raftmft.node.config.view import StateView, open_view
@@ -69,11 +69,11 @@ class Accounts:
             users = self._users_in(self._part, user)
             pairs = [*((name, name) for name in users), *self.names.former_of_all(list(users))]
             return Scope(pairs, self.periods, is_limited=True)
-        if user is None or any_holder or (periods := self.names.selected(user, self._narrowed)) == [Period(user)]:
+        if user is None or any_holder or (periods := self.names.selected(user, self._narrowed)) == [NamePeriod(user)]:
             return None
         return Scope({(user, one.name) for one in periods}, lambda _: periods, is_limited=False)
 
-    def counted_periods(self, user: str | None) -> list[Period] | None:
+    def counted_periods(self, user: str | None) -> list[NamePeriod] | None:
         """Returns the periods whose transfers a filter for `user` selects, or None for all.
 
         A period of a name that no earlier account has had begins at 0, so that most periods have the same bounds.
@@ -115,12 +115,12 @@ class Accounts:
         """Returns the candidates for a manager's filter. `periods` decides which of them are visible."""
         return {user} if user is not None else {name for group in part for name in self._catalog.members(group)}
 
-    def _periods(self, user: str) -> list[Period]:
+    def _periods(self, user: str) -> list[NamePeriod]:
         if not self._managers.has(self._part, user):
             return []
         return list(map(self._narrowed, self.names.periods(user)))
 
-    def _narrowed(self, period: Period) -> Period:
+    def _narrowed(self, period: NamePeriod) -> NamePeriod:
         """Lets the period of a user who was created below feature level 14 begin at that creation."""
         row = self._db.execute("SELECT idx + 1 FROM additions WHERE user = ?", (period.name,)).fetchone()
         return period._replace(since=row[0]) if row and not period.since else period
@@ -130,7 +130,11 @@ class Scope:
     """Some users. `names` has those that have had each name. Each is checked only when a search meets its name."""
 
     def __init__(
-        self, users_and_names: Iterable[tuple[str, str]], periods: Callable[[str], list[Period]], *, is_limited: bool
+        self,
+        users_and_names: Iterable[tuple[str, str]],
+        periods: Callable[[str], list[NamePeriod]],
+        *,
+        is_limited: bool,
     ) -> None:
         self._periods = periods
         self.is_limited = is_limited

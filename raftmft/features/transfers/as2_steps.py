@@ -48,7 +48,7 @@ def with_messages(store: as2.MessageStore, timeline: Timeline) -> list[Step]:
     return [first, *merge(sorted(added, key=lambda step: step.time_ms), steps, key=lambda step: step.time_ms)]
 
 
-def _steps_of(message: as2.Message) -> Iterator[tuple[int, str, str, str]]:
+def _steps_of(message: as2.As2Message) -> Iterator[tuple[int, str, str, str]]:
     is_incoming = message.direction == as2.IN
     yield (
         message.time_ms,

@@ -13,7 +13,7 @@ from raftmft.core.audit.log import AuditLog
 from raftmft.core.audit.packs import MAX_RECORDS, Pack, PackUnreadable, ReadChunk, listed
 from raftmft.core.machine.database import open_reader
 from raftmft.core.options import TEMPORARY_KEY
-from raftmft.core.settings import Settings
+from raftmft.core.settings import ClusterSettings
 from raftmft.core.sqlite_errors import read_failure
 from raftmft.core.state import State
 from raftmft.errors import RaftmftError
@@ -205,7 +205,7 @@ def warnings_of(db: sqlite3.Connection) -> list[str]:
 
 def _current_settings(state: sqlite3.Connection) -> list[str]:
     """Returns the settings for `Indexer.assume`. They may be newer than the start, which the last pass corrects."""
-    settings = Settings(State(state))
+    settings = ClusterSettings(State(state))
     names = settings.get(f"config.{TEMPORARY_KEY}", "")
     return [f"feature level {settings.level}", *[f"config set {TEMPORARY_KEY}={names}"] * bool(names)]
 

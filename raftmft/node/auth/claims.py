@@ -8,7 +8,7 @@ from contextlib import suppress
 from typing import Any
 
 from raftmft.core.identity.access.fields import DISPLAY_NAME, EMAIL
-from raftmft.core.identity.admins.accounts import Provider
+from raftmft.core.identity.admins.accounts import StoredProvider
 from raftmft.core.identity.credentials.saslprep import composed
 from raftmft.core.names import user_name_problem
 from raftmft.core.outcome import Code
@@ -33,7 +33,7 @@ def name_in(claims: Mapping[str, Any]) -> str:
     return next((name for name in names if user_name_problem(name) is None), "")
 
 
-def user_in(claims: Mapping[str, Any], provider: Provider) -> str:
+def user_in(claims: Mapping[str, Any], provider: StoredProvider) -> str:
     """Returns the user name in the provider's claim. Raises Rejected."""
     who = clipped(name_in(claims), 64)
     values = values_in(claims, provider.claim) or []
@@ -70,7 +70,7 @@ def values_in(claims: Mapping[str, Any], claim: str) -> list[Any] | None:
     return found if found is None or isinstance(found, list) else [found]
 
 
-def missing_in(claims: Mapping[str, Any], provider: Provider) -> list[str]:
+def missing_in(claims: Mapping[str, Any], provider: StoredProvider) -> list[str]:
     """Returns the claims that a sign-in needs and that the userinfo endpoint may have."""
     needed = [provider.claim, provider.groups_claim] if provider.group_map else [provider.claim]
     if "email" in needed:
@@ -90,7 +90,7 @@ def completed(token: Mapping[str, Any], userinfo: Mapping[str, Any], missing: li
     return claims | {VERIFIED: False if _is_unverified(token) else verdict}
 
 
-def role_in(claims: Mapping[str, Any], provider: Provider) -> str | None:
+def role_in(claims: Mapping[str, Any], provider: StoredProvider) -> str | None:
     """Returns the highest role that the claims grant, or None."""
     values = _trusted_values(claims, provider.claim)
     return max((role for value, role in provider.grants.items() if value in values), key=ROLES.index, default=None)
@@ -106,7 +106,7 @@ def is_overage(claims: Mapping[str, Any], claim: str) -> bool:
     return claim == "groups" and _is_true(claims.get("hasgroups"))
 
 
-def no_role(claims: Mapping[str, Any], provider: Provider) -> Rejected:
+def no_role(claims: Mapping[str, Any], provider: StoredProvider) -> Rejected:
     """Returns the refusal for claims that grant no role."""
     name = clipped(name_in(claims), 64)
     if is_overage(claims, provider.claim):
@@ -119,7 +119,7 @@ def no_role(claims: Mapping[str, Any], provider: Provider) -> Rejected:
     return Rejected(Code.PERMISSION, refusal)
 
 
-def groups_in(claims: Mapping[str, Any], provider: Provider) -> list[str]:
+def groups_in(claims: Mapping[str, Any], provider: StoredProvider) -> list[str]:
     """Returns the sorted groups that the claims map to. Raises Rejected if the provider could not list the values.
 
     An absent claim means none, because Entra ID, Cognito and Keycloak omit an empty list.
@@ -133,7 +133,7 @@ def groups_in(claims: Mapping[str, Any], provider: Provider) -> list[str]:
     return sorted({group for group, _, value in entries if value in values})
 
 
-def no_group(claims: Mapping[str, Any], provider: Provider) -> str:
+def no_group(claims: Mapping[str, Any], provider: StoredProvider) -> str:
     """Returns the reason why the claims map to no group."""
     values = values_in(claims, provider.groups_claim)
     found = _not_sent("--groups-claim") if values is None else f"it has {clipped(json.dumps(values), 120)}"

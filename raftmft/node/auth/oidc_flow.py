@@ -15,7 +15,7 @@ from typing import Any
 import trio
 
 from raftmft.cluster.certificates import SealBroken, seal, unseal
-from raftmft.core.identity.admins.accounts import Provider
+from raftmft.core.identity.admins.accounts import StoredProvider
 from raftmft.core.outcome import Code
 from raftmft.node.host.clock import now_ms
 from raftmft.node.keys.vault import Vault
@@ -42,13 +42,13 @@ class Flow:
         self._threads = trio.CapacityLimiter(MAX_THREADS)
         self._proxy = proxy
 
-    async def begin(self, provider: Provider, redirect_uri: str) -> tuple[str, str]:
+    async def begin(self, provider: StoredProvider, redirect_uri: str) -> tuple[str, str]:
         """Returns the URL to send the browser to, and the value of the cookie. Raises Rejected."""
         begun = await self._ask("begin", provider, redirect_uri)
         url = begun.pop("url")
         return url, self.seal({**begun, "provider": provider.since})
 
-    async def finish(self, provider: Provider, cookie: str, query: Mapping[str, str]) -> dict[str, Any]:
+    async def finish(self, provider: StoredProvider, cookie: str, query: Mapping[str, str]) -> dict[str, Any]:
         """Returns the verified claims, given the query of the callback. Raises Rejected."""
         begun = self.open(cookie)
         if (begun["state"], begun["provider"]) != (query.get("state"), provider.since):
@@ -74,7 +74,7 @@ class Flow:
             raise Rejected(Code.INVALID, "the response is for another sign-in, or has expired")
         return values
 
-    async def _ask(self, step: str, provider: Provider, *args: Any) -> dict[str, Any]:
+    async def _ask(self, step: str, provider: StoredProvider, *args: Any) -> dict[str, Any]:
         """Calls a function of oidc_provider.py in a thread. The module is imported there too, because importing it
         takes as long as an election.
         """

@@ -15,7 +15,7 @@ from joserfc.errors import ClaimError, JoseError
 from joserfc.jwk import import_key
 from joserfc.jws import JWSRegistry
 
-from raftmft.core.identity.admins.accounts import Provider
+from raftmft.core.identity.admins.accounts import StoredProvider
 from raftmft.core.outcome import Code
 from raftmft.node.auth.claims import USERINFO_FAILURE, completed, missing_in
 from raftmft.node.runtime.errors import Rejected
@@ -56,14 +56,14 @@ class _IdToken(CodeIDToken):
         """Accepts any `amr`, which is not used. Some providers send a single method as text instead of a list."""
 
 
-def begin(provider: Provider, secret: str, redirect_uri: str, proxy: OptionalProxy = NO_PROXY) -> dict[str, Any]:
+def begin(provider: StoredProvider, secret: str, redirect_uri: str, proxy: OptionalProxy = NO_PROXY) -> dict[str, Any]:
     """Returns the "url" to send the browser to, and the values that `finish` needs. Raises Rejected."""
     with _asking(provider, secret, proxy) as app:
         return {**app.create_authorization_url(redirect_uri), "redirect_uri": redirect_uri}
 
 
 def finish(
-    provider: Provider, secret: str, begun: dict[str, Any], code: str, proxy: OptionalProxy = NO_PROXY
+    provider: StoredProvider, secret: str, begun: dict[str, Any], code: str, proxy: OptionalProxy = NO_PROXY
 ) -> dict[str, Any]:
     """Returns the claims of the ID token, after verifying its signature, issuer, audience, time and nonce.
 
@@ -119,7 +119,7 @@ def _userinfo(app: _App, access_token: str, id_claims: dict[str, Any]) -> dict[s
 
 
 @contextmanager
-def _asking(provider: Provider, secret: str, proxy: OptionalProxy) -> Iterator[_App]:
+def _asking(provider: StoredProvider, secret: str, proxy: OptionalProxy) -> Iterator[_App]:
     issuer = provider.issuer.rstrip("/")
     app = _App(
         FrameworkIntegration("oidc"),

@@ -18,7 +18,7 @@ from typing import TypeVar, TypeVarTuple
 
 import trio
 
-from raftmft.core.fs.reference_log import Cursor, LogDamaged, LogGap
+from raftmft.core.fs.reference_log import Cursor, LogGap, ReferenceLogDamaged
 from raftmft.core.levels import RELEASE_0_4, RELEASE_0_5
 from raftmft.core.machine.database import discard
 from raftmft.core.manifest import ID_SIZE
@@ -241,7 +241,7 @@ class ReferenceCounts:
                 if await self.advance(file, until, rests=self.is_building):
                     self._blocked_since_s = math.inf
                     return file
-            except LogDamaged as damage:
+            except ReferenceLogDamaged as damage:
                 log.error("rebuilding the reference counts, because %s", damage, extra=fields(file=self._machine.path))
                 self.on_damage(str(damage))
                 await self._discard()

@@ -22,7 +22,7 @@ from raftmft.cluster.links import PeerLinks
 from raftmft.cluster.repairer import Repairer
 from raftmft.cluster.walks import QUERY_COST, Walk
 from raftmft.core.fs.browser import Label
-from raftmft.core.fs.content_registry import Reference
+from raftmft.core.fs.content_registry import ContentReference
 from raftmft.core.manifest import Manifest
 from raftmft.errors import RaftmftError
 from raftmft.node.chunks.health import OK, ContentHealth, HealthQuery, Placing, ReadIndex, WhoHolds, add_part, parts
@@ -59,7 +59,7 @@ class SurveyPosition(NamedTuple):
 class SurveyFinding(NamedTuple):
     """A reference to content that lacks copies, as far as it was checked."""
 
-    reference: Reference
+    reference: ContentReference
     label: Label
     health: ContentHealth
 

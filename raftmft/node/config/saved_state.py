@@ -14,7 +14,7 @@ from raftmft.core.identity.access.fields import GROUP, USER, Fields
 from raftmft.core.option_store import Options
 from raftmft.core.options import PROTOCOLS_KEY
 from raftmft.core.protocols import ALLOWABLE_PROTOCOLS, is_allowed, parse_protocols
-from raftmft.core.settings import Settings
+from raftmft.core.settings import ClusterSettings
 from raftmft.core.state import State
 from raftmft.immutable import immutable
 
@@ -45,7 +45,7 @@ class SavedState:
     def __init__(self, db: sqlite3.Connection) -> None:
         self._db = db
         self.state = State(db)
-        self.settings = Settings(self.state)
+        self.settings = ClusterSettings(self.state)
         self.catalog = Catalog(self.state, self.settings)
         self.options = Options(self.state, self.settings, AuditWriter(self.state))
 

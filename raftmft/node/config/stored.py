@@ -9,18 +9,18 @@ from typing import Any, TypeVar
 
 from raftmft.core.audit.archive import Receiver
 from raftmft.core.audit.log import AuditWriter
-from raftmft.core.connections.store import Connection, ConnectionStore
+from raftmft.core.connections.store import ConnectionStore, StoredConnection
 from raftmft.core.identity.access.fields import USER, owner_of
-from raftmft.core.identity.admins.accounts import Provider
+from raftmft.core.identity.admins.accounts import StoredProvider
 from raftmft.core.identity.credentials.user_cas import UserCaRow, UserCas
 from raftmft.core.levels import ADMIN_PANEL, AUTOMATION, WEB_ACCESS
 from raftmft.core.option_store import OptionRow, Options
 from raftmft.core.options import INLINE_KEY, OPTIONS
-from raftmft.core.retention.enforcement.policies import OFF, Policy
+from raftmft.core.retention.enforcement.policies import OFF, TreePolicy
 from raftmft.core.retention.keepers import Keepers
-from raftmft.core.rules.registry import Rule
+from raftmft.core.rules.registry import StoredRule
 from raftmft.core.rules.store import RuleStore
-from raftmft.core.settings import Settings
+from raftmft.core.settings import ClusterSettings
 from raftmft.core.state import State
 from raftmft.core.web_accounts.provider import UserProvider
 from raftmft.node.config.view import StateView
@@ -67,7 +67,7 @@ class Stored:
         self.level = view.level
         self.state = State(view.db)
         self._audit = AuditWriter(self.state)
-        self.settings = Settings(self.state)
+        self.settings = ClusterSettings(self.state)
 
     def names(self, kind: str) -> Mapping[str, bool]:
         """Returns the names of the users, groups, folders or directories, as keys."""
@@ -111,16 +111,16 @@ class Stored:
         return self._pairs("name", "sealed", "totp JOIN users USING (uid) WHERE sealed <> x''")
 
     @cached_property
-    def rules(self) -> Mapping[str, Rule]:
+    def rules(self) -> Mapping[str, StoredRule]:
         """The rules, by name."""
         return OnDemand(RuleStore(self.catalog).read, self._all_rules)
 
-    def _all_rules(self) -> dict[str, Rule]:
+    def _all_rules(self) -> dict[str, StoredRule]:
         rows = self.view.rows(
             "SELECT name, version, since_ms, spec FROM rules JOIN rule_specs USING (version) ORDER BY name",
             level=AUTOMATION,
         )
-        return {name: Rule(name, version, since_ms, json.loads(spec)) for name, version, since_ms, spec in rows}
+        return {name: StoredRule(name, version, since_ms, json.loads(spec)) for name, version, since_ms, spec in rows}
 
     @cached_property
     def connection_store(self) -> ConnectionStore:
@@ -128,16 +128,16 @@ class Stored:
         return ConnectionStore(self.state, self.settings)
 
     @cached_property
-    def connections(self) -> Mapping[str, Connection]:
+    def connections(self) -> Mapping[str, StoredConnection]:
         """The connections, by name."""
         return OnDemand(self.connection_store.get, lambda: {one.name: one for one in self.connection_store.all()})
 
     @cached_property
-    def policies(self) -> Mapping[str, Policy]:
+    def policies(self) -> Mapping[str, TreePolicy]:
         """The retention policies that have any terms, by path."""
         return OnDemand(self._policy, lambda: {one.path: one for one in self.view.policies.all() if one.terms != OFF})
 
-    def _policy(self, path: str) -> Policy | None:
+    def _policy(self, path: str) -> TreePolicy | None:
         kind, name = owner_of(path)
         trees = self.view.rows(
             f"SELECT {'uid FROM users' if kind == USER else 'id FROM folders'} WHERE name = ?", name, level=AUTOMATION
@@ -165,16 +165,16 @@ class Stored:
         return self._pairs("network", "reason", "bans WHERE +until_ms = 0")
 
     @cached_property
-    def provider(self) -> Provider | None:
+    def provider(self) -> StoredProvider | None:
         """The OpenID Connect provider."""
         rows = self.view.rows("SELECT * FROM provider", level=ADMIN_PANEL)
         if not rows:
             return None
         since, issuer, client_id, sealed_secret, scope, claim, grants = rows[0]
-        return Provider(since, issuer, client_id, sealed_secret, scope, claim, dict(json.loads(grants)))
+        return StoredProvider(since, issuer, client_id, sealed_secret, scope, claim, dict(json.loads(grants)))
 
     @cached_property
-    def user_provider(self) -> Provider | None:
+    def user_provider(self) -> StoredProvider | None:
         """The users' OpenID Connect provider."""
         return UserProvider(self.state, self.settings, self._audit).get()
 

@@ -23,7 +23,7 @@ from raftmft.core.option_store import Options
 from raftmft.core.pulls.store import PullStore
 from raftmft.core.retention.enforcement.policies import Policies
 from raftmft.core.retention.management import Retention
-from raftmft.core.settings import Settings
+from raftmft.core.settings import ClusterSettings
 from raftmft.core.sqlite_errors import read_failure
 from raftmft.core.state import State
 from raftmft.core.wiring import Context
@@ -41,7 +41,7 @@ class StateView:
 
     def __init__(self, db: sqlite3.Connection) -> None:
         state = State(db)
-        settings = Settings(state)
+        settings = ClusterSettings(state)
         self.db = db
         self.level = settings.level
         self.catalog = Catalog(state, settings)

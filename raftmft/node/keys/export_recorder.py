@@ -10,7 +10,7 @@ import trio
 from raftmft.core.commands import KeyExported
 from raftmft.core.levels import FULL_BACKUPS
 from raftmft.core.outcome import Code
-from raftmft.core.settings import Settings
+from raftmft.core.settings import ClusterSettings
 from raftmft.errors import RaftmftError
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.export_receipts import Receipt, list_receipts, read_receipt
@@ -24,7 +24,7 @@ LOOK_EVERY_S = 1.0
 RETRY_AFTER_S = 5.0
 
 
-async def record_key_exports(me: str, data_dir: DataDir, settings: Settings, epoch: Epoch) -> None:
+async def record_key_exports(me: str, data_dir: DataDir, settings: ClusterSettings, epoch: Epoch) -> None:
     """Proposes a command for each receipt (node/host/export_receipts.py), and then deletes it. Runs until cancelled."""
     while True:
         try:
@@ -39,7 +39,7 @@ async def record_key_exports(me: str, data_dir: DataDir, settings: Settings, epo
         await beat(LOOK_EVERY_S)
 
 
-async def _record(path: Path, me: str, settings: Settings, epoch: Epoch) -> None:
+async def _record(path: Path, me: str, settings: ClusterSettings, epoch: Epoch) -> None:
     receipt = await trio.to_thread.run_sync(read_receipt, path)
     is_valid = False
     if receipt is not None and _is_ours(receipt, settings):
@@ -54,6 +54,6 @@ async def _record(path: Path, me: str, settings: Settings, epoch: Epoch) -> None
     await trio.to_thread.run_sync(path.unlink)
 
 
-def _is_ours(receipt: Receipt, settings: Settings) -> bool:
+def _is_ours(receipt: Receipt, settings: ClusterSettings) -> bool:
     """`recover` changes the cluster's id together with its key, so a cluster with its first key has had only one id."""
     return receipt.cluster == settings.cluster and (receipt.cluster_id == settings.cluster_id or bool(settings.key))

@@ -27,7 +27,7 @@ from typing import Protocol
 
 from raftmft.cluster.certificates import CLUSTER_KEY_SIZE, SealBroken, seal, unseal
 from raftmft.core.commands import VaultMake
-from raftmft.core.settings import Settings
+from raftmft.core.settings import ClusterSettings
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.state import ReplicatedState
 from raftmft.store.vaultkeys import VAULT, content_keys, split_keys, with_new_key
@@ -53,7 +53,7 @@ def resealed(old: bytes, new: bytes, sealed_vault: bytes) -> bytes:
     return seal(new, VAULT, keys)
 
 
-def first(settings: Settings, cluster_key: bytes) -> VaultMake:
+def first(settings: ClusterSettings, cluster_key: bytes) -> VaultMake:
     """Returns the command that creates the vault with its first key."""
     return VaultMake(settings.key, seal(cluster_key, VAULT, with_new_key(b"")))
 

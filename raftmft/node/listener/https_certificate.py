@@ -26,7 +26,7 @@ from cryptography.hazmat.primitives.hashes import SHA256
 from raftmft.cluster.certificates import IssuedCertificate, SealBroken
 from raftmft.cluster.https_certificates import Template, https_authority, issue_https, period_start
 from raftmft.core.acme.state import CERTIFICATE_KEY, AcmeState
-from raftmft.core.settings import Settings as ClusterSettings
+from raftmft.core.settings import ClusterSettings
 from raftmft.core.validity import Validity
 from raftmft.errors import ConfigError, RaftmftError
 from raftmft.immutable import immutable

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from raftmft.core.as2.commands import As2Outcome, As2Verdict, Proof
-from raftmft.core.as2.messages import FAILED, SENT, UNKNOWN, Message, MessageStore
+from raftmft.core.as2.messages import FAILED, SENT, UNKNOWN, As2Message, MessageStore
 from raftmft.outbound.push_link import Fault
 
 
@@ -23,7 +23,7 @@ class Result(NamedTuple):
     fault: str = Fault.FINAL
     retry_after_s: float = 0
 
-    def command(self, store: MessageStore, message: Message) -> As2Outcome | As2Verdict:
+    def command(self, store: MessageStore, message: As2Message) -> As2Outcome | As2Verdict:
         """Returns the command that records this result."""
         mdn = Proof(self.mdn, self.certificate) if self.mdn else None
         if store.has_outcomes:

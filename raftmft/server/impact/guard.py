@@ -12,7 +12,7 @@ from raftmft.coordination.swim import ShareStatus
 from raftmft.core.members.registry import MemberRow
 from raftmft.core.options import OPTIONS
 from raftmft.core.outcome import Code
-from raftmft.core.settings import Settings
+from raftmft.core.settings import ClusterSettings
 from raftmft.node.members.facts import StatusFacts
 from raftmft.node.members.handover import STUCK, Handover
 from raftmft.node.runtime.errors import Rejected
@@ -29,7 +29,7 @@ LOOK_EVERY_S = 0.2
 class ChangeGuard:
     """Judges changes without making them."""
 
-    def __init__(self, facts: Callable[[], StatusFacts], handover: Handover, settings: Settings) -> None:
+    def __init__(self, facts: Callable[[], StatusFacts], handover: Handover, settings: ClusterSettings) -> None:
         self.facts = facts
         self._handover = handover
         self._settings = settings

@@ -41,7 +41,7 @@ from raftmft.core.identity.credentials.host_keys import ALGORITHMS_KEY, SERVED
 from raftmft.core.machine.state_machine import discard, open_reader
 from raftmft.core.option_store import Options
 from raftmft.core.options import ENCRYPTION_KEY, ON
-from raftmft.core.settings import Settings as StateSettings
+from raftmft.core.settings import ClusterSettings
 from raftmft.core.sqlite_errors import failure
 from raftmft.core.state import State
 from raftmft.errors import ConfigError, CorruptFile, ProgramTooOld
@@ -228,7 +228,7 @@ def _facts(
         raise CorruptFile(f"the database in {path} is damaged ({sound}); use another backup")
     state = State(reader)
     audit = AuditLog(reader, read_pack)
-    settings = StateSettings(state)
+    settings = ClusterSettings(state)
     if state.applied > snapshot.index or not settings.is_bootstrapped:
         raise CorruptFile(
             f"{path} does not contain a valid cluster (snapshot index {snapshot.index}, state index "

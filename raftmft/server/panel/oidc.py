@@ -11,7 +11,7 @@ from starlette.responses import JSONResponse, RedirectResponse, Response
 from starlette.routing import Route
 
 from raftmft.cluster.limited_log import TrioLimitedLog
-from raftmft.core.identity.admins.accounts import Provider
+from raftmft.core.identity.admins.accounts import StoredProvider
 from raftmft.core.identity.admins.commands import AdminVouched
 from raftmft.core.outcome import Code
 from raftmft.errors import RaftmftError
@@ -108,7 +108,7 @@ class Oidc:
             RedirectResponse("/#/overview", 303),
         )
 
-    async def _provider(self) -> Provider:
+    async def _provider(self) -> StoredProvider:
         await self._epoch.barrier()
         provider = self._state.machine.admins.provider()
         if provider is None:

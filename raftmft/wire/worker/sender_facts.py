@@ -1,7 +1,7 @@
 """Reads from the replicated state what a sender's view (files/sender_view.py) differs in from the published files."""
 
 from raftmft.core.command import Path
-from raftmft.core.fs.clients import ENDED, Client
+from raftmft.core.fs.clients import ENDED, ClientInfo
 from raftmft.core.fs.namespace import S_IFREG, Entry, Namespace
 from raftmft.core.fs.partials import EXPIRE_AFTER_MS
 from raftmft.core.fs.uploads import Uploads
@@ -15,7 +15,7 @@ MAX_HIDDEN = 1000
 """How many sizes a listing can omit."""
 
 
-def _skips_equal_size(client: Client) -> bool:
+def _skips_equal_size(client: ClientInfo) -> bool:
     return client.protocol == FTPS or Guess.SKIPS_EQUAL_SIZE.applies_to(client.software)
 
 

@@ -8,7 +8,7 @@ import pytest
 from raftmft.core import commands as c
 from raftmft.core.as2.arrivals import KNOWN, MAX_NUMBERED_NAMES
 from raftmft.core.as2.messages import IN, MAX_RESEND_GAP_MS, UNINSPECTED
-from raftmft.core.as2.profiles import Certificate, Identity, Partner
+from raftmft.core.as2.profiles import Identity, Partner, ProfileCertificate
 from raftmft.core.as2.proofs import Proof
 from raftmft.core.outcome import Code
 from raftmft.features.accounts.login_check import verdicts
@@ -22,7 +22,13 @@ pytestmark = pytest.mark.slow
 SIGNED = Proof(b"head", b"theirs", b"signature")
 MDN = Proof(b"mdn", b"ours")
 ACME = Partner(
-    "acme", 0, "ACME", (Certificate(base64.b64encode(b"theirs").decode()),), identity="us", user="ann", directory="/f"
+    "acme",
+    0,
+    "ACME",
+    (ProfileCertificate(base64.b64encode(b"theirs").decode()),),
+    identity="us",
+    user="ann",
+    directory="/f",
 )
 
 

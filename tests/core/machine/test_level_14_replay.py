@@ -9,7 +9,7 @@ import pytest
 
 from raftmft.core import commands as c
 from raftmft.core.acme.state import AcmeState
-from raftmft.core.as2.profiles import Certificate, Identity, Partner
+from raftmft.core.as2.profiles import Identity, Partner, ProfileCertificate
 from raftmft.core.fs.namespace import FILE
 from raftmft.core.levels import RELEASE_0_5
 from raftmft.core.options import PUBLIC_URL_KEY
@@ -154,7 +154,7 @@ def send_privately(w):
 
 
 def receive_as2_messages(w):
-    certificate = Certificate(base64.b64encode(b"theirs").decode())
+    certificate = ProfileCertificate(base64.b64encode(b"theirs").decode())
     partner = Partner("acme", 0, "ACME", (certificate,), identity="us", user="ann", directory="/in")
     w.ok(c.As2ProfileSet("identity", "us", Identity("us", 0, "US").spec()))
     w.ok(c.As2ProfileSet("partner", "acme", partner.spec()))

@@ -11,7 +11,7 @@ from raftmft.core.outcome import Code
 from raftmft.core.pulls import records, registry
 from raftmft.core.pulls.files import Mark, RemoteFile
 from raftmft.core.pulls.jobs import InvalidSetting
-from raftmft.core.pulls.runs import Report
+from raftmft.core.pulls.runs import PullRunReport
 from raftmft.features.transfers.reports.records import origin_of
 from tests.support.core.machine_world import HOUR_MS, path
 from tests.support.core.pulls_world import SETTINGS, Pulling, remote
@@ -276,7 +276,7 @@ def test_idle_polls_and_lasting_failures_fill_neither_the_history_nor_the_audit_
     before = w.machine.audit.count
     for error in ["", "", "", "down", "down", "down", "", ""]:
         w.start(is_scheduled=True)
-        w.end(error, report=Report(listed=4).encode())
+        w.end(error, report=PullRunReport(listed=4).encode())
     assert [(run.error, run.repeats) for run in w.machine.pulls.runs(w.job.id)] == [("", 1), ("down", 2), ("", 2)]
     assert (w.machine.audit.count - before, w.job.failures, w.job.failed_runs) == (2, 3, 0)
     for _ in range(registry.MAX_ENDED_RUNS):

@@ -14,7 +14,7 @@ from raftmft.core.retention.enforcement.policies import OFF
 from raftmft.core.retention.restore import handlers, planner
 from raftmft.core.retention.restore.entries import RestoreRequest
 from raftmft.core.retention.restore.past import PastTree, history_since_ms
-from raftmft.core.retention.restore.plan import Plan
+from raftmft.core.retention.restore.plan import RestorePlan
 from raftmft.core.state import Refuse
 from raftmft.wire.commands import decode_envelope, encode_envelope
 from tests.support.core.machine_world import content, path
@@ -58,7 +58,7 @@ class Restore:
 
     def __init__(self, w, time_ms, where="/:f", *, is_from_backup=False, is_recursive=True, **options):
         self.w = w
-        self.plan = Plan(sqlite3.connect(":memory:"))
+        self.plan = RestorePlan(sqlite3.connect(":memory:"))
         db = w.machine._db
         _, view, names = w.machine.browser.locate("/:g" if is_from_backup else where)
         entries = PastTree(db, sqlite3.connect(":memory:"), view.uid, view.home, time_ms).entries(names)

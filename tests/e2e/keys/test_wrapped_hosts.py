@@ -20,7 +20,7 @@ from raftmft.cluster.certificates import load_key, unseal
 from raftmft.cluster.keyring import KeyRing
 from raftmft.cluster.wrapping import WrappingKey, read_key_file
 from raftmft.core.machine.database import open_reader
-from raftmft.core.settings import Settings as StateSettings
+from raftmft.core.settings import ClusterSettings
 from raftmft.core.state import State
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.settings import load, render
@@ -75,7 +75,7 @@ def sealed_keys_of(host: Host) -> set[bytes]:
     """The keys of the CA, of SSH and of the content in the state of a stopped member."""
     member = DataDir(host.data_dir)
     with closing(open_reader(str(member.state))) as reader:
-        state = StateSettings(State(reader))
+        state = ClusterSettings(State(reader))
         key = KeyRing.load(member.cluster_key).present(state.key)
         host_keys = split_keys(unseal(key, HOST_KEY, state.sealed_host_key))
         authority_key = unseal(key, AUTHORITY_KEY, state.sealed_ca_key)

@@ -13,7 +13,7 @@ from raftmft.as2.algorithms import KeyPair
 from raftmft.as2.certificates import load_certificate
 from raftmft.as2.mdn import build_mdn
 from raftmft.core.as2.commands import Proof
-from raftmft.core.as2.messages import IN, RECEIVED, Message
+from raftmft.core.as2.messages import IN, RECEIVED, As2Message
 from raftmft.features.as2.export import evidence_zip
 from tests.support.as2 import messages as m
 from tests.support.as2.cms import key_pair
@@ -43,7 +43,7 @@ def export(folder, sent, *, has_content=True, mic=None, policy=m.LENIENT):
     mdn = build_mdn(
         m.ADDRESS, KeyPair(load_certificate(expired.public_bytes(Encoding.DER)), key), mic=mic or result.mic
     )
-    message = Message(IN, "acme", "US", "THEM", "1@example.com", result.mic, "a\n    false", 0, "", RECEIVED)
+    message = As2Message(IN, "acme", "US", "THEM", "1@example.com", result.mic, "a\n    false", 0, "", RECEIVED)
     proofs = (
         Proof(part.head, part.certificate.public_bytes(Encoding.DER), part.signature, part.canonical),
         Proof(mdn.to_bytes(), expired.public_bytes(Encoding.DER)),

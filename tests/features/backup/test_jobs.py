@@ -11,7 +11,7 @@ from unittest.mock import AsyncMock, MagicMock
 import pytest
 import trio
 
-from raftmft.core.backup.targets import Target, TargetSettings
+from raftmft.core.backup.targets import BackupTarget, TargetSettings
 from raftmft.errors import FailureCondition, RaftmftError
 from raftmft.features.backup import batches, schedule
 from raftmft.features.backup.access import TargetAccess
@@ -25,7 +25,7 @@ pytestmark = pytest.mark.slow
 
 MINUTE_MS = 60_000
 NOON = int(datetime(2027, 3, 1, 12, tzinfo=UTC).timestamp() * 1000)
-HOURLY = Target(
+HOURLY = BackupTarget(
     "nas",
     1,
     TargetSettings("/mnt", schedule="0 * * * *"),

@@ -9,7 +9,7 @@ from raftmft.core import commands as c
 from raftmft.core.levels import PULL_JOBS, RELEASE_0_4, WEB_ACCESS
 from raftmft.core.manifest import EMPTY
 from raftmft.core.pulls.files import RemoteFile
-from raftmft.core.pulls.runs import Report
+from raftmft.core.pulls.runs import PullRunReport
 from raftmft.features.pulls import attention
 from raftmft.features.pulls.impact import add_resumed_jobs
 from raftmft.features.pulls.metrics import JOB_COUNTERS, JOB_GAUGES, measure_jobs
@@ -45,7 +45,7 @@ async def with_connection(folder: Path) -> Cluster:
 def run(cluster: Cluster, *, takes: bytes = b"", error: str = "", failed: str = "", retry: bool = False) -> None:
     """Performs a scheduled run of the job `in`."""
     job = cluster.machine.pulls.job("in")
-    report = Report()
+    report = PullRunReport()
     number = cluster.ok(c.PullBegin("in", "id-n1", job.retry_ms or job.due_ms + 1))["run"]
     if takes:
         session = cluster.ok(c.PullLogin(number, 1, "192.0.2.9:21"))["session"]

@@ -15,7 +15,7 @@ from raftmft.core.audit.formats import iso
 from raftmft.core.connections.outages import retry_period_ms
 from raftmft.core.levels import RELEASE_0_4, RELEASE_0_5, RELEASE_0_6
 from raftmft.core.pulls.jobs import JobSettings
-from raftmft.core.pulls.runs import Report
+from raftmft.core.pulls.runs import PullRunReport
 from raftmft.core.rules.destinations.health import KEY_REFUSED, LOGIN_DELAYS_MS, REFUSED, Destination
 from raftmft.core.rules.destinations.names import target_of
 from raftmft.features.connections.api import ConnectionsApi
@@ -577,7 +577,7 @@ async def test_a_daily_job_probes_only_a_key_and_runs_again_after_a_test(w, auto
         await leader.begin_due(w.now_ms)
         if run := w.machine.pulls.unfinished(w.machine.pulls.job("a").id):
             w.ok(c.DestinationReport("connection bank", result, run.id))
-            w.ok(c.PullEnd(run.id, run.attempt, "refused", Report().encode(), wants_retry=result == KEY_REFUSED))
+            w.ok(c.PullEnd(run.id, run.attempt, "refused", PullRunReport().encode(), wants_retry=result == KEY_REFUSED))
             failed += 1
     assert failed == runs
     w.pass_test()

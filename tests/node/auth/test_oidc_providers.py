@@ -28,7 +28,7 @@ def server(running):
 
 
 def configured(server, claim="email"):
-    return accounts.Provider(1, server.url, CLIENT, b"", "openid", claim, {EVE: "viewer"})
+    return accounts.StoredProvider(1, server.url, CLIENT, b"", "openid", claim, {EVE: "viewer"})
 
 
 def claims_of(server, token, userinfo=None, claim="email"):

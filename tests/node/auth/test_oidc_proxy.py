@@ -28,7 +28,7 @@ def test_the_route_depends_on_the_providers_address(kind, tmp_path, monkeypatch)
     def is_tunneled(*exceptions):
         before = proxy.tunnels()
         route = OptionalProxy(proxy.url, str(proxy.password_file), exceptions)
-        stored = accounts.Provider(1, provider.url, CLIENT, b"", "openid", "sub", {})
+        stored = accounts.StoredProvider(1, provider.url, CLIENT, b"", "openid", "sub", {})
         begun = oidc_provider.begin(stored, SECRET, "https://files.example/back", route)
         code = dict(parse_qsl(urlsplit(provider.authorize(begun["url"])).query))["code"]
         assert oidc_provider.finish(stored, SECRET, begun, code, route)["sub"] == "1"
@@ -65,7 +65,7 @@ def test_a_silent_resolver_is_awaited_only_after_the_proxy_has_failed(tmp_path, 
             with route.connect("localhost", port) as tunnel:
                 assert tunnel.getpeername() == (proxy.host, proxy.port)
         may_answer.set()
-        stored = accounts.Provider(1, f"https://localhost:{port}", CLIENT, b"", "openid", "sub", {})
+        stored = accounts.StoredProvider(1, f"https://localhost:{port}", CLIENT, b"", "openid", "sub", {})
         with pytest.raises(Rejected, match=f"^identity provider: the proxy {proxy.address}"):
             oidc_provider.begin(stored, SECRET, "https://files.example/back", route)
         answer = ["127.0.0.1"]

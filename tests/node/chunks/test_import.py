@@ -17,7 +17,7 @@ from raftmft.core.fs.namespace import FILE
 from raftmft.core.levels import AUTOMATION
 from raftmft.core.manifest import CHUNK_SIZE, MAX_STORED, Manifest, pack_ids
 from raftmft.core.retention.restore.entries import Wanted
-from raftmft.core.retention.restore.plan import CREATE, Places, Step
+from raftmft.core.retention.restore.plan import CREATE, Places, RestoreStep
 from raftmft.features.backup.sources.chunks import FOREIGN_KEY, ChunkImport, Chunks
 from raftmft.features.retention.file_restore.execution import Executor
 from raftmft.node.chunks.locator import ChunkLocator
@@ -193,7 +193,7 @@ def test_a_member_that_was_declared_dead_imports_the_chunks_again_before_it_publ
         me.execute = execute
         source = SimpleNamespace(supplied=lambda _: chunks.imported(backup, {wanted.path: wanted.content}))
         executor = Executor(me.machine, me, None, source, Places("/ann", "/ann", 1, "a backup", "root"))
-        await executor.run([(Step(wanted.path, CREATE, FILE, 4), wanted)], [])
+        await executor.run([(RestoreStep(wanted.path, CREATE, FILE, 4), wanted)], [])
         assert published == [cluster.quorum]
 
     run(tmp_path, test)

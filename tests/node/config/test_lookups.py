@@ -18,7 +18,7 @@ from raftmft.core.levels import CURRENT
 from raftmft.core.outcome import Code
 from raftmft.core.pulls import registry as jobs
 from raftmft.core.pulls.jobs import JobSettings
-from raftmft.core.pulls.runs import Report
+from raftmft.core.pulls.runs import PullRunReport
 from raftmft.core.rules import registry
 from raftmft.errors import RaftmftError
 from raftmft.features.pulls import scheduler
@@ -199,7 +199,7 @@ async def test_due_jobs_wait_for_their_turn_and_each_runs_once(site, monkeypatch
     for second, expected in enumerate(([A, B], [C], []), 1):
         assert [pulls.job_by_id(run.job).name for run in pulls.running()] == expected
         for run in pulls.running():
-            site.ok(c.PullEnd(run.id, 1, "", Report().encode()))
+            site.ok(c.PullEnd(run.id, 1, "", PullRunReport().encode()))
         await leader.begin_due(NOW_MS + DAY_MS + 1000 * second)
 
 

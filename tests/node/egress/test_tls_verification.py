@@ -20,7 +20,7 @@ import trustme
 from raftmft import traces
 from raftmft.cli.common import client
 from raftmft.cli.server import stateful_set
-from raftmft.core.identity.admins.accounts import Provider
+from raftmft.core.identity.admins.accounts import StoredProvider
 from raftmft.errors import RaftmftError
 from raftmft.features.audit import syslog
 from raftmft.node.auth import oidc_provider as provider
@@ -148,7 +148,7 @@ def connect(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> 
     def oidc(ca: Path, port: int) -> object:
         monkeypatch.setenv("SSL_CERT_FILE", str(ca))
         issuer = f"https://{HOST}:{port}"
-        return provider.begin(Provider(1, issuer, "raftmft", b"", "openid", "groups", {}), "", issuer)
+        return provider.begin(StoredProvider(1, issuer, "raftmft", b"", "openid", "groups", {}), "", issuer)
 
     def collector(ca: Path, port: int) -> object:
         url = f"https://{HOST}:{port}"

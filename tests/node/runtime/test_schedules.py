@@ -14,7 +14,7 @@ from raftmft.core import commands as c
 from raftmft.core.backup.targets import TargetSettings
 from raftmft.core.levels import CURRENT, PULL_JOBS, RELEASE_0_4
 from raftmft.core.pulls.files import RemoteFile
-from raftmft.core.pulls.runs import Report
+from raftmft.core.pulls.runs import PullRunReport
 from raftmft.features.backup.api import _changed
 from raftmft.features.backup.health import describe_targets
 from raftmft.features.backup.schedule import BackupScheduler
@@ -105,7 +105,7 @@ class Site(Cluster):
     def _finish(self) -> list[str]:
         kinds = ["rules" for command in self.commands if isinstance(command, c.Happened)]
         for run in self.machine.pulls.running():
-            self.ok(c.PullEnd(run.id, 1, self.error, Report().encode(), wants_retry=bool(self.error)))
+            self.ok(c.PullEnd(run.id, 1, self.error, PullRunReport().encode(), wants_retry=bool(self.error)))
             kinds.append("jobs")
         for job in self.machine.backups.running():
             good = {"good_snapshot": f"s{job.id}", "good_ms": self.now_ms} if job.kind == "run" else {}

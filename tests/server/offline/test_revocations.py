@@ -10,7 +10,7 @@ from itertools import product
 import pytest
 
 from raftmft.core import commands as c
-from raftmft.core.as2.profiles import Certificate, Identity, Partner
+from raftmft.core.as2.profiles import Identity, Partner, ProfileCertificate
 from raftmft.core.identity.access.fields import Change, encode
 from raftmft.core.identity.credentials.public_keys import parse_key
 from raftmft.core.levels import LEVELS
@@ -331,7 +331,7 @@ def test_gateways_that_were_revoked_or_replaced_are_removed_and_newer_ones_are_r
 
 
 def test_withdrawn_as2_certificates_and_permissions_stay_withdrawn(old: Site) -> None:
-    stolen, kept, added = map(Certificate, ("AAAA", "BBBB", "CCCC"))
+    stolen, kept, added = map(ProfileCertificate, ("AAAA", "BBBB", "CCCC"))
     acme = Partner("acme", 0, "ACME", (stolen, kept), identity="us", user="ann", allow_unsigned=True)
     old.user("ann")
     for profile in (Identity("us", 0, "US"), acme, replace(acme, name="gone", as2_id="GONE")):

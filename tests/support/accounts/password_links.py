@@ -8,7 +8,7 @@ from typing import Any
 from raftmft.core import commands as c
 from raftmft.core.identity.access.fields import Change, encode
 from raftmft.core.levels import RELEASE_0_4
-from raftmft.core.mail.outbox import SEALED_AS, Message
+from raftmft.core.mail.outbox import SEALED_AS, MailMessage
 from raftmft.features.accounts.api.bulk_invitations import BulkInvitationsApi
 from raftmft.features.accounts.api.invitations import InvitationsApi
 from raftmft.features.accounts.api.sheet import SheetApi
@@ -74,12 +74,12 @@ class Site(World):
     def tokens(self) -> int:
         return int(self.machine._db.execute("SELECT count(*) FROM password_tokens").fetchone()[0])
 
-    def waiting(self) -> list[Message]:
+    def waiting(self) -> list[MailMessage]:
         """The queued messages, oldest first."""
         numbers = self.machine._db.execute("SELECT id FROM events ORDER BY id").fetchall()
         return [message for (number,) in numbers if (message := self.machine.mail.outbox.waiting(number))]
 
-    def letter(self, message: Message) -> Letter:
+    def letter(self, message: MailMessage) -> Letter:
         secret = message.sealed and self.vault.open(SEALED_AS, message.sealed)
         return TEMPLATES[message.template](Draft(message.values, secret.decode(), message.expires_ms, "Acme"))
 

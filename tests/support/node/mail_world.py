@@ -6,7 +6,7 @@ import trio
 
 from raftmft.core import commands as c
 from raftmft.core.levels import CURRENT
-from raftmft.core.mail.outbox import SEALED_AS, Message
+from raftmft.core.mail.outbox import SEALED_AS, MailMessage
 from raftmft.core.options import HOSTS_KEY, PUBLIC_URL_KEY, SITE_NAME_KEY
 from raftmft.features.mail.api import MailApi
 from raftmft.features.mail.impact import MailPreviews
@@ -68,7 +68,7 @@ class MailWorld(World):
 
     async def queue(self, to="bob@example.org", template="greeting", member="id-n1", **fields):
         """Queues a message as the handler of a command does, and returns its number."""
-        message = Message(template, to, "ann", {}, await self.vault.seal(SEALED_AS, TOKEN.encode()), **fields)
+        message = MailMessage(template, to, "ann", {}, await self.vault.seal(SEALED_AS, TOKEN.encode()), **fields)
         number = self.machine.mail.outbox.add(message, member)
         self.ok(c.AdminDid("queued", "test"))
         return number

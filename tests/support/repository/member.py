@@ -18,8 +18,8 @@ from unittest.mock import AsyncMock
 from blake3 import blake3
 
 from raftmft.core import commands as c
-from raftmft.core.backup.jobs import Job
-from raftmft.core.backup.targets import Target, TargetSettings
+from raftmft.core.backup.jobs import BackupJob
+from raftmft.core.backup.targets import BackupTarget, TargetSettings
 from raftmft.core.manifest import Manifest
 from raftmft.errors import RaftmftError
 from raftmft.features.backup.progress import Progress
@@ -63,7 +63,7 @@ class Member:
         return other
 
     @property
-    def target(self) -> Target:
+    def target(self) -> BackupTarget:
         return self.world.machine.backups.target("t")
 
     def configure(self, **changes: Any) -> None:
@@ -76,7 +76,7 @@ class Member:
         self._image = Path(tempfile.mkdtemp(dir=self.folder), "state")
         self.world.machine._db.execute("VACUUM INTO ?", (str(self._image),))
 
-    async def perform(self, kind: str, after_s: int = 1, **arguments: Any) -> Job:
+    async def perform(self, kind: str, after_s: int = 1, **arguments: Any) -> BackupJob:
         """Performs a job, and returns it when it has ended."""
         self.world.now_ms += 1000 * after_s
         backups = self.world.machine.backups

@@ -15,7 +15,7 @@ from raftmft.core.identity.credentials.key_restrictions import with_limits
 from raftmft.core.names import TEMPORARY_NAMES_SQL
 from raftmft.core.outcome import Code
 from raftmft.core.paging import paged
-from raftmft.core.settings import Settings
+from raftmft.core.settings import ClusterSettings
 from raftmft.core.state import Refuse, State
 from raftmft.text.display import clipped
 from raftmft.text.mail_addresses import folded_address, is_address, lowered
@@ -27,7 +27,7 @@ COLUMNS = ("enabled", "read_only", "quota_bytes", "max_sessions", "password_hash
 class Catalog:
     """Looks up the configuration. Below feature level 4, only users exist, and newer fields have their defaults."""
 
-    def __init__(self, state: State, settings: Settings) -> None:
+    def __init__(self, state: State, settings: ClusterSettings) -> None:
         self._state = state
         self._settings = settings
 

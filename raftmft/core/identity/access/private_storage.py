@@ -13,7 +13,7 @@ from collections.abc import Sequence
 from raftmft.core.command import Path
 from raftmft.core.identity.access.fields import REQUEST
 from raftmft.core.identity.access.rights import ALL, ATTRIBUTES, DELETE, LIST, READ, RENAME, WRITE
-from raftmft.core.identity.access.views import Mount, Rule, View
+from raftmft.core.identity.access.views import AccessRule, Mount, View
 from raftmft.core.state import State
 
 STORAGE_NAME = b".raftmft-sendings"
@@ -42,15 +42,15 @@ class ViewWithStorage(View):
 
     hidden = STORAGE
 
-    def __init__(self, state: State, uid: int, home: int, given: Sequence[Rule]) -> None:
+    def __init__(self, state: State, uid: int, home: int, given: Sequence[AccessRule]) -> None:
         super().__init__(uid, home, [rule for rule in given if rule.path[:1] != STORAGE])
         self._state = state
         self.depth = max(self.depth, len(STORAGE) + 1)
         self.mounts[STORAGE] = Mount(STORAGE, uid, home, "", STORAGE)
-        self.rules[STORAGE] = Rule(self.mounts[STORAGE], STORAGE, 0)
+        self.rules[STORAGE] = AccessRule(self.mounts[STORAGE], STORAGE, 0)
         self.ways.setdefault((), set()).add(STORAGE_NAME)
 
-    def rule(self, path: Sequence[bytes]) -> Rule:
+    def rule(self, path: Sequence[bytes]) -> AccessRule:
         """See View. Each sending has a rule of its own."""
         if not path[1:] or path[0] != STORAGE_NAME:
             return View.rule(self, path)
@@ -62,4 +62,4 @@ class ViewWithStorage(View):
             rights = REQUEST_RIGHTS
         elif row is not None and not row[1]:
             rights = DRAFT_RIGHTS
-        return Rule(self.mounts[STORAGE], tuple(path[:2]), rights)
+        return AccessRule(self.mounts[STORAGE], tuple(path[:2]), rights)

@@ -24,7 +24,7 @@ from raftmft.core.identity.access.fields import (
 )
 from raftmft.core.identity.access.private_storage import RESERVED, STORAGE_NAME, ViewWithStorage
 from raftmft.core.identity.access.rights import rights_of
-from raftmft.core.identity.access.views import Mount, Rule, View
+from raftmft.core.identity.access.views import AccessRule, Mount, View
 from raftmft.core.identity.credentials.bans import parse_host
 from raftmft.core.identity.credentials.key_restrictions import admits, parse_sources
 from raftmft.core.option_store import Options
@@ -207,7 +207,7 @@ class Profiles:
             return None
         groups = {name: self.catalog.terms(GROUP, name) for name in self.catalog.groups_of(user)}
         rules = [
-            Rule(
+            AccessRule(
                 Mount(path_of(at), tree, tree, folder, subdirectory_of(subdirectory, user)),
                 path_of(at) + path_of(path),
                 rights_of(rights),

@@ -10,7 +10,7 @@ import json
 
 from raftmft.core.command import RELEASE_0_5, Path
 from raftmft.core.identity.access.profiles import Profile, Profiles
-from raftmft.core.identity.access.views import Mount, Rule, View
+from raftmft.core.identity.access.views import AccessRule, Mount, View
 from raftmft.core.names import bytes_of, path_text
 from raftmft.core.state import State
 
@@ -27,7 +27,7 @@ def sender_of(profiles: Profiles, user: str, transfer: int) -> Profile | None:
         return profiles.get(user)
     uid, home, name_lists, max_upload_bytes, grants = json.loads(rows[0][0])
     rules = [
-        Rule(Mount(_path(at), tree, tree, folder, _path(below)), _path(path), rights)
+        AccessRule(Mount(_path(at), tree, tree, folder, _path(below)), _path(path), rights)
         for tree, folder, rights, at, below, path in grants
     ]
     profile = Profile(View(uid, home, rules), {"max_upload_bytes": max_upload_bytes}, {})

@@ -1,9 +1,9 @@
 """A user's *view*: which tree (a home or a folder) is mounted at each path, and which rights apply there.
 
-The home is mounted at the root with all rights, unless a folder is mounted there. Each grant becomes a `Rule`, and the
-rule with the longest matching path applies. For the same path, the user's own rule overrides those of their groups, and
-the rights from several groups are combined. If several folders are granted at one mount point, the user's own grant
-wins, and otherwise that of the first group by name. A rule applies only within the mount that it belongs to.
+The home is mounted at the root with all rights, unless a folder is mounted there. Each grant becomes an `AccessRule`,
+and the rule with the longest matching path applies. For the same path, the user's own rule overrides those of their
+groups, and the rights from several groups are combined. If several folders are granted at one mount point, the user's
+own grant wins, and otherwise that of the first group by name. A rule applies only within the mount that it belongs to.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ class Mount(NamedTuple):
         return self.below + path[len(self.at) :]
 
 
-class Rule(NamedTuple):
+class AccessRule(NamedTuple):
     """The rights at and below a path of the view. `groups` names the groups that granted them, if any."""
 
     mount: Mount
@@ -49,11 +49,11 @@ class View:
     hidden: Path | None = None
     """The mount point of the user's private storage (private_storage.py), if there is any."""
 
-    def __init__(self, uid: int, home: int, given: Sequence[Rule] = ()) -> None:
+    def __init__(self, uid: int, home: int, given: Sequence[AccessRule] = ()) -> None:
         self.uid = uid
         self.home = home
         self.mounts = {(): Mount((), uid, home)} | {rule.mount.at: rule.mount for rule in reversed(given)}
-        self.rules: dict[Path, Rule] = {}
+        self.rules: dict[Path, AccessRule] = {}
         self.ways: dict[Path, set[bytes]] = {}
         """For each ancestor of a rule's path, the child names that lead toward a rule."""
         self.open_ways: set[Path] = {()}
@@ -62,7 +62,7 @@ class View:
         for rule in given:
             self._add(rule)
         for at, mount in self.mounts.items():
-            self.rules.setdefault(at, Rule(mount, at, 0 if mount.folder else ALL))
+            self.rules.setdefault(at, AccessRule(mount, at, 0 if mount.folder else ALL))
         for path, rule in self.rules.items():
             for length, name in enumerate(path):
                 self.ways.setdefault(path[:length], set()).add(name)
@@ -71,7 +71,7 @@ class View:
         self.depth = max(map(len, self.rules))
         self._is_top_unique = not any(at and mount.root == self.mounts[()].root for at, mount in self.mounts.items())
 
-    def rule(self, path: Sequence[bytes]) -> Rule:
+    def rule(self, path: Sequence[bytes]) -> AccessRule:
         """Returns the rule that applies to a path whose symbolic links are already resolved."""
         above = tuple(path[: self.depth])
         while above not in self.rules:
@@ -104,13 +104,13 @@ class View:
         mount = self.rule(path).mount
         return f"/:{mount.folder}{path_text(mount.in_tree(path))}" if mount.folder else None
 
-    def _add(self, rule: Rule) -> None:
+    def _add(self, rule: AccessRule) -> None:
         at = rule.path
         while at not in self.mounts:
             at = at[:-1]
         if self.mounts[at] == rule.mount:
             first = self.rules.setdefault(rule.path, rule)
             if first.groups and first is not rule:
-                self.rules[rule.path] = Rule(
+                self.rules[rule.path] = AccessRule(
                     rule.mount, rule.path, first.rights | rule.rights, first.groups + rule.groups
                 )

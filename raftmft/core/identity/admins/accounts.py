@@ -19,7 +19,7 @@ from raftmft.core.identity.admins import commands as c
 from raftmft.core.identity.admins.tokens import check_role
 from raftmft.core.names import NAME_RULE, user_name_problem
 from raftmft.core.outcome import Code
-from raftmft.core.settings import Settings
+from raftmft.core.settings import ClusterSettings
 from raftmft.core.state import Refuse, State
 from raftmft.text.display import clipped
 
@@ -44,7 +44,7 @@ class AdminRow(NamedTuple):
     seen_ms: int
 
 
-class Provider(NamedTuple):
+class StoredProvider(NamedTuple):
     """The identity provider, as configured by ProviderSet at the Raft index `since`."""
 
     since: int
@@ -70,7 +70,7 @@ def actor_of(name: str) -> str:
 class Admins:
     """The administrator accounts and their handlers. There are no accounts below feature level 3."""
 
-    def __init__(self, state: State, settings: Settings, audit: AuditWriter) -> None:
+    def __init__(self, state: State, settings: ClusterSettings, audit: AuditWriter) -> None:
         self._state = state
         self._settings = settings
         self._audit = audit
@@ -99,14 +99,14 @@ class Admins:
         """Returns the account with this subject at the identity provider, or None."""
         return next(iter(self._rows("WHERE subject = ?", subject)), None)
 
-    def provider(self) -> Provider | None:
+    def provider(self) -> StoredProvider | None:
         """Returns the identity provider, or None if none is configured."""
         has_table = self._settings.level >= ADMIN_PANEL
         row = self._state.db.execute("SELECT * FROM provider").fetchone() if has_table else None
         if row is None:
             return None
         since, issuer, client_id, sealed_secret, scope, claim, grants = row
-        return Provider(since, issuer, client_id, sealed_secret, scope, claim, dict(json.loads(grants)))
+        return StoredProvider(since, issuer, client_id, sealed_secret, scope, claim, dict(json.loads(grants)))
 
     def _rows(self, clause: str, *values: str) -> Rows:
         if self._settings.level < ADMIN_PANEL:

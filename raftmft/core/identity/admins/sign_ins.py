@@ -15,7 +15,7 @@ from raftmft.core.identity.credentials.totp import TRY_EVERY_MS, busy_after_try,
 from raftmft.core.option_store import Options
 from raftmft.core.options import IDLE_KEY
 from raftmft.core.outcome import Code
-from raftmft.core.settings import Settings
+from raftmft.core.settings import ClusterSettings
 from raftmft.core.state import Refuse, State
 from raftmft.text.display import clipped
 
@@ -37,7 +37,9 @@ class SignIn(NamedTuple):
 class SignIns:
     """The sign-ins of all administrators, and their handlers."""
 
-    def __init__(self, state: State, settings: Settings, options: Options, admins: Admins, audit: AuditWriter) -> None:
+    def __init__(
+        self, state: State, settings: ClusterSettings, options: Options, admins: Admins, audit: AuditWriter
+    ) -> None:
         self._state = state
         self._settings = settings
         self._options = options

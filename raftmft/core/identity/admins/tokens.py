@@ -12,7 +12,7 @@ from raftmft.core.command import SHARING, Handlers
 from raftmft.core.identity.admins.commands import AdminTokenAdd, AdminTokenRemove
 from raftmft.core.names import user_name_problem
 from raftmft.core.outcome import Code
-from raftmft.core.settings import Settings
+from raftmft.core.settings import ClusterSettings
 from raftmft.core.state import Refuse, State
 from raftmft.immutable import immutable
 from raftmft.text.display import clipped
@@ -46,7 +46,7 @@ def check_role(role: str, level: int) -> None:
 class AdminTokens:
     """The replicated admin tokens. The local token in each node's data directory is not among them."""
 
-    def __init__(self, state: State, settings: Settings, audit: AuditWriter) -> None:
+    def __init__(self, state: State, settings: ClusterSettings, audit: AuditWriter) -> None:
         self._state = state
         self._settings = settings
         self._audit = audit

@@ -22,7 +22,7 @@ from raftmft.core.identity.credentials.commands import BanAdd, BanRemove
 from raftmft.core.identity.tables import BAN_PREFIX_LENGTH
 from raftmft.core.outcome import Code
 from raftmft.core.paging import paged
-from raftmft.core.settings import Settings
+from raftmft.core.settings import ClusterSettings
 from raftmft.core.state import Refuse, State
 from raftmft.immutable import immutable
 from raftmft.text.display import clipped
@@ -115,7 +115,7 @@ def danger_of(network: Network) -> str | None:
 class Bans:
     """The ban list. `Sessions.ban` handles BanAdd, because it also ends sessions."""
 
-    def __init__(self, state: State, settings: Settings, audit: AuditWriter) -> None:
+    def __init__(self, state: State, settings: ClusterSettings, audit: AuditWriter) -> None:
         self._state = state
         self._settings = settings
         self._audit = audit

@@ -22,7 +22,7 @@ from raftmft.core.identity.credentials.commands import HostKeyChange
 from raftmft.core.identity.credentials.public_keys import parse_key
 from raftmft.core.outcome import Code
 from raftmft.core.settings import CURRENT as CURRENT
-from raftmft.core.settings import Settings
+from raftmft.core.settings import ClusterSettings
 from raftmft.core.state import Refuse, State
 from raftmft.immutable import immutable
 from raftmft.text.display import clipped
@@ -175,7 +175,9 @@ def check_users(state: State, algorithms: str) -> None:
 class HostKeys:
     """Lists the host keys and applies HostKeyChange. `algorithms` returns the current value of `ssh.algorithms`."""
 
-    def __init__(self, state: State, settings: Settings, algorithms: Callable[[], str], audit: AuditWriter) -> None:
+    def __init__(
+        self, state: State, settings: ClusterSettings, algorithms: Callable[[], str], audit: AuditWriter
+    ) -> None:
         self._state = state
         self._settings = settings
         self._algorithms = algorithms

@@ -16,7 +16,7 @@ from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import RELEASE_0_4
 from raftmft.core.identity.credentials.commands import RecoveryCodesDelete
 from raftmft.core.outcome import Code
-from raftmft.core.settings import Settings
+from raftmft.core.settings import ClusterSettings
 from raftmft.core.state import Refuse, State
 from raftmft.text.display import clipped
 
@@ -26,7 +26,7 @@ CODES_PER_USER = 10
 class RecoveryCodes:
     """The unused recovery codes of all users."""
 
-    def __init__(self, state: State, settings: Settings, audit: AuditWriter) -> None:
+    def __init__(self, state: State, settings: ClusterSettings, audit: AuditWriter) -> None:
         self._state = state
         self._settings = settings
         self._audit = audit

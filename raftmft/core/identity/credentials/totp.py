@@ -31,7 +31,7 @@ from raftmft.core.command import RELEASE_0_4, Handlers
 from raftmft.core.identity.credentials.commands import RecoveryCodesDelete, UserTotp, VaultMake
 from raftmft.core.identity.credentials.recovery_codes import RecoveryCodes
 from raftmft.core.outcome import Code
-from raftmft.core.settings import Settings
+from raftmft.core.settings import ClusterSettings
 from raftmft.core.state import Refuse, State
 from raftmft.immutable import immutable
 from raftmft.text.display import clipped
@@ -66,7 +66,9 @@ class TotpRow:
 class Totp:
     """The one-time code settings of all users. `Sessions` calls `use` and `attempt` after its own login checks."""
 
-    def __init__(self, state: State, settings: Settings, is_default: Callable[[], bool], audit: AuditWriter) -> None:
+    def __init__(
+        self, state: State, settings: ClusterSettings, is_default: Callable[[], bool], audit: AuditWriter
+    ) -> None:
         self._state = state
         self._settings = settings
         self._is_default = is_default

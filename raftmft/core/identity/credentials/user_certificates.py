@@ -36,7 +36,7 @@ AUTHORITY_SIGNATURES = frozenset(
 
 
 @immutable
-class Certificate:
+class UserCertificate:
     """A parsed certificate.
 
     `key` and `authority` are blobs of plain public keys. `signature` covers `signed`, which is the blob up to the
@@ -62,7 +62,7 @@ def is_certificate(blob: bytes) -> bool:
     return blob[4 : 4 + int.from_bytes(blob[:4], "big")].endswith(SUFFIX)
 
 
-def parse_certificate(blob: bytes) -> Certificate:
+def parse_certificate(blob: bytes) -> UserCertificate:
     """Parses a certificate. Raises ValueError if it is malformed, or if its key is weak or of an unsupported type."""
     fields = _Fields(blob)
     name = fields.text()
@@ -87,7 +87,7 @@ def parse_certificate(blob: bytes) -> Certificate:
     signature = fields.text()
     if fields.at != len(blob) or len(options) % 2:
         raise ValueError("a damaged certificate")
-    return Certificate(
+    return UserCertificate(
         key,
         serial,
         role,
@@ -103,7 +103,7 @@ def parse_certificate(blob: bytes) -> Certificate:
     )
 
 
-def problem_of(certificate: Certificate, user: str, address: Address | None) -> str | None:
+def problem_of(certificate: UserCertificate, user: str, address: Address | None) -> str | None:
     """Returns why the certificate is not valid for this user and address, or None. Does not check the time."""
     if certificate.kind != USER:
         return "a certificate that is not of a user"
@@ -124,7 +124,7 @@ def problem_of(certificate: Certificate, user: str, address: Address | None) -> 
     return None
 
 
-def time_problem_of(certificate: Certificate, now_ms: int) -> str | None:
+def time_problem_of(certificate: UserCertificate, now_ms: int) -> str | None:
     """Returns why the certificate is not valid at this time, or None."""
     if now_ms // 1000 < certificate.after_s:
         return "a certificate that is not valid yet"

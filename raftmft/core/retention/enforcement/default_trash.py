@@ -4,7 +4,7 @@ A tree's default is the longest period of the cluster and, for a home, of the us
 tree's policy, so that a change of a file reads nothing else. A new tree, or a user whose groups change, is updated in
 the same log entry. A changed default begins a pass over all trees, which the leader continues in bounded steps.
 
-A shorter default purges nothing: the trash that exists keeps its period (`Policy.former_trash_s`).
+A shorter default purges nothing: the trash that exists keeps its period (`TreePolicy.former_trash_s`).
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from raftmft.core.identity.commands import UserAdd
 from raftmft.core.options import TRASH_KEY, TRASH_LIMIT_KEY
 from raftmft.core.retention.commands import DefaultTrashStep
 from raftmft.core.retention.enforcement.gate import RetentionGate
-from raftmft.core.retention.enforcement.policies import RESTORABLE_MS, Policy
+from raftmft.core.retention.enforcement.policies import RESTORABLE_MS, TreePolicy
 from raftmft.core.wiring import Context
 
 TREES_AT_ONCE = 200
@@ -33,7 +33,7 @@ _OF_GROUPS = f"""SELECT max(json_extract(fields, '$.{TRASH}')) FROM users u CROS
 
 
 class DefaultTrash:
-    """Keeps `Policy.default_trash_s` up to date, and applies DefaultTrashStep."""
+    """Keeps `TreePolicy.default_trash_s` up to date, and applies DefaultTrashStep."""
 
     def __init__(self, context: Context, gate: RetentionGate) -> None:
         self._state, self._settings, self._options, _ = context
@@ -86,7 +86,7 @@ class DefaultTrash:
         if (period_s, max_bytes) == ((old.default_trash_s, old.default_max_bytes) if old else (0, 0)):
             return
         now_ms = policies.clock_ms()
-        old = old or Policy(tree, policies.path_of(tree), now_ms - self._state.stamp_ms, scanned=None)
+        old = old or TreePolicy(tree, policies.path_of(tree), now_ms - self._state.stamp_ms, scanned=None)
         new = old._replace(default_trash_s=period_s, default_max_bytes=max_bytes)
         if new.trash_ms < old.trash_ms and new.scanned is None:
             new = new._replace(scanned=_AFTER_ALL)  # The leader checks a changed policy first. No file needs an update.

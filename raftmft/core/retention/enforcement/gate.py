@@ -28,8 +28,8 @@ from raftmft.core.identity.access.permissions import session_of
 from raftmft.core.manifest import Manifest
 from raftmft.core.names import MAX_PATH_BYTES, path_text
 from raftmft.core.outcome import Code
-from raftmft.core.retention.enforcement.history import History
-from raftmft.core.retention.enforcement.policies import GRACE_MS, OFF, RESTORABLE_MS, Policies, Policy
+from raftmft.core.retention.enforcement.history import RetentionHistory
+from raftmft.core.retention.enforcement.policies import GRACE_MS, OFF, RESTORABLE_MS, Policies, TreePolicy
 from raftmft.core.retention.tables import FIRST_SYNTHETIC_VERSION
 from raftmft.core.state import Refuse, State
 from raftmft.text.display import clipped
@@ -67,7 +67,7 @@ class RetentionGate:
         self.policies = policies
         self._audit = audit
         self._rows = policies.rows
-        self.history = History(state, policies)
+        self.history = RetentionHistory(state, policies)
 
     # --- protection ----------------------------------------------------------------------------------------------
     def check(self, inode: int, *, finisher: int = 0, goes_on: bool = False, discards: bool = False) -> None:
@@ -273,7 +273,7 @@ class RetentionGate:
             )
             self.trim(policy, file)
 
-    def arrived(self, file: int, directory: int) -> Policy | None:
+    def arrived(self, file: int, directory: int) -> TreePolicy | None:
         """Starts a file's age if it is new to the tree of `directory`. Returns that tree's policy, or None."""
         policy = self.policies.over(directory)
         if policy is None and not self._state.cache.may_have_rows["ages"]:
@@ -349,7 +349,7 @@ class RetentionGate:
                 policy.path,
             )
 
-    def trim(self, policy: Policy, file: int) -> None:
+    def trim(self, policy: TreePolicy, file: int) -> None:
         """Moves the versions that exceed the policy's number to the trash, oldest first."""
         self._rows(
             "UPDATE kept SET file = 0 WHERE version IN (SELECT version FROM kept WHERE file = +? AND file > 0 "
@@ -372,7 +372,7 @@ class RetentionGate:
             size += len(name) + 1
         return tuple(reversed(names))
 
-    def _keep(self, policy: Policy, files: Sequence[tuple[int, str]], gone_ms: int) -> None:
+    def _keep(self, policy: TreePolicy, files: Sequence[tuple[int, str]], gone_ms: int) -> None:
         state = self._state
         rows = []
         records = []
@@ -409,8 +409,8 @@ class RetentionGate:
         )
         state.for_ids("DELETE FROM ages WHERE file IN ({ids})", list(paths))
 
-    def _begin_age(self, policy: Policy, file: int) -> None:
+    def _begin_age(self, policy: TreePolicy, file: int) -> None:
         self._rows(f"{_BEGIN_AGE} VALUES (?1,?2,?3,?3)", file, policy.tree, self.policies.clock_ms())
 
-    def _refusal(self, policy: Policy, inode: int, text: str) -> Protected:
+    def _refusal(self, policy: TreePolicy, inode: int, text: str) -> Protected:
         return Protected(Code.PERMISSION, text, policy.path + path_text(self.path_of(inode)))

@@ -15,7 +15,7 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Sequence
 
-from raftmft.core.retention.enforcement.policies import RESTORABLE_MS, Policies, Policy
+from raftmft.core.retention.enforcement.policies import RESTORABLE_MS, Policies, TreePolicy
 from raftmft.core.retention.tables import is_stale_history
 from raftmft.core.state import State
 
@@ -40,7 +40,7 @@ def fingerprint_of(ids: bytes) -> bytes:
     return hashlib.sha256(ids).digest()[:16]
 
 
-class History:
+class RetentionHistory:
     """Writes and prunes the histories. Only an entry's or inode's first change in a millisecond needs a row."""
 
     def __init__(self, state: State, policies: Policies) -> None:
@@ -82,7 +82,7 @@ class History:
         if self._recorded(self._policies.get(source)):
             self._record_inodes(source, inodes)
 
-    def _recorded(self, policy: Policy | None) -> int:
+    def _recorded(self, policy: TreePolicy | None) -> int:
         """Returns the policy's tree if it has a history, and otherwise 0."""
         return policy.tree if policy is not None and policy.trash_ms and self._policies.is_level_9 else 0
 
@@ -97,14 +97,14 @@ class History:
         )
 
     # --- the period that a history covers ------------------------------------------------------------------------
-    def policy_changed(self, policy: Policy) -> None:
+    def policy_changed(self, policy: TreePolicy) -> None:
         """Begins or ends the history of a tree, if the new policy requires that."""
         if self._recorded(policy):
             self._begin(policy.tree, self._policies.clock_ms())
         elif self._policies.is_level_9:
             self._rows("UPDATE histories SET since_ms = NULL, restores = 0 WHERE tree = ?", policy.tree)
 
-    def advance(self, policies: Sequence[Policy], clock_ms: int) -> None:
+    def advance(self, policies: Sequence[TreePolicy], clock_ms: int) -> None:
         """Moves the beginning of these policies' histories forward, and begins those from before feature level 9."""
         if not self._policies.is_level_9:
             return

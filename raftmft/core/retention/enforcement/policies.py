@@ -13,7 +13,7 @@ from typing import Any, NamedTuple
 from raftmft.core.command import AUTOMATION, FULL_BACKUPS, RELEASE_0_4, RELEASE_0_5, SAFE_TRASH
 from raftmft.core.identity.access.fields import REQUEST
 from raftmft.core.identity.access.private_storage import STORAGE_NAME
-from raftmft.core.settings import Settings
+from raftmft.core.settings import ClusterSettings
 from raftmft.core.state import State
 
 TICK_MS = 60_000
@@ -40,7 +40,7 @@ OFF: dict[str, Any] = {
 """The settings of a policy in which everything is turned off."""
 
 
-class Policy(NamedTuple):
+class TreePolicy(NamedTuple):
     """The retention state of a tree. It exists while the tree has retention settings, a legal hold or kept content.
 
     Adding `offset_ms` to a date from before the policy existed converts that date to the retention clock. Files with a
@@ -99,7 +99,7 @@ class Policy(NamedTuple):
         """Returns how long the trash with this `gone_ms` is kept."""
         return max(self.trash_ms, 1000 * self.former_trash_s if gone_ms <= self.former_until_ms else 0)
 
-    def with_terms(self, terms: dict[str, Any]) -> Policy:
+    def with_terms(self, terms: dict[str, Any]) -> TreePolicy:
         """Returns the policy with these settings. An explicit trash period also applies to a former default's trash."""
         policy = self._replace(former_trash_s=0, former_until_ms=-1) if "trash_s" in terms else self
         return policy._replace(**terms)
@@ -108,7 +108,7 @@ class Policy(NamedTuple):
 class Policies:
     """Reads and writes the policies. Below feature level 5, there are none."""
 
-    def __init__(self, state: State, settings: Settings) -> None:
+    def __init__(self, state: State, settings: ClusterSettings) -> None:
         self._state = state
         self._settings = settings
 
@@ -131,9 +131,9 @@ class Policies:
         """Runs a statement on the retention tables and returns its rows. Below feature level 5, it returns no rows."""
         return self._state.db.execute(query, values).fetchall() if self._settings.level >= AUTOMATION else []
 
-    def all(self) -> list[Policy]:
+    def all(self) -> list[TreePolicy]:
         """Returns all policies, ordered by path."""
-        return [Policy(*row) for row in self.rows("SELECT * FROM policies ORDER BY path")]
+        return [TreePolicy(*row) for row in self.rows("SELECT * FROM policies ORDER BY path")]
 
     def count(self) -> int:
         """Returns the number of policies. SQLite counts them by the page, without reading rows."""
@@ -149,23 +149,23 @@ class Policies:
         is_known = self._settings.level >= RELEASE_0_5
         return [tree for (tree,) in self.rows(f"{query} AND NOT max_kept_bytes")] if is_known else []
 
-    def get(self, tree: int) -> Policy | None:
+    def get(self, tree: int) -> TreePolicy | None:
         """Returns the policy of a home or folder, or None."""
         rows = self.rows("SELECT * FROM policies WHERE tree = ?", tree)
-        return Policy(*rows[0]) if rows else None
+        return TreePolicy(*rows[0]) if rows else None
 
-    def over(self, inode: int) -> Policy | None:
+    def over(self, inode: int) -> TreePolicy | None:
         """Returns the policy of the tree that contains an inode, or None."""
         if not self._state.cache.may_have_rows["policies"]:
             return None
         rows = self.rows("SELECT p.* FROM inodes i JOIN policies p ON p.tree = i.uid WHERE i.id = ?", inode)
-        return Policy(*rows[0]) if rows else None
+        return TreePolicy(*rows[0]) if rows else None
 
-    def ensure_over(self, inode: int) -> Policy:
+    def ensure_over(self, inode: int) -> TreePolicy:
         """Like `over`, but gives the tree a policy without settings if it has none, so that it can have trash."""
         if (policy := self.over(inode)) is None:
             ((tree,),) = self.rows("SELECT uid FROM inodes WHERE id = ?", inode)
-            policy = Policy(tree, self.path_of(tree), self.clock_ms() - self._state.stamp_ms, scanned=None)
+            policy = TreePolicy(tree, self.path_of(tree), self.clock_ms() - self._state.stamp_ms, scanned=None)
             self.put(policy)
         return policy
 
@@ -200,9 +200,9 @@ class Policies:
             )
         )
 
-    def put(self, policy: Policy) -> None:
+    def put(self, policy: TreePolicy) -> None:
         """Stores a policy, replacing the previous one of its tree."""
-        row = policy if self._settings.level >= RELEASE_0_5 else policy[: Policy._fields.index("default_trash_s")]
+        row = policy if self._settings.level >= RELEASE_0_5 else policy[: TreePolicy._fields.index("default_trash_s")]
         self.rows(f"INSERT OR REPLACE INTO policies VALUES ({','.join('?' * len(row))})", *row)
 
     def remove(self, tree: int) -> None:

@@ -11,7 +11,7 @@ from raftmft.core.audit.kinds import ACCEPTED, NOT_INSPECTED_BY, REFUSED_BY, REM
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import Handlers, Path
 from raftmft.core.fs import origins
-from raftmft.core.fs.admission import Admission, Source, Space, Version
+from raftmft.core.fs.admission import Admission, Space, Version, VersionSource
 from raftmft.core.fs.attributes import MAX_TIME_S
 from raftmft.core.fs.namespace import DIRECTORY, FILE, LINK, PERMISSION_BITS, not_a_directory
 from raftmft.core.fs.publish import MAX_DIGEST_CHARS
@@ -233,7 +233,7 @@ class RestoreHandlers:
             growth = Space(before, now.used_bytes + content.size - before.used_bytes, now.files + 1 - before.files)
             inode = self._admission.store(
                 Version(
-                    Source(origins.RESTORE),
+                    VersionSource(origins.RESTORE),
                     tree,
                     slot.names[-1],
                     content,

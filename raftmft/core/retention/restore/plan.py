@@ -26,7 +26,7 @@ PAGE = 1000
 _WANTED = "path, kind, mode, mtime, maker, size, digest, depth, ids, target, version, reference, fingerprint"
 
 
-class Step(NamedTuple):
+class RestoreStep(NamedTuple):
     """One change of the entry at `path`, which is relative to the destination.
 
     Steps run in the order of their `phase`, and those of one phase can run concurrently. `kind` and `size` describe the
@@ -75,7 +75,7 @@ class Places(NamedTuple):
         """Returns the full path of an entry at the destination."""
         return self.destination + (path_text(path) if path else "")
 
-    def command(self, step: Step, wanted: Wanted | None, placement: int = 0) -> Command:
+    def command(self, step: RestoreStep, wanted: Wanted | None, placement: int = 0) -> Command:
         """Returns the command that carries out a step."""
         if wanted is None:
             return RestoreRemove(
@@ -83,7 +83,7 @@ class Places(NamedTuple):
             )
         return self.put(step, wanted, placement)
 
-    def put(self, step: Step, wanted: Wanted, placement: int = 0) -> RestorePut:
+    def put(self, step: RestoreStep, wanted: Wanted, placement: int = 0) -> RestorePut:
         """Returns the command for a step that has a wanted entry."""
         is_attributes_only = step.action == ATTRIBUTES
         return RestorePut(
@@ -118,7 +118,7 @@ def _path_of(key: bytes) -> Path:
     return tuple(key.split(b"\0")) if key else ()
 
 
-class Plan:
+class RestorePlan:
     """The database of one plan. `db` is empty, and only one thread uses it at a time."""
 
     def __init__(self, db: sqlite3.Connection) -> None:
@@ -127,7 +127,7 @@ class Plan:
         """The number of entries that already are as wanted."""
         db.execute(f"CREATE TABLE wanted ({_WANTED}, PRIMARY KEY (path))")
         db.execute(
-            f"CREATE TABLE steps ({', '.join(Step._fields[:-1])}, number INTEGER PRIMARY KEY, "
+            f"CREATE TABLE steps ({', '.join(RestoreStep._fields[:-1])}, number INTEGER PRIMARY KEY, "
             f"{', '.join(Growth._fields)})"
         )
         db.execute("CREATE INDEX steps_by_phase ON steps (phase)")
@@ -191,14 +191,14 @@ class Plan:
         for table in ("steps", "matching"):
             self._db.execute(f"DELETE FROM {table}")
 
-    def add_step(self, step: Step, growth: Growth) -> None:
+    def add_step(self, step: RestoreStep, growth: Growth) -> None:
         """Adds a step, and gives it the next number."""
         self._db.execute(
             f"INSERT INTO steps VALUES ({','.join('?' * (len(step) + len(growth)))})",
             (key_of(step.path), *step[1:-1], None, *growth),
         )
 
-    def update(self, steps: Iterable[Step]) -> None:
+    def update(self, steps: Iterable[RestoreStep]) -> None:
         """Stores the changed action, flags and problem of steps."""
         self._db.executemany(
             "UPDATE steps SET action = ?, is_permanent = ?, problem = ?, is_inspected = ?, is_done = ? "
@@ -206,7 +206,7 @@ class Plan:
             [(one.action, one.is_permanent, one.problem, one.is_inspected, one.is_done, one.number) for one in steps],
         )
 
-    def listed(self, after: int, limit: int, only_undone: bool = False) -> list[Step]:
+    def listed(self, after: int, limit: int, only_undone: bool = False) -> list[RestoreStep]:
         """Returns a page of the steps, in the order of their paths. `only_undone` selects problems and LEAVE."""
         which = f"(problem != '' OR action = '{LEAVE}')" if only_undone else "1"
         return [
@@ -216,7 +216,7 @@ class Plan:
             )
         ]
 
-    def runnable(self, after: Step | None) -> list[tuple[Step, Wanted | None, Growth]]:
+    def runnable(self, after: RestoreStep | None) -> list[tuple[RestoreStep, Wanted | None, Growth]]:
         """Returns the next steps to carry out, all of one phase. Only an empty list means that there are no more."""
         select = f"SELECT * FROM steps INDEXED BY steps_by_phase WHERE problem = '' AND action != '{LEAVE}' AND"
         phase, number = (after.phase, after.number) if after else (-1, 0)
@@ -225,7 +225,7 @@ class Plan:
         ).fetchall()
         if not rows and (first := self._db.execute(f"{select} phase > ? ORDER BY phase LIMIT 1", (phase,)).fetchone()):
             return self.runnable(_step(first)._replace(number=0))
-        steps = [(_step(row), Growth(*row[len(Step._fields) :])) for row in rows]
+        steps = [(_step(row), Growth(*row[len(RestoreStep._fields) :])) for row in rows]
         return [(step, None if step.action == REMOVE else self.wanted(step.path), growth) for step, growth in steps]
 
     def stays_below(self, path: Path) -> bool:
@@ -279,8 +279,8 @@ def _wanted(row: Any) -> Wanted:
     )
 
 
-def _step(row: Any) -> Step:
-    step = Step(_path_of(row[0]), *row[1 : len(Step._fields)])
+def _step(row: Any) -> RestoreStep:
+    step = RestoreStep(_path_of(row[0]), *row[1 : len(RestoreStep._fields)])
     return step._replace(
         is_permanent=bool(step.is_permanent), is_inspected=bool(step.is_inspected), is_done=bool(step.is_done)
     )

@@ -27,7 +27,7 @@ from raftmft.core.names import MAX_PATH_BYTES, bytes_of, check_path, path_text
 from raftmft.core.option_store import Options
 from raftmft.core.outcome import Code
 from raftmft.core.retention.enforcement.history import fingerprint_of
-from raftmft.core.retention.enforcement.policies import Policy
+from raftmft.core.retention.enforcement.policies import TreePolicy
 from raftmft.core.retention.restore.entries import RestoreRequest, Wanted
 from raftmft.core.retention.restore.handlers import BUSY, NOT_KEPT, WOULD_BE_LOST, is_busy
 from raftmft.core.retention.restore.plan import (
@@ -39,13 +39,13 @@ from raftmft.core.retention.restore.plan import (
     REPLACE,
     Growth,
     Places,
-    Plan,
-    Step,
+    RestorePlan,
+    RestoreStep,
     key_of,
 )
 from raftmft.core.retention.restore.screening import NO_LINK, Screening
 from raftmft.core.rules.registry import RuleRegistry
-from raftmft.core.settings import Settings
+from raftmft.core.settings import ClusterSettings
 from raftmft.core.state import Refuse, State
 from raftmft.core.wiring import Context
 from raftmft.text.display import clipped
@@ -91,7 +91,7 @@ class Planner:
     def __init__(
         self,
         reader: sqlite3.Connection,
-        plan: Plan,
+        plan: RestorePlan,
         request: RestoreRequest,
         source: str,
         pulse: Callable[[], None] = lambda: None,
@@ -101,7 +101,7 @@ class Planner:
         self._request = request
         self._pulse = pulse
         self._state = state = State(reader)
-        settings = Settings(state)
+        settings = ClusterSettings(state)
         audit = AuditWriter(state)
         options = Options(state, settings, audit)
         profiles = Profiles(state, Catalog(state, settings), options)
@@ -114,7 +114,7 @@ class Planner:
         profiles.check_not_private(self._tree_name + path_text(self._top))
         self._omitted = STORAGE if request.omits_storage(settings.level) else None
         tree = self._view.uid
-        self._policy = self._gate.policies.get(tree) or Policy(tree, self._tree_name, 0)
+        self._policy = self._gate.policies.get(tree) or TreePolicy(tree, self._tree_name, 0)
         (self._clock_ms,) = reader.execute("SELECT clock_ms FROM retention").fetchone()
         self._top_parent = self._missing_parents = 0
         self.places = Places(
@@ -248,7 +248,7 @@ class Planner:
         phase = DIRECTORIES + min(len(wanted.path), _DEPTHS - 1) if wanted.kind == DIRECTORY else GROWING
         growth = _added(wanted)
         self._plan.add_step(
-            Step(wanted.path, CREATE, wanted.kind, wanted.size, phase, problem=problem),
+            RestoreStep(wanted.path, CREATE, wanted.kind, wanted.size, phase, problem=problem),
             growth if wanted.path else growth._replace(names=growth.names + self._missing_parents),
         )
 
@@ -257,12 +257,12 @@ class Planner:
         is_same = _is_same_content(wanted, current)
         is_lost = is_same and wanted.size > 0 and self._plan.is_lost(wanted.path)
         if is_lost and wanted.content is not None and wanted.content.ids == current.ids:
-            self._plan.add_step(Step(wanted.path, REPAIR, FILE, wanted.size, GROWING), Growth())
+            self._plan.add_step(RestoreStep(wanted.path, REPAIR, FILE, wanted.size, GROWING), Growth())
         elif is_lost:
             is_same = False
         elif is_same and wanted.kind == FILE and wanted.size:
             self._plan.add_matching(wanted.path, Manifest(current.size, current.depth, current.ids))
-        step = Step(wanted.path, ATTRIBUTES, wanted.kind, wanted.size, GROWING, current.inode, current.version)
+        step = RestoreStep(wanted.path, ATTRIBUTES, wanted.kind, wanted.size, GROWING, current.inode, current.version)
         if wanted.kind == DIRECTORY and self._is_too_long(wanted.path):
             self._plan.add_step(step._replace(problem="its path is too long to compare what is in it"), Growth())
         elif is_same and (_has_same_attributes(wanted, current) or (request.to and not request.overwrite)):
@@ -286,7 +286,7 @@ class Planner:
     def _remove(self, current: _Current, *, is_obstacle: bool) -> None:
         request = self._request
         has_trash = bool(self._policy.trash_period_s)
-        step = Step(
+        step = RestoreStep(
             current.path,
             REMOVE,
             current.kind,
@@ -346,7 +346,7 @@ class Planner:
                 if checked != step:
                     self._plan.update([checked])
 
-    def _checked(self, step: Step, wanted: Wanted | None, total: Growth, growth: Growth) -> Step:
+    def _checked(self, step: RestoreStep, wanted: Wanted | None, total: Growth, growth: Growth) -> RestoreStep:
         """Returns the step with its final flags, or raises Refuse. `total` is the growth of the steps before it."""
         plan = self._plan
         policy = self._policy

@@ -7,7 +7,7 @@ from raftmft.core.identity.restored_trees import EMPTY as UNCONFIGURED
 from raftmft.core.inspection.scope import Case
 from raftmft.core.manifest import EMPTY
 from raftmft.core.retention.commands import RestorePut
-from raftmft.core.rules.registry import Facts, Rule, RuleRegistry
+from raftmft.core.rules.registry import Facts, RuleRegistry, StoredRule
 from raftmft.core.rules.triggers import INSPECT
 from raftmft.core.state import State
 
@@ -50,7 +50,7 @@ class Screening:
             for file in (command.origin, command.path)
         )
 
-        def matches(rule: Rule, facts: Facts) -> bool:
+        def matches(rule: StoredRule, facts: Facts) -> bool:
             return not self._registry.unmet(rule._replace(spec=rule.spec | dict.fromkeys(ignored)), facts)
 
         rules = self._registry.on(INSPECT) if "groups" in ignored else self._registry.candidates(INSPECT, after)

@@ -19,7 +19,7 @@ from raftmft.core.audit.kinds import ALREADY_THERE, GAVE_UP, SUCCEEDED, ActionRe
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import RELEASE_0_5, RELEASE_0_6, Handlers
 from raftmft.core.fs import origins
-from raftmft.core.fs.admission import Admission, Source, Version
+from raftmft.core.fs.admission import Admission, Version, VersionSource
 from raftmft.core.fs.namespace import FILE, Namespace
 from raftmft.core.fs.sent_names import derived
 from raftmft.core.fs.uploads import Uploads
@@ -33,10 +33,10 @@ from raftmft.core.rules.actions.commands import EventAction, EventEntry, EventFi
 from raftmft.core.rules.actions.intermediates import INTERMEDIATE, Intermediates
 from raftmft.core.rules.actions.targets import FAIL, NUMBER, OVERWRITE, WAIT, Targets
 from raftmft.core.rules.actions.tombstones import Tombstones
-from raftmft.core.rules.attempts import Attempts
+from raftmft.core.rules.attempts import EventAttempts
 from raftmft.core.rules.commands import EventProgress, EventStep
 from raftmft.core.rules.corrections import sources
-from raftmft.core.rules.corrections.deliveries import Record, place_of
+from raftmft.core.rules.corrections.deliveries import DeliveryRecord, place_of
 from raftmft.core.rules.corrections.skips import Skips
 from raftmft.core.rules.detached import CONTENT, COPIES, DETACHED, REQUEST, existing_copy, is_resent
 from raftmft.core.rules.events import Event, Events
@@ -60,12 +60,12 @@ MAX_CHAIN = 4
 """The maximum number of rules in a chain that starts with one operation of a user."""
 
 
-def source_of(event: Event, action: str) -> Source:
+def source_of(event: Event, action: str) -> VersionSource:
     """Returns the source of the files that an action makes from the event's. Any new action counts as a conversion."""
     facts = event.facts
     origin = _ORIGINS.get(action, origins.CONVERSION)
     stem = (facts["name"].rpartition(".")[0] or facts["name"]) if origin == origins.CONVERSION else ""
-    return Source(origin, facts["user"], facts.get("sequence") or facts["index"], bytes_of(stem))
+    return VersionSource(origin, facts["user"], facts.get("sequence") or facts["index"], bytes_of(stem))
 
 
 class FileActions:
@@ -80,7 +80,7 @@ class FileActions:
         tombstones: Tombstones,
         registry: RuleRegistry,
         events: Events,
-        attempts: Attempts,
+        attempts: EventAttempts,
         triggers: Triggers,
         inspection: Inspection,
         audit: AuditWriter,
@@ -290,7 +290,7 @@ class FileActions:
             raise Refuse(Code.INVALID, f"step {command.result} has no result")
         return result
 
-    def _newer(self, event: Event, command: EventAction) -> Record | None:
+    def _newer(self, event: Event, command: EventAction) -> DeliveryRecord | None:
         """Returns the delivery or upload that supersedes the action's file at its target, if there is one."""
         if command.exists != OVERWRITE or not self._deliveries.is_on:
             return None
@@ -302,7 +302,7 @@ class FileActions:
             return None
         return self._skips.newer_at(self._written(event, command), command.target)
 
-    def _skip(self, event: Event, command: EventAction, newer: Record) -> bool:
+    def _skip(self, event: Event, command: EventAction, newer: DeliveryRecord) -> bool:
         """Records that the file is superseded. Returns False if the command must be proposed again."""
         if outcome := self._skips.skip(event, command.result, newer, command.target):
             action = command.verb if command.content is None else self._action_of(event, command)

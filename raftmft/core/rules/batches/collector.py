@@ -22,7 +22,7 @@ from raftmft.core.rules.batches.store import (
 )
 from raftmft.core.rules.events import DONE, Events
 from raftmft.core.rules.file_lists import MARKER
-from raftmft.core.rules.registry import SIZES, Facts, Rule, RuleRegistry, is_marker, without
+from raftmft.core.rules.registry import SIZES, Facts, RuleRegistry, StoredRule, is_marker, without
 from raftmft.core.rules.restorable import period_ms
 from raftmft.core.rules.store import is_batched
 from raftmft.core.rules.uploads import UPLOAD, UploadEvents
@@ -59,14 +59,14 @@ class Collector:
         self._store = store
         self.max_files = MAX_FILES
 
-    def may_select(self, rule: Rule, facts: Facts, name: bytes, user: str) -> bool:
+    def may_select(self, rule: StoredRule, facts: Facts, name: bytes, user: str) -> bool:
         """Returns whether a user's unfinished upload beside the file with these facts could join the rule's batch."""
         unknown = (*SIZES, "networks", "protocols", *("names",) * self._namespace.fresh.is_temporary(name))
         return not self._registry.unmet(
             without(rule, *unknown), {**beside(facts, text_of(name)), "user": user, "folder": facts["folder"]}
         )
 
-    def add(self, rule: Rule, subjects: Files, delay_ms: int) -> None:
+    def add(self, rule: StoredRule, subjects: Files, delay_ms: int) -> None:
         """Adds the files of one request to the batches of their directories, with the markers last."""
         directories: dict[str, tuple[list[Any], list[Any]]] = {}
         for facts, file in subjects:
@@ -77,7 +77,7 @@ class Collector:
             for group in filter(None, (files, *([(facts | {MARKER: True}, file)] for facts, file in markers))):
                 self._add(rule, group, delay_ms and self._state.stamp_ms + delay_ms)
 
-    def awaiting(self, facts: Facts) -> list[Rule]:
+    def awaiting(self, facts: Facts) -> list[StoredRule]:
         """Returns the rules whose next marker would announce a file that has not been published."""
         if self._namespace.profiles.is_private(facts["file"]):
             return []
@@ -183,7 +183,7 @@ class Collector:
                 ):
                     store.add_gap(batch, name)
 
-    def _add(self, rule: Rule, files: Files, due_ms: int) -> None:
+    def _add(self, rule: StoredRule, files: Files, due_ms: int) -> None:
         store = self._store
         facts = files[0][0]
         parent = (self._namespace.sent_names.locate(facts["file"]) or (0,))[0]
@@ -253,7 +253,7 @@ class Collector:
             ).rowcount
         )
 
-    def _batch_for(self, rule: Rule, parent: int, facts: Facts) -> Batch | None:
+    def _batch_for(self, rule: StoredRule, parent: int, facts: Facts) -> Batch | None:
         """Returns the batch to which a file belongs, or None if that is new and the rule's queue is full."""
         store = self._store
         sequence = facts.get("sequence") or self._state.index
@@ -315,7 +315,7 @@ class Collector:
             for entry in same
         )
 
-    def _open(self, rule: Rule, parent: int, facts: Facts) -> Batch | None:
+    def _open(self, rule: StoredRule, parent: int, facts: Facts) -> Batch | None:
         batch = self._store.open(rule, parent, facts)
         subject = f"batch missed {parent}"
         if batch and self._events.mark(rule.name, subject):
@@ -323,7 +323,7 @@ class Collector:
         self._events.set_mark(rule.name, subject, int(batch is None and MARKER not in facts))
         return batch
 
-    def _close(self, rule: Rule, batch: Batch, marker: Facts) -> None:
+    def _close(self, rule: StoredRule, batch: Batch, marker: Facts) -> None:
         """Closes a batch at its marker, and notes the files that should have preceded that."""
         store = self._store
         event = self._store.event_of(batch)

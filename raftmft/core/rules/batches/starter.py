@@ -13,7 +13,7 @@ from raftmft.core.command import RELEASE_0_6, Handlers
 from raftmft.core.fs.namespace import Namespace
 from raftmft.core.names import bytes_of, text_of
 from raftmft.core.outcome import Code
-from raftmft.core.rules.attempts import Attempts
+from raftmft.core.rules.attempts import EventAttempts
 from raftmft.core.rules.batches.collector import NO_SPACE, Collector
 from raftmft.core.rules.batches.repairs import Repair
 from raftmft.core.rules.batches.store import (
@@ -81,7 +81,7 @@ class Starter:
         namespace: Namespace,
         registry: RuleRegistry,
         events: Events,
-        attempts: Attempts,
+        attempts: EventAttempts,
         store: BatchStore,
         collector: Collector,
     ) -> None:

@@ -14,7 +14,7 @@ from raftmft.core.rules.corrections.deliveries import Deliveries
 from raftmft.core.rules.detached import REQUEST
 from raftmft.core.rules.events import Event, Events
 from raftmft.core.rules.file_lists import BATCH, MARKER, WITHDRAWN
-from raftmft.core.rules.registry import Facts, Rule, arrival_of
+from raftmft.core.rules.registry import Facts, StoredRule, arrival_of
 from raftmft.core.rules.tables import FILE_NAME
 from raftmft.core.wiring import Context
 
@@ -56,7 +56,7 @@ class Batch(NamedTuple):
     standing: int = IN_LINE
 
 
-class Entry(NamedTuple):
+class BatchEntry(NamedTuple):
     """A file of a batch that has not started. It is provisional until `due_ms`."""
 
     name: bytes
@@ -108,10 +108,10 @@ class BatchStore:
         assert event is not None, "a batch is deleted with its event"
         return event
 
-    def entries(self, batch: Batch, where: str, *values: Any) -> list[Entry]:
+    def entries(self, batch: Batch, where: str, *values: Any) -> list[BatchEntry]:
         """Returns the files that meet a condition and are still at their names."""
         return [
-            Entry(*(*row[:3], json.loads(row[3]), *row[4:]))
+            BatchEntry(*(*row[:3], json.loads(row[3]), *row[4:]))
             for row in self.rows(
                 "SELECT name, position, due_ms, facts, file, file_version, size FROM batch_names "
                 f"CROSS JOIN event_files USING (event, position, file) WHERE step = 0 AND event = ? AND {where}",
@@ -134,7 +134,7 @@ class BatchStore:
         )
 
     # --- apply ---------------------------------------------------------------------------------------------------
-    def open(self, rule: Rule, parent: int, facts: Facts) -> Batch | None:
+    def open(self, rule: StoredRule, parent: int, facts: Facts) -> Batch | None:
         """Creates an empty batch in the directory of a file. Returns None if the rule's queue is full."""
         directory = facts["file"].rpartition("/")[0]
         own = {**_named(facts, ""), BATCH: directory, "size": 0, "count": 0, "digest": ""}
@@ -147,7 +147,7 @@ class BatchStore:
         self.rows(f"INSERT INTO batches VALUES ({','.join('?' * len(batch))})", *batch)
         return batch
 
-    def miss(self, rule: Rule, count: int) -> None:
+    def miss(self, rule: StoredRule, count: int) -> None:
         """Counts files that no batch could take."""
         self.rows("UPDATE rules SET missed = missed + ? WHERE name = ?", count, rule.name)
 
@@ -236,7 +236,7 @@ class BatchStore:
         if len(files) == 1:
             self.record(batch._replace(used=batch.used + 1), 1)
 
-    def remove(self, batch: Batch, entry: Entry, why: str) -> None:
+    def remove(self, batch: Batch, entry: BatchEntry, why: str) -> None:
         """Takes a file out of a batch, and says why in the audit log."""
         self._events.files.remove(batch.event, 0, entry.position)
         self.detach(batch, entry.name)

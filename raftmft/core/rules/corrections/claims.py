@@ -16,10 +16,10 @@ from typing import Any
 
 from raftmft.core.command import Handlers
 from raftmft.core.outcome import Code
-from raftmft.core.rules.attempts import Attempts
+from raftmft.core.rules.attempts import EventAttempts
 from raftmft.core.rules.commands import EventAttempt, EventProgress, EventRetry, EventStep
 from raftmft.core.rules.corrections.commands import PushClaim, PushConfirm
-from raftmft.core.rules.corrections.deliveries import DELIVERED, SENT, WRITING, Record
+from raftmft.core.rules.corrections.deliveries import DELIVERED, SENT, WRITING, DeliveryRecord
 from raftmft.core.rules.corrections.skips import FORCE, TOO_OLD, Skips
 from raftmft.core.rules.events import DONE, FAILED, WAITING, Event, Events
 from raftmft.core.state import Refuse, State
@@ -28,7 +28,7 @@ from raftmft.core.state import Refuse, State
 class Claims:
     """Applies PushClaim and PushConfirm. A `file` is an event with the file that it pushes."""
 
-    def __init__(self, state: State, events: Events, attempts: Attempts, skips: Skips) -> None:
+    def __init__(self, state: State, events: Events, attempts: EventAttempts, skips: Skips) -> None:
         self._state = state
         self._events = events
         self._attempts = attempts
@@ -57,7 +57,7 @@ class Claims:
         """Like `Skips.rival`, for whatever may be at a remote place."""
         return self._skips.rival(file, place, self._deliveries.at(place))
 
-    def _is_too_old(self, file: Event, records: list[Record]) -> bool:
+    def _is_too_old(self, file: Event, records: list[DeliveryRecord]) -> bool:
         return self._skips.predates_records(file) and all(one.stage != DELIVERED for one in records)
 
     def _claim(self, command: PushClaim) -> dict[str, Any]:
@@ -104,7 +104,7 @@ class Claims:
         self._events.retry(EventRetry((event.id,), actor=command.actor))  # the rest follows the current rule
         return {"events": 1}
 
-    def _obstacle(self, file: Event, command: PushClaim, records: list[Record]) -> tuple[str, bool] | None:
+    def _obstacle(self, file: Event, command: PushClaim, records: list[DeliveryRecord]) -> tuple[str, bool] | None:
         """Returns why the push cannot go on, and whether waiting is futile."""
         other = self.holder(file, command.place)
         if command.replaces and (newer := self._skips.newer(file, command.place, records, SENT)):

@@ -33,7 +33,7 @@ def place_of(*parts: object) -> bytes:
     return hashlib.sha256(json.dumps(parts).encode()).digest()[:16]
 
 
-class Record(NamedTuple):
+class DeliveryRecord(NamedTuple):
     """One delivery. `version` is that of a file in the cluster. `turn` is set while an attempt claims the place.
 
     From feature level 15, `source` identifies the path that was uploaded, and `sender` is the uploader's ID.
@@ -57,7 +57,7 @@ class Record(NamedTuple):
         return f"transfer {self.arrival}" + (f" (event {self.event})" if self.event else "")
 
 
-def _displaced(record: Record) -> bytes:
+def _displaced(record: DeliveryRecord) -> bytes:
     return place_of(record.place.hex(), record.source.hex())
 
 
@@ -85,14 +85,14 @@ class Deliveries:
         """See the module's docstring."""
         return int(self._state.db.execute("SELECT horizon FROM delivery_totals").fetchone()[0])
 
-    def at(self, place: bytes) -> list[Record]:
+    def at(self, place: bytes) -> list[DeliveryRecord]:
         """Returns the records of a place, newest first."""
         return self._select("place = ? ORDER BY arrival DESC, event DESC", place)
 
-    def record_of(self, file: Event, place: bytes) -> Record:
+    def record_of(self, file: Event, place: bytes) -> DeliveryRecord:
         """Returns the record for the delivery of a file by its event's current step."""
         facts = file.facts
-        record = Record(place, arrival_of(facts), file.id, file.step + 1, file.size)
+        record = DeliveryRecord(place, arrival_of(facts), file.id, file.step + 1, file.size)
         if not self.knows_sources:
             return record
         tree, _, path = origin_of(facts).removeprefix("/").partition("/")
@@ -103,18 +103,20 @@ class Deliveries:
             source=place_of(root and root[0], path, entry), sender=profile.view.uid if profile else 0
         )
 
-    def displaced(self, own: Record) -> list[Record]:
+    def displaced(self, own: DeliveryRecord) -> list[DeliveryRecord]:
         """Returns the records of the same source and place that deliveries from other sources have followed."""
         return self.at(_displaced(own)) if own.source else []
 
-    def unconfirmed(self, event: int) -> list[Record]:
+    def unconfirmed(self, event: int) -> list[DeliveryRecord]:
         """Returns the records of an event's ended attempts whose outcome is unknown."""
         return self._select("event = ? AND turn IS NULL AND stage = ?", event, SENT)
 
-    def _select(self, where: str, *values: object) -> list[Record]:
-        return [Record(*row) for row in self._state.db.execute(f"SELECT * FROM deliveries WHERE {where}", values)]
+    def _select(self, where: str, *values: object) -> list[DeliveryRecord]:
+        return [
+            DeliveryRecord(*row) for row in self._state.db.execute(f"SELECT * FROM deliveries WHERE {where}", values)
+        ]
 
-    def before_renames(self, event: Event, location: str) -> list[Record]:
+    def before_renames(self, event: Event, location: str) -> list[DeliveryRecord]:
         """Returns the records that a location got under its former names."""
         records = []
         for index, moves in event.facts.get(FORMER_LOCATIONS, ()):
@@ -124,7 +126,7 @@ class Deliveries:
             records += [record for record in self.at(place_of(location)) if record.arrival < index]
         return records
 
-    def current(self, location: str) -> Record | None:
+    def current(self, location: str) -> DeliveryRecord | None:
         """Describes the file at a location. Its arrival is 0 if no user has written it and it has no record."""
         where = self._namespace.sent_names.locate(location)
         place = place_of(location)
@@ -141,7 +143,7 @@ class Deliveries:
         version, size, is_uploaded = row
         return next(
             (record for record in self.at(place) if record.version == version),
-            Record(place, version if is_uploaded else 0, 0, 0, size, version=version),
+            DeliveryRecord(place, version if is_uploaded else 0, 0, 0, size, version=version),
         )
 
     def arrival_at(self, location: str) -> int:
@@ -161,7 +163,7 @@ class Deliveries:
         )
 
     # --- apply ---------------------------------------------------------------------------------------------------
-    def put(self, record: Record) -> None:
+    def put(self, record: DeliveryRecord) -> None:
         """Stores a record. A completed delivery replaces the records that are not newer."""
         db = self._state.db
         if record.stage == DELIVERED:
@@ -182,9 +184,9 @@ class Deliveries:
         arrival. It would otherwise be superseded by its own delivery.
         """
         if 0 < version < arrival:
-            self.put(Record(place_of(version), arrival, 0, 0, 0))
+            self.put(DeliveryRecord(place_of(version), arrival, 0, 0, 0))
 
-    def delete(self, record: Record) -> None:
+    def delete(self, record: DeliveryRecord) -> None:
         """Deletes a record."""
         self._state.db.execute("DELETE FROM deliveries WHERE place = ? AND arrival = ? AND event = ?", record[:3])
 

@@ -12,11 +12,11 @@ from raftmft.core.audit.kinds import SKIPPED, ActionResult
 from raftmft.core.command import Handlers
 from raftmft.core.fs.namespace import FILE_MODE, Namespace
 from raftmft.core.outcome import Code
-from raftmft.core.rules.attempts import Attempts
+from raftmft.core.rules.attempts import EventAttempts
 from raftmft.core.rules.commands import EventStep
 from raftmft.core.rules.corrections import sources
 from raftmft.core.rules.corrections.commands import EventSkip
-from raftmft.core.rules.corrections.deliveries import DELIVERED, Deliveries, Record, place_of
+from raftmft.core.rules.corrections.deliveries import DELIVERED, Deliveries, DeliveryRecord, place_of
 from raftmft.core.rules.detached import REQUEST, is_resent
 from raftmft.core.rules.events import Event, Events
 from raftmft.core.rules.file_lists import MARKER
@@ -40,7 +40,7 @@ class Skips:
         namespace: Namespace,
         registry: RuleRegistry,
         events: Events,
-        attempts: Attempts,
+        attempts: EventAttempts,
         deliveries: Deliveries,
     ) -> None:
         self._state = state
@@ -69,7 +69,9 @@ class Skips:
         """Returns the steps all of whose files were superseded."""
         return [step for step in self.steps(event) if not self.deliveries.has_delivered(event, step)]
 
-    def newer(self, file: Event, place: bytes, records: Iterable[Record], stage: int = DELIVERED) -> Record | None:
+    def newer(
+        self, file: Event, place: bytes, records: Iterable[DeliveryRecord], stage: int = DELIVERED
+    ) -> DeliveryRecord | None:
         """Returns the first of a place's records that is in this stage, and is of a newer version of the file.
 
         One empty file may replace another: nothing is lost, and it is probably the marker of data that was delivered.
@@ -87,7 +89,7 @@ class Skips:
             None,
         )
 
-    def newer_at(self, file: Event, location: str) -> Record | None:
+    def newer_at(self, file: Event, location: str) -> DeliveryRecord | None:
         """Like `newer`, for a location in the cluster. Raises Refuse if the answer has been forgotten."""
         place = place_of(location)
         records = self.deliveries.at(place)
@@ -100,7 +102,7 @@ class Skips:
             raise Refuse(Code.INVALID, f"{TOO_OLD}; drop the event, or remove {clipped(location)} and retry it")
         return newer
 
-    def rival(self, file: Event, place: bytes, records: Iterable[Record]) -> tuple[str, bool] | None:
+    def rival(self, file: Event, place: bytes, records: Iterable[DeliveryRecord]) -> tuple[str, bool] | None:
         """Returns why the file must not replace one of these at a place, and whether its event fails at once.
 
         It does if an administrator has brought back an old file, which must not hold up its sender's new ones.
@@ -132,7 +134,7 @@ class Skips:
         return self._period_ms(file) if is_doubt else 0
 
     # --- apply ---------------------------------------------------------------------------------------------------
-    def skip(self, file: Event, result: int, newer: Record, name: str) -> ActionResult | None:
+    def skip(self, file: Event, result: int, newer: DeliveryRecord, name: str) -> ActionResult | None:
         """Notes that a file, which comes from the result of step `result`, is not delivered under this name.
 
         Returns None if the command must be proposed again. Raises Refuse.

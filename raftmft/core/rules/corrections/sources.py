@@ -14,7 +14,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable
 
-from raftmft.core.rules.corrections.deliveries import WRITING, Record
+from raftmft.core.rules.corrections.deliveries import WRITING, DeliveryRecord
 from raftmft.core.rules.file_lists import Spec, options_of
 from raftmft.core.rules.retries import has_result
 from raftmft.core.rules.store import kind_of
@@ -42,7 +42,7 @@ def pushes_series(spec: Spec) -> bool:
     )
 
 
-def is_other_file(spec: Spec, own: Record, record: Record) -> bool:
+def is_other_file(spec: Spec, own: DeliveryRecord, record: DeliveryRecord) -> bool:
     """Returns whether a record is not that of a version of this file. Records from below level 15 have no source.
 
     A path from which the rule takes its files away is no shared document, so each sender's upload is a file of its own.
@@ -53,7 +53,7 @@ def is_other_file(spec: Spec, own: Record, record: Record) -> bool:
     return record.source != own.source or (takes_files and record.sender != own.sender)
 
 
-def rival(spec: Spec, own: Record, records: Iterable[Record]) -> Record | None:
+def rival(spec: Spec, own: DeliveryRecord, records: Iterable[DeliveryRecord]) -> DeliveryRecord | None:
     """Returns the record of a file that may still be at the place, and that this delivery must not replace."""
     others = [record for record in records if record.stage != WRITING and is_other_file(spec, own, record)]
     if not others:

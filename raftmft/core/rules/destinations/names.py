@@ -23,7 +23,7 @@ _NOUNS = {
 _VARIANT = " #"
 
 
-class Target(NamedTuple):
+class ActionTarget(NamedTuple):
     """Where an action goes. `name` is its destination, or "" for an action on the cluster's own files.
 
     `subject` identifies what it asks of the destination, such as its URL or the sender of its mail. `account` is that
@@ -40,14 +40,14 @@ class Target(NamedTuple):
 
 
 @lru_cache(4096)
-def target_of(line: str, sealed: str) -> Target:
+def target_of(line: str, sealed: str) -> ActionTarget:
     """Actions that verify or reach a server in different ways get different names, because only one may be wrong."""
     try:
         kind, *words = shlex.split(line)
         given = dict(word.split("=", 1) for word in words)
         name = _name(kind, given).encode(errors="replace").decode()
     except (ValueError, LookupError):
-        return Target()
+        return ActionTarget()
     access = [given.get(option, "").strip() for option in ("host_key", "ssh_rsa", "ca", "tls", "mechanism")]
     access.append(sealed if given.get("proxy") else "")
     if name and any(access) and name != CLUSTER_MAIL and not name.startswith(CONNECTION):
@@ -55,9 +55,9 @@ def target_of(line: str, sealed: str) -> Target:
     has_login = bool(name and given.get("user"))
     if kind in ("mail", "report"):
         account = account_of(given) if given.get("server") else ()
-        return Target(name, _checksum(given.get("from", "")), has_login, account=account)
+        return ActionTarget(name, _checksum(given.get("from", "")), has_login, account=account)
     has_only_key = kind == "push" and bool(given.get("key")) and not given.get("password")
-    return Target(name, _checksum(given.get("url", line)), has_login, kind == "push", has_only_key=has_only_key)
+    return ActionTarget(name, _checksum(given.get("url", line)), has_login, kind == "push", has_only_key=has_only_key)
 
 
 def is_mail_account(name: str) -> bool:

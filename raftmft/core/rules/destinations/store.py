@@ -15,9 +15,16 @@ from typing import Any
 from raftmft.core.command import RELEASE_0_5, RELEASE_0_6
 from raftmft.core.rules.destinations.health import KEY_REFUSED, REFUSED, Destination
 from raftmft.core.rules.destinations.mail import LINK_TEMPLATES, MAX_SESSIONS, SERVER_SETTING, account_of
-from raftmft.core.rules.destinations.names import CLUSTER_MAIL, CONNECTION, MDN_URL, Target, is_mail_account, target_of
+from raftmft.core.rules.destinations.names import (
+    CLUSTER_MAIL,
+    CONNECTION,
+    MDN_URL,
+    ActionTarget,
+    is_mail_account,
+    target_of,
+)
 from raftmft.core.rules.tables import MDN_VERSION, URGENT
-from raftmft.core.settings import Settings
+from raftmft.core.settings import ClusterSettings
 from raftmft.core.state import State
 
 QUEUE = "events INDEXED BY events_queued WHERE state = 'waiting' AND blocked = 0 AND member = ?1 AND rule = ?2"
@@ -33,7 +40,7 @@ class DestinationStore:
     def __init__(
         self,
         state: State,
-        settings: Settings,
+        settings: ClusterSettings,
         spec_of: Callable[[int], dict[str, Any]],
         link_actions: Callable[[], list[Any]],
     ) -> None:
@@ -71,16 +78,16 @@ class DestinationStore:
             )
         ]
 
-    def target(self, version: int, step: int, facts: dict[str, Any] | None = None) -> Target:
+    def target(self, version: int, step: int, facts: dict[str, Any] | None = None) -> ActionTarget:
         """Returns where a step of a version of a rule goes. The cluster's own messages also need their `facts`."""
         if version == MDN_VERSION and facts:
-            return Target(MDN_URL + facts["partner"])
+            return ActionTarget(MDN_URL + facts["partner"])
         actions = self._spec_of(version)["actions"] if self.exist else []
         if actions and not version and facts and facts["message"]["template"].startswith(LINK_TEMPLATES):
             actions = self._link_actions() or actions
-        return self.resolve(actions[step]) if step < len(actions) else Target()
+        return self.resolve(actions[step]) if step < len(actions) else ActionTarget()
 
-    def resolve(self, action: Any) -> Target:
+    def resolve(self, action: Any) -> ActionTarget:
         """Returns where an action goes now. One that names the cluster's mail account shares its queue, except while
         its own password is refused, which must not stop the cluster's mail.
         """
@@ -111,7 +118,7 @@ class DestinationStore:
         """Returns the limit of a connection or a mail account, or 0. Urgent messages may exceed it by one."""
         return MAX_SESSIONS - 1 if is_mail_account(name) else int(self._field(name, "parallel") or 0)
 
-    def has_login(self, target: Target) -> bool:
+    def has_login(self, target: ActionTarget) -> bool:
         """Whether the destination may have an account that failed logins could lock."""
         return (
             target.has_login
@@ -119,7 +126,7 @@ class DestinationStore:
             or bool(re.match("(?i)sftp:|ftp|https?://[^/]*@", str(self._field(target.name, "url"))))
         )
 
-    def refusal(self, target: Target) -> str:
+    def refusal(self, target: ActionTarget) -> str:
         """Returns the result with which a refused login is reported."""
         secrets = self._field(target.name, "secrets")
         has_no_password = "password" not in json.loads(secrets) if secrets else target.has_only_key
@@ -134,7 +141,7 @@ class DestinationStore:
         """Returns the partner of a destination that is an AS2 connection, or ""."""
         return self._field(name, "as2_partner") or ""
 
-    def needs_member(self, target: Target) -> bool:
+    def needs_member(self, target: ActionTarget) -> bool:
         """Whether one member serves the destination even while it is healthy."""
         return self.has_login(target) or self.limit(target.name) > 0
 
@@ -193,6 +200,6 @@ class DestinationStore:
         self.rows("UPDATE destinations SET member = ? WHERE name = ? AND member = ?", heir, name, member)
 
 
-def target_of_action(action: Any) -> Target:
+def target_of_action(action: Any) -> ActionTarget:
     """Returns where a stored action goes."""
-    return target_of(str(action.get("line")), str(action.get("sealed"))) if isinstance(action, dict) else Target()
+    return target_of(str(action.get("line")), str(action.get("sealed"))) if isinstance(action, dict) else ActionTarget()

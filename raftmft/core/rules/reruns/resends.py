@@ -8,7 +8,7 @@ from typing import Any
 from raftmft.core.audit.kinds import FILE_ADDED, Resent
 from raftmft.core.command import Handlers
 from raftmft.core.fs import origins
-from raftmft.core.fs.admission import Admission, Source, Version
+from raftmft.core.fs.admission import Admission, Version, VersionSource
 from raftmft.core.fs.namespace import FILE_MODE
 from raftmft.core.fs.wiring import FsDomain
 from raftmft.core.manifest import EMPTY
@@ -17,9 +17,9 @@ from raftmft.core.outcome import Code
 from raftmft.core.retention.trash import TrashStore
 from raftmft.core.rules import detached
 from raftmft.core.rules.batches.store import CLOSED, MARKER_POSITION, OPEN, BatchStore
-from raftmft.core.rules.detached import CONTENT, COPIES, DETACHED, ORIGINAL_TIME, REQUEST, Stored
+from raftmft.core.rules.detached import CONTENT, COPIES, DETACHED, ORIGINAL_TIME, REQUEST, StoredVersion
 from raftmft.core.rules.file_lists import MARKER
-from raftmft.core.rules.registry import Facts, Rule, is_marker, with_sent_names
+from raftmft.core.rules.registry import Facts, StoredRule, is_marker, with_sent_names
 from raftmft.core.rules.reruns.commands import DownloadResend, ResentFile, TransferResend
 from raftmft.core.rules.reruns.runs import UNFINISHED, Runs, trigger_of, unfinished_events
 from raftmft.core.rules.wiring import RulesDomain
@@ -72,7 +72,7 @@ class Resends:
             **({"chain": list(file.chain)} if file.chain else {}),
         }
 
-    def stored(self, file: ResentFile) -> Stored:
+    def stored(self, file: ResentFile) -> StoredVersion:
         """Returns a file's content. Raises Refuse."""
         if self._fs.namespace.profiles.is_private(file.location):
             raise Refuse(Code.INVALID, "a sent or requested file is private; ask its owner to send it again")
@@ -81,7 +81,7 @@ class Resends:
             return found
         if file.size:
             raise Refuse(Code.CONFLICT, f"the content of {clipped(file.location)} has just been removed; try again")
-        return Stored(file.version, file.version, 0, 0, FILE_MODE, file.digest, EMPTY)
+        return StoredVersion(file.version, file.version, 0, 0, FILE_MODE, file.digest, EMPTY)
 
     def check_complete(self, file: ResentFile) -> None:
         """Raises Refuse if the content is only the beginning of an upload."""
@@ -127,7 +127,7 @@ class Resends:
             self._events.add(rule, trigger_of(rule), facts | {"session": command.run or index}, DETACHED)
         return {"run": command.run or index}
 
-    def _add_to_batch(self, rule: Rule, command: TransferResend, own: Facts, files: Sequence[Facts]) -> int:
+    def _add_to_batch(self, rule: StoredRule, command: TransferResend, own: Facts, files: Sequence[Facts]) -> int:
         """The batch has no directory, so no upload joins it. It has a gap until its last file is added."""
         store = self._batches
         batch = store.get(command.run) if command.run else store.open(rule, 0, own)
@@ -168,7 +168,7 @@ class Resends:
             names[-1],
             Admission(self._state, self._fs.namespace).store(
                 Version(
-                    Source(origins.KEPT_VERSION),
+                    VersionSource(origins.KEPT_VERSION),
                     view.uid,
                     names[-1],
                     found.content,

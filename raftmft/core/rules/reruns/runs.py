@@ -21,7 +21,7 @@ from raftmft.core.rules.batches.store import BatchStore
 from raftmft.core.rules.corrections.deliveries import Deliveries
 from raftmft.core.rules.detached import REQUEST
 from raftmft.core.rules.markers import SUFFIXES
-from raftmft.core.rules.registry import Facts, Rule
+from raftmft.core.rules.registry import Facts, StoredRule
 from raftmft.core.rules.reruns.commands import RuleRun, RuleRunBegin
 from raftmft.core.rules.selection import split
 from raftmft.core.rules.store import is_batched
@@ -40,12 +40,12 @@ _MARKERS = 1 << 56
 UNFINISHED = "its upload is not finished"
 
 
-def trigger_of(rule: Rule) -> str:
+def trigger_of(rule: StoredRule) -> str:
     """Returns the trigger of a rule's requested events, or "" if it cannot have any."""
     return next((trigger for trigger in (UPLOAD, RENAME) if trigger in rule.spec["on"]), "")
 
 
-def is_marker(rule: Rule, location: str, size: int) -> bool:
+def is_marker(rule: StoredRule, location: str, size: int) -> bool:
     """Returns whether a file is the marker of a batch or, for a rule without batches, looks like one."""
     if is_batched(rule.spec):
         return registry.is_marker(rule.spec, {"name": location.rpartition("/")[2]})
@@ -92,7 +92,7 @@ class Runs:
         self._rows = fs.namespace.profiles.catalog.rows
         self.handlers: Handlers = {RuleRunBegin: self._begin, RuleRun: self._run}
 
-    def rule(self, name: str) -> Rule:
+    def rule(self, name: str) -> StoredRule:
         """Returns a rule. Raises Refuse unless it can run on request."""
         if (rule := self._rules.registry.all.get(name)) is None:
             raise Refuse(Code.NOT_FOUND, missing("rule", name))
@@ -102,7 +102,7 @@ class Runs:
             raise Refuse(Code.CONFLICT, f"rule {name} is disabled; first run raftmft rule set {name} --enabled")
         return rule
 
-    def check(self, rule: Rule, path: str, *, must_exist: bool) -> None:
+    def check(self, rule: StoredRule, path: str, *, must_exist: bool) -> None:
         """Raises Refuse unless a rule can run on the files at a path."""
         tree, _, names = self._fs.browser.locate(path)
         self._namespace.profiles.check_not_private(tree + path_text(names))
@@ -118,18 +118,18 @@ class Runs:
         if any(tree == f"/:{one.spec.get('quarantine')}" for one in self._rules.registry.on(INSPECT)):
             raise Refuse(Code.INVALID, f"{tree} is a quarantine, whose files were refused; have them uploaded again")
 
-    def position(self, rule: Rule, run: int) -> tuple[int, int]:
+    def position(self, rule: StoredRule, run: int) -> tuple[int, int]:
         """Returns whether the last file that a run has queued is a marker, and its version. Raises Refuse."""
         if not (mark := self._rules.events.mark(rule.name, _subject(run))):
             raise Refuse(Code.NOT_FOUND, f"{run} is not a recent run of rule {rule.name}; omit --resume to start again")
         return divmod(mark, _MARKERS)
 
-    def space(self, rule: Rule) -> int:
+    def space(self, rule: StoredRule) -> int:
         """Returns how many more events the rule's queue takes."""
         counts = self._rules.registry.counts(rule.name)
         return int(self._options.get(QUEUE_KEY) - counts["waiting"] - counts["failed"])
 
-    def has_space(self, rule: Rule, location: str) -> bool:
+    def has_space(self, rule: StoredRule, location: str) -> bool:
         """Returns whether a run may queue a file now. It leaves half of the queue to new uploads."""
         if self.space(rule) > self._options.get(QUEUE_KEY) // 2:
             return True
@@ -153,14 +153,14 @@ class Runs:
             user=user, path=path_text(seen[0]) if seen else f"/{path}", size=size, file=location
         )
 
-    def unmet(self, rule: Rule, facts: Facts) -> str:
+    def unmet(self, rule: StoredRule, facts: Facts) -> str:
         """Says which of the rule's conditions a file does not meet, or returns ""."""
         unmet = self._rules.triggers.uploads.unmet(rule, facts)
         if unmet == "upload.temporary_names":
             return f"it has a temporary name, so {UNFINISHED}"
         return unmet and f"it does not meet the condition '{unmet}'"
 
-    def examine(self, rule: Rule, location: str, version: int, lacks_data: bool) -> tuple[str, Facts, int]:
+    def examine(self, rule: StoredRule, location: str, version: int, lacks_data: bool) -> tuple[str, Facts, int]:
         """Returns why a file is skipped or "", its facts, and its inode."""
         if self._namespace.profiles.is_private(location):
             return "it is a sent or requested file, which rules do not take", {}, 0

@@ -17,7 +17,7 @@ from raftmft.core.identity.access.fields import (
     Fields,
 )
 from raftmft.core.identity.access.rights import ALL, LIST, READ, words_of
-from raftmft.core.identity.access.views import Rule
+from raftmft.core.identity.access.views import AccessRule
 from raftmft.core.identity.credentials.totp import CLUSTER
 from raftmft.core.identity.password_ages import max_age_days
 from raftmft.core.machine.state_machine import Machine
@@ -129,7 +129,7 @@ def _add_defaults(machine: Machine, user: str, holders: dict[str, Fields]) -> No
             terms.pop(TRASH, None)
 
 
-def _at(machine: Machine, user: str, text: str) -> tuple[tuple[bytes, ...], Rule]:
+def _at(machine: Machine, user: str, text: str) -> tuple[tuple[bytes, ...], AccessRule]:
     path = tuple(name for name in posixpath.normpath(tidy_path(text)).encode().split(b"/") if name)
     try:
         spot = machine.namespace.find(user, path)

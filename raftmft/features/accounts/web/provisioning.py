@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from raftmft.core.identity.access.fields import GROUP, OIDC_GROUPS, USER
-from raftmft.core.identity.admins.accounts import Provider
+from raftmft.core.identity.admins.accounts import StoredProvider
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.names import USER_NAME_RULE, user_name_problem
 from raftmft.core.outcome import Code
@@ -29,7 +29,7 @@ class Provisioner:
         self._epoch = epoch
         self._directories = directories
 
-    def is_responsible_for(self, user: str, provider: Provider) -> bool:
+    def is_responsible_for(self, user: str, provider: StoredProvider) -> bool:
         """Returns whether the claims decide on this account, which need not exist yet."""
         if not provider.group_map:
             return False
@@ -37,7 +37,7 @@ class Provisioner:
         terms = self._machine.catalog.terms(USER, user)
         return row is None or bool(row.enabled and terms.get(OIDC_GROUPS) and not terms.get("directory"))
 
-    async def follow(self, user: str, provider: Provider, claims: Mapping[str, Any], address: str) -> None:
+    async def follow(self, user: str, provider: StoredProvider, claims: Mapping[str, Any], address: str) -> None:
         """Creates or updates the account. Raises Rejected, with the reason for the audit log, if it may not be used."""
         catalog = self._machine.catalog
         mapped = groups_in(claims, provider)

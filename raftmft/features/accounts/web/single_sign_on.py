@@ -15,7 +15,7 @@ from functools import partial
 from raftmft.cluster.limited_log import TrioLimitedLog
 from raftmft.core.command import RELEASE_0_4, RELEASE_0_5
 from raftmft.core.identity.access.fields import EMAIL, USER, Change, Fields
-from raftmft.core.identity.admins.accounts import Provider
+from raftmft.core.identity.admins.accounts import StoredProvider
 from raftmft.core.identity.credentials.saslprep import composed
 from raftmft.core.identity.refusals import UNKNOWN_USER
 from raftmft.core.options import PUBLIC_URL_KEY
@@ -204,7 +204,7 @@ class SingleSignOn:
             with suppress(RaftmftError):  # the next sign-in tries again
                 await arrange(self._epoch, [Change("set", USER, user, fields)], ACTOR)
 
-    async def _provider(self) -> Provider:
+    async def _provider(self) -> StoredProvider:
         await self._epoch.barrier()
         provider = self._state.machine.user_sign_ins.provider.get()
         if provider is None:

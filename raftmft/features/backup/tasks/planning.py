@@ -21,7 +21,7 @@ from raftmft.core.audit.log import AuditLog
 from raftmft.core.identity.access.catalog import Catalog
 from raftmft.core.machine import database
 from raftmft.core.manifest import ID_SIZE, split_ids
-from raftmft.core.settings import Settings
+from raftmft.core.settings import ClusterSettings
 from raftmft.core.state import State
 from raftmft.features.backup.tasks import upkeep
 from raftmft.features.backup.tasks.content_list import ContentList
@@ -89,7 +89,7 @@ class Plan:
         contents = ContentList(self.draft, read_index, add)
         with closing(sqlite3.connect(f"{state.absolute().as_uri()}?mode=ro&immutable=1", uri=True)) as reader:
             self.info = _info(reader, term)
-            self.ancestors = ancestors_of(Settings(State(reader)))
+            self.ancestors = ancestors_of(ClusterSettings(State(reader)))
             contents.add_all(reader, self.info)
         self.unreadable = contents.unreadable
 
@@ -174,7 +174,7 @@ def plan(task: Task, term: int) -> dict[str, Any]:
 def _info(reader: sqlite3.Connection, term: int) -> SnapshotInfo:
     state = State(reader)
     audit = AuditLog(reader)
-    settings = Settings(state)
+    settings = ClusterSettings(state)
     (users,) = reader.execute("SELECT count(*) FROM users").fetchone()
     files, file_bytes = Catalog(state, settings).totals()
     return SnapshotInfo(

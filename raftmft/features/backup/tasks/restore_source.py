@@ -17,7 +17,7 @@ from raftmft.core.identity.access.fields import USER, owner_of
 from raftmft.core.identity.restored_trees import EMPTY, Lineage, lineage_of
 from raftmft.core.levels import CURRENT
 from raftmft.core.retention.enforcement.policies import Policies
-from raftmft.core.settings import Settings
+from raftmft.core.settings import ClusterSettings
 from raftmft.core.state import State
 from raftmft.errors import RaftmftError
 from raftmft.features.backup.tasks.renamed_directories import Rename, RenamedDirectories
@@ -215,7 +215,7 @@ def _load(
         cleanup.callback(trees.close)
         state = State(trees.db)
         owner = owner_of(path)
-        settings = Settings(state)
+        settings = ClusterSettings(state)
         catalog = Catalog(state, settings)
         if owner[0] == USER:
             owner = next(

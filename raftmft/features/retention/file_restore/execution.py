@@ -9,7 +9,7 @@ from raftmft.core.machine.state_machine import Machine
 from raftmft.core.outcome import Code
 from raftmft.core.retention.commands import RestorePut
 from raftmft.core.retention.restore.entries import Wanted
-from raftmft.core.retention.restore.plan import REPAIR, Places, Step
+from raftmft.core.retention.restore.plan import REPAIR, Places, RestoreStep
 from raftmft.errors import RaftmftError
 from raftmft.features.retention.file_restore.source import Source, Supply
 from raftmft.features.retention.file_restore.support import for_each
@@ -25,7 +25,7 @@ MAX_ATTEMPTS = 3
 COMMAND_LIMIT_S = 30.0
 """Long enough for a restore to outlast the election of a new leader."""
 
-Work = tuple[Step, Wanted | None]
+Work = tuple[RestoreStep, Wanted | None]
 
 
 def batches(page: Sequence[Work]) -> Iterator[list[Work]]:
@@ -54,7 +54,7 @@ class Executor:
         self._source = source
         self._places = places
 
-    async def run(self, batch: Sequence[Work], ended: list[Step]) -> None:
+    async def run(self, batch: Sequence[Work], ended: list[RestoreStep]) -> None:
         """Carries out steps of one phase, and appends each to `ended` when it is done or has a problem.
 
         Raises RaftmftError if the cluster or the source fails. After that, or a cancellation, a step that is not in
@@ -65,7 +65,7 @@ class Executor:
                 return
         raise RaftmftError("the cluster's members keep changing")
 
-    async def _attempt(self, batch: Sequence[Work], ended: list[Step]) -> list[Work]:
+    async def _attempt(self, batch: Sequence[Work], ended: list[RestoreStep]) -> list[Work]:
         """Returns the steps whose content must be supplied again, because an epoch has changed."""
         stale: list[Work] = []
 
@@ -83,7 +83,7 @@ class Executor:
             await for_each(batch, carry_out)
         return stale
 
-    async def _step(self, step: Step, wanted: Wanted | None, supply: Supply) -> str | None:
+    async def _step(self, step: RestoreStep, wanted: Wanted | None, supply: Supply) -> str | None:
         """Returns "" if the step is done, the problem if it has failed, and None if the supply is stale."""
         if step.needs_content and step.path in supply.failed:
             return supply.failed[step.path]

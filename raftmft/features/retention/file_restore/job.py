@@ -18,7 +18,7 @@ from raftmft.core.machine.state_machine import Machine
 from raftmft.core.manifest import Manifest
 from raftmft.core.retention.commands import RestoreRecord
 from raftmft.core.retention.restore.entries import RestoreRequest
-from raftmft.core.retention.restore.plan import CHANGES, Places, Plan, Step
+from raftmft.core.retention.restore.plan import CHANGES, Places, RestorePlan, RestoreStep
 from raftmft.core.retention.restore.planner import DELETING, Planner
 from raftmft.core.sqlite_errors import describe, log_sql_error
 from raftmft.core.state import Refuse
@@ -77,7 +77,7 @@ class RestoreJob:
         self.totals: dict[str, int] = {}
         self.places: Places | None = None
         self._db = scratch_database(services.directory)
-        self._plan = Plan(self._db)
+        self._plan = RestorePlan(self._db)
         self._lock = trio.Lock()
         self._started = trio.Event()
         self._settled = trio.Event()
@@ -102,7 +102,7 @@ class RestoreJob:
         """Waits until the job is neither planning nor running."""
         await self._settled.wait()
 
-    async def steps(self, after: int, limit: int, *, only_undone: bool) -> list[Step]:
+    async def steps(self, after: int, limit: int, *, only_undone: bool) -> list[RestoreStep]:
         """Returns a page of the steps."""
         return await self._blocking(self._plan.listed, after, limit, only_undone)
 
@@ -232,7 +232,7 @@ class RestoreJob:
         while page := await self._blocking(self._plan.runnable, last):
             last = page[-1][0]
             for batch in batches([(step, wanted) for step, wanted, _ in page]):
-                ended: list[Step] = []
+                ended: list[RestoreStep] = []
                 try:
                     # A newer file can be the last copy of one that could not be restored, under another name.
                     if has_failures and last.phase >= DELETING:

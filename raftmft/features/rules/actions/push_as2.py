@@ -21,7 +21,7 @@ from typing import Any
 import trio
 
 from raftmft.core.as2.commands import As2Await, As2Sending, Proof
-from raftmft.core.as2.messages import AWAITING, DELIVERED, MESSAGE_LABEL, OUT, REFUSED, SENT, UNKNOWN, Message
+from raftmft.core.as2.messages import AWAITING, DELIVERED, MESSAGE_LABEL, OUT, REFUSED, SENT, UNKNOWN, As2Message
 from raftmft.core.as2.terms import Terms
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.names import text_of
@@ -60,7 +60,7 @@ class As2Push:
         self._event = event
         self._result = result
         self._label = label
-        self._begun: Message | None = None
+        self._begun: As2Message | None = None
 
     async def perform(self, options: Options, job: Job) -> str:
         """Implements `Kind.perform`. If an asynchronous MDN is to follow, this ends the event's turn."""
@@ -114,8 +114,8 @@ class As2Push:
         )
 
     async def _review(
-        self, subject: str, message: Message, file: Event, agreement: dict[str, Any], endpoint: Endpoint, job: Job
-    ) -> Message:
+        self, subject: str, message: As2Message, file: Event, agreement: dict[str, Any], endpoint: Endpoint, job: Job
+    ) -> As2Message:
         """Judges the kept MDNs again. Raises Failed if the outcome stays unknown, and a repeat could do harm."""
         from raftmft.outbound.as2.verdicts import judged  # only a node that needs them loads the parsers
 
@@ -167,7 +167,7 @@ class As2Push:
                     case ["end", *fields]:
                         return Result(*fields)
 
-    async def _commit(self, result: Result, message: Message, endpoint: Endpoint, job: Job) -> None:
+    async def _commit(self, result: Result, message: As2Message, endpoint: Endpoint, job: Job) -> None:
         """Waits out an election, because the MDN for a repeat may prove less than this one."""
         reason = without_secrets(result.reason, (endpoint.password, endpoint.passphrase))
         result = result._replace(detail=safe_text(result.detail, endpoint), reason=reason)
@@ -191,13 +191,13 @@ def _message_id(origin: str) -> str:
     return f"{hashlib.sha256(origin.encode()).hexdigest()[:32]}@raftmft"
 
 
-def _carries(message: Message, file: Event) -> bool:
+def _carries(message: As2Message, file: Event) -> bool:
     """A private result is rebuilt for a retry. It is still the same file, although encryption changes its bytes."""
     is_rebuilt = not file.file and file.facts.get(MADE_AT, message.id) < message.id
     return is_rebuilt or (message.size_bytes, message.digest) == (file.size, file.facts["digest"])
 
 
-def _checked_answer(message: Message, file: Event) -> str:
+def _checked_answer(message: As2Message, file: Event) -> str:
     if not _carries(message, file):
         raise Failed(
             f"{MESSAGE_LABEL}{message.id} has already delivered another version of this file; to send this "
@@ -207,5 +207,5 @@ def _checked_answer(message: Message, file: Event) -> str:
     return _answer(message)
 
 
-def _answer(message: Message) -> str:
+def _answer(message: As2Message) -> str:
     return f"{MESSAGE_LABEL}{message.id} was {message.state}" + (message.detail and f": {message.explanation}")

@@ -17,7 +17,7 @@ from raftmft.core.rules.registry import RuleRegistry
 from raftmft.core.rules.reruns.commands import ResentFile
 from raftmft.core.rules.reruns.resends import unfinished
 from raftmft.core.rules.reruns.runs import event_text, is_marker, trigger_of, unfinished_events
-from raftmft.core.rules.store import Rule, is_batched, kind_of
+from raftmft.core.rules.store import StoredRule, is_batched, kind_of
 from raftmft.core.state import Refuse
 from raftmft.features.transfers.indexing.batches import BatchMembers
 from raftmft.features.transfers.indexing.places import follow_tree
@@ -40,11 +40,11 @@ class Plan:
     """
 
     transfer: Transfer
-    rule: Rule | None = None
+    rule: StoredRule | None = None
     files: list[ResentFile] = field(default_factory=list)
     batch: ResentFile | None = None
     handled_at: int = 0
-    followers: list[Rule] = field(default_factory=list)
+    followers: list[StoredRule] = field(default_factory=list)
     corrections: list[Transfer] = field(default_factory=list)
     has_old_correction: bool = False
     impact: Impact = field(default_factory=Impact)
@@ -207,7 +207,7 @@ class Planner:
             )
         ]
 
-    def _plan_batch(self, rule: Rule, events: list[int]) -> None:
+    def _plan_batch(self, rule: StoredRule, events: list[int]) -> None:
         plan, closed = (
             self._plan,
             {

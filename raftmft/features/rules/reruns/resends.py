@@ -10,7 +10,7 @@ from raftmft.cluster.walks import QUERY_COST, Walk
 from raftmft.core.identity.credentials.saslprep import composed
 from raftmft.core.outcome import Code
 from raftmft.core.rules.actions.targets import OVERWRITE
-from raftmft.core.rules.registry import Rule
+from raftmft.core.rules.registry import StoredRule
 from raftmft.core.rules.reruns.commands import DownloadResend, TransferResend
 from raftmft.core.rules.reruns.resends import FORCED
 from raftmft.core.rules.reruns.runs import MAX_FILES
@@ -148,7 +148,7 @@ class ResendApi(Previews):
             await self._presence.require(machine.resends.stored(file).content, file.location)
         return plan
 
-    def _describe(self, plan: Plan, rule: Rule) -> None:
+    def _describe(self, plan: Plan, rule: StoredRule) -> None:
         machine = self._machine
         lines = plan.impact.lines
         first = plan.batch or plan.files[0]
@@ -185,7 +185,7 @@ class ResendApi(Previews):
         if 0 < plan.handled_at < rule.version:
             plan.impact.warnings.append(f"Rule {rule.name} has changed since the upload. Its current actions run.")
 
-    def _warn_of_corrections(self, plan: Plan, rule: Rule, force: bool) -> None:
+    def _warn_of_corrections(self, plan: Plan, rule: StoredRule, force: bool) -> None:
         replaces = any(
             exists_of(TARGET_OPTIONS | options) == OVERWRITE
             for one in (rule, *plan.followers)

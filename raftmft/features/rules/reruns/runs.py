@@ -23,7 +23,7 @@ from raftmft.core.names import path_text, text_of
 from raftmft.core.outcome import Code
 from raftmft.core.rules.reruns.commands import RuleRun, RuleRunBegin
 from raftmft.core.rules.reruns.runs import MAX_FILES, is_marker
-from raftmft.core.rules.store import Rule, is_batched
+from raftmft.core.rules.store import StoredRule, is_batched
 from raftmft.core.state import Refuse
 from raftmft.node.api.fields import Field
 from raftmft.node.api.operations import V1, Call, Operation
@@ -93,7 +93,7 @@ class RuleRuns:
         except Refuse as refusal:
             raise Rejected(refusal.rejection.code, refusal.rejection.text) from None
 
-    async def _page(self, rule: Rule, actor: str, path: str, dry_run: bool = False, resume: str = "") -> Any:
+    async def _page(self, rule: StoredRule, actor: str, path: str, dry_run: bool = False, resume: str = "") -> Any:
         runs = self._machine.rule_runs
         runs.check(rule, path, must_exist=resume in ("", "new"))
         if resume in ("", "new"):
@@ -140,7 +140,9 @@ class RuleRuns:
         }
 
 
-def _listing(view: StateView, rule: Rule, path: str, run: int, after: tuple[int, int]) -> tuple[list[Listed], int]:
+def _listing(
+    view: StateView, rule: StoredRule, path: str, run: int, after: tuple[int, int]
+) -> tuple[list[Listed], int]:
     """Returns the first MAX_LISTED files after a position, and the number of all of them. Links are not followed."""
     tree, root, names = view.fs.browser.locate(path)
     total = 0

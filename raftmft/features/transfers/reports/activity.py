@@ -14,7 +14,7 @@ from typing import Any
 from zoneinfo import ZoneInfo
 
 from raftmft.core.audit.formats import iso
-from raftmft.core.audit.query import Period
+from raftmft.core.audit.query import NamePeriod
 from raftmft.core.identity.credentials.saslprep import composed
 from raftmft.features.audit.api import removal
 from raftmft.features.transfers import sums
@@ -110,7 +110,7 @@ def bounds_ms(kind: str, zone: ZoneInfo, time_ms: int) -> list[int]:
     return [1000 * int(start.timestamp()) for start in starts]
 
 
-def _count(db: sqlite3.Connection, keys: Sequence[int], periods: Sequence[Period] | None) -> list[Counts]:
+def _count(db: sqlite3.Connection, keys: Sequence[int], periods: Sequence[NamePeriod] | None) -> list[Counts]:
     """Counts the transfers between each two keys that are in these periods of user names, or all."""
     if periods is None:
         return [sums.count(db, low, high) for low, high in pairwise(keys)]

@@ -14,7 +14,7 @@ from raftmft.core.command import Path
 from raftmft.core.identity.access.divisions import subdirectory_of
 from raftmft.core.identity.access.fields import SUBDIRECTORY, Fields, path_of
 from raftmft.core.identity.access.rights import rights_of, rights_text
-from raftmft.core.identity.access.views import Mount, Rule, View
+from raftmft.core.identity.access.views import AccessRule, Mount, View
 
 
 class Grants(NamedTuple):
@@ -80,7 +80,9 @@ def _view(user: str, grants: Grants) -> View:
         0,
         0,
         [
-            Rule(_mount(user, grant), path_of(grant["at"]) + path_of(grant["path"]), rights_of(grant["rights"]), groups)
+            AccessRule(
+                _mount(user, grant), path_of(grant["at"]) + path_of(grant["path"]), rights_of(grant["rights"]), groups
+            )
             for groups, given in holders
             for grant in given
         ],

@@ -8,7 +8,7 @@ import trio
 
 from raftmft.core import commands as c
 from raftmft.core.identity.admins.commands import AdminDid
-from raftmft.core.settings import Settings as ClusterSettings
+from raftmft.core.settings import ClusterSettings
 from raftmft.errors import NoQuorum
 from raftmft.features.rules import action_tests
 from tests.support.node.api_world import Client, bearer
