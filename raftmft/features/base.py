@@ -18,11 +18,11 @@ from raftmft.core.identity.access.fields import Fields
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.pause import Pause
 from raftmft.core.validity import Validity
-from raftmft.node.api.attention import Entry
+from raftmft.node.api.attention import AttentionEntry
 from raftmft.node.api.checks import ItemChecks
 from raftmft.node.api.expiries import ExpirySearch
 from raftmft.node.api.finding import Finding
-from raftmft.node.api.operations import Operation
+from raftmft.node.api.operations import ApiOperation
 from raftmft.node.api.outages import Outages
 from raftmft.node.api.tls import AdminTls
 from raftmft.node.auth.logins import Logins
@@ -31,10 +31,10 @@ from raftmft.node.chunks.presence import Presence
 from raftmft.node.chunks.space import DiskMonitor
 from raftmft.node.config.common.model import Resource
 from raftmft.node.config.impact import Impact
-from raftmft.node.config.plan import Plan
+from raftmft.node.config.plan import ConfigPlan
 from raftmft.node.config.saved_state import Revocation, SavedState
 from raftmft.node.config.sections import Export, Omission, Section
-from raftmft.node.config.view import StateView, read_view
+from raftmft.node.config.view import ConfigView, read_view
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.settings import Settings
 from raftmft.node.keys.authority import Authority
@@ -147,11 +147,11 @@ class Feature:
         """Returns the background tasks, which start once the node can propose commands."""
         return []
 
-    def operations(self) -> list[Operation]:
+    def operations(self) -> list[ApiOperation]:
         """Returns the operations of the admin API. All features and parts of the node exist by then."""
         return []
 
-    def attention(self, now_ms: int) -> Iterable[Entry]:
+    def attention(self, now_ms: int) -> Iterable[AttentionEntry]:
         """Returns the problems that `raftmft status` reports. See node/api/attention.py for the limits."""
         return ()
 
@@ -178,7 +178,7 @@ class Feature:
         return ()
 
     @staticmethod
-    def plan(plan: Plan) -> None:
+    def plan(plan: ConfigPlan) -> None:
         """Adds the steps that make its sections match the document. It runs in a thread, and raises ValueError."""
 
     @staticmethod
@@ -187,26 +187,26 @@ class Feature:
         return ()
 
     @staticmethod
-    def dependents(view: StateView, kind: str, name: str, is_manager: bool) -> list[str]:
+    def dependents(view: ConfigView, kind: str, name: str, is_manager: bool) -> list[str]:
         """Returns a warning for each item that names a user, group or folder that is being removed. A manager may
         learn only how many there are.
         """
         return []
 
     @staticmethod
-    def stopped_by(view: StateView, users: Collection[str], afterwards: Lookup, is_manager: bool) -> list[str]:
+    def stopped_by(view: ConfigView, users: Collection[str], afterwards: Lookup, is_manager: bool) -> list[str]:
         """Returns a warning for each item that acts as one of `users`, and cannot do so with the rights of
         `afterwards`.
         """
         return []
 
     @staticmethod
-    def change_warnings(view: StateView, steps: Sequence[Command]) -> list[str]:
+    def change_warnings(view: ConfigView, steps: Sequence[Command]) -> list[str]:
         """Returns warnings about how its items combine with a rule or connection that these commands set."""
         return []
 
     @staticmethod
-    def stored_placeholders(view: StateView) -> Iterable[tuple[str, str, str]]:
+    def stored_placeholders(view: ConfigView) -> Iterable[tuple[str, str, str]]:
         """Returns the item's kind and name, and a line, for each placeholder of its items that is taken literally."""
         return ()
 

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from raftmft.node.api.fields import Field
 from raftmft.node.api.openapi import ERRORS
-from raftmft.node.api.operations import V1, Operation
+from raftmft.node.api.operations import V1, ApiOperation
 from raftmft.node.config.common.model import MAX_WHOLE
 from raftmft.server.admin.app import admin_api
 from scripts.manual.markup import bounds, codes, page, paragraph, sentence, table
@@ -28,7 +28,7 @@ def api_pages() -> dict[str, str]:
     """Returns the overview and one page for each resource, by their paths in docs/reference."""
     node = stand_in_node()
     operations, open_routes = admin_api(node, node.faults)
-    by_resource: dict[str, list[Operation]] = {}
+    by_resource: dict[str, list[ApiOperation]] = {}
     for operation in operations:
         by_resource.setdefault(operation.path.removeprefix(V1).split("/")[1], []).append(operation)
     blocks = [
@@ -56,7 +56,7 @@ def api_pages() -> dict[str, str]:
     return pages
 
 
-def _section(operation: Operation) -> Iterator[str]:
+def _section(operation: ApiOperation) -> Iterator[str]:
     yield f"## {operation.method} {operation.path}"
     managers = ", or `manager` for its own groups" if operation.managers else ""
     yield paragraph(f"{sentence(operation.summary)} Role: `{operation.needs}`{managers}.")

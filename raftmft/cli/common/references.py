@@ -11,10 +11,10 @@ from typing import Any
 
 from raftmft.cli.common.inputs import read_text
 from raftmft.errors import ConfigError
-from raftmft.node.config.common.references import ENV, Reference, in_field, in_option, is_escaped
+from raftmft.node.config.common.references import ENV, SecretReference, in_field, in_option, is_escaped
 
 
-def option_text(option: str, reference: Reference) -> str:
+def option_text(option: str, reference: SecretReference) -> str:
     """Returns the value of a reference in `--do`. Raises ConfigError."""
     if reference.source != ENV:
         return _file_text(option, reference.name)
@@ -56,7 +56,7 @@ def _is_absent(path: Path) -> bool:
     return False
 
 
-def _references(document: dict[str, Any]) -> Iterator[tuple[str, Reference]]:
+def _references(document: dict[str, Any]) -> Iterator[tuple[str, SecretReference]]:
     """The node reports a malformed part, and a reference in a field that takes none."""
     for section in document.values():
         yield from _in_fields(section)
@@ -72,7 +72,7 @@ def _references(document: dict[str, Any]) -> Iterator[tuple[str, Reference]]:
                     yield option, reference
 
 
-def _in_fields(value: Any) -> Iterator[tuple[str, Reference]]:
+def _in_fields(value: Any) -> Iterator[tuple[str, SecretReference]]:
     """Finds references by their form, which no other valid value has. The models are too slow to import."""
     if isinstance(value, list):
         for item in value:

@@ -16,14 +16,14 @@ from raftmft.features.accounts import model
 from raftmft.features.accounts.export import provider_fields, user_provider_fields
 from raftmft.features.accounts.grant_checks import mapping_warnings
 from raftmft.node.config.common.spelling import new_name
-from raftmft.node.config.plan import Phase, Plan, about, differences, filled
+from raftmft.node.config.plan import ConfigPlan, Phase, about, differences, filled
 from raftmft.text.display import clipped, counted
 
 BAN = "ban"
 USER_CA = "user-ca"
 
 
-def plan_all(plan: Plan) -> None:
+def plan_all(plan: ConfigPlan) -> None:
     """Plans these sections."""
     _plan_bans(plan)
     _plan_authorities(plan)
@@ -35,7 +35,7 @@ def plan_all(plan: Plan) -> None:
         _plan_user_provider(plan, user_provider)
 
 
-def _plan_bans(plan: Plan) -> None:
+def _plan_bans(plan: ConfigPlan) -> None:
     """Temporary bans are not configuration, so pruning does not remove them."""
     stored = plan.stored.bans
     listed = plan.entries("bans", BAN, stored, model.banned_network)
@@ -54,7 +54,7 @@ def _plan_bans(plan: Plan) -> None:
         plan.describe("remove", BAN, network)
 
 
-def _plan_authorities(plan: Plan) -> None:
+def _plan_authorities(plan: ConfigPlan) -> None:
     stored = plan.stored.user_cas
     listed = plan.entries("user_cas", USER_CA, stored, partial(new_name, USER_CA))
     for name in sorted(stored.keys() - listed.keys() if plan.prunes("user_cas") else ()):
@@ -67,7 +67,7 @@ def _plan_authorities(plan: Plan) -> None:
                 _plan_authority(plan, name, model.UserCa.complete(given))
 
 
-def _plan_authority(plan: Plan, name: str, fields: Fields) -> None:
+def _plan_authority(plan: ConfigPlan, name: str, fields: Fields) -> None:
     """Only pruning lifts a revocation, so that applying an older file cannot make a stolen certificate valid again."""
     present = plan.stored.user_cas.get(name)
     fingerprint = parse_key(fields["key"])[1]
@@ -89,7 +89,7 @@ def _plan_authority(plan: Plan, name: str, fields: Fields) -> None:
         plan.describe("add" if present is None else "change", USER_CA, name, words)
 
 
-def _plan_provider(plan: Plan, given: Fields) -> None:
+def _plan_provider(plan: ConfigPlan, given: Fields) -> None:
     present = plan.stored.provider
     if not given and present is not None and plan.prunes("oidc"):
         plan.add(Phase.PROVIDER, ProviderSet(actor=plan.actor))
@@ -128,7 +128,7 @@ def _plan_provider(plan: Plan, given: Fields) -> None:
         )
 
 
-def _plan_user_provider(plan: Plan, given: Fields) -> None:
+def _plan_user_provider(plan: ConfigPlan, given: Fields) -> None:
     present = plan.stored.user_provider
     if not given and present is not None and plan.prunes("user_oidc"):
         plan.add(Phase.PROVIDER, UserProviderSet(actor=plan.actor))

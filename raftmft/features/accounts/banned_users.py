@@ -8,17 +8,17 @@ from collections.abc import Iterator
 
 from raftmft.core.identity.sessions import LINK_SOURCE
 from raftmft.core.machine.state_machine import Machine
-from raftmft.node.api.attention import CLIENTS_FAIL, MAX_NAMED, Entry, command_for, named, only
+from raftmft.node.api.attention import CLIENTS_FAIL, MAX_NAMED, AttentionEntry, command_for, named, only
 from raftmft.text.display import counted
 
 
-def attention(machine: Machine, now_ms: int) -> Iterator[Entry]:
+def attention(machine: Machine, now_ms: int) -> Iterator[AttentionEntry]:
     """Yields an entry that describes the newest bans. Its command lifts the first of them."""
     if bans := machine.brute_force.known.banned(now_ms):
         texts = [_described(machine, network, until_ms - now_ms) for network, until_ms in bans[:MAX_NAMED]]
         if len(bans) > MAX_NAMED:
             texts.append(f"{counted(len(bans) - MAX_NAMED, 'more ban affects', 'more bans affect')} users.")
-        yield Entry(
+        yield AttentionEntry(
             "banned-users",
             len(bans),
             f"{' '.join(texts)} Correct the failing client, then lift the ban.",

@@ -21,7 +21,7 @@ from raftmft.core.retention import eviction
 from raftmft.features.accounts.group_policies import needs_factor, of_logins, of_managers
 from raftmft.node.config.impact import MAX_NAMED, Amount, Impact, some_of
 from raftmft.node.config.options import respelt
-from raftmft.node.config.view import StateView
+from raftmft.node.config.view import ConfigView
 from raftmft.text.amounts import duration_text, size_text
 from raftmft.text.display import counted
 
@@ -41,7 +41,7 @@ def fields_of(key: str, text: str) -> Fields:
     return {TOTP_REQUIRED: value == ON} if key == TOTP_KEY else {TRASH: value}
 
 
-def overview(view: StateView) -> Fields:
+def overview(view: ConfigView) -> Fields:
     """Returns the cluster's defaults, the groups that have their own, and the exempt users."""
     catalog = view.catalog
     names = sorted({name for field in OF_GROUP for (name,) in catalog.rows(_HAVING, GROUP, field)})
@@ -54,7 +54,7 @@ def overview(view: StateView) -> Fields:
     }
 
 
-def change(view: StateView, group: str, fields: Fields) -> Impact:
+def change(view: ConfigView, group: str, fields: Fields) -> Impact:
     """Previews setting the defaults of a group, or of the cluster if `group` is "". Raises Refuse."""
     if view.level < RELEASE_0_5 and (not group or fields.get(TRASH)):
         return Impact(refusal=not_yet(RELEASE_0_5, view.level))
@@ -72,7 +72,7 @@ def change(view: StateView, group: str, fields: Fields) -> Impact:
     return impact
 
 
-def limit_change(view: StateView, limit_bytes: int) -> Impact:
+def limit_change(view: ConfigView, limit_bytes: int) -> Impact:
     """Previews a new size limit for the default trash."""
     impact = Impact()
     sizes = []
@@ -92,11 +92,11 @@ def limit_change(view: StateView, limit_bytes: int) -> Impact:
     return impact
 
 
-def _of_cluster(view: StateView) -> Fields:
+def _of_cluster(view: ConfigView) -> Fields:
     return {TOTP_REQUIRED: view.context.options.requires_totp(), TRASH: view.context.options.get(TRASH_KEY)}
 
 
-def _add_factor(view: StateView, impact: Impact, group: str, is_required: bool) -> None:
+def _add_factor(view: ConfigView, impact: Impact, group: str, is_required: bool) -> None:
     @cache
     def afterwards(kind: str, name: str) -> Fields | None:
         fields = view.catalog.show(kind, name)
@@ -132,7 +132,7 @@ def _add_factor(view: StateView, impact: Impact, group: str, is_required: bool) 
     ]
 
 
-def _add_trash(view: StateView, impact: Impact, group: str, before_s: int, after_s: int) -> None:
+def _add_trash(view: ConfigView, impact: Impact, group: str, before_s: int, after_s: int) -> None:
     if after_s:
         where = f"The homes of the members of {group}" if group else "Homes and shared folders"
         impact.lines.append(
@@ -167,7 +167,7 @@ def _add_trash(view: StateView, impact: Impact, group: str, before_s: int, after
         )
 
 
-def _lost_managers(view: StateView, group: str) -> list[str]:
+def _lost_managers(view: ConfigView, group: str) -> list[str]:
     """Says so if a group that only restricts takes users from the managers of their other groups."""
     if view.level < RELEASE_0_5 or is_common(view.catalog, group) or not only_restricts(view.catalog, group):
         return []

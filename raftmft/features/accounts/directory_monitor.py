@@ -12,10 +12,10 @@ import trio
 
 from raftmft.core.identity.access import fields
 from raftmft.core.machine.state_machine import Machine
-from raftmft.node.api.attention import CLIENTS_FAIL, MAX_NAMED, Entry, command_for, named, only
+from raftmft.node.api.attention import CLIENTS_FAIL, MAX_NAMED, AttentionEntry, command_for, named, only
 from raftmft.node.api.outages import DIRECTORY, Outage, Outages
 from raftmft.node.auth.directory.accounts import Directories
-from raftmft.node.auth.directory.servers import Health
+from raftmft.node.auth.directory.servers import DirectoryHealth
 from raftmft.node.runtime.tasks import note_run
 
 CHECK_EVERY_S = 10.0
@@ -58,7 +58,7 @@ class DirectoryMonitor:
             note_run()
             await trio.sleep(PAUSE_S)
 
-    def _note(self, name: str, health: Health) -> None:
+    def _note(self, name: str, health: DirectoryHealth) -> None:
         if health.is_failing:
             self._outages.failed((DIRECTORY, name), Outage(is_partial=not health.is_down))
             delay_s = REFUSED_CHECK_EVERY_S if health.refuses_bind else CHECK_EVERY_S
@@ -70,7 +70,7 @@ class DirectoryMonitor:
             self._failing.pop(name, None)
 
 
-def failing_directories(machine: Machine, outages: Outages) -> Iterator[Entry]:
+def failing_directories(machine: Machine, outages: Outages) -> Iterator[AttentionEntry]:
     """Yields an entry of `attention` if a directory is unavailable to any member."""
     failing = {
         name: by_member
@@ -79,7 +79,7 @@ def failing_directories(machine: Machine, outages: Outages) -> Iterator[Entry]:
     }
     if failing:
         sentences = [_directory_text(machine, name, failing[name]) for name in list(failing)[:MAX_NAMED]]
-        yield Entry(
+        yield AttentionEntry(
             "directory",
             len(failing),
             " ".join(sentences),

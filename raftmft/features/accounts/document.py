@@ -29,13 +29,13 @@ from raftmft.features.accounts.grant_checks import check_plan
 from raftmft.features.accounts.protocol_checks import former_address_warnings
 from raftmft.node.auth import totp
 from raftmft.node.auth.directory.model import SEALED, DirectoryInFile, sealed_as
-from raftmft.node.config.common.references import Reference
+from raftmft.node.config.common.references import SecretReference
 from raftmft.node.config.common.spelling import new_name
 from raftmft.node.config.impact import Impact
-from raftmft.node.config.plan import Phase, Plan, about, differences
+from raftmft.node.config.plan import ConfigPlan, Phase, about, differences
 from raftmft.node.config.renames import check_no_rename_undone
 from raftmft.node.config.tenants import MODELS, User, UserInFile
-from raftmft.node.config.view import StateView
+from raftmft.node.config.view import ConfigView
 from raftmft.node.runtime.errors import BadRequest
 from raftmft.text.display import clipped, counted
 
@@ -43,10 +43,10 @@ MISSING_SEED = b"\xff\xff"
 """Stands for a seed that was not available. No vault can open it, so the user cannot log in even when enabled."""
 
 
-def plan_all(plan: Plan, guarded_homes: Container[str]) -> None:
+def plan_all(plan: ConfigPlan, guarded_homes: Container[str]) -> None:
     """Also fills `plan.names`. The document has a retention policy for each of `guarded_homes`."""
     catalog = plan.stored.catalog
-    planners: dict[str, Callable[[Plan, str, Fields], None]] = {
+    planners: dict[str, Callable[[ConfigPlan, str, Fields], None]] = {
         FOLDER: partial(_plan_simple, FOLDER, Phase.FOLDERS),
         GROUP: partial(_plan_simple, GROUP, Phase.GROUPS),
         DIRECTORY: _plan_directory,
@@ -69,16 +69,16 @@ def plan_all(plan: Plan, guarded_homes: Container[str]) -> None:
     check_plan(plan)
 
 
-def _is_created_at_login(plan: Plan, terms: Fields) -> bool:
+def _is_created_at_login(plan: ConfigPlan, terms: Fields) -> bool:
     """Returns whether an LDAP directory or single sign-on keeps this user, whom a file therefore need not list."""
     return plan.exists(DIRECTORY, terms.get("directory", "")) or bool(terms.get(OIDC_GROUPS) and _maps_groups(plan))
 
 
-def _maps_groups(plan: Plan) -> bool:
+def _maps_groups(plan: ConfigPlan) -> bool:
     return plan.stored.user_provider is not None and bool(plan.stored.user_provider.group_map)
 
 
-def _plan_simple(kind: str, phase: Phase, plan: Plan, name: str, given: Fields) -> None:
+def _plan_simple(kind: str, phase: Phase, plan: ConfigPlan, name: str, given: Fields) -> None:
     wanted = DEFAULTS[kind] | MODELS[kind].read(given)
     _check_named(plan, wanted)
     present = plan.stored.catalog.show(kind, name)
@@ -90,7 +90,7 @@ def _plan_simple(kind: str, phase: Phase, plan: Plan, name: str, given: Fields) 
         _describe(plan, kind, name, present is None, differences(before, wanted, is_new=present is None))
 
 
-def _plan_directory(plan: Plan, name: str, given: Fields) -> None:
+def _plan_directory(plan: ConfigPlan, name: str, given: Fields) -> None:
     wanted = DirectoryInFile.complete(given)
     reference = wanted.pop("bind_password")
     present = plan.stored.catalog.show(DIRECTORY, name)
@@ -118,7 +118,7 @@ def _plan_directory(plan: Plan, name: str, given: Fields) -> None:
         _describe(plan, DIRECTORY, name, present is None, words)
 
 
-def _plan_user(guarded_homes: Container[str], plan: Plan, name: str, given: Fields) -> None:
+def _plan_user(guarded_homes: Container[str], plan: ConfigPlan, name: str, given: Fields) -> None:
     if "password" in given:
         raise ValueError("a password must not be in the file; set it with raftmft user set --password-stdin")
     wanted = {field: value for field, value in DEFAULTS[USER].items() if field not in PASSWORD_FIELDS}
@@ -136,7 +136,7 @@ def _plan_user(guarded_homes: Container[str], plan: Plan, name: str, given: Fiel
         # An older file must not restore the access that the provider has withdrawn.
         del wanted["groups"]
         wanted |= {field: present[field] for field in {"enabled", DISPLAY_NAME, EMAIL} - given.keys()}
-    if isinstance(wanted.get("password_hash"), Reference):
+    if isinstance(wanted.get("password_hash"), SecretReference):
         wanted["password_hash"] = _password_hash(plan, name, wanted["password_hash"], before["password_hash"])
 
     stored_seed = plan.stored.seeds.get(name, b"")
@@ -145,7 +145,7 @@ def _plan_user(guarded_homes: Container[str], plan: Plan, name: str, given: Fiel
     if seed == MISSING_SEED:
         # Only an administrator's own command enables such a user, and no later apply undoes that.
         wanted["enabled"] = wanted["enabled"] and seed == stored_seed and before["enabled"]
-        source = f"provide {factor}" if isinstance(factor, Reference) else "give its totp as {file: PATH}"
+        source = f"provide {factor}" if isinstance(factor, SecretReference) else "give its totp as {file: PATH}"
         plan.warn(
             f"user {name} {'cannot log in' if wanted['enabled'] else 'is disabled'}, because the seed of its "
             f"second factor (one-time codes) is missing; {source}, or run raftmft user totp enable "
@@ -182,7 +182,7 @@ def _plan_user(guarded_homes: Container[str], plan: Plan, name: str, given: Fiel
         _describe(plan, USER, name, present is None, words)
 
 
-def _check_not_renamed(plan: Plan, name: str, present: Fields | None, wanted: Fields) -> None:
+def _check_not_renamed(plan: ConfigPlan, name: str, present: Fields | None, wanted: Fields) -> None:
     """Refuses a document from before a rename. It would add the user again, prune the renamed one, or give their
     credentials to the name's next holder.
     """
@@ -202,13 +202,13 @@ def _check_not_renamed(plan: Plan, name: str, present: Fields | None, wanted: Fi
             )
 
 
-def _credentials(plan: Plan, fields: Fields) -> set[str]:
+def _credentials(plan: ConfigPlan, fields: Fields) -> set[str]:
     password = fields.get("password_hash")
-    password = plan.secret(password) if isinstance(password, Reference) else password
+    password = plan.secret(password) if isinstance(password, SecretReference) else password
     return {*fields["keys"], fields.get(EMAIL, ""), (password or "").strip()} - {""}
 
 
-def _password_hash(plan: Plan, name: str, reference: Reference, stored: str) -> str:
+def _password_hash(plan: ConfigPlan, name: str, reference: SecretReference, stored: str) -> str:
     if (text := plan.secret(reference)) is not None:
         return str(User.read({"password_hash": text})["password_hash"])
     if not stored:
@@ -216,7 +216,7 @@ def _password_hash(plan: Plan, name: str, reference: Reference, stored: str) -> 
     return stored
 
 
-def _seed(plan: Plan, name: str, factor: Reference | bool | None, stored: bytes) -> bytes:
+def _seed(plan: ConfigPlan, name: str, factor: SecretReference | bool | None, stored: bytes) -> bytes:
     """Returns the encrypted seed that the user has afterwards; b"" for none."""
     if factor is None or factor is False:
         return stored if factor is None else b""
@@ -231,7 +231,7 @@ def _seed(plan: Plan, name: str, factor: Reference | bool | None, stored: bytes)
     return plan.keyring.seal(totp.sealed_as(name), seed)
 
 
-def _check_named(plan: Plan, fields: Fields) -> None:
+def _check_named(plan: ConfigPlan, fields: Fields) -> None:
     named = [
         *((GROUP, name) for name in fields.get("groups", ())),
         *((FOLDER, grant["folder"]) for grant in fields.get("grants", ())),
@@ -241,7 +241,7 @@ def _check_named(plan: Plan, fields: Fields) -> None:
             raise ValueError(f"the {kind} {clipped(name, 64)} would not exist; list it under {SECTIONS[kind]}")
 
 
-def _plan_removal(plan: Plan, kind: str, name: str) -> None:
+def _plan_removal(plan: ConfigPlan, kind: str, name: str) -> None:
     view = plan.stored.view
     catalog = plan.stored.catalog
     if kind in (USER, FOLDER) and (files := catalog.stored(kind, name)[0]):
@@ -260,7 +260,7 @@ def _plan_removal(plan: Plan, kind: str, name: str) -> None:
     plan.lose(f"remove {kind} {name}", lines)
 
 
-def _folder_losses(view: StateView, name: str) -> list[str]:
+def _folder_losses(view: ConfigView, name: str) -> list[str]:
     """For a folder without files. Unlike `removals.folder_removal`, this does not visit every user."""
     ((tree,),) = view.rows("SELECT id FROM folders WHERE name = ?", name)
     impact = Impact()
@@ -281,5 +281,5 @@ def _changed(before: Fields, wanted: Fields) -> Fields:
     return {field: value for field, value in wanted.items() if value != before.get(field)}
 
 
-def _describe(plan: Plan, kind: str, name: str, is_new: bool, words: list[str]) -> None:
+def _describe(plan: ConfigPlan, kind: str, name: str, is_new: bool, words: list[str]) -> None:
     plan.describe("add" if is_new else "change", kind, name, words)

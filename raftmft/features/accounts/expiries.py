@@ -10,7 +10,7 @@ from raftmft.core.identity.access.fields import DIRECTORY, USER, moment_ms
 from raftmft.features.accounts import password_expiry
 from raftmft.node.api.attention import command_for
 from raftmft.node.api.expiries import Expiry, ExpirySearch
-from raftmft.node.config.view import StateView
+from raftmft.node.config.view import ConfigView
 from raftmft.text.certificate_lists import parts_of_id
 
 ADMINISTRATOR = "administrator"
@@ -60,7 +60,7 @@ async def find_of_users(search: ExpirySearch, user: str = "") -> None:
     await search.read(lambda view: _of_users(view, search, user))
 
 
-def _of_users(view: StateView, search: ExpirySearch, user: str) -> Iterator[Expiry]:
+def _of_users(view: ConfigView, search: ExpirySearch, user: str) -> Iterator[Expiry]:
     def rows(query: str, level: int, *values: object) -> list[Any]:
         if user:
             query = f"{query} AND u.name = ?"
@@ -108,7 +108,7 @@ def _of_users(view: StateView, search: ExpirySearch, user: str) -> Iterator[Expi
         )
 
 
-def _of_administrators(view: StateView) -> Iterator[Expiry]:
+def _of_administrators(view: ConfigView) -> Iterator[Expiry]:
     for name, end_ms in view.rows("SELECT name, invited_until_ms FROM admins WHERE enabled", level=ADMIN_PANEL):
         yield Expiry(
             "invitation",

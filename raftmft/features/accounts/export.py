@@ -11,7 +11,7 @@ from raftmft.node.auth.directory import model as directory_model
 from raftmft.node.config.impact import some_of
 from raftmft.node.config.keyring import Keyring
 from raftmft.node.config.sections import SECRETS, Export, reference, without_defaults
-from raftmft.node.config.stored import Stored
+from raftmft.node.config.stored import StoredConfig
 from raftmft.node.config.tenants import MODELS
 from raftmft.text.display import counted
 
@@ -111,7 +111,7 @@ def _has_client_secret(provider: StoredProvider, keyring: Keyring, name: str = m
     return keyring.peek(name, provider.sealed_secret) != b""
 
 
-def _tenant(stored: Stored, kind: str, name: str, hashes: bool) -> Fields:
+def _tenant(stored: StoredConfig, kind: str, name: str, hashes: bool) -> Fields:
     fields = stored.catalog.show(kind, name) or {}
     hidden = (directory_model.SEALED, *(() if hashes else PASSWORD_FIELDS))
     shown = {field: value for field, value in without_defaults(fields, DEFAULTS[kind]).items() if field not in hidden}

@@ -48,11 +48,11 @@ from raftmft.features.accounts.web.self_service import SelfService
 from raftmft.features.accounts.web.sign_ins import SignIns
 from raftmft.features.accounts.web.single_sign_on import SingleSignOn
 from raftmft.features.base import Feature, Node
-from raftmft.node.api.attention import Entry, count_of
+from raftmft.node.api.attention import AttentionEntry, count_of
 from raftmft.node.api.expiries import ExpirySearch
-from raftmft.node.api.operations import Operation
+from raftmft.node.api.operations import ApiOperation
 from raftmft.node.auth.directory.model import DirectoryInFile, DirectoryModel
-from raftmft.node.config.plan import Plan
+from raftmft.node.config.plan import ConfigPlan
 from raftmft.node.config.sections import Omission, Section
 from raftmft.node.config.tenants import MODELS, Grant, UserInFile
 from raftmft.node.egress.proxies import optional_proxy
@@ -128,7 +128,7 @@ class AccountsFeature(Feature):
     async def find_expiries(self, search: ExpirySearch) -> None:
         await expiries.find_all(search)
 
-    def operations(self) -> list[Operation]:
+    def operations(self) -> list[ApiOperation]:
         node = self._node
         state = node.state
         epoch = node.epoch
@@ -154,7 +154,7 @@ class AccountsFeature(Feature):
             *UserImportApi(state, epoch).operations(),
         ]
 
-    def attention(self, now_ms: int) -> Iterator[Entry]:
+    def attention(self, now_ms: int) -> Iterator[AttentionEntry]:
         yield from failing_directories(self._machine, self._node.outages)
         yield from self._missing.attention()
         yield from self._placeholders.attention()
@@ -224,7 +224,7 @@ class SignInFeature(Feature):
         https.handlers.append(self._password_links)
 
     @staticmethod
-    def plan(plan: Plan) -> None:
+    def plan(plan: ConfigPlan) -> None:
         access_document.plan_all(plan)
         group_policies.warn_in_plan(plan)
         for line in name_references.warnings_for_steps(plan.stored.view, plan.steps):
@@ -234,12 +234,12 @@ class SignInFeature(Feature):
     def tasks(self) -> list[Task]:
         return [Task("web-sign-ins", self._sign_ins.run), Task("password-resets", self._password_links.requests.run)]
 
-    def attention(self, now_ms: int) -> Iterator[Entry]:
+    def attention(self, now_ms: int) -> Iterator[AttentionEntry]:
         yield from banned_users.attention(self._machine, now_ms)
         yield from unavailable_resets(self._machine)
         yield from short_passwords.attention(self._machine)
 
-    def operations(self) -> list[Operation]:
+    def operations(self) -> list[ApiOperation]:
         state = self._node.state
         epoch = self._node.epoch
         return [

@@ -13,8 +13,8 @@ from raftmft.core.machine.state_machine import Machine
 from raftmft.features.accounts.own_directories import exposure_warnings
 from raftmft.node.api.fields import validating
 from raftmft.node.config.impact import MAX_LINES
-from raftmft.node.config.plan import Plan, about
-from raftmft.node.config.view import StateView, read_view
+from raftmft.node.config.plan import ConfigPlan, about
+from raftmft.node.config.view import ConfigView, read_view
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.text import placeholders
 
@@ -33,7 +33,7 @@ async def check_request(machine: Machine, epoch: Epoch, changes: Sequence[Change
         return await read_view(machine.path, lambda view: check_changes(view.catalog, changes, is_manager=is_manager))
 
 
-def check_plan(plan: Plan) -> None:
+def check_plan(plan: ConfigPlan) -> None:
     """Like `check_changes`, for the steps that have been planned."""
     catalog = plan.stored.catalog
     is_restored = plan.is_export and not catalog.rows("SELECT 1 FROM grants LIMIT 1")
@@ -93,7 +93,7 @@ def literal_placeholders(fields: Fields) -> Iterator[str]:
                 yield found.problem(f"{place} {folder}", _ONLY_IN_SUBDIRECTORY)
 
 
-def stored_placeholders(view: StateView) -> Iterator[tuple[str, str, str]]:
+def stored_placeholders(view: ConfigView) -> Iterator[tuple[str, str, str]]:
     """See `Feature.stored_placeholders`."""
     query = (
         "SELECT kind, name FROM grants WHERE at || path || replace(subdirectory, ?1, '') GLOB '*[[%$<{]*' "

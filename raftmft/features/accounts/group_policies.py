@@ -31,8 +31,8 @@ from raftmft.core.web_accounts.commands import UserProviderSet
 from raftmft.features.accounts import password_expiry
 from raftmft.features.base import Lookup
 from raftmft.node.config.impact import some_of
-from raftmft.node.config.plan import Plan
-from raftmft.node.config.view import StateView, read_view
+from raftmft.node.config.plan import ConfigPlan
+from raftmft.node.config.view import ConfigView, read_view
 from raftmft.node.host.clock import now_ms
 from raftmft.text.display import counted
 
@@ -53,7 +53,7 @@ async def warnings_for(machine: Machine, *, users: Collection[str] = (), group: 
     """Returns what an answer of the API adds after a change to these users, or to the members of this group."""
     has_provider = machine.user_sign_ins.provider.get() is not None
 
-    def read(view: StateView) -> list[str]:
+    def read(view: ConfigView) -> list[str]:
         names = view.catalog.members(group) if group else set(users)
         lookup = cache(view.catalog.show)
         default = view.context.options.get(PROTOCOLS_KEY)
@@ -75,7 +75,7 @@ async def warnings_for(machine: Machine, *, users: Collection[str] = (), group: 
     return {"warnings": lines} if lines else {}
 
 
-def warn_in_plan(plan: Plan) -> None:
+def warn_in_plan(plan: ConfigPlan) -> None:
     """Warns about the logins and links that work before a plan, and not after it."""
     if plan.stored.level < RELEASE_0_4:
         return
@@ -177,7 +177,7 @@ def of_managers(taken: Iterable[tuple[str, str]]) -> list[str]:
     ]
 
 
-def _unprotected_links(view: StateView, users: Iterable[str], lookup: Lookup, time_ms: int) -> set[tuple[str, int]]:
+def _unprotected_links(view: ConfigView, users: Iterable[str], lookup: Lookup, time_ms: int) -> set[tuple[str, int]]:
     """Returns the owner and id of each unexpired link that lacks a protection that the owner's groups require."""
     query = (
         "SELECT id, l.password_hash != '', emails != '' FROM users CROSS JOIN share_links l USING (uid) "

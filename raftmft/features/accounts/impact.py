@@ -32,7 +32,7 @@ from raftmft.core.rules.store import RuleStore
 from raftmft.core.state import Refuse
 from raftmft.features.base import FeatureKinds, Lookup
 from raftmft.node.config.impact import Amount, Impact, some_of
-from raftmft.node.config.view import StateView, plain_part, read_view
+from raftmft.node.config.view import ConfigView, plain_part, read_view
 from raftmft.text.display import counted
 
 _GROUP_LIMITS = ("max_sessions", "max_upload_bytes", "upload_rate", "download_rate", "names", "networks", "hours")
@@ -57,7 +57,7 @@ async def dependents_of(machine: Machine, features: FeatureKinds, kind: str, nam
     return await read_view(machine.path, lambda view: _dependents(view, features, kind, name, is_manager))
 
 
-def _dependents(view: StateView, features: FeatureKinds, kind: str, name: str, is_manager: bool) -> list[str]:
+def _dependents(view: ConfigView, features: FeatureKinds, kind: str, name: str, is_manager: bool) -> list[str]:
     holders = (
         [(kind, name)]
         if kind in (USER, GROUP)
@@ -69,16 +69,18 @@ def _dependents(view: StateView, features: FeatureKinds, kind: str, name: str, i
 
 
 def _stopped(
-    view: StateView, features: FeatureKinds, users: Collection[str], afterwards: Lookup, is_manager: bool = False
+    view: ConfigView, features: FeatureKinds, users: Collection[str], afterwards: Lookup, is_manager: bool = False
 ) -> list[str]:
     return [sentence for feature in features for sentence in feature.stopped_by(view, users, afterwards, is_manager)]
 
 
-def _users_of(view: StateView, kind: str, name: str) -> list[str]:
+def _users_of(view: ConfigView, kind: str, name: str) -> list[str]:
     return [name] if kind == USER else view.catalog.members(name)
 
 
-def add_lost_access(view: StateView, impact: Impact, users: Iterable[str], is_removed: Callable[[Grant], bool]) -> None:
+def add_lost_access(
+    view: ConfigView, impact: Impact, users: Iterable[str], is_removed: Callable[[Grant], bool]
+) -> None:
     """Adds the folders that these users lose when some grants stop applying to them."""
     held: dict[tuple[str, str], list[Grant]] = defaultdict(list)
     for row in view.rows("SELECT kind, name, folder, at, path, rights FROM grants", level=SHARING):
@@ -106,7 +108,7 @@ def add_lost_access(view: StateView, impact: Impact, users: Iterable[str], is_re
     ]
 
 
-def group_removal(view: StateView, name: str) -> Impact:
+def group_removal(view: ConfigView, name: str) -> Impact:
     """Previews the removal of a group. Raises Refuse if it does not exist."""
     view.catalog.require(GROUP, name)
     members = view.catalog.members(name)
@@ -132,7 +134,7 @@ def _maps_to(group: str, group_map: Iterable[str]) -> bool:
     return any(entry.startswith(f"{group}=") for entry in group_map)
 
 
-def membership_removal(view: StateView, features: FeatureKinds, name: str, user: str) -> Impact:
+def membership_removal(view: ConfigView, features: FeatureKinds, name: str, user: str) -> Impact:
     """Previews taking a user out of a group. Raises Refuse if the user is not in it."""
     view.catalog.require(USER, user)
     view.catalog.require(GROUP, name)
@@ -150,7 +152,7 @@ def membership_removal(view: StateView, features: FeatureKinds, name: str, user:
 
 
 def revocation(
-    view: StateView, features: FeatureKinds, folder: str, kind: str, name: str, at: str | None, path: str | None
+    view: ConfigView, features: FeatureKinds, folder: str, kind: str, name: str, at: str | None, path: str | None
 ) -> Impact:
     """Previews revoking a user's or group's grants. Raises Refuse if none matches."""
 
@@ -176,7 +178,7 @@ def revocation(
     return impact
 
 
-def directory_removal(view: StateView, name: str) -> Impact:
+def directory_removal(view: ConfigView, name: str) -> Impact:
     """Previews the removal of an LDAP directory. Raises Refuse if it does not exist."""
     view.catalog.require(DIRECTORY, name)
     users = [user for user in view.catalog.names(USER) if view.catalog.terms(USER, user).get("directory") == name]
@@ -189,7 +191,7 @@ def directory_removal(view: StateView, name: str) -> Impact:
     return impact
 
 
-def add_ended_sessions(view: StateView, impact: Impact, where: str, *values: object) -> None:
+def add_ended_sessions(view: ConfigView, impact: Impact, where: str, *values: object) -> None:
     """Adds the sessions that match a condition on the table `sessions`, and their uploads."""
     impact.lose("sessions", view.total(f"sessions WHERE {where}", *values), "Ends")
     impact.lose(
@@ -199,7 +201,7 @@ def add_ended_sessions(view: StateView, impact: Impact, where: str, *values: obj
     )
 
 
-def user_disabling(view: StateView, features: FeatureKinds, name: str, uid: int, is_manager: bool) -> Impact:
+def user_disabling(view: ConfigView, features: FeatureKinds, name: str, uid: int, is_manager: bool) -> Impact:
     """Previews disabling a user."""
     impact = Impact()
     add_ended_sessions(view, impact, "uid = ?", uid)
@@ -207,7 +209,7 @@ def user_disabling(view: StateView, features: FeatureKinds, name: str, uid: int,
     return impact
 
 
-def ban(view: StateView, network: Network, force: bool) -> Impact:
+def ban(view: ConfigView, network: Network, force: bool) -> Impact:
     """Previews a ban."""
     view.db.create_function("is_banned", 1, lambda address: covers(network, parse_host(address)))
     impact = Impact()
@@ -230,7 +232,7 @@ def key_removal(machine: Machine, user: str, fingerprint: str) -> Impact:
     return impact
 
 
-def api_key_revocation(view: StateView, key: ApiKeyRow) -> Impact:
+def api_key_revocation(view: ConfigView, key: ApiKeyRow) -> Impact:
     """Previews the revocation of an API key."""
     use = f"last logged in at {iso(key.used_ms)}" if key.used_ms else "has never been used"
     impact = Impact(lines=[f"The API key '{key.name}' {use}."])
@@ -238,7 +240,7 @@ def api_key_revocation(view: StateView, key: ApiKeyRow) -> Impact:
     return impact
 
 
-def authority_removal(view: StateView, name: str) -> Impact:
+def authority_removal(view: ConfigView, name: str) -> Impact:
     """Previews the removal of a user certificate authority. Raises Refuse if it does not exist."""
     if not view.rows("SELECT 1 FROM user_cas WHERE name = ?", name):
         raise Refuse(Code.NOT_FOUND, "there is no such certificate authority; see raftmft user-ca list")
@@ -257,7 +259,7 @@ def authority_removal(view: StateView, name: str) -> Impact:
     return impact
 
 
-def _leave_group(view: StateView, impact: Impact, group: str, users: list[str]) -> None:
+def _leave_group(view: ConfigView, impact: Impact, group: str, users: list[str]) -> None:
     add_lost_access(view, impact, users, lambda grant: grant[:2] == (GROUP, group))
     terms = view.catalog.terms(GROUP, group)
     if limits := [limit for limit in _GROUP_LIMITS if terms.get(limit)]:
@@ -279,7 +281,7 @@ def _leave_group(view: StateView, impact: Impact, group: str, users: list[str]) 
         _add_protocol_changes(view, impact, group, users)
 
 
-def _add_protocol_changes(view: StateView, impact: Impact, group: str, users: list[str]) -> None:
+def _add_protocol_changes(view: ConfigView, impact: Impact, group: str, users: list[str]) -> None:
     """A group's `protocols` can both permit and restrict, so leaving it can take a protocol away or add one."""
     stored = view.rows("SELECT value FROM settings WHERE key = ?", f"config.{PROTOCOLS_KEY}")
     default = stored[0][0] if stored else OPTIONS[PROTOCOLS_KEY].default

@@ -19,8 +19,8 @@ from raftmft.core.fs.granted_directories import obstacle
 from raftmft.core.identity.subdirectories import MAX_CREATED_AT_ONCE, Granted, granted_to, not_created
 from raftmft.core.machine.state_machine import Machine
 from raftmft.errors import RaftmftError
-from raftmft.node.api.attention import FILES_MISSING, Entry, clipped_error, command_for
-from raftmft.node.config.view import StateView, read_view
+from raftmft.node.api.attention import FILES_MISSING, AttentionEntry, clipped_error, command_for
+from raftmft.node.config.view import ConfigView, read_view
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.state import ReplicatedState
 from raftmft.node.runtime.tasks import Task
@@ -45,7 +45,7 @@ class Survey(NamedTuple):
 _NOTHING = Survey({}, {}, 0.0)
 
 
-def survey(view: StateView, select: Callable[[StateView], Iterable[Granted]]) -> Survey:
+def survey(view: ConfigView, select: Callable[[ConfigView], Iterable[Granted]]) -> Survey:
     """Examines the directories that `select` returns."""
     began_s = time.thread_time()
     missing = defaultdict(list)
@@ -58,7 +58,7 @@ def survey(view: StateView, select: Callable[[StateView], Iterable[Granted]]) ->
     return Survey(missing, blocked, time.thread_time() - began_s)
 
 
-def all_granted(view: StateView) -> Iterator[Granted]:
+def all_granted(view: ConfigView) -> Iterator[Granted]:
     """Yields the subdirectories of all grants."""
     for folder, root in view.rows(
         "SELECT name, id FROM folders WHERE name IN (SELECT folder FROM grants WHERE subdirectory != '')"
@@ -121,11 +121,11 @@ class MissingDirectories:
         if self._is_leader():
             await _create(self._epoch, self._found)
 
-    def attention(self) -> Iterator[Entry]:
+    def attention(self) -> Iterator[AttentionEntry]:
         """Yields the entry for the status, if a directory is blocked."""
         if blocked := self._found.blocked:
             first = min(blocked)
-            yield Entry(
+            yield AttentionEntry(
                 "blocked-directories",
                 len(blocked),
                 f"Users cannot receive files in {counted(len(blocked), 'granted directory', 'granted directories')}: "

@@ -30,7 +30,7 @@ from raftmft.core.renaming.directories import OwnDirectory, of_template
 from raftmft.core.rules.store import BUILT_IN, WRITING_ACTIONS, all_actions, kind_of
 from raftmft.core.rules.tables import EVENT_USER
 from raftmft.node.config.impact import bounded, some_of
-from raftmft.node.config.view import StateView, plain_part, read_view
+from raftmft.node.config.view import ConfigView, plain_part, read_view
 from raftmft.node.runtime.errors import Rejected
 from raftmft.text.mail_addresses import folded_address
 
@@ -71,7 +71,7 @@ References = dict[str, list[Reference]]
 
 
 def references_to(
-    view: StateView, names: Collection[str], grants: Iterable[Fields] = (), renamed_user: str = ""
+    view: ConfigView, names: Collection[str], grants: Iterable[Fields] = (), renamed_user: str = ""
 ) -> References:
     """Returns the references to each name, whether or not a user has it.
 
@@ -108,7 +108,7 @@ async def check_new_user(machine: Machine, actor: str, name: str, fields: Fields
     return warnings_or_refusal(machine, part, name, found)
 
 
-def _references_to_free_name(view: StateView, name: str, fields: Fields) -> list[Reference]:
+def _references_to_free_name(view: ConfigView, name: str, fields: Fields) -> list[Reference]:
     if view.catalog.has(USER, name):  # its removal could otherwise be committed between this check and the addition
         raise Rejected(Code.EXISTS, f"the user {name} exists already")
     return references_to(view, [name], fields.get("grants", ()))[name]
@@ -147,7 +147,7 @@ async def remaining_after_removal(machine: Machine, actor: str, name: str) -> li
     return [f"Rules, files or logins still refer to the name {name}, so only an operator can add it again."]
 
 
-def warnings_for_steps(view: StateView, steps: Iterable[object]) -> list[str]:
+def warnings_for_steps(view: ConfigView, steps: Iterable[object]) -> list[str]:
     """Returns the warnings for those new users of an import or a document whose names other users have had.
 
     Such a file is expected to prepare rules and directories for the other names.
@@ -164,13 +164,13 @@ def warnings_for_steps(view: StateView, steps: Iterable[object]) -> list[str]:
     return bounded([one.text for name in reused for one in found[name]])
 
 
-def _was_held(view: StateView, name: str) -> bool:
+def _was_held(view: ConfigView, name: str) -> bool:
     """Returns whether a user has the name, or has given it up at feature level 14 or above."""
     query = "SELECT 1 FROM account_names WHERE name = ? LIMIT 1"
     return view.catalog.has(USER, name) or bool(view.rows(query, name, level=RELEASE_0_5))
 
 
-def _templates(view: StateView, grants: Iterable[Fields]) -> list[tuple[str, str]]:
+def _templates(view: ConfigView, grants: Iterable[Fields]) -> list[tuple[str, str]]:
     """Returns the folder and the subdirectory of each present or former grant with the placeholder."""
     stored = view.rows("SELECT DISTINCT folder, subdirectory FROM grants WHERE subdirectory != ''", level=SAFE_TRASH)
     stored += view.rows("SELECT folder, subdirectory FROM former_subdirectories", level=RELEASE_0_6)
@@ -182,11 +182,11 @@ def _templates(view: StateView, grants: Iterable[Fields]) -> list[tuple[str, str
     )
 
 
-def _directories(view: StateView, templates: list[tuple[str, str]], name: str) -> list[OwnDirectory]:
+def _directories(view: ConfigView, templates: list[tuple[str, str]], name: str) -> list[OwnDirectory]:
     return sorted({one for pair in templates for one in of_template(view.fs.namespace, *pair, name, _NOT_A_NAME)})
 
 
-def _of_directory(view: StateView, name: str, directory: OwnDirectory) -> Iterator[Reference]:
+def _of_directory(view: ConfigView, name: str, directory: OwnDirectory) -> Iterator[Reference]:
     location = directory.location
     access = f"Any user named {name} can get {location} through a grant with {USER_PLACEHOLDER}"
     if directory.inode and view.rows(_HAS_FILES, directory.inode)[0][0]:
@@ -202,7 +202,7 @@ def _of_directory(view: StateView, name: str, directory: OwnDirectory) -> Iterat
             yield Reference(f"{access}, with its trash, until all members are upgraded.")
 
 
-def _of_certificates(view: StateView, name: str) -> Iterator[Reference]:
+def _of_certificates(view: ConfigView, name: str) -> Iterator[Reference]:
     released = view.rows("SELECT max(ended_ms) FROM account_names WHERE name = ?", name, level=RELEASE_0_5)
     released_ms = (released[0][0] or 0) if released else 0
     authorities = [
@@ -227,7 +227,7 @@ def _signing_in_with(profiles: Profiles, text: str) -> set[str]:
     return users.union(filter(None, [catalog.user_for_sign_in(address, by_email=False)]))
 
 
-def _definitions(view: StateView, owners: dict[str, str], text: str) -> dict[str, set[str]]:
+def _definitions(view: ConfigView, owners: dict[str, str], text: str) -> dict[str, set[str]]:
     """Returns the rules, expectations and jobs by the name that they use. `owners` has the name of each location."""
     found: dict[str, set[str]] = defaultdict(set)
     for query, level in _DEFINITIONS:
@@ -249,7 +249,7 @@ def _locations(spec: dict[str, Any]) -> Iterator[str]:
             yield f"/{options.get('partner', '')}" if kind_of(action) == "report" else options.get("to", "")
 
 
-def _senders_of_unfinished_work(view: StateView, names: list[str]) -> list[str]:
+def _senders_of_unfinished_work(view: ConfigView, names: list[str]) -> list[str]:
     if not names:
         return []
     rows = view.rows(

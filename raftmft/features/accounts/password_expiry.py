@@ -23,7 +23,7 @@ from raftmft.features.base import Lookup
 from raftmft.node.api.attention import command_for
 from raftmft.node.api.expiries import Expiry, ExpirySearch
 from raftmft.node.config.impact import Impact, some_of
-from raftmft.node.config.view import StateView, read_view
+from raftmft.node.config.view import ConfigView, read_view
 from raftmft.node.host.clock import now_ms
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.state import ReplicatedState
@@ -72,11 +72,11 @@ class PasswordReviewer:
             self._next_ms = int(min(next_ms, time_ms + MAX_PAUSE_MS))
 
 
-def _ages(view: StateView) -> PasswordAges:
+def _ages(view: ConfigView) -> PasswordAges:
     return PasswordAges(view.catalog, view.context.options)
 
 
-def _due(view: StateView, time_ms: int) -> tuple[list[str], float]:
+def _due(view: ConfigView, time_ms: int) -> tuple[list[str], float]:
     """Returns the users to review, and when the next one is due. Expiries come first, because they never wait."""
     due = []
     next_ms = math.inf
@@ -119,7 +119,7 @@ NO_MAIL = Obstacle(
 NO_ADDRESS = Obstacle("cannot be warned without an email address", "The user has no email address, so tell them.")
 
 
-def _obstacles(view: StateView, own: Fields, groups: Collection[Fields], has_https_port: bool) -> Iterator[Obstacle]:
+def _obstacles(view: ConfigView, own: Fields, groups: Collection[Fields], has_https_port: bool) -> Iterator[Obstacle]:
     options = view.context.options
     holders = (own, *groups)
     lists = [parse_protocols(one["protocols"]) for one in holders if one.get("protocols")]
@@ -134,7 +134,7 @@ def _obstacles(view: StateView, own: Fields, groups: Collection[Fields], has_htt
         yield NO_ADDRESS
 
 
-def expiries(view: StateView, search: ExpirySearch, user: str) -> Iterator[Expiry]:
+def expiries(view: ConfigView, search: ExpirySearch, user: str) -> Iterator[Expiry]:
     """Yields the passwords of one user or of all. The status warns only of those that need an administrator."""
     for password in _ages(view).limited(user):
         if not password.days or not password.is_usable(search.now_ms):
@@ -155,7 +155,7 @@ def expiries(view: StateView, search: ExpirySearch, user: str) -> Iterator[Expir
 
 
 def warnings(
-    view: StateView, names: Iterable[str], lookup: Lookup, cluster_days: int, has_https_port: bool = True
+    view: ConfigView, names: Iterable[str], lookup: Lookup, cluster_days: int, has_https_port: bool = True
 ) -> list[str]:
     """Returns who of these users would need help, in the configuration that `lookup` and `cluster_days` describe."""
     found: dict[Obstacle, list[str]] = {}
@@ -177,14 +177,14 @@ async def warnings_for_group(
 ) -> list[str]:
     """Returns the warnings about these users, or else about all members of the group."""
 
-    def read(view: StateView) -> list[str]:
+    def read(view: ConfigView) -> list[str]:
         days = view.context.options.get(PASSWORD_AGE_KEY)
         return warnings(view, users or view.catalog.members(group), cache(view.catalog.show), days, has_https_port)
 
     return await read_view(machine.path, read)
 
 
-def preview(view: StateView, days: int, has_https_port: bool) -> Impact:
+def preview(view: ConfigView, days: int, has_https_port: bool) -> Impact:
     """Previews a new maximum age for the cluster."""
     if view.level < RELEASE_0_6:
         return Impact(refusal=not_yet(RELEASE_0_6, view.level))

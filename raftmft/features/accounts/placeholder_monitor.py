@@ -13,9 +13,9 @@ import trio
 
 from raftmft.core import commands as c
 from raftmft.features.base import FeatureKinds
-from raftmft.node.api.attention import Entry, command_for
+from raftmft.node.api.attention import AttentionEntry, command_for
 from raftmft.node.api.checks import MIN_PAUSE_S, PAUSE_FACTOR
-from raftmft.node.config.view import StateView, read_view
+from raftmft.node.config.view import ConfigView, read_view
 from raftmft.node.runtime.state import ReplicatedState
 from raftmft.node.runtime.tasks import note_run
 from raftmft.text.display import counted
@@ -51,16 +51,16 @@ class PlaceholderMonitor:
             await trio.sleep(max(MIN_PAUSE_S, PAUSE_FACTOR * cpu_s))
             await self._changed.wait()
 
-    def _search(self, view: StateView) -> tuple[dict[tuple[str, str], str], float]:
+    def _search(self, view: ConfigView) -> tuple[dict[tuple[str, str], str], float]:
         began_s = time.thread_time()
         found = {(kind, name): line for one in self._features for kind, name, line in one.stored_placeholders(view)}
         return found, time.thread_time() - began_s
 
-    def attention(self) -> Iterator[Entry]:
+    def attention(self) -> Iterator[AttentionEntry]:
         """Yields an entry that describes the first item, and counts the others."""
         if self._found:
             (kind, name), line = next(iter(self._found.items()))
             others = len(self._found) - 1
             more = f" {counted(others, 'other item has', 'other items have')} such a placeholder too." if others else ""
             text = f"The {kind} {name} has a mistaken placeholder: {line}.{more}"
-            yield Entry("literal-placeholders", len(self._found), text, command_for(f"{kind} show", name))
+            yield AttentionEntry("literal-placeholders", len(self._found), text, command_for(f"{kind} show", name))

@@ -12,16 +12,16 @@ from raftmft.core.retention.enforcement.policies import OFF
 from raftmft.core.rules.events import DONE
 from raftmft.features.accounts.impact import add_ended_sessions, add_lost_access
 from raftmft.node.config.impact import Amount, Impact
-from raftmft.node.config.view import StateView
+from raftmft.node.config.view import ConfigView
 
 _PENDING = "held JOIN inodes USING (id)"
 
 
-def _partials(view: StateView) -> str:
+def _partials(view: ConfigView) -> str:
     return f"{unfinished_sql(view.level)} p JOIN inodes directory ON directory.id = p.parent"
 
 
-def user_removal(view: StateView, name: str) -> Impact:
+def user_removal(view: ConfigView, name: str) -> Impact:
     """Previews the removal of a user and its home. Raises Refuse if the user does not exist."""
     view.catalog.require(USER, name)
     ((uid, files, size),) = view.rows("SELECT uid, files, file_bytes FROM users WHERE name = ?", name)
@@ -52,7 +52,7 @@ def user_removal(view: StateView, name: str) -> Impact:
     return impact
 
 
-def folder_removal(view: StateView, name: str, force: bool, restorable: int) -> Impact:
+def folder_removal(view: ConfigView, name: str, force: bool, restorable: int) -> Impact:
     """Previews the removal of a shared folder, which has `restorable` files in its trash. Raises Refuse if it does
     not exist.
     """
@@ -75,7 +75,7 @@ def folder_removal(view: StateView, name: str, force: bool, restorable: int) -> 
     return impact
 
 
-def _tree_removal(view: StateView, tree: int, stored: Amount, pending_elsewhere: Amount) -> Impact:
+def _tree_removal(view: ConfigView, tree: int, stored: Amount, pending_elsewhere: Amount) -> Impact:
     """Previews deleting a home or folder. `stored` is what its quota counts, which includes pending files."""
     held = view.total(f"{_PENDING} WHERE uid = ?", tree, size="size", level=AUTOMATION)
     impact = Impact()
@@ -91,7 +91,7 @@ def _tree_removal(view: StateView, tree: int, stored: Amount, pending_elsewhere:
     return impact
 
 
-def _add_surviving_events(view: StateView, impact: Impact, tree: int) -> None:
+def _add_surviving_events(view: ConfigView, impact: Impact, tree: int) -> None:
     events = view.total("events WHERE tree = ? AND state <> ?", tree, DONE, size="size", level=AUTOMATION)
     if events.number:
         impact.lines.append(f"Keeps {events.text('events')}; each has its own copy of the content.")

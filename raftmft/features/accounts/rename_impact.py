@@ -20,7 +20,7 @@ from raftmft.core.state import Refuse
 from raftmft.features.accounts.impact import add_ended_sessions
 from raftmft.features.accounts.name_references import references_to
 from raftmft.node.config.impact import Amount, Impact, some_of
-from raftmft.node.config.view import StateView
+from raftmft.node.config.view import ConfigView
 from raftmft.text.display import counted
 from raftmft.text.mail_addresses import folded_address
 
@@ -28,7 +28,7 @@ _NAME_PLACEHOLDER = re.compile(r"\{\{\s*(user|file|batch)\s*\}\}")
 _NONE, _SOME, _ALL = range(3)
 
 
-def rename_impact(view: StateView, old: str, new: str, email: str | None) -> Impact:
+def rename_impact(view: ConfigView, old: str, new: str, email: str | None) -> Impact:
     """Previews a rename. `email` is the user's new address, or None if it stays."""
     try:
         plan = RenamePlan(view.context, view.fs.namespace, old, new)
@@ -63,7 +63,7 @@ def rename_impact(view: StateView, old: str, new: str, email: str | None) -> Imp
     return impact
 
 
-def _add_directories(view: StateView, plan: RenamePlan, impact: Impact) -> None:
+def _add_directories(view: ConfigView, plan: RenamePlan, impact: Impact) -> None:
     for one in plan.directories:
         top = "/" + one.target.split("/", 2)[2]
         if one.inode:
@@ -93,7 +93,7 @@ def _add_directories(view: StateView, plan: RenamePlan, impact: Impact) -> None:
         ]
 
 
-def _add_address(view: StateView, plan: RenamePlan, email: str, impact: Impact) -> None:
+def _add_address(view: ConfigView, plan: RenamePlan, email: str, impact: Impact) -> None:
     if email:
         impact.lines.append(f"Sets the email address to {email}.")
     else:
@@ -104,7 +104,7 @@ def _add_address(view: StateView, plan: RenamePlan, email: str, impact: Impact) 
         )
 
 
-def _login_warnings(view: StateView, plan: RenamePlan, email: str | None) -> Iterator[str]:
+def _login_warnings(view: ConfigView, plan: RenamePlan, email: str | None) -> Iterator[str]:
     old = plan.old
     new = plan.new
     catalog = view.catalog
@@ -129,7 +129,7 @@ def _login_warnings(view: StateView, plan: RenamePlan, email: str | None) -> Ite
         yield f"{terms[EMAIL]} remains the user's email address, and still signs in to the web client."
 
 
-def _add_rules(view: StateView, plan: RenamePlan, impact: Impact) -> None:
+def _add_rules(view: ConfigView, plan: RenamePlan, impact: Impact) -> None:
     groups = set(view.catalog.groups_of(plan.old))
     translation = plan.translation
     templated = []

@@ -8,19 +8,19 @@ from raftmft.core.identity.access.fields import OPTION, Change
 from raftmft.core.levels import RELEASE_0_5
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.options import CHOSEN_LENGTH_KEY, DEFAULT_CHOSEN_LENGTH, LENGTH_KEY
-from raftmft.node.api.attention import Entry
+from raftmft.node.api.attention import AttentionEntry
 from raftmft.node.auth.new_passwords import min_chosen_length
-from raftmft.node.config.plan import Plan
+from raftmft.node.config.plan import ConfigPlan
 from raftmft.text.display import counted
 
 
-def attention(machine: Machine) -> Iterator[Entry]:
+def attention(machine: Machine) -> Iterator[AttentionEntry]:
     """Yields the warning, from the feature level at which the option can be set until it is set to any value."""
     length = min_chosen_length(machine.options)
     if machine.settings.level < RELEASE_0_5 or length >= DEFAULT_CHOSEN_LENGTH:
         return
     if (row := machine.options.row(CHOSEN_LENGTH_KEY)) and not row.is_set:
-        yield Entry(
+        yield AttentionEntry(
             "short-passwords",
             1,
             f"Users can choose passwords of only {counted(length, 'character')}. Set "
@@ -30,7 +30,7 @@ def attention(machine: Machine) -> Iterator[Entry]:
         )
 
 
-def report_in_plan(plan: Plan) -> None:
+def report_in_plan(plan: ConfigPlan) -> None:
     """Reports the end of a protection if a plan resets the minimum to the default of an upgraded cluster."""
     changed = {
         step.name: step.fields["value"] for step in plan.steps if isinstance(step, Change) and step.kind == OPTION

@@ -19,7 +19,7 @@ from raftmft.features.acme.service import AcmeService
 from raftmft.features.base import Node
 from raftmft.node.api.attention import named
 from raftmft.node.api.fields import Field, fields_of, read_resource, validating
-from raftmft.node.api.operations import ADMIN, V1, Call, Operation
+from raftmft.node.api.operations import ADMIN, V1, ApiOperation, Call
 from raftmft.node.api.pasted import refuse_file_reference
 from raftmft.node.api.previews import Previews
 from raftmft.node.config.impact import Impact
@@ -69,18 +69,18 @@ class AcmeApi(Previews):
         self._node = node
         self._service = service
 
-    def operations(self) -> list[Operation]:
+    def operations(self) -> list[ApiOperation]:
         """Returns the operations."""
         path = f"{V1}/https/acme"
         return [
-            Operation(
+            ApiOperation(
                 "GET",
                 path,
                 "Show the settings of ACME, the certificate, and the state: off, ordering, waiting, failed or valid",
                 self._show,
                 _ACME,
             ),
-            Operation(
+            ApiOperation(
                 "PATCH",
                 path,
                 "Enable ACME or set the given fields, and begin an order if one is needed",
@@ -88,8 +88,8 @@ class AcmeApi(Previews):
                 _ACME,
                 body=_BODY,
             ),
-            Operation("DELETE", path, "Disable ACME, and delete its certificate and keys", self._disable, {}),
-            Operation(
+            ApiOperation("DELETE", path, "Disable ACME, and delete its certificate and keys", self._disable, {}),
+            ApiOperation(
                 "POST",
                 f"{path}/renew",
                 "Begin to order a new certificate",

@@ -12,7 +12,7 @@ from raftmft.cluster.certificates import IssuedCertificate, common_name, key_pem
 from raftmft.core.acme.state import UNUSABLE
 from raftmft.errors import ConfigError
 from raftmft.features.acme.client import AcmeError, base64url
-from raftmft.node.listener.https_certificate import UNREADABLE, Certificate, usable
+from raftmft.node.listener.https_certificate import UNREADABLE, ServedCertificate, usable
 
 MAX_COMMON_NAME_CHARS = 64
 MAX_SKEW_S = 60
@@ -53,7 +53,7 @@ def begin_ms(chain: str) -> int:
     return int(x509.load_pem_x509_certificate(chain.encode()).not_valid_before_utc.timestamp() * 1000)
 
 
-def checked(chain: bytes, key: bytes, names: list[str], now: datetime) -> tuple[str, Certificate]:
+def checked(chain: bytes, key: bytes, names: list[str], now: datetime) -> tuple[str, ServedCertificate]:
     """Returns the chain as PEM and its description, if it can replace a working certificate. Raises AcmeError."""
     advice = "see the CA's log, and then run raftmft https acme renew"
     try:

@@ -12,8 +12,8 @@ from raftmft.core.identity.access.fields import Fields, told
 from raftmft.core.levels import RELEASE_0_5, not_yet
 from raftmft.features.acme import model
 from raftmft.features.acme.api import DISABLING, OLD_BINDING, ignores_binding
-from raftmft.node.config.common.references import Reference
-from raftmft.node.config.plan import Phase, Plan, about, differences, filled
+from raftmft.node.config.common.references import SecretReference
+from raftmft.node.config.plan import ConfigPlan, Phase, about, differences, filled
 from raftmft.node.config.sections import SECRETS, Export, reference, without_defaults
 
 SECTION = "acme"
@@ -36,7 +36,7 @@ def omitted_secrets(export: Export) -> Iterator[str]:
         )
 
 
-def plan_all(plan: Plan) -> None:
+def plan_all(plan: ConfigPlan) -> None:
     """Plans the section."""
     given = plan.section(SECTION)
     before = AcmeState.read(plan.stored.settings)
@@ -49,7 +49,7 @@ def plan_all(plan: Plan) -> None:
             _plan_settings(plan, before, filled(given))
 
 
-def _plan_settings(plan: Plan, before: AcmeState, given: Fields) -> None:
+def _plan_settings(plan: ConfigPlan, before: AcmeState, given: Fields) -> None:
     fields = model.AcmeInFile.read(given)
     secret = fields.pop("eab_key", None)
     spec = model.changed({}, fields)
@@ -65,7 +65,7 @@ def _plan_settings(plan: Plan, before: AcmeState, given: Fields) -> None:
         plan.describe("change" if before.spec else "add", KIND, spec["names"][0], words or ["a new eab_key"])
 
 
-def _sealed(plan: Plan, before: AcmeState, spec: Fields, secret: Reference | None) -> bytes:
+def _sealed(plan: ConfigPlan, before: AcmeState, spec: Fields, secret: SecretReference | None) -> bytes:
     stored = bytes.fromhex(before.sealed_eab_key) if model.has_same_binding(before.spec, spec) else b""
     if (text := plan.secret(secret)) is not None:
         key = model.read_eab_key(text, spec)

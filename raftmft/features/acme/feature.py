@@ -15,10 +15,10 @@ from raftmft.features.acme.health import headline, health_of, warnings_of
 from raftmft.features.acme.model import AcmeInFile
 from raftmft.features.acme.service import AcmeService
 from raftmft.features.base import Feature, Node
-from raftmft.node.api.attention import CLIENTS_FAIL, OTHER, Entry
+from raftmft.node.api.attention import CLIENTS_FAIL, OTHER, AttentionEntry
 from raftmft.node.api.expiries import Expiry, ExpirySearch, certificates_of
 from raftmft.node.api.finding import Finding, judged
-from raftmft.node.api.operations import Operation
+from raftmft.node.api.operations import ApiOperation
 from raftmft.node.config.impact import Impact, some_of
 from raftmft.node.config.saved_state import Revocation, SavedState
 from raftmft.node.config.sections import Section
@@ -76,14 +76,14 @@ class AcmeFeature(Feature):
                 ]
             )
 
-    def operations(self) -> list[Operation]:
+    def operations(self) -> list[ApiOperation]:
         return AcmeApi(self._node, self._service).operations()
 
-    def attention(self, now_ms: int) -> Iterator[Entry]:
+    def attention(self, now_ms: int) -> Iterator[AttentionEntry]:
         acme = self._service.state()
         if problem := health_of(acme, self._machine.settings.is_paused, now_ms).problem:
             rank = CLIENTS_FAIL if _has_expired(acme, now_ms) else OTHER
-            yield Entry("acme", 1, f"{headline(acme, now_ms)}: {problem}.", SHOW, rank=rank)
+            yield AttentionEntry("acme", 1, f"{headline(acme, now_ms)}: {problem}.", SHOW, rank=rank)
 
     def findings(self, now_ms: int) -> list[Finding]:
         if not (acme := self._service.state()).spec:

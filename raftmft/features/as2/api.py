@@ -18,7 +18,7 @@ from raftmft.features.as2.problems import problems_of, store_of, warnings_of
 from raftmft.features.as2.receiving import refusals_of
 from raftmft.node.api.fields import Field, fields_of, read_resource, validating
 from raftmft.node.api.large_json import listing
-from raftmft.node.api.operations import OPERATOR, V1, Call, Operation
+from raftmft.node.api.operations import OPERATOR, V1, ApiOperation, Call
 from raftmft.node.api.paging import PagedList
 from raftmft.node.config.common.spelling import new_name
 from raftmft.node.host.clock import now_ms
@@ -75,7 +75,7 @@ class ProfilesApi:
         self._model = model.MODELS[kind]
         self._paged = _LISTS[kind]
 
-    def operations(self) -> list[Operation]:
+    def operations(self) -> list[ApiOperation]:
         """Returns the operations."""
         things = self._paged.things
         noun = f"an AS2 {self._kind}"
@@ -91,7 +91,7 @@ class ProfilesApi:
             "refusals": [REFUSAL],
         }
         saved = {**shown, "warnings": [str]}
-        unknown = Operation(
+        unknown = ApiOperation(
             "GET",
             f"{V1}/as2/unknown-senders",
             "List the recent AS2 requests that matched no partner",
@@ -101,7 +101,7 @@ class ProfilesApi:
         )
         return [
             *([unknown] if self._kind == PARTNER else []),
-            Operation(
+            ApiOperation(
                 "GET",
                 every,
                 f"List the AS2 {things}",
@@ -110,7 +110,7 @@ class ProfilesApi:
                 OPERATOR,
                 query=self._paged.fields,
             ),
-            Operation(
+            ApiOperation(
                 "POST",
                 every,
                 f"Add {noun}",
@@ -118,13 +118,13 @@ class ProfilesApi:
                 saved,
                 body=(Field("name", "text", "its name", required=True), *fields_of(self._model), *files),
             ),
-            Operation("GET", one, f"Show {noun}", self._show, shown, OPERATOR),
-            Operation("PATCH", one, f"Change fields of {noun}", self._set, saved, body=fields_of(self._model)),
-            Operation("DELETE", one, f"Remove {noun} that nothing uses", self._remove, {}),
-            Operation(
+            ApiOperation("GET", one, f"Show {noun}", self._show, shown, OPERATOR),
+            ApiOperation("PATCH", one, f"Change fields of {noun}", self._set, saved, body=fields_of(self._model)),
+            ApiOperation("DELETE", one, f"Remove {noun} that nothing uses", self._remove, {}),
+            ApiOperation(
                 "POST", f"{one}/certificates", f"Add a certificate to {noun}", self._add_certificate, saved, body=files
             ),
-            Operation(
+            ApiOperation(
                 "POST",
                 f"{one}/certificates/{{fingerprint}}/activate",
                 f"Activate a certificate of {noun}",
@@ -132,7 +132,7 @@ class ProfilesApi:
                 saved,
                 body=(Field("at", "time", "the time of the switch; default: now"),),
             ),
-            Operation(
+            ApiOperation(
                 "DELETE",
                 f"{one}/certificates/{{fingerprint}}",
                 f"Remove a certificate of {noun}",

@@ -33,14 +33,14 @@ from raftmft.features.as2 import certificates, impact, model
 from raftmft.features.as2.problems import store_of, warnings_of
 from raftmft.node.api.fields import milliseconds_of
 from raftmft.node.config.common.spelling import new_name
-from raftmft.node.config.plan import Phase, Plan, about, differences
+from raftmft.node.config.plan import ConfigPlan, Phase, about, differences
 from raftmft.node.config.renames import check_no_rename_undone
 from raftmft.node.config.sections import SECRETS, Export, reference, without_defaults
 from raftmft.text.certificate_lists import pem_of
 from raftmft.text.display import clipped
 
 
-def plan_all(plan: Plan) -> None:
+def plan_all(plan: ConfigPlan) -> None:
     """Needs the users in `plan.names`."""
     if plan.prunes("users"):
         for name, user in plan.stored.view.rows(
@@ -70,7 +70,7 @@ def plan_all(plan: Plan) -> None:
         plan.lose(f"remove AS2 {profile.kind} {profile.name}", [impact.of_removal(profile)])
 
 
-def _plan_one(plan: Plan, before: Profile, given: Fields, identities: list[str]) -> None:
+def _plan_one(plan: ConfigPlan, before: Profile, given: Fields, identities: list[str]) -> None:
     if plan.stored.level < RELEASE_0_5:
         raise ValueError(not_yet(RELEASE_0_5, plan.stored.level))
     kind = before.kind
@@ -108,7 +108,7 @@ def _plan_one(plan: Plan, before: Profile, given: Fields, identities: list[str])
             plan.lose(f"change AS2 {kind} {name}", impact.of_certificate_removal(profile, one))
 
 
-def _certificates(plan: Plan, profile: Profile, entries: list[Fields]) -> tuple[ProfileCertificate, ...]:
+def _certificates(plan: ConfigPlan, profile: Profile, entries: list[Fields]) -> tuple[ProfileCertificate, ...]:
     """An entry that says nothing about activation keeps its state, unless another one is declared active."""
     if (declared := sum(bool(entry.get("active")) for entry in entries)) > 1:
         raise ValueError("only one certificate can be active; give its successor active_from instead")
@@ -136,7 +136,7 @@ def _certificates(plan: Plan, profile: Profile, entries: list[Fields]) -> tuple[
     return tuple(wanted.values())
 
 
-def _with_key(plan: Plan, identity: Profile, one: ProfileCertificate, entry: Fields) -> ProfileCertificate:
+def _with_key(plan: ConfigPlan, identity: Profile, one: ProfileCertificate, entry: Fields) -> ProfileCertificate:
     """A missing key is tolerated where it breaks nothing that works, so that another cluster can apply an export."""
     if trio.from_thread.run_sync(key_of, one, plan.keyring.vault.open):
         return one

@@ -18,10 +18,10 @@ from raftmft.features.as2.revocations import revocations
 from raftmft.features.as2.spool_space import SpoolSpace
 from raftmft.features.as2.storing import Storing
 from raftmft.features.base import Feature, Node
-from raftmft.node.api.attention import Entry
+from raftmft.node.api.attention import AttentionEntry
 from raftmft.node.api.checks import ItemChecks
 from raftmft.node.api.expiries import ExpirySearch
-from raftmft.node.api.operations import Operation
+from raftmft.node.api.operations import ApiOperation
 from raftmft.node.config.sections import Section
 from raftmft.node.runtime.tasks import Task
 
@@ -75,13 +75,13 @@ class As2Feature(Feature):
         status["as2_evidence_bytes"] = self._machine.as2.messages.content_bytes()
         status["attention"] += [entry.document() for entry in problems.space_entries(status)]
 
-    def attention(self, now_ms: int) -> Iterator[Entry]:
+    def attention(self, now_ms: int) -> Iterator[AttentionEntry]:
         yield from problems.entries(self.checks.problems())
 
     async def find_expiries(self, search: ExpirySearch) -> None:
         await search.read(partial(problems.expiries, until_ms=search.until_ms))
 
-    def operations(self) -> list[Operation]:
+    def operations(self) -> list[ApiOperation]:
         return [
             *(
                 one

@@ -9,7 +9,7 @@ from raftmft.core.as2.registry import in_use
 from raftmft.core.identity.credentials.saslprep import composed
 from raftmft.features.as2 import certificates
 from raftmft.node.api.fields import validating
-from raftmft.node.api.operations import ADMIN, Call, Operation
+from raftmft.node.api.operations import ADMIN, ApiOperation, Call
 from raftmft.node.api.previews import FINGERPRINT, Previews, name_field
 from raftmft.node.config.impact import Impact
 from raftmft.node.host.clock import now_ms
@@ -18,7 +18,7 @@ from raftmft.node.host.clock import now_ms
 class ProfilePreviews(Previews):
     """The previews of `raftmft as2 identity` and `raftmft as2 partner`."""
 
-    def operations(self) -> list[Operation]:
+    def operations(self) -> list[ApiOperation]:
         """Returns the operations."""
         return [
             self._route(f"as2 {kind} {words}", ADMIN, partial(self._removal, kind), name_field(kind), *more)

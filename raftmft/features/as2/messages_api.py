@@ -13,7 +13,7 @@ from raftmft.core.outcome import Code
 from raftmft.features.as2.archive import Archive
 from raftmft.features.base import Node
 from raftmft.node.api.fields import Field, limit_field
-from raftmft.node.api.operations import ADMIN, OPERATOR, V1, Call, Operation
+from raftmft.node.api.operations import ADMIN, OPERATOR, V1, ApiOperation, Call
 from raftmft.node.runtime.errors import Rejected
 from raftmft.text.display import one_line
 
@@ -65,11 +65,11 @@ class MessagesApi:
         self._archive = archive
         self._messages = node.state.machine.as2.messages
 
-    def operations(self) -> list[Operation]:
+    def operations(self) -> list[ApiOperation]:
         """Returns the operations."""
         top = f"{V1}/as2/messages"
         return [
-            Operation(
+            ApiOperation(
                 "GET",
                 top,
                 "List AS2 messages, newest first",
@@ -77,8 +77,8 @@ class MessagesApi:
                 {"messages": [MESSAGE], "next": (int, None)},
                 query=_FILTERS,
             ),
-            Operation("GET", f"{top}/{{id}}", "Show an AS2 message", self._show, _IN_FULL, where=(_ID,)),
-            Operation(
+            ApiOperation("GET", f"{top}/{{id}}", "Show an AS2 message", self._show, _IN_FULL, where=(_ID,)),
+            ApiOperation(
                 "POST",
                 f"{top}/{{id}}/settle",
                 "Record whether the partner has the file of an AS2 message whose outcome is unknown",
@@ -88,7 +88,7 @@ class MessagesApi:
                 where=(_ID,),
                 body=(Field("file", "text", "the partner's answer", required=True, choices=("arrived", "missing")),),
             ),
-            Operation(
+            ApiOperation(
                 "GET",
                 f"{top}/{{id}}/export",
                 "Download the evidence of an AS2 message as a ZIP archive",

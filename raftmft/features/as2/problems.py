@@ -13,11 +13,11 @@ from raftmft.core.audit.formats import iso
 from raftmft.core.commands import As2ProfileSet, ConfigSet
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.protocols import AS2
-from raftmft.node.api.attention import Entry, command_for, named, only
+from raftmft.node.api.attention import AttentionEntry, command_for, named, only
 from raftmft.node.api.checks import ItemChecks
 from raftmft.node.api.expiries import Expiry
 from raftmft.node.config.impact import some_of
-from raftmft.node.config.view import StateView
+from raftmft.node.config.view import ConfigView
 from raftmft.node.host.clock import now_ms
 from raftmft.node.keys.as2_certificates import facts_of
 from raftmft.node.runtime.state import ReplicatedState
@@ -26,7 +26,7 @@ from raftmft.text.amounts import size_text
 REPORT_REPEATS_MS = 7 * 86_400_000
 
 
-def store_of(view: StateView) -> ProfileStore:
+def store_of(view: ConfigView) -> ProfileStore:
     """Returns the profiles in a view of the state."""
     return ProfileStore(view.context.state, view.context.settings)
 
@@ -112,11 +112,11 @@ def partner_checks(state: ReplicatedState, unseal: Unseal) -> ItemChecks[list[st
     )
 
 
-def entries(problems: Mapping[str, list[str]]) -> Iterator[Entry]:
+def entries(problems: Mapping[str, list[str]]) -> Iterator[AttentionEntry]:
     """Yields the entry of the status for these problems, by partner."""
     if problems:
         name, lines = next(iter(problems.items()))
-        yield Entry(
+        yield AttentionEntry(
             "as2-partners",
             len(problems),
             f"Check the {named('AS2 partner', problems)}: {lines[0]}",
@@ -125,14 +125,14 @@ def entries(problems: Mapping[str, list[str]]) -> Iterator[Entry]:
         )
 
 
-def space_entries(status: Mapping[str, Any]) -> Iterator[Entry]:
+def space_entries(status: Mapping[str, Any]) -> Iterator[AttentionEntry]:
     """Yields an entry if evidence may take over 1% of a disk that is short of space."""
     size_bytes = status["as2_evidence_bytes"]
     if any(
         member["disk"] in ("filling", "full", "stuck") and 100 * size_bytes > member["disk_size_bytes"]
         for member in status["members"]
     ):
-        yield Entry(
+        yield AttentionEntry(
             "as2-evidence",
             1,
             f"Disk space is short, and AS2 evidence takes up to {size_text(size_bytes)}. "
@@ -141,7 +141,7 @@ def space_entries(status: Mapping[str, Any]) -> Iterator[Entry]:
         )
 
 
-def expiries(view: StateView, until_ms: int) -> Iterator[Expiry]:
+def expiries(view: ConfigView, until_ms: int) -> Iterator[Expiry]:
     """Yields the certificates that expire by a time. That is routine if an administrator has chosen the successor."""
     store = store_of(view)
     for profile in filter(None, (store.get(kind, name) for kind in TABLES for name in store.names(kind))):
@@ -168,7 +168,7 @@ def expiries(view: StateView, until_ms: int) -> Iterator[Expiry]:
             )
 
 
-def dependents(view: StateView, kind: str, name: str, is_manager: bool) -> list[str]:
+def dependents(view: ConfigView, kind: str, name: str, is_manager: bool) -> list[str]:
     """Implements `Feature.dependents`."""
     if kind != "user" or not (partners := store_of(view).partners_of(name)):
         return []

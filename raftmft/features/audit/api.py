@@ -14,7 +14,7 @@ from raftmft.core.audit.query import END, AuditQuery, NamePeriod, Record
 from raftmft.core.audit.removed import Removed
 from raftmft.features.audit.reading import AuditReader
 from raftmft.node.api.fields import Field
-from raftmft.node.api.operations import V1, Call, Operation
+from raftmft.node.api.operations import V1, ApiOperation, Call
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.state import ReplicatedState
 
@@ -94,12 +94,12 @@ class AuditApi:
         self._reader = reader
         self._pack_filter = pack_filter
 
-    def operations(self) -> list[Operation]:
+    def operations(self) -> list[ApiOperation]:
         """Returns the operations."""
         after = Field("after", "whole", "only records after this index")
         limit = Field("limit", "whole", "the maximum number of records; default: 1000", low=1, high=MAX_QUERY_RECORDS)
         return [
-            Operation(
+            ApiOperation(
                 "GET",
                 f"{V1}/audit",
                 "Query the audit log, oldest first",
@@ -107,7 +107,7 @@ class AuditApi:
                 {"records": [SHOWN], "more": bool, **_HOLDERS, **REMOVED},
                 query=_FILTERS,
             ),
-            Operation(
+            ApiOperation(
                 "GET",
                 f"{V1}/audit/search",
                 "Search the audit log, newest first; repeat the request until `next` is null",
@@ -120,7 +120,7 @@ class AuditApi:
                     Field("before", "whole", "the value of `next` in the previous response"),
                 ),
             ),
-            Operation(
+            ApiOperation(
                 "GET",
                 f"{V1}/audit/chain",
                 "List audit records in the form that is hashed, with times in milliseconds and member ids",
@@ -128,14 +128,14 @@ class AuditApi:
                 {"through": int, "records": [{**RECORD, "time": int}], "protocols": [_TEXT], **_HOLDERS, **REMOVED},
                 query=(after, limit, *TIMES, *(field for field in _FILTERS if field.name in _SELECTING)),
             ),
-            Operation(
+            ApiOperation(
                 "GET",
                 f"{V1}/audit/verify",
                 "Verify the hash chain of this node's entire audit log",
                 self._verify,
                 {"ok": bool, "bad_index": (int, None), "count": int, "head": str, **REMOVED},
             ),
-            Operation(
+            ApiOperation(
                 "GET",
                 f"{V1}/audit/retention",
                 "Show how long audit records are kept, and which were removed",

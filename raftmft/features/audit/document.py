@@ -12,7 +12,7 @@ from raftmft.core.levels import not_yet
 from raftmft.errors import ConfigError
 from raftmft.features.audit.model import SyslogInFile
 from raftmft.features.audit.syslog import IDENTITY, tls_context
-from raftmft.node.config.plan import Phase, Plan, about, differences, filled
+from raftmft.node.config.plan import ConfigPlan, Phase, about, differences, filled
 from raftmft.node.config.sections import Export, reference
 
 
@@ -23,7 +23,7 @@ def export_receiver(export: Export) -> Fields:
     return receiver_fields(receiver) | ({"identity": reference("syslog")} if receiver.sealed_identity else {})
 
 
-def plan_all(plan: Plan) -> None:
+def plan_all(plan: ConfigPlan) -> None:
     """Plans the section."""
     given = plan.section("syslog")
     with about("syslog"):
@@ -35,7 +35,7 @@ def receiver_fields(receiver: Receiver) -> Fields:
     return {"address": receiver.address, "ca": receiver.ca, "format": receiver.format}
 
 
-def _plan_syslog(plan: Plan, given: Fields) -> None:
+def _plan_syslog(plan: ConfigPlan, given: Fields) -> None:
     present = plan.stored.receiver
     if not given and present is not None and plan.prunes("syslog"):
         plan.add(Phase.PROTECTIONS, SyslogSet("", actor=plan.actor))

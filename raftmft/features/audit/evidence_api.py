@@ -25,7 +25,7 @@ from raftmft.features.audit.reading import AuditReader
 from raftmft.features.audit.signing import SIGNED, public_line, sign
 from raftmft.features.audit.syslog import IDENTITY, tls_context
 from raftmft.node.api.fields import Field, fields_of, read_resource
-from raftmft.node.api.operations import V1, Call, Operation
+from raftmft.node.api.operations import V1, ApiOperation, Call
 from raftmft.node.config.view import open_view
 from raftmft.node.host.clock import now_ms
 from raftmft.node.keys.vault import Vault
@@ -74,14 +74,14 @@ class EvidenceApi:
         self._reader = reader
         self._vault = vault
 
-    def operations(self) -> list[Operation]:
+    def operations(self) -> list[ApiOperation]:
         """Returns the operations."""
         key = f"{V1}/audit/key"
         syslog = f"{V1}/audit/syslog"
         return [
-            Operation("GET", key, "Get the public key that verifies audit checkpoints", self._public, {"key": str}),
-            Operation("POST", key, "Replace the key that signs audit checkpoints", self._renew, {"key": str}),
-            Operation(
+            ApiOperation("GET", key, "Get the public key that verifies audit checkpoints", self._public, {"key": str}),
+            ApiOperation("POST", key, "Replace the key that signs audit checkpoints", self._renew, {"key": str}),
+            ApiOperation(
                 "GET",
                 f"{V1}/audit/proof",
                 "Get a signed checkpoint of the audit log, optionally with proofs",
@@ -92,7 +92,7 @@ class EvidenceApi:
                     Field("records", "whole", "cover only this many records from the start of the log", low=1),
                 ),
             ),
-            Operation(
+            ApiOperation(
                 "GET",
                 f"{V1}/audit/access",
                 "Report who can read a shared folder, and who has read from it",
@@ -100,10 +100,10 @@ class EvidenceApi:
                 _ACCESS,
                 query=(Field("folder", "text", "the folder's name", required=True), *TIMES),
             ),
-            Operation(
+            ApiOperation(
                 "GET", syslog, "Show the syslog receiver and the last index that it has received", self._syslog, _SYSLOG
             ),
-            Operation(
+            ApiOperation(
                 "PUT",
                 syslog,
                 "Send the audit log to a syslog receiver",
@@ -120,7 +120,7 @@ class EvidenceApi:
                     ),
                 ),
             ),
-            Operation("DELETE", syslog, "Stop sending the audit log to syslog", self._remove_syslog, _SYSLOG),
+            ApiOperation("DELETE", syslog, "Stop sending the audit log to syslog", self._remove_syslog, _SYSLOG),
         ]
 
     async def _public(self, call: Call) -> Any:

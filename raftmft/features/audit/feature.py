@@ -17,9 +17,9 @@ from raftmft.features.audit.packer import Packer
 from raftmft.features.audit.reading import AuditReader
 from raftmft.features.audit.syslog import IDENTITY, Sender
 from raftmft.features.base import Feature, Node
-from raftmft.node.api.attention import Entry, clipped_error, count_of
+from raftmft.node.api.attention import AttentionEntry, clipped_error, count_of
 from raftmft.node.api.expiries import ExpirySearch, certificates_of
-from raftmft.node.api.operations import Operation
+from raftmft.node.api.operations import ApiOperation
 from raftmft.node.config.sections import SECRETS, Export, Section
 from raftmft.node.runtime.tasks import Task
 
@@ -76,17 +76,17 @@ class AuditFeature(Feature):
             search.unchecked.append(f"the client certificate for syslog: {error}")
         search.add(certificates_of("syslog", "", pem, "raftmft audit syslog set"))
 
-    def operations(self) -> list[Operation]:
+    def operations(self) -> list[ApiOperation]:
         node = self._node
         return [
             *AuditApi(node.state, node.epoch, self.reader, self.pack_filter).operations(),
             *self.evidence.operations(),
         ]
 
-    def attention(self, now_ms: int) -> Iterator[Entry]:
+    def attention(self, now_ms: int) -> Iterator[AttentionEntry]:
         receiver = self._machine.audit_archive.receiver()
         if receiver is not None and receiver.error:
-            yield Entry(
+            yield AttentionEntry(
                 "syslog",
                 1,
                 f"Audit records cannot be sent to the syslog receiver {receiver.address}: "

@@ -9,12 +9,12 @@ from raftmft.core.machine.state_machine import Machine
 from raftmft.core.pause import Pause
 from raftmft.core.retention.audit_expiry import is_shorter
 from raftmft.node.config.impact import Amount, Impact
-from raftmft.node.config.view import StateView
+from raftmft.node.config.view import ConfigView
 from raftmft.text.amounts import duration_text
 from raftmft.text.display import counted
 
 
-def period_change(view: StateView, period_s: int, before_s: int, now_ms: int) -> Impact:
+def period_change(view: ConfigView, period_s: int, before_s: int, now_ms: int) -> Impact:
     """Previews a new value of `audit.delete_after_s`."""
     impact = Impact()
     if is_shorter(period_s, before_s):
@@ -26,7 +26,7 @@ def period_change(view: StateView, period_s: int, before_s: int, now_ms: int) ->
     return impact
 
 
-def add_due(impact: Impact, view: StateView, period_s: int, now_ms: int) -> None:
+def add_due(impact: Impact, view: ConfigView, period_s: int, now_ms: int) -> None:
     """Adds the records that are older than a period. It goes by their dates, so the number is an estimate."""
     if not period_s or view.level < RELEASE_0_4:
         return

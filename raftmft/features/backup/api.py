@@ -45,7 +45,7 @@ from raftmft.features.backup.agent import Agent
 from raftmft.features.backup.service import CLAIM, BackupService
 from raftmft.features.backup.temporary_storage import storage_warning
 from raftmft.node.api.fields import Field, limit_field, validating
-from raftmft.node.api.operations import OPERATOR, V1, Call, Operation
+from raftmft.node.api.operations import OPERATOR, V1, ApiOperation, Call
 from raftmft.node.host.clock import now_ms
 from raftmft.node.runtime import schedules
 from raftmft.node.runtime.epoch import Epoch
@@ -164,7 +164,7 @@ class BackupTargetsApi:
         self._service = service
         self._access = service.access
 
-    def operations(self) -> list[Operation]:
+    def operations(self) -> list[ApiOperation]:
         """Returns the operations."""
         one = f"{TARGETS}/{{name}}"
         new = (
@@ -180,8 +180,8 @@ class BackupTargetsApi:
             *_SETTINGS,
         )
         return [
-            Operation("GET", TARGETS, "List the backup targets", self._list, {"targets": [TARGET]}),
-            Operation(
+            ApiOperation("GET", TARGETS, "List the backup targets", self._list, {"targets": [TARGET]}),
+            ApiOperation(
                 "POST",
                 TARGETS,
                 "Add a backup target, and create its repository if there is none",
@@ -189,7 +189,7 @@ class BackupTargetsApi:
                 {**TARGET, "is_new": bool},
                 body=new,
             ),
-            Operation(
+            ApiOperation(
                 "PATCH",
                 one,
                 "Change a backup target. A location replaces the options and credentials too",
@@ -197,14 +197,14 @@ class BackupTargetsApi:
                 TARGET,
                 body=(_LOCATION, *_SETTINGS),
             ),
-            Operation(
+            ApiOperation(
                 "DELETE",
                 one,
                 "Remove a backup target, without deleting anything at its location",
                 self._remove,
                 {"name": str, "location": str},
             ),
-            Operation(
+            ApiOperation(
                 "POST",
                 f"{one}/passphrase",
                 "Change the passphrase of a backup target; after a failure, repeat the request",
@@ -217,7 +217,7 @@ class BackupTargetsApi:
                     ),
                 ),
             ),
-            Operation(
+            ApiOperation(
                 "GET",
                 f"{one}/snapshots",
                 "List the newest snapshots on a backup target, oldest first",
@@ -225,8 +225,8 @@ class BackupTargetsApi:
                 {"snapshots": [SNAPSHOT], "total": int, "problems": [str]},
                 query=(limit_field("snapshots", DEFAULT_SNAPSHOTS, MAX_SNAPSHOTS),),
             ),
-            Operation("POST", f"{one}/run", "Start a backup", partial(self._begin, RUN), JOB, OPERATOR),
-            Operation(
+            ApiOperation("POST", f"{one}/run", "Start a backup", partial(self._begin, RUN), JOB, OPERATOR),
+            ApiOperation(
                 "POST",
                 f"{one}/prune",
                 "Start deleting the snapshots that are not kept, and their data",
@@ -243,7 +243,7 @@ class BackupTargetsApi:
                     ),
                 ),
             ),
-            Operation(
+            ApiOperation(
                 "POST",
                 f"{one}/verify",
                 "Start verifying a backup target",
@@ -252,17 +252,17 @@ class BackupTargetsApi:
                 OPERATOR,
                 body=(Field("read_percent", "whole", "the share of content to read; default: 0", high=100),),
             ),
-            Operation(
+            ApiOperation(
                 "POST", f"{one}/cancel", "Cancel the unfinished jobs of a backup target", self._cancel, {"jobs": [int]}
             ),
-            Operation(
+            ApiOperation(
                 "GET",
                 f"{one}/jobs",
                 "List the unfinished and recent jobs of a backup target",
                 self._jobs,
                 {"jobs": [JOB]},
             ),
-            Operation(
+            ApiOperation(
                 "GET",
                 f"{V1}/backup-jobs/{{id}}",
                 "Show a backup job",

@@ -41,7 +41,7 @@ from raftmft.features.base import Feature, Labeled, Node
 from raftmft.features.retention.feature import RetentionFeature
 from raftmft.node.api.expiries import ExpirySearch
 from raftmft.node.api.finding import Finding
-from raftmft.node.api.operations import Operation
+from raftmft.node.api.operations import ApiOperation
 from raftmft.node.chunks.coverage import Coverage
 from raftmft.node.chunks.inuse import InUse
 from raftmft.node.chunks.locator import ChunkLocator
@@ -184,7 +184,7 @@ class BackupFeature(Feature):
     async def find_expiries(self, search: ExpirySearch) -> None:
         find_expiries(search, self._machine.backups.targets(), self._service.access)
 
-    def operations(self) -> list[Operation]:
+    def operations(self) -> list[ApiOperation]:
         node = self._node
         state = node.state
         epoch = node.epoch

@@ -31,7 +31,7 @@ from raftmft.immutable import immutable
 from raftmft.logs.lines import fields
 from raftmft.node.api.fields import Field
 from raftmft.node.api.guard import LOCAL
-from raftmft.node.api.operations import ADMIN, V1, Call, Operation
+from raftmft.node.api.operations import ADMIN, V1, ApiOperation, Call
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.errors import Rejected
 from raftmft.node.runtime.state import ReplicatedState
@@ -84,13 +84,13 @@ class BackupsApi:
         self._reader = reader
         self._open: dict[_Key, _OpenBackup] = {}
 
-    def operations(self) -> list[Operation]:
+    def operations(self) -> list[ApiOperation]:
         """Returns the operations."""
         root = Field("root", "text", "the value of `root` in the response that created the backup", required=True)
         number = Field("number", "whole", "the block's number, starting at 0", required=True, high=MAX_BLOCKS)
         incomplete = Field("incomplete_audit", "flag", "omit packed audit records that cannot be read")
         return [
-            Operation(
+            ApiOperation(
                 "POST",
                 f"{V1}/backups",
                 "Create a backup of the replicated state and return its header",
@@ -100,7 +100,7 @@ class BackupsApi:
                 deed="backup create",
                 query=(incomplete,),
             ),
-            Operation(
+            ApiOperation(
                 "GET",
                 f"{V1}/backups/block",
                 "Fetch one block, in base64, of a backup that the caller has just created on this node",

@@ -28,7 +28,7 @@ from raftmft.features.connections.problems import problems_of
 from raftmft.features.connections.tester import REPORT, Busy, ConnectionTester, TestEverywhere
 from raftmft.node.api.fields import Field, fields_of, validating
 from raftmft.node.api.large_json import listing
-from raftmft.node.api.operations import OPERATOR, TOO_OFTEN, V1, Call, Operation
+from raftmft.node.api.operations import OPERATOR, TOO_OFTEN, V1, ApiOperation, Call
 from raftmft.node.api.paging import PagedList
 from raftmft.node.api.pasted import refuse_file_reference
 from raftmft.node.egress.errors import Failed
@@ -96,12 +96,12 @@ class ConnectionsApi:
         self._features = features
         self._tester = ConnectionTester(machine, epoch, settings, everywhere)
 
-    def operations(self) -> list[Operation]:
+    def operations(self) -> list[ApiOperation]:
         """Returns the operations. As with rules, viewers cannot see connections."""
         every = f"{V1}/connections"
         one = f"{V1}/connections/{{name}}"
         return [
-            Operation(
+            ApiOperation(
                 "GET",
                 every,
                 "List the connections",
@@ -110,7 +110,7 @@ class ConnectionsApi:
                 OPERATOR,
                 query=_LIST.fields,
             ),
-            Operation(
+            ApiOperation(
                 "POST",
                 every,
                 "Add a connection to a partner's server or a mounted directory",
@@ -118,8 +118,8 @@ class ConnectionsApi:
                 _SET,
                 body=(Field("name", "text", "the new connection's name", required=True), *_BODY),
             ),
-            Operation("GET", one, "Show a connection", self._show, _CONNECTION, OPERATOR),
-            Operation(
+            ApiOperation("GET", one, "Show a connection", self._show, _CONNECTION, OPERATOR),
+            ApiOperation(
                 "PATCH",
                 one,
                 "Change the given fields of a connection; another server, user or trusted key needs the secrets again",
@@ -127,8 +127,8 @@ class ConnectionsApi:
                 _SET,
                 body=_BODY,
             ),
-            Operation("DELETE", one, "Remove a connection that nothing uses", self._remove, {}),
-            Operation(
+            ApiOperation("DELETE", one, "Remove a connection that nothing uses", self._remove, {}),
+            ApiOperation(
                 "POST",
                 f"{one}/test",
                 "Test a connection from this member, step by step; a mounted directory is tested from every member",
@@ -136,7 +136,7 @@ class ConnectionsApi:
                 REPORT,
                 body=(Field("send_test_file", "flag", "AS2: deliver a small text file to the partner"),),
             ),
-            Operation(
+            ApiOperation(
                 "POST",
                 f"{one}/pause",
                 "Hold the pushes and jobs that use a connection",
@@ -153,7 +153,7 @@ class ConnectionsApi:
                     ),
                 ),
             ),
-            Operation(
+            ApiOperation(
                 "POST",
                 f"{one}/resume",
                 "End the pause of a connection, and try it immediately",

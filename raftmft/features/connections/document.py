@@ -16,14 +16,14 @@ from raftmft.core.levels import PULL_JOBS, not_yet
 from raftmft.features.connections import as2, model, specs
 from raftmft.features.connections.impact import of_connection_change
 from raftmft.node.config.common.spelling import new_name
-from raftmft.node.config.plan import Phase, Plan, about, differences
+from raftmft.node.config.plan import ConfigPlan, Phase, about, differences
 from raftmft.node.config.sections import Export, reference, without_defaults
 
 KIND = "connection"
 SECTION = "connections"
 
 
-def plan_all(plan: Plan) -> None:
+def plan_all(plan: ConfigPlan) -> None:
     """Also adds the connections that exist afterwards to `plan.names`."""
     stored = plan.stored.connections
     listed = plan.entries(SECTION, KIND, stored, partial(new_name, KIND))
@@ -38,7 +38,7 @@ def plan_all(plan: Plan) -> None:
         plan.lose(f"remove {KIND} {name}", ["its secrets are deleted"])
 
 
-def check_rules(plan: Plan, rules: Mapping[str, Fields]) -> None:
+def check_rules(plan: ConfigPlan, rules: Mapping[str, Fields]) -> None:
     """Raises ValueError if one of the rules that exist afterwards, or a waiting event, would lack its connection."""
     for rule, spec in sorted(rules.items()):
         for name in rule_references.connections_of(spec):
@@ -58,7 +58,7 @@ def check_rules(plan: Plan, rules: Mapping[str, Fields]) -> None:
                 raise ValueError(in_use(use.connection, [use]))
 
 
-def _plan_one(plan: Plan, name: str, given: Fields) -> None:
+def _plan_one(plan: ConfigPlan, name: str, given: Fields) -> None:
     """An entry without any secret keeps the stored ones. Otherwise it lists all that the connection is to have."""
     if plan.stored.level < PULL_JOBS:
         raise ValueError(not_yet(PULL_JOBS, plan.stored.level))

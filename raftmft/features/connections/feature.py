@@ -20,7 +20,7 @@ from raftmft.features.connections.model import ConnectionInFile
 from raftmft.features.connections.mount_finder import MountFinder
 from raftmft.node.api.attention import command_for
 from raftmft.node.api.expiries import ExpirySearch, sas_of
-from raftmft.node.api.operations import Operation
+from raftmft.node.api.operations import ApiOperation
 from raftmft.node.config.impact import some_of
 from raftmft.node.config.sections import SECRETS, Export, Section
 from raftmft.node.config.view import read_view
@@ -73,7 +73,7 @@ class ConnectionsFeature(Feature):
                     command = f"{command_for('connection set', name)} --azure-secret-file FILE"
                     search.add(sas_of("connection", name, validity_of(secrets.get("azure_secret", "")), command))
 
-    def operations(self) -> list[Operation]:
+    def operations(self) -> list[ApiOperation]:
         node = self._node
         return [
             *ConnectionsApi(

@@ -8,7 +8,7 @@ from raftmft.core.identity.access.fields import Fields
 from raftmft.core.identity.credentials.saslprep import composed
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.pulls.store import PullStore
-from raftmft.node.api.operations import ADMIN, Call, Operation
+from raftmft.node.api.operations import ADMIN, ApiOperation, Call
 from raftmft.node.api.previews import Previews, name_field
 from raftmft.node.config.impact import Impact, some_of
 from raftmft.text.display import counted
@@ -17,7 +17,7 @@ from raftmft.text.display import counted
 class ConnectionPreviews(Previews):
     """The preview of `raftmft connection remove`."""
 
-    def operations(self) -> list[Operation]:
+    def operations(self) -> list[ApiOperation]:
         """Returns the operations."""
         return [
             self._route("connection remove", ADMIN, self._connection_remove, name_field("connection")),

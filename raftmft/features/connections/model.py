@@ -70,7 +70,7 @@ _OWN_HEADERS = re.compile(
 )
 
 
-def _unless_none(read: Callable[[str], str]) -> values.Read:
+def _unless_none(read: Callable[[str], str]) -> values.Conversion:
     """Reads a text or a list of lines, where "none" removes the value."""
 
     def convert(lines: list[str]) -> str:
@@ -130,7 +130,7 @@ def _headers(given: list[str]) -> list[str]:
     return list(lines.values())
 
 
-def _one_of(choices: tuple[str, ...]) -> values.Read:
+def _one_of(choices: tuple[str, ...]) -> values.Conversion:
     def convert(text: str) -> str:
         if text and text.lower() not in choices:
             raise ValueError(f"it must be one of {', '.join(choices)}")

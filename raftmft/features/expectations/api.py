@@ -25,7 +25,7 @@ from raftmft.features.expectations.schedule import Schedule, set_command
 from raftmft.node.api.attention import command_for
 from raftmft.node.api.fields import Field, fields_of, limit_field, validating
 from raftmft.node.api.large_json import listing
-from raftmft.node.api.operations import OPERATOR, V1, Call, Operation
+from raftmft.node.api.operations import OPERATOR, V1, ApiOperation, Call
 from raftmft.node.api.paging import IS_TROUBLED, PagedList
 from raftmft.node.config import selection
 from raftmft.node.config.common.model import Fields
@@ -130,13 +130,13 @@ class ExpectationsApi:
         self._clock = clock
         self._expectations = state.machine.expectations
 
-    def operations(self) -> list[Operation]:
+    def operations(self) -> list[ApiOperation]:
         """Returns the operations."""
         every = f"{V1}/expectations"
         one = f"{V1}/expectations/{{name}}"
         most_bytes = 4 * MAX_HOLIDAY_FILE_CHARS
         return [
-            Operation(
+            ApiOperation(
                 "GET",
                 every,
                 "List the expectations with their states",
@@ -144,7 +144,7 @@ class ExpectationsApi:
                 {"expectations": [EXPECTATION]},
                 query=_LIST.fields,
             ),
-            Operation(
+            ApiOperation(
                 "POST",
                 every,
                 "Add an expectation",
@@ -154,14 +154,14 @@ class ExpectationsApi:
                 most_bytes=most_bytes,
                 body=(Field("name", "text", "the new expectation's name", required=True), *_BODY),
             ),
-            Operation(
+            ApiOperation(
                 "GET",
                 one,
                 "Show an expectation with its next deadlines and current files",
                 self._show,
                 EXPECTATION | _DETAILS,
             ),
-            Operation(
+            ApiOperation(
                 "PATCH",
                 one,
                 "Change the given fields of an expectation",
@@ -171,8 +171,8 @@ class ExpectationsApi:
                 body=_BODY,
                 most_bytes=most_bytes,
             ),
-            Operation("DELETE", one, "Remove an expectation and its misses", self._remove, {}, OPERATOR),
-            Operation(
+            ApiOperation("DELETE", one, "Remove an expectation and its misses", self._remove, {}, OPERATOR),
+            ApiOperation(
                 "GET",
                 f"{V1}/impact/expect-remove",
                 "Preview the effects of `raftmft expect remove`, without changing anything",
@@ -181,7 +181,7 @@ class ExpectationsApi:
                 OPERATOR,
                 query=(Field("name", "text", "the expectation's name", required=True),),
             ),
-            Operation(
+            ApiOperation(
                 "GET",
                 f"{V1}/misses",
                 "List the misses of expected files, newest first",
@@ -197,7 +197,7 @@ class ExpectationsApi:
                     limit_field("misses", 100),
                 ),
             ),
-            Operation(
+            ApiOperation(
                 "POST",
                 f"{V1}/misses/dismiss",
                 "Close misses whose files are no longer expected",

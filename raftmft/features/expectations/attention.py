@@ -14,10 +14,10 @@ from raftmft.core.machine.state_machine import Machine
 from raftmft.core.validity import DAY_MS
 from raftmft.features.expectations.holiday_report import ending
 from raftmft.features.expectations.references import is_broken
-from raftmft.node.api.attention import FILES_MISSING, Entry, clipped_error, command_for, named, only
+from raftmft.node.api.attention import FILES_MISSING, AttentionEntry, clipped_error, command_for, named, only
 from raftmft.node.api.checks import ItemChecks
 from raftmft.node.api.expiries import Expiry
-from raftmft.node.config.view import StateView
+from raftmft.node.config.view import ConfigView
 from raftmft.node.host.clock import now_ms
 from raftmft.node.runtime.state import ReplicatedState
 
@@ -44,7 +44,7 @@ def expectation_checks(state: ReplicatedState) -> ItemChecks[Problems]:
     )
 
 
-def entries(machine: Machine, problems: Mapping[str, Problems]) -> list[Entry]:
+def entries(machine: Machine, problems: Mapping[str, Problems]) -> list[AttentionEntry]:
     """Returns at most one entry of each kind."""
     return [
         *_missed_files(machine),
@@ -53,7 +53,7 @@ def entries(machine: Machine, problems: Mapping[str, Problems]) -> list[Entry]:
     ]
 
 
-def calendar_expiries(view: StateView, until_ms: int) -> Iterator[Expiry]:
+def calendar_expiries(view: ConfigView, until_ms: int) -> Iterator[Expiry]:
     """Yields the holiday calendars of enabled expectations that end by about this time."""
     until = datetime.fromtimestamp(until_ms // 1000, UTC).date()
     for holidays, names in view.rows(
@@ -84,9 +84,9 @@ def _problems(machine: Machine, today: date, name: str) -> Problems | None:
     return found if any(found) else None
 
 
-def _ending_calendars(ends: Mapping[str, str]) -> Iterator[Entry]:
+def _ending_calendars(ends: Mapping[str, str]) -> Iterator[AttentionEntry]:
     if ends:
-        yield Entry(
+        yield AttentionEntry(
             "expiring-holidays",
             len(ends),
             f"The holiday calendar of {named('expectation', ends)} has no dates after {max(ends.values())}, so "
@@ -96,12 +96,12 @@ def _ending_calendars(ends: Mapping[str, str]) -> Iterator[Entry]:
         )
 
 
-def _missed_files(machine: Machine) -> Iterator[Entry]:
+def _missed_files(machine: Machine) -> Iterator[AttentionEntry]:
     if count := machine.expectations.open_count():
         misses = machine.expectations.open_misses(MAX_MISSES_EXAMINED)
         newest = f"{misses[0].name}: {clipped_error(misses[0].text)}"
         text = f"Expectation {newest}" if count == 1 else f"{count} misses are open. The latest is of {newest}"
-        yield Entry(
+        yield AttentionEntry(
             "missed-files",
             count,
             text,
@@ -111,9 +111,9 @@ def _missed_files(machine: Machine) -> Iterator[Entry]:
         )
 
 
-def _broken_expectations(names: Sequence[str]) -> Iterator[Entry]:
+def _broken_expectations(names: Sequence[str]) -> Iterator[AttentionEntry]:
     if names:
-        yield Entry(
+        yield AttentionEntry(
             "broken-expectations",
             len(names),
             f"The user or folder of {named('expectation', names)} does not exist.",

@@ -19,17 +19,17 @@ from raftmft.features.expectations.model import NO_MAIL_SERVER, Expectation, cha
 from raftmft.features.expectations.schedule import set_command
 from raftmft.node.config.common.spelling import new_name
 from raftmft.node.config.impact import some_of
-from raftmft.node.config.plan import Phase, Plan, about, differences
+from raftmft.node.config.plan import ConfigPlan, Phase, about, differences
 from raftmft.node.config.renames import check_no_rename_undone
 from raftmft.node.config.sections import Export, without_defaults
-from raftmft.node.config.stored import OnDemand, Stored
+from raftmft.node.config.stored import OnDemand, StoredConfig
 from raftmft.text.display import counted
 
 KIND = "expectation"
 SECTION = "expectations"
 
 
-def plan_all(plan: Plan) -> None:
+def plan_all(plan: ConfigPlan) -> None:
     """Needs `plan.names`. Also reports each expectation that names something that is missing afterwards."""
     store = _store(plan.stored)
     present = OnDemand(store.get, lambda: {one.name: one for one in store.all()})
@@ -56,11 +56,11 @@ def plan_all(plan: Plan) -> None:
         _report_missing(plan, name, records.Terms.of(spec), is_listed=listed.get(name) is not None)
 
 
-def _store(stored: Stored) -> ExpectationStore:
+def _store(stored: StoredConfig) -> ExpectationStore:
     return ExpectationStore(stored.state, stored.settings)
 
 
-def _has_rule_on_misses(plan: Plan) -> bool:
+def _has_rule_on_misses(plan: ConfigPlan) -> bool:
     """Returns whether any rule runs on file-missed afterwards, whatever its conditions. Rules are planned first."""
     planned = {step.name: step.spec for step in plan.steps if isinstance(step, RuleSet)}
     kept = [rule.spec for rule in RuleStore(plan.stored.catalog).containing(FILE_MISSED) if rule.name not in planned]
@@ -68,7 +68,7 @@ def _has_rule_on_misses(plan: Plan) -> bool:
     return any(FILE_MISSED in triggers_of(spec) for spec in (*kept, *changed_specs))
 
 
-def _plan_one(plan: Plan, name: str, given: Fields, present: records.StoredExpectation | None) -> Fields:
+def _plan_one(plan: ConfigPlan, name: str, given: Fields, present: records.StoredExpectation | None) -> Fields:
     if plan.stored.level < EXPECTED_FILES:
         raise ValueError(not_yet(EXPECTED_FILES, plan.stored.level))
     spec = changed({}, given)
@@ -91,7 +91,7 @@ def _plan_one(plan: Plan, name: str, given: Fields, present: records.StoredExpec
     return spec
 
 
-def _report_missing(plan: Plan, name: str, terms: records.Terms, *, is_listed: bool) -> None:
+def _report_missing(plan: ConfigPlan, name: str, terms: records.Terms, *, is_listed: bool) -> None:
     for kind, missing in references.references(terms) if terms.enabled else ():
         if plan.exists(kind, missing):
             continue

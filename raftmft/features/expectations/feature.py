@@ -14,10 +14,10 @@ from raftmft.features.expectations import attention, document, references
 from raftmft.features.expectations.api import ExpectationsApi
 from raftmft.features.expectations.model import Expectation
 from raftmft.features.expectations.scheduler import ExpectationScheduler
-from raftmft.node.api.attention import Entry, count_of
+from raftmft.node.api.attention import AttentionEntry, count_of
 from raftmft.node.api.checks import ItemChecks
 from raftmft.node.api.expiries import ExpirySearch
-from raftmft.node.api.operations import Operation
+from raftmft.node.api.operations import ApiOperation
 from raftmft.node.config.impact import Impact, some_of
 from raftmft.node.config.sections import Section
 from raftmft.node.runtime.tasks import Task
@@ -59,10 +59,10 @@ class ExpectationsFeature(Feature):
     async def find_expiries(self, search: ExpirySearch) -> None:
         await search.read(lambda view: attention.calendar_expiries(view, search.until_ms))
 
-    def operations(self) -> list[Operation]:
+    def operations(self) -> list[ApiOperation]:
         return ExpectationsApi(self._node.state, self._node.epoch, troubled=self.checks.problems).operations()
 
-    def attention(self, now_ms: int) -> list[Entry]:
+    def attention(self, now_ms: int) -> list[AttentionEntry]:
         return attention.entries(self._machine, self.checks.problems())
 
     def measure(self, status: Mapping[str, Any]) -> Mapping[str, float]:

@@ -118,7 +118,7 @@ def _addresses(texts: list[str]) -> list[str]:
     return sorted(found.values())
 
 
-def _optional(read: Callable[[str], Any], nothing: Any = "") -> values.Read:
+def _optional(read: Callable[[str], Any], nothing: Any = "") -> values.Conversion:
     return values.from_text(
         lambda text: nothing if text.lower() in ("", "none") else read(text), values.SCALAR, values.STRINGS
     )

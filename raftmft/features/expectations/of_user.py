@@ -6,10 +6,10 @@ from raftmft.core.command import EXPECTED_FILES
 from raftmft.core.expectations.tables import PLACE, SENDER
 from raftmft.node.config import user_places as why
 from raftmft.node.config.user_places import UserPlaces
-from raftmft.node.config.view import StateView
+from raftmft.node.config.view import ConfigView
 
 
-def expectations_of(view: StateView, user: str) -> dict[str, str]:
+def expectations_of(view: ConfigView, user: str) -> dict[str, str]:
     """Returns the reason for each expectation that names the user, or that watches a place of the user for any sender.
 
     One that watches a whole folder does not concern those who have only a subdirectory of it.

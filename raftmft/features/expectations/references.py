@@ -12,7 +12,7 @@ from raftmft.core.expectations.records import StoredExpectation, Terms
 from raftmft.core.expectations.store import expectation_of
 from raftmft.core.identity.access.fields import USER, owner_of
 from raftmft.core.machine.state_machine import Machine
-from raftmft.node.config.view import StateView, plain_part
+from raftmft.node.config.view import ConfigView, plain_part
 from raftmft.text.display import clipped, counted
 
 
@@ -50,7 +50,7 @@ def naming(expectations: Iterable[StoredExpectation], kind: str, name: str) -> l
     ]
 
 
-def dependents(view: StateView, kind: str, name: str, is_manager: bool) -> list[str]:
+def dependents(view: ConfigView, kind: str, name: str, is_manager: bool) -> list[str]:
     """Returns a sentence for each expectation that names a user or folder, or only their number for a manager."""
     rows = view.rows(
         "SELECT * FROM expectations WHERE instr(spec, ?) ORDER BY name", plain_part(name), level=EXPECTED_FILES

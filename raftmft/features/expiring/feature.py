@@ -22,12 +22,12 @@ from raftmft.core.validity import DAY_MS, SOON_MS
 from raftmft.features.accounts.expiries import ADMINISTRATOR, find_of_users
 from raftmft.features.base import Feature, Node
 from raftmft.features.expiring.cluster import ClusterCertificates
-from raftmft.node.api.attention import Entry, count_of
+from raftmft.node.api.attention import AttentionEntry, count_of
 from raftmft.node.api.expiries import Expiry, ExpirySearch
 from raftmft.node.api.fields import Field, limit_field, sort_fields, validating
 from raftmft.node.api.large_json import large_response
-from raftmft.node.api.operations import ADMIN, V1, Call, Operation
-from raftmft.node.config.view import StateView, read_view
+from raftmft.node.api.operations import ADMIN, V1, ApiOperation, Call
+from raftmft.node.config.view import ConfigView, read_view
 from raftmft.node.host.clock import now_ms
 from raftmft.node.runtime.errors import BadRequest, Rejected
 from raftmft.node.runtime.tasks import Task
@@ -68,7 +68,7 @@ class ExpiringFeature(Feature):
     def tasks(self) -> list[Task]:
         return [Task("expiry-warnings", lambda: self._search_all(self._new_search(SOON_MS)), self._pause)]
 
-    def operations(self) -> list[Operation]:
+    def operations(self) -> list[ApiOperation]:
         query = (
             Field("within", "text", "how far to look ahead, like 90d; default: 30d", most=64),
             Field("user", "text", "list only this user's items"),
@@ -77,7 +77,7 @@ class ExpiringFeature(Feature):
             *sort_fields(["expires"]),
         )
         return [
-            Operation(
+            ApiOperation(
                 "GET",
                 f"{V1}/expiring",
                 "List what expires soon, or has expired in the last 30 days",
@@ -95,7 +95,7 @@ class ExpiringFeature(Feature):
         """Returns the items of which the status warns."""
         return self._urgent
 
-    def attention(self, now_ms: int) -> Iterator[Entry]:
+    def attention(self, now_ms: int) -> Iterator[AttentionEntry]:
         if self._urgent:
             first = self._urgent[0]
             others = len(self._urgent) - 1
@@ -105,7 +105,7 @@ class ExpiringFeature(Feature):
                 f"{iso(first.end_ms)[:10]}."
             )
             more = f" {counted(others, 'more item needs', 'more items need')} renewal." if others else ""
-            yield Entry("expiring", others + 1, text + more, "raftmft expiring")
+            yield AttentionEntry("expiring", others + 1, text + more, "raftmft expiring")
 
     def measure(self, status: Mapping[str, Any]) -> Mapping[str, float]:
         return {"expiring": count_of(status, "expiring")}
@@ -162,7 +162,7 @@ class ExpiringFeature(Feature):
         return await large_response({"items": page, "unchecked": search.unchecked})
 
 
-def _page(view: StateView, items: list[Expiry], part: set[str] | None, query: Mapping[str, Any]) -> Iterator[Expiry]:
+def _page(view: ConfigView, items: list[Expiry], part: set[str] | None, query: Mapping[str, Any]) -> Iterator[Expiry]:
     """Returns the items that the query selects. A manager's users are checked only until the page is full."""
     if text := composed(query.get("contains", "")).strip().lower():
         items = [item for item in items if text in f"{item.owner} {item.name} {item.what}".lower()]

@@ -14,10 +14,10 @@ from raftmft.core.members.local_failures import CONFIRMED, IGNORED, MAX_CHANGED,
 from raftmft.core.outcome import Code
 from raftmft.core.rules.destinations.names import label_of
 from raftmft.features.base import Feature
-from raftmft.node.api.attention import Entry, count_of, named, only
+from raftmft.node.api.attention import AttentionEntry, count_of, named, only
 from raftmft.node.api.fields import Field
 from raftmft.node.api.finding import WARNING, Finding
-from raftmft.node.api.operations import OPERATOR, V1, Call, Operation
+from raftmft.node.api.operations import OPERATOR, V1, ApiOperation, Call
 from raftmft.node.runtime.errors import Rejected
 from raftmft.node.runtime.tasks import Task
 from raftmft.text.display import clipped, counted
@@ -41,18 +41,18 @@ class FailoverFeature(Feature):
     def tasks(self) -> list[Task]:
         return self._node.failover.tasks()
 
-    def operations(self) -> list[Operation]:
+    def operations(self) -> list[ApiOperation]:
         body = (Field("service", "text", "the service, as it is listed; default: all that fail now"),)
         path = f"{V1}/local-failures"
         return [
-            Operation(
+            ApiOperation(
                 "GET",
                 path,
                 "List the outside services that a member cannot use although others can",
                 self._list,
                 {"failures": [_FAILURE], "truncated": bool},
             ),
-            Operation(
+            ApiOperation(
                 "POST",
                 f"{path}/{{name}}/ignore",
                 "Omit a member's local failures from the status",
@@ -61,7 +61,7 @@ class FailoverFeature(Feature):
                 OPERATOR,
                 body=body,
             ),
-            Operation(
+            ApiOperation(
                 "POST",
                 f"{path}/{{name}}/report",
                 "Show a member's ignored failures in the status again",
@@ -72,11 +72,11 @@ class FailoverFeature(Feature):
             ),
         ]
 
-    def attention(self, now_ms: int) -> Iterator[Entry]:
+    def attention(self, now_ms: int) -> Iterator[AttentionEntry]:
         if found := self._by_member(CONFIRMED):
             first, *others = found
             also = f"Some work also fails on {named('member', others)}. " if others else ""
-            yield Entry(
+            yield AttentionEntry(
                 KIND,
                 sum(map(len, found.values())),
                 f"The member {_summary(first, found[first])}. {also}Last error: {found[first][0].error}",

@@ -19,7 +19,7 @@ from raftmft.errors import RaftmftError
 from raftmft.features.gateways import credentials
 from raftmft.features.gateways.health import PAUSED, SHAPE, GatewayHealth
 from raftmft.node.api.fields import Field
-from raftmft.node.api.operations import ADMIN, V1, Call, Operation
+from raftmft.node.api.operations import ADMIN, V1, ApiOperation, Call
 from raftmft.node.api.previews import Previews, name_field
 from raftmft.node.config.impact import Amount, Impact
 from raftmft.node.host.clock import now_ms
@@ -51,13 +51,15 @@ class GatewaysApi(Previews):
         self._vault = vault
         self._health = health
 
-    def operations(self) -> list[Operation]:
+    def operations(self) -> list[ApiOperation]:
         """Returns the operations."""
         every = f"{V1}/gateways"
         one = f"{V1}/gateways/{{name}}"
         return [
-            Operation("GET", every, "List the gateways, as this member sees them", self._list, {"gateways": [SHAPE]}),
-            Operation(
+            ApiOperation(
+                "GET", every, "List the gateways, as this member sees them", self._list, {"gateways": [SHAPE]}
+            ),
+            ApiOperation(
                 "POST",
                 every,
                 "Add a gateway; its token is shown only once",
@@ -65,7 +67,7 @@ class GatewaysApi(Previews):
                 _WITH_TOKEN,
                 body=(Field("name", "text", "the new gateway's name", required=True), _ADDRESS, *_SETTINGS),
             ),
-            Operation(
+            ApiOperation(
                 "PATCH",
                 one,
                 "Change the address or the settings of a gateway",
@@ -73,8 +75,8 @@ class GatewaysApi(Previews):
                 SHAPE,
                 body=(replace(_ADDRESS, required=False), *_SETTINGS),
             ),
-            Operation("DELETE", one, "Revoke and remove a gateway", self._remove, {}),
-            Operation(
+            ApiOperation("DELETE", one, "Revoke and remove a gateway", self._remove, {}),
+            ApiOperation(
                 "POST",
                 f"{one}/token",
                 "Revoke a gateway's host, and create a token that enrolls it again or replaces it",

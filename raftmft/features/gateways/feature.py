@@ -13,10 +13,10 @@ from raftmft.features.gateways import health, protection
 from raftmft.features.gateways.api import GatewaysApi
 from raftmft.features.gateways.links import GatewayLinks
 from raftmft.features.gateways.revocations import revocations
-from raftmft.node.api.attention import Entry, command_for
+from raftmft.node.api.attention import AttentionEntry, command_for
 from raftmft.node.api.expiries import Expiry, ExpirySearch
 from raftmft.node.api.finding import Finding
-from raftmft.node.api.operations import Operation
+from raftmft.node.api.operations import ApiOperation
 from raftmft.node.config.impact import Impact
 from raftmft.node.config.sections import Omission
 from raftmft.node.host import clock
@@ -67,11 +67,11 @@ class GatewaysFeature(Feature):
             ]
         )
 
-    def operations(self) -> list[Operation]:
+    def operations(self) -> list[ApiOperation]:
         node = self._node
         return GatewaysApi(node.state, node.epoch, node.vault, self._health).operations()
 
-    def attention(self, now_ms: int) -> Iterator[Entry]:
+    def attention(self, now_ms: int) -> Iterator[AttentionEntry]:
         return self._health.attention(now_ms)
 
     def extend_status(self, status: dict[str, Any], now_ms: int) -> None:

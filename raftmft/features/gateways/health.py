@@ -11,7 +11,7 @@ from raftmft.core.gateways.session_reuse import requiring
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.options import FTP_REUSE_KEY, ON
 from raftmft.features.gateways.link import LinkState
-from raftmft.node.api.attention import CLIENTS_FAIL, Entry, named, only
+from raftmft.node.api.attention import CLIENTS_FAIL, AttentionEntry, named, only
 from raftmft.node.api.finding import Finding, judged
 from raftmft.node.api.gateway_pools import Pools
 from raftmft.node.listener.known_gateways import KnownGateway
@@ -187,7 +187,7 @@ class GatewayHealth:
             if one.state in _PROBLEMS and (one.state == EXPIRED or one.is_settled(now_ms))
         ]
 
-    def attention(self, now_ms: int) -> Iterator[Entry]:
+    def attention(self, now_ms: int) -> Iterator[AttentionEntry]:
         """Yields at most one entry of each kind."""
         failing = self.failing(now_ms)
         for state, (kind, _) in _PROBLEMS.items():
@@ -199,7 +199,7 @@ class GatewayHealth:
                     else f"The {named('gateway', found)} are {state}. For {name}: {detail}."
                 )
                 command = f"raftmft gateway token {name}" if state == EXPIRED else "raftmft gateway list"
-                entry = Entry(kind, len(found), text, command, only(found))
+                entry = AttentionEntry(kind, len(found), text, command, only(found))
                 yield entry._replace(rank=CLIENTS_FAIL) if state == UNREACHABLE else entry
         yield from Pools(
             [

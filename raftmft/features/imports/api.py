@@ -33,7 +33,7 @@ from raftmft.features.imports.removal import preview_removal, remove
 from raftmft.features.imports.visibility import regions
 from raftmft.features.imports.writer import Writer
 from raftmft.node.api.fields import Field, validating
-from raftmft.node.api.operations import ADMIN, V1, Call, Operation
+from raftmft.node.api.operations import ADMIN, V1, ApiOperation, Call
 from raftmft.node.config.view import read_view
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.errors import BadRequest, Rejected
@@ -79,12 +79,12 @@ class ImportsApi:
         self._epoch = epoch
         self._writer = writer
 
-    def operations(self) -> list[Operation]:
+    def operations(self) -> list[ApiOperation]:
         """Returns the operations."""
         top = f"{V1}/file/import"
         where = Field("path", "text", "/:FOLDER/path or /USER/path, escaped as in the audit log", required=True)
         return [
-            Operation(
+            ApiOperation(
                 "POST",
                 top,
                 "Start an import of files",
@@ -102,7 +102,7 @@ class ImportsApi:
                 },
                 body=(where, Field("source", "text", "the imported directory, for the audit log"), _DRY),
             ),
-            Operation(
+            ApiOperation(
                 "POST",
                 f"{top}/compare",
                 "Find the paths that are new or have changed since their import",
@@ -111,7 +111,7 @@ class ImportsApi:
                 body=(_TREE, _RESTORES, *_PATHS),
                 most_bytes=MAX_REQUEST_BYTES,
             ),
-            Operation(
+            ApiOperation(
                 "PUT",
                 f"{top}/entries",
                 "Import directories, links and small files, given as MessagePack",
@@ -119,7 +119,7 @@ class ImportsApi:
                 {"results": [RESULT]},
                 query=(_TREE, _RESTORES, _DRY),
             ),
-            Operation(
+            ApiOperation(
                 "PUT",
                 f"{top}/content",
                 "Import a large file, whose content is the request's body",
@@ -127,7 +127,7 @@ class ImportsApi:
                 RESULT,
                 query=(_TREE, _RESTORES, *_FILE),
             ),
-            Operation(
+            ApiOperation(
                 "GET",
                 f"{top}/paths",
                 "List the imported entries that are unchanged in the cluster",
@@ -136,7 +136,7 @@ class ImportsApi:
                 ADMIN,
                 query=(where, _AFTER),
             ),
-            Operation(
+            ApiOperation(
                 "GET",
                 f"{top}/records",
                 "List the records of imported entries, in descending order",
@@ -145,7 +145,7 @@ class ImportsApi:
                 ADMIN,
                 query=(where, _AFTER),
             ),
-            Operation(
+            ApiOperation(
                 "POST",
                 f"{top}/remove",
                 "Remove imported entries that are unchanged in the cluster",

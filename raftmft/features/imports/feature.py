@@ -5,13 +5,13 @@ from __future__ import annotations
 from raftmft.features.base import Feature
 from raftmft.features.imports.api import ImportsApi
 from raftmft.features.imports.writer import Writer
-from raftmft.node.api.operations import Operation
+from raftmft.node.api.operations import ApiOperation
 
 
 class ImportsFeature(Feature):
     """A node keeps nothing between the requests of an import, so any node can continue one."""
 
-    def operations(self) -> list[Operation]:
+    def operations(self) -> list[ApiOperation]:
         node = self._node
         writer = Writer(self._machine, node.epoch, node.contents, node.inspector, node.inline_uploads.may_log_content)
         return ImportsApi(self._machine, node.epoch, writer).operations()

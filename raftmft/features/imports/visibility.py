@@ -18,7 +18,7 @@ from raftmft.core.identity.access.fields import moment_ms
 from raftmft.core.identity.access.rights import LIST, READ, words_of
 from raftmft.core.identity.access.views import View
 from raftmft.core.names import path_text, text_of
-from raftmft.node.config.view import StateView
+from raftmft.node.config.view import ConfigView
 
 _GRANTEES = (
     "SELECT DISTINCT subdirectory, CASE kind WHEN 'user' THEN name ELSE m.user END FROM grants LEFT JOIN "
@@ -26,7 +26,7 @@ _GRANTEES = (
 )
 
 
-def regions(state: StateView, tree_name: str, root: int, top: Path) -> list[dict[str, Any]]:
+def regions(state: ConfigView, tree_name: str, root: int, top: Path) -> list[dict[str, Any]]:
     """Returns the regions at and below `top`. A region's `problem` is "" if its files are visible.
 
     Each path `is_reserved` if it is above a mount point, and can therefore be seen only as a directory.
@@ -61,7 +61,7 @@ def regions(state: StateView, tree_name: str, root: int, top: Path) -> list[dict
     return found
 
 
-def _owners(state: StateView, tree_name: str, top: Path) -> tuple[dict[Path, set[str]], str]:
+def _owners(state: ConfigView, tree_name: str, top: Path) -> tuple[dict[Path, set[str]], str]:
     """Returns the users of each granted directory that overlaps `top`, and the problem outside all subdirectories."""
     if not tree_name.startswith("/:"):
         return {(): {tree_name[1:]}}, ""
@@ -111,7 +111,7 @@ def _problem(user: str, view: View, root: int, path: Path) -> str:
     )
 
 
-def _login_problem(state: StateView, user: str) -> str:
+def _login_problem(state: ConfigView, user: str) -> str:
     expires = state.fs.namespace.profiles.of(user).own.get("expires")
     if expires and moment_ms(expires) <= time.time() * 1000:
         return f"{user} will not see these files, because the account has expired"

@@ -22,7 +22,7 @@ from raftmft.features.mail import model, problems
 from raftmft.features.mail.letter import Button, Letter
 from raftmft.features.mail.mailer import NO_SERVER, PAUSED, Mailer, site_of
 from raftmft.node.api.fields import Field, fields_of, read_resource, validating
-from raftmft.node.api.operations import OPERATOR, TOO_OFTEN, V1, Call, Operation
+from raftmft.node.api.operations import OPERATOR, TOO_OFTEN, V1, ApiOperation, Call
 from raftmft.node.api.pasted import refuse_file_reference
 from raftmft.node.egress.errors import Failed
 from raftmft.node.host.settings import Settings
@@ -62,12 +62,12 @@ class MailApi:
         self._settings = settings
         self._tests = 0
 
-    def operations(self) -> list[Operation]:
+    def operations(self) -> list[ApiOperation]:
         """Returns the operations."""
         mail = f"{V1}/mail"
         return [
-            Operation("GET", mail, "Show the mail server and the numbers of messages", self._show, _MAIL, OPERATOR),
-            Operation(
+            ApiOperation("GET", mail, "Show the mail server and the numbers of messages", self._show, _MAIL, OPERATOR),
+            ApiOperation(
                 "PATCH",
                 mail,
                 "Set the given fields of the mail server; another server or login needs the secrets again",
@@ -75,8 +75,8 @@ class MailApi:
                 _MAIL,
                 body=_BODY,
             ),
-            Operation("DELETE", mail, "Remove the mail server", self._remove, {}),
-            Operation(
+            ApiOperation("DELETE", mail, "Remove the mail server", self._remove, {}),
+            ApiOperation(
                 "POST",
                 f"{mail}/test",
                 "Send a test message from this member",

@@ -12,8 +12,8 @@ from raftmft.core.mail.commands import MailServerSet
 from raftmft.core.mail.server import StoredServer, stored_server
 from raftmft.features.mail import model
 from raftmft.features.mail.impact import STOPS
-from raftmft.node.config.common.references import Reference
-from raftmft.node.config.plan import Phase, Plan, about, differences, filled
+from raftmft.node.config.common.references import SecretReference
+from raftmft.node.config.plan import ConfigPlan, Phase, about, differences, filled
 from raftmft.node.config.sections import SECRETS, Export, reference, without_defaults
 
 SECTION = "mail"
@@ -35,7 +35,7 @@ def omitted_secrets(export: Export) -> Iterator[str]:
         yield f"secrets of the mail server: for another cluster, provide the files in {SECRETS}/mail/"
 
 
-def plan_all(plan: Plan) -> None:
+def plan_all(plan: ConfigPlan) -> None:
     """Plans the section."""
     given = plan.section(SECTION)
     before = stored_server(plan.stored.settings)
@@ -48,7 +48,7 @@ def plan_all(plan: Plan) -> None:
             _plan_server(plan, before, filled(given))
 
 
-def _plan_server(plan: Plan, before: StoredServer | None, given: Fields) -> None:
+def _plan_server(plan: ConfigPlan, before: StoredServer | None, given: Fields) -> None:
     """A section without any secret keeps the stored ones. Otherwise it lists all that the server is to have."""
     if plan.stored.level < RELEASE_0_4:
         raise ValueError(not_yet(RELEASE_0_4, plan.stored.level))
@@ -67,7 +67,11 @@ def _plan_server(plan: Plan, before: StoredServer | None, given: Fields) -> None
 
 
 def _sealed(
-    plan: Plan, before: StoredServer | None, spec: Fields, values: dict[str, str], references: dict[str, Reference]
+    plan: ConfigPlan,
+    before: StoredServer | None,
+    spec: Fields,
+    values: dict[str, str],
+    references: dict[str, SecretReference],
 ) -> bytes:
     opened = plan.keyring.peek(model.SEALED_AS, before.sealed) if before else None
     stored = json.loads(opened) if opened else {}

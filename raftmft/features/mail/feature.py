@@ -15,10 +15,10 @@ from raftmft.features.mail.api import MailApi
 from raftmft.features.mail.impact import MailPreviews, RulesUsing
 from raftmft.features.mail.mailer import Mailer
 from raftmft.features.mail.model import MailServerInFile
-from raftmft.node.api.attention import Entry, count_of
+from raftmft.node.api.attention import AttentionEntry, count_of
 from raftmft.node.api.expiries import ExpirySearch, certificates_of
 from raftmft.node.api.finding import Finding, judged
-from raftmft.node.api.operations import Operation
+from raftmft.node.api.operations import ApiOperation
 from raftmft.node.config.saved_state import Revocation, SavedState
 from raftmft.node.config.sections import Section
 
@@ -59,14 +59,14 @@ class MailFeature(Feature):
         if stored := stored_server(self._machine.settings):
             search.add(certificates_of("mail", "", stored.spec.get("ca", ""), "raftmft mail set"))
 
-    def operations(self) -> list[Operation]:
+    def operations(self) -> list[ApiOperation]:
         node = self._node
         return [
             *MailApi(self._machine, node.epoch, node.vault, node.settings).operations(),
             *MailPreviews(node.state, node.epoch, lambda view: self.rules_using(view)).operations(),
         ]
 
-    def attention(self, now_ms: int) -> Iterator[Entry]:
+    def attention(self, now_ms: int) -> Iterator[AttentionEntry]:
         return attention.entries(self._machine, self._node.vault, now_ms)
 
     def findings(self, now_ms: int) -> list[Finding]:

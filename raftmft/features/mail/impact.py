@@ -9,16 +9,16 @@ from raftmft.core.outcome import Code
 from raftmft.core.rules.events import WAITING
 from raftmft.core.rules.store import MAIL
 from raftmft.features.mail.mailer import NO_SERVER
-from raftmft.node.api.operations import ADMIN, Call, Operation
+from raftmft.node.api.operations import ADMIN, ApiOperation, Call
 from raftmft.node.api.previews import Previews
 from raftmft.node.config.impact import Impact, some_of
-from raftmft.node.config.view import StateView, read_view
+from raftmft.node.config.view import ConfigView, read_view
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.errors import Rejected
 from raftmft.node.runtime.state import ReplicatedState
 from raftmft.text.display import counted
 
-RulesUsing = Callable[[StateView], Sequence[str]]
+RulesUsing = Callable[[ConfigView], Sequence[str]]
 """Returns the names of the enabled rules that use the cluster's server. It runs in a thread."""
 STOPS = "invitations, password resets and the mail of links and expected files are no longer sent"
 
@@ -30,7 +30,7 @@ class MailPreviews(Previews):
         super().__init__(state, epoch)
         self._rules_using = rules_using
 
-    def operations(self) -> list[Operation]:
+    def operations(self) -> list[ApiOperation]:
         """Returns the operations."""
         return [self._route("mail remove", ADMIN, self._mail_remove)]
 

@@ -95,7 +95,7 @@ async def send(
 async def reach(machine: Machine, settings: Settings, server: Server) -> None:
     """Raises Failed unless the server greets this member, and its certificate is trusted. It does not log in."""
 
-    async def greet(_: asyncio_bridge.Session) -> None:
+    async def greet(_: asyncio_bridge.BridgeSession) -> None:
         import aiosmtplib
 
         async with _new_client(aiosmtplib.SMTP, server):
@@ -118,7 +118,11 @@ def _new_client(kind: Callable[..., Any], server: Server) -> Any:
 
 
 async def _session(
-    server: Server, message: bytes, recipients: Recipients, hide: Callable[[str], str], session: asyncio_bridge.Session
+    server: Server,
+    message: bytes,
+    recipients: Recipients,
+    hide: Callable[[str], str],
+    session: asyncio_bridge.BridgeSession,
 ) -> None:
     """Servers limit the messages of a session with all kinds of replies, so only a new session's refusal counts."""
     import aiosmtplib

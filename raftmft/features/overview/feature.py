@@ -10,7 +10,7 @@ from raftmft.features.overview.outstanding import DUE, WAITING, due_between, wai
 from raftmft.features.overview.space import SPACE, SpaceHistory, usage_of
 from raftmft.features.transfers.reports.periods import DAY, period_of
 from raftmft.node.api.fields import Field, validating
-from raftmft.node.api.operations import V1, Call, Operation
+from raftmft.node.api.operations import V1, ApiOperation, Call
 from raftmft.node.config.view import read_view
 from raftmft.node.host.clock import now_ms
 from raftmft.node.runtime.tasks import Task, every
@@ -28,9 +28,9 @@ class OverviewFeature(Feature):
     def tasks(self) -> list[Task]:
         return [Task("space-history", self._space, every(LOOK_S))]
 
-    def operations(self) -> list[Operation]:
+    def operations(self) -> list[ApiOperation]:
         return [
-            Operation(
+            ApiOperation(
                 "GET",
                 f"{V1}/overview",
                 "Show today's expected files, the events that wait, and when the disks would be full",

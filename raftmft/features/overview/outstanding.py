@@ -9,7 +9,7 @@ from raftmft.core.audit.formats import iso
 from raftmft.core.command import AUTOMATION, EXPECTED_FILES
 from raftmft.core.rules.backlog import HAS_STARTED
 from raftmft.core.rules.store import MAIL
-from raftmft.node.config.view import StateView
+from raftmft.node.config.view import ConfigView
 
 MAX_ITEMS = 5
 STATES = ("missed", "waiting", "late", "dismissed", "arrived")
@@ -30,7 +30,7 @@ decided deadline.
 """
 
 
-def due_between(view: StateView, since_ms: int, until_ms: int) -> dict[str, Any]:
+def due_between(view: ConfigView, since_ms: int, until_ms: int) -> dict[str, Any]:
     """Returns the expectations with a deadline today, in the form DUE.
 
     Each has its most urgent state, with the last deadline that is in this state.
@@ -51,7 +51,7 @@ def due_between(view: StateView, since_ms: int, until_ms: int) -> dict[str, Any]
     }
 
 
-def waiting_events(view: StateView) -> dict[str, Any]:
+def waiting_events(view: ConfigView) -> dict[str, Any]:
     """Returns the rules with waiting events, in the form WAITING. The longest wait comes first."""
     rows = view.rows(
         "SELECT min(id), rule, count(*), json_extract(facts, '$.time') FROM events INDEXED BY events_by_state "

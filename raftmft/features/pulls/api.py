@@ -32,10 +32,10 @@ from raftmft.features.pulls.targets import current_target, is_retargeted
 from raftmft.features.pulls.warnings import warnings_of
 from raftmft.node.api.fields import Field, fields_of, validating
 from raftmft.node.api.large_json import listing
-from raftmft.node.api.operations import ADMIN, V1, Call, Operation
+from raftmft.node.api.operations import ADMIN, V1, ApiOperation, Call
 from raftmft.node.api.paging import IS_TROUBLED, PagedList
 from raftmft.node.config.impact import SHAPE
-from raftmft.node.config.view import StateView, read_view
+from raftmft.node.config.view import ConfigView, read_view
 from raftmft.node.host.clock import now_ms
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.errors import BadRequest, Rejected
@@ -45,7 +45,7 @@ _SETTINGS = {name: [str] if value == [] else type(value) for name, value in Pull
 JOB = {"name": str, **_SETTINGS, "location": str, **STATUS}
 
 
-def jobs_of(view: StateView, user: str) -> list[str]:
+def jobs_of(view: ConfigView, user: str) -> list[str]:
     """Returns the jobs that store their files as this account, and not as an earlier one with the same name."""
     return [
         name
@@ -95,12 +95,12 @@ class PullJobsApi:
         self._epoch = epoch
         self._service = service
 
-    def operations(self) -> list[Operation]:
+    def operations(self) -> list[ApiOperation]:
         """Returns the operations."""
         every = f"{V1}/jobs"
         one = f"{V1}/jobs/{{name}}"
         return [
-            Operation(
+            ApiOperation(
                 "GET",
                 every,
                 "List the pull jobs with their last and next runs",
@@ -108,7 +108,7 @@ class PullJobsApi:
                 {"jobs": [JOB]},
                 query=_LIST.fields,
             ),
-            Operation(
+            ApiOperation(
                 "POST",
                 every,
                 "Add a pull job",
@@ -120,17 +120,17 @@ class PullJobsApi:
                     Field("skip_existing", "flag", "never take the files that are on the server now"),
                 ),
             ),
-            Operation(
+            ApiOperation(
                 "POST",
                 f"{one}/skip-existing",
                 "Make a pull job skip the files that are on the server now",
                 self._skip_existing,
                 {"files": int},
             ),
-            Operation("GET", one, "Show a pull job", self._show, JOB),
-            Operation("PATCH", one, "Change the given fields of a pull job", self._set, JOB, body=_BODY),
-            Operation("DELETE", one, "Remove a pull job, its runs and the records of its files", self._remove, {}),
-            Operation(
+            ApiOperation("GET", one, "Show a pull job", self._show, JOB),
+            ApiOperation("PATCH", one, "Change the given fields of a pull job", self._set, JOB, body=_BODY),
+            ApiOperation("DELETE", one, "Remove a pull job, its runs and the records of its files", self._remove, {}),
+            ApiOperation(
                 "GET",
                 f"{V1}/impact/job-remove",
                 "Preview the effects of `raftmft job remove`, without changing anything",

@@ -7,7 +7,7 @@ from functools import partial
 
 from raftmft.core import commands as c
 from raftmft.features.pulls.health import JobSummary, summary_of
-from raftmft.node.api.attention import FILES_MISSING, Entry, clipped_error, command_for, named, only
+from raftmft.node.api.attention import FILES_MISSING, AttentionEntry, clipped_error, command_for, named, only
 from raftmft.node.api.checks import ItemChecks
 from raftmft.node.host.clock import now_ms
 from raftmft.node.runtime.state import ReplicatedState
@@ -33,11 +33,11 @@ def job_checks(state: ReplicatedState, clock: Callable[[], int] = now_ms) -> Ite
     return checks
 
 
-def entries(jobs: Mapping[str, JobSummary]) -> Iterator[Entry]:
+def entries(jobs: Mapping[str, JobSummary]) -> Iterator[AttentionEntry]:
     """Yields at most one entry of each kind."""
     if counts := {name: one.lost_files for name, one in jobs.items() if one.lost_files}:
         count = sum(counts.values())
-        yield Entry(
+        yield AttentionEntry(
             "lost-job-files",
             count,
             f"{counted(count, 'remote file')} of {named('job', counts)} left the "
@@ -48,7 +48,7 @@ def entries(jobs: Mapping[str, JobSummary]) -> Iterator[Entry]:
         )
     if counts := {name: one.rescued_files for name, one in jobs.items() if one.rescued_files}:
         count = sum(counts.values())
-        yield Entry(
+        yield AttentionEntry(
             "rescued-job-files",
             count,
             f"{counted(count, 'remote file')} of {named('job', counts)} could not "
@@ -65,7 +65,7 @@ def entries(jobs: Mapping[str, JobSummary]) -> Iterator[Entry]:
         yield entry._replace(text=entry.text + jobs[entry.name].next_step) if entry.name else entry
     if counts := {name: one.failed_files for name, one in jobs.items() if one.failed_files}:
         count = sum(counts.values())
-        yield Entry(
+        yield AttentionEntry(
             "failed-job-files",
             count,
             f"{counted(count, 'remote file')} of {named('job', counts)} could not be taken, deleted or moved.",
@@ -74,7 +74,7 @@ def entries(jobs: Mapping[str, JobSummary]) -> Iterator[Entry]:
             FILES_MISSING,
         )
     if names := {name: one for name, one in jobs.items() if one.empties_subdirectories}:
-        yield Entry(
+        yield AttentionEntry(
             "job-subdirectories",
             len(names),
             f"The {named('job', names)} may be emptying remote directories that should be left out with --exclude.",
@@ -83,10 +83,10 @@ def entries(jobs: Mapping[str, JobSummary]) -> Iterator[Entry]:
         )
 
 
-def _about_jobs(kind: str, errors: Mapping[str, str], singular: str, plural: str) -> Entry:
+def _about_jobs(kind: str, errors: Mapping[str, str], singular: str, plural: str) -> AttentionEntry:
     subject = f"The {named('job', errors)}"
     if name := only(errors):
-        return Entry(
+        return AttentionEntry(
             kind,
             1,
             f"{subject} {singular}: {clipped_error(errors[name])}",
@@ -94,4 +94,4 @@ def _about_jobs(kind: str, errors: Mapping[str, str], singular: str, plural: str
             name,
             FILES_MISSING,
         )
-    return Entry(kind, len(errors), f"{subject} {plural}.", "raftmft job list", rank=FILES_MISSING)
+    return AttentionEntry(kind, len(errors), f"{subject} {plural}.", "raftmft job list", rank=FILES_MISSING)

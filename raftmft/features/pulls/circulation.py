@@ -45,7 +45,7 @@ from raftmft.features.rules.actions.files import target_of
 from raftmft.features.rules.actions.formats.dates import SAMPLE_TIME
 from raftmft.features.rules.actions.push import remote_path
 from raftmft.features.rules.actions.zips import directory_of
-from raftmft.node.config.view import StateView
+from raftmft.node.config.view import ConfigView
 from raftmft.node.egress import allowed_addresses
 from raftmft.node.egress.errors import Failed
 from raftmft.outbound.remote import checks
@@ -76,7 +76,7 @@ Trail = tuple[tuple[str, str], ...]
 """The kind and name of everything that a sample has passed, and the login directories that this assumes."""
 
 
-def circulation_warnings(view: StateView, steps: Sequence[Any], accounts: Lookup | None = None) -> list[str]:
+def circulation_warnings(view: ConfigView, steps: Sequence[Any], accounts: Lookup | None = None) -> list[str]:
     """Returns a line for each circle that contains an item which these commands set. They may be applied already."""
     changes = {(_KINDS[type(step)], step.name): step for step in steps if type(step) in _KINDS}
     if view.level < PULL_JOBS or not changes:
@@ -87,7 +87,7 @@ def circulation_warnings(view: StateView, steps: Sequence[Any], accounts: Lookup
 class _Search:
     """The configuration after some changes."""
 
-    def __init__(self, view: StateView, changes: dict[tuple[str, str], Any], accounts: Lookup) -> None:
+    def __init__(self, view: ConfigView, changes: dict[tuple[str, str], Any], accounts: Lookup) -> None:
         self._view = view
         self._changes = changes
         self._accounts = accounts

@@ -17,7 +17,7 @@ from raftmft.features.pulls.circulation import circulation_warnings
 from raftmft.features.pulls.model import PullJob, changed, fields_in
 from raftmft.features.pulls.targets import Lookup, is_retargeted, target_of
 from raftmft.features.pulls.warnings import of_home
-from raftmft.node.config.plan import Phase, Plan, about, differences
+from raftmft.node.config.plan import ConfigPlan, Phase, about, differences
 from raftmft.node.config.renames import check_no_rename_undone
 from raftmft.node.config.sections import Export, without_defaults
 from raftmft.node.config.stored import OnDemand
@@ -27,7 +27,7 @@ KIND = "job"
 SECTION = "jobs"
 
 
-def plan_all(plan: Plan) -> None:
+def plan_all(plan: ConfigPlan) -> None:
     """Needs `plan.names`, and the steps for users, groups and folders. Also reports the jobs that those steps stop."""
     pulls = plan.stored.view.pulls
     present = OnDemand(pulls.job, lambda: {job.name: job for job in pulls.jobs()})
@@ -64,7 +64,7 @@ def plan_all(plan: Plan) -> None:
     plan.lose("pull jobs", impact.target_changes(unchanged, functools.cache(plan.stored.catalog.show), afterwards))
 
 
-def _of_changed_accounts(plan: Plan) -> list[str]:
+def _of_changed_accounts(plan: ConfigPlan) -> list[str]:
     """Returns the jobs of the users whom the plan changes, also through a group."""
     changes = [step for step in plan.steps if isinstance(step, Change) and step.kind in (USER, GROUP)]
     users = [
@@ -87,7 +87,7 @@ def _new_name(name: str) -> str:
     return name
 
 
-def _plan_one(plan: Plan, name: str, present: StoredPullJob | None, given: Fields, afterwards: Lookup) -> bool:
+def _plan_one(plan: ConfigPlan, name: str, present: StoredPullJob | None, given: Fields, afterwards: Lookup) -> bool:
     """Returns whether the job is added or changed. One that is already broken stays, since an export contains it."""
     if plan.stored.level < PULL_JOBS:
         raise ValueError(not_yet(PULL_JOBS, plan.stored.level))
@@ -139,14 +139,14 @@ def _plan_one(plan: Plan, name: str, present: StoredPullJob | None, given: Field
     return bool(words)
 
 
-def _has_other_account(plan: Plan, job: StoredPullJob, settings: JobSettings) -> bool:
+def _has_other_account(plan: ConfigPlan, job: StoredPullJob, settings: JobSettings) -> bool:
     """Returns whether the job keeps its user's name, although the account that had the name was removed."""
     return settings.user == job.settings.user and not plan.stored.view.rows(
         "SELECT 1 FROM users WHERE uid = ? AND name = ?", job.uid, settings.user
     )
 
 
-def _check_connection(plan: Plan, settings: JobSettings) -> None:
+def _check_connection(plan: ConfigPlan, settings: JobSettings) -> None:
     if not plan.exists("connection", settings.connection):
         raise ValueError(
             f"the connection {clipped(settings.connection, 64)} would not exist; list it under "
@@ -154,7 +154,7 @@ def _check_connection(plan: Plan, settings: JobSettings) -> None:
         )
 
 
-def _accounts_afterwards(plan: Plan) -> Lookup:
+def _accounts_afterwards(plan: ConfigPlan) -> Lookup:
     """Returns the users and groups as they are after the steps that have been planned."""
     planned: dict[tuple[str, str], Fields] = {}
     for step in plan.steps:

@@ -20,9 +20,9 @@ from raftmft.features.pulls.model import PullJob
 from raftmft.features.pulls.placeholders import stored_placeholders
 from raftmft.features.pulls.runs_api import PullRunsApi
 from raftmft.features.pulls.service import PullService
-from raftmft.node.api.attention import Entry
+from raftmft.node.api.attention import AttentionEntry
 from raftmft.node.api.checks import ItemChecks
-from raftmft.node.api.operations import Operation
+from raftmft.node.api.operations import ApiOperation
 from raftmft.node.config.impact import Impact
 from raftmft.node.config.sections import Omission, Section
 from raftmft.node.config.view import read_view
@@ -67,13 +67,13 @@ class PullsFeature(Feature):
     def tasks(self) -> list[Task]:
         return self._service.tasks()
 
-    def operations(self) -> list[Operation]:
+    def operations(self) -> list[ApiOperation]:
         return [
             *PullJobsApi(self._machine, self._node.epoch, self._service, self.checks.problems).operations(),
             *PullRunsApi(self._machine, self._node.epoch, self._service).operations(),
         ]
 
-    def attention(self, now_ms: int) -> Iterator[Entry]:
+    def attention(self, now_ms: int) -> Iterator[AttentionEntry]:
         return attention.entries(self.checks.problems())
 
     async def live_status(self) -> dict[str, Any]:

@@ -11,7 +11,7 @@ from raftmft.core.pulls.jobs import KEEP, SKIP, JobSettings, StoredPullJob, ance
 from raftmft.core.pulls.store import PullStore
 from raftmft.features.pulls.targets import Lookup, target_of
 from raftmft.node.config.impact import Amount, Impact, some_of
-from raftmft.node.config.view import StateView
+from raftmft.node.config.view import ConfigView
 from raftmft.text.display import counted
 
 
@@ -123,7 +123,7 @@ def add_resumed_jobs(impact: Impact, jobs: list[StoredPullJob]) -> None:
         )
 
 
-def stopped_by(view: StateView, users: Collection[str], afterwards: Lookup, is_manager: bool) -> list[str]:
+def stopped_by(view: ConfigView, users: Collection[str], afterwards: Lookup, is_manager: bool) -> list[str]:
     """Returns the `target_changes` of these users' jobs, or only their number for a manager."""
     sentences = list(target_changes(view.pulls.of_users(users), view.catalog.show, afterwards))
     if sentences and is_manager:

@@ -79,7 +79,7 @@ def _names(text: str) -> str:
     return "*" if text.lower() in ("", "none") else spelling.patterns_of(text)
 
 
-def _text(read: Callable[[str], str]) -> values.Read:
+def _text(read: Callable[[str], str]) -> values.Conversion:
     return values.from_text(read, values.SCALAR)
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from raftmft.core.pulls.jobs import NAME_PLACEHOLDER, STEM_PLACEHOLDER, JobSettings
-from raftmft.node.config.view import StateView
+from raftmft.node.config.view import ConfigView
 from raftmft.text.placeholders import in_path, in_text
 
 
@@ -28,6 +28,6 @@ def check_no_new(before: JobSettings | None, settings: JobSettings) -> None:
             raise ValueError(line)
 
 
-def stored_placeholders(view: StateView) -> Iterator[tuple[str, str, str]]:
+def stored_placeholders(view: ConfigView) -> Iterator[tuple[str, str, str]]:
     """See `Feature.stored_placeholders`."""
     return (("job", job.name, line) for job in view.pulls.jobs() for line in literal_placeholders(job.settings))

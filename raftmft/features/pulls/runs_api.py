@@ -19,7 +19,7 @@ from raftmft.features.pulls.dry_run import dry_run
 from raftmft.features.pulls.planning import Action
 from raftmft.features.pulls.service import PullService
 from raftmft.node.api.fields import Field, limit_field
-from raftmft.node.api.operations import ADMIN, OPERATOR, V1, Call, Operation
+from raftmft.node.api.operations import ADMIN, OPERATOR, V1, ApiOperation, Call
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.errors import BadRequest, Rejected
 
@@ -43,11 +43,11 @@ class PullRunsApi:
         self._service = service
         self._pulls = machine.pulls
 
-    def operations(self) -> list[Operation]:
+    def operations(self) -> list[ApiOperation]:
         """Returns the operations."""
         job = f"{V1}/jobs/{{name}}"
         return [
-            Operation(
+            ApiOperation(
                 "POST",
                 f"{job}/run",
                 "Start a run of a pull job; a disabled job needs the role admin",
@@ -55,7 +55,7 @@ class PullRunsApi:
                 RUN,
                 OPERATOR,
             ),
-            Operation(
+            ApiOperation(
                 "POST",
                 f"{job}/dry-run",
                 "List what a run would do with each remote file, and change nothing",
@@ -64,7 +64,7 @@ class PullRunsApi:
                 OPERATOR,
                 query=(limit_field("files", DEFAULT_PLANNED_FILES),),
             ),
-            Operation(
+            ApiOperation(
                 "POST",
                 f"{job}/cancel",
                 "Cancel the run that is in progress",
@@ -72,10 +72,10 @@ class PullRunsApi:
                 {"run": (int, None)},
                 OPERATOR,
             ),
-            Operation(
+            ApiOperation(
                 "GET", f"{job}/runs", "List the recent runs of a pull job, newest first", self._runs, {"runs": [RUN]}
             ),
-            Operation(
+            ApiOperation(
                 "GET",
                 f"{job}/runs/{{id}}",
                 "Show a run with its progress",
@@ -84,7 +84,7 @@ class PullRunsApi:
                 where=(Field("id", "whole", "the run's id", required=True),),
                 query=(Field("wait_ms", "whole", "first wait this long for the run to end", high=MAX_WAIT_MS),),
             ),
-            Operation(
+            ApiOperation(
                 "GET",
                 f"{job}/files",
                 "List a pull job's records of remote files, newest first",
@@ -97,7 +97,7 @@ class PullRunsApi:
                     limit_field("files", DEFAULT_FILES),
                 ),
             ),
-            Operation(
+            ApiOperation(
                 "POST",
                 f"{job}/forget",
                 "Delete the records of a remote file, so that the job takes it again",
@@ -105,7 +105,7 @@ class PullRunsApi:
                 {"files": int},
                 body=(Field("path", "text", "the remote path", required=True),),
             ),
-            Operation(
+            ApiOperation(
                 "POST",
                 f"{job}/acknowledge",
                 "Acknowledge lost files, so that the status no longer reports them",

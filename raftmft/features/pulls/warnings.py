@@ -18,7 +18,7 @@ from raftmft.core.state import Refuse
 from raftmft.features.connections.urls import server_of
 from raftmft.features.pulls.directories import account_of, whole_path
 from raftmft.features.pulls.targets import Target
-from raftmft.node.config.view import StateView, plain_part, read_view
+from raftmft.node.config.view import ConfigView, plain_part, read_view
 from raftmft.outbound.remote.endpoint import DIRECTORY, Endpoint
 
 MAX_OVERLAPS = 5
@@ -79,7 +79,7 @@ def _exists(machine: Machine, settings: JobSettings) -> bool:
         return False
 
 
-def _overlaps(view: StateView, name: str, settings: JobSettings) -> Iterator[str]:
+def _overlaps(view: ConfigView, name: str, settings: JobSettings) -> Iterator[str]:
     """Yields a line for each other job that may take the same files, if either of them deletes or moves files."""
     if not (rows := view.rows("SELECT spec FROM connections WHERE name = ?", settings.connection)):
         return
@@ -110,7 +110,7 @@ def _overlaps(view: StateView, name: str, settings: JobSettings) -> Iterator[str
             )
 
 
-def same_servers(view: StateView, own: Endpoint) -> dict[str, Endpoint]:
+def same_servers(view: ConfigView, own: Endpoint) -> dict[str, Endpoint]:
     """Returns the connections that have this account, or its user and host key."""
     part = json.dumps(own.directory)[1:-1] if own.kind == DIRECTORY else plain_part(own.bucket or own.user)
     rows = view.rows("SELECT name, spec FROM connections WHERE instr(lower(spec), ?) OR instr(spec, '%')", part.lower())

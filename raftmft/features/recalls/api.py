@@ -21,9 +21,9 @@ from raftmft.features.recalls.exposure import DOWNLOAD, Exposure, exposure_of
 from raftmft.features.recalls.plan import Item, Plan, Request, make_plan
 from raftmft.features.transfers.service import Transfers
 from raftmft.node.api.fields import Field
-from raftmft.node.api.operations import OPERATOR, V1, Call, Operation
+from raftmft.node.api.operations import OPERATOR, V1, ApiOperation, Call
 from raftmft.node.config.impact import SHAPE, Impact
-from raftmft.node.config.view import StateView, read_view
+from raftmft.node.config.view import ConfigView, read_view
 from raftmft.node.host.clock import now_ms
 from raftmft.node.runtime.errors import Rejected
 from raftmft.text.display import clipped
@@ -53,10 +53,10 @@ class RecallsApi:
         self._machine = node.state.machine
         self._transfers = transfers
 
-    def operations(self) -> list[Operation]:
+    def operations(self) -> list[ApiOperation]:
         """Returns the operations."""
         return [
-            Operation(
+            ApiOperation(
                 "POST",
                 f"{V1}/file/remove",
                 "Remove a file or directory; only administrators can restore it",
@@ -65,7 +65,7 @@ class RecallsApi:
                 OPERATOR,
                 body=(*_REMOVE, *_CONFIRMATION),
             ),
-            Operation(
+            ApiOperation(
                 "POST",
                 f"{V1}/file/move",
                 "Move a file or directory, also to another home or folder",
@@ -75,7 +75,7 @@ class RecallsApi:
                 body=(*_MOVE, *_CONFIRMATION),
             ),
             *(
-                Operation(
+                ApiOperation(
                     "GET",
                     f"{V1}/impact/file-{verb}",
                     f"Preview the effects of `raftmft file {verb}`, without changing anything",
@@ -89,7 +89,7 @@ class RecallsApi:
         ]
 
     async def _preview(self, call: Call) -> Any:
-        def examine(view: StateView) -> tuple[Plan, Impact]:
+        def examine(view: ConfigView) -> tuple[Plan, Impact]:
             plan = make_plan(view, Request(**call.query))
             return plan, Effects(view, plan, now_ms()).impact()
 
@@ -123,7 +123,7 @@ class RecallsApi:
             found.gaps.append(removed.notice)
         return found
 
-    async def _read(self, work: Callable[[StateView], _T]) -> _T:
+    async def _read(self, work: Callable[[ConfigView], _T]) -> _T:
         await self._node.epoch.barrier()
         try:
             return await read_view(self._machine.path, work)

@@ -6,7 +6,7 @@ from raftmft.features.base import Feature
 from raftmft.features.recalls.api import RecallsApi
 from raftmft.features.recalls.revocations import revocations
 from raftmft.features.transfers.feature import TransfersFeature
-from raftmft.node.api.operations import Operation
+from raftmft.node.api.operations import ApiOperation
 
 
 class RecallsFeature(Feature):
@@ -15,5 +15,5 @@ class RecallsFeature(Feature):
     panel = "recalls"
     revocations = staticmethod(revocations)
 
-    def operations(self) -> list[Operation]:
+    def operations(self) -> list[ApiOperation]:
         return RecallsApi(self._node, self._node.features.get(TransfersFeature).index).operations()

@@ -15,7 +15,7 @@ from raftmft.core.recalls.queries import RecallLocation, RecallQueries
 from raftmft.core.retention.enforcement.gate import HELD, WRITTEN
 from raftmft.core.retention.prediction import predict_protection
 from raftmft.core.state import Refuse
-from raftmft.node.config.view import StateView
+from raftmft.node.config.view import ConfigView
 from raftmft.text.display import clipped
 
 MAX_ENTRIES = 100_000
@@ -62,7 +62,7 @@ class Plan:
         return [item for item in self.items if item.kind == kind]
 
 
-def make_plan(view: StateView, request: Request) -> Plan:
+def make_plan(view: ConfigView, request: Request) -> Plan:
     """Returns the plan. Raises Refuse if the request names nothing that can be recalled."""
     if view.level < RELEASE_0_5:
         raise Refuse(Code.CONFLICT, not_yet(RELEASE_0_5, view.level))
@@ -83,7 +83,7 @@ def make_plan(view: StateView, request: Request) -> Plan:
     return plan
 
 
-def _check_source(view: StateView, queries: RecallQueries, source: RecallLocation, recursive: bool) -> None:
+def _check_source(view: ConfigView, queries: RecallQueries, source: RecallLocation, recursive: bool) -> None:
     shown = clipped(source.text)
     if not source.names:
         raise Refuse(Code.INVALID, f"{shown} is a whole home or folder; give a file or directory in it")
@@ -121,7 +121,7 @@ def _destination(queries: RecallQueries, source: RecallLocation, to: str) -> Rec
     return target
 
 
-def _walk(view: StateView, source: RecallLocation, to: str) -> list[Item]:
+def _walk(view: ConfigView, source: RecallLocation, to: str) -> list[Item]:
     items = [Item(source.text, to, *view.rows(f"SELECT {_COLUMNS} FROM inodes i WHERE id = ?", source.inode)[0])]
     for above in items:  # the list grows
         if above.kind != DIRECTORY or len(above.path) > 5 * MAX_PATH_BYTES:  # `_predict` refuses such a path
@@ -138,7 +138,7 @@ def _walk(view: StateView, source: RecallLocation, to: str) -> list[Item]:
     return items
 
 
-def _predict(view: StateView, queries: RecallQueries, plan: Plan) -> None:
+def _predict(view: ConfigView, queries: RecallQueries, plan: Plan) -> None:
     source = plan.source
     target = plan.target
     namespace = view.fs.namespace

@@ -17,11 +17,11 @@ from raftmft.core.retention.trash import ORDERS
 from raftmft.features.retention.model import RetentionPolicy
 from raftmft.features.retention.reuse import checked_restore
 from raftmft.node.api.fields import Field, fields_of, limit_field, sort_fields
-from raftmft.node.api.operations import ADMIN, OPERATOR, V1, Call, Operation
+from raftmft.node.api.operations import ADMIN, OPERATOR, V1, ApiOperation, Call
 from raftmft.node.api.paging import PagedList
 from raftmft.node.chunks.presence import ContentLost, Presence
 from raftmft.node.config.impact import SHAPE, Amount, Impact
-from raftmft.node.config.view import StateView, read_view
+from raftmft.node.config.view import ConfigView, read_view
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.errors import BadRequest, Rejected
 from raftmft.node.runtime.state import ReplicatedState
@@ -77,12 +77,12 @@ class RetentionApi:
         self._retention = state.machine.retention
         self._epoch = epoch
 
-    def operations(self) -> list[Operation]:
+    def operations(self) -> list[ApiOperation]:
         """Returns the operations."""
         top = f"{V1}/retention"
         holds = f"{V1}/holds"
         return [
-            Operation(
+            ApiOperation(
                 "GET",
                 top,
                 "List the retention policies",
@@ -90,7 +90,7 @@ class RetentionApi:
                 {"policies": [POLICY]},
                 query=_POLICIES.fields,
             ),
-            Operation(
+            ApiOperation(
                 "PATCH",
                 top,
                 "Create a retention policy or change the given fields; `done` is false if a second "
@@ -99,7 +99,7 @@ class RetentionApi:
                 DONE,
                 body=(TREE, *POLICY_TERMS),
             ),
-            Operation(
+            ApiOperation(
                 "DELETE",
                 top,
                 "Remove a retention policy, and delete its former versions and trash",
@@ -107,14 +107,14 @@ class RetentionApi:
                 DONE,
                 query=(TREE,),
             ),
-            Operation(
+            ApiOperation(
                 "GET",
                 f"{top}/keepers",
                 "List the keepers, who approve changes under the two-person rule",
                 self._keepers,
                 {"keepers": [{"name": str, "counts": bool}]},
             ),
-            Operation(
+            ApiOperation(
                 "PUT",
                 f"{top}/keepers",
                 "Replace the list of keepers; `done` is false if a second keeper must repeat the request",
@@ -124,14 +124,14 @@ class RetentionApi:
                     Field("keepers", "texts", "names of administrators, and admin tokens as token:NAME", required=True),
                 ),
             ),
-            Operation(
+            ApiOperation(
                 "GET",
                 f"{top}/requests",
                 "List the requests that are waiting for a second keeper",
                 self._requests,
                 {"requests": [REQUEST]},
             ),
-            Operation(
+            ApiOperation(
                 "DELETE",
                 f"{top}/requests/{{request}}",
                 "Cancel a request that is waiting for a second keeper",
@@ -139,8 +139,8 @@ class RetentionApi:
                 {},
                 where=(Field("request", "whole", "the request's id"),),
             ),
-            Operation("GET", holds, "List the legal holds", self._holds, {"holds": [HOLD]}),
-            Operation(
+            ApiOperation("GET", holds, "List the legal holds", self._holds, {"holds": [HOLD]}),
+            ApiOperation(
                 "POST",
                 holds,
                 "Place a legal hold on a path",
@@ -152,14 +152,14 @@ class RetentionApi:
                     Field("reason", "text", "the reason for the hold", most=256),
                 ),
             ),
-            Operation(
+            ApiOperation(
                 "DELETE",
                 f"{holds}/{{name}}",
                 "Release a legal hold; `done` is false until two keepers have made this request",
                 partial(self._do, c.HoldRelease),
                 DONE,
             ),
-            Operation(
+            ApiOperation(
                 "GET",
                 f"{V1}/versions",
                 "List the retained versions of a file",
@@ -167,7 +167,7 @@ class RetentionApi:
                 {"versions": [KEPT]},
                 query=_PAGE,
             ),
-            Operation(
+            ApiOperation(
                 "DELETE",
                 f"{V1}/versions/{{version}}",
                 "Give up a version or trash entry whose content is lost",
@@ -175,7 +175,7 @@ class RetentionApi:
                 {"path": str},
                 where=(Field("version", "whole", "the version"),),
             ),
-            Operation(
+            ApiOperation(
                 "GET",
                 f"{V1}/impact/file-drop",
                 "Preview the effects of `raftmft file drop`, without changing anything",
@@ -184,7 +184,7 @@ class RetentionApi:
                 ADMIN,
                 query=(Field("version", "whole", "the version", required=True),),
             ),
-            Operation(
+            ApiOperation(
                 "GET",
                 f"{V1}/trash",
                 "List the files in the trash at and below a path",
@@ -192,7 +192,7 @@ class RetentionApi:
                 {"trash": [KEPT]},
                 query=_PAGE,
             ),
-            Operation(
+            ApiOperation(
                 "POST",
                 f"{V1}/file/restore",
                 "Restore a former version, or a file from the trash",
@@ -285,7 +285,7 @@ class RetentionApi:
         }
 
 
-def _policies(paths: list[str], view: StateView) -> list[dict[str, Any]]:
+def _policies(paths: list[str], view: ConfigView) -> list[dict[str, Any]]:
     rows = view.policies.rows(
         "SELECT * FROM policies WHERE path IN (SELECT value FROM json_each(?))", json.dumps(paths)
     )

@@ -9,7 +9,7 @@ from raftmft.core.retention.commands import RetentionSet
 from raftmft.core.retention.enforcement.policies import FOREVER_S, OFF, period_text
 from raftmft.core.retention.forecast import forecast
 from raftmft.features.retention.model import RetentionPolicy, tree_of
-from raftmft.node.config.plan import Phase, Plan, about, differences
+from raftmft.node.config.plan import ConfigPlan, Phase, about, differences
 from raftmft.node.config.sections import Export, without_defaults
 from raftmft.text.amounts import duration_text
 
@@ -17,7 +17,7 @@ KIND = "retention of"
 LEAST_KEEPERS = 2
 
 
-def read(plan: Plan) -> dict[str, Fields]:
+def read(plan: ConfigPlan) -> dict[str, Fields]:
     """Returns the complete terms of each policy that the document lists, by path."""
     stored = plan.stored.policies
     policies = {}
@@ -29,7 +29,7 @@ def read(plan: Plan) -> dict[str, Fields]:
     return policies
 
 
-def plan_all(plan: Plan, listed: dict[str, Fields]) -> None:
+def plan_all(plan: ConfigPlan, listed: dict[str, Fields]) -> None:
     """Needs `plan.names`."""
     stored = {path: policy.terms for path, policy in plan.affected(plan.stored.policies, listed).items()}
     wanted = {path: OFF if plan.prunes("retention") else terms for path, terms in stored.items()} | listed
@@ -42,7 +42,7 @@ def plan_all(plan: Plan, listed: dict[str, Fields]) -> None:
                 _plan_policy(plan, path, stored.get(path, OFF), wanted[path])
 
 
-def _plan_policy(plan: Plan, path: str, before: Fields, terms: Fields) -> None:
+def _plan_policy(plan: ConfigPlan, path: str, before: Fields, terms: Fields) -> None:
     if terms["write_once_s"] < before["write_once_s"]:
         raise ValueError(
             f"only two keepers can shorten or end write-once; have both run raftmft retention set {path} "
@@ -63,7 +63,7 @@ def _plan_policy(plan: Plan, path: str, before: Fields, terms: Fields) -> None:
     plan.lose(f"{verb} {KIND} {path}", forecast(plan.stored.view.db, command, plan.now_ms).lines())
 
 
-def _check_trees(plan: Plan, path: str, terms: Fields) -> None:
+def _check_trees(plan: ConfigPlan, path: str, terms: Fields) -> None:
     for kind, name in map(_owner, filter(None, (path, terms["archive"]))):
         if not plan.exists(kind, name):
             raise ValueError(f"the {kind} {name} would not exist; list it under {SECTIONS[kind]}")
@@ -73,7 +73,7 @@ def _owner(path: str) -> tuple[str, str]:
     return (FOLDER, path[2:]) if path.startswith("/:") else (USER, path[1:])
 
 
-def _archives_after(plan: Plan, path: str, policies: dict[str, Fields]) -> int:
+def _archives_after(plan: ConfigPlan, path: str, policies: dict[str, Fields]) -> int:
     """Counts the archives that a file passes through. A cycle ends the count; the state machine refuses it."""
     seen = set()
     while path and path not in seen:

@@ -15,7 +15,7 @@ from raftmft.features.retention.file_restore.service import FileRestores
 from raftmft.features.retention.impact import add_resumed_expiry
 from raftmft.features.retention.model import RetentionPolicy
 from raftmft.features.retention.previews import RetentionPreviews
-from raftmft.node.api.operations import Operation
+from raftmft.node.api.operations import ApiOperation
 from raftmft.node.config.impact import Impact
 from raftmft.node.config.sections import Omission, Section
 from raftmft.node.config.view import read_view
@@ -52,7 +52,7 @@ class RetentionFeature(Feature):
     def tasks(self) -> list[Task]:
         return [*RetentionDuty(self._node.state, self._node.epoch).tasks(), Task("file-restores", self.restores.run)]
 
-    def operations(self) -> list[Operation]:
+    def operations(self) -> list[ApiOperation]:
         node = self._node
         return [
             *RetentionApi(node.state, node.epoch, node.presence).operations(),

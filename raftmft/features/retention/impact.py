@@ -13,7 +13,7 @@ from raftmft.core.retention.forecast import forecast
 from raftmft.core.state import Refuse
 from raftmft.features.audit import impact as history
 from raftmft.node.config.impact import Amount, Impact
-from raftmft.node.config.view import StateView
+from raftmft.node.config.view import ConfigView
 from raftmft.text.amounts import duration_text, size_text
 from raftmft.text.display import clipped, counted
 
@@ -30,7 +30,7 @@ _RELEASED_AND_DUE = """
     WHERE version > 0 AND nlink > 0 AND id NOT IN covered AND coalesce(since_ms, 1000 * (ctime + 1) + ?3) <= ?4"""
 
 
-def policy_change(view: StateView, command: RetentionSet, now_ms: int) -> Impact:
+def policy_change(view: ConfigView, command: RetentionSet, now_ms: int) -> Impact:
     """Previews setting or removing a policy. The caller has checked its paths."""
     expected = forecast(view.db, command, now_ms)
     impact = Impact(lines=_terms_in_words(command))
@@ -56,7 +56,7 @@ def policy_change(view: StateView, command: RetentionSet, now_ms: int) -> Impact
     return impact
 
 
-def hold_release(view: StateView, name: str, now_ms: int, audit_period_s: int = 0) -> Impact:
+def hold_release(view: ConfigView, name: str, now_ms: int, audit_period_s: int = 0) -> Impact:
     """Previews what expires once a legal hold is released. Raises Refuse if it does not exist."""
     found = view.rows("SELECT id, tree, path FROM holds WHERE name = ?", name, level=AUTOMATION)
     if not found:
@@ -107,12 +107,12 @@ def overwriting_restore(machine: Machine, target: str) -> Impact:
     return impact
 
 
-def _clock_ms(view: StateView, now_ms: int) -> int:
+def _clock_ms(view: ConfigView, now_ms: int) -> int:
     ((clock_ms, stamp_ms),) = view.rows("SELECT clock_ms, stamp_ms FROM retention")
     return int(clock_ms + max(0, min(now_ms - stamp_ms, MAX_GAP_MS)))
 
 
-def _add_due_evidence(impact: Impact, view: StateView, now_ms: int, released_hold: int | None = None) -> None:
+def _add_due_evidence(impact: Impact, view: ConfigView, now_ms: int, released_hold: int | None = None) -> None:
     """Adds the overdue AS2 evidence that no remaining hold keeps. A held body's own time is postponed every day."""
     if view.level < RELEASE_0_5:
         return
@@ -138,7 +138,7 @@ def _what_is_kept(policy: TreePolicy | None) -> str:
     return f"The trash keeps deleted and replaced files {_for(policy.trash_period_s)}."
 
 
-def _purged(view: StateView, policy: TreePolicy, clock_ms: int) -> Amount:
+def _purged(view: ConfigView, policy: TreePolicy, clock_ms: int) -> Amount:
     """The trash that is overdue, and the oldest trash beyond the policy's size limit."""
     excess = policy.kept_bytes - policy.limit_bytes if policy.limit_bytes else 0
     return view.total(
@@ -182,7 +182,7 @@ def _for(seconds: int) -> str:
     return "forever" if seconds == FOREVER_S else f"for {duration_text(seconds)}"
 
 
-def add_resumed_expiry(impact: Impact, view: StateView, now_ms: int) -> None:
+def add_resumed_expiry(impact: Impact, view: ConfigView, now_ms: int) -> None:
     """Adds what retention deletes or archives when the pause after a restore ends."""
     totals = dict.fromkeys(("files", "archived_files", "trash_and_versions"), Amount(0))
     for policy in view.policies.all():

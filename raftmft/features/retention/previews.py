@@ -10,7 +10,7 @@ from raftmft.core.retention.enforcement.policies import OFF
 from raftmft.features.retention import impact
 from raftmft.features.retention.api import POLICY_TERMS, TREE
 from raftmft.node.api.fields import Field
-from raftmft.node.api.operations import ADMIN, OPERATOR, Call, Operation
+from raftmft.node.api.operations import ADMIN, OPERATOR, ApiOperation, Call
 from raftmft.node.api.previews import Previews, name_field
 from raftmft.node.config.impact import Impact
 from raftmft.node.runtime.errors import BadRequest
@@ -19,7 +19,7 @@ from raftmft.node.runtime.errors import BadRequest
 class RetentionPreviews(Previews):
     """The previews of commands that can delete or overwrite retained files."""
 
-    def operations(self) -> list[Operation]:
+    def operations(self) -> list[ApiOperation]:
         """Returns the operations."""
         return [
             self._route("retention set", ADMIN, partial(self._retention_set, {}), TREE, *POLICY_TERMS),

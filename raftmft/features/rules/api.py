@@ -40,7 +40,7 @@ from raftmft.features.rules.problems import RuleChecker
 from raftmft.features.transfers.service import Transfers
 from raftmft.node.api.fields import SECRETS, Field, fields_of, validating
 from raftmft.node.api.large_json import listing
-from raftmft.node.api.operations import OPERATOR, TOO_OFTEN, V1, Call, Operation
+from raftmft.node.api.operations import OPERATOR, TOO_OFTEN, V1, ApiOperation, Call
 from raftmft.node.api.paging import IS_TROUBLED, PagedList
 from raftmft.node.egress.errors import Failed
 from raftmft.node.host.clock import now_ms
@@ -109,13 +109,13 @@ class RulesApi:
         self._features = features
         self._tester = None if settings is None else ActionTester(self._machine, epoch, vault, settings, transfers)
 
-    def operations(self) -> list[Operation]:
+    def operations(self) -> list[ApiOperation]:
         """Returns the operations. Viewers cannot see rules, because some URLs are as sensitive as a password."""
         every = f"{V1}/rules"
         one = f"{V1}/rules/{{name}}"
         return [
-            Operation("GET", every, "List the rules", self._list, {"rules": [RULE]}, OPERATOR, query=_LIST.fields),
-            Operation(
+            ApiOperation("GET", every, "List the rules", self._list, {"rules": [RULE]}, OPERATOR, query=_LIST.fields),
+            ApiOperation(
                 "POST",
                 every,
                 "Add a rule",
@@ -123,8 +123,8 @@ class RulesApi:
                 _SET,
                 body=(Field("name", "text", "the new rule's name", required=True), *BODY),
             ),
-            Operation("GET", one, "Show a rule", self._show, RULE, OPERATOR),
-            Operation(
+            ApiOperation("GET", one, "Show a rule", self._show, RULE, OPERATOR),
+            ApiOperation(
                 "PATCH",
                 one,
                 "Change the given fields of a rule; waiting events keep their original actions",
@@ -132,8 +132,8 @@ class RulesApi:
                 _SET,
                 body=(*BODY, VERSION),
             ),
-            Operation("DELETE", one, "Remove a rule", self._remove, {}),
-            Operation(
+            ApiOperation("DELETE", one, "Remove a rule", self._remove, {}),
+            ApiOperation(
                 "GET",
                 f"{one}/test",
                 "Show what a rule would do for an audit record or event, without running its actions",
@@ -156,7 +156,7 @@ class RulesApi:
                     Field("event", "whole", "instead of index: the id of an event to test with", low=1),
                 ),
             ),
-            Operation(
+            ApiOperation(
                 "GET",
                 f"{V1}/rule-schema",
                 "Describe the triggers, the kinds of action and the placeholders",
@@ -164,7 +164,7 @@ class RulesApi:
                 schema.SHAPE,
                 OPERATOR,
             ),
-            Operation(
+            ApiOperation(
                 "POST",
                 f"{V1}/rule-check",
                 "Check a new rule, or a change of a rule, without saving it",
@@ -178,7 +178,7 @@ class RulesApi:
                     FAILURE_STEPS,
                 ),
             ),
-            Operation(
+            ApiOperation(
                 "POST",
                 f"{V1}/action-test",
                 "Test one action by contacting its receiver from this member",

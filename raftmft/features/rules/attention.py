@@ -12,7 +12,7 @@ from raftmft.core.rules.store import MAIL
 from raftmft.features.rules.destinations import HeldDestinations
 from raftmft.features.rules.dispatcher import SILENT_S
 from raftmft.features.rules.problems import RuleChecker
-from raftmft.node.api.attention import CLIENTS_FAIL, MAX_NAMED, Entry, clipped_error, command_for, named, only
+from raftmft.node.api.attention import CLIENTS_FAIL, MAX_NAMED, AttentionEntry, clipped_error, command_for, named, only
 from raftmft.node.api.checks import ItemChecks
 from raftmft.node.api.outages import INSPECTOR, SILENT, Outages
 from raftmft.node.host.settings import Settings
@@ -40,7 +40,7 @@ def rule_checks(state: ReplicatedState, settings: Settings | None) -> ItemChecks
     )
 
 
-def entries(machine: Machine, outages: Outages, broken: Sequence[BrokenRule], now_ms: int) -> list[Entry]:
+def entries(machine: Machine, outages: Outages, broken: Sequence[BrokenRule], now_ms: int) -> list[AttentionEntry]:
     """Returns at most one entry of each kind. The queries are bounded by MAX_PENDING and MAX_EVENTS_EXAMINED."""
     backlog = machine.backlog
     return [
@@ -53,7 +53,7 @@ def entries(machine: Machine, outages: Outages, broken: Sequence[BrokenRule], no
     ]
 
 
-def _failing_inspectors(machine: Machine, outages: Outages) -> Iterator[Entry]:
+def _failing_inspectors(machine: Machine, outages: Outages) -> Iterator[AttentionEntry]:
     errors = {
         name: outage.error
         for name, by_member in sorted(outages.of(INSPECTOR).items())
@@ -62,7 +62,7 @@ def _failing_inspectors(machine: Machine, outages: Outages) -> Iterator[Entry]:
     }
     if errors:
         first = next(iter(errors))
-        yield Entry(
+        yield AttentionEntry(
             "failing-inspectors",
             len(errors),
             f"Uploads are being refused because {named('rule', errors)} cannot inspect them: "
@@ -73,12 +73,12 @@ def _failing_inspectors(machine: Machine, outages: Outages) -> Iterator[Entry]:
         )
 
 
-def _stuck_inspections(machine: Machine, now_ms: int) -> Iterator[Entry]:
+def _stuck_inspections(machine: Machine, now_ms: int) -> Iterator[AttentionEntry]:
     count, since_ms, error = machine.inspection.pending.stuck(before_ms=now_ms - OVERDUE_MS)
     if count:
         age = age_text(max(0, now_ms - since_ms) // 1000)
         text = f"{counted(count, 'file is', 'files are')} stuck in inspection{'' if count == 1 else ', the oldest'}"
-        yield Entry(
+        yield AttentionEntry(
             "stuck-inspections",
             count,
             f"{text} for {age}{': ' + clipped_error(error) if error else '.'}",
@@ -86,10 +86,10 @@ def _stuck_inspections(machine: Machine, now_ms: int) -> Iterator[Entry]:
         )
 
 
-def _failed_events(backlog: Backlog) -> Iterator[Entry]:
+def _failed_events(backlog: Backlog) -> Iterator[AttentionEntry]:
     if failed := backlog.failed():
         count = sum(failed.values())
-        yield Entry(
+        yield AttentionEntry(
             "failed-events",
             count,
             f"{counted(count, 'event')} of {named('rule', failed)} failed and will not be retried automatically.",
@@ -98,10 +98,10 @@ def _failed_events(backlog: Backlog) -> Iterator[Entry]:
         )
 
 
-def _lost_events(backlog: Backlog, now_ms: int) -> Iterator[Entry]:
+def _lost_events(backlog: Backlog, now_ms: int) -> Iterator[AttentionEntry]:
     if lost := backlog.lost(since_ms=now_ms - LOST_SHOWN_MS):
         count = sum(lost.values())
-        yield Entry(
+        yield AttentionEntry(
             "lost-events",
             count,
             f"The queue of {named('rule', lost)} was full within the last 24 hours; "
@@ -111,7 +111,7 @@ def _lost_events(backlog: Backlog, now_ms: int) -> Iterator[Entry]:
         )
 
 
-def _delayed_events(machine: Machine, outages: Outages, now_ms: int) -> Iterator[Entry]:
+def _delayed_events(machine: Machine, outages: Outages, now_ms: int) -> Iterator[AttentionEntry]:
     backlog = machine.backlog
     held = HeldDestinations(machine, now_ms, MAIL)  # mail has entries of its own
     retrying, overdue = backlog.delayed(
@@ -135,28 +135,30 @@ def _delayed_events(machine: Machine, outages: Outages, now_ms: int) -> Iterator
             f"Pushes to the {' and the '.join(silent[:MAX_NAMED])} have made no progress for {SILENT_S} seconds. "
             "They continue until their timeout; ask the partner whether its server is working."
         )
-        yield Entry("overdue-events", max(len(silent), overdue.by_rule.total()), text, "raftmft event list --waiting")
+        yield AttentionEntry(
+            "overdue-events", max(len(silent), overdue.by_rule.total()), text, "raftmft event list --waiting"
+        )
     elif overdue.by_rule:
         yield _delayed(
             "overdue-events", overdue, "has", "have", f"been waiting for more than {OVERDUE_MS // 60_000} minutes."
         )
 
 
-def _delayed(kind: str, events: Delayed, singular: str, plural: str, rest: str) -> Entry:
+def _delayed(kind: str, events: Delayed, singular: str, plural: str, rest: str) -> AttentionEntry:
     count = sum(events.by_rule.values())
     rules = events.by_rule
     text = (
         f"{'At least ' if events.may_be_more else ''}{counted(count, 'event')} of {named('rule', rules)} "
         f"{singular if count == 1 else plural} {rest}"
     )
-    return Entry(kind, count, text, _event_list("--waiting", rules), only(rules))
+    return AttentionEntry(kind, count, text, _event_list("--waiting", rules), only(rules))
 
 
-def _broken_rules(rules: Sequence[BrokenRule]) -> Iterator[Entry]:
+def _broken_rules(rules: Sequence[BrokenRule]) -> Iterator[AttentionEntry]:
     if names := [rule.name for rule in rules]:
         text = f"The {named('rule', names)} cannot run as configured"
         if len(rules) == 1:
-            yield Entry(
+            yield AttentionEntry(
                 "broken-rules",
                 1,
                 f"{text}: {clipped_error(rules[0].problems[0])}",
@@ -164,7 +166,7 @@ def _broken_rules(rules: Sequence[BrokenRule]) -> Iterator[Entry]:
                 names[0],
             )
         else:
-            yield Entry("broken-rules", len(rules), f"{text}.", "raftmft rule list")
+            yield AttentionEntry("broken-rules", len(rules), f"{text}.", "raftmft rule list")
 
 
 def _event_list(option: str, rules: Collection[str]) -> str:

@@ -22,7 +22,7 @@ from raftmft.core.rules.store import is_batched
 from raftmft.features.rules import specs
 from raftmft.features.transfers.indexing.batches import BatchMembers
 from raftmft.features.transfers.lineage import Lineage
-from raftmft.node.api.attention import Entry, command_for, named, only
+from raftmft.node.api.attention import AttentionEntry, command_for, named, only
 from raftmft.node.runtime import schedules
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.timetable import MAX_ROUND_S, Timetable
@@ -158,13 +158,13 @@ def role_of(spec: specs.Spec, facts: Facts) -> str:
     return f"{'close' if is_marker(spec, facts) else 'add it to'} the batch in {facts['file'].rpartition('/')[0]}"
 
 
-def overdue(machine: Machine, now_ms: int) -> Iterator[Entry]:
+def overdue(machine: Machine, now_ms: int) -> Iterator[AttentionEntry]:
     """Yields the entry for the batches that have waited too long for their marker, or for their start."""
     limit_s = machine.options.get(BATCH_WAIT_KEY)
     if not machine.settings.is_paused and (late := machine.batches.store.late(now_ms - 1000 * limit_s)):
         rules = [rule for rule, _, _ in late]
         count = sum(number for _, number, _ in late)
-        yield Entry(
+        yield AttentionEntry(
             "overdue-batches",
             count,
             f"{counted(count, 'batch', 'batches')} of {named('rule', rules)} "

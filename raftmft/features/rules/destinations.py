@@ -12,7 +12,7 @@ from raftmft.core.rules.backlog import Delayed
 from raftmft.core.rules.destinations.health import Destination
 from raftmft.core.rules.destinations.names import CONNECTION, label_of
 from raftmft.core.rules.destinations.store import MAX_COUNTED, WAITING_FOR, target_of_action
-from raftmft.node.api.attention import Entry, clipped_error, command_for, named, only
+from raftmft.node.api.attention import AttentionEntry, clipped_error, command_for, named, only
 from raftmft.text.ages import age_text
 from raftmft.text.display import counted
 
@@ -73,7 +73,7 @@ class HeldDestinations:
             )
         return rules
 
-    def entries(self, retrying: Delayed) -> Iterator[Entry]:
+    def entries(self, retrying: Delayed) -> Iterator[AttentionEntry]:
         """Yields at most one entry of each kind. Scripts know an outage as RETRYING, so that includes `retrying`."""
         if self.down:
             first = min(self.down, key=lambda one: one.since_ms)
@@ -91,7 +91,7 @@ class HeldDestinations:
                 if count
                 else ""
             )
-            yield Entry(
+            yield AttentionEntry(
                 RETRYING,
                 rules.total(),
                 f"The {label_of(first.name).removeprefix('the ')} is down (for "
@@ -107,7 +107,7 @@ class HeldDestinations:
             first = min(self.paused, key=lambda one: one.paused_ms)
             name = only(names)
             end = f", until {iso(first.resume_ms)}" if name and first.resume_ms else ""
-            yield Entry(
+            yield AttentionEntry(
                 PAUSED,
                 len(names),
                 f"The {named('connection', names)} "

@@ -20,14 +20,14 @@ from raftmft.features.rules.model import Action, Rule
 from raftmft.node.config.common.references import in_option, is_escaped
 from raftmft.node.config.common.spelling import new_name
 from raftmft.node.config.impact import some_of
-from raftmft.node.config.plan import Phase, Plan, about, differences
+from raftmft.node.config.plan import ConfigPlan, Phase, about, differences
 from raftmft.node.config.renames import check_no_rename_undone
 from raftmft.node.config.sections import SECRETS, Export, without_defaults
 
 RULE = "rule"
 
 
-def plan_all(plan: Plan) -> None:
+def plan_all(plan: ConfigPlan) -> None:
     """Needs `plan.names`. Also reports each rule that names something that is missing afterwards."""
     listed = plan.entries("rules", RULE, plan.stored.rules, partial(new_name, RULE))
     stored = plan.affected(plan.stored.rules, listed)
@@ -46,7 +46,7 @@ def plan_all(plan: Plan) -> None:
     _report_missing(plan, remaining, {name for name, given in listed.items() if given is not None})
 
 
-def _plan_rule(plan: Plan, name: str, given: Fields) -> specs.Spec:
+def _plan_rule(plan: ConfigPlan, name: str, given: Fields) -> specs.Spec:
     fields = Rule.complete(given)
     if "order" not in given:  # its default has changed, and a file that has not must leave its rules as they are
         del fields["order"]
@@ -93,12 +93,12 @@ def _plan_rule(plan: Plan, name: str, given: Fields) -> specs.Spec:
     return spec
 
 
-def _revision(plan: Plan, name: str) -> int:
+def _revision(plan: ConfigPlan, name: str) -> int:
     rule = plan.stored.rules.get(name)
     return RuleStore(plan.stored.catalog).revision(rule) if rule else 0
 
 
-def _resolved(plan: Plan, action: Action) -> specs.Wanted:
+def _resolved(plan: ConfigPlan, action: Action) -> specs.Wanted:
     """Replaces references by their values. As on the command line, an option that is not secret may have one, too."""
     values = {}
     unresolved = {}
@@ -119,7 +119,7 @@ def _resolved(plan: Plan, action: Action) -> specs.Wanted:
     return specs.Wanted(action.changed(values), unresolved)
 
 
-def _report_missing(plan: Plan, remaining: dict[str, specs.Spec], listed: set[str]) -> None:
+def _report_missing(plan: ConfigPlan, remaining: dict[str, specs.Spec], listed: set[str]) -> None:
     """Reports missing references. Such a rule is still applied, since an export can legitimately contain one."""
     for name, spec in sorted(remaining.items()):
         for missing in references.missing_references(spec, plan.exists):
@@ -131,7 +131,7 @@ def _report_missing(plan: Plan, remaining: dict[str, specs.Spec], listed: set[st
                 plan.warn(f"rule {name}: {problem}")
 
 
-def _report_late_only(plan: Plan, remaining: dict[str, specs.Spec], names: list[str]) -> None:
+def _report_late_only(plan: ConfigPlan, remaining: dict[str, specs.Spec], names: list[str]) -> None:
     """Warns of those of these rules on file-late whose misses no rule reports afterwards."""
     kept = RuleStore(plan.stored.catalog).containing(FILE_MISSED) if names and not plan.prunes("rules") else ()
     afterwards = {rule.name: rule.spec for rule in kept} | remaining

@@ -31,7 +31,7 @@ from raftmft.features.rules.reuse import ReuseChecks
 from raftmft.features.rules.unpacking import progress_text
 from raftmft.features.transfers.service import Transfers
 from raftmft.node.api.fields import Field, limit_field
-from raftmft.node.api.operations import OPERATOR, V1, Call, Operation
+from raftmft.node.api.operations import OPERATOR, V1, ApiOperation, Call
 from raftmft.node.config.impact import SHAPE, Impact
 from raftmft.node.config.view import read_view
 from raftmft.node.host.clock import now_ms
@@ -84,11 +84,11 @@ class EventsApi:
         self._machine = state.machine
         self._epoch = epoch
 
-    def operations(self) -> list[Operation]:
+    def operations(self) -> list[ApiOperation]:
         """Returns the operations."""
         events = f"{V1}/events"
         return [
-            Operation(
+            ApiOperation(
                 "GET",
                 events,
                 "List the events of rules, newest first",
@@ -101,7 +101,7 @@ class EventsApi:
                     limit_field("events", 100),
                 ),
             ),
-            Operation(
+            ApiOperation(
                 "GET",
                 f"{events}/{{id}}",
                 "Show an event and its attempts",
@@ -110,7 +110,7 @@ class EventsApi:
                 where=(_ID,),
                 query=(Field("start", "whole", "list a batch's files from this position", high=1 << 53),),
             ),
-            Operation(
+            ApiOperation(
                 "POST",
                 f"{events}/close",
                 "Run a batch with the files that it has",
@@ -119,7 +119,7 @@ class EventsApi:
                 OPERATOR,
                 body=(Field("id", "whole", "the event's id", required=True, low=1),),
             ),
-            Operation(
+            ApiOperation(
                 "POST",
                 f"{events}/retry",
                 "Retry events immediately, using the current version of their rule",
@@ -128,7 +128,7 @@ class EventsApi:
                 OPERATOR,
                 body=(*_WHICH, Field("delivered", "flag", "with id: the push whose outcome is unknown has arrived")),
             ),
-            Operation(
+            ApiOperation(
                 "GET",
                 f"{V1}/impact/event-retry",
                 "Preview the effects of `raftmft event retry`, without changing anything",
@@ -137,7 +137,7 @@ class EventsApi:
                 OPERATOR,
                 query=_WHICH,
             ),
-            Operation(
+            ApiOperation(
                 "POST",
                 f"{events}/drop",
                 "Drop events permanently, without running their remaining actions",

@@ -31,10 +31,10 @@ from raftmft.features.rules.reruns.runs import RuleRuns
 from raftmft.features.rules.reuse import ReuseChecks
 from raftmft.features.rules.scheduler import RuleScheduler
 from raftmft.features.transfers.feature import TransfersFeature
-from raftmft.node.api.attention import Entry, count_of
+from raftmft.node.api.attention import AttentionEntry, count_of
 from raftmft.node.api.checks import ItemChecks
 from raftmft.node.api.expiries import ExpirySearch
-from raftmft.node.api.operations import Operation
+from raftmft.node.api.operations import ApiOperation
 from raftmft.node.config.sections import Section
 from raftmft.node.host.clock import now_ms
 from raftmft.node.members.facts import BrokenRule
@@ -143,7 +143,7 @@ class RulesFeature(Feature):
     async def find_expiries(self, search: ExpirySearch) -> None:
         await self._expiries.find(search)
 
-    def operations(self) -> list[Operation]:
+    def operations(self) -> list[ApiOperation]:
         node = self._node
         state = node.state
         epoch = node.epoch
@@ -171,7 +171,7 @@ class RulesFeature(Feature):
         """Returns the rules that cannot run as configured. Those that affect an inspection come first."""
         return sorted(self.checks.problems().values(), key=lambda rule: not rule.affects_inspection)
 
-    def attention(self, now_ms: int) -> list[Entry]:
+    def attention(self, now_ms: int) -> list[AttentionEntry]:
         return [
             *attention.entries(self._machine, self._node.outages, self.broken(), now_ms),
             *batches.overdue(self._machine, now_ms),

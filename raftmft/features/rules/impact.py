@@ -12,12 +12,12 @@ from raftmft.core.rules.triggers import SCHEDULE
 from raftmft.features.rules.references import rules_naming
 from raftmft.features.rules.scheduler import due_run
 from raftmft.node.config.impact import Amount, Impact, some_of
-from raftmft.node.config.view import StateView, plain_part, read_view
+from raftmft.node.config.view import ConfigView, plain_part, read_view
 from raftmft.node.members.paused import time_text
 from raftmft.text.display import counted
 
 
-def dependents(view: StateView, kind: str, name: str, is_manager: bool) -> list[str]:
+def dependents(view: ConfigView, kind: str, name: str, is_manager: bool) -> list[str]:
     """Returns a sentence for each rule that names a user, group or folder, or only their number for a manager."""
     sentences = [
         sentence
@@ -35,7 +35,7 @@ async def add_resumed_work(impact: Impact, machine: Machine, pause: Pause, drop_
     await _add_schedules(impact, machine, pause, drop_events, now_ms)
 
 
-def _add_events(impact: Impact, view: StateView, pause: Pause, drop_events: bool) -> None:
+def _add_events(impact: Impact, view: ConfigView, pause: Pause, drop_events: bool) -> None:
     old = dict(view.rows(f"SELECT rule, count(*) FROM {pause.droppable_events(view.level)} GROUP BY rule"))
     if mixed := view.total("events WHERE state = 'waiting' AND id <= ?", pause.last_event).number - sum(old.values()):
         impact.warnings.append(

@@ -10,7 +10,7 @@ from raftmft.core.inspection.commands import HeldDecide
 from raftmft.core.inspection.pending import PendingFile
 from raftmft.features.rules.reuse import ReuseChecks
 from raftmft.node.api.fields import Field, limit_field
-from raftmft.node.api.operations import ADMIN, V1, Call, Operation
+from raftmft.node.api.operations import ADMIN, V1, ApiOperation, Call
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.state import ReplicatedState
 
@@ -25,11 +25,11 @@ class InspectionApi:
         self._inspection = state.machine.inspection
         self._epoch = epoch
 
-    def operations(self) -> list[Operation]:
+    def operations(self) -> list[ApiOperation]:
         """Returns the operations."""
         which = (Field("id", "whole", "the pending file's id", required=True, low=1, high=1 << 53),)
         return [
-            Operation(
+            ApiOperation(
                 "GET",
                 f"{V1}/inspections",
                 "List the files that are pending inspection, oldest first",
@@ -37,7 +37,7 @@ class InspectionApi:
                 {"held": [PENDING], "total": int},
                 query=(limit_field("files", 100),),
             ),
-            Operation(
+            ApiOperation(
                 "POST",
                 f"{V1}/inspections/release",
                 "Publish a pending file without waiting for its inspection",
@@ -46,7 +46,7 @@ class InspectionApi:
                 ADMIN,
                 body=which,
             ),
-            Operation(
+            ApiOperation(
                 "POST",
                 f"{V1}/inspections/drop",
                 "Delete a file that is pending inspection",

@@ -7,7 +7,7 @@ from raftmft.core.options import LINK_MAIL_KEY
 from raftmft.core.rules.store import RuleStore, all_actions
 from raftmft.features.rules import specs
 from raftmft.features.rules.model import Action
-from raftmft.node.config.view import StateView
+from raftmft.node.config.view import ConfigView
 from raftmft.node.keys.vault import Sealer
 
 
@@ -18,7 +18,7 @@ def link_action(machine: Machine, vault: Sealer | None) -> dict[str, str] | None
     return next((specs.opened(one, vault)[2] for one in actions if Action.parse(one["line"]).name == "mail"), None)
 
 
-def rules_using_cluster_server(view: StateView) -> list[str]:
+def rules_using_cluster_server(view: ConfigView) -> list[str]:
     """Returns the names of the enabled rules that need the cluster's mail server."""
     store = RuleStore(view.catalog)
     return sorted(

@@ -14,13 +14,13 @@ from raftmft.features.rules.model import conditions_of
 from raftmft.features.rules.references import Spec, actions_of, is_local_target
 from raftmft.node.config import user_places as why
 from raftmft.node.config.user_places import UserPlaces
-from raftmft.node.config.view import StateView, plain_part
+from raftmft.node.config.view import ConfigView, plain_part
 
 MAX_SEARCHED_FOLDERS = 8
 """Beyond this, it is faster to read all rules that write to any folder."""
 
 
-def rules_of(view: StateView, user: str) -> dict[str, str]:
+def rules_of(view: ConfigView, user: str) -> dict[str, str]:
     """Returns the reason for each rule that the user's operations can trigger, or that writes where the user has
     access. A disabled rule is included only if it names the user or the home.
     """
@@ -46,7 +46,7 @@ def rules_of(view: StateView, user: str) -> dict[str, str]:
     return why.most_specific_first(reasons)
 
 
-def _indexed(view: StateView, places: UserPlaces) -> list[str]:
+def _indexed(view: ConfigView, places: UserPlaces) -> list[str]:
     """Returns the candidates for any operation of the user, from the index that `RuleRegistry.candidates` reads."""
     context = view.context
     registry = RuleRegistry(context.state, context.settings, view.fs.namespace.profiles, context.audit)

@@ -9,7 +9,7 @@ from raftmft.core.rules.store import RuleStore, all_actions
 from raftmft.features.rules.actions.base import Invalid, without_placeholders
 from raftmft.features.rules.actions.formats import dates
 from raftmft.features.rules.model import Action
-from raftmft.node.config.view import StateView
+from raftmft.node.config.view import ConfigView
 from raftmft.text.placeholders import Lookalike, in_path, in_text
 
 _PATH_OPTIONS = ("to", "name")
@@ -38,7 +38,7 @@ def check_no_new(before: Mapping[str, Any], spec: Mapping[str, Any]) -> None:
             raise error
 
 
-def stored_placeholders(view: StateView) -> Iterator[tuple[str, str, str]]:
+def stored_placeholders(view: ConfigView) -> Iterator[tuple[str, str, str]]:
     """See `Feature.stored_placeholders`."""
     for rule in RuleStore(view.catalog).containing("actions"):
         yield from (("rule", rule.name, str(error)) for error in literal_placeholders(rule.spec))

@@ -13,10 +13,10 @@ from raftmft.core.rules.store import MAIL, MDN
 from raftmft.core.rules.triggers import INSPECT
 from raftmft.core.state import Refuse
 from raftmft.node.api.fields import Field
-from raftmft.node.api.operations import ADMIN, Call, Operation
+from raftmft.node.api.operations import ADMIN, ApiOperation, Call
 from raftmft.node.api.previews import Previews, name_field
 from raftmft.node.config.impact import Amount, Impact
-from raftmft.node.config.view import StateView
+from raftmft.node.config.view import ConfigView
 from raftmft.node.runtime.errors import BadRequest, Rejected
 from raftmft.text.display import counted
 
@@ -26,7 +26,7 @@ PENDING_FILES_PER_TURN = 100
 class RulePreviews(Previews):
     """The previews of commands that delete rules, events and pending files."""
 
-    def operations(self) -> list[Operation]:
+    def operations(self) -> list[ApiOperation]:
         """Returns the operations."""
         return [
             self._route("rule remove", ADMIN, self._rule_remove, name_field("rule")),
@@ -75,7 +75,7 @@ class RulePreviews(Previews):
         return pending_file_drop(self._machine, call.query["id"])
 
 
-def event_drop(view: StateView, number: int | None, rule: str | None, waiting: bool) -> Impact:
+def event_drop(view: ConfigView, number: int | None, rule: str | None, waiting: bool) -> Impact:
     """Previews dropping one event, or a rule's failed events and, with `waiting`, its waiting ones."""
     size = "size" + " + (SELECT coalesce(sum(size), 0) FROM batches WHERE event = id)" * (view.level >= RELEASE_0_5)
     if number is not None:
@@ -111,7 +111,7 @@ def event_drop(view: StateView, number: int | None, rule: str | None, waiting: b
     return impact
 
 
-def rule_removal(view: StateView, name: str, triggers: list[str], is_enabled: bool, held: Amount) -> Impact:
+def rule_removal(view: ConfigView, name: str, triggers: list[str], is_enabled: bool, held: Amount) -> Impact:
     """Previews the removal of a rule. `held` counts the files that wait for its verdict."""
     impact = Impact()
     impact.lose("finished_events", view.total("events WHERE rule = ? AND state = ?", name, DONE))

@@ -39,7 +39,7 @@ from raftmft.features.rules.actions.formats import dates
 from raftmft.features.rules.model import MAX_ACTIONS, MAX_RULE_BYTES, Action, Rule, check_rule, has_senders
 from raftmft.node.config import selection
 from raftmft.node.config.common import references
-from raftmft.node.config.common.references import Reference, Values
+from raftmft.node.config.common.references import SecretReference, Values
 from raftmft.node.keys.vault import Sealer
 from raftmft.node.runtime import schedules
 
@@ -80,7 +80,7 @@ class Wanted(NamedTuple):
     """
 
     action: Action
-    unresolved: Mapping[str, Reference | None]
+    unresolved: Mapping[str, SecretReference | None]
     stored: Spec | None = None
 
 

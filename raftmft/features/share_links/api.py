@@ -19,7 +19,7 @@ from raftmft.features.share_links.history import PAGE_LINKS, search
 from raftmft.features.share_links.warnings import warnings_of
 from raftmft.node.api.fields import Field, limit_field
 from raftmft.node.api.large_json import listing
-from raftmft.node.api.operations import OPERATOR, V1, Call, Operation
+from raftmft.node.api.operations import OPERATOR, V1, ApiOperation, Call
 from raftmft.node.host.clock import now_ms
 from raftmft.node.host.settings import Settings
 from raftmft.node.runtime.epoch import Epoch
@@ -97,10 +97,10 @@ class ShareLinksApi:
         self._settings = settings
         self._mailer = mailer
 
-    def operations(self) -> list[Operation]:
+    def operations(self) -> list[ApiOperation]:
         """Returns the operations."""
         return [
-            Operation(
+            ApiOperation(
                 "GET",
                 f"{V1}/links",
                 "List the unexpired share and request links, oldest first",
@@ -113,7 +113,7 @@ class ShareLinksApi:
                     limit_field("links", MAX_LISTED, MAX_LISTED),
                 ),
             ),
-            Operation(
+            ApiOperation(
                 "GET",
                 f"{V1}/link-history",
                 "List or search active and ended links, newest first",
@@ -131,7 +131,7 @@ class ShareLinksApi:
                     limit_field("links", PAGE_LINKS, MAX_LISTED),
                 ),
             ),
-            Operation(
+            ApiOperation(
                 "GET",
                 f"{V1}/links/{{id}}",
                 "Show an active or ended link with its files and uses",
@@ -141,7 +141,7 @@ class ShareLinksApi:
                 managers=True,
                 query=(Field("page", "whole", "the page of files and uses; default: 1", low=1, high=1_000_000),),
             ),
-            Operation(
+            ApiOperation(
                 "DELETE",
                 f"{V1}/links/{{id}}",
                 "Revoke a link, and end the sessions of its visitors",

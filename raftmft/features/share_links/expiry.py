@@ -9,7 +9,7 @@ from raftmft.core.identity.access.fields import SHARE
 from raftmft.core.links.sendings.commands import SendingDelete, SendingsExpire
 from raftmft.core.machine.state_machine import Machine
 from raftmft.node.config.impact import Impact
-from raftmft.node.config.view import StateView
+from raftmft.node.config.view import ConfigView
 from raftmft.node.host.clock import now_ms
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.tasks import Task, every
@@ -45,7 +45,7 @@ class SendingDeletion:
             await trio.sleep(min(LOOK_EVERY_S, REST_FACTOR * (trio.current_time() - began_s)))
 
 
-def add_resumed_deletions(impact: Impact, view: StateView, time_ms: int) -> None:
+def add_resumed_deletions(impact: Impact, view: ConfigView, time_ms: int) -> None:
     """Adds the sendings that have become due during the pause after a restore."""
     due = view.total("sendings WHERE delete_ms <= ? AND kind = ?", time_ms, SHARE, level=RELEASE_0_5)
     impact.lose("sendings", due, "Unless they are protected, deletes the files of")

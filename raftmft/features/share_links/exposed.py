@@ -21,9 +21,9 @@ from raftmft.core.identity.access.views import Mount
 from raftmft.core.links.records import ShareLinkRecords
 from raftmft.core.names import path_text
 from raftmft.features.share_links.readers import readers_of
-from raftmft.node.api.attention import FILES_MISSING, Entry, clipped_error
-from raftmft.node.api.operations import V1, Call, Operation
-from raftmft.node.config.view import StateView, read_view
+from raftmft.node.api.attention import FILES_MISSING, AttentionEntry, clipped_error
+from raftmft.node.api.operations import V1, ApiOperation, Call
+from raftmft.node.config.view import ConfigView, read_view
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.state import ReplicatedState
 from raftmft.node.runtime.tasks import note_run
@@ -40,17 +40,17 @@ _REMEDIES = (c.Remove, c.Rename, c.ScreenedRename, c.ShareLinkRevoke, c.UserRemo
 _DIRECTORY = {"location": str, "owners": [str], "readers": str}
 
 
-def find_exposed(state: StateView) -> list[dict[str, Any]]:
+def find_exposed(state: ConfigView) -> list[dict[str, Any]]:
     """Returns the first MAX_LISTED directories. The cost depends on the grants and links, and not on the files."""
     return list(islice(_exposed(state), MAX_LISTED)) if state.level >= RELEASE_0_4 else []
 
 
-def _timed(state: StateView) -> tuple[list[dict[str, Any]], float]:
+def _timed(state: ConfigView) -> tuple[list[dict[str, Any]], float]:
     began_s = time.thread_time()
     return find_exposed(state), time.thread_time() - began_s
 
 
-def _exposed(state: StateView) -> Iterator[dict[str, Any]]:
+def _exposed(state: ConfigView) -> Iterator[dict[str, Any]]:
     namespace = state.fs.namespace
     records = ShareLinkRecords(state.context, namespace)
     for tree_name, mount in _candidates(state):
@@ -74,7 +74,7 @@ def _exposed(state: StateView) -> Iterator[dict[str, Any]]:
             }
 
 
-def _candidates(state: StateView) -> Iterator[tuple[str, Mount]]:
+def _candidates(state: ConfigView) -> Iterator[tuple[str, Mount]]:
     """Yields the name of a tree, and a directory in it that a user may have seen under one of the two names."""
     for tree, folder in state.rows("SELECT id, name FROM folders WHERE files > 0 ORDER BY name"):
         division = Division(state.rows(GRANTS_QUERY, folder))
@@ -132,11 +132,11 @@ class ExposedDirectories:
             else:
                 await self._granted.wait()
 
-    def attention(self) -> Iterator[Entry]:
+    def attention(self) -> Iterator[AttentionEntry]:
         """Yields the entry for the status, if there is such a directory."""
         if count := len(self._found):
             more = f" and {counted(count - 1, 'other directory', 'other directories')}" if count > 1 else ""
-            yield Entry(
+            yield AttentionEntry(
                 "exposed-sendings",
                 count,
                 "Other people can read the files that users have sent or requested "
@@ -145,10 +145,10 @@ class ExposedDirectories:
                 rank=FILES_MISSING,
             )
 
-    def operations(self) -> list[Operation]:
+    def operations(self) -> list[ApiOperation]:
         """Returns the operation behind `raftmft link exposed`."""
         return [
-            Operation(
+            ApiOperation(
                 "GET",
                 f"{V1}/exposed-sendings",
                 "List the Sent and Received directories that others can read",

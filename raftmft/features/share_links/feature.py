@@ -22,8 +22,8 @@ from raftmft.features.share_links.proofs import Proofs
 from raftmft.features.share_links.readers import LinkReaders
 from raftmft.features.share_links.revocations import revocations
 from raftmft.features.share_links.visitors import LinkVisitors
-from raftmft.node.api.attention import Entry
-from raftmft.node.api.operations import Operation
+from raftmft.node.api.attention import AttentionEntry
+from raftmft.node.api.operations import ApiOperation
 from raftmft.node.config.impact import Impact
 from raftmft.node.config.sections import Omission
 from raftmft.node.config.view import read_view
@@ -80,10 +80,10 @@ class ShareLinksFeature(Feature):
     async def preview_resume(impact: Impact, machine: Machine, pause: Pause, drop_events: bool, now_ms: int) -> None:
         await read_view(machine.path, lambda view: add_resumed_deletions(impact, view, now_ms))
 
-    def attention(self, now_ms: int) -> Iterable[Entry]:
+    def attention(self, now_ms: int) -> Iterable[AttentionEntry]:
         return self._exposed.attention()
 
-    def operations(self) -> list[Operation]:
+    def operations(self) -> list[ApiOperation]:
         node = self._node
         return [
             *ShareLinksApi(node.state, node.epoch, node.settings, self._mailer).operations(),

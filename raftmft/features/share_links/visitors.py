@@ -38,7 +38,7 @@ from raftmft.node.keys.vault import Vault
 from raftmft.node.runtime.batches import Batcher
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.errors import Rejected
-from raftmft.node.runtime.login_queue import Stage
+from raftmft.node.runtime.login_queue import LoginStage
 from raftmft.node.services.files import own_session
 from raftmft.node.services.https.logins import Verified
 from raftmft.node.workers.workers import Worker
@@ -77,7 +77,7 @@ class LinkVisitors:
         vault: Vault,
         mailer: Mailer,
         threads: trio.CapacityLimiter,
-        queue: Stage,
+        queue: LoginStage,
         failed_logins: FailedLogins,
     ) -> None:
         self._machine = machine

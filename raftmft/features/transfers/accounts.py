@@ -12,7 +12,7 @@ from functools import cache
 from raftmft.core.audit.query import NamePeriod
 from raftmft.core.identity.managers import Managers
 from raftmft.features.transfers.model import PENDING, Transfer
-from raftmft.node.config.view import StateView, open_view
+from raftmft.node.config.view import ConfigView, open_view
 
 _INTERNAL_REASONS = ("scan result", "retention", "permission", "error")
 """The details of these failures can name rules, legal holds and internal systems."""
@@ -21,7 +21,7 @@ _INTERNAL_REASONS = ("scan result", "retention", "permission", "error")
 class Accounts:
     """The accounts as a manager of the groups `part` sees them, or all if that is None. The methods block."""
 
-    def __init__(self, db: sqlite3.Connection, view: StateView, part: set[str] | None) -> None:
+    def __init__(self, db: sqlite3.Connection, view: ConfigView, part: set[str] | None) -> None:
         self._db = db
         self._catalog = view.catalog
         self._part = part

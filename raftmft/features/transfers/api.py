@@ -22,7 +22,7 @@ from raftmft.features.transfers.model import (
 )
 from raftmft.features.transfers.service import Transfers
 from raftmft.node.api.fields import Field, limit_field
-from raftmft.node.api.operations import V1, Call, Operation
+from raftmft.node.api.operations import V1, ApiOperation, Call
 from raftmft.node.host.clock import now_ms
 from raftmft.node.runtime.errors import BadRequest, Rejected
 from raftmft.node.runtime.state import ReplicatedState
@@ -119,10 +119,10 @@ class TransfersApi:
         self._machine = state.machine
         self._transfers = transfers
 
-    def operations(self) -> list[Operation]:
+    def operations(self) -> list[ApiOperation]:
         """Returns the operations."""
         return [
-            Operation(
+            ApiOperation(
                 "GET",
                 f"{V1}/transfers",
                 "List uploads and downloads with their results, newest first",
@@ -136,7 +136,7 @@ class TransfersApi:
                 query=_FILTERS,
                 managers=True,
             ),
-            Operation(
+            ApiOperation(
                 "GET",
                 f"{V1}/transfers/{{id}}",
                 "Show a transfer and the timeline of its file",

@@ -8,7 +8,7 @@ from typing import Any
 from raftmft.features.transfers.model import id_text
 from raftmft.features.transfers.service import Transfers
 from raftmft.node.api.fields import Field
-from raftmft.node.api.operations import V1, Call, Operation
+from raftmft.node.api.operations import V1, ApiOperation, Call
 
 
 class EventTransfersApi:
@@ -17,10 +17,10 @@ class EventTransfersApi:
     def __init__(self, transfers: Transfers) -> None:
         self._transfers = transfers
 
-    def operations(self) -> list[Operation]:
+    def operations(self) -> list[ApiOperation]:
         """Returns the operations."""
         return [
-            Operation(
+            ApiOperation(
                 "GET",
                 f"{V1}/events/{{id}}/transfer",
                 "Show the id of the transfer that caused an event; null if there is none, or before the "

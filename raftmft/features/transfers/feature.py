@@ -10,7 +10,7 @@ from raftmft.features.transfers.events_api import EventTransfersApi
 from raftmft.features.transfers.reports.activity import ActivityApi
 from raftmft.features.transfers.reports.api import ReportsApi
 from raftmft.features.transfers.service import Transfers
-from raftmft.node.api.operations import Operation
+from raftmft.node.api.operations import ApiOperation
 from raftmft.node.runtime.tasks import Task
 
 
@@ -34,7 +34,7 @@ class TransfersFeature(Feature):
     def tasks(self) -> list[Task]:
         return [Task("transfer-index", self.index.run)]
 
-    def operations(self) -> list[Operation]:
+    def operations(self) -> list[ApiOperation]:
         node = self._node
         reports = ReportsApi(
             node.state, self.index, self._audit.reader, self._audit.evidence.signing_key, node.contents.read

@@ -24,16 +24,16 @@ from raftmft.features.rules.of_user import rules_of
 from raftmft.features.rules.problems import RuleChecker
 from raftmft.node.api.attention import (
     ENTRY,
-    Entry,
+    AttentionEntry,
     clipped_error,
     command_for,
     named,
     only,
 )
-from raftmft.node.api.operations import ADMIN, OPERATOR, V1, Call, Operation
+from raftmft.node.api.operations import ADMIN, OPERATOR, V1, ApiOperation, Call
 from raftmft.node.api.paging import stored_user
 from raftmft.node.config.user_places import BY_USER, UserPlaces
-from raftmft.node.config.view import StateView, read_view
+from raftmft.node.config.view import ConfigView, read_view
 from raftmft.node.host.clock import now_ms
 from raftmft.node.host.settings import Settings
 from raftmft.node.runtime.epoch import Epoch
@@ -64,7 +64,7 @@ class _Found(NamedTuple):
     """What the thread reads. A kind of item is None if the caller may not see it."""
 
     folders: list[str]
-    problems: list[Entry]
+    problems: list[AttentionEntry]
     rules: Reasons | None = None
     jobs: Reasons | None = None
     expectations: Reasons | None = None
@@ -78,10 +78,10 @@ class UserOverviewApi:
         self._epoch = epoch
         self._settings = settings
 
-    def operations(self) -> list[Operation]:
+    def operations(self) -> list[ApiOperation]:
         """Returns the operation."""
         return [
-            Operation(
+            ApiOperation(
                 "GET",
                 f"{V1}/users/{{name}}/overview",
                 "Show a user's problems, folders, rules, pull jobs and expected files",
@@ -117,7 +117,7 @@ class UserOverviewApi:
         if broken:
             name, cause = next(iter(broken.items()))
             problems.append(
-                Entry(
+                AttentionEntry(
                     "broken-rules",
                     len(broken),
                     f"The {named('rule', broken)} cannot run as configured: {clipped_error(cause)}",
@@ -180,7 +180,7 @@ async def _items(reasons: Reasons | None, summarize: Callable[[str], Summary]) -
     }
 
 
-def _find(view: StateView, user: str, *, is_manager: bool, sees_rules: bool) -> _Found:
+def _find(view: ConfigView, user: str, *, is_manager: bool, sees_rules: bool) -> _Found:
     folders = sorted(UserPlaces(view, user).folders)
     problems = list(_quota(view, USER, user))
     if is_manager:
@@ -197,7 +197,7 @@ def _find(view: StateView, user: str, *, is_manager: bool, sees_rules: bool) -> 
     )
 
 
-def _quota(view: StateView, kind: str, name: str) -> Iterator[Entry]:
+def _quota(view: ConfigView, kind: str, name: str) -> Iterator[AttentionEntry]:
     files, size = view.catalog.stored(kind, name)
     limits = view.catalog.show(kind, name) or {}
     subject = "The home directory" if kind == USER else f"The folder {name}"
@@ -208,7 +208,7 @@ def _quota(view: StateView, kind: str, name: str) -> Iterator[Entry]:
                 if field == "quota_bytes"
                 else f"{used} of {counted(limit, 'file')}"
             )
-            yield Entry(
+            yield AttentionEntry(
                 f"{kind}-quota",
                 1,
                 f"{subject} is {'full' if used >= limit else 'nearly full'}: {amount}.",
@@ -217,7 +217,7 @@ def _quota(view: StateView, kind: str, name: str) -> Iterator[Entry]:
             )
 
 
-def _undelivered(view: StateView, user: str, expectations: Reasons) -> Iterator[Entry]:
+def _undelivered(view: ConfigView, user: str, expectations: Reasons) -> Iterator[AttentionEntry]:
     # Events and pending files outlive their sender, whose name may have been reused.
     removed_at = max(
         (at for (at,) in view.rows("SELECT at FROM removed_senders WHERE name = ?", user, level=RELEASE_0_5)),
@@ -236,7 +236,7 @@ def _undelivered(view: StateView, user: str, expectations: Reasons) -> Iterator[
     ):
         if rules := {rule: count for found, rule, count in failing if found == state}:
             count = sum(rules.values())
-            yield Entry(
+            yield AttentionEntry(
                 kind,
                 count,
                 f"{counted(count, 'event')} of this user {outcome} in the {named('rule', rules)}.",
@@ -244,7 +244,7 @@ def _undelivered(view: StateView, user: str, expectations: Reasons) -> Iterator[
                 only(rules),
             )
     if count := view.total("held WHERE user = ? AND id > ?", user, removed_at, level=AUTOMATION).number:
-        yield Entry(
+        yield AttentionEntry(
             "pending-files",
             count,
             f"Inspection has not yet released {counted(count, 'upload')}.",
@@ -253,7 +253,7 @@ def _undelivered(view: StateView, user: str, expectations: Reasons) -> Iterator[
     misses = view.rows("SELECT name, count(*) FROM misses WHERE state = 'open' GROUP BY name", level=EXPECTED_FILES)
     if missed := {name: count for name, count in misses if name in expectations}:
         count = sum(missed.values())
-        yield Entry(
+        yield AttentionEntry(
             "missed-files",
             count,
             f"{counted(count, 'deadline')} of the {named('expectation', missed)} passed without the expected transfer.",

@@ -19,7 +19,7 @@ CLIENTS_FAIL, FILES_MISSING, OTHER = range(3)
 """The ranks by which the entries are ordered."""
 
 
-class Entry(NamedTuple):
+class AttentionEntry(NamedTuple):
     """One kind of problem. `name` is the item, such as a rule or a job, that it concerns, if it is only one."""
 
     kind: str
@@ -48,7 +48,7 @@ def named(noun: str, names: Collection[str]) -> str:
 
 
 def only(names: Collection[str]) -> str:
-    """Returns the name if there is only one, for `Entry.name`."""
+    """Returns the name if there is only one, for `AttentionEntry.name`."""
     return next(iter(names)) if len(names) == 1 else ""
 
 

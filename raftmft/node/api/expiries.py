@@ -15,7 +15,7 @@ from cryptography import x509
 from raftmft.core.command import BASELINE
 from raftmft.core.validity import DAY_MS, Validity
 from raftmft.node.api.attention import command_for
-from raftmft.node.config.view import StateView, read_view
+from raftmft.node.config.view import ConfigView, read_view
 from raftmft.text.display import clipped
 
 RECENT_MS = 30 * DAY_MS
@@ -70,7 +70,7 @@ class ExpirySearch:
         """Keeps those of the items that are in the period."""
         self.items += [item for item in items if self.since_ms <= item.end_ms <= self.until_ms]
 
-    async def read(self, find: Callable[[StateView], Iterable[Expiry]]) -> None:
+    async def read(self, find: Callable[[ConfigView], Iterable[Expiry]]) -> None:
         """Adds the items that `find` yields in a thread."""
         await read_view(self.path, lambda view: self.add(find(view)))
 

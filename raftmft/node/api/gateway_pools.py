@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from raftmft.node.api.attention import CLIENTS_FAIL, Entry, named, only
+from raftmft.node.api.attention import CLIENTS_FAIL, AttentionEntry, named, only
 from raftmft.node.api.finding import OK, PROBLEM, WARNING, Finding
 from raftmft.node.listener.known_gateways import KnownGateway
 from raftmft.text.display import counted
@@ -76,10 +76,10 @@ class Pools:
         elif peers:
             yield Finding(POOL, OK, f"{one.name} forwards to {', '.join(other.name for other in peers)}")
 
-    def attention(self) -> Iterator[Entry]:
+    def attention(self) -> Iterator[AttentionEntry]:
         """Yields at most one entry, which explains the first gateway that has a problem."""
         if found := {one.name: text for one in self.serving if (text := self._problem_of(one))}:
-            yield Entry(
+            yield AttentionEntry(
                 "gateway-pools",
                 len(found),
                 f"FTPS transfers can fail: {next(iter(found.values()))}.",

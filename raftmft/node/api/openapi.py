@@ -14,7 +14,7 @@ from typing import Any
 
 from raftmft import __version__
 from raftmft.node.api.fields import Field
-from raftmft.node.api.operations import V1, Call, Operation
+from raftmft.node.api.operations import V1, ApiOperation, Call
 
 ERRORS = {
     "400": "The request is invalid, or the cluster rejected it",
@@ -32,7 +32,7 @@ _TOO_LONG = {"431": {"description": "The URL and the headers are too long"}}
 _NAMES: dict[type, str] = {str: "string", int: "integer", float: "number", bool: "boolean"}
 
 
-def with_document(operations: Sequence[Operation]) -> list[Operation]:
+def with_document(operations: Sequence[ApiOperation]) -> list[ApiOperation]:
     """Returns `operations` plus one that serves the OpenAPI document of them all."""
 
     @cache
@@ -42,11 +42,14 @@ def with_document(operations: Sequence[Operation]) -> list[Operation]:
     async def serve(_: Call) -> Any:
         return cached()
 
-    described = [*operations, Operation("GET", f"{V1}/openapi.json", "Get the OpenAPI description of this API", serve)]
+    described = [
+        *operations,
+        ApiOperation("GET", f"{V1}/openapi.json", "Get the OpenAPI description of this API", serve),
+    ]
     return described
 
 
-def document(operations: Sequence[Operation]) -> dict[str, Any]:
+def document(operations: Sequence[ApiOperation]) -> dict[str, Any]:
     """Returns the OpenAPI 3.1 document of `operations`."""
     paths: dict[str, dict[str, Any]] = {}
     for operation in operations:
@@ -91,7 +94,7 @@ def shape(answer: Any) -> dict[str, Any]:
     return {"type": _NAMES[answer]}
 
 
-def _operation(operation: Operation) -> dict[str, Any]:
+def _operation(operation: ApiOperation) -> dict[str, Any]:
     errors = {
         status: {
             "description": text,
@@ -127,7 +130,7 @@ def _operation(operation: Operation) -> dict[str, Any]:
     return described
 
 
-def _path_parameters(operation: Operation) -> list[dict[str, Any]]:
+def _path_parameters(operation: ApiOperation) -> list[dict[str, Any]]:
     known = {field.name: field for field in operation.where}
     names = re.findall(r"{(\w+)}", operation.path)
     fields = [known.get(name) or Field(name, "text", f"the resource's {name}") for name in names]

@@ -1,10 +1,10 @@
 """The framework of the admin API: it builds one ASGI application from a list of operations.
 
-An `Operation` declares everything that is public about a route: its method, its path, the role that it needs, the
+An `ApiOperation` declares everything that is public about a route: its method, its path, the role that it needs, the
 fields that it accepts and the shape of its response. Requests are validated against this declaration before the handler
 runs, and the OpenAPI document is generated from it, so the two always agree.
 
-To add an operation, add an `Operation` and its handler to the module of its area, such as
+To add an operation, add an `ApiOperation` and its handler to the module of its area, such as
 features/accounts/api/bans.py. Routing, the role check, validation and the OpenAPI document follow from that. Only a new
 area also needs a line in server/admin/app.py.
 
@@ -95,7 +95,7 @@ Handler = Callable[[Call], Awaitable[Any]]
 
 
 @immutable
-class Operation:
+class ApiOperation:
     """The declaration of one route, with its handler.
 
     - `role` is the lowest role that may call it. The default is viewer for GET, and admin for all other methods.
@@ -130,9 +130,9 @@ class Operation:
         return self.role or (VIEWER if self.method == "GET" else ADMIN)
 
 
-def build(operations: Sequence[Operation], routes: Iterable[Route] = ()) -> Starlette:
+def build(operations: Sequence[ApiOperation], routes: Iterable[Route] = ()) -> Starlette:
     """Returns the ASGI application that serves `operations`, and `routes`, which need no authentication."""
-    by_path: dict[str, dict[str, Operation]] = {}
+    by_path: dict[str, dict[str, ApiOperation]] = {}
     for operation in operations:
         methods = by_path.setdefault(operation.path, {})
         assert operation.method not in methods, f"{operation.method} {operation.path} is declared twice"
@@ -152,7 +152,7 @@ def error(status: int, text: str, code: str, headers: dict[str, str] | None = No
     return JSONResponse({"error": line, "code": code}, status, headers)
 
 
-def _endpoint(methods: dict[str, Operation]) -> Callable[[Request], Awaitable[Response]]:
+def _endpoint(methods: dict[str, ApiOperation]) -> Callable[[Request], Awaitable[Response]]:
     async def answer(request: Request) -> Response:
         operation = methods["GET" if request.method == "HEAD" else request.method]
         caller: Caller = request.scope["raftmft.caller"]
@@ -194,7 +194,7 @@ def _endpoint(methods: dict[str, Operation]) -> Callable[[Request], Awaitable[Re
     return answer
 
 
-async def _checked(operation: Operation, request: Request, caller: Caller) -> Call:
+async def _checked(operation: ApiOperation, request: Request, caller: Caller) -> Call:
     declared = {field.name for field in operation.where}
     path = request.path_params | from_query(
         operation.where, [(name, text) for name, text in request.path_params.items() if name in declared]

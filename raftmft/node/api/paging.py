@@ -16,7 +16,7 @@ from raftmft.core.identity.credentials.saslprep import composed
 from raftmft.core.ordering import order_by
 from raftmft.core.outcome import Code
 from raftmft.node.api.fields import Field, limit_field, sort_fields
-from raftmft.node.config.view import StateView, read_view
+from raftmft.node.config.view import ConfigView, read_view
 from raftmft.node.runtime.errors import Rejected
 
 IS_TROUBLED = "name IN (SELECT value FROM json_each(:troubled))"
@@ -36,7 +36,7 @@ class PagedList:
     level: int
     orders: Mapping[str, str] = field(default_factory=dict)
     searched: Mapping[str, str] = field(default_factory=dict)
-    of_user: Callable[[StateView, str], Iterable[str]] | None = None
+    of_user: Callable[[ConfigView, str], Iterable[str]] | None = None
     key: str = "name"
 
     @property
@@ -65,7 +65,7 @@ class PagedList:
         Raises Rejected(NO_USER).
         """
 
-        def select(view: StateView) -> list[str]:
+        def select(view: ConfigView) -> list[str]:
             only = self.of_user(view, stored_user(view, query[USER])) if self.of_user and USER in query else among
             conditions = ["1" if only is None else f"{self.key} IN (SELECT value FROM json_each(:only))"]
             if text := composed(query.get("contains", "")).strip().lower():
@@ -98,7 +98,7 @@ class PagedList:
         return await read_view(path, lambda view: select(view) if view.level >= self.level else [])
 
 
-def stored_user(view: StateView, name: str) -> str:
+def stored_user(view: ConfigView, name: str) -> str:
     """Returns a user's name as it is stored, which for an old account may not be normalized. Raises Rejected."""
     for spelling in (name, composed(name)):
         if view.catalog.has(USER, spelling):

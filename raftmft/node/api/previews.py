@@ -12,7 +12,7 @@ from typing import Any
 
 from raftmft.core.state import Refuse
 from raftmft.node.api.fields import Field
-from raftmft.node.api.operations import V1, Call, Operation
+from raftmft.node.api.operations import V1, ApiOperation, Call
 from raftmft.node.config.impact import SHAPE, Impact
 from raftmft.node.config.view import read_view
 from raftmft.node.runtime.epoch import Epoch
@@ -37,8 +37,8 @@ class Previews:
         self._machine = state.machine
         self._epoch = epoch
 
-    def _route(self, command: str, role: str, preview: Preview, *query: Field, managers: bool = False) -> Operation:
-        return Operation(
+    def _route(self, command: str, role: str, preview: Preview, *query: Field, managers: bool = False) -> ApiOperation:
+        return ApiOperation(
             "GET",
             f"{V1}/impact/{command.replace(' ', '-')}",
             f"Preview the effects of `raftmft {command}`, without changing anything",

@@ -55,7 +55,7 @@ async def run(app: App, listener: socket.socket, tls: AdminTls | None = None) ->
         try:
             if tls is not None and tls.context is not None:
                 stream = trio.SSLStream(stream, tls.context, server_side=True, https_compatible=True)
-            await Connection(guarded, config, context, ConnectionState({}), stream)
+            await ApiConnection(guarded, config, context, ConnectionState({}), stream)
         except* Exception as group:
             log.info("an admin connection ended with an error: %s", _first(group))
         finally:
@@ -69,7 +69,7 @@ class UnsupportedProtocol(RaftmftError):
     """The client asked for a protocol that the admin port does not support."""
 
 
-class Connection(TCPServer):
+class ApiConnection(TCPServer):
     """hypercorn's connection, with three changes.
 
     - It supports only HTTP/1.1, because any unauthenticated client can crash hypercorn's HTTP/2 and WebSocket code.

@@ -21,7 +21,7 @@ MAX_AT_ONCE = 16
 MAX_ADDRESSES = 16_384
 
 
-class Attempts:
+class SignInAttempts:
     """Counts failed sign-ins. `record` is `Logins.record_refusal`."""
 
     def __init__(self, record: Callable[..., None]) -> None:

@@ -12,9 +12,9 @@ from typing import Any, TypeVar
 from raftmft.core.command import Command
 from raftmft.core.identity.access.fields import Change, Fields, told
 from raftmft.core.identity.credentials.key_restrictions import parse_key_line
-from raftmft.node.config.common.references import Reference, Values
+from raftmft.node.config.common.references import SecretReference, Values
 from raftmft.node.config.keyring import Keyring
-from raftmft.node.config.stored import Stored
+from raftmft.node.config.stored import StoredConfig
 from raftmft.text.display import clipped, one_line
 
 T = TypeVar("T")
@@ -51,14 +51,14 @@ class Phase(Enum):
 
 
 @dataclass
-class Plan:
+class ConfigPlan:
     """An apply request, and the result of planning it so far.
 
     Planning raises ValueError with one line that says where the error is. `prune` removes resources that a section of
     the document does not list, and `only_new` leaves existing resources unchanged.
     """
 
-    stored: Stored
+    stored: StoredConfig
     keyring: Keyring
     document: Fields
     secrets: Values
@@ -104,12 +104,12 @@ class Plan:
         """Reports what a change destroys."""
         self.losses += [one_line(f"{subject}: {line}") for line in lines]
 
-    def secret(self, reference: Reference | None) -> str | None:
+    def secret(self, reference: SecretReference | None) -> str | None:
         """Returns the value of a reference, or None if the request does not have it."""
         value = self.secrets.get(reference.key) if reference is not None else None
         return value if isinstance(value, str) and value.strip() else None
 
-    def sealed(self, name: str, reference: Reference | None, stored: bytes, *, is_new: bool) -> bytes | None:
+    def sealed(self, name: str, reference: SecretReference | None, stored: bytes, *, is_new: bool) -> bytes | None:
         """Returns the encrypted secret to store, or None if a new resource lacks its secret.
 
         Without a reference, the stored secret is kept. If there is none, the secret is empty.

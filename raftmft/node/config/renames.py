@@ -5,10 +5,10 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 
-from raftmft.node.config.plan import Plan
+from raftmft.node.config.plan import ConfigPlan
 
 
-def check_no_rename_undone(plan: Plan, stored: object, wanted: object) -> None:
+def check_no_rename_undone(plan: ConfigPlan, stored: object, wanted: object) -> None:
     """Raises ValueError if a change replaces a user's name with a former one, unless the document lists both users.
 
     Such a change would take a rule, a job or a grant from the renamed user and give it to the name's next holder.

@@ -10,7 +10,7 @@ from raftmft.core.identity.access.fields import Fields
 from raftmft.node.config.common.model import Resource
 from raftmft.node.config.common.references import FILE
 from raftmft.node.config.keyring import Keyring
-from raftmft.node.config.stored import Stored
+from raftmft.node.config.stored import StoredConfig
 
 SECRETS = "secrets"
 """The directory that references point to, beside the document."""
@@ -19,7 +19,7 @@ SECRETS = "secrets"
 class Export(NamedTuple):
     """An export in progress. With `hashes`, it includes the users' password hashes."""
 
-    stored: Stored
+    stored: StoredConfig
     keyring: Keyring
     hashes: bool = False
 

@@ -23,7 +23,7 @@ from raftmft.core.rules.store import RuleStore
 from raftmft.core.settings import ClusterSettings
 from raftmft.core.state import State
 from raftmft.core.web_accounts.provider import UserProvider
-from raftmft.node.config.view import StateView
+from raftmft.node.config.view import ConfigView
 
 T = TypeVar("T")
 
@@ -55,13 +55,13 @@ class OnDemand(Mapping[str, T]):
         return len(self._all)
 
 
-class Stored:
+class StoredConfig:
     """Each part is read when it is first needed. Parts above the cluster's feature level are empty.
 
     A feature reads its own tables through `state` and `settings`.
     """
 
-    def __init__(self, view: StateView) -> None:
+    def __init__(self, view: ConfigView) -> None:
         self.view = view
         self.catalog = view.catalog
         self.level = view.level

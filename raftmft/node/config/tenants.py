@@ -14,7 +14,7 @@ from raftmft.core.state import Refuse
 from raftmft.node.config.common import spelling, values
 from raftmft.node.config.common.form import ADVANCED, HIDDEN, Form, picker
 from raftmft.node.config.common.model import Fields, Resource
-from raftmft.node.config.common.references import Reference, in_field
+from raftmft.node.config.common.references import SecretReference, in_field
 from raftmft.node.config.common.values import Count, Flag, Line, Names, Size, Text
 from raftmft.node.keys import hashes
 from raftmft.node.keys.publickeys import read_public_keys
@@ -64,7 +64,7 @@ class _Tenant(Resource):
                 {
                     name: value
                     for name, value in fields.items()
-                    if name in defaults and not isinstance(value, Reference)
+                    if name in defaults and not isinstance(value, SecretReference)
                 },
             )
         except Refuse as refusal:

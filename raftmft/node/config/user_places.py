@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from raftmft.core.names import path_text
-from raftmft.node.config.view import StateView
+from raftmft.node.config.view import ConfigView
 
 BY_USER, BY_TARGET, BY_GROUP, BY_FOLDER, BY_DEFAULT = REASONS = ("user", "target", "group", "folder", "everyone")
 """Why an item concerns a user, from the most specific reason to the least."""
@@ -12,7 +12,7 @@ BY_USER, BY_TARGET, BY_GROUP, BY_FOLDER, BY_DEFAULT = REASONS = ("user", "target
 class UserPlaces:
     """A user's groups, home and mounted directories. A location is /USER/path or /:FOLDER/path."""
 
-    def __init__(self, view: StateView, user: str) -> None:
+    def __init__(self, view: ConfigView, user: str) -> None:
         self.user = user
         self.groups = view.catalog.groups_of(user)
         self.folders: set[str] = set()

@@ -36,7 +36,7 @@ CANCEL_CHECK_STEPS = 1_000_000
 _threads = trio.lowlevel.RunVar[trio.CapacityLimiter | None]("state view threads", None)
 
 
-class StateView:
+class ConfigView:
     """The state at one Raft index."""
 
     def __init__(self, db: sqlite3.Connection) -> None:
@@ -74,11 +74,11 @@ class StateView:
 
 
 @contextmanager
-def open_view(path: str) -> Iterator[StateView]:
+def open_view(path: str) -> Iterator[ConfigView]:
     """Opens the state database at `path` in a read transaction."""
     with closing(database.open_reader(path)) as db:
         db.execute("BEGIN")
-        yield StateView(db)
+        yield ConfigView(db)
 
 
 def interrupt_on_cancel(db: sqlite3.Connection) -> None:
@@ -94,7 +94,7 @@ def interrupt_on_cancel(db: sqlite3.Connection) -> None:
     db.set_progress_handler(is_cancelled, CANCEL_CHECK_STEPS)
 
 
-async def read_view(path: str, work: Callable[[StateView], T]) -> T:
+async def read_view(path: str, work: Callable[[ConfigView], T]) -> T:
     """Calls `work` in a thread with a view of the state at `path`, and returns its result.
 
     Cancellation interrupts a long query. Raises RaftmftError if the state cannot be read.

@@ -44,7 +44,7 @@ _THREADS = trio.CapacityLimiter(MAX_THREADS)
 
 
 @dataclass(slots=True)
-class Session:
+class BridgeSession:
     """An operation stores the library's `client` here for the next one, and a function that ends it properly."""
 
     client: Any = None
@@ -55,7 +55,7 @@ class Stale(Failed):
     """A kept session has certainly not delivered the message, so the operation is repeated with a new one."""
 
 
-Operation = Callable[[Session], Coroutine[Any, Any, None]]
+Operation = Callable[[BridgeSession], Coroutine[Any, Any, None]]
 
 
 async def first_answer(request: Awaitable[Any]) -> Any:
@@ -94,7 +94,7 @@ class _Loop(asyncio.SelectorEventLoop):
         self.received = 0
         self.refusal: Failed | None = None
         self.last_error: Failed | None = None
-        self.session = Session()
+        self.session = BridgeSession()
         self.uses = 0
         self.sockets: list[_Socket] = []
         self.transports: list[asyncio.Transport] = []

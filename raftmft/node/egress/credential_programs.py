@@ -39,7 +39,7 @@ RETRY_S = 60.0
 """The pause after a failure, while the previous credentials are still valid."""
 
 
-class Source(ABC):
+class CredentialSource(ABC):
     """Something that issues credentials, and its latest result."""
 
     def __init__(self) -> None:
@@ -83,7 +83,7 @@ class Source(ABC):
         """Returns new credentials within a limited time. Raises Failed."""
 
 
-class Tokens(Source):
+class Tokens(CredentialSource):
     """The access tokens of an Azure service principal."""
 
     def __init__(self, machine: Machine | None, settings: Settings, principal: Principal) -> None:
@@ -106,7 +106,7 @@ class Tokens(Source):
         raise Failed(f"{self._url} did not answer within {MAX_RUN_S:g} s; check the firewall and the proxy")
 
 
-class Program(Source):
+class Program(CredentialSource):
     """One command. `run` raises Failed."""
 
     def __init__(
@@ -152,7 +152,7 @@ def _tokens(machine: Machine | None, settings: Settings, principal: Principal) -
     return Tokens(machine, settings, principal)
 
 
-def source_of(machine: Machine | None, settings: Settings, issuer: str | Sequence[str]) -> Source:
+def source_of(machine: Machine | None, settings: Settings, issuer: str | Sequence[str]) -> CredentialSource:
     """Returns the source of an Issuer. Without a `machine`, a token endpoint may have any address."""
     return allowed(settings, issuer) if isinstance(issuer, str) else _tokens(machine, settings, Principal(*issuer))
 

@@ -42,7 +42,7 @@ def memory_limit_bytes(proc: str = "/proc") -> int | None:
     return None
 
 
-class Usage(NamedTuple):
+class CpuUsage(NamedTuple):
     """The used fraction (0 to 1) of a limit. Nodes that share the limit get the same `id`."""
 
     used: float = 0.0
@@ -61,22 +61,22 @@ class CpuLimits:
         self._counters: dict[str, tuple[float, ...]] = {}
         self._sampled_at = 0.0
 
-    def sample(self, now: float) -> tuple[Usage, Usage]:
+    def sample(self, now: float) -> tuple[CpuUsage, CpuUsage]:
         """Returns the usage of the cores, and that of the tightest quota, since the last call."""
         before = self._counters
         self._counters = dict(self._read_counters())
         elapsed_s = now - self._sampled_at
         self._sampled_at = now
 
-        def tightest(kind: str) -> Usage:
+        def tightest(kind: str) -> CpuUsage:
             return max(
                 (
-                    Usage(max(0.0, min(1.0, (new - old) / elapsed_s)), zlib.crc32((self._boot_id + limit).encode()))
+                    CpuUsage(max(0.0, min(1.0, (new - old) / elapsed_s)), zlib.crc32((self._boot_id + limit).encode()))
                     for limit, counters in self._counters.items()
                     if limit.startswith(kind)
                     for new, old in zip(counters, before.get(limit, ()), strict=False)
                 ),
-                default=Usage(),
+                default=CpuUsage(),
             )
 
         return tightest("cores"), tightest("cgroup")

@@ -16,7 +16,7 @@ MANY_FILES = 1000
 """Of this many different files, every storing member owns some."""
 
 
-class Share(NamedTuple):
+class StoredShare(NamedTuple):
     """The number of other storing members and of copies, and whether this member has evidently stored content."""
 
     others: int
@@ -24,7 +24,7 @@ class Share(NamedTuple):
     has_content: bool
 
 
-def read_share(data_dir: DataDir) -> Share | None:
+def read_share(data_dir: DataDir) -> StoredShare | None:
     """Reads the state without verifying or changing it. Returns None if that fails."""
     # A reader must not create a WAL, because the next start draws conclusions from its absence (raft/state_file.py).
     access = "mode=ro" if Path(f"{data_dir.state}-wal").exists() else "immutable=1"
@@ -47,4 +47,4 @@ def read_share(data_dir: DataDir) -> Share | None:
             ).fetchone()
     except (ConfigError, sqlite3.Error, TypeError, ValueError):
         return None
-    return Share(len(storing - {me}), replicas, files >= (1 if replicas >= len(storing) else MANY_FILES))
+    return StoredShare(len(storing - {me}), replicas, files >= (1 if replicas >= len(storing) else MANY_FILES))

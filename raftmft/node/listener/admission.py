@@ -15,7 +15,7 @@ from raftmft.errors import Overloaded
 from raftmft.node.listener.handshakes import FRESH_S, Handshakes
 from raftmft.node.listener.policy import ListenerPolicy
 from raftmft.node.listener.throttle import AddressRates
-from raftmft.node.runtime.login_queue import PendingLogins, Stage
+from raftmft.node.runtime.login_queue import LoginStage, PendingLogins
 from raftmft.node.workers.workers import Worker, Workers
 from raftmft.store import descriptors
 from raftmft.wire.fair_queue import MAX_WAITING, FairQueue
@@ -48,9 +48,9 @@ class PortAdmission:
         self.fresh_s = fresh_s
         self.rates = AddressRates()
         self.pending = PendingLogins()
-        self.rate = Stage("rate", FairQueue(math.inf, 1, descriptors.share(MAX_WAITING)))
-        self.handshake = Stage("handshake", FairQueue(0, max_waiting=descriptors.share(MAX_WAITING)))
-        self.banned = Stage("penalty", FairQueue(0, max_waiting=descriptors.share(MAX_BANNED_WAITING)))
+        self.rate = LoginStage("rate", FairQueue(math.inf, 1, descriptors.share(MAX_WAITING)))
+        self.handshake = LoginStage("handshake", FairQueue(0, max_waiting=descriptors.share(MAX_WAITING)))
+        self.banned = LoginStage("penalty", FairQueue(0, max_waiting=descriptors.share(MAX_BANNED_WAITING)))
         self._observed = Handshakes(fresh_s)
         self._has_waiters = trio.Event()
 
@@ -143,7 +143,7 @@ class PortAdmission:
         queue.grant(decision.admit)
 
 
-def _check_connected(connection: socket.socket, stage: Stage) -> None:
+def _check_connected(connection: socket.socket, stage: LoginStage) -> None:
     if has_left(connection):
         stage.count_abandoned()
         raise Overloaded

@@ -10,7 +10,7 @@ from raftmft.core.identity.credentials.bans import covers, parse_host
 from raftmft.core.levels import PULL_JOBS, RELEASE_0_4
 from raftmft.core.options import FTP_PLAIN_KEY, FTP_ROUTING_KEY, ON
 from raftmft.node.host.settings import Settings
-from raftmft.node.listener.https_certificate import Certificate
+from raftmft.node.listener.https_certificate import ServedCertificate
 from raftmft.node.members.copies import WITNESS
 from raftmft.node.members.roster import Roster
 from raftmft.node.members.view import ClusterView
@@ -42,7 +42,7 @@ class Unavailable(NamedTuple):
 class FtpRouting:
     """Routes between members with the very same certificate, because many FTP clients pin its fingerprint."""
 
-    def __init__(self, node: RoutingParts, certificate: Callable[[], Certificate | None]) -> None:
+    def __init__(self, node: RoutingParts, certificate: Callable[[], ServedCertificate | None]) -> None:
         self._node = node
         self._certificate = certificate
 

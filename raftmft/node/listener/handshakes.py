@@ -31,7 +31,7 @@ DISTANT_FACTOR = 5
 OVERTAKEN_S = 5.0
 
 
-class Decision(NamedTuple):
+class HandshakeDecision(NamedTuple):
     """The number of connections to admit, and the clients to drop first."""
 
     admit: int
@@ -54,7 +54,7 @@ class Handshakes:
 
     def decide(
         self, admitted_s: Mapping[str, float], checked: Container[str], waiting: int, limits: Startups, now_s: float
-    ) -> Decision:
+    ) -> HandshakeDecision:
         """`admitted_s` has the connections that count toward `full`. The node is working for those in `checked`."""
         self._observe(admitted_s, checked, now_s)
         if len(admitted_s) < limits.full:
@@ -62,9 +62,9 @@ class Handshakes:
                 client in checked or (now_s - since_s < ROUND_S and client not in self._completed)
                 for client, since_s in self._since_s.items()
             )
-            return Decision(max(0, min(waiting, limits.start - active, limits.full - len(admitted_s))), [])
+            return HandshakeDecision(max(0, min(waiting, limits.start - active, limits.full - len(admitted_s))), [])
         if now_s - self._dropped_s < ROUND_S:
-            return Decision(0, [])
+            return HandshakeDecision(0, [])
         most = min(waiting, math.ceil(len(admitted_s) * limits.rate / 100))
         drop = self._older_than(self._newest_completed_s - OVERTAKEN_S)[:most]
         if not drop and now_s - self._progress_s >= self._fresh_s:
@@ -76,7 +76,7 @@ class Handshakes:
         for client in drop:
             del self._since_s[client]
             self._dropped_s = now_s
-        return Decision(len(drop), drop)
+        return HandshakeDecision(len(drop), drop)
 
     def _observe(self, admitted_s: Mapping[str, float], checked: Container[str], now_s: float) -> None:
         if self._progress_s == -math.inf:

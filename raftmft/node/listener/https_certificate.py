@@ -49,7 +49,7 @@ UNREADABLE = (RaftmftError, x509.DuplicateExtension, x509.UnsupportedGeneralName
 
 
 @immutable
-class Certificate:
+class ServedCertificate:
     """A usable certificate. `chain_and_key` is PEM, and `begin_s` and `end_s` are Unix times."""
 
     chain_and_key: bytes
@@ -59,7 +59,7 @@ class Certificate:
     end_s: float
     source: str
     short_fingerprint: int
-    rsa: Certificate | None = None
+    rsa: ServedCertificate | None = None
     """The site's second certificate. `audience` and `short_fingerprint` then stand for both."""
 
     def __repr__(self) -> str:
@@ -91,10 +91,10 @@ class CertificateSource:
     def __init__(self, settings: Settings, data_dir: DataDir) -> None:
         self._settings = settings
         self._data_dir = data_dir
-        self.current: Certificate | None = None
+        self.current: ServedCertificate | None = None
         self.problem = ""
         self.is_acme_problem = False
-        self._loaded: dict[str, tuple[IssuedCertificate, Certificate]] = {}
+        self._loaded: dict[str, tuple[IssuedCertificate, ServedCertificate]] = {}
         self._acme: IssuedCertificate | RaftmftError | None = None
         self.template: Template | None = None
         """That of the cluster's certificate, once it has been issued."""
@@ -140,10 +140,10 @@ class CertificateSource:
     def _source(self) -> str:
         return self.current.source if self.current else CLUSTER
 
-    def _read(self, certificate: str, key: str) -> Certificate:
+    def _read(self, certificate: str, key: str) -> ServedCertificate:
         return self._parse(certificate, read_pair(self._data_dir.path, certificate, key), SITE)
 
-    def _parse(self, path: str, files: IssuedCertificate, source: str) -> Certificate:
+    def _parse(self, path: str, files: IssuedCertificate, source: str) -> ServedCertificate:
         if path not in self._loaded or files != self._loaded[path][0]:
             self._loaded[path] = files, usable(files, source)
         return self._loaded[path][1]
@@ -186,18 +186,18 @@ def acme_certificate(settings: ClusterSettings, vault: Sealer) -> IssuedCertific
         raise SealBroken("its key was lost in a restore; the cluster orders another one unless it is paused") from None
 
 
-def usable(files: IssuedCertificate, source: str = ACME) -> Certificate:
+def usable(files: IssuedCertificate, source: str = ACME) -> ServedCertificate:
     """Returns the certificate if OpenSSL accepts it, so that no worker gets another. Raises one of UNREADABLE."""
     chain_and_key = as_pem(files)
     server_context(chain_and_key)
     return _describe(chain_and_key, source)
 
 
-def _has_rsa_key(certificate: Certificate) -> bool:
+def _has_rsa_key(certificate: ServedCertificate) -> bool:
     return isinstance(x509.load_pem_x509_certificate(certificate.chain_and_key).public_key(), RSAPublicKey)
 
 
-def _paired(main: Certificate, rsa: Certificate) -> Certificate:
+def _paired(main: ServedCertificate, rsa: ServedCertificate) -> ServedCertificate:
     def combined(*numbers: int) -> int:
         return int.from_bytes(blake3(repr(numbers).encode()).digest(AUDIENCE_BYTES)) or 1
 
@@ -218,7 +218,7 @@ def _attempt(what: str, action: Callable[[], None]) -> str:
     return ""
 
 
-def _describe(chain_and_key: bytes, source: str) -> Certificate:
+def _describe(chain_and_key: bytes, source: str) -> ServedCertificate:
     chain = x509.load_pem_x509_certificates(chain_and_key)
     try:
         alternatives = chain[0].extensions.get_extension_for_class(x509.SubjectAlternativeName).value
@@ -229,7 +229,7 @@ def _describe(chain_and_key: bytes, source: str) -> Certificate:
     )
     audience = int.from_bytes(blake3(",".join(names).encode() + b"\0" + _root_of(chain)).digest(AUDIENCE_BYTES))
     fingerprint = int.from_bytes(chain[0].fingerprint(SHA256())[:AUDIENCE_BYTES])
-    return Certificate(
+    return ServedCertificate(
         chain_and_key,
         names,
         audience or 1,

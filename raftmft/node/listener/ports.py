@@ -32,7 +32,7 @@ from raftmft.node.listener.ftp_config import ftp_config
 from raftmft.node.listener.ftp_listener import FtpListener
 from raftmft.node.listener.ftp_members import FtpMembers
 from raftmft.node.listener.ftp_routing import FtpRouting, RoutingParts
-from raftmft.node.listener.https_certificate import Certificate, CertificateSource
+from raftmft.node.listener.https_certificate import CertificateSource, ServedCertificate
 from raftmft.node.listener.https_listener import HttpsListener
 from raftmft.node.listener.known_gateways import KnownGateway, known_gateways
 from raftmft.node.listener.policy import ReplicatedPolicy
@@ -105,7 +105,7 @@ class ClientPorts:
                 ftp_config, node.settings, node.state.machine, next(iter(self.ftp)).getsockname()[0]
             )
         self.certificates = CertificateSource(node.settings, node.data_dir)
-        self.certificate: Certificate | None = None
+        self.certificate: ServedCertificate | None = None
         self._names_changed = trio.Event()
         self._renewed_for: object = None
         self.opened = trio.Event()

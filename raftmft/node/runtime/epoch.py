@@ -33,7 +33,7 @@ from raftmft.errors import FailureCondition, NotApplied, OutcomeUnknown, Raftmft
 from raftmft.logs.lines import fields
 from raftmft.node.runtime import meters, oplog
 from raftmft.node.runtime.errors import value_of
-from raftmft.node.runtime.ordering import ORDERED, Position
+from raftmft.node.runtime.ordering import ORDERED, RequestPosition
 from raftmft.node.runtime.space_gate import SpaceGate
 from raftmft.raft.callbacks import AwaitedResult
 from raftmft.raft.driver import RaftDriver
@@ -190,7 +190,7 @@ class Epoch:
         *,
         timeout_s: float = OPERATION_LIMIT_S,
         parent: traces.Span | None = None,
-        position: Position | None = None,
+        position: RequestPosition | None = None,
     ) -> Callable[[], None]:
         """Like `execute`, but calls `done` exactly once with the outcome or the error, possibly before returning.
 

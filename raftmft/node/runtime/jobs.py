@@ -83,7 +83,7 @@ class JobKind(Generic[ProgressT]):
     leaves_draining_members: bool = False
 
 
-class MemberView(Protocol):
+class JobMemberView(Protocol):
     """What this node knows about the members (node/members/view.py)."""
 
     def members(self) -> tuple[MemberRow, ...]:
@@ -116,21 +116,21 @@ class JobNode(Protocol):
     epoch: Epoch
 
     @property
-    def view(self) -> MemberView:
+    def view(self) -> JobMemberView:
         """The members."""
 
 
 def dead_members(dead: Mapping[str, float]) -> set[str]:
-    """Returns the members of `MemberView.lost` that have also stopped acknowledging Raft messages."""
+    """Returns the members of `JobMemberView.lost` that have also stopped acknowledging Raft messages."""
     return {member for member, silent_s in dead.items() if silent_s >= DEAD_AFTER_S}
 
 
 def lost_members(dead: Mapping[str, float], contacts: Mapping[str, float]) -> set[str]:
-    """Returns the members whose work must move, given `MemberView.lost` and the contacts of the Raft status."""
+    """Returns the members whose work must move, given `JobMemberView.lost` and the contacts of the Raft status."""
     return dead_members(dead) | {member for member, silent_s in contacts.items() if silent_s >= CUT_OFF_AFTER_S}
 
 
-def available_members(view: MemberView, driver: RaftDriver, *, omits_draining: bool) -> list[str]:
+def available_members(view: JobMemberView, driver: RaftDriver, *, omits_draining: bool) -> list[str]:
     """Returns the members that can take a job. Raises RaftmftError if there is none."""
     unfit = _unfit_members(view, driver, omits_draining)
     if not (found := [row.id for row in view.members() if row.stores and row.id not in unfit and view.is_here(row.id)]):
@@ -138,7 +138,7 @@ def available_members(view: MemberView, driver: RaftDriver, *, omits_draining: b
     return found
 
 
-def _unfit_members(view: MemberView, driver: RaftDriver, with_draining: bool) -> set[str]:
+def _unfit_members(view: JobMemberView, driver: RaftDriver, with_draining: bool) -> set[str]:
     unfit = lost_members(view.lost(), driver.status().contacts)
     if with_draining:
         unfit |= {member for member, load in view.loads().items() if load["mode"] == "draining"}

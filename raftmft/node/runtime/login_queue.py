@@ -93,7 +93,7 @@ class PendingLogins:
             client.on_leaving.remove(on_leaving)
 
 
-class Stage:
+class LoginStage:
     """One of meters.LOGIN_STAGES. Its clients are parked in `pending`, if that is given."""
 
     def __init__(
@@ -161,12 +161,12 @@ class LoginQueue:
 
     def __init__(self) -> None:
         self.pending = pending = PendingLogins()
-        self.penalty = Stage("penalty", FairQueue(96, 16, max_waiting=512), pending)
-        self.repeated = Stage("penalty", FairQueue(64, 16, max_waiting=128), pending)
-        self.password = Stage("password", FairQueue(HASH_THREADS, max_waiting=MAX_WAITING_PASSWORDS), pending)
-        self.directory = Stage("directory", FairQueue(64, 16, max_waiting=1024), pending)
-        self.link = Stage("link", FairQueue(16, 2, max_waiting=512), pending)
-        self.commit = Stage("commit", FairQueue(128, max_waiting=1024))
+        self.penalty = LoginStage("penalty", FairQueue(96, 16, max_waiting=512), pending)
+        self.repeated = LoginStage("penalty", FairQueue(64, 16, max_waiting=128), pending)
+        self.password = LoginStage("password", FairQueue(HASH_THREADS, max_waiting=MAX_WAITING_PASSWORDS), pending)
+        self.directory = LoginStage("directory", FairQueue(64, 16, max_waiting=1024), pending)
+        self.link = LoginStage("link", FairQueue(16, 2, max_waiting=512), pending)
+        self.commit = LoginStage("commit", FairQueue(128, max_waiting=1024))
         self._threads = trio.CapacityLimiter(HASH_THREADS)
 
     async def hash(

@@ -17,7 +17,7 @@ from raftmft.core.names import path_text
 from raftmft.errors import NoQuorum, OutcomeUnknown, RaftmftError
 from raftmft.logs.lines import MAX_USER_CHARS
 from raftmft.node.runtime.errors import Rejected
-from raftmft.node.runtime.ordering import Position
+from raftmft.node.runtime.ordering import RequestPosition
 from raftmft.text.display import clipped
 from raftmft.wire.worker.message import Message
 
@@ -71,7 +71,7 @@ NAMES = {
 MAX_ID_CHARS = 32
 
 
-class Operation(Protocol):
+class LoggedOperation(Protocol):
     """A request of a worker, and its result once it has ended."""
 
     message: Message
@@ -80,10 +80,10 @@ class Operation(Protocol):
     error: Exception | None
 
 
-class ServedOperation(Operation, Protocol):
+class ServedOperation(LoggedOperation, Protocol):
     """An operation that the node is serving."""
 
-    position: Position | None
+    position: RequestPosition | None
 
 
 CURRENT: ContextVar[ServedOperation | None] = ContextVar("raftmft_operation", default=None)
@@ -105,7 +105,7 @@ def is_logged(operation: str) -> bool:
     return operation in LEVELS and log.isEnabledFor(LEVELS[operation])
 
 
-def write(operation: Operation, operation_id: str, who: tuple[str, str], began_s: float) -> None:
+def write(operation: LoggedOperation, operation_id: str, who: tuple[str, str], began_s: float) -> None:
     """Logs an operation that has ended, and for which `is_logged` was true.
 
     `who` is the session's user and address, if known. `began_s` is a value of time.monotonic.

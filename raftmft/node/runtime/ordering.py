@@ -38,12 +38,12 @@ MAX_REMEMBERED = 1024
 """How many requests of a worker can be named as a predecessor. A successor may cross its predecessor's reply."""
 
 
-class Position:
+class RequestPosition:
     """The position of one request in its client's order."""
 
     __slots__ = ("_run", "_predecessor", "_successors", "_seq")
 
-    def __init__(self, run: Callable[[list[Callable[[], None]]], None], predecessor: Position | None) -> None:
+    def __init__(self, run: Callable[[list[Callable[[], None]]], None], predecessor: RequestPosition | None) -> None:
         self._run = run
         self._predecessor = predecessor
         self._successors: list[Callable[[], None]] | None = []
@@ -88,18 +88,18 @@ class RequestOrder:
     """The ordered requests of one worker."""
 
     def __init__(self) -> None:
-        self._positions: OrderedDict[int, Position] = OrderedDict()
+        self._positions: OrderedDict[int, RequestPosition] = OrderedDict()
         self._due: deque[Callable[[], None]] = deque()
-        self._unknown = Position(self._run, None)
+        self._unknown = RequestPosition(self._run, None)
         self._unknown.ended(LookupError())
 
-    def add(self, number: int, after: int, start: Callable[[Position], None]) -> None:
+    def add(self, number: int, after: int, start: Callable[[RequestPosition], None]) -> None:
         """Calls `start`, which must not raise, when the request's handler may start.
 
         `after` is 0 or its predecessor.
         """
         predecessor = self._positions.get(after, self._unknown) if after else None
-        position = self._positions[number] = Position(self._run, predecessor)
+        position = self._positions[number] = RequestPosition(self._run, predecessor)
         if len(self._positions) > MAX_REMEMBERED:
             self._positions.popitem(last=False)
         if predecessor is None:

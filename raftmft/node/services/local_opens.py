@@ -86,7 +86,7 @@ class _Pipe:
 
 @dataclass(slots=True)
 class _LoggedOpen:
-    """A successful open, as an `oplog.Operation`."""
+    """A successful open, as an `oplog.LoggedOperation`."""
 
     message: Message
     index: int = 0

@@ -13,7 +13,7 @@ import trio
 
 from raftmft.coordination.scores import FULL_LAG_MS
 from raftmft.coordination.swim import ActivityReport
-from raftmft.node.host.cpu_limits import CpuLimits, Usage
+from raftmft.node.host.cpu_limits import CpuLimits, CpuUsage
 from raftmft.node.runtime.meters import LOOP_LAG
 from raftmft.node.workers.workers import Worker
 from raftmft.wakeups import beat
@@ -33,7 +33,7 @@ class PressureMeter:
     def __init__(self, workers: Callable[[], Collection[Worker]]) -> None:
         self._workers = workers
         self._workers_cpu = self._node_cpu = self._host_cpu = self._quota_cpu = self._lag_ms = 0.0
-        self._host = self._quota = Usage()
+        self._host = self._quota = CpuUsage()
 
     def activity(self, arrivals: int, burst: int) -> ActivityReport:
         """Returns the averages and the current number of idle sessions."""

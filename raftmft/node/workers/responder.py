@@ -23,7 +23,7 @@ from raftmft.logs.lines import fields
 from raftmft.node.runtime import oplog
 from raftmft.node.runtime.epoch import OPERATION_LIMIT_S, Epoch
 from raftmft.node.runtime.errors import Rejected
-from raftmft.node.runtime.ordering import Position
+from raftmft.node.runtime.ordering import RequestPosition
 from raftmft.wire.link import Call
 from raftmft.wire.worker.message import Message
 from raftmft.wire.worker.routing import Route
@@ -32,7 +32,7 @@ log = logging.getLogger(__name__)
 _Reply = TypeVar("_Reply")
 
 
-class Owner(Protocol):
+class ResponderLink(Protocol):
     """What a Responder needs from its link."""
 
     def answer(self, responder: Responder[Any]) -> None:
@@ -48,7 +48,7 @@ class Responder(Generic[_Reply]):
     __slots__ = ("call", "message", "value", "error", "index", "span", "position", "is_over", "_owner", "_at_end")
     message: Message
 
-    def __init__(self, owner: Owner, call: Call) -> None:
+    def __init__(self, owner: ResponderLink, call: Call) -> None:
         self._owner = owner
         self.call = call
         self.value: object = None
@@ -56,7 +56,7 @@ class Responder(Generic[_Reply]):
         self.index = 0
         """The Raft index of the request's latest command, for the operation log."""
         self.span: traces.Span | None = None
-        self.position: Position | None = None
+        self.position: RequestPosition | None = None
         self.is_over = False
         self._at_end: tuple[Callable[[], object], ...] = ()
 
@@ -72,7 +72,7 @@ class Responder(Generic[_Reply]):
         except Exception as error:
             self.fail(error)
 
-    def start_at(self, handler: Callable[[Responder[Any]], object], position: Position) -> None:
+    def start_at(self, handler: Callable[[Responder[Any]], object], position: RequestPosition) -> None:
         """Calls the handler of an ordered request (runtime/ordering.py), unless its predecessor has failed."""
         self.position = position
         self.on_end(lambda: position.ended(self.error))

@@ -8,7 +8,7 @@ from raftmft.core import commands as c
 from raftmft.core.audit.formats import iso
 from raftmft.core.identity.admins.tokens import ADMIN_ROLES
 from raftmft.node.api.fields import Field
-from raftmft.node.api.operations import ADMIN, V1, Call, Operation
+from raftmft.node.api.operations import ADMIN, V1, ApiOperation, Call
 from raftmft.node.api.tokens import make_secret, render
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.errors import value_of
@@ -24,14 +24,14 @@ class TokensApi:
         self._state = state
         self._epoch = epoch
 
-    def operations(self) -> list[Operation]:
+    def operations(self) -> list[ApiOperation]:
         """Returns the operations."""
         tokens = f"{V1}/admin-tokens"
         name = Field("name", "text", "the token's name", required=True)
         role = Field("role", "text", "the role that the token grants", required=True, choices=ADMIN_ROLES)
         return [
-            Operation("GET", tokens, "List the admin tokens", self._list, {"tokens": [TOKEN]}, ADMIN),
-            Operation(
+            ApiOperation("GET", tokens, "List the admin tokens", self._list, {"tokens": [TOKEN]}, ADMIN),
+            ApiOperation(
                 "POST",
                 tokens,
                 "Create an admin token, which is shown only in this response",
@@ -40,7 +40,7 @@ class TokensApi:
                 ADMIN,
                 body=(name, role),
             ),
-            Operation("DELETE", f"{tokens}/{{name}}", "Revoke an admin token", self._revoke, {}, ADMIN, (name,)),
+            ApiOperation("DELETE", f"{tokens}/{{name}}", "Revoke an admin token", self._revoke, {}, ADMIN, (name,)),
         ]
 
     async def _list(self, _: Call) -> Any:

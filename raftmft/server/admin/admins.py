@@ -10,7 +10,7 @@ from raftmft.core.identity.admins.accounts import MAX_INVITATION_MS, AdminRow
 from raftmft.core.identity.credentials.saslprep import composed
 from raftmft.features.accounts.model import CLIENT_SECRET, Provider, role_pairs
 from raftmft.node.api.fields import Field, fields_of, read_resource
-from raftmft.node.api.operations import ADMIN, ROLES, V1, Call, Operation
+from raftmft.node.api.operations import ADMIN, ROLES, V1, ApiOperation, Call
 from raftmft.node.api.pasted import refuse_file_reference
 from raftmft.node.api.tokens import make_secret, render
 from raftmft.node.keys.vault import Vault
@@ -36,15 +36,15 @@ class AdminsApi:
         self._vault = vault
         self._url = url
 
-    def operations(self) -> list[Operation]:
+    def operations(self) -> list[ApiOperation]:
         """Returns the operations."""
         all_ = f"{V1}/admins"
         one = f"{V1}/admins/{{name}}"
         oidc = f"{V1}/oidc"
         name = Field("name", "text", "the administrator's name", required=True)
         return [
-            Operation("GET", all_, "List the administrator accounts", self._list, {"admins": [ACCOUNT]}, ADMIN),
-            Operation(
+            ApiOperation("GET", all_, "List the administrator accounts", self._list, {"admins": [ACCOUNT]}, ADMIN),
+            ApiOperation(
                 "POST",
                 all_,
                 "Add an administrator, who needs an invitation to sign in",
@@ -52,7 +52,7 @@ class AdminsApi:
                 {},
                 body=(name, Field("role", "text", "the administrator's role", required=True, choices=ROLES)),
             ),
-            Operation(
+            ApiOperation(
                 "PATCH",
                 one,
                 "Change an administrator's role, or enable or disable the account",
@@ -64,8 +64,8 @@ class AdminsApi:
                     Field("enabled", "flag", "whether the administrator may sign in"),
                 ),
             ),
-            Operation("DELETE", one, "Remove an administrator", self._remove, {}, where=(name,)),
-            Operation(
+            ApiOperation("DELETE", one, "Remove an administrator", self._remove, {}, where=(name,)),
+            ApiOperation(
                 "POST",
                 f"{one}/invitation",
                 "Create an invitation link for the first sign-in, which is shown only in this response",
@@ -83,10 +83,10 @@ class AdminsApi:
                     Field("reset", "flag", "remove the account's existing password and second factor"),
                 ),
             ),
-            Operation(
+            ApiOperation(
                 "GET", oidc, "Show the OpenID Connect provider and the redirect URI", self._provider, PROVIDER, ADMIN
             ),
-            Operation(
+            ApiOperation(
                 "PUT",
                 oidc,
                 "Set the OpenID Connect provider through which administrators sign in",
@@ -97,7 +97,7 @@ class AdminsApi:
                     Field("client_secret", "text", "the client secret; omit it for a public client", most=1024),
                 ),
             ),
-            Operation("DELETE", oidc, "Remove the OpenID Connect provider", self._remove_provider, {}),
+            ApiOperation("DELETE", oidc, "Remove the OpenID Connect provider", self._remove_provider, {}),
         ]
 
     async def _list(self, _: Call) -> Any:

@@ -11,7 +11,7 @@ from starlette.routing import Route
 from raftmft.core.identity.admins.commands import AdminDid
 from raftmft.core.options import SCRUB_KEY
 from raftmft.node.api.openapi import with_document
-from raftmft.node.api.operations import Call, Operation
+from raftmft.node.api.operations import ApiOperation, Call
 from raftmft.node.chunks.scrubs import Scrubs
 from raftmft.node.chunks.survey import ContentSurvey
 from raftmft.node.chunks.unreferenced import UnreferencedCounter
@@ -50,7 +50,7 @@ from raftmft.server.impact.guard import ChangeGuard
 START_LIMIT_S = 5.0
 
 
-def admin_api(node: Components, faults: Faults) -> tuple[list[Operation], list[Route]]:
+def admin_api(node: Components, faults: Faults) -> tuple[list[ApiOperation], list[Route]]:
     """Returns a node's operations, and the routes that need no authentication.
 
     Some operations also answer other members, so this must be called before the node's peer links start.
@@ -104,7 +104,7 @@ def admin_api(node: Components, faults: Faults) -> tuple[list[Operation], list[R
     return with_document([_recorded(one, epoch) for one in operations]), [*about.open_routes(), *metrics.open_routes()]
 
 
-def _after_start(operation: Operation, node: Components) -> Operation:
+def _after_start(operation: ApiOperation, node: Components) -> ApiOperation:
     """Wraps an operation, so that a starting node with a quorum opens its client ports before it reports success.
 
     Scripts take the answer to a command such as `user add` as the sign that they can connect.
@@ -120,7 +120,7 @@ def _after_start(operation: Operation, node: Components) -> Operation:
     return replace(operation, handler=handler)
 
 
-def _recorded(operation: Operation, epoch: Epoch) -> Operation:
+def _recorded(operation: ApiOperation, epoch: Epoch) -> ApiOperation:
     """Wraps an operation that has a `deed`, so that a call from the panel is audited before its handler runs."""
 
     async def handler(call: Call) -> Any:

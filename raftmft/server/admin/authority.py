@@ -11,7 +11,7 @@ from raftmft.core.audit.formats import iso, iso_or_none
 from raftmft.core.commands import AuthorityFinish
 from raftmft.core.outcome import Code
 from raftmft.node.api.fields import Field
-from raftmft.node.api.operations import ADMIN, V1, Call, Operation
+from raftmft.node.api.operations import ADMIN, V1, ApiOperation, Call
 from raftmft.node.host.clock import now_ms
 from raftmft.node.members.rollover import MAX_OVERLAP_MS, due_ms
 from raftmft.node.runtime.errors import Rejected
@@ -39,17 +39,17 @@ class AuthorityApi:
     def __init__(self, node: Components) -> None:
         self._node = node
 
-    def operations(self) -> list[Operation]:
+    def operations(self) -> list[ApiOperation]:
         """Returns the operations."""
         return [
-            Operation(
+            ApiOperation(
                 "GET",
                 f"{V1}/ca",
                 "Show the cluster's CA, its rotation, and the bundle for the admin port",
                 self._status,
                 STATUS,
             ),
-            Operation(
+            ApiOperation(
                 "POST",
                 f"{V1}/ca/rotation",
                 "Replace the cluster's CA and its key",
@@ -66,7 +66,7 @@ class AuthorityApi:
                     Field("allow_offline", "flag", "rotate although members are unreachable"),
                 ),
             ),
-            Operation(
+            ApiOperation(
                 "DELETE",
                 f"{V1}/ca/rotation",
                 "End the overlap, so that clients see the new CA immediately",

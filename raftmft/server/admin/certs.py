@@ -9,7 +9,7 @@ from raftmft.core.audit.formats import iso, iso_or_none
 from raftmft.core.members.certificates import LISTED
 from raftmft.core.outcome import Code
 from raftmft.node.api.fields import Field
-from raftmft.node.api.operations import ADMIN, OPERATOR, V1, Call, Operation
+from raftmft.node.api.operations import ADMIN, OPERATOR, V1, ApiOperation, Call
 from raftmft.node.members.handover import Handover
 from raftmft.node.members.renewal import Renewal
 from raftmft.node.runtime.epoch import Epoch
@@ -32,12 +32,12 @@ class CertsApi:
         self._handover = handover
         self._guard = guard
 
-    def operations(self) -> list[Operation]:
+    def operations(self) -> list[ApiOperation]:
         """Returns the operations."""
         which = (Field("which", "text", "a fingerprint (at least its first 16 digits), or a member's name or id"),)
         return [
-            Operation("GET", f"{V1}/certs", "List the members' certificates", self._list, {"certs": [CERTIFICATE]}),
-            Operation(
+            ApiOperation("GET", f"{V1}/certs", "List the members' certificates", self._list, {"certs": [CERTIFICATE]}),
+            ApiOperation(
                 "POST",
                 f"{V1}/certs",
                 "Renew the certificate of this node",
@@ -46,7 +46,7 @@ class CertsApi:
                 OPERATOR,
                 deed="cert renew",
             ),
-            Operation(
+            ApiOperation(
                 "DELETE",
                 f"{V1}/certs/{{which}}",
                 "Revoke a member's certificate, and immediately disconnect any node that uses it",

@@ -9,7 +9,7 @@ from typing import Any
 from raftmft.core.fs.content_registry import PARTIAL
 from raftmft.core.members.registry import MemberRow
 from raftmft.node.api.fields import Field
-from raftmft.node.api.operations import V1, Call, Operation
+from raftmft.node.api.operations import V1, ApiOperation, Call
 from raftmft.node.chunks.health import LOST
 from raftmft.node.chunks.survey import ContentSurvey, SurveyFinding, SurveyPosition
 from raftmft.node.runtime.epoch import Epoch
@@ -61,10 +61,10 @@ class CheckApi:
         self._members = members
         self._files = files
 
-    def operations(self) -> list[Operation]:
+    def operations(self) -> list[ApiOperation]:
         """Returns the operations."""
         return [
-            Operation(
+            ApiOperation(
                 "GET",
                 f"{V1}/check",
                 "Check stored content for missing copies; repeat the request until `next` is null",

@@ -17,7 +17,7 @@ from raftmft.features.backup.health import TARGET_HEALTH
 from raftmft.features.backup.key_export import KEY_EXPORT
 from raftmft.features.backup.restore.service import LAST_RESTORE, RESTORE
 from raftmft.node.api.attention import ENTRY
-from raftmft.node.api.operations import V1, Call, Operation
+from raftmft.node.api.operations import V1, ApiOperation, Call
 from raftmft.node.members.paused import SHAPE as PAUSED
 from raftmft.server.admin.status import status_of
 from raftmft.server.components import Components
@@ -123,24 +123,24 @@ class NodeApi:
         """Returns the routes that need no authentication."""
         return [Route("/healthz", self._healthz), Route("/readyz", self._readyz), Route("/servingz", self._servingz)]
 
-    def operations(self) -> list[Operation]:
+    def operations(self) -> list[ApiOperation]:
         """Returns the operations."""
         return [
-            Operation(
+            ApiOperation(
                 "GET",
                 f"{V1}/status",
                 "Show the cluster's health and how many failures it can tolerate",
                 self._get_status,
                 STATUS,
             ),
-            Operation(
+            ApiOperation(
                 "GET",
                 f"{V1}/version",
                 "Show this node's version and the highest feature level that it supports",
                 self._get_version,
                 {"version": str, "feature_level": int},
             ),
-            Operation(
+            ApiOperation(
                 "GET", f"{V1}/members", "List the members of the cluster", self._get_members, {"members": [MEMBER]}
             ),
         ]

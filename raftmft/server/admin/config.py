@@ -10,7 +10,7 @@ from raftmft.core.levels import not_yet
 from raftmft.core.options import FTP_CAS_KEY, MAX_CERTIFICATES_CHARS, OPTIONS
 from raftmft.core.outcome import Code
 from raftmft.node.api.fields import Field
-from raftmft.node.api.operations import V1, Call, Operation
+from raftmft.node.api.operations import V1, ApiOperation, Call
 from raftmft.node.config.options import respelt
 from raftmft.node.listener.client_cas import check_client_cas
 from raftmft.node.runtime.epoch import Epoch
@@ -29,7 +29,7 @@ class ConfigApi:
         self._epoch = epoch
         self._guard = guard
 
-    def operations(self) -> list[Operation]:
+    def operations(self) -> list[ApiOperation]:
         """Returns the operations."""
         key = (Field("key", "text", "the option's key, like login.limit_s"),)
         value = Field(
@@ -40,15 +40,15 @@ class ConfigApi:
             most=MAX_CERTIFICATES_CHARS,
         )
         return [
-            Operation(
+            ApiOperation(
                 "GET",
                 f"{V1}/config",
                 "List the cluster-wide options with their values and defaults",
                 self._list,
                 {"options": [OPTION]},
             ),
-            Operation("GET", f"{V1}/config/{{key}}", "Show a cluster-wide option", self._get, OPTION, where=key),
-            Operation(
+            ApiOperation("GET", f"{V1}/config/{{key}}", "Show a cluster-wide option", self._get, OPTION, where=key),
+            ApiOperation(
                 "PUT",
                 f"{V1}/config/{{key}}",
                 "Set a cluster-wide option; `done` is false if a second keeper must repeat the request",

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import asdict
 from typing import Any
 
-from raftmft.node.api.operations import OPERATOR, V1, Call, Operation
+from raftmft.node.api.operations import OPERATOR, V1, ApiOperation, Call
 from raftmft.node.host.clock import now_ms
 from raftmft.server.components import Components
 from raftmft.server.doctor import ftp, gateways, https
@@ -14,7 +14,7 @@ from raftmft.server.doctor.doctor import Doctor
 from raftmft.server.doctor.tls_sessions import TlsSessionCheck
 
 
-def doctor_operation(node: Components) -> Operation:
+def doctor_operation(node: Components) -> ApiOperation:
     """Returns the operation. It needs the role operator, because it writes to the disk and connects to other hosts."""
     machine = node.state.machine
     features = node.features.all()
@@ -44,7 +44,7 @@ def doctor_operation(node: Components) -> Operation:
         ]
         return {"findings": [asdict(finding) for finding in findings]}
 
-    return Operation(
+    return ApiOperation(
         "GET",
         f"{V1}/doctor",
         "Diagnose this host and its connections to the other members",

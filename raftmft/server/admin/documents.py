@@ -12,12 +12,12 @@ from raftmft.core.identity.admins.commands import AdminDid
 from raftmft.core.outcome import Code
 from raftmft.node.api.fields import SECRETS, Field, validating
 from raftmft.node.api.large_json import release, resume_full_collections
-from raftmft.node.api.operations import ADMIN, OPERATOR, V1, Call, Operation
+from raftmft.node.api.operations import ADMIN, OPERATOR, V1, ApiOperation, Call
 from raftmft.node.config.keyring import DryRunVault, Keyring
-from raftmft.node.config.plan import Plan, Step
+from raftmft.node.config.plan import ConfigPlan, Step
 from raftmft.node.config.plans import run_plan
 from raftmft.node.config.sections import Export
-from raftmft.node.config.stored import Stored
+from raftmft.node.config.stored import StoredConfig
 from raftmft.node.config.view import open_view
 from raftmft.node.host.clock import now_ms
 from raftmft.node.keys.vault import Vault
@@ -44,11 +44,11 @@ class DocumentsApi:
         self._guard = guard
         self._thread = trio.CapacityLimiter(1)
 
-    def operations(self) -> list[Operation]:
+    def operations(self) -> list[ApiOperation]:
         """Returns the operations."""
         applied = {"changes": [str], "skipped": [str], "warnings": [str], "losses": [str]}
         return [
-            Operation(
+            ApiOperation(
                 "GET",
                 f"{V1}/export",
                 "Export the whole configuration as one document, without secrets",
@@ -57,7 +57,7 @@ class DocumentsApi:
                 query=(_HASHES,),
                 is_large=True,
             ),
-            Operation(
+            ApiOperation(
                 "GET",
                 f"{V1}/export/left-out",
                 "List the parts of this cluster that an export does not contain",
@@ -66,8 +66,10 @@ class DocumentsApi:
                 ADMIN,
                 query=(_HASHES,),
             ),
-            Operation("GET", f"{V1}/apply/schema", "Get the JSON Schema of the configuration document", self._schema),
-            Operation(
+            ApiOperation(
+                "GET", f"{V1}/apply/schema", "Get the JSON Schema of the configuration document", self._schema
+            ),
+            ApiOperation(
                 "POST",
                 f"{V1}/apply",
                 "Apply a configuration document, either completely or not at all; some sections need the role admin",
@@ -111,9 +113,9 @@ class DocumentsApi:
             raise Rejected(Code.PERMISSION, f"these sections need the role admin: {', '.join(reserved)}; omit them")
         keyring = Keyring(DryRunVault(self._vault) if dry_run else self._vault)
 
-        def prepare(stored: Stored) -> tuple[list[Step], dict[str, list[str]]]:
+        def prepare(stored: StoredConfig) -> tuple[list[Step], dict[str, list[str]]]:
             plan = planning.fill(
-                Plan(
+                ConfigPlan(
                     stored,
                     keyring,
                     document,
@@ -147,10 +149,10 @@ class DocumentsApi:
         )
         return report
 
-    async def _read(self, work: Callable[[Stored], T]) -> T:
+    async def _read(self, work: Callable[[StoredConfig], T]) -> T:
         def read() -> T:
             with open_view(self._state.machine.path) as view:
-                return work(Stored(view))
+                return work(StoredConfig(view))
 
         await self._epoch.barrier()
         with validating():

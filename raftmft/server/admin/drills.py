@@ -9,7 +9,7 @@ from raftmft.core.identity.admins.commands import AdminDid
 from raftmft.core.members.registry import MemberRow
 from raftmft.core.outcome import Code
 from raftmft.node.api.fields import Field
-from raftmft.node.api.operations import V1, Call, Operation
+from raftmft.node.api.operations import V1, ApiOperation, Call
 from raftmft.node.members.faults import KINDS, MAX_SECONDS, Faults
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.errors import Rejected
@@ -23,13 +23,13 @@ class DrillsApi:
         self._faults = faults
         self._member = member
 
-    def operations(self) -> list[Operation]:
+    def operations(self) -> list[ApiOperation]:
         """Returns the operations."""
         path = f"{V1}/members/{{name}}/fault"
         name = (Field("name", "text", "the member's name or id"),)
         seconds = Field("seconds", "whole", "the duration of the fault", required=True, high=MAX_SECONDS)
         return [
-            Operation(
+            ApiOperation(
                 "GET",
                 path,
                 "Show the fault that a drill has injected into a member, and whether it is ready",
@@ -37,7 +37,7 @@ class DrillsApi:
                 {"fault": str, "not_ready": str, "kinds": [str]},
                 where=name,
             ),
-            Operation(
+            ApiOperation(
                 "POST",
                 path,
                 "Inject a temporary fault into a member, if the cluster can tolerate it",
@@ -46,7 +46,7 @@ class DrillsApi:
                 where=name,
                 body=(Field("kind", "text", "the kind of fault", required=True, choices=KINDS), seconds),
             ),
-            Operation(
+            ApiOperation(
                 "POST",
                 f"{V1}/zones/{{name}}/fault",
                 "Kill all members of a zone at once and restart them later, if the cluster can tolerate it",

@@ -19,7 +19,7 @@ from raftmft.core.state import Refuse
 from raftmft.errors import RaftmftError
 from raftmft.immutable import immutable
 from raftmft.node.api.fields import Field, limit_field, sort_fields
-from raftmft.node.api.operations import OPERATOR, V1, Call, Operation
+from raftmft.node.api.operations import OPERATOR, V1, ApiOperation, Call
 from raftmft.node.chunks.health import Placing, ReadIndex, WhoHolds, examine
 from raftmft.node.config.view import read_view
 from raftmft.node.runtime.epoch import Epoch
@@ -97,13 +97,13 @@ class FilesApi:
         self._who_holds = who_holds
         self._read_index = read_index
 
-    def operations(self) -> list[Operation]:
+    def operations(self) -> list[ApiOperation]:
         """Returns the operations."""
         path = Field("path", "text", "/USER/path or /:FOLDER/path, escaped as in the audit log", required=True)
         limit = limit_field("entries", MAX_NAMES, high=MAX_NAMES)
         after = Field("after", "whole", "only uploads after this id")
         return [
-            Operation(
+            ApiOperation(
                 "GET",
                 f"{V1}/file",
                 "Show a file, its health and the members that store its chunks",
@@ -120,7 +120,7 @@ class FilesApi:
                     ),
                 ),
             ),
-            Operation(
+            ApiOperation(
                 "GET",
                 f"{V1}/files",
                 "List a directory, sorted by name",
@@ -134,7 +134,7 @@ class FilesApi:
                     *sort_fields(ORDERS),
                 ),
             ),
-            Operation(
+            ApiOperation(
                 "GET",
                 f"{V1}/partials",
                 "List all users' partial uploads in and below a directory",
@@ -142,7 +142,7 @@ class FilesApi:
                 {"partials": [PARTIAL]},
                 query=(path, after, limit),
             ),
-            Operation(
+            ApiOperation(
                 "GET",
                 f"{V1}/unfinished",
                 "List the unfinished uploads that count toward a quota",
@@ -150,7 +150,7 @@ class FilesApi:
                 {"unfinished": [UNFINISHED]},
                 query=(Field("path", "text", "/USER or /:FOLDER", required=True), after, limit),
             ),
-            Operation(
+            ApiOperation(
                 "DELETE",
                 f"{V1}/unfinished/{{id}}",
                 "Discard an unfinished upload",
@@ -159,7 +159,7 @@ class FilesApi:
                 OPERATOR,
                 where=(Field("id", "whole", "the upload's id"),),
             ),
-            Operation(
+            ApiOperation(
                 "GET",
                 f"{V1}/blocked-symlinks",
                 "List the symbolic links that are not followed",
@@ -167,7 +167,7 @@ class FilesApi:
                 {"symlinks": [SYMLINK], "next": (int, None), "scanning": bool},
                 query=(Field("after", "whole", "the `next` of the previous page, which may have been empty"), limit),
             ),
-            Operation(
+            ApiOperation(
                 "GET",
                 f"{V1}/uploads",
                 "List the uploads in progress",

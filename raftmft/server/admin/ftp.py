@@ -11,7 +11,7 @@ from raftmft.core.options import FTP_CAS_KEY, MAX_CERTIFICATES_CHARS, OPTIONS
 from raftmft.core.outcome import Code
 from raftmft.core.protocols import FTPS
 from raftmft.node.api.fields import Field, validating
-from raftmft.node.api.operations import V1, Call, Operation
+from raftmft.node.api.operations import V1, ApiOperation, Call
 from raftmft.node.config.proposing import arrange
 from raftmft.node.listener.client_cas import check_client_cas, describe
 from raftmft.node.listener.ftp_members import MemberFtp
@@ -49,7 +49,7 @@ class FtpApi:
     def __init__(self, node: Components) -> None:
         self._node = node
 
-    def operations(self) -> list[Operation]:
+    def operations(self) -> list[ApiOperation]:
         """Returns the operations."""
         path = f"{V1}/ftp/client-cas"
         pem = Field(
@@ -60,15 +60,15 @@ class FtpApi:
             most=MAX_CERTIFICATES_CHARS,
         )
         return [
-            Operation(
+            ApiOperation(
                 "GET",
                 f"{V1}/ftp",
                 "Show the members' FTP ports, the FTP options and this node's certificate",
                 self._get,
                 FTP,
             ),
-            Operation("GET", path, "List the CAs of FTPS client certificates", self._list, CLIENT_CAS),
-            Operation(
+            ApiOperation("GET", path, "List the CAs of FTPS client certificates", self._list, CLIENT_CAS),
+            ApiOperation(
                 "POST",
                 path,
                 "Trust a CA for FTPS client certificates",
@@ -76,7 +76,7 @@ class FtpApi:
                 {**CLIENT_CAS, "warnings": [str]},
                 body=(pem,),
             ),
-            Operation(
+            ApiOperation(
                 "DELETE",
                 f"{path}/{{fingerprint}}",
                 "Stop trusting a CA for FTPS client certificates",

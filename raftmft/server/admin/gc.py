@@ -11,7 +11,7 @@ from raftmft.core.machine.state_machine import Machine
 from raftmft.core.options import GC_AUDIT_KEY
 from raftmft.core.outcome import Code
 from raftmft.node.api.fields import Field
-from raftmft.node.api.operations import OPERATOR, V1, Call, Operation
+from raftmft.node.api.operations import OPERATOR, V1, ApiOperation, Call
 from raftmft.node.chunks.gc_control import AUDIT, CANCEL, REBUILD, STATUS, GcControl
 from raftmft.node.runtime.errors import Rejected
 from raftmft.server.admin.members import select_members
@@ -37,13 +37,13 @@ class GcApi:
         self._control = control
         self._machine = machine
 
-    def operations(self) -> list[Operation]:
+    def operations(self) -> list[ApiOperation]:
         """Returns the operations."""
         member = Field("member", "text", "a member's name or id; default: all")
         return [
-            Operation("GET", f"{V1}/gc", "Show each member's deletion queue and last audit", self._show, GC),
+            ApiOperation("GET", f"{V1}/gc", "Show each member's deletion queue and last audit", self._show, GC),
             *(
-                Operation(
+                ApiOperation(
                     "POST",
                     f"{V1}/gc/{action}",
                     summary,

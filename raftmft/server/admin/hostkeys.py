@@ -11,7 +11,7 @@ from raftmft.core.audit.formats import iso, iso_or_none
 from raftmft.core.identity.credentials.host_keys import ADD, CURRENT, LEAD, MAX_OVERLAP_MS, REMOVE, ROTATE, HostKey
 from raftmft.errors import ConfigError
 from raftmft.node.api.fields import Field
-from raftmft.node.api.operations import ADMIN, V1, Call, Operation
+from raftmft.node.api.operations import ADMIN, V1, ApiOperation, Call
 from raftmft.node.keys.hostkeys import NAMES, HostKeys, new_key
 from raftmft.node.keys.sshkeys import MAX_BYTES, read_ssh_key
 from raftmft.node.runtime.epoch import Epoch
@@ -31,11 +31,11 @@ class HostKeysApi:
         self._keys = keys
         self._settled = settled
 
-    def operations(self) -> list[Operation]:
+    def operations(self) -> list[ApiOperation]:
         """Returns the operations."""
         return [
-            Operation("GET", f"{V1}/hostkeys", "List the SSH host keys", self._list, KEYS),
-            Operation(
+            ApiOperation("GET", f"{V1}/hostkeys", "List the SSH host keys", self._list, KEYS),
+            ApiOperation(
                 "POST",
                 f"{V1}/hostkeys",
                 "Import a host key, which replaces the key of the same type, or generate a missing one",
@@ -52,7 +52,7 @@ class HostKeysApi:
                     ),
                 ),
             ),
-            Operation(
+            ApiOperation(
                 "POST",
                 f"{V1}/hostkeys/rotation",
                 "Start a rotation: generate a successor for each host key, and announce it to clients",
@@ -68,7 +68,7 @@ class HostKeysApi:
                     ),
                 ),
             ),
-            Operation(
+            ApiOperation(
                 "DELETE",
                 f"{V1}/hostkeys/rotation",
                 "Finish a rotation early, and use the new keys immediately",
@@ -76,7 +76,7 @@ class HostKeysApi:
                 KEYS,
                 ADMIN,
             ),
-            Operation(
+            ApiOperation(
                 "DELETE",
                 f"{V1}/hostkeys",
                 "Remove a host key, or the record of a previous one",

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from raftmft.core.audit.formats import iso
-from raftmft.node.api.operations import V1, Call, Operation
+from raftmft.node.api.operations import V1, ApiOperation, Call
 from raftmft.server.components import Components
 
 HTTPS = {
@@ -23,10 +23,10 @@ class HttpsApi:
     def __init__(self, node: Components) -> None:
         self._node = node
 
-    def operations(self) -> list[Operation]:
+    def operations(self) -> list[ApiOperation]:
         """Returns the operations."""
         return [
-            Operation(
+            ApiOperation(
                 "GET",
                 f"{V1}/https",
                 "Show the members' HTTPS addresses, this node's certificate, and the "

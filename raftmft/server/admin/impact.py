@@ -12,7 +12,7 @@ from raftmft.core.retention.keepers import TOKEN
 from raftmft.features.accounts import defaults, password_expiry
 from raftmft.features.audit import impact as audit
 from raftmft.node.api.fields import Field
-from raftmft.node.api.operations import ADMIN, OPERATOR, Call, Operation
+from raftmft.node.api.operations import ADMIN, OPERATOR, ApiOperation, Call
 from raftmft.node.api.previews import FINGERPRINT, FORCE, Previews, name_field
 from raftmft.node.config.impact import Amount, Impact
 from raftmft.node.config.options import respelt
@@ -40,7 +40,7 @@ class ClusterPreviews(Previews):
         self._guard = guard
         self._has_https_port = has_https_port
 
-    def operations(self) -> list[Operation]:
+    def operations(self) -> list[ApiOperation]:
         """Returns the operations."""
         return [
             self._route(

@@ -7,7 +7,7 @@ from typing import Any
 from raftmft.core.audit.formats import iso
 from raftmft.core.members.admission import JOIN_MODES, MAX_TTL_MS
 from raftmft.node.api.fields import Field
-from raftmft.node.api.operations import ADMIN, V1, Call, Operation
+from raftmft.node.api.operations import ADMIN, V1, ApiOperation, Call
 from raftmft.node.members.inviting import Inviting
 from raftmft.wire.token import encode_token
 
@@ -20,7 +20,7 @@ class JoiningApi:
     def __init__(self, inviting: Inviting) -> None:
         self._inviting = inviting
 
-    def operations(self) -> list[Operation]:
+    def operations(self) -> list[ApiOperation]:
         """Returns the operations."""
         mode = Field("mode", "text", "the mode of the new member; default: active", choices=JOIN_MODES)
         ttl = Field(
@@ -31,7 +31,7 @@ class JoiningApi:
             high=MAX_TTL_MS // 1000,
         )
         return [
-            Operation(
+            ApiOperation(
                 "POST",
                 f"{V1}/join-tokens",
                 "Create a token with which one host can join, which is shown only in this response",

@@ -9,7 +9,7 @@ from raftmft.core.branding.commands import LogoSet
 from raftmft.core.branding.logo import MAX_LOGO_BYTES, media_type_of
 from raftmft.core.state import Refuse
 from raftmft.node.api.fields import Field
-from raftmft.node.api.operations import V1, Call, Operation
+from raftmft.node.api.operations import V1, ApiOperation, Call
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.errors import BadRequest
 from raftmft.node.runtime.state import ReplicatedState
@@ -26,7 +26,7 @@ class LogoApi:
         self._state = state
         self._epoch = epoch
 
-    def operations(self) -> list[Operation]:
+    def operations(self) -> list[ApiOperation]:
         """Returns the operations."""
         image = Field(
             "image",
@@ -36,8 +36,8 @@ class LogoApi:
             most=MAX_BASE64_CHARS,
         )
         return [
-            Operation("GET", f"{V1}/logo", "Describe the logo of the web client", self._get, LOGO),
-            Operation(
+            ApiOperation("GET", f"{V1}/logo", "Describe the logo of the web client", self._get, LOGO),
+            ApiOperation(
                 "PUT",
                 f"{V1}/logo",
                 "Set the logo of the web client",
@@ -46,7 +46,7 @@ class LogoApi:
                 body=(image,),
                 most_bytes=2 * MAX_BASE64_CHARS,
             ),
-            Operation("DELETE", f"{V1}/logo", "Remove the logo of the web client", self._remove, LOGO),
+            ApiOperation("DELETE", f"{V1}/logo", "Remove the logo of the web client", self._remove, LOGO),
         ]
 
     async def _get(self, _: Call) -> Any:

@@ -13,7 +13,7 @@ from raftmft.core.levels import RELEASE_0_6
 from raftmft.core.members.registry import MAX_WEIGHT, MODES, STORELESS, UNDRAIN, MemberRow
 from raftmft.core.outcome import Code
 from raftmft.node.api.fields import Field
-from raftmft.node.api.operations import ADMIN, OPERATOR, V1, Call, Operation
+from raftmft.node.api.operations import ADMIN, OPERATOR, V1, ApiOperation, Call
 from raftmft.node.members.copies import WITNESS, Copies, count_copies
 from raftmft.node.members.departure import Departure
 from raftmft.node.members.handover import DEAD, SILENT, Handover
@@ -57,12 +57,12 @@ class MembersApi:
         self._guard = guard
         self._removing = trio.Lock()
 
-    def operations(self) -> list[Operation]:
+    def operations(self) -> list[ApiOperation]:
         """Returns the operations."""
         name = (Field("name", "text", "the member's name or id"),)
         one = f"{V1}/members/{{name}}"
         return [
-            Operation(
+            ApiOperation(
                 "PATCH",
                 one,
                 "Change a member's mode, weight or zone",
@@ -81,7 +81,7 @@ class MembersApi:
                     Field("zone", "text", "the member's rack or site; an empty string removes the zone"),
                 ),
             ),
-            Operation(
+            ApiOperation(
                 "GET",
                 f"{one}/leaving",
                 "Show which members still have to copy the content of a leaving member",
@@ -89,7 +89,7 @@ class MembersApi:
                 LEAVING,
                 where=name,
             ),
-            Operation(
+            ApiOperation(
                 "GET",
                 f"{one}/stopping",
                 "Show whether the cluster needs a member, and what stopping it would interrupt",
@@ -100,7 +100,7 @@ class MembersApi:
                     Field("without", "text", "the names of other members to count as stopped, separated by colons"),
                 ),
             ),
-            Operation(
+            ApiOperation(
                 "POST",
                 f"{one}/end-idle-sessions",
                 "End the idle connections that a leaving member serves or relays, and count those that remain",
@@ -108,7 +108,7 @@ class MembersApi:
                 {"remaining": int},
                 where=name,
             ),
-            Operation(
+            ApiOperation(
                 "POST",
                 f"{one}/lead",
                 "Transfer the leadership to a member",
@@ -118,7 +118,7 @@ class MembersApi:
                 role=OPERATOR,
                 deed="member transfer-leader {name}",
             ),
-            Operation(
+            ApiOperation(
                 "DELETE",
                 one,
                 "Remove a member and invalidate its certificate immediately, unless the cluster needs it",
@@ -150,7 +150,7 @@ class MembersApi:
             await self._keep_configured(copies_before, call.actor)
         return {"warnings": warnings}
 
-    async def _judge(self, member: MemberRow, body: dict[str, Any]) -> verdicts.Verdict:
+    async def _judge(self, member: MemberRow, body: dict[str, Any]) -> verdicts.ImpactVerdict:
         mode = body.get("mode")
         if mode == "leaving":
             return await self._guard.removal(member, copies_first=True)

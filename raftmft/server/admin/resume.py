@@ -9,7 +9,7 @@ from raftmft.core.machine.state_machine import Machine
 from raftmft.core.outcome import Code
 from raftmft.core.pause import NOT_PAUSED
 from raftmft.node.api.fields import Field
-from raftmft.node.api.operations import ADMIN, V1, Call, Operation
+from raftmft.node.api.operations import ADMIN, V1, ApiOperation, Call
 from raftmft.node.chunks.unreferenced import UnreferencedCounter
 from raftmft.node.config.impact import SHAPE, Impact
 from raftmft.node.runtime.epoch import Epoch
@@ -31,10 +31,10 @@ class ResumeApi:
         self._epoch = epoch
         self._unreferenced = unreferenced
 
-    def operations(self) -> list[Operation]:
+    def operations(self) -> list[ApiOperation]:
         """Returns the operations."""
         return [
-            Operation(
+            ApiOperation(
                 "GET",
                 f"{V1}/impact/resume",
                 "Preview the effects of `raftmft resume`, without changing anything",
@@ -43,7 +43,7 @@ class ResumeApi:
                 ADMIN,
                 query=(_DROP,),
             ),
-            Operation(
+            ApiOperation(
                 "POST",
                 f"{V1}/resume",
                 "End the pause of a restored cluster",

@@ -9,7 +9,7 @@ from raftmft.core.audit.formats import iso
 from raftmft.core.members.registry import MemberRow
 from raftmft.core.outcome import Code
 from raftmft.node.api.fields import Field
-from raftmft.node.api.operations import OPERATOR, V1, Call, Operation
+from raftmft.node.api.operations import OPERATOR, V1, ApiOperation, Call
 from raftmft.node.chunks.scrubs import Scrubs
 from raftmft.node.runtime.errors import Rejected
 
@@ -42,11 +42,13 @@ class ScrubApi:
         self._members = members
         self._days = days
 
-    def operations(self) -> list[Operation]:
+    def operations(self) -> list[ApiOperation]:
         """Returns the operations."""
         return [
-            Operation("GET", f"{V1}/scrub", "Show the progress and results of each member's scrub", self._show, SCRUBS),
-            Operation(
+            ApiOperation(
+                "GET", f"{V1}/scrub", "Show the progress and results of each member's scrub", self._show, SCRUBS
+            ),
+            ApiOperation(
                 "POST",
                 f"{V1}/scrub",
                 "Start a scrub at full speed",

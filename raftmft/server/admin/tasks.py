@@ -9,7 +9,7 @@ from raftmft.cluster.links import PeerLinks
 from raftmft.core.audit.formats import iso
 from raftmft.core.machine.state_machine import Machine
 from raftmft.node.api.fields import Field
-from raftmft.node.api.operations import V1, Call, Operation
+from raftmft.node.api.operations import V1, ApiOperation, Call
 from raftmft.node.runtime.asking import MemberRequest
 from raftmft.node.runtime.tasks import TaskRunner
 from raftmft.server.admin.members import select_members
@@ -47,10 +47,10 @@ class TasksApi:
         self._runner = runner
         self._request = MemberRequest(me, links, OPERATION, self._answer, NEEDS_UPGRADE)
 
-    def operations(self) -> list[Operation]:
+    def operations(self) -> list[ApiOperation]:
         """Returns the operations."""
         return [
-            Operation(
+            ApiOperation(
                 "GET",
                 f"{V1}/tasks",
                 "List each member's background tasks, with their last run and error",

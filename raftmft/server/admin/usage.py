@@ -14,7 +14,7 @@ import trio
 from raftmft.core.levels import SMALL_FILES
 from raftmft.core.members.registry import MemberRow
 from raftmft.errors import RaftmftError
-from raftmft.node.api.operations import V1, Call, Operation
+from raftmft.node.api.operations import V1, ApiOperation, Call
 from raftmft.node.host.usage import disk_busy_s, host_busy_s, process_cpu_s
 from raftmft.server.components import Components
 
@@ -46,10 +46,10 @@ class UsageApi:
         self._node = node
         node.links.handle(OPERATION, self._answer)
 
-    def operations(self) -> list[Operation]:
+    def operations(self) -> list[ApiOperation]:
         """Returns the operations."""
         return [
-            Operation(
+            ApiOperation(
                 "GET",
                 f"{V1}/usage",
                 "Show counters of the CPU and disk time of each member that responds",

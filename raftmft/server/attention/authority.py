@@ -6,7 +6,7 @@ from raftmft.cluster.certificates import begins_at
 from raftmft.cluster.renewing import utc
 from raftmft.core.levels import RELEASE_0_4
 from raftmft.core.machine.state_machine import Machine
-from raftmft.node.api.attention import Entry
+from raftmft.node.api.attention import AttentionEntry
 from raftmft.node.keys.authority import Authority
 from raftmft.node.members.rollover import DAY_MS, MAX_OVERLAP_MS, due_ms
 
@@ -15,7 +15,7 @@ SWITCH_SHOWN_MS = 7 * DAY_MS
 _CLIENTS = "Clients that trust it for HTTPS, FTPS or the admin port need the new bundle"
 
 
-def authority_attention(machine: Machine, authority: Authority, now_ms: int) -> list[Entry]:
+def authority_attention(machine: Machine, authority: Authority, now_ms: int) -> list[AttentionEntry]:
     """Returns one entry, or none if there is nothing to do."""
     rows = authority.rows()
     sentences = []
@@ -41,7 +41,7 @@ def authority_attention(machine: Machine, authority: Authority, now_ms: int) -> 
             sentences.append(f"The cluster stopped using its previous CA on {_day(switched_ms)}. {_CLIENTS}.")
     if names := awaited_names(machine):
         sentences.append(f"Members accept the previous CA until these have a new certificate: {', '.join(names)}.")
-    return [Entry("authority", 1, " ".join(sentences), "raftmft ca status")] if sentences else []
+    return [AttentionEntry("authority", 1, " ".join(sentences), "raftmft ca status")] if sentences else []
 
 
 def awaited_names(machine: Machine) -> list[str]:

@@ -8,7 +8,7 @@ from raftmft.core.identity.brute_force import ACTOR
 from raftmft.core.identity.credentials.bans import parse_host
 from raftmft.core.machine.state_machine import Machine
 from raftmft.features.base import Feature
-from raftmft.node.api.attention import CLIENTS_FAIL, FILES_MISSING, Entry, clipped_error, named, only
+from raftmft.node.api.attention import CLIENTS_FAIL, FILES_MISSING, AttentionEntry, clipped_error, named, only
 from raftmft.node.api.outages import COUNTS, FORMER_CONTENT, PROXY, REPLACED_STATE, TASK, Outages
 from raftmft.server.doctor.clock import clock_problem
 from raftmft.text.display import counted
@@ -16,7 +16,7 @@ from raftmft.text.display import counted
 
 def attention(
     machine: Machine, outages: Outages, features: Collection[Feature], now_ms: int, blocked_symlinks: int = 0
-) -> list[Entry]:
+) -> list[AttentionEntry]:
     """Returns at most one entry of each kind. Those that make clients fail come first."""
     entries = [
         *_banned_proxies(machine, outages, now_ms),
@@ -32,14 +32,14 @@ def attention(
     return sorted(entries, key=lambda entry: entry.rank)
 
 
-def _banned_proxies(machine: Machine, outages: Outages, now_ms: int) -> Iterator[Entry]:
+def _banned_proxies(machine: Machine, outages: Outages, now_ms: int) -> Iterator[AttentionEntry]:
     hosts = [
         host
         for host in sorted(outages.of(PROXY))
         if (ban := machine.bans.match(parse_host(host), now_ms)) is not None and ban.actor == ACTOR
     ]
     if hosts:
-        yield Entry(
+        yield AttentionEntry(
             "banned-proxies",
             len(hosts),
             f"The banned {named('host', hosts)} sent X-Forwarded-For. If that "
@@ -49,12 +49,12 @@ def _banned_proxies(machine: Machine, outages: Outages, now_ms: int) -> Iterator
         )
 
 
-def _failing_tasks(machine: Machine, outages: Outages) -> Iterator[Entry]:
+def _failing_tasks(machine: Machine, outages: Outages) -> Iterator[AttentionEntry]:
     if failing := dict(sorted(outages.of(TASK).items())):
         names = machine.members.names()
         members = sorted({names.get(member, member) for by_member in failing.values() for member in by_member})
         outage = next(iter(next(iter(failing.values())).values()))
-        yield Entry(
+        yield AttentionEntry(
             "failing-tasks",
             len(failing),
             f"The background {named('task', failing)} failed on "
@@ -65,11 +65,11 @@ def _failing_tasks(machine: Machine, outages: Outages) -> Iterator[Entry]:
         )
 
 
-def _unchecked(features: Collection[Feature]) -> Iterator[Entry]:
+def _unchecked(features: Collection[Feature]) -> Iterator[AttentionEntry]:
     if unchecked := [one.checks for one in features if one.checks is not None and one.checks.is_unchecked()]:
         kinds = [checks.noun for checks in unchecked]
         listed = " and ".join(filter(None, [", ".join(kinds[:-1]), kinds[-1]]))
-        yield Entry(
+        yield AttentionEntry(
             "unchecked",
             len(kinds),
             f"This node has not finished checking the {listed}, so their problems may "
@@ -78,9 +78,9 @@ def _unchecked(features: Collection[Feature]) -> Iterator[Entry]:
         )
 
 
-def _blocked_symlinks(count: int) -> Iterator[Entry]:
+def _blocked_symlinks(count: int) -> Iterator[AttentionEntry]:
     if count:
-        yield Entry(
+        yield AttentionEntry(
             "blocked-symlinks",
             count,
             f"{counted(count, 'symbolic link is', 'symbolic links are')} blocked "
@@ -89,10 +89,10 @@ def _blocked_symlinks(count: int) -> Iterator[Entry]:
         )
 
 
-def _wrong_counts(machine: Machine, outages: Outages) -> Iterator[Entry]:
+def _wrong_counts(machine: Machine, outages: Outages) -> Iterator[AttentionEntry]:
     reported = outages.of(COUNTS).get("", {})
     if reported and (names := sorted(row.name for row in machine.members.list() if row.id in reported)):
-        yield Entry(
+        yield AttentionEntry(
             "gc-disagreements",
             len(names),
             f"Wrong reference counts were found on {named('member', names)}. "
@@ -101,10 +101,10 @@ def _wrong_counts(machine: Machine, outages: Outages) -> Iterator[Entry]:
         )
 
 
-def _replaced_states(machine: Machine, outages: Outages) -> Iterator[Entry]:
+def _replaced_states(machine: Machine, outages: Outages) -> Iterator[AttentionEntry]:
     reported = outages.of(REPLACED_STATE).get("", {})
     if reported and (names := sorted(row.name for row in machine.members.list() if row.id in reported)):
-        yield Entry(
+        yield AttentionEntry(
             "replaced-states",
             len(names),
             f"The state of {named('member', names)} differed from the "
@@ -113,10 +113,10 @@ def _replaced_states(machine: Machine, outages: Outages) -> Iterator[Entry]:
         )
 
 
-def _former_content(machine: Machine, outages: Outages) -> Iterator[Entry]:
+def _former_content(machine: Machine, outages: Outages) -> Iterator[AttentionEntry]:
     reported = outages.of(FORMER_CONTENT).get("", {})
     if reported and (names := sorted(row.name for row in machine.members.list() if row.id in reported)):
-        yield Entry(
+        yield AttentionEntry(
             "former-content",
             len(names),
             f"Files of a former cluster use disk space on {named('member', names)}. Extract those that you need "
@@ -125,6 +125,6 @@ def _former_content(machine: Machine, outages: Outages) -> Iterator[Entry]:
         )
 
 
-def _clock(machine: Machine, now_ms: int) -> Iterator[Entry]:
+def _clock(machine: Machine, now_ms: int) -> Iterator[AttentionEntry]:
     if problem := clock_problem(machine, now_ms):
-        yield Entry("clock", 1, f"{problem[0].upper()}{problem[1:]}.", "raftmft doctor")
+        yield AttentionEntry("clock", 1, f"{problem[0].upper()}{problem[1:]}.", "raftmft doctor")

@@ -25,7 +25,7 @@ UNEVEN_SHARE = 1.25
 
 
 @immutable
-class Policy:
+class ScalingPolicy:
     """The chart's values."""
 
     min_replicas: int
@@ -52,7 +52,7 @@ class Trend(NamedTuple):
     since_s: float
 
 
-class Decision(NamedTuple):
+class ScalingDecision(NamedTuple):
     """The number of pods to set. `reason` explains a change, or why one that is due must wait."""
 
     replicas: int
@@ -61,13 +61,13 @@ class Decision(NamedTuple):
 
 
 def decide(
-    policy: Policy, pods: Pods, facts: StatusFacts, is_paused: bool, trend: Trend | None, now_s: float
-) -> Decision:
+    policy: ScalingPolicy, pods: Pods, facts: StatusFacts, is_paused: bool, trend: Trend | None, now_s: float
+) -> ScalingDecision:
     """Returns the next decision. `trend` is that of the previous one, or None if the load has not been watched."""
     if pods.replicas < LEAST_REPLICAS:
-        return Decision(pods.replicas, "the StatefulSet was scaled down by an operator", None)
+        return ScalingDecision(pods.replicas, "the StatefulSet was scaled down by an operator", None)
     if pods.replicas < policy.min_replicas:
-        return Decision(policy.min_replicas, "this is the minimum", None)
+        return ScalingDecision(policy.min_replicas, "this is the minimum", None)
     sessions = sum(
         facts.load_of(member).sessions
         for member in facts.members
@@ -79,15 +79,17 @@ def decide(
     if trend is None or (trend.replicas, trend.direction) != (pods.replicas, direction):
         trend = Trend(pods.replicas, direction, now_s)
     if not direction:
-        return Decision(pods.replicas, "the load is high, but this is maxReplicas" if needed > wanted else "", trend)
+        return ScalingDecision(
+            pods.replicas, "the load is high, but this is maxReplicas" if needed > wanted else "", trend
+        )
     if now_s - trend.since_s < (policy.up_after_s if direction > 0 else policy.down_after_s):
-        return Decision(pods.replicas, "", trend)
+        return ScalingDecision(pods.replicas, "", trend)
     load = f"{counted(sessions, 'session')}, with a target of {policy.sessions_per_member:g} per member"
     if direction > 0:
-        return Decision(wanted, load, trend)
+        return ScalingDecision(wanted, load, trend)
     if obstacle := "the cluster is paused" if is_paused else why_not_fewer(pods, facts):
-        return Decision(pods.replicas, f"the load is low, but {obstacle}", trend)
-    return Decision(pods.replicas - 1, load, trend)
+        return ScalingDecision(pods.replicas, f"the load is low, but {obstacle}", trend)
+    return ScalingDecision(pods.replicas - 1, load, trend)
 
 
 def why_not_fewer(pods: Pods, facts: StatusFacts) -> str:

@@ -12,7 +12,7 @@ from typing import Any
 from raftmft.errors import RaftmftError
 from raftmft.immutable import immutable
 from raftmft.outbound.kubernetes import ACCOUNT, MERGE_PATCH, AccessDenied, Conflict, KubernetesApi
-from raftmft.server.autoscaling.policy import Pods, Policy
+from raftmft.server.autoscaling.policy import Pods, ScalingPolicy
 
 ANNOTATION = "raftmft/autoscaler"
 FIELD_MANAGER = "raftmft-autoscaler"
@@ -28,7 +28,7 @@ class Observed:
     """
 
     pods: Pods
-    policy: Policy | None
+    policy: ScalingPolicy | None
     version: str
     has_default_size: bool
 
@@ -108,8 +108,8 @@ def _observed(name: str, found: dict[str, Any]) -> Observed:
     )
 
 
-def _policy(values: dict[str, Any]) -> Policy:
-    policy = Policy(
+def _policy(values: dict[str, Any]) -> ScalingPolicy:
+    policy = ScalingPolicy(
         int(values["minReplicas"]),
         int(values["maxReplicas"]),
         float(values["sessionsPerMember"]),

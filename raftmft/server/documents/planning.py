@@ -15,13 +15,13 @@ from raftmft.features.accounts import document as tenants
 from raftmft.features.accounts.defaults import limit_change
 from raftmft.features.retention import document as retention
 from raftmft.node.config.options import OptionValues
-from raftmft.node.config.plan import Phase, Plan, about
+from raftmft.node.config.plan import ConfigPlan, Phase, about
 from raftmft.server.documents.model import LEFT_OUT, SECTIONS
 from raftmft.server.features import FEATURES
 from raftmft.text.display import clipped
 
 
-def fill(plan: Plan) -> Plan:
+def fill(plan: ConfigPlan) -> ConfigPlan:
     """Adds the steps that make each listed resource match the document, and returns the plan.
 
     An omitted field gets its default. The exceptions, which are kept if omitted, are passwords, secrets, second
@@ -43,7 +43,7 @@ def fill(plan: Plan) -> Plan:
     return plan
 
 
-def _plan_options(plan: Plan) -> None:
+def _plan_options(plan: ConfigPlan) -> None:
     stored = plan.stored.options
     given = plan.section("options")
     if unknown := sorted(given.keys() - OPTIONS.keys()):

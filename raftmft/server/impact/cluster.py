@@ -17,15 +17,17 @@ from raftmft.core.options import FTP_CAS_KEY
 from raftmft.core.outcome import Code
 from raftmft.core.state import Refuse
 from raftmft.node.config.impact import Amount, Impact, some_of
-from raftmft.node.config.view import StateView
+from raftmft.node.config.view import ConfigView
 from raftmft.node.members.facts import StatusFacts
-from raftmft.server.impact.verdicts import Verdict, may_have_only_copies
+from raftmft.server.impact.verdicts import ImpactVerdict, may_have_only_copies
 from raftmft.text import certificate_lists
 from raftmft.text.amounts import size_text
 from raftmft.text.display import counted
 
 
-def member_removal(facts: StatusFacts, member: MemberRow, stored: Amount, force: bool, verdict: Verdict) -> Impact:
+def member_removal(
+    facts: StatusFacts, member: MemberRow, stored: Amount, force: bool, verdict: ImpactVerdict
+) -> Impact:
     """Previews the removal of a member. `stored` counts all files; with `force`, nothing is copied first.
 
     The members are not asked which chunks they have, so the number of files at risk is an upper bound.
@@ -50,14 +52,14 @@ def member_removal(facts: StatusFacts, member: MemberRow, stored: Amount, force:
     return impact
 
 
-def mode_change(facts: StatusFacts, changed: MemberRow, stored: Amount, verdict: Verdict) -> Impact:
+def mode_change(facts: StatusFacts, changed: MemberRow, stored: Amount, verdict: ImpactVerdict) -> Impact:
     """Previews another mode of a member. A lower tolerance alone needs no confirmation."""
     impact = Impact(refusal=verdict.refusal, lines=list(verdict.warnings))
     _add_fewer_copies(impact, stored, facts, replace(facts, members=[*_others(facts, changed), changed]))
     return impact
 
 
-def replicas_change(facts: StatusFacts, replicas: int, stored: Amount, verdict: Verdict) -> Impact:
+def replicas_change(facts: StatusFacts, replicas: int, stored: Amount, verdict: ImpactVerdict) -> Impact:
     """Previews another value of the option `replicas`."""
     impact = Impact(refusal=verdict.refusal, lines=list(verdict.warnings))
     _add_fewer_copies(impact, stored, facts, replace(facts, replicas=replicas))
@@ -135,7 +137,7 @@ def client_certificate_removal(machine: Machine, user: str, certificate: str) ->
     return impact
 
 
-def client_ca_removal(view: StateView, fingerprint: str) -> Impact:
+def client_ca_removal(view: ConfigView, fingerprint: str) -> Impact:
     """Previews the removal of a CA of FTPS client certificates. Raises Refuse if it is not trusted."""
     stored = view.rows("SELECT value FROM settings WHERE key = ?", f"config.{FTP_CAS_KEY}")
     trusted = [certificate_lists.fingerprint_of(one) for (text,) in stored for one in certificate_lists.parse(text)]

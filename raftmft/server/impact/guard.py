@@ -17,7 +17,7 @@ from raftmft.node.members.facts import StatusFacts
 from raftmft.node.members.handover import STUCK, Handover
 from raftmft.node.runtime.errors import Rejected
 from raftmft.server.impact import verdicts
-from raftmft.server.impact.verdicts import Verdict
+from raftmft.server.impact.verdicts import ImpactVerdict
 
 SETTLE_S = 3.0
 """How long a refusal is reconsidered, because reports lag behind the previous command or a restart."""
@@ -34,19 +34,19 @@ class ChangeGuard:
         self._handover = handover
         self._settings = settings
 
-    async def member(self, changed: MemberRow) -> Verdict:
+    async def member(self, changed: MemberRow) -> ImpactVerdict:
         """Judges another mode, weight or zone."""
         return await self._judge(lambda facts: verdicts.of_member(facts, changed))
 
-    async def option(self, key: str, text: str) -> Verdict:
+    async def option(self, key: str, text: str) -> ImpactVerdict:
         """Judges a value of an option, where "" is the default. An invalid value is refused when it is set."""
         if key == "replicas":
             with suppress(ValueError):
                 replicas = OPTIONS[key].parse(text) if text else self._settings.first_replicas
                 return await self._judge(lambda facts: verdicts.of_replicas(facts, replicas))
-        return Verdict()
+        return ImpactVerdict()
 
-    async def removal(self, member: MemberRow, *, copies_first: bool) -> Verdict:
+    async def removal(self, member: MemberRow, *, copies_first: bool) -> ImpactVerdict:
         """Judges a removal, which is immediate unless it `copies_first`."""
         is_copied = copies_first
         unproven: set[str] = set()
@@ -65,11 +65,11 @@ class ChangeGuard:
             lambda facts: verdicts.of_removal(_doubting(facts, unproven), member, is_copied=is_copied), member.id
         )
 
-    async def revocation(self, member: MemberRow) -> Verdict:
+    async def revocation(self, member: MemberRow) -> ImpactVerdict:
         """Judges the revocation of the certificate that a member uses."""
         return await self._judge(lambda facts: verdicts.of_revocation(facts, member), member.id)
 
-    async def _judge(self, judge: Callable[[StatusFacts], Verdict], excluded: str = "") -> Verdict:
+    async def _judge(self, judge: Callable[[StatusFacts], ImpactVerdict], excluded: str = "") -> ImpactVerdict:
         """Asks all members except `excluded` for an answer first, because gossip takes seconds to notice a failure."""
         deadline = trio.current_time() + SETTLE_S
         while True:
@@ -90,7 +90,7 @@ def _doubting(facts: StatusFacts, names: set[str]) -> StatusFacts:
     return replace(facts, loads=loads)
 
 
-def enforce(verdict: Verdict) -> list[str]:
+def enforce(verdict: ImpactVerdict) -> list[str]:
     """Returns the verdict's warnings. Raises Rejected if it is a refusal."""
     if verdict.refusal:
         raise Rejected(Code.CONFLICT, verdict.refusal)

@@ -22,32 +22,32 @@ _OUTAGES = {
 }
 
 
-class Verdict(NamedTuple):
+class ImpactVerdict(NamedTuple):
     """`refusal` is empty if the change may be made. `warnings` has a sentence for each protection that it ends."""
 
     refusal: str = ""
     warnings: tuple[str, ...] = ()
 
 
-def of_member(facts: StatusFacts, changed: MemberRow, *, is_maintenance: bool = False) -> Verdict:
+def of_member(facts: StatusFacts, changed: MemberRow, *, is_maintenance: bool = False) -> ImpactVerdict:
     """Judges another mode, weight or zone. Maintenance, which is draining and undraining, is never refused."""
     after = replace(facts, members=[changed if row.id == changed.id else row for row in facts.members]).model
     refusal = "" if is_maintenance else _refusal(f"this change of {changed.name}", after, _new_needs(facts, after))
-    return Verdict(refusal, _warnings(facts, after))
+    return ImpactVerdict(refusal, _warnings(facts, after))
 
 
-def of_replicas(facts: StatusFacts, replicas: int) -> Verdict:
+def of_replicas(facts: StatusFacts, replicas: int) -> ImpactVerdict:
     """Judges another value of the option `replicas`."""
     after = replace(facts.model, replicas=replicas)
     refusal = _refusal(f"setting replicas to {replicas}", after, _new_needs(facts, after))
-    return Verdict(refusal, _warnings(facts, after))
+    return ImpactVerdict(refusal, _warnings(facts, after))
 
 
-def of_removal(facts: StatusFacts, member: MemberRow, *, is_copied: bool) -> Verdict:
+def of_removal(facts: StatusFacts, member: MemberRow, *, is_copied: bool) -> ImpactVerdict:
     """Judges a removal. `is_copied` says whether the others will by then have all content that they can get from it."""
     others = [row for row in facts.members if row.id != member.id]
     if not any(row.stores for row in others):
-        return Verdict(f"{member.name} is the only member that stores files; let another join first")
+        return ImpactVerdict(f"{member.name} is the only member that stores files; let another join first")
     remaining = replace(facts, members=others)
     refusal = _removal_refusal(facts, member, remaining)
     if set(facts.voters) - {row.id for row in facts.members}:
@@ -62,19 +62,21 @@ def of_removal(facts: StatusFacts, member: MemberRow, *, is_copied: bool) -> Ver
     if successors and member.id in facts.voters:
         successor = max(successors, key=lambda row: row.zone == member.zone)
         remaining = replace(remaining, voters=[*facts.voters, successor.id])
-    return Verdict(refusal, _warnings(facts, remaining.model))
+    return ImpactVerdict(refusal, _warnings(facts, remaining.model))
 
 
-def of_revocation(facts: StatusFacts, member: MemberRow) -> Verdict:
+def of_revocation(facts: StatusFacts, member: MemberRow) -> ImpactVerdict:
     """Judges the revocation of a member's certificate, after which it still counts as a voter.
 
     It is the emergency measure against a stolen host, so only an outage that no returning member can end is refused.
     """
     healthy = ClusterModel(tuple(layout_of(row, facts.voters) for row in facts.members), facts.replicas)
     if len(facts.members) > 1 and Need.QUORUM in healthy.obstacles([member.id]):
-        return Verdict(f"the cluster would never have a quorum again; use raftmft member remove {member.name} instead")
+        return ImpactVerdict(
+            f"the cluster would never have a quorum again; use raftmft member remove {member.name} instead"
+        )
     remaining = replace(facts, states={**facts.states, member.id: "dead"})
-    return Verdict("", _warnings(facts, remaining.model))
+    return ImpactVerdict("", _warnings(facts, remaining.model))
 
 
 def may_have_only_copies(facts: StatusFacts, member: MemberRow) -> bool:

@@ -18,7 +18,7 @@ from raftmft.core.audit.formats import BOM, csv_text, json_line
 from raftmft.core.audit.log import CSV_COLUMNS
 from raftmft.core.audit.removed import OVERTAKEN
 from raftmft.errors import RaftmftError
-from raftmft.node.api.operations import ADMIN, V1, Call, Operation
+from raftmft.node.api.operations import ADMIN, V1, ApiOperation, Call
 from raftmft.node.config.yaml_file import export_text
 from raftmft.raft.snapshots import frame_of
 
@@ -28,21 +28,21 @@ PAGE = 1000
 class Downloads:
     """The panel's downloads. `api` lists the operations of the admin API that they are built from."""
 
-    def __init__(self, api: Sequence[Operation]) -> None:
+    def __init__(self, api: Sequence[ApiOperation]) -> None:
         self._api = {(one.method, one.path.removeprefix(V1)): one for one in api}
 
-    def operations(self) -> list[Operation]:
+    def operations(self) -> list[ApiOperation]:
         """Returns the download routes."""
         return [
-            Operation("GET", "/panel/audit.jsonl", "Download the audit log with its hashes", self._chain),
-            Operation(
+            ApiOperation("GET", "/panel/audit.jsonl", "Download the audit log with its hashes", self._chain),
+            ApiOperation(
                 "GET",
                 "/panel/audit.csv",
                 "Download audit search results as CSV",
                 self._found,
                 query=self._api["GET", "/audit/search"].query,
             ),
-            Operation(
+            ApiOperation(
                 "GET",
                 "/panel/export.json",
                 "Download the configuration",
@@ -50,7 +50,7 @@ class Downloads:
                 role=ADMIN,
                 query=self._api["GET", "/export"].query,
             ),
-            Operation(
+            ApiOperation(
                 "GET",
                 "/panel/export.yaml",
                 "Download the configuration as YAML",
@@ -58,7 +58,7 @@ class Downloads:
                 role=ADMIN,
                 query=self._api["GET", "/export"].query,
             ),
-            Operation("GET", "/panel/backup", "Download a backup", self._backup, role=ADMIN),
+            ApiOperation("GET", "/panel/backup", "Download a backup", self._backup, role=ADMIN),
         ]
 
     async def _ask(self, call: Call, method: str, path: str, **query: Any) -> Any:

@@ -15,7 +15,7 @@ from starlette.types import Receive, Scope, Send
 
 from raftmft.core.audit.formats import iso
 from raftmft.core.members.certificates import LISTED
-from raftmft.node.api.operations import MANAGER, TOO_OFTEN, Call, Operation, error
+from raftmft.node.api.operations import MANAGER, TOO_OFTEN, ApiOperation, Call, error
 from raftmft.node.host.clock import now_ms
 from raftmft.server.admin.status import status_of
 from raftmft.server.components import Components
@@ -38,9 +38,9 @@ class Live:
         self._tickets = tickets
         self._open: set[_Stream] = set()
 
-    def operations(self) -> list[Operation]:
+    def operations(self) -> list[ApiOperation]:
         """Returns the route of the event stream."""
-        return [Operation("GET", "/panel/events", "Stream the cluster status", self._events)]
+        return [ApiOperation("GET", "/panel/events", "Stream the cluster status", self._events)]
 
     async def _events(self, call: Call) -> Any:
         return _Stream(_Events(self, call.caller.ticket), self._open)

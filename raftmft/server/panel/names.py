@@ -11,8 +11,8 @@ from raftmft.core.identity.access.fields import FOLDER, GROUP
 from raftmft.core.identity.credentials.saslprep import composed
 from raftmft.core.identity.managers import Managers
 from raftmft.node.api.fields import Field
-from raftmft.node.api.operations import ADMIN, MANAGER, Call, Operation
-from raftmft.node.config.view import StateView, read_view
+from raftmft.node.api.operations import ADMIN, MANAGER, ApiOperation, Call
+from raftmft.node.config.view import ConfigView, read_view
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.state import ReplicatedState
 
@@ -29,10 +29,10 @@ class Names:
         self._state = state
         self._epoch = epoch
 
-    def operations(self) -> list[Operation]:
+    def operations(self) -> list[ApiOperation]:
         """Returns the route."""
         return [
-            Operation(
+            ApiOperation(
                 "GET",
                 "/panel/names",
                 "Search names",
@@ -89,7 +89,7 @@ def _of_all(catalog: Catalog, kind: str, text: str) -> Iterable[str]:
     return ()
 
 
-def _of_manager(view: StateView, kind: str, text: str, part: set[str]) -> Iterable[str]:
+def _of_manager(view: ConfigView, kind: str, text: str, part: set[str]) -> Iterable[str]:
     if kind != "users":
         return matching(part if kind == "groups" else (), text)
     managers = Managers(view.context.state, view.context.settings, view.catalog)

@@ -16,10 +16,10 @@ from raftmft.core.identity.admins.commands import AdminVouched
 from raftmft.core.outcome import Code
 from raftmft.errors import RaftmftError
 from raftmft.features.accounts.model import CLIENT_SECRET
-from raftmft.node.api.operations import ANONYMOUS, ANYBODY, Call, Operation
+from raftmft.node.api.operations import ANONYMOUS, ANYBODY, ApiOperation, Call
 from raftmft.node.auth.claims import name_in, no_role, role_in
 from raftmft.node.auth.oidc_flow import Flow
-from raftmft.node.auth.sign_in_attempts import Attempts
+from raftmft.node.auth.sign_in_attempts import SignInAttempts
 from raftmft.node.keys.vault import Vault
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.errors import Rejected
@@ -43,7 +43,7 @@ class Oidc:
         vault: Vault,
         cluster_key: Callable[[], bytes],
         tickets: Tickets,
-        attempts: Attempts,
+        attempts: SignInAttempts,
         url: str,
         proxy: OptionalProxy,
     ) -> None:
@@ -56,12 +56,12 @@ class Oidc:
         self._cookie = f"{tickets.cookie}-oidc"
         self._failures = TrioLimitedLog(log)
 
-    def operations(self) -> list[Operation]:
+    def operations(self) -> list[ApiOperation]:
         """Returns the route that starts a sign-in."""
-        return [Operation("POST", "/panel/oidc", "Start single sign-on", self._begin, role=ANYBODY)]
+        return [ApiOperation("POST", "/panel/oidc", "Start single sign-on", self._begin, role=ANYBODY)]
 
     def open_routes(self) -> list[Route]:
-        """Returns the callback route. It is not an Operation because providers add their own query parameters."""
+        """Returns the callback route. It is not an ApiOperation because providers add their own query parameters."""
         return [Route(CALLBACK, self._back)]
 
     async def _begin(self, call: Call) -> Any:

@@ -25,7 +25,7 @@ from raftmft.features.accounts.grant_checks import check_request
 from raftmft.features.accounts.name_references import check_new_user
 from raftmft.features.accounts.protocol_checks import closed_port, restriction
 from raftmft.node.api.fields import Field, validating
-from raftmft.node.api.operations import OPERATOR, Call, Operation
+from raftmft.node.api.operations import OPERATOR, ApiOperation, Call
 from raftmft.node.auth.logins import hash_password
 from raftmft.node.auth.new_passwords import MAX_PASSWORD_BYTES, password_problem
 from raftmft.node.config.common.spelling import new_name
@@ -34,7 +34,7 @@ from raftmft.node.config.plan import about, table
 from raftmft.node.config.plans import run_plan
 from raftmft.node.config.proposing import arrange
 from raftmft.node.config.tenants import MODELS, User
-from raftmft.node.config.view import StateView, read_view
+from raftmft.node.config.view import ConfigView, read_view
 from raftmft.node.host.clock import now_ms
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.errors import BadRequest, Rejected
@@ -55,13 +55,13 @@ class Onboarding:
         self._is_served = is_served
         self._hashing = trio.CapacityLimiter(1)
 
-    def operations(self) -> list[Operation]:
+    def operations(self) -> list[ApiOperation]:
         """Returns the routes."""
         return [
-            Operation(
+            ApiOperation(
                 "GET", "/panel/onboard", "Get what the forms need to know", self._policy, role=OPERATOR, managers=True
             ),
-            Operation(
+            ApiOperation(
                 "GET",
                 "/panel/onboard/folder",
                 "Get the subdirectory to propose for a grant of a folder",
@@ -69,7 +69,7 @@ class Onboarding:
                 role=OPERATOR,
                 query=(Field("name", "text", "the folder's name", required=True),),
             ),
-            Operation(
+            ApiOperation(
                 "POST",
                 "/panel/onboard",
                 "Onboard a partner",
@@ -240,7 +240,7 @@ class Onboarding:
         return name
 
 
-def _proposal(view: StateView, folder: str) -> Fields:
+def _proposal(view: ConfigView, folder: str) -> Fields:
     """Returns whether a folder exists, and the subdirectory that most of its users have for themselves.
 
     Without one, a folder that has files is proposed as a whole, since they would be outside the user's directory.
@@ -258,7 +258,7 @@ def _proposal(view: StateView, folder: str) -> Fields:
     return {"exists": exists, SUBDIRECTORY: rows[0][0] if rows else "" if is_whole else f"/{USER_PLACEHOLDER}"}
 
 
-def _readers(view: StateView, user: Change) -> list[str]:
+def _readers(view: ConfigView, user: Change) -> list[str]:
     """Returns, for each grant of a new user, who else has a grant to read its directory."""
     query = (
         "SELECT kind, name, rights FROM grants WHERE folder = ? AND "

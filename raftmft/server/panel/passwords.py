@@ -21,12 +21,12 @@ from raftmft.core.identity.credentials.totp import STEP_MS
 from raftmft.core.identity.refusals import WRONG_CODE, WRONG_PASSWORD
 from raftmft.core.outcome import Code
 from raftmft.node.api.fields import Field
-from raftmft.node.api.operations import ANYBODY, TOO_OFTEN, Call, Operation
+from raftmft.node.api.operations import ANYBODY, TOO_OFTEN, ApiOperation, Call
 from raftmft.node.api.tokens import Tokens
 from raftmft.node.auth import totp
 from raftmft.node.auth.logins import DUMMY_HASH, hash_password, stale_epoch_as_outage, verify
 from raftmft.node.auth.new_passwords import MAX_PASSWORD_BYTES
-from raftmft.node.auth.sign_in_attempts import Attempts
+from raftmft.node.auth.sign_in_attempts import SignInAttempts
 from raftmft.node.host.clock import now_ms
 from raftmft.node.keys.vault import Vault
 from raftmft.node.runtime.epoch import Epoch
@@ -42,7 +42,13 @@ class Passwords:
     """The routes for password sign-in and invitations. Only one password is hashed at a time."""
 
     def __init__(
-        self, state: ReplicatedState, epoch: Epoch, vault: Vault, tokens: Tokens, tickets: Tickets, attempts: Attempts
+        self,
+        state: ReplicatedState,
+        epoch: Epoch,
+        vault: Vault,
+        tokens: Tokens,
+        tickets: Tickets,
+        attempts: SignInAttempts,
     ) -> None:
         self._state = state
         self._epoch = epoch
@@ -52,15 +58,15 @@ class Passwords:
         self._attempts = attempts
         self._hashing = trio.CapacityLimiter(1)
 
-    def operations(self) -> list[Operation]:
+    def operations(self) -> list[ApiOperation]:
         """Returns the sign-in and invitation routes."""
         name, password, code, token, seed = (
             Field(name, "text", "", required=True, most=MAX_PASSWORD_BYTES // 4)
             for name in ("name", "password", "code", "token", "seed")
         )
         return [
-            Operation("POST", "/panel/sign-in", "Sign in", self._sign_in, role=ANYBODY, body=(name, password, code)),
-            Operation(
+            ApiOperation("POST", "/panel/sign-in", "Sign in", self._sign_in, role=ANYBODY, body=(name, password, code)),
+            ApiOperation(
                 "POST",
                 "/panel/invitation",
                 "Get the invited name and a TOTP secret",
@@ -68,7 +74,7 @@ class Passwords:
                 role=ANYBODY,
                 body=(token,),
             ),
-            Operation(
+            ApiOperation(
                 "PUT",
                 "/panel/invitation",
                 "Accept an invitation",

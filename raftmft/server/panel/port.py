@@ -13,9 +13,9 @@ from raftmft.core.options import NOTICE_KEY
 from raftmft.node.api import server
 from raftmft.node.api.fields import Field, validating
 from raftmft.node.api.guard import Guard
-from raftmft.node.api.operations import ANYBODY, MANAGER, Call, Operation, build
+from raftmft.node.api.operations import ANYBODY, MANAGER, ApiOperation, Call, build
 from raftmft.node.api.tokens import Tokens
-from raftmft.node.auth.sign_in_attempts import Attempts
+from raftmft.node.auth.sign_in_attempts import SignInAttempts
 from raftmft.node.egress.proxies import optional_proxy
 from raftmft.node.members.faults import Faults
 from raftmft.server.admin.app import admin_api
@@ -54,8 +54,8 @@ class AdminPort:
             lambda: state.machine.settings.level >= ADMIN_PANEL,
         )
         # Counted separately, so that an unresponsive provider cannot lock out administrators who have a password.
-        attempts = Attempts(node.logins.record_refusal)
-        at_provider = Attempts(node.logins.record_refusal)
+        attempts = SignInAttempts(node.logins.record_refusal)
+        at_provider = SignInAttempts(node.logins.record_refusal)
         oidc = Oidc(
             state,
             epoch,
@@ -77,9 +77,9 @@ class AdminPort:
             *Onboarding(state, epoch, node.ports.is_served).operations(),
             *Uploads(state, epoch).operations(),
             *Search(state, epoch).operations(),
-            Operation("GET", "/panel/me", "Show the current sign-in and sign-in methods", self._me, role=ANYBODY),
-            Operation("POST", "/panel/sign-out", "Sign out", self._sign_out, role=MANAGER),
-            Operation(
+            ApiOperation("GET", "/panel/me", "Show the current sign-in and sign-in methods", self._me, role=ANYBODY),
+            ApiOperation("POST", "/panel/sign-out", "Sign out", self._sign_out, role=MANAGER),
+            ApiOperation(
                 "GET",
                 "/panel/amount",
                 "Parse a size or duration",

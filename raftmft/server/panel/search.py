@@ -22,8 +22,8 @@ from raftmft.core.identity.users import search_users
 from raftmft.core.names import bytes_of, path_text
 from raftmft.core.state import Refuse
 from raftmft.node.api.fields import Field
-from raftmft.node.api.operations import OPERATOR, ROLES, VIEWER, BadRequest, Call, Operation
-from raftmft.node.config.view import StateView, read_view
+from raftmft.node.api.operations import OPERATOR, ROLES, VIEWER, ApiOperation, BadRequest, Call
+from raftmft.node.config.view import ConfigView, read_view
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.state import ReplicatedState
 from raftmft.server.panel.names import MAX_CANDIDATES, matching
@@ -62,10 +62,10 @@ class Search:
         self._state = state
         self._epoch = epoch
 
-    def operations(self) -> list[Operation]:
+    def operations(self) -> list[ApiOperation]:
         """Returns the route."""
         return [
-            Operation(
+            ApiOperation(
                 "GET",
                 "/panel/search",
                 "Search users, files and configuration",
@@ -85,7 +85,7 @@ class Search:
         return await read_view(machine.path, lambda view: _search(view, text, call.caller.role, part))
 
 
-def _search(view: StateView, text: str, role: str, part: set[str] | None) -> dict[str, Any]:
+def _search(view: ConfigView, text: str, role: str, part: set[str] | None) -> dict[str, Any]:
     name = composed(text)
     names: dict[str, Iterable[str]] = {"group": view.catalog.names(GROUP) if part is None else part}
     files: Iterable[Hit] = ()
@@ -117,7 +117,7 @@ def _search(view: StateView, text: str, role: str, part: set[str] | None) -> dic
     }
 
 
-def _users(view: StateView, text: str, part: set[str] | None) -> Iterator[Hit]:
+def _users(view: ConfigView, text: str, part: set[str] | None) -> Iterator[Hit]:
     catalog = view.catalog
     state = view.context.state
     former = dict(AccountNames(state, catalog).search(text))
@@ -134,7 +134,7 @@ def _users(view: StateView, text: str, part: set[str] | None) -> Iterator[Hit]:
             yield Hit("user", name, aliases, former.get(name, ""))
 
 
-def _by_name(view: StateView, text: str) -> tuple[Iterable[Hit], bool]:
+def _by_name(view: ConfigView, text: str) -> tuple[Iterable[Hit], bool]:
     """Returns the newest matching files and directories, and whether any were not searched."""
     skipped = view.rows("SELECT inode FROM dentries ORDER BY inode DESC LIMIT 1 OFFSET ?", MAX_SCANNED_ENTRIES)
     rows = _entries(view, "INDEXED BY dentries_by_inode WHERE inode > ?", [skipped[0][0] if skipped else 0], text)
@@ -144,7 +144,7 @@ def _by_name(view: StateView, text: str) -> tuple[Iterable[Hit], bool]:
     )
 
 
-def _by_path(view: StateView, text: str) -> tuple[Iterable[Hit], bool]:
+def _by_path(view: ConfigView, text: str) -> tuple[Iterable[Hit], bool]:
     """Completes the last name of a path. If it does not begin with a tree, matches it with the end of each path."""
     above, _, last = text.removeprefix("/").rpartition("/")
     try:
@@ -171,7 +171,7 @@ def _by_path(view: StateView, text: str) -> tuple[Iterable[Hit], bool]:
     return [Hit(_ENTRY_KINDS[kind], tree + path_text((*names, name))) for _, name, kind in rows], is_large
 
 
-def _entries(view: StateView, scope: str, values: list[Any], text: str) -> list[tuple[int, bytes, int]]:
+def _entries(view: ConfigView, scope: str, values: list[Any], text: str) -> list[tuple[int, bytes, int]]:
     """Returns (parent, name, kind) of the entries that contain the text: exact matches first, and then the newest."""
     # SQLite ignores case only in ASCII, and macOS sends decomposed names.
     spellings = {

@@ -24,7 +24,7 @@ from raftmft.features.accounts.importing.findings import Findings
 from raftmft.features.accounts.importing.preparing import Cluster, hash_password_of, prepare
 from raftmft.features.accounts.importing.reading import read_upload
 from raftmft.node.api.fields import Field, validating
-from raftmft.node.api.operations import OPERATOR, Call, Operation
+from raftmft.node.api.operations import OPERATOR, ApiOperation, Call
 from raftmft.node.config.view import read_view
 from raftmft.node.config.yaml_file import MAX_FILE_BYTES, read_document
 from raftmft.node.runtime.epoch import Epoch
@@ -46,10 +46,10 @@ class Uploads:
         self._imports = UserImportApi(state, epoch)
         self._in_thread = partial(trio.to_thread.run_sync, limiter=trio.CapacityLimiter(1))
 
-    def operations(self) -> list[Operation]:
+    def operations(self) -> list[ApiOperation]:
         """Returns the routes."""
         return [
-            Operation(
+            ApiOperation(
                 "POST",
                 "/panel/document",
                 "Convert a configuration file to JSON",
@@ -58,7 +58,7 @@ class Uploads:
                 most_bytes=2 * MAX_FILE_BYTES,
                 body=(Field("text", "text", "YAML or JSON", required=True, most=MAX_FILE_BYTES),),
             ),
-            Operation(
+            ApiOperation(
                 "POST",
                 "/panel/import",
                 "Import users from a file",

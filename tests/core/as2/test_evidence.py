@@ -9,7 +9,7 @@ from raftmft.core.as2 import evidence, messages
 from raftmft.core.as2.commands import Proof
 from raftmft.features.retention.impact import add_resumed_expiry, hold_release
 from raftmft.node.config.impact import Impact
-from raftmft.node.config.view import StateView
+from raftmft.node.config.view import ConfigView
 from tests.support.core.machine_world import content
 from tests.support.core.reference_world import Scenes, referenced
 
@@ -64,7 +64,7 @@ def test_nothing_expires_while_the_cluster_is_paused(world, scenes, store, monke
         patch.setattr(type(world.machine.settings), "is_paused", True)
         expire_after(world, 500)
     assert store.body_of(store.get(number))
-    add_resumed_expiry(preview := Impact(), StateView(world.machine._db), world.now_ms)
+    add_resumed_expiry(preview := Impact(), ConfigView(world.machine._db), world.now_ms)
     assert preview.losses == {"as2_contents": (1, 10), "as2_messages": (1, 0)} and "legal holds" in preview.warnings[0]
     expire_after(world, 0)
     assert not store.exist()
@@ -127,7 +127,7 @@ def test_the_preview_of_a_release_counts_the_evidence_that_then_expires(world, s
     if other_hold:
         world.ok(c.HoldAdd("other", other_hold))
     expire_after(world, days)
-    assert hold_release(StateView(world.machine._db), "case", world.now_ms).losses == losses
+    assert hold_release(ConfigView(world.machine._db), "case", world.now_ms).losses == losses
 
 
 @pytest.mark.parametrize(

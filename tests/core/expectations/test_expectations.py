@@ -9,7 +9,7 @@ from raftmft.core.outcome import Code
 from raftmft.features.expectations.references import dependents
 from raftmft.features.expectations.scheduler import MAX_CAUGHT_UP
 from raftmft.node.api.operations import V1
-from raftmft.node.config.view import StateView
+from raftmft.node.config.view import ConfigView
 from tests.support.core.expectations_world import Expecting, moment
 from tests.support.core.machine_world import content, path
 
@@ -326,7 +326,7 @@ async def test_a_file_delivered_by_a_rule_counts_only_where_its_source_did_not(x
 
 async def test_an_expectation_outlives_its_user_and_folder_and_says_so(x):
     await x.expect(user="ann")
-    assert dependents(StateView(x.machine._db), "user", "ann", False) == [
+    assert dependents(ConfigView(x.machine._db), "user", "ann", False) == [
         "Expectation e names user ann; without that user, it misses every deadline."
     ]
     x.do("remove user ann", force=True)

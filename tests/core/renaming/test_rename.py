@@ -12,7 +12,7 @@ from raftmft.core.outcome import Code
 from raftmft.core.renaming import plan
 from raftmft.features.accounts.rename_impact import rename_impact
 from raftmft.features.rules.references import references
-from raftmft.node.config.view import StateView
+from raftmft.node.config.view import ConfigView
 from tests.support.core import inspections
 from tests.support.core.links_world import Linking
 from tests.support.core.machine_world import path
@@ -57,7 +57,7 @@ def successor(w):
 
 
 def preview(w, new="zoe"):
-    return rename_impact(StateView(w.machine._db), "ann", new, None)
+    return rename_impact(ConfigView(w.machine._db), "ann", new, None)
 
 
 def does(*lines):

@@ -7,7 +7,7 @@ from raftmft.core.command import Verdict
 from raftmft.core.outcome import Code
 from raftmft.features.rules import batches
 from raftmft.features.rules.previews import event_drop
-from raftmft.node.config.view import StateView
+from raftmft.node.config.view import ConfigView
 from tests.support.core.ftp_sessions import login
 from tests.support.core.machine_world import content, path
 
@@ -362,7 +362,7 @@ def test_a_restored_batch_keeps_later_files_and_its_marker_needs_a_decision(r, d
         "a b x.done: the batch is incomplete: it was restored, and may lack files that arrived after the backup",
         *["old x.done"] * (not drops),
     ]
-    assert "(20 B)" in str(event_drop(StateView(r.machine._db), 1, None, False).document())
+    assert "(20 B)" in str(event_drop(ConfigView(r.machine._db), 1, None, False).document())
     r.ok(c.BatchClose(1))
     assert look(r)[0] == "a b x.done"
 

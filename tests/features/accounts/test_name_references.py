@@ -12,7 +12,7 @@ from raftmft.features.accounts.api.user_import import UserImportApi
 from raftmft.features.accounts.importing.findings import Account, Findings
 from raftmft.features.accounts.rename_impact import rename_impact
 from raftmft.node.api.operations import V1, Call, Caller
-from raftmft.node.config.view import StateView
+from raftmft.node.config.view import ConfigView
 from raftmft.server.panel.onboarding import Onboarding
 from tests.support.core.machine_world import content, key_line, path
 from tests.support.node.api_world import Client
@@ -151,7 +151,7 @@ async def test_what_remains_is_listed_at_the_removal_and_decides_who_can_add_the
 
     planned = await w.apply_file("users: {north: {}}", dry_run=True)
     assert warning in " ".join(planned["warnings"])
-    renamed = rename_impact(StateView(w.machine._db), "clerk", "north", None)
+    renamed = rename_impact(ConfigView(w.machine._db), "clerk", "north", None)
     assert warning in " ".join(renamed.warnings) or "still being processed" in renamed.refusal
     assert warning in " ".join((await w.do("POST", "/users", name="north"))["warnings"])
 

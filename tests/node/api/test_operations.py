@@ -14,7 +14,7 @@ from raftmft.features.audit.api import AuditApi
 from raftmft.features.audit.reading import AuditReader
 from raftmft.node.api.fields import Field
 from raftmft.node.api.guard import LOCAL
-from raftmft.node.api.operations import ADMIN, OPERATOR, ROLES, VIEWER, Call, Operation, build
+from raftmft.node.api.operations import ADMIN, OPERATOR, ROLES, VIEWER, ApiOperation, Call, build
 from raftmft.node.runtime.errors import BadRequest, Rejected
 from raftmft.server.admin.config import ConfigApi
 from tests.support.node.api_world import Answer, Client, World, bearer
@@ -28,7 +28,7 @@ async def echo(call: Call) -> Any:
     return {"path": call.path, "query": call.query, "body": call.body, "actor": call.actor}
 
 
-ECHO = Operation(
+ECHO = ApiOperation(
     "POST",
     "/api/v1/echo/{id}",
     "Echo",
@@ -106,7 +106,7 @@ async def test_a_bad_request_gets_a_one_line_error(target: str, body: Any, says:
 
 
 async def test_wrong_methods_and_paths_get_the_standard_error_format() -> None:
-    client = Client([ECHO, Operation("GET", ECHO.path, "Get", echo, where=ECHO.where)])
+    client = Client([ECHO, ApiOperation("GET", ECHO.path, "Get", echo, where=ECHO.where)])
     status, _ = await client.refused("DELETE", "/api/v1/echo/7")
     assert status == 405
     assert (await client.refused("GET", "/api/v1/nothing"))[0] == 404
@@ -136,7 +136,7 @@ async def test_every_error_has_its_status(trouble: Exception, status: int, code:
     async def fail(_: Call) -> Any:
         raise trouble
 
-    client = Client([Operation("GET", "/x", "", fail)])
+    client = Client([ApiOperation("GET", "/x", "", fail)])
     assert (await client.refused("GET", "/x"))[0] == status
     assert (await client.ask("GET", "/x")).json["code"] == code
 
@@ -146,7 +146,7 @@ async def test_an_internal_error_returns_500_and_is_raised_for_logging() -> None
         raise ZeroDivisionError
 
     answers: list[Answer] = []
-    app = build([Operation("GET", "/x", "", fail)])
+    app = build([ApiOperation("GET", "/x", "", fail)])
 
     class Catching(Client):
         async def ask(self, *args: Any) -> Answer:
@@ -165,7 +165,7 @@ async def test_an_internal_error_returns_500_and_is_raised_for_logging() -> None
 @pytest.mark.parametrize("needs", ROLES)
 @pytest.mark.parametrize("has", ROLES)
 async def test_an_operation_requires_its_role_or_a_higher_one(has: str, needs: str) -> None:
-    operation = Operation("POST", "/x", "", echo, role=needs)
+    operation = ApiOperation("POST", "/x", "", echo, role=needs)
     client = Client([operation], bearer(has))
     client.token = "secret"
     status = (await client.ask("POST", "/x")).status
@@ -173,8 +173,8 @@ async def test_an_operation_requires_its_role_or_a_higher_one(has: str, needs: s
 
 
 def test_reads_default_to_the_viewer_role_and_changes_to_the_admin_role() -> None:
-    assert Operation("GET", "/x", "", echo).needs == VIEWER
-    assert all(Operation(method, "/x", "", echo).needs == ADMIN for method in ("POST", "PUT", "PATCH", "DELETE"))
+    assert ApiOperation("GET", "/x", "", echo).needs == VIEWER
+    assert all(ApiOperation(method, "/x", "", echo).needs == ADMIN for method in ("POST", "PUT", "PATCH", "DELETE"))
 
 
 async def test_every_path_returns_401_without_a_valid_token() -> None:

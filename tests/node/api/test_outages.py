@@ -10,7 +10,7 @@ from raftmft.features.accounts.directory_monitor import CHECK_EVERY_S, REFUSED_C
 from raftmft.node.api.outages import DIRECTORY, INSPECTOR, Outage, Outages
 from raftmft.node.auth.directory.entries import NOBODY, BindRefused
 from raftmft.node.auth.directory.model import Directory
-from raftmft.node.auth.directory.servers import Health, Servers
+from raftmft.node.auth.directory.servers import DirectoryHealth, Servers
 
 
 class Links:
@@ -41,12 +41,12 @@ class OneDirectory:
     """Stands in for `Directories`. Each check has the result `health`."""
 
     def __init__(self) -> None:
-        self.health = Health()
+        self.health = DirectoryHealth()
         self.checks = 0
         self.is_changed = False
 
     def fail(self, **more: bool) -> None:
-        self.health = Health(True, True, **more)
+        self.health = DirectoryHealth(True, True, **more)
         self.on_result("corp", self.health)
 
     def is_reconfigured(self, _: str) -> bool:
@@ -94,7 +94,7 @@ async def test_a_directory_is_checked_only_while_it_fails(pair, corp, links, aut
     corp.fail()
     await trio.sleep(3.5 * CHECK_EVERY_S)
     assert pair[1].of(DIRECTORY) == {"corp": {"a": Outage()}} and corp.checks == 3 and links["a"].sent == 1
-    corp.health = Health()
+    corp.health = DirectoryHealth()
     await trio.sleep(3600)
     assert not pair[0].of(DIRECTORY) and not pair[1].of(DIRECTORY) and corp.checks == 4
 
@@ -105,7 +105,7 @@ async def test_a_refused_bind_is_not_repeated_without_a_sign_of_change(pair, cor
     corp.monitor.configuration_changed()  # of something else
     await trio.sleep(REFUSED_CHECK_EVERY_S / 2)
     assert corp.checks == 0
-    corp.health = Health()
+    corp.health = DirectoryHealth()
     corp.is_changed = True
     corp.monitor.configuration_changed() if sign == "new password" else pair[1].works((DIRECTORY, "corp"))
     await trio.sleep(5)
@@ -148,7 +148,7 @@ async def test_a_directorys_health_follows_each_of_its_servers() -> None:
         return NOBODY
 
     servers = Servers("corp", Directory(servers=["a", "b"]), b"", ask)
-    for expected in (Health(True, True, True), Health(True, False, False), Health()):
+    for expected in (DirectoryHealth(True, True, True), DirectoryHealth(True, False, False), DirectoryHealth()):
         await servers.check()
         assert servers.health == expected
         errors.pop(max(errors, default=""), None)

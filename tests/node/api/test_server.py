@@ -24,7 +24,7 @@ from raftmft.cluster.certificates import issue_member, make_authority, succeed_a
 from raftmft.errors import ConfigError, NodeUnreachable, NoQuorum, OutcomeUnknown, RaftmftError
 from raftmft.node.api import server, tls
 from raftmft.node.api.guard import Guard
-from raftmft.node.api.operations import VIEWER, Call, Operation, build
+from raftmft.node.api.operations import VIEWER, ApiOperation, Call, build
 from raftmft.node.api.tokens import make_secret, render
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.settings import Settings
@@ -41,7 +41,7 @@ async def hello(call: Call) -> Any:
     return {"actor": call.actor}
 
 
-APP = build([Operation("GET", "/api/x", "Hello", hello)])
+APP = build([ApiOperation("GET", "/api/x", "Hello", hello)])
 
 
 def listen() -> tuple[socket.socket, int]:
@@ -210,7 +210,7 @@ async def test_a_download_that_fails_does_not_look_complete() -> None:
             raise NoQuorum("no quorum")
         return {"through": 9, "records": [{"index": 1}]}
 
-    api = [Operation("GET", f"/api/v1/{name}", "", pages) for name in ("audit/chain", "audit/search", "export")]
+    api = [ApiOperation("GET", f"/api/v1/{name}", "", pages) for name in ("audit/chain", "audit/search", "export")]
     sock, port = listen()
     async with trio.open_nursery() as nursery:
         nursery.start_soon(server.run, Guard(build(Downloads(api).operations()), None), sock)

@@ -11,7 +11,7 @@ from raftmft.core.identity.brute_force import FIRST_DELAY_MS, MAX_SECRETS, SECRE
 from raftmft.core.identity.credentials.api_key_format import render_api_key
 from raftmft.core.machine.state_machine import CommittedEntry
 from raftmft.node.auth import failed_logins, logins
-from raftmft.node.auth.sign_in_attempts import MAX_FAILURES, Attempts
+from raftmft.node.auth.sign_in_attempts import MAX_FAILURES, SignInAttempts
 from raftmft.node.host.clock import now_ms
 from raftmft.node.runtime.errors import Rejected
 from tests.support.https.login_node import ADDRESS, Node
@@ -128,7 +128,7 @@ async def test_every_failure_counts_until_all_members_are_upgraded(tmp_path, has
 
 
 async def test_the_panel_checks_and_counts_a_repeated_attempt_once(autojump_clock):
-    attempts = Attempts(lambda *args, **more: None)
+    attempts = SignInAttempts(lambda *args, **more: None)
     checked = []
 
     def code_of(password):

@@ -25,7 +25,7 @@ from raftmft.errors import ConfigError, RaftmftError
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.settings import Settings, parse, render
 from raftmft.node.host.tls_files import alternative_names, server_context
-from raftmft.node.listener.https_certificate import Certificate, CertificateSource
+from raftmft.node.listener.https_certificate import CertificateSource, ServedCertificate
 from raftmft.server.doctor.https import examine
 from raftmft.text.addresses import https_origin_of
 from tests.support.https.certificates import issue
@@ -42,7 +42,7 @@ def source_in(folder: Path, **settings: str) -> CertificateSource:
     return CertificateSource(Settings("a", "a.example", https_port=443, **settings), data_dir)
 
 
-def handshake(certificate: Certificate, trusted: bytes, name: str) -> None:
+def handshake(certificate: ServedCertificate, trusted: bytes, name: str) -> None:
     """Raises SSLCertVerificationError unless a strict client accepts the certificate."""
     context = ssl.create_default_context(cadata=trusted.decode())
     context.verify_flags |= ssl.VERIFY_X509_STRICT
@@ -167,7 +167,7 @@ def test_a_site_can_add_an_rsa_certificate(tmp_path: Path) -> None:
     handshake(replace(source.current, chain_and_key=rsa), https_authority(CLUSTER).certificate, "a.example")
     site = source_in(tmp_path, https_certificate="site.pem", https_rsa_certificate="rsa.pem")
 
-    def install(name: str, content: bytes) -> Certificate:
+    def install(name: str, content: bytes) -> ServedCertificate:
         (tmp_path / name).write_bytes(content)
         site.refresh(HOSTS, CLUSTER)
         return site.current

@@ -18,7 +18,7 @@ from raftmft.errors import NoQuorum, RaftmftError
 from raftmft.features.accounts.api.sessions import SessionsApi
 from raftmft.features.accounts.api.users import UsersApi
 from raftmft.node.api.openapi import document, shape, with_document
-from raftmft.node.api.operations import ADMIN, Caller, Operation
+from raftmft.node.api.operations import ADMIN, ApiOperation, Caller
 from raftmft.node.api.tokens import Tokens, make_secret, render
 from raftmft.server.admin.admin_tokens import TokensApi
 from raftmft.server.admin.config import ConfigApi
@@ -319,7 +319,7 @@ async def test_a_revoked_token_is_refused_and_the_local_state_applies_without_a_
 
 
 # --- the document ----------------------------------------------------------------------------------------------------
-def operations(world: World) -> list[Operation]:
+def operations(world: World) -> list[ApiOperation]:
     return with_document(
         [
             *UsersApi(world.state, world).operations(),  # type: ignore[arg-type]

@@ -20,14 +20,14 @@ from raftmft.node.members.facts import StatusFacts
 from raftmft.outbound.kubernetes import AccessDenied, Conflict
 from raftmft.server.autoscaling import stateful_set
 from raftmft.server.autoscaling.autoscaler import FAILURES_TO_REPORT, Autoscaler, raise_default_size
-from raftmft.server.autoscaling.policy import Pods, Policy, Trend, decide, why_not_fewer
+from raftmft.server.autoscaling.policy import Pods, ScalingPolicy, Trend, decide, why_not_fewer
 from raftmft.server.autoscaling.startup import VARIABLE, start_other_pods
 from raftmft.server.autoscaling.stateful_set import ANNOTATION, ScaledSet
 from tests.support.core.machine_world import World
 
 pytestmark = pytest.mark.slow
 
-POLICY = Policy(min_replicas=3, max_replicas=7, sessions_per_member=10, up_after_s=30, down_after_s=600)
+POLICY = ScalingPolicy(min_replicas=3, max_replicas=7, sessions_per_member=10, up_after_s=30, down_after_s=600)
 HEALTHY = LoadReport(disk_free=60 << 30, disk_mib=100_000, room_mib=60_000, live_mib=30_000, has_quorum=True)
 ROWS: list[MemberRow] = []
 

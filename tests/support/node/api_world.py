@@ -14,7 +14,7 @@ from raftmft.core import commands as c
 from raftmft.core.machine.state_machine import CommittedEntry
 from raftmft.core.outcome import Outcome
 from raftmft.node.api.guard import App, Authenticate, Guard
-from raftmft.node.api.operations import Caller, Operation, build
+from raftmft.node.api.operations import ApiOperation, Caller, build
 from raftmft.node.runtime.errors import value_of
 from raftmft.node.runtime.state import ReplicatedState
 from raftmft.wire.commands import decode_envelope, encode_envelope
@@ -107,7 +107,7 @@ def bearer(role: str) -> Authenticate:
 class Client:
     """Asks an ASGI application."""
 
-    def __init__(self, operations: Sequence[Operation] | App, authenticate: Authenticate | None = None) -> None:
+    def __init__(self, operations: Sequence[ApiOperation] | App, authenticate: Authenticate | None = None) -> None:
         app = build(operations) if isinstance(operations, Sequence) else operations
         self._app = Guard(app, authenticate)
         self.token = ""

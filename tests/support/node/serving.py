@@ -12,7 +12,7 @@ import trio
 from raftmft.core.outcome import Code, Outcome, Rejection
 from raftmft.errors import RaftmftError
 from raftmft.node.runtime.errors import Rejected
-from raftmft.node.runtime.ordering import Position
+from raftmft.node.runtime.ordering import RequestPosition
 from raftmft.node.workers.responder import Responder
 from raftmft.wire.link import Call
 from raftmft.wire.worker.message import Message
@@ -55,7 +55,7 @@ async def responded(begin: Callable[[Responder[Any]], object], message: Any = No
     return reply.value
 
 
-async def served(routes: Routes, worker: object, message: Message, position: Position | None = None) -> Any:
+async def served(routes: Routes, worker: object, message: Message, position: RequestPosition | None = None) -> Any:
     """Returns or raises the result of the message's handler."""
 
     def begin(reply: Responder[Any]) -> None:

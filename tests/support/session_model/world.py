@@ -29,7 +29,7 @@ from raftmft.files.write.chunk_writer import ChunkWriter
 from raftmft.node.chunks.inuse import InUse
 from raftmft.node.host.clock import now_ms
 from raftmft.node.runtime.errors import Rejected, value_of
-from raftmft.node.runtime.ordering import ORDERED, Position, RequestOrder
+from raftmft.node.runtime.ordering import ORDERED, RequestOrder, RequestPosition
 from raftmft.node.services.files import Files
 from raftmft.node.services.inline_uploads import InlineUploads
 from raftmft.node.services.staged_uploads import StagedUploads
@@ -57,7 +57,7 @@ from tests.support.worker.worker_changes import HANG_LIMIT_S
 SEGMENT_BYTES = 64 << 20
 PATIENT = WorkerTimings(checkpoints=CheckpointTimings(last_s=HANG_LIMIT_S))
 """A slow disk does not cost an upload its last checkpoint."""
-_POSITION: ContextVar[Position | None] = ContextVar("position", default=None)
+_POSITION: ContextVar[RequestPosition | None] = ContextVar("position", default=None)
 
 
 class TwoNodes:
@@ -311,7 +311,7 @@ class _Link:
         self._order = RequestOrder()
 
     async def _serve_in_order(self, call: wire.Call) -> object:
-        started: asyncio.Future[Position] = asyncio.Future()
+        started: asyncio.Future[RequestPosition] = asyncio.Future()
         self._order.add(*call.order, started.set_result)
         _POSITION.set(position := await started)
         try:

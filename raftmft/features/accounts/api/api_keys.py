@@ -10,7 +10,7 @@ from raftmft.core.identity.credentials.commands import ApiKeyAdd, ApiKeyRevoke
 from raftmft.core.identity.credentials.saslprep import composed
 from raftmft.core.outcome import Code
 from raftmft.node.api.fields import Field
-from raftmft.node.api.operations import OPERATOR, V1, Call, Operation
+from raftmft.node.api.operations import OPERATOR, V1, ApiOperation, Call
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.errors import Rejected
 from raftmft.node.runtime.state import ReplicatedState
@@ -28,7 +28,7 @@ class ApiKeysApi:
         self._state = state
         self._epoch = epoch
 
-    def operations(self) -> list[Operation]:
+    def operations(self) -> list[ApiOperation]:
         """Returns the operations."""
         keys = f"{V1}/users/{{name}}/api-keys"
         body = (
@@ -36,7 +36,7 @@ class ApiKeysApi:
             Field("expires", "time", "when the key expires; default: never"),
         )
         return [
-            Operation(
+            ApiOperation(
                 "GET",
                 keys,
                 "List a user's API keys, without their secrets",
@@ -45,7 +45,7 @@ class ApiKeysApi:
                 where=(_USER,),
                 managers=True,
             ),
-            Operation(
+            ApiOperation(
                 "POST",
                 keys,
                 "Create an API key for a user; the key is shown only in this response",
@@ -56,7 +56,7 @@ class ApiKeysApi:
                 body=body,
                 managers=True,
             ),
-            Operation(
+            ApiOperation(
                 "DELETE",
                 f"{keys}/{{id}}",
                 "Revoke an API key, and end its sessions",

@@ -11,7 +11,7 @@ from raftmft.core.identity.credentials.bans import BanRow, danger_of, parse_netw
 from raftmft.features.accounts.model import Ban
 from raftmft.node.api.fields import Field, fields_of, limit_field, validating
 from raftmft.node.api.large_json import listing
-from raftmft.node.api.operations import OPERATOR, V1, Call, Operation
+from raftmft.node.api.operations import OPERATOR, V1, ApiOperation, Call
 from raftmft.node.api.paging import PagedList
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.errors import BadRequest
@@ -37,11 +37,11 @@ class BansApi:
         self._state = state
         self._epoch = epoch
 
-    def operations(self) -> list[Operation]:
+    def operations(self) -> list[ApiOperation]:
         """Returns the operations."""
         network = Field("network", "text", "an address, or a network like 192.0.2.0/24", required=True, most=64)
         return [
-            Operation(
+            ApiOperation(
                 "GET",
                 f"{V1}/bans",
                 "List the banned addresses and networks",
@@ -49,7 +49,7 @@ class BansApi:
                 {"bans": [BAN]},
                 query=_LIST.fields,
             ),
-            Operation(
+            ApiOperation(
                 "POST",
                 f"{V1}/bans",
                 "Ban an address or network, and end its sessions",
@@ -64,8 +64,10 @@ class BansApi:
                     *fields_of(Ban),
                 ),
             ),
-            Operation("DELETE", f"{V1}/bans", "Lift a ban", self._remove, {"network": str}, OPERATOR, query=(network,)),
-            Operation(
+            ApiOperation(
+                "DELETE", f"{V1}/bans", "Lift a ban", self._remove, {"network": str}, OPERATOR, query=(network,)
+            ),
+            ApiOperation(
                 "GET",
                 f"{V1}/attempts",
                 "List the failed logins that brute-force protection currently counts",

@@ -34,10 +34,10 @@ from raftmft.features.accounts.importing.findings import Account
 from raftmft.features.accounts.importing.invitees import read_invitees
 from raftmft.features.accounts.name_references import References, check_address, references_to, warnings_or_refusal
 from raftmft.node.api.fields import Field
-from raftmft.node.api.operations import OPERATOR, V1, Call, Operation
+from raftmft.node.api.operations import OPERATOR, V1, ApiOperation, Call
 from raftmft.node.config.impact import bounded
 from raftmft.node.config.proposing import arrange
-from raftmft.node.config.view import StateView, read_view
+from raftmft.node.config.view import ConfigView, read_view
 from raftmft.node.host.clock import now_ms
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.errors import BadRequest, Rejected
@@ -111,10 +111,10 @@ class BulkInvitationsApi:
         self._epoch = epoch
         self._invitations = invitations
 
-    def operations(self) -> list[Operation]:
+    def operations(self) -> list[ApiOperation]:
         """Returns the operations."""
         return [
-            Operation(
+            ApiOperation(
                 "POST",
                 f"{V1}/invitations",
                 "Invite many users; those who have credentials or a pending invitation are skipped",
@@ -322,7 +322,7 @@ class Forecast:
         return delay_ms
 
 
-def _references_to_new_users(accounts: list[Account], view: StateView) -> References:
+def _references_to_new_users(accounts: list[Account], view: ConfigView) -> References:
     names = [name for account in accounts if not view.catalog.has(USER, name := composed(account.name))]
     return references_to(view, names)
 

@@ -17,9 +17,9 @@ from raftmft.core.outcome import Code
 from raftmft.core.state import Refuse
 from raftmft.node.api.attention import command_for
 from raftmft.node.api.fields import Field, validating
-from raftmft.node.api.operations import OPERATOR, V1, Call, Operation
+from raftmft.node.api.operations import OPERATOR, V1, ApiOperation, Call
 from raftmft.node.config.proposing import arrange
-from raftmft.node.config.view import StateView, read_view
+from raftmft.node.config.view import ConfigView, read_view
 from raftmft.node.host.clock import now_ms
 from raftmft.node.listener.client_cas import describe
 from raftmft.node.runtime.epoch import Epoch
@@ -38,7 +38,7 @@ class ClientCertificatesApi:
         self._machine = machine
         self._epoch = epoch
 
-    def operations(self) -> list[Operation]:
+    def operations(self) -> list[ApiOperation]:
         """Returns the operations."""
         path = f"{V1}/ftp/client-certs"
         certificate = Field(
@@ -49,14 +49,14 @@ class ClientCertificatesApi:
             most=MAX_CERTIFICATES_CHARS,
         )
         return [
-            Operation(
+            ApiOperation(
                 "GET",
                 path,
                 "List the FTPS client certificates that are accepted without the clientAuth usage",
                 self._list,
                 {"certificates": [_ROW]},
             ),
-            Operation(
+            ApiOperation(
                 "POST",
                 f"{path}/{{user}}",
                 "Accept one FTPS client certificate without the clientAuth usage",
@@ -65,7 +65,7 @@ class ClientCertificatesApi:
                 OPERATOR,
                 body=(certificate,),
             ),
-            Operation(
+            ApiOperation(
                 "DELETE",
                 f"{path}/{{user}}/{{fingerprint}}",
                 "Stop accepting an FTPS client certificate",
@@ -156,7 +156,7 @@ def _read(text: str) -> tuple[str, list[str]]:
     return id_of(own.fingerprint, own.expires), warnings
 
 
-def _rows(view: StateView, has_ca: bool) -> list[Fields]:
+def _rows(view: ConfigView, has_ca: bool) -> list[Fields]:
     users = {name: view.catalog.terms(USER, name) for (name,) in view.catalog.rows(_USERS, USER, ACCEPTED_CERTIFICATES)}
     return [_row(name, terms, one, has_ca) for name, terms in users.items() for one in ids_of(terms)]
 

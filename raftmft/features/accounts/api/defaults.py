@@ -13,7 +13,7 @@ from raftmft.core.retention.commands import DefaultTrashStep
 from raftmft.features.accounts import defaults
 from raftmft.features.accounts.api.terms import tidied
 from raftmft.node.api.fields import Field
-from raftmft.node.api.operations import OPERATOR, V1, Call, Operation
+from raftmft.node.api.operations import OPERATOR, V1, ApiOperation, Call
 from raftmft.node.api.previews import Previews
 from raftmft.node.config.impact import Impact
 from raftmft.node.config.proposing import arrange
@@ -36,17 +36,17 @@ _FIELDS = (
 class DefaultsApi(Previews):
     """The operations behind `raftmft defaults`."""
 
-    def operations(self) -> list[Operation]:
+    def operations(self) -> list[ApiOperation]:
         """Returns the operations."""
         return [
-            Operation(
+            ApiOperation(
                 "GET",
                 f"{V1}/defaults",
                 "Show the default second factor and trash of the cluster and of groups",
                 self._show,
                 _SHAPE,
             ),
-            Operation(
+            ApiOperation(
                 "PATCH", f"{V1}/defaults", "Change the given defaults of the cluster", self._set, {}, body=_FIELDS
             ),
             self._route(

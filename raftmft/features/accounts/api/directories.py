@@ -15,10 +15,10 @@ from raftmft.core.outcome import Code
 from raftmft.errors import NotApplied
 from raftmft.features.accounts.grant_checks import check_request
 from raftmft.node.api.fields import Field, fields_of, validating
-from raftmft.node.api.operations import ADMIN, V1, Call, Operation
+from raftmft.node.api.operations import ADMIN, V1, ApiOperation, Call
 from raftmft.node.api.pasted import refuse_file_reference
 from raftmft.node.auth.directory.accounts import Directories
-from raftmft.node.auth.directory.entries import NOBODY, Entry, account_name
+from raftmft.node.auth.directory.entries import NOBODY, LdapEntry, account_name
 from raftmft.node.auth.directory.model import DEFAULTS, SEALED, Directory, DirectoryModel
 from raftmft.node.auth.directory.servers import Servers
 from raftmft.node.config.proposing import arrange
@@ -66,7 +66,7 @@ class DirectoriesApi:
         self._epoch = epoch
         self._directories = directories
 
-    def operations(self) -> list[Operation]:
+    def operations(self) -> list[ApiOperation]:
         """Returns the operations."""
         all_ = f"{V1}/directories"
         one = f"{V1}/directories/{{name}}"
@@ -75,8 +75,8 @@ class DirectoriesApi:
             Field("password", "text", "that user's password, to test a login"),
         )
         return [
-            Operation("GET", all_, "List the LDAP directories", self._list, {"directories": [SHOWN]}, ADMIN),
-            Operation(
+            ApiOperation("GET", all_, "List the LDAP directories", self._list, {"directories": [SHOWN]}, ADMIN),
+            ApiOperation(
                 "POST",
                 all_,
                 "Add an LDAP directory, whose users can then log in",
@@ -84,8 +84,8 @@ class DirectoriesApi:
                 _SAVED,
                 body=(NAME, *FIELDS),
             ),
-            Operation("GET", one, "Show an LDAP directory", self._show, SHOWN, ADMIN, (NAME,)),
-            Operation(
+            ApiOperation("GET", one, "Show an LDAP directory", self._show, SHOWN, ADMIN, (NAME,)),
+            ApiOperation(
                 "PATCH",
                 one,
                 "Change the given fields of an LDAP directory",
@@ -94,7 +94,7 @@ class DirectoriesApi:
                 where=(NAME,),
                 body=FIELDS,
             ),
-            Operation(
+            ApiOperation(
                 "DELETE",
                 one,
                 "Remove an LDAP directory; its users keep their files, but cannot log in",
@@ -102,7 +102,7 @@ class DirectoriesApi:
                 {},
                 where=(NAME,),
             ),
-            Operation(
+            ApiOperation(
                 "POST",
                 f"{one}/test",
                 "Test each server of an LDAP directory",
@@ -210,7 +210,7 @@ async def _fill(row: Fields, warnings: set[str], servers: Servers, user: str, pa
     try:
         entry = await servers.of_one(row["url"], user, password)
     except NotApplied as error:
-        entry = Entry(problem=str(error))
+        entry = LdapEntry(problem=str(error))
     problem = entry.problem or ("wrong password" if password and not entry.is_proven else "")
     if entry == NOBODY:
         problem = user and (problem if servers.directory.can_look_up else "unknown user, or wrong password")

@@ -20,7 +20,7 @@ from raftmft.features.accounts.password_tokens import new_token, token_hash
 from raftmft.features.accounts.remaining_access import after_invitation
 from raftmft.features.mail.templates.accounts import path_of
 from raftmft.node.api.fields import Field, validating
-from raftmft.node.api.operations import OPERATOR, V1, Call, Operation
+from raftmft.node.api.operations import OPERATOR, V1, ApiOperation, Call
 from raftmft.node.host.clock import now_ms
 from raftmft.node.keys.vault import Sealer
 from raftmft.node.runtime.epoch import Epoch
@@ -52,11 +52,11 @@ class InvitationsApi:
         self._member = member
         self._https_urls = https_urls
 
-    def operations(self) -> list[Operation]:
+    def operations(self) -> list[ApiOperation]:
         """Returns the operations."""
         path = f"{V1}/users/{{name}}/invitation"
         return [
-            Operation(
+            ApiOperation(
                 "POST",
                 path,
                 "Invite a user to set up a login; the response has the link unless it is mailed",
@@ -67,7 +67,7 @@ class InvitationsApi:
                 body=OPTIONS,
                 managers=True,
             ),
-            Operation(
+            ApiOperation(
                 "DELETE",
                 path,
                 "Withdraw a user's invitation and password reset links",

@@ -15,7 +15,7 @@ from raftmft.features.accounts.api.api_keys import KEY_ID
 from raftmft.features.accounts.remaining_access import revocation_impact
 from raftmft.features.base import FeatureKinds
 from raftmft.node.api.fields import Field, validating
-from raftmft.node.api.operations import ADMIN, OPERATOR, Call, Operation
+from raftmft.node.api.operations import ADMIN, OPERATOR, ApiOperation, Call
 from raftmft.node.api.previews import FINGERPRINT, FORCE, Previews, name_field
 from raftmft.node.config.common.spelling import tidy_path
 from raftmft.node.config.impact import Impact
@@ -33,7 +33,7 @@ class AccountPreviews(Previews):
         super().__init__(state, epoch)
         self._features = features
 
-    def operations(self) -> list[Operation]:
+    def operations(self) -> list[ApiOperation]:
         """Returns the operations."""
         return [
             self._route("user remove", OPERATOR, self._user_remove, name_field(USER), managers=True),

@@ -18,7 +18,7 @@ from raftmft.core.renaming.commands import UserRename, UserRenameStep
 from raftmft.errors import RaftmftError
 from raftmft.features.accounts.rename_impact import rename_impact
 from raftmft.node.api.fields import Field
-from raftmft.node.api.operations import OPERATOR, V1, Call, Operation
+from raftmft.node.api.operations import OPERATOR, V1, ApiOperation, Call
 from raftmft.node.api.previews import Previews, name_field
 from raftmft.node.auth.directory.entries import account_name
 from raftmft.node.auth.totp import sealed_as
@@ -44,10 +44,10 @@ class RenamingApi(Previews):
         super().__init__(state, epoch)
         self._vault = vault
 
-    def operations(self) -> list[Operation]:
+    def operations(self) -> list[ApiOperation]:
         """Returns the operations."""
         return [
-            Operation(
+            ApiOperation(
                 "POST",
                 f"{V1}/users/{{name}}/rename",
                 "Rename a user, and update everything that names it",

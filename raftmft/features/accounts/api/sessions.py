@@ -11,7 +11,7 @@ from raftmft.core.commands import SessionKill
 from raftmft.core.outcome import Code
 from raftmft.node.api.fields import Field, limit_field, sort_fields
 from raftmft.node.api.large_json import listing
-from raftmft.node.api.operations import OPERATOR, V1, Call, Operation
+from raftmft.node.api.operations import OPERATOR, V1, ApiOperation, Call
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.errors import Rejected
 from raftmft.node.runtime.state import ReplicatedState
@@ -35,12 +35,12 @@ class SessionsApi:
         self._state = state
         self._epoch = epoch
 
-    def operations(self) -> list[Operation]:
+    def operations(self) -> list[ApiOperation]:
         """Returns the operations."""
         user = Field("user", "text", "only this user's sessions")
         number = Field("id", "whole", "the session's id", low=1)
         return [
-            Operation(
+            ApiOperation(
                 "GET",
                 f"{V1}/sessions",
                 "List the open sessions on all members, oldest first",
@@ -55,7 +55,7 @@ class SessionsApi:
                     *sort_fields(SESSION),
                 ),
             ),
-            Operation(
+            ApiOperation(
                 "DELETE",
                 f"{V1}/sessions/{{id}}",
                 "End a session and disconnect its client",

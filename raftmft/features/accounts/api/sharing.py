@@ -32,7 +32,7 @@ from raftmft.features.accounts.missing_directories import complete
 from raftmft.features.base import FeatureKinds
 from raftmft.node.api.fields import Field, fields_of
 from raftmft.node.api.large_json import listing
-from raftmft.node.api.operations import OPERATOR, V1, Call, Operation
+from raftmft.node.api.operations import OPERATOR, V1, ApiOperation, Call
 from raftmft.node.api.paging import PagedList
 from raftmft.node.config.common.spelling import tidy_path
 from raftmft.node.config.plans import run_plan
@@ -81,14 +81,14 @@ class SharingApi:
         self._state = state
         self._machine = state.machine
 
-    def operations(self) -> list[Operation]:
+    def operations(self) -> list[ApiOperation]:
         """Returns the operations."""
         members = f"{V1}/groups/{{name}}/members"
         grants = f"{V1}/folders/{{name}}/grants"
         return [
             *self._of_kind(GROUP),
             *self._of_kind(FOLDER),
-            Operation(
+            ApiOperation(
                 "POST",
                 members,
                 "Add users to a group",
@@ -97,7 +97,7 @@ class SharingApi:
                 OPERATOR,
                 body=(Field("users", "texts", "the users' names", required=True),),
             ),
-            Operation(
+            ApiOperation(
                 "DELETE",
                 members,
                 "Remove a user from a group",
@@ -106,7 +106,7 @@ class SharingApi:
                 OPERATOR,
                 query=(Field(USER, "text", "the user's name", required=True),),
             ),
-            Operation(
+            ApiOperation(
                 "POST",
                 grants,
                 "Grant a user or group rights in a folder",
@@ -115,7 +115,7 @@ class SharingApi:
                 OPERATOR,
                 body=_GRANT,
             ),
-            Operation(
+            ApiOperation(
                 "DELETE",
                 grants,
                 "Revoke all grants of a user or group in a folder that match the given fields",
@@ -126,13 +126,13 @@ class SharingApi:
             ),
         ]
 
-    def _of_kind(self, kind: str) -> list[Operation]:
+    def _of_kind(self, kind: str) -> list[ApiOperation]:
         every = f"{V1}/{SECTIONS[kind]}"
         one = f"{V1}/{SECTIONS[kind]}/{{name}}"
         shape: dict[str, Any] = {"name": str, **shape_of(kind), **_MORE[kind]}
         force = (Field("force", "flag", "also delete the files in the folder"),) if kind == FOLDER else ()
         return [
-            Operation(
+            ApiOperation(
                 "GET",
                 every,
                 f"List the {SECTIONS[kind]}",
@@ -141,7 +141,7 @@ class SharingApi:
                 managers=kind == GROUP,
                 query=_LISTS[kind].fields,
             ),
-            Operation(
+            ApiOperation(
                 "POST",
                 every,
                 f"Add a {kind}",
@@ -150,8 +150,8 @@ class SharingApi:
                 OPERATOR,
                 body=(Field("name", "text", f"the new {kind}'s name", required=True), *body_of(kind)),
             ),
-            Operation("GET", one, f"Show a {kind}", partial(self._show, kind), shape, managers=kind == GROUP),
-            Operation(
+            ApiOperation("GET", one, f"Show a {kind}", partial(self._show, kind), shape, managers=kind == GROUP),
+            ApiOperation(
                 "PATCH",
                 one,
                 f"Change the given fields of a {kind}",
@@ -160,7 +160,7 @@ class SharingApi:
                 OPERATOR,
                 body=body_of(kind),
             ),
-            Operation(
+            ApiOperation(
                 "DELETE",
                 one,
                 f"Remove a {kind} and its grants",

@@ -23,7 +23,7 @@ from raftmft.features.accounts.api.effective import effective
 from raftmft.features.accounts.protocol_checks import PORT_SETTINGS
 from raftmft.features.audit.access import account_of
 from raftmft.node.api.fields import Field
-from raftmft.node.api.operations import OPERATOR, V1, Call, Operation
+from raftmft.node.api.operations import OPERATOR, V1, ApiOperation, Call
 from raftmft.node.host.clock import now_ms
 from raftmft.node.listener.ftp_members import MemberFtp
 from raftmft.node.listener.known_gateways import KnownGateway
@@ -111,7 +111,7 @@ class SheetApi:
         self._host_keys = host_keys
         self._https_urls = https_urls
 
-    def operations(self) -> list[Operation]:
+    def operations(self) -> list[ApiOperation]:
         """Returns the operations."""
         address = Field(
             "address",
@@ -120,7 +120,7 @@ class SheetApi:
             f"{PUBLIC_ADDRESS_KEY}, or the members' addresses",
         )
         return [
-            Operation(
+            ApiOperation(
                 "GET",
                 f"{V1}/users/{{name}}/sheet",
                 "Get the connection sheet to send to a user",
@@ -130,7 +130,7 @@ class SheetApi:
                 query=(address,),
                 managers=True,
             ),
-            Operation(
+            ApiOperation(
                 "GET",
                 f"{V1}/as2/partners/{{name}}/sheet",
                 "Get the connection sheet of an AS2 partner",

@@ -14,7 +14,7 @@ from raftmft.core.names import TEMPORARY_NAMES_SQL
 from raftmft.core.outcome import Code
 from raftmft.features.accounts.api.users import key_line
 from raftmft.node.api.fields import Field
-from raftmft.node.api.operations import OPERATOR, V1, Call, Operation
+from raftmft.node.api.operations import OPERATOR, V1, ApiOperation, Call
 from raftmft.node.config.plans import run_plan
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.errors import Rejected
@@ -33,9 +33,9 @@ class TemporaryUsersService:
         self._epoch = epoch
         self._idle: dict[str, LastLogin | None] = {}
 
-    def operation(self) -> Operation:
+    def operation(self) -> ApiOperation:
         """Returns the operation that adds a user."""
-        return Operation(
+        return ApiOperation(
             "POST",
             f"{V1}/temporary-users",
             "Add a temporary user for a benchmark or drill, who has only a home and starts no rules",

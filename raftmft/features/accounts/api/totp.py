@@ -7,7 +7,7 @@ from typing import Any
 from raftmft.core.machine.state_machine import Machine
 from raftmft.features.accounts import group_policies
 from raftmft.node.api.fields import Field
-from raftmft.node.api.operations import OPERATOR, V1, Call, Operation
+from raftmft.node.api.operations import OPERATOR, V1, ApiOperation, Call
 from raftmft.node.auth.totp import Codes
 
 _NAME = Field("name", "text", "the user's name")
@@ -20,12 +20,12 @@ class TotpApi:
         self._machine = machine
         self._codes = codes
 
-    def operations(self) -> list[Operation]:
+    def operations(self) -> list[ApiOperation]:
         """Returns the operations."""
         one = f"{V1}/users/{{name}}/totp"
         secret = Field("secret", "text", "the seed in base32 or as an otpauth:// URI; omit it to generate one")
         return [
-            Operation(
+            ApiOperation(
                 "POST",
                 one,
                 "Require one-time codes (TOTP) from a user; the seed is shown only in this response",
@@ -36,7 +36,7 @@ class TotpApi:
                 body=(secret,),
                 managers=True,
             ),
-            Operation(
+            ApiOperation(
                 "DELETE",
                 one,
                 "Stop requiring one-time codes from a user",

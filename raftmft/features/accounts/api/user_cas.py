@@ -10,7 +10,7 @@ from raftmft.core.names import text_of
 from raftmft.features.accounts.api.users import key_line
 from raftmft.features.accounts.model import UserCa
 from raftmft.node.api.fields import Field, fields_of
-from raftmft.node.api.operations import OPERATOR, V1, Call, Operation
+from raftmft.node.api.operations import OPERATOR, V1, ApiOperation, Call
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.errors import BadRequest
 from raftmft.node.runtime.state import ReplicatedState
@@ -26,7 +26,7 @@ class UserCasApi:
         self._state = state
         self._epoch = epoch
 
-    def operations(self) -> list[Operation]:
+    def operations(self) -> list[ApiOperation]:
         """Returns the operations."""
         all_ = f"{V1}/user-cas"
         one = f"{V1}/user-cas/{{name}}"
@@ -38,10 +38,10 @@ class UserCasApi:
             Field("lift", "flag", "lift the revocation, so that the certificates are accepted again"),
         )
         return [
-            Operation(
+            ApiOperation(
                 "GET", all_, "List the certificate authorities for user logins", self._list, {"user_cas": [USER_CA]}
             ),
-            Operation(
+            ApiOperation(
                 "POST",
                 all_,
                 "Add a certificate authority whose OpenSSH certificates authenticate users",
@@ -50,7 +50,7 @@ class UserCasApi:
                 OPERATOR,
                 body=(name, *fields_of(UserCa, without=("revoked",))),
             ),
-            Operation(
+            ApiOperation(
                 "DELETE",
                 one,
                 "Remove a certificate authority, and stop accepting its certificates",
@@ -59,7 +59,7 @@ class UserCasApi:
                 OPERATOR,
                 (name,),
             ),
-            Operation(
+            ApiOperation(
                 "POST",
                 f"{one}/revoked",
                 "Revoke certificates of an authority, or lift a revocation",

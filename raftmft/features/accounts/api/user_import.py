@@ -19,11 +19,11 @@ from raftmft.features.accounts.importing.reconciling import Choices, Reconciliat
 from raftmft.features.accounts.name_references import warnings_for_steps
 from raftmft.node.api.fields import Field, validating
 from raftmft.node.api.large_json import resume_full_collections
-from raftmft.node.api.operations import ADMIN, OPERATOR, V1, Call, Operation
+from raftmft.node.api.operations import ADMIN, OPERATOR, V1, ApiOperation, Call
 from raftmft.node.config.plan import about
 from raftmft.node.config.plans import run_plan
 from raftmft.node.config.tenants import MODELS
-from raftmft.node.config.view import StateView, read_view
+from raftmft.node.config.view import ConfigView, read_view
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.errors import Rejected
 from raftmft.node.runtime.state import ReplicatedState
@@ -45,10 +45,10 @@ class UserImportApi:
         self._state = state
         self._epoch = epoch
 
-    def operations(self) -> list[Operation]:
+    def operations(self) -> list[ApiOperation]:
         """Returns the operations."""
         return [
-            Operation(
+            ApiOperation(
                 "GET",
                 f"{V1}/user-import/salts",
                 "Get the salts with which raftmft user import compares plaintext passwords",
@@ -56,7 +56,7 @@ class UserImportApi:
                 role=OPERATOR,
                 is_large=True,
             ),
-            Operation(
+            ApiOperation(
                 "POST",
                 f"{V1}/user-import",
                 "Import the users that raftmft user import has read",
@@ -79,7 +79,7 @@ class UserImportApi:
         export hashes.
         """
 
-        def read(view: StateView) -> dict[str, str]:
+        def read(view: ConfigView) -> dict[str, str]:
             salts = {
                 name: salt_of(stored or "")
                 for name, stored in view.rows("SELECT name, password_hash FROM users")
@@ -95,7 +95,7 @@ class UserImportApi:
         dry_run = call.body.get("dry_run", False)
         choices = Choices(**{one.name: value for one in CHOICES if (value := call.body.get(one.name))})
 
-        def plan(view: StateView) -> tuple[list[Change], Fields]:
+        def plan(view: ConfigView) -> tuple[list[Change], Fields]:
             if view.level < RELEASE_0_5 and choices != Choices():
                 raise Rejected(Code.CONFLICT, not_yet(RELEASE_0_5, view.level))
             if choices.overwrite and not choices.sync:

@@ -12,7 +12,7 @@ from raftmft.features.accounts.export import user_provider_fields
 from raftmft.features.accounts.grant_checks import mapping_warnings
 from raftmft.features.accounts.model import USER_CLIENT_SECRET, UserProvider, user_provider_command
 from raftmft.node.api.fields import Field, fields_of, limit_field, read_resource, validating
-from raftmft.node.api.operations import ADMIN, OPERATOR, V1, Call, Operation
+from raftmft.node.api.operations import ADMIN, OPERATOR, V1, ApiOperation, Call
 from raftmft.node.api.pasted import refuse_file_reference
 from raftmft.node.config.view import read_view
 from raftmft.node.keys.vault import Vault
@@ -33,15 +33,15 @@ class UserOidcApi:
         self._epoch = epoch
         self._vault = vault
 
-    def operations(self) -> list[Operation]:
+    def operations(self) -> list[ApiOperation]:
         """Returns the operations."""
         oidc = f"{V1}/user-oidc"
         secret = Field("client_secret", "text", "the client secret; omit it for a public client", most=1024)
         return [
-            Operation(
+            ApiOperation(
                 "GET", oidc, "Show the users' OpenID Connect provider and the redirect URI", self._show, PROVIDER, ADMIN
             ),
-            Operation(
+            ApiOperation(
                 "PUT",
                 oidc,
                 "Set the OpenID Connect provider through which users sign in to the web client",
@@ -49,8 +49,8 @@ class UserOidcApi:
                 {**PROVIDER, "warnings": [str]},
                 body=(*fields_of(UserProvider), secret),
             ),
-            Operation("DELETE", oidc, "Remove the users' OpenID Connect provider", self._remove, {}),
-            Operation(
+            ApiOperation("DELETE", oidc, "Remove the users' OpenID Connect provider", self._remove, {}),
+            ApiOperation(
                 "GET",
                 f"{oidc}/bindings",
                 "List the identities that are bound to users, sorted by user name",
@@ -58,7 +58,7 @@ class UserOidcApi:
                 {"bindings": [BINDING]},
                 query=(Field("after", "text", "only users after this name"), limit_field("bindings")),
             ),
-            Operation(
+            ApiOperation(
                 "DELETE",
                 f"{oidc}/bindings/{{name}}",
                 "Unbind a user from its identity, so that the next single sign-on binds it again",

@@ -40,12 +40,12 @@ from raftmft.features.audit.access import account_state
 from raftmft.features.base import FeatureKinds
 from raftmft.node.api.fields import Field, limit_field, sort_fields, validating
 from raftmft.node.api.large_json import listing
-from raftmft.node.api.operations import OPERATOR, V1, Call, Operation
+from raftmft.node.api.operations import OPERATOR, V1, ApiOperation, Call
 from raftmft.node.auth.logins import hash_password
 from raftmft.node.auth.new_passwords import MAX_PASSWORD_BYTES, password_problem
 from raftmft.node.config.plans import run_plan
 from raftmft.node.config.proposing import arrange
-from raftmft.node.config.view import StateView, read_view
+from raftmft.node.config.view import ConfigView, read_view
 from raftmft.node.host.clock import now_ms
 from raftmft.node.keys.publickeys import read_public_key, read_public_keys
 from raftmft.node.runtime.epoch import Epoch
@@ -121,7 +121,7 @@ class UsersApi:
         self._epoch = epoch
         self._hashing = trio.CapacityLimiter(HASHING)
 
-    def operations(self) -> list[Operation]:
+    def operations(self) -> list[ApiOperation]:
         """Returns the operations."""
         users = f"{V1}/users"
         one = f"{V1}/users/{{name}}"
@@ -139,7 +139,7 @@ class UsersApi:
         fingerprint = Field("fingerprint", "text", "the key's fingerprint, SHA256:...", required=True)
         name = Field("name", "text", "the new user's name", required=True)
         return [
-            Operation(
+            ApiOperation(
                 "GET",
                 users,
                 "List the users, sorted by name",
@@ -160,7 +160,7 @@ class UsersApi:
                     *sort_fields(ORDERS),
                 ),
             ),
-            Operation(
+            ApiOperation(
                 "POST",
                 users,
                 "Add a user",
@@ -170,8 +170,8 @@ class UsersApi:
                 body=(name, keys, *_LIMITS),
                 managers=True,
             ),
-            Operation("GET", one, "Show a user", self._show, USER, where=(_NAME,), managers=True),
-            Operation(
+            ApiOperation("GET", one, "Show a user", self._show, USER, where=(_NAME,), managers=True),
+            ApiOperation(
                 "GET",
                 f"{one}/effective",
                 "Show a user's effective rights and limits, and where each comes from",
@@ -181,7 +181,7 @@ class UsersApi:
                 managers=True,
                 query=(Field("path", "text", "only the rights at this path, as the user sees it"),),
             ),
-            Operation(
+            ApiOperation(
                 "PATCH",
                 one,
                 "Change the given fields of a user",
@@ -192,7 +192,7 @@ class UsersApi:
                 body=(enabled, *_LIMITS),
                 managers=True,
             ),
-            Operation(
+            ApiOperation(
                 "POST",
                 f"{one}/revoke",
                 "End a user's sessions and sign-ins, and delete all keys and links",
@@ -206,7 +206,7 @@ class UsersApi:
                     Field("remove_password", "flag", "remove the password"),
                 ),
             ),
-            Operation(
+            ApiOperation(
                 "DELETE",
                 one,
                 "Remove a user, and delete the user's home with all its files",
@@ -216,7 +216,7 @@ class UsersApi:
                 (_NAME,),
                 managers=True,
             ),
-            Operation(
+            ApiOperation(
                 "GET",
                 f"{one}/keys",
                 "List a user's public keys",
@@ -225,7 +225,7 @@ class UsersApi:
                 where=(_NAME,),
                 managers=True,
             ),
-            Operation(
+            ApiOperation(
                 "POST",
                 f"{one}/keys",
                 "Add a public key to a user",
@@ -236,7 +236,7 @@ class UsersApi:
                 body=(line, *limits),
                 managers=True,
             ),
-            Operation(
+            ApiOperation(
                 "DELETE",
                 f"{one}/keys",
                 "Remove a public key from a user",
@@ -258,7 +258,7 @@ class UsersApi:
         is_filtered = part is not None or unused_s
         first, most = (call.query.pop("offset", 0), call.query.pop("limit", None)) if is_filtered else (0, None)
 
-        def search(view: StateView) -> list[str]:
+        def search(view: ConfigView) -> list[str]:
             names = search_users(view.db, view.level, **call.query)
             if unused_s:
                 unused = unused_since(view.db, view.level, now_ms() - 1000 * unused_s)

@@ -23,9 +23,9 @@ from raftmft.features.accounts.login_check.causes import REFUSAL, described_refu
 from raftmft.features.accounts.login_check.restrictions import ban_fix, login_addresses
 from raftmft.features.accounts.login_check.verdicts import FIX, VERDICTS, check, described_fix
 from raftmft.node.api.fields import Field, limit_field
-from raftmft.node.api.operations import V1, Call, Operation
+from raftmft.node.api.operations import V1, ApiOperation, Call
 from raftmft.node.auth.directory.accounts import Directories
-from raftmft.node.auth.directory.entries import Entry
+from raftmft.node.auth.directory.entries import LdapEntry
 from raftmft.node.host.clock import now_ms
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.errors import BadRequest, Rejected
@@ -56,11 +56,11 @@ class LoginCheckApi:
         self._directories = directories
         self._is_served = is_served
 
-    def operations(self) -> list[Operation]:
+    def operations(self) -> list[ApiOperation]:
         """Returns the operations."""
         address = Field("address", "text", "the client's IP address; default: unknown", most=64)
         return [
-            Operation(
+            ApiOperation(
                 "GET",
                 f"{V1}/users/{{name}}/login-check",
                 "Check whether each protocol admits a user",
@@ -70,7 +70,7 @@ class LoginCheckApi:
                 query=(address,),
                 managers=True,
             ),
-            Operation(
+            ApiOperation(
                 "GET",
                 f"{V1}/refused-logins",
                 "List the users' recent refused logins, the latest first",
@@ -134,7 +134,7 @@ class LoginCheckApi:
             raise Rejected(Code.NO_USER, f"there is no user '{clipped(name, 64)}'; see raftmft user list")
         return user
 
-    async def _entry(self, user: str) -> Entry | None:
+    async def _entry(self, user: str) -> LdapEntry | None:
         """Looks the user up as a login with a key does. No password is tried, so this cannot cause a lockout."""
         if self._directories.owner(user):
             with trio.move_on_after(DIRECTORY_LIMIT_S), suppress(RaftmftError):

@@ -21,12 +21,14 @@ from raftmft.core.web_accounts.password_tokens import INVITATION
 from raftmft.features.accounts.login_check import reasons as r
 from raftmft.features.accounts.login_check.reasons import ADMITTED, ALL, DEPENDS, REFUSED, Fix, Reason
 from raftmft.node.api.operations import ADMIN, OPERATOR
-from raftmft.node.auth.directory.entries import Entry
+from raftmft.node.auth.directory.entries import LdapEntry
 from raftmft.node.auth.logins import must_change_password
 from raftmft.text.certificate_lists import parts_of_id
 
 
-def of_credentials(machine: Machine, user: UserRow, address: str, now_ms: int, entry: Entry | None) -> Iterator[Reason]:
+def of_credentials(
+    machine: Machine, user: UserRow, address: str, now_ms: int, entry: LdapEntry | None
+) -> Iterator[Reason]:
     """Yields the reasons. `entry` is the answer of the user's LDAP directory, or None if there is no answer."""
     if directory := machine.profiles.of(user.name).own.get("directory"):
         yield from _directory(machine, user.name, directory, entry, address, now_ms)
@@ -104,7 +106,7 @@ def has_sftp_credential(machine: Machine, user: UserRow, now_ms: int) -> bool:
 
 
 def _directory(
-    machine: Machine, user: str, directory: str, entry: Entry | None, address: str, now_ms: int
+    machine: Machine, user: str, directory: str, entry: LdapEntry | None, address: str, now_ms: int
 ) -> Iterator[Reason]:
     test = Fix("directory test", directory, role=ADMIN)
     called = f"The LDAP directory {directory}"

@@ -15,7 +15,7 @@ from raftmft.features.accounts.login_check import restrictions
 from raftmft.features.accounts.login_check.credentials import has_sftp_credential, of_client_usage, of_credentials
 from raftmft.features.accounts.login_check.reasons import ADMITTED, REFUSED, Fix, Method, Reason
 from raftmft.features.accounts.protocol_checks import PORT_SETTINGS, allowed_protocols, offered_protocols
-from raftmft.node.auth.directory.entries import Entry
+from raftmft.node.auth.directory.entries import LdapEntry
 
 FIX = {"command": str, "role": str, "action": str, "name": str, "field": (str, None), "value": None}
 VERDICTS = {
@@ -39,7 +39,7 @@ def check(
     now_ms: int,
     address: str = "",
     closed: Collection[str] = (),
-    entry: Entry | None = None,
+    entry: LdapEntry | None = None,
 ) -> dict[str, Any]:
     """Returns the shape VERDICTS. No member serves the protocols `closed`, and `entry` is the user's LDAP entry."""
     reasons = [
@@ -120,7 +120,7 @@ def described_fix(fix: Fix | None) -> dict[str, Any] | None:
 
 
 def _configured(
-    machine: Machine, user: UserRow, now_ms: int, address: str, closed: Collection[str], entry: Entry | None
+    machine: Machine, user: UserRow, now_ms: int, address: str, closed: Collection[str], entry: LdapEntry | None
 ) -> list[Reason]:
     ports = [
         Reason(

@@ -33,7 +33,7 @@ from raftmft.features.accounts.web.self_service import MAX_KEY_CHARS
 from raftmft.features.accounts.web.sign_ins import SignIns
 from raftmft.logs.lines import fields
 from raftmft.logs.rate_limit import LimitedLog
-from raftmft.node.api.attention import Entry
+from raftmft.node.api.attention import AttentionEntry
 from raftmft.node.auth.logins import Logins, hash_password, verify
 from raftmft.node.auth.new_passwords import chosen_password_problem, min_chosen_length, password_requirements
 from raftmft.node.auth.session_policy import denial_reason
@@ -267,11 +267,11 @@ def _key_line(text: str) -> str:
         raise Rejected(Code.INVALID, str(error)) from None
 
 
-def unavailable_resets(machine: Machine) -> Iterator[Entry]:
+def unavailable_resets(machine: Machine) -> Iterator[AttentionEntry]:
     """Yields the problem of a cluster that allows password resets, but cannot mail their links."""
     tokens = machine.password_tokens
     if tokens.is_reset_on and (problem := tokens.mail_problem()):
-        yield Entry(
+        yield AttentionEntry(
             "password-reset",
             1,
             f"{PASSWORD_RESET_KEY} is on, but users cannot reset passwords, because {problem}",

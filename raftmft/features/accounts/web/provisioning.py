@@ -16,7 +16,7 @@ from raftmft.features.accounts.name_references import references_to
 from raftmft.node.auth.claims import groups_in, no_group, values_in
 from raftmft.node.auth.directory.accounts import Directories
 from raftmft.node.auth.directory.entries import NOBODY
-from raftmft.node.config.view import StateView, read_view
+from raftmft.node.config.view import ConfigView, read_view
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.errors import Rejected
 
@@ -68,7 +68,7 @@ class Provisioner:
             raise Rejected(Code.PERMISSION, f"{obstacle}; {ADD_IT}")
 
 
-def _obstacle(view: StateView, name: str) -> str:
+def _obstacle(view: ConfigView, name: str) -> str:
     """Returns why a new account must not take a name, or "". Providers ignore letter case, so this does too."""
     if view.catalog.has(USER, name):  # a concurrent sign-in has added it
         return ""

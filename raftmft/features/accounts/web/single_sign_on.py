@@ -34,7 +34,7 @@ from raftmft.node.auth.claims import person_in, user_in
 from raftmft.node.auth.failed_logins import BY_DIRECTORY
 from raftmft.node.auth.logins import Logins
 from raftmft.node.auth.oidc_flow import Flow
-from raftmft.node.auth.sign_in_attempts import Attempts
+from raftmft.node.auth.sign_in_attempts import SignInAttempts
 from raftmft.node.config.proposing import arrange
 from raftmft.node.keys.vault import Vault
 from raftmft.node.runtime.epoch import Epoch
@@ -87,7 +87,7 @@ class SingleSignOn:
         self._sign_ins = sign_ins
         self._flow = Flow(vault, cluster_key, USER_CLIENT_SECRET, "user oidc sign-in", proxy)
         self._provisioner = Provisioner(state.machine, epoch, logins.directories)
-        self._attempts = Attempts(partial(logins.record_refusal, protocol=HTTPS))
+        self._attempts = SignInAttempts(partial(logins.record_refusal, protocol=HTTPS))
         self._failures = TrioLimitedLog(log)
 
     @handles

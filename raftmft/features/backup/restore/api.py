@@ -10,7 +10,7 @@ from raftmft.core.restore.source import COMPLETE
 from raftmft.features.backup.access import TargetAccess
 from raftmft.features.backup.restore.source import TASKS
 from raftmft.node.api.fields import Field
-from raftmft.node.api.operations import V1, Call, Operation
+from raftmft.node.api.operations import V1, ApiOperation, Call
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.errors import Rejected
 from raftmft.node.runtime.state import ReplicatedState
@@ -24,11 +24,11 @@ class RestoreApi:
         self._epoch = epoch
         self._access = access
 
-    def operations(self) -> list[Operation]:
+    def operations(self) -> list[ApiOperation]:
         """Returns the operations."""
         target = Field("target", "text", "a backup target to read instead of the restore's previous source")
         return [
-            Operation(
+            ApiOperation(
                 "POST",
                 f"{V1}/restore",
                 "Copy the content that a restore has not brought back yet",
@@ -36,7 +36,7 @@ class RestoreApi:
                 {"source": str, "snapshot": str},
                 body=(target,),
             ),
-            Operation(
+            ApiOperation(
                 "DELETE",
                 f"{V1}/restore",
                 "Stop copying content from the backup of a restored cluster",

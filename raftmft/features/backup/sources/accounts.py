@@ -37,7 +37,7 @@ from raftmft.features.retention.document import LEAST_KEEPERS
 from raftmft.node.auth.totp import sealed_as
 from raftmft.node.config.impact import some_of
 from raftmft.node.config.plan import Step
-from raftmft.node.config.stored import Stored
+from raftmft.node.config.stored import StoredConfig
 from raftmft.text.display import counted, one_line
 
 
@@ -55,7 +55,7 @@ class AccountPlan:
 
 
 def plan_account(
-    stored: Stored, saved: SavedAccount, peek: Callable[[str, bytes], bytes | None], actor: str, now_ms: int
+    stored: StoredConfig, saved: SavedAccount, peek: Callable[[str, bytes], bytes | None], actor: str, now_ms: int
 ) -> AccountPlan:
     """Plans all settings except `enabled`. `peek` decrypts a sealed secret, or returns None if its key is unknown."""
     planner = _Planner(stored, saved, actor)
@@ -77,7 +77,7 @@ def plan_account(
 
 
 class _Planner:
-    def __init__(self, stored: Stored, saved: SavedAccount, actor: str) -> None:
+    def __init__(self, stored: StoredConfig, saved: SavedAccount, actor: str) -> None:
         self._stored = stored
         self._catalog = stored.catalog
         self._saved = saved

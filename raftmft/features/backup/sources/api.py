@@ -10,7 +10,7 @@ from raftmft.core.identity.access.fields import FOLDER, USER
 from raftmft.features.backup.sources.recreation import Recreation, Report, Request
 from raftmft.features.backup.sources.snapshot import Selection
 from raftmft.node.api.fields import Field
-from raftmft.node.api.operations import ADMIN, V1, Call, Operation
+from raftmft.node.api.operations import ADMIN, V1, ApiOperation, Call
 from raftmft.node.host.clock import now_ms
 from raftmft.node.runtime.errors import BadRequest
 
@@ -40,10 +40,10 @@ class RecreationApi:
     def __init__(self, recreation: Recreation) -> None:
         self._recreation = recreation
 
-    def operations(self) -> list[Operation]:
+    def operations(self) -> list[ApiOperation]:
         """Returns the operations."""
         return [
-            Operation(
+            ApiOperation(
                 "POST",
                 f"{V1}/recreate/start",
                 "Recreate a removed user or folder from a backup, empty and without access; nothing changes if "
@@ -58,7 +58,7 @@ class RecreationApi:
                     Field("dry_run", "flag", "report what would be restored, without changing anything"),
                 ),
             ),
-            Operation(
+            ApiOperation(
                 "POST",
                 f"{V1}/recreate/finish",
                 "Restore the settings of a recreated user or folder, after its files",

@@ -26,7 +26,7 @@ from raftmft.features.backup.sources.source import BackupSource, Survey
 from raftmft.features.backup.tasks.saved_account import SavedAccount, root_path
 from raftmft.node.config.keyring import DryRunVault, Keyring
 from raftmft.node.config.plans import run_plan
-from raftmft.node.config.stored import Stored
+from raftmft.node.config.stored import StoredConfig
 from raftmft.node.config.view import open_view
 from raftmft.node.host.clock import now_ms
 from raftmft.node.keys.vault import Vault
@@ -167,7 +167,7 @@ class Recreation:
 
         def plan_all() -> AccountPlan:
             with open_view(self._state.machine.path) as view:
-                return plan_account(Stored(view), saved, self._keyring.peek, request.actor, now_ms())
+                return plan_account(StoredConfig(view), saved, self._keyring.peek, request.actor, now_ms())
 
         await self._epoch.barrier()
         plan = await trio.to_thread.run_sync(plan_all)

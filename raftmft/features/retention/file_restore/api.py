@@ -13,7 +13,7 @@ from raftmft.core.retention.restore.plan import PAGE, TOTALS
 from raftmft.features.retention.file_restore.job import PLANNING, RestoreJob, time_text
 from raftmft.features.retention.file_restore.service import FileRestores
 from raftmft.node.api.fields import Field, limit_field
-from raftmft.node.api.operations import ADMIN, OPERATOR, V1, Call, Operation
+from raftmft.node.api.operations import ADMIN, OPERATOR, V1, ApiOperation, Call
 from raftmft.node.runtime.errors import BadRequest, Rejected
 from raftmft.text.wording import reworded
 
@@ -52,11 +52,11 @@ class FileRestoresApi:
     def __init__(self, restores: FileRestores) -> None:
         self._restores = restores
 
-    def operations(self) -> list[Operation]:
+    def operations(self) -> list[ApiOperation]:
         """Returns the operations."""
         top = f"{V1}/file/restores"
         return [
-            Operation(
+            ApiOperation(
                 "POST",
                 top,
                 "Plan a restore to a point in time, without changing any file",
@@ -74,7 +74,7 @@ class FileRestoresApi:
                     Field("snapshot", "text", "the id of a snapshot in that target, instead of `as_of`"),
                 ),
             ),
-            Operation(
+            ApiOperation(
                 "GET",
                 f"{top}/{{id}}",
                 "Show a restore: planning, planned, running, finished or failed",
@@ -82,7 +82,7 @@ class FileRestoresApi:
                 RESTORE,
                 OPERATOR,
             ),
-            Operation(
+            ApiOperation(
                 "GET",
                 f"{top}/{{id}}/steps",
                 "List the steps of a restore",
@@ -95,8 +95,8 @@ class FileRestoresApi:
                     limit_field("steps", PAGE, high=PAGE),
                 ),
             ),
-            Operation("POST", f"{top}/{{id}}/start", "Carry out a planned restore", self._start, RESTORE, OPERATOR),
-            Operation("DELETE", f"{top}/{{id}}", "Stop a restore, and discard its plan", self._forget, {}, OPERATOR),
+            ApiOperation("POST", f"{top}/{{id}}/start", "Carry out a planned restore", self._start, RESTORE, OPERATOR),
+            ApiOperation("DELETE", f"{top}/{{id}}", "Stop a restore, and discard its plan", self._forget, {}, OPERATOR),
         ]
 
     async def _create(self, call: Call) -> Any:

@@ -118,7 +118,7 @@ async def _amqp(options: Options, job: Job) -> str:
     key = _routing_key(options, job.facts)
     user, password, vhost = (quote(options[name].rstrip("\r\n"), safe="") for name in ("user", "password", "vhost"))
 
-    async def publish(session: asyncio_bridge.Session) -> None:
+    async def publish(session: asyncio_bridge.BridgeSession) -> None:
         import aiormq
 
         try:
@@ -212,7 +212,7 @@ async def _kafka(options: Options, job: Job) -> str:
     has_tls = is_yes(options, "tls")
     answer = ""
 
-    async def connect(session: asyncio_bridge.Session) -> None:
+    async def connect(session: asyncio_bridge.BridgeSession) -> None:
         import aiokafka
 
         from raftmft.features.rules.actions import kafka_login
@@ -236,7 +236,7 @@ async def _kafka(options: Options, job: Job) -> str:
                 raise failure from None
             raise
 
-    async def publish(session: asyncio_bridge.Session) -> None:
+    async def publish(session: asyncio_bridge.BridgeSession) -> None:
         nonlocal answer
         import aiokafka
 

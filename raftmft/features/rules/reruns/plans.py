@@ -25,7 +25,7 @@ from raftmft.features.transfers.lineage import Content, Lineage, Stay, downloade
 from raftmft.features.transfers.model import DOWNLOAD, OK, Transfer, id_text
 from raftmft.features.transfers.search import transfer_at
 from raftmft.node.config.impact import Impact, some_of
-from raftmft.node.config.view import StateView
+from raftmft.node.config.view import ConfigView
 from raftmft.text.display import counted
 
 MAX_COPIES = 16
@@ -53,7 +53,7 @@ class Plan:
 class Planner:
     """Plans the resend of the transfer with the key `no`. Its methods raise Refuse."""
 
-    def __init__(self, db: sqlite3.Connection, view: StateView, no: int) -> None:
+    def __init__(self, db: sqlite3.Connection, view: ConfigView, no: int) -> None:
         self._db = db
         self._view = view
         self._no = no

@@ -26,7 +26,7 @@ from raftmft.features.transfers.api import ID, no_such_transfer
 from raftmft.features.transfers.search import key_of
 from raftmft.features.transfers.service import Transfers
 from raftmft.node.api.fields import Field
-from raftmft.node.api.operations import OPERATOR, V1, Call, Operation
+from raftmft.node.api.operations import OPERATOR, V1, ApiOperation, Call
 from raftmft.node.api.previews import Previews
 from raftmft.node.chunks.presence import ContentLost, Presence
 from raftmft.node.config.impact import Amount, Impact, some_of
@@ -51,10 +51,10 @@ class ResendApi(Previews):
         self._transfers = transfers
         self._presence = presence
 
-    def operations(self) -> list[Operation]:
+    def operations(self) -> list[ApiOperation]:
         """Returns the operations."""
         return [
-            Operation(
+            ApiOperation(
                 "POST",
                 f"{V1}/transfers/{{id}}/resend",
                 "Run an upload's rule again on the same content, or put a downloaded file back",

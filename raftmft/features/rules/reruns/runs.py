@@ -26,8 +26,8 @@ from raftmft.core.rules.reruns.runs import MAX_FILES, is_marker
 from raftmft.core.rules.store import StoredRule, is_batched
 from raftmft.core.state import Refuse
 from raftmft.node.api.fields import Field
-from raftmft.node.api.operations import V1, Call, Operation
-from raftmft.node.config.view import StateView, read_view
+from raftmft.node.api.operations import V1, ApiOperation, Call
+from raftmft.node.config.view import ConfigView, read_view
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.errors import BadRequest, Rejected
 from raftmft.text.display import clipped
@@ -62,10 +62,10 @@ class RuleRuns:
         self._listings: dict[tuple[int, str, str], tuple[list[Listed], int]] = {}
         """The remaining files and their number, by the rule's version, the path and the cursor."""
 
-    def operations(self) -> list[Operation]:
+    def operations(self) -> list[ApiOperation]:
         """Returns the operations."""
         return [
-            Operation(
+            ApiOperation(
                 "POST",
                 f"{V1}/rules/{{name}}/run",
                 "Run a rule on the next page of existing files; the page is empty while the rule's queue has no space",
@@ -141,7 +141,7 @@ class RuleRuns:
 
 
 def _listing(
-    view: StateView, rule: StoredRule, path: str, run: int, after: tuple[int, int]
+    view: ConfigView, rule: StoredRule, path: str, run: int, after: tuple[int, int]
 ) -> tuple[list[Listed], int]:
     """Returns the first MAX_LISTED files after a position, and the number of all of them. Links are not followed."""
     tree, root, names = view.fs.browser.locate(path)

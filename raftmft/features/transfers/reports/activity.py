@@ -25,7 +25,7 @@ from raftmft.features.transfers.reports.periods import zone_of
 from raftmft.features.transfers.service import Transfers
 from raftmft.features.transfers.sums import Counts
 from raftmft.node.api.fields import Field, validating
-from raftmft.node.api.operations import V1, Call, Operation
+from raftmft.node.api.operations import V1, ApiOperation, Call
 from raftmft.node.host.clock import now_ms
 from raftmft.node.runtime.state import ReplicatedState
 
@@ -52,10 +52,10 @@ class ActivityApi:
         self._machine = state.machine
         self._transfers = transfers
 
-    def operations(self) -> list[Operation]:
+    def operations(self) -> list[ApiOperation]:
         """Returns the operation."""
         return [
-            Operation(
+            ApiOperation(
                 "GET",
                 f"{V1}/reports/activity",
                 "Count the transfers of each hour, day or month, and list the partners with the most files",

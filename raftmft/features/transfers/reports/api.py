@@ -29,7 +29,7 @@ from raftmft.features.transfers.reports.totals import report_of
 from raftmft.features.transfers.service import Transfers
 from raftmft.node.api.fields import Field, validating
 from raftmft.node.api.large_json import listing
-from raftmft.node.api.operations import V1, Call, Operation
+from raftmft.node.api.operations import V1, ApiOperation, Call
 from raftmft.node.host.clock import now_ms
 from raftmft.node.runtime.errors import BadRequest, Rejected
 from raftmft.node.runtime.state import ReplicatedState
@@ -74,10 +74,10 @@ class ReportsApi:
         self._read = read
         self._hashing = trio.Semaphore(MAX_HASHING)
 
-    def operations(self) -> list[Operation]:
+    def operations(self) -> list[ApiOperation]:
         """Returns the operations."""
         return [
-            Operation(
+            ApiOperation(
                 "GET",
                 f"{V1}/transfers/{{id}}/receipt",
                 "Get the signed receipt of a successful transfer",
@@ -86,7 +86,7 @@ class ReportsApi:
                 where=(ID,),
                 managers=True,
             ),
-            Operation(
+            ApiOperation(
                 "GET",
                 f"{V1}/reports/transfers",
                 "Report each partner's volumes, failures and misses",

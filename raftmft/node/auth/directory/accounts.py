@@ -27,25 +27,25 @@ from raftmft.core.identity.credentials.public_keys import fingerprint_of
 from raftmft.core.names import user_name_problem
 from raftmft.core.outcome import Code
 from raftmft.errors import NotApplied, Overloaded, RaftmftError
-from raftmft.node.auth.directory.entries import NOBODY, Entry, account_name
+from raftmft.node.auth.directory.entries import NOBODY, LdapEntry, account_name
 from raftmft.node.auth.directory.model import DEFAULTS, SEALED, Directory, sealed_as
-from raftmft.node.auth.directory.servers import Health, Servers
+from raftmft.node.auth.directory.servers import DirectoryHealth, Servers
 from raftmft.node.keys.vault import Vault
 from raftmft.node.keys.verified_passwords import VerifiedPasswords
 from raftmft.node.runtime.errors import Rejected
-from raftmft.node.runtime.login_queue import Stage
+from raftmft.node.runtime.login_queue import LoginStage
 from raftmft.node.runtime.state import ReplicatedState
 
 LOGIN_LIMIT_S = 25.0
 """The total time for all servers of all directories."""
-REMOVED = Entry(problem="it was removed")
+REMOVED = LdapEntry(problem="it was removed")
 
 
 @dataclass(frozen=True, slots=True)
 class Vouched:
     """A directory's answer about a user, with the directory's name and its template for new accounts."""
 
-    entry: Entry
+    entry: LdapEntry
     directory: str = ""
     template: Fields = field(default_factory=dict)
 
@@ -64,14 +64,18 @@ class Directories:
     """
 
     def __init__(
-        self, state: ReplicatedState, vault: Vault, arrange: Callable[[list[Change], str], Awaitable[Any]], queue: Stage
+        self,
+        state: ReplicatedState,
+        vault: Vault,
+        arrange: Callable[[list[Change], str], Awaitable[Any]],
+        queue: LoginStage,
     ) -> None:
         self._state = state
         self._vault = vault
         self._arrange = arrange
         self._servers: dict[str, tuple[Fields, Servers]] = {}
         self._queue = queue
-        self.on_result: Callable[[str, Health], None] = lambda name, health: None
+        self.on_result: Callable[[str, DirectoryHealth], None] = lambda name, health: None
 
     def account(self, user: str) -> str:
         """Returns the account for a login name: the exact match, or otherwise the lower-case name for a directory."""
@@ -178,7 +182,7 @@ class Directories:
     async def check(self, name: str) -> None:
         """Tests a directory that was failing, and passes the result to `on_result`. One that was removed is healthy."""
         if not self._state.machine.catalog.has(DIRECTORY, name):
-            self.on_result(name, Health())
+            self.on_result(name, DirectoryHealth())
             return
         with suppress(NotApplied):
             await self.servers(name).check()
@@ -195,7 +199,7 @@ class Directories:
         try:
             return self._vault.open(sealed_as(name), base64.b64decode(sealed))
         except (SealBroken, ValueError):
-            self.on_result(name, Health(is_failing=True, is_down=True))
+            self.on_result(name, DirectoryHealth(is_failing=True, is_down=True))
             raise NotApplied(
                 f"the bind password {'cannot be decrypted' if sealed else 'is missing'}; set it with "
                 f"raftmft directory set {name} --bind-password-stdin"
@@ -205,7 +209,7 @@ class Directories:
         servers = self.servers(name)
         template = servers.directory.template
 
-        def agrees(entry: Entry) -> bool:
+        def agrees(entry: LdapEntry) -> bool:
             return (
                 bool(entry.problem)
                 or self._state.machine.users.get(user) is None

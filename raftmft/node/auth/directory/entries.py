@@ -25,7 +25,7 @@ class BindRefused(NotApplied):
 
 
 @immutable
-class Entry:
+class LdapEntry:
     """A directory's answer about one login attempt."""
 
     dn: str = ""
@@ -49,8 +49,8 @@ class Entry:
     """For administrators: what the server hides, so that a login without a bind cannot be checked."""
 
 
-NOBODY = Entry(problem=UNKNOWN_USER)
-SEVERAL = Entry(problem="several entries have this name")
+NOBODY = LdapEntry(problem=UNKNOWN_USER)
+SEVERAL = LdapEntry(problem="several entries have this name")
 
 
 def account_name(name: str) -> str:
@@ -60,29 +60,29 @@ def account_name(name: str) -> str:
 
 def entry_of(
     directory: Directory, name: str, dn: str, attributes: Attributes, group_dns: Iterable[str], now_s: float
-) -> Entry:
+) -> LdapEntry:
     """Interprets the entry that a server returned for this account name."""
     names = {account_name(value) for value in attributes.get(directory.named_by.lower(), ())}
     if name not in names:
         # Servers ignore spaces and accents when they match, and each such spelling would get its own account.
         return NOBODY
     if len(names) > 1:
-        return Entry(dn, "its entry has several names")
+        return LdapEntry(dn, "its entry has several names")
     member_of = set()
     for group_dn in group_dns:
         with suppress(ValueError):  # No mapping can name a malformed DN.
             member_of.add(parts_of(group_dn))
     groups = tuple(sorted({group for group, parts in directory.mapped if parts in member_of}))
     if directory.kind == "ad" and not attributes.get("useraccountcontrol"):
-        return Entry(dn, "its userAccountControl may not be read", groups)
+        return LdapEntry(dn, "its userAccountControl may not be read", groups)
     try:
         problem, expires_s = states.status(attributes, now_s)
     except ValueError as error:
-        return Entry(dn, str(error))
+        return LdapEntry(dn, str(error))
     if not problem and directory.require_group and not groups:
         problem = "in no group that is mapped"
     keys, bad_keys = _keys(attributes.get(directory.key_attribute.lower(), []), now_s)
-    return Entry(
+    return LdapEntry(
         dn,
         problem,
         groups,

@@ -18,7 +18,7 @@ from urllib.parse import SplitResult, urlsplit
 
 from raftmft.errors import NotApplied
 from raftmft.node.auth.directory import addresses, lockouts, states
-from raftmft.node.auth.directory.entries import NOBODY, SEVERAL, BindRefused, Entry, entry_of
+from raftmft.node.auth.directory.entries import NOBODY, SEVERAL, BindRefused, LdapEntry, entry_of
 from raftmft.node.auth.directory.lockouts import Attributes
 from raftmft.node.auth.directory.model import PORTS, Directory, spelled_parts_of
 from raftmft.node.auth.directory.refusals import POLICY_CONTROL, reason_for
@@ -54,7 +54,7 @@ _REFUSALS = (
 """The results of a bind with a wrong name or password, or to a locked account. Any other is a server failure."""
 
 
-def ask(directory: Directory, url: str, secret: bytes, name: str, password: bytes | None) -> Entry:
+def ask(directory: Directory, url: str, secret: bytes, name: str, password: bytes | None) -> LdapEntry:
     """Looks up an account name and verifies the password, if there is one.
 
     With an empty name, this only tests the connection. `secret` is the password of `bind_dn`. Raises a one-line
@@ -64,7 +64,7 @@ def ask(directory: Directory, url: str, secret: bytes, name: str, password: byte
     port = parts.port or PORTS[parts.scheme]
     deadline_s = time.monotonic() + directory.timeout_seconds
 
-    def attempt(address: str, first_answer_by_s: float) -> Entry:
+    def attempt(address: str, first_answer_by_s: float) -> LdapEntry:
         query = _Query(directory, parts, first_answer_by_s)
         try:
             query.open(address, port, secret, deadline_s)
@@ -144,7 +144,7 @@ class _Query:
             return "no answer within its share of the time"
         return clipped(str(self._ldap and self._ldap.last_error or error), 160)
 
-    def about(self, name: str, password: bytes | None) -> Entry:
+    def about(self, name: str, password: bytes | None) -> LdapEntry:
         it = self._directory
         if not name:
             for base in filter(None, (it.base, it.group_base) if it.can_look_up else ()):
@@ -154,7 +154,7 @@ class _Query:
         if not it.can_look_up:
             bind = self._bind(own_dn or it.bind_pattern.replace("{user}", name), password)
             if not bind.is_accepted:
-                return Entry(own_dn, bind.reason) if bind.reason else NOBODY
+                return LdapEntry(own_dn, bind.reason) if bind.reason else NOBODY
         entry, attributes = self._entry(name, own_dn)
         if entry.problem:
             return entry
@@ -170,7 +170,7 @@ class _Query:
         bind = self._bind(entry.dn, password)
         return replace(entry, is_proven=True) if bind.is_accepted else replace(entry, problem=bind.reason or lockout)
 
-    def _entry(self, name: str, own_dn: str) -> tuple[Entry, Attributes]:
+    def _entry(self, name: str, own_dn: str) -> tuple[LdapEntry, Attributes]:
         it = self._directory
         about_person = f"{it.display_name_attribute},{it.email_attribute}".split(",")
         member_of = "memberOf" if it.group_map and not it.group_base else ""

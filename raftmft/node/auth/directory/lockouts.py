@@ -37,7 +37,7 @@ _GENERALIZED_TIME = re.compile(
 )
 
 
-class Server(Protocol):
+class LockoutQueries(Protocol):
     """Further queries about one entry."""
 
     def policies(self, dn: str, which: str, wanted: Sequence[str]) -> list[Attributes]:
@@ -48,7 +48,7 @@ class Server(Protocol):
 
 
 @immutable
-class Policy:
+class LockoutPolicy:
     """The lockout settings of a pwdPolicy entry. A duration of 0 is unlimited."""
 
     is_enforced: bool
@@ -56,7 +56,7 @@ class Policy:
     max_idle_s: int
 
     @classmethod
-    def of(cls, attributes: Attributes) -> Policy | None:
+    def of(cls, attributes: Attributes) -> LockoutPolicy | None:
         """Parses a policy entry. Returns None if its attributes are hidden or malformed."""
         if not first(attributes, "pwdattribute"):  # every policy has it
             return None
@@ -107,24 +107,24 @@ def has_lockout_time(attributes: Attributes) -> bool:
     return bool(first(attributes, LOCKED_AT) or first(attributes, DELAYED_UNTIL))
 
 
-def of_openldap(attributes: Attributes, server: Server, now_s: float) -> str:
+def of_openldap(attributes: Attributes, server: LockoutQueries, now_s: float) -> str:
     """Returns why OpenLDAP's ppolicy overlay locks the account, or ""."""
     if not has_lockout_time(attributes) and not any(first(attributes, name) for name in LAST_USED):
         return ""
     wanted = ("pwdAttribute", "pwdLockout", "pwdLockoutDuration", "pwdMaxIdle")
     found = server.policies(first(attributes, POLICY_DN), "(objectClass=pwdPolicy)", wanted)
-    policies = [policy for one in found if (policy := Policy.of(one))]
+    policies = [policy for one in found if (policy := LockoutPolicy.of(one))]
     reason = _under_any(policies if len(policies) == len(found) else [], attributes, now_s)
     return "" if not reason or server.is_reported_usable() else reason
 
 
-def _under_any(policies: Sequence[Policy], attributes: Attributes, now_s: float) -> str:
+def _under_any(policies: Sequence[LockoutPolicy], attributes: Attributes, now_s: float) -> str:
     """`policies` are the candidates: the one that the entry names, or else all that can be read, because OpenLDAP does
     not publish which is the default. The strictest decides. Without any, a recorded lockout does not end.
     """
     if not (first(attributes, POLICY_DN) and policies) and _is_permanent(attributes):
         return LOCKED_BY_ADMIN
-    if not policies and _under(Policy(is_enforced=True, lockout_s=0, max_idle_s=0), attributes, now_s):
+    if not policies and _under(LockoutPolicy(is_enforced=True, lockout_s=0, max_idle_s=0), attributes, now_s):
         return f"{LOCKED}, and its password policy cannot be read; let bind_dn read the pwdPolicy entries"
     reasons = [_under(policy, attributes, now_s) for policy in policies]
     reason = next(filter(None, reasons), "")
@@ -133,7 +133,7 @@ def _under_any(policies: Sequence[Policy], attributes: Attributes, now_s: float)
     return reason
 
 
-def of_active_directory(attributes: Attributes, server: Server, now_s: float) -> str:
+def of_active_directory(attributes: Attributes, server: LockoutQueries, now_s: float) -> str:
     """Returns a reason if the account was locked out, and the flag that says whether it still is cannot be read."""
     was_locked = number(attributes, "lockouttime") or number(attributes, "useraccountcontrol") & LOCKOUT_FLAG
     if was_locked and not first(attributes, COMPUTED):
@@ -141,7 +141,7 @@ def of_active_directory(attributes: Attributes, server: Server, now_s: float) ->
     return ""
 
 
-def of_389(attributes: Attributes, server: Server, now_s: float) -> str:
+def of_389(attributes: Attributes, server: LockoutQueries, now_s: float) -> str:
     """Returns why 389 Directory Server locks the account, or ""."""
     unlock_time = first(attributes, "accountunlocktime")
     if not unlock_time or first(attributes, "passwordretrycount") == "0":
@@ -150,7 +150,7 @@ def of_389(attributes: Attributes, server: Server, now_s: float) -> str:
     return LOCKED if unlock_s == 0 or now_s < unlock_s else ""  # 0: until an administrator unlocks it
 
 
-def of_freeipa(attributes: Attributes, server: Server, now_s: float) -> str:
+def of_freeipa(attributes: Attributes, server: LockoutQueries, now_s: float) -> str:
     """Returns why FreeIPA locks the account, or "". It only counts failures, which mean nothing without the policy."""
     failures = number(attributes, "krbloginfailedcount")
     if not failures or not (last_failure := first(attributes, "krblastfailedauth")):
@@ -172,7 +172,7 @@ def _is_permanent(attributes: Attributes) -> bool:
     return bool(locked_at) and parse_time(locked_at) <= 0
 
 
-def _under(policy: Policy, attributes: Attributes, now_s: float) -> str:
+def _under(policy: LockoutPolicy, attributes: Attributes, now_s: float) -> str:
     if not policy.is_enforced:
         return ""
     if _is_permanent(attributes):

@@ -17,7 +17,7 @@ from raftmft.core.identity.access.fields import DIRECTORY_ATTRIBUTES, DISPLAY_NA
 from raftmft.node.config.common import values
 from raftmft.node.config.common.form import ADVANCED, REQUIRED, Form
 from raftmft.node.config.common.model import Fields, Resource, model_of
-from raftmft.node.config.common.values import Flag, Read, Text
+from raftmft.node.config.common.values import Conversion, Flag, Text
 from raftmft.node.config.tenants import User
 from raftmft.outbound import tls
 from raftmft.text.display import clipped
@@ -198,7 +198,7 @@ def _field(default: Any, description: str) -> Any:
     return field(default=default, metadata={"description": description})
 
 
-_Line = Annotated[Text, Read(_line)]
+_Line = Annotated[Text, Conversion(_line)]
 _DnText = Annotated[_Line, _unless_empty(_dn)]
 _Attribute = Annotated[_Line, _unless_empty(_attribute), ADVANCED]
 _Attributes = Annotated[_Line, _unless_empty(_attributes), ADVANCED]
@@ -218,7 +218,7 @@ _TEMPLATE = {"propertyNames": {"enum": [name for name in User.fields() if name n
 class Directory:
     """The canonical fields of a directory. Constructing one checks nothing: `DirectoryModel` does that."""
 
-    kind: Annotated[Literal["ldap", "ad"], Read(_line), REQUIRED] = _field(
+    kind: Annotated[Literal["ldap", "ad"], Conversion(_line), REQUIRED] = _field(
         "ldap", "the type of directory: ldap (the default), or ad for Active Directory"
     )
     servers: Annotated[list[Text], values.from_texts(_servers), Form(option="--server {}"), REQUIRED] = _field(
@@ -258,7 +258,7 @@ class Directory:
     )
     require_group: Flag = _field(False, "whether only members of a mapped group may log in")
     template: Annotated[
-        Fields, Field(json_schema_extra=_TEMPLATE), Read(_template, (values.STRINGS,)), Form("template"), ADVANCED
+        Fields, Field(json_schema_extra=_TEMPLATE), Conversion(_template, (values.STRINGS,)), Form("template"), ADVANCED
     ] = _field(dict, "the fields of new accounts, like quota_bytes=10GiB")
     cache_seconds: Annotated[int, Field(ge=0, le=86_400), values.READ_SECONDS, Form(option="--cache {}s"), ADVANCED] = (
         _field(60, "how long a node caches a response of the directory, in seconds; default: 60")

@@ -26,7 +26,7 @@ from argon2.low_level import Type, hash_secret_raw
 
 from raftmft.errors import NotApplied
 from raftmft.logs.lines import fields
-from raftmft.node.auth.directory.entries import NOBODY, BindRefused, Entry
+from raftmft.node.auth.directory.entries import NOBODY, BindRefused, LdapEntry
 from raftmft.node.auth.directory.model import Directory
 from raftmft.node.keys.verified_passwords import VerifiedPasswords
 
@@ -50,10 +50,10 @@ PROBE_WAIT_S = 0.5
 """While all servers are down, one login at a time probes them, and the others wait this long for the result."""
 THREAD_GRACE_S = 2.0
 
-Ask = Callable[[Directory, str, bytes, str, bytes | None], Entry]
+Ask = Callable[[Directory, str, bytes, str, bytes | None], LdapEntry]
 
 
-class Health(NamedTuple):
+class DirectoryHealth(NamedTuple):
     """Whether the last request to any server failed, whether that is so for all servers, and whether a server refused
     the bind password.
     """
@@ -64,12 +64,12 @@ class Health(NamedTuple):
 
 
 class _Wrong(NamedTuple):
-    entry: Entry
+    entry: LdapEntry
     since_s: float
     ask_at_s: float
 
 
-def _by_ldap(directory: Directory, url: str, secret: bytes, name: str, password: bytes | None) -> Entry:
+def _by_ldap(directory: Directory, url: str, secret: bytes, name: str, password: bytes | None) -> LdapEntry:
     from raftmft.node.auth.directory import ldap  # slow to import, and most nodes never need it
 
     return ldap.ask(directory, url, secret, name, password)
@@ -91,7 +91,7 @@ class Servers:
         self._threads = trio.CapacityLimiter(MAX_THREADS)
         self._hashing = trio.CapacityLimiter(MAX_HASHING)
         self._salt = secrets.token_bytes(16)
-        self._entries: _Cache[Entry] = _Cache()
+        self._entries: _Cache[LdapEntry] = _Cache()
         self._digests: _Cache[bytes] = _Cache()
         self._wrong: _Cache[_Wrong] = _Cache()  # by digest, which also covers the name
         self._failed_s: dict[str, float] = {}
@@ -100,9 +100,9 @@ class Servers:
         self.on_result: Callable[[], None] = lambda: None
 
     @property
-    def health(self) -> Health:
+    def health(self) -> DirectoryHealth:
         """The results of the last request to each server."""
-        return Health(
+        return DirectoryHealth(
             bool(self._errors), set(self._errors) == set(self.directory.servers), BindRefused in self._errors.values()
         )
 
@@ -116,9 +116,9 @@ class Servers:
         self,
         name: str,
         password: bytes | None,
-        may_be_cached: Callable[[Entry], bool],
+        may_be_cached: Callable[[LdapEntry], bool],
         verified: VerifiedPasswords | None = None,
-    ) -> Entry:
+    ) -> LdapEntry:
         """Looks up an account name and verifies the password, if given. Raises NotApplied if no server answers.
 
         `verified` only saves computing the digest again. It does not change when the directory is asked.
@@ -133,8 +133,8 @@ class Servers:
         return entry
 
     async def _checked(
-        self, name: str, password: bytes, digest: bytes, may_be_cached: Callable[[Entry], bool]
-    ) -> Entry:
+        self, name: str, password: bytes, digest: bytes, may_be_cached: Callable[[LdapEntry], bool]
+    ) -> LdapEntry:
         key = digest.hex()
         now_s = trio.current_time()
         if (wrong := self._wrong.get(key)) is not None:
@@ -148,13 +148,13 @@ class Servers:
             self._wrong.drop(key)
         elif self._wrong.get(key) is None and (not entry.problem or entry == NOBODY and not self.directory.can_look_up):
             # The groups and keys are left out, because the account must not be updated from an old answer.
-            refusal = Entry(entry.dn, "same wrong password") if entry != NOBODY else entry
+            refusal = LdapEntry(entry.dn, "same wrong password") if entry != NOBODY else entry
             self._wrong.put(key, _Wrong(refusal, now_s, now_s), now_s + WRONG_KEPT_S)
         return entry
 
     async def _entry(
-        self, name: str, password: bytes | None, digest: bytes, may_be_cached: Callable[[Entry], bool]
-    ) -> Entry:
+        self, name: str, password: bytes | None, digest: bytes, may_be_cached: Callable[[LdapEntry], bool]
+    ) -> LdapEntry:
         if digest and not compare_digest(digest, self._digests.get(name) or b""):
             self._digests.drop(name)
         elif (cached := self._entries.get(name)) is not None and _is_current(cached) and may_be_cached(cached):
@@ -172,7 +172,7 @@ class Servers:
             self._digests.drop(name)
         return entry
 
-    async def of_one(self, url: str, name: str, password: bytes | None) -> Entry:
+    async def of_one(self, url: str, name: str, password: bytes | None) -> LdapEntry:
         """Queries one server, bypassing the cache. Raises NotApplied."""
         try:
             entry = await self._query(url, name, password)
@@ -184,7 +184,7 @@ class Servers:
         self.on_result()
         return entry
 
-    async def _query(self, url: str, name: str, password: bytes | None) -> Entry:
+    async def _query(self, url: str, name: str, password: bytes | None) -> LdapEntry:
         with trio.move_on_after(self.directory.timeout_seconds + THREAD_GRACE_S):
             return await trio.to_thread.run_sync(
                 self._ask,
@@ -202,7 +202,7 @@ class Servers:
     def _is_down(self) -> bool:
         return len(self._failed_s) == len(self.directory.servers)
 
-    async def _of_any(self, name: str, password: bytes | None) -> Entry:
+    async def _of_any(self, name: str, password: bytes | None) -> LdapEntry:
         async with self._asking:
             if self._is_down and self._probe is not None:
                 with trio.move_on_after(PROBE_WAIT_S):
@@ -218,7 +218,7 @@ class Servers:
                 self._probe = None
                 probe.set()
 
-    async def _in_turn(self, name: str, password: bytes | None) -> Entry:
+    async def _in_turn(self, name: str, password: bytes | None) -> LdapEntry:
         cutoff_s = trio.current_time() - FAILED_SERVER_PENALTY_S
         for url in sorted(self.directory.servers, key=lambda url: max(self._failed_s.get(url, cutoff_s), cutoff_s)):
             try:
@@ -249,7 +249,7 @@ class Servers:
         )
 
 
-def _is_current(entry: Entry) -> bool:
+def _is_current(entry: LdapEntry) -> bool:
     return bool(entry.problem) or time.time() < entry.expires_s
 
 

@@ -13,7 +13,15 @@ from typing import NamedTuple
 
 from raftmft.immutable import immutable
 from raftmft.node.auth.directory import lockouts
-from raftmft.node.auth.directory.lockouts import LOCKED, LOCKED_BY_ADMIN, Attributes, Server, first, number, parse_time
+from raftmft.node.auth.directory.lockouts import (
+    LOCKED,
+    LOCKED_BY_ADMIN,
+    Attributes,
+    LockoutQueries,
+    first,
+    number,
+    parse_time,
+)
 
 DISABLED = "account disabled"
 EXPIRED = "account expired"
@@ -30,7 +38,7 @@ _NEVER = (math.inf, math.inf)
 
 
 @immutable
-class State:
+class BlockingState:
     """A state that refuses every login. `period` gives its start and end in Unix time, from the named attribute."""
 
     server: str
@@ -45,7 +53,7 @@ class Lockout:
 
     server: str
     attributes: tuple[str, ...]
-    problem: Callable[[Attributes, Server, float], str]
+    problem: Callable[[Attributes, LockoutQueries, float], str]
 
 
 def _has_bit(bit: int) -> Callable[[Attributes, str], Period]:
@@ -80,16 +88,16 @@ def _until_time(attributes: Attributes, name: str) -> Period:
     return -math.inf, parse_time(first(attributes, name))
 
 
-TABLE: tuple[State | Lockout, ...] = (
-    State("Active Directory", "userAccountControl", DISABLED, _has_bit(_ACCOUNT_DISABLE)),
-    State("389, FreeIPA", "nsAccountLock", DISABLED, _is_true),
-    State("Active Directory", "accountExpires", EXPIRED, _from_ticks),
-    State("OpenLDAP", "pwdEndTime", EXPIRED, _from_time),
-    State("FreeIPA", "krbPrincipalExpiration", EXPIRED, _from_kerberos_time),
-    State("any with RFC 2307", "shadowExpire", EXPIRED, _from_day),
-    State("OpenLDAP", "pwdStartTime", NOT_YET_VALID, _until_time),
+TABLE: tuple[BlockingState | Lockout, ...] = (
+    BlockingState("Active Directory", "userAccountControl", DISABLED, _has_bit(_ACCOUNT_DISABLE)),
+    BlockingState("389, FreeIPA", "nsAccountLock", DISABLED, _is_true),
+    BlockingState("Active Directory", "accountExpires", EXPIRED, _from_ticks),
+    BlockingState("OpenLDAP", "pwdEndTime", EXPIRED, _from_time),
+    BlockingState("FreeIPA", "krbPrincipalExpiration", EXPIRED, _from_kerberos_time),
+    BlockingState("any with RFC 2307", "shadowExpire", EXPIRED, _from_day),
+    BlockingState("OpenLDAP", "pwdStartTime", NOT_YET_VALID, _until_time),
     # The server computes this flag for each search, so it clears when the lockout ends.
-    State("Active Directory", "msDS-User-Account-Control-Computed", LOCKED, _has_bit(lockouts.LOCKOUT_FLAG)),
+    BlockingState("Active Directory", "msDS-User-Account-Control-Computed", LOCKED, _has_bit(lockouts.LOCKOUT_FLAG)),
     Lockout("Active Directory", ("lockoutTime",), lockouts.of_active_directory),
     Lockout(
         "OpenLDAP",
@@ -117,11 +125,11 @@ class Status(NamedTuple):
 
 
 def status(attributes: Attributes, now_s: float) -> Status:
-    """Applies the rows of type State. Raises ValueError for a malformed value."""
+    """Applies the rows of type BlockingState. Raises ValueError for a malformed value."""
     periods = [
         (row.problem, *row.period(attributes, row.attribute.lower()))
         for row in TABLE
-        if isinstance(row, State) and first(attributes, row.attribute.lower())
+        if isinstance(row, BlockingState) and first(attributes, row.attribute.lower())
     ]
     return Status(
         next((problem for problem, start_s, end_s in periods if start_s <= now_s < end_s), ""),
@@ -129,7 +137,7 @@ def status(attributes: Attributes, now_s: float) -> Status:
     )
 
 
-def lockout(attributes: Attributes, server: Server, now_s: float) -> str:
+def lockout(attributes: Attributes, server: LockoutQueries, now_s: float) -> str:
     """Applies the rows of type Lockout, and returns why the server would refuse even the right password, or ""."""
     problems = (row.problem(attributes, server, now_s) for row in TABLE if isinstance(row, Lockout))
     try:

@@ -14,10 +14,10 @@ from raftmft.text.display import clipped
 FILE = "file"
 ENV = "env"
 Values = Mapping[str, str]
-"""The resolved references of one request, by `Reference.key`."""
+"""The resolved references of one request, by `SecretReference.key`."""
 
 
-class Reference(NamedTuple):
+class SecretReference(NamedTuple):
     """`source` is FILE or ENV, and `name` is the path or the variable."""
 
     source: str
@@ -32,20 +32,20 @@ class Reference(NamedTuple):
         return f"the {'file' if self.source == FILE else 'environment variable'} {clipped(self.name)}"
 
 
-def in_field(value: Any) -> Reference | None:
+def in_field(value: Any) -> SecretReference | None:
     """Returns the reference that a field's value is, if it is one."""
     if isinstance(value, dict) and len(value) == 1:
         ((source, name),) = value.items()
         if source in (FILE, ENV) and isinstance(name, str) and name:
-            return Reference(source, name)
+            return SecretReference(source, name)
     return None
 
 
-def in_option(value: str) -> Reference | None:
+def in_option(value: str) -> SecretReference | None:
     """Returns the reference that the value of an action's option is, if it begins with @."""
     if value.startswith(f"@{ENV}:"):
-        return Reference(ENV, value.removeprefix(f"@{ENV}:"))
-    return Reference(FILE, value[1:]) if value.startswith("@") else None
+        return SecretReference(ENV, value.removeprefix(f"@{ENV}:"))
+    return SecretReference(FILE, value[1:]) if value.startswith("@") else None
 
 
 def is_escaped(value: str) -> bool:

@@ -14,7 +14,7 @@ from raftmft.core.identity.credentials.saslprep import composed
 from raftmft.node.config.common import spelling
 from raftmft.node.config.common.form import Form
 from raftmft.node.config.common.model import MAX_TEXT
-from raftmft.node.config.common.references import ENV, FILE, Reference, in_field
+from raftmft.node.config.common.references import ENV, FILE, SecretReference, in_field
 
 STRING: dict[str, Any] = {"type": "string"}
 STRINGS: dict[str, Any] = {"type": "array", "items": STRING}
@@ -24,7 +24,7 @@ SCALARS: dict[str, Any] = {"type": "array", "items": SCALAR}
 
 
 @dataclass(frozen=True, eq=False)
-class Read:
+class Conversion:
     """Converts a value before its type is checked. `also`: JSON Schemas of the further forms that `read` accepts."""
 
     read: Callable[[Any], Any]
@@ -37,32 +37,32 @@ class Read:
         return {"anyOf": [handler(schema), *self.also]} if self.also else handler(schema)
 
 
-def from_text(read: Callable[[str], Any], *also: dict[str, Any]) -> Read:
+def from_text(read: Callable[[str], Any], *also: dict[str, Any]) -> Conversion:
     """Reads text, or a list of texts as if joined by commas. Other values are left for the type check."""
 
     def convert(value: Any) -> Any:
         texts = _texts(value)
         return value if texts is None else read(",".join(texts).strip())
 
-    return Read(convert, also or (STRING,))
+    return Conversion(convert, also or (STRING,))
 
 
-def from_texts(read: Callable[[list[str]], Any]) -> Read:
+def from_texts(read: Callable[[list[str]], Any]) -> Conversion:
     """Reads a list of texts, or one text as a list. Other values are left for the type check."""
 
     def convert(value: Any) -> Any:
         texts = _texts(value)
         return value if texts is None else read(texts)
 
-    return Read(convert, (SCALAR, SCALARS))
+    return Conversion(convert, (SCALAR, SCALARS))
 
 
-def limit_text(read: Callable[[str], str]) -> Read:
+def limit_text(read: Callable[[str], str]) -> Conversion:
     """Reads a restriction that is kept as text, where words like "none" lift it."""
     return from_text(spelling.or_no_limit(read, ""), STRINGS)
 
 
-def reference_of(value: Any) -> Reference:
+def reference_of(value: Any) -> SecretReference:
     """Reads a reference to a secret. The error does not repeat the value."""
     if (reference := in_field(value)) is None:
         raise ValueError("a secret must not be in the file; write {file: PATH} or {env: NAME}")

@@ -14,7 +14,7 @@ from raftmft.features.accounts.web.sign_ins import SignIns
 from raftmft.features.accounts.web.single_sign_on import SingleSignOn
 from raftmft.node.api.operations import V1, Caller
 from raftmft.node.auth.logins import Logins
-from raftmft.node.config.view import StateView
+from raftmft.node.config.view import ConfigView
 from raftmft.node.host.clock import now_ms
 from raftmft.node.runtime.errors import Rejected
 from raftmft.wire.worker import accounts as m
@@ -244,7 +244,7 @@ async def test_a_new_user_must_enroll_a_required_second_factor(site):
 
 async def test_a_removed_group_is_reported_and_admits_nobody(site):
     await site.sign_on("eve", ["Staff"])
-    assert "will refuse" in group_removal(StateView(site.machine._db), "staff").warnings[-1]
+    assert "will refuse" in group_removal(ConfigView(site.machine._db), "staff").warnings[-1]
     site.change("remove", "group", "staff")
     assert "the mapped group staff does not exist" in await site.sign_on("eve", ["Staff"])
     assert site.user("eve")["enabled"]
@@ -257,7 +257,7 @@ async def test_a_name_in_an_ldap_directory_gets_no_local_account(site, tmp_path)
     with Slapd(tmp_path / "slapd") as slapd:
         await site.do("POST", "/directories", **slapd.fields(name="corp", bind_password=BIND_PASSWORD))
         await site.do("PATCH", "/directories/corp", group_map=["sales=cn=sales,dc=example,dc=com"])
-        assert "LDAP directory corp adds" in group_removal(StateView(site.machine._db), "sales").warnings[0]
+        assert "LDAP directory corp adds" in group_removal(ConfigView(site.machine._db), "sales").warnings[0]
         slapd.person("eve")
         assert "belongs to the LDAP directory corp; log in with its password" in await site.sign_on("Eve", ["Staff"])
         await site.do("PATCH", "/directories/corp", require_group=True)

@@ -12,7 +12,7 @@ import pytest
 
 from raftmft.errors import NotApplied
 from raftmft.node.auth.directory import addresses, ldap
-from raftmft.node.auth.directory.entries import BindRefused, Entry
+from raftmft.node.auth.directory.entries import BindRefused, LdapEntry
 from raftmft.node.auth.directory.model import Directory, DirectoryModel
 from raftmft.outbound import resolver
 from tests.support.accounts.slapd import HOST, NAME, OTHER_HOST, PEOPLE, SECRET, Slapd
@@ -46,7 +46,7 @@ def dns(monkeypatch: pytest.MonkeyPatch) -> Iterator[Dns]:
     dns.answers.set()
 
 
-def ask(slapd: Slapd, url: str, secret: str = SECRET, **changes: Any) -> Entry:
+def ask(slapd: Slapd, url: str, secret: str = SECRET, **changes: Any) -> LdapEntry:
     it = Directory(**DirectoryModel.complete(slapd.fields(servers=url.replace(HOST, NAME), **changes)))
     return ldap.ask(it, it.servers[0], secret.encode(), "anna", b"right")
 

@@ -11,7 +11,7 @@ import trustme
 
 from raftmft.errors import NotApplied
 from raftmft.node.auth.directory import ldap, states
-from raftmft.node.auth.directory.entries import NOBODY, SEVERAL, Entry
+from raftmft.node.auth.directory.entries import NOBODY, SEVERAL, LdapEntry
 from raftmft.node.auth.directory.model import Directory, DirectoryModel
 from tests.support.accounts.slapd import (
     ADMIN,
@@ -32,7 +32,7 @@ PATTERN = f"uid={{user}},{PEOPLE}"
 WAYS = ({}, {"bind_dn": ""}, {"bind_dn": "", "bind_pattern": PATTERN}, {"bind_pattern": PATTERN})
 
 
-def ask(slapd: Slapd, name: str, password: str | None = "right", secret: str = SECRET, **changes: Any) -> Entry:
+def ask(slapd: Slapd, name: str, password: str | None = "right", secret: str = SECRET, **changes: Any) -> LdapEntry:
     it = Directory(**DirectoryModel.complete(slapd.fields(**changes)))
     return ldap.ask(it, it.servers[0], secret.encode(), name, None if password is None else password.encode())
 
@@ -98,7 +98,7 @@ def test_groups_come_from_member_of_or_a_search(slapd: Slapd) -> None:
     staff = slapd.group("staff", anna)
     unix = slapd.add(f"cn=unix,{GROUPS}", "posixGroup", gidNumber=7, memberUid="anna")
     mapped = [f"a={staff.upper().replace(',', ', ')}", f"b={unix}", f"c=cn=staff,{PEOPLE}"]
-    assert ask(slapd, "anna", group_map=mapped, require_group=True) == Entry(anna, groups=("a",), is_proven=True)
+    assert ask(slapd, "anna", group_map=mapped, require_group=True) == LdapEntry(anna, groups=("a",), is_proven=True)
     assert ask(slapd, "anna", group_map=mapped, group_base=GROUPS).groups == ("a", "b")
     assert "no group" in ask(slapd, "bert", group_map=mapped, require_group=True).problem
 

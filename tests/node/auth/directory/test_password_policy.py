@@ -10,7 +10,7 @@ import pytest
 
 from raftmft.errors import NotApplied
 from raftmft.node.auth.directory import ldap
-from raftmft.node.auth.directory.entries import Entry
+from raftmft.node.auth.directory.entries import LdapEntry
 from raftmft.node.auth.directory.lockouts import parse_time
 from raftmft.node.auth.directory.model import Directory, DirectoryModel
 from raftmft.node.auth.directory.refusals import reason_for
@@ -39,7 +39,7 @@ def slapd(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Slapd]:
         yield server
 
 
-def ask(slapd: Slapd, name: str, password: str | None = None, **changes: Any) -> Entry:
+def ask(slapd: Slapd, name: str, password: str | None = None, **changes: Any) -> LdapEntry:
     fields = slapd.fields(**{"servers": slapd.ldap, "plain": True, "bind_dn": READER, **changes})
     it = Directory(**DirectoryModel.complete(fields))
     return ldap.ask(it, slapd.ldap, SECRET.encode(), name, password and password.encode())
@@ -50,12 +50,12 @@ def ask(slapd: Slapd, name: str, password: str | None = None, **changes: Any) ->
 def test_a_lockout_after_wrong_passwords_expires_for_keys_and_passwords(slapd: Slapd, bind_dn: str) -> None:
     anna = slapd.person("anna")
     for _ in range(2):
-        assert ask(slapd, "anna", "wrong", bind_dn=bind_dn) == Entry(anna)
+        assert ask(slapd, "anna", "wrong", bind_dn=bind_dn) == LdapEntry(anna)
     for password in (None, "right"):
-        assert ask(slapd, "anna", password, bind_dn=bind_dn) == Entry(anna, "account locked")
+        assert ask(slapd, "anna", password, bind_dn=bind_dn) == LdapEntry(anna, "account locked")
     slapd.set(anna, pwdAccountLockedTime=stamp(-2 * HOUR))
-    assert ask(slapd, "anna", bind_dn=bind_dn) == Entry(anna)
-    assert ask(slapd, "anna", "right", bind_dn=bind_dn) == Entry(anna, is_proven=True)
+    assert ask(slapd, "anna", bind_dn=bind_dn) == LdapEntry(anna)
+    assert ask(slapd, "anna", "right", bind_dn=bind_dn) == LdapEntry(anna, is_proven=True)
 
 
 @pytest.mark.slow
@@ -97,7 +97,7 @@ def test_idle_time_counts_from_the_last_bind(slapd: Slapd) -> None:
     assert slapd.accepts(anna, "right")
     slapd.set_operational(anna, pwdChangedTime=stamp(-2 * HOUR))
     slapd.set(policy, pwdMaxIdle=HOUR)
-    assert ask(slapd, "anna") == Entry(anna)
+    assert ask(slapd, "anna") == LdapEntry(anna)
     slapd.set(policy, pwdMaxIdle=-HOUR)  # pwdLastSuccess cannot be backdated
     assert "pwdMaxIdle" in ask(slapd, "anna").problem and not slapd.accepts(anna, "right")
 
@@ -107,14 +107,14 @@ def test_key_logins_stay_locked_out_while_the_password_policy_is_unknown(slapd: 
     anna = slapd.person("anna")
     bert = slapd.person("bert", pwdPolicySubentry=DEFAULT_POLICY)
     assert slapd.accepts(anna, "right")
-    assert ask(slapd, "anna", bind_dn=BLIND) == Entry(anna)
+    assert ask(slapd, "anna", bind_dn=BLIND) == LdapEntry(anna)
     for dn, name in ((anna, "anna"), (bert, "bert")):
         slapd.set(dn, pwdAccountLockedTime=stamp(-2 * HOUR))
         assert "let bind_dn read" in ask(slapd, name, bind_dn=BLIND).problem
     slapd.policy("strict", pwdLockout="TRUE")
     assert "set pwdPolicySubentry" in ask(slapd, "anna").problem
-    assert ask(slapd, "anna", bind_dn=ADMIN) == Entry(anna) and ask(slapd, "bert") == Entry(bert)
-    assert ask(slapd, "anna", "right", bind_dn=BLIND).is_proven and ask(slapd, "anna", bind_dn=BLIND) == Entry(anna)
+    assert ask(slapd, "anna", bind_dn=ADMIN) == LdapEntry(anna) and ask(slapd, "bert") == LdapEntry(bert)
+    assert ask(slapd, "anna", "right", bind_dn=BLIND).is_proven and ask(slapd, "anna", bind_dn=BLIND) == LdapEntry(anna)
 
 
 @pytest.mark.slow

@@ -10,7 +10,7 @@ import trio
 from trio.testing import MockClock, wait_all_tasks_blocked
 
 from raftmft.errors import NotApplied
-from raftmft.node.auth.directory.entries import Entry
+from raftmft.node.auth.directory.entries import LdapEntry
 from raftmft.node.auth.directory.model import Directory
 from raftmft.node.auth.directory.servers import (
     FAILED_SERVER_PENALTY_S,
@@ -33,12 +33,12 @@ class Pair:
         self.answers.set()
         self.servers = Servers("corp", Directory(servers=["a", "b"], cache_seconds=cache_seconds), b"", self._ask)
 
-    def _ask(self, _: Directory, url: str, secret: bytes, name: str, password: bytes | None) -> Entry:
+    def _ask(self, _: Directory, url: str, secret: bytes, name: str, password: bytes | None) -> LdapEntry:
         self.answers.wait(60)
         self.asked += url
         if url in self.down:
             raise NotApplied("gone")
-        return Entry("uid=anna", is_proven=password == b"right", expires_s=self.expires_s)
+        return LdapEntry("uid=anna", is_proven=password == b"right", expires_s=self.expires_s)
 
     async def proves(self, password: bytes | None) -> bool | None:
         """None: nobody can tell."""
@@ -127,9 +127,9 @@ async def test_a_repeated_wrong_password_reaches_the_directory_ever_more_rarely(
 @pytest.mark.parametrize("problem, wait_s", [("account locked", 0), ("", MIN_WRONG_PAUSE_S)])
 async def test_a_refused_password_can_become_valid(mock_clock: MockClock, problem: str, wait_s: float) -> None:
     pair = Pair(0)
-    answer = Entry("uid=anna", problem)
+    answer = LdapEntry("uid=anna", problem)
     pair.servers._ask = lambda *_: answer
     assert not await pair.proves(b"new") and not await pair.proves(b"new")
-    answer = Entry("uid=anna", is_proven=True)
+    answer = LdapEntry("uid=anna", is_proven=True)
     mock_clock.jump(wait_s)
     assert await pair.proves(b"new") and await pair.proves(b"new")
