@@ -34,7 +34,7 @@ _CHANGES = (c.Arrange, c.FeatureRaise, c.UserRename, c.UserRemove)
 _REMEDIES = (c.FileRecall, c.Remove, c.Rename, c.ScreenedRename)
 
 
-class Survey(NamedTuple):
+class DirectorySurvey(NamedTuple):
     """The paths that can be created, by folder, and a sentence for each one that cannot."""
 
     missing: dict[str, list[Path]]
@@ -42,10 +42,10 @@ class Survey(NamedTuple):
     cpu_s: float
 
 
-_NOTHING = Survey({}, {}, 0.0)
+_NOTHING = DirectorySurvey({}, {}, 0.0)
 
 
-def survey(view: ConfigView, select: Callable[[ConfigView], Iterable[Granted]]) -> Survey:
+def survey(view: ConfigView, select: Callable[[ConfigView], Iterable[Granted]]) -> DirectorySurvey:
     """Examines the directories that `select` returns."""
     began_s = time.thread_time()
     missing = defaultdict(list)
@@ -55,7 +55,7 @@ def survey(view: ConfigView, select: Callable[[ConfigView], Iterable[Granted]]) 
             blocked[one] = not_created(one, cause)
         elif cause is not None:
             missing[one.folder].append(one.path)
-    return Survey(missing, blocked, time.thread_time() - began_s)
+    return DirectorySurvey(missing, blocked, time.thread_time() - began_s)
 
 
 def all_granted(view: ConfigView) -> Iterator[Granted]:
@@ -79,7 +79,7 @@ async def complete(machine: Machine, epoch: Epoch, kind: str, names: Iterable[st
     return list(found.blocked.values())[:MAX_WARNINGS]
 
 
-async def _create(epoch: Epoch, found: Survey) -> None:
+async def _create(epoch: Epoch, found: DirectorySurvey) -> None:
     for folder, paths in found.missing.items():
         for at in range(0, len(paths), MAX_CREATED_AT_ONCE):
             await epoch.value(c.SubdirectoriesCreate(folder, tuple(paths[at : at + MAX_CREATED_AT_ONCE])))

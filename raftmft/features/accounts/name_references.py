@@ -60,14 +60,14 @@ _DEFINITIONS = (
 )
 
 
-class Reference(NamedTuple):
+class NameReference(NamedTuple):
     """One thing that refers to a name. `text` is a sentence for an operator."""
 
     text: str
     is_empty_directory: bool = False
 
 
-References = dict[str, list[Reference]]
+References = dict[str, list[NameReference]]
 
 
 def references_to(
@@ -88,13 +88,15 @@ def references_to(
         found[name] += _of_certificates(view, name)
         if others := _signing_in_with(view.fs.namespace.profiles, name) - {name, renamed_user}:
             found[name].append(
-                Reference(f"{name} is also the address of {some_of(others)}. A user of that name takes precedence.")
+                NameReference(f"{name} is also the address of {some_of(others)}. A user of that name takes precedence.")
             )
     for name, labels in _definitions(view, owners, plain_part(names[0]) if len(names) == 1 else "").items():
-        found[name].append(Reference(f"These apply to any user named {name}: {some_of(labels)}."))
+        found[name].append(NameReference(f"These apply to any user named {name}: {some_of(labels)}."))
     for name in _senders_of_unfinished_work(view, [name for name in names if _was_held(view, name)]):
         found[name].append(
-            Reference(f"Rules are still processing files that {name} has sent, and may deliver results to that name.")
+            NameReference(
+                f"Rules are still processing files that {name} has sent, and may deliver results to that name."
+            )
         )
     return found
 
@@ -108,13 +110,13 @@ async def check_new_user(machine: Machine, actor: str, name: str, fields: Fields
     return warnings_or_refusal(machine, part, name, found)
 
 
-def _references_to_free_name(view: ConfigView, name: str, fields: Fields) -> list[Reference]:
+def _references_to_free_name(view: ConfigView, name: str, fields: Fields) -> list[NameReference]:
     if view.catalog.has(USER, name):  # its removal could otherwise be committed between this check and the addition
         raise Rejected(Code.EXISTS, f"the user {name} exists already")
     return references_to(view, [name], fields.get("grants", ()))[name]
 
 
-def warnings_or_refusal(machine: Machine, part: set[str] | None, name: str, found: list[Reference]) -> list[str]:
+def warnings_or_refusal(machine: Machine, part: set[str] | None, name: str, found: list[NameReference]) -> list[str]:
     """Like `check_new_user`, for known references. A manager does not learn what they are."""
     if part is None:
         return [one.text for one in found]
@@ -186,23 +188,23 @@ def _directories(view: ConfigView, templates: list[tuple[str, str]], name: str) 
     return sorted({one for pair in templates for one in of_template(view.fs.namespace, *pair, name, _NOT_A_NAME)})
 
 
-def _of_directory(view: ConfigView, name: str, directory: OwnDirectory) -> Iterator[Reference]:
+def _of_directory(view: ConfigView, name: str, directory: OwnDirectory) -> Iterator[NameReference]:
     location = directory.location
     access = f"Any user named {name} can get {location} through a grant with {USER_PLACEHOLDER}"
     if directory.inode and view.rows(_HAS_FILES, directory.inode)[0][0]:
-        yield Reference(f"{access}, with the files in it; move it away with raftmft file move --recursive.")
+        yield NameReference(f"{access}, with the files in it; move it away with raftmft file move --recursive.")
     elif directory.inode and _was_held(view, name):
-        yield Reference(f"{access}. It is empty, but senders may still use it.", is_empty_directory=True)
+        yield NameReference(f"{access}. It is empty, but senders may still use it.", is_empty_directory=True)
     path = "/" + location.split("/", 2)[2]
     below = "tree = ? AND path >= ? AND path < ? AND +file = 0"  # "0" follows "/"
     if view.rows(f"SELECT 1 FROM kept WHERE {below} LIMIT 1", directory.tree, f"{path}/", f"{path}0"):
         if view.level >= RELEASE_0_6:
-            yield Reference(f"The trash has files from {location}. No later user named {name} can restore them.")
+            yield NameReference(f"The trash has files from {location}. No later user named {name} can restore them.")
         else:
-            yield Reference(f"{access}, with its trash, until all members are upgraded.")
+            yield NameReference(f"{access}, with its trash, until all members are upgraded.")
 
 
-def _of_certificates(view: ConfigView, name: str) -> Iterator[Reference]:
+def _of_certificates(view: ConfigView, name: str) -> Iterator[NameReference]:
     released = view.rows("SELECT max(ended_ms) FROM account_names WHERE name = ?", name, level=RELEASE_0_5)
     released_ms = (released[0][0] or 0) if released else 0
     authorities = [
@@ -211,7 +213,7 @@ def _of_certificates(view: ConfigView, name: str) -> Iterator[Reference]:
         if added_ms <= released_ms or view.catalog.has(USER, name)
     ]
     if authorities:
-        yield Reference(
+        yield NameReference(
             f"SSH certificates that {some_of(authorities)} issued for {name} admit any user of that name; "
             "revoke any by its serial number or key ID with raftmft user-ca revoke."
         )

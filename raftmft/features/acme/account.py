@@ -12,7 +12,7 @@ import logging
 from raftmft.cluster.certificates import make_key
 from raftmft.core.acme.commands import AcmeAccountSave, AcmeNextKey
 from raftmft.core.acme.state import ACCOUNT_KEY, EAB_KEY, AcmeState
-from raftmft.features.acme.client import AcmeError, Client, Directory, Send
+from raftmft.features.acme.client import AcmeClient, AcmeError, Directory, Send
 from raftmft.features.acme.job_state import JobState
 
 log = logging.getLogger(__name__)
@@ -20,7 +20,7 @@ log = logging.getLogger(__name__)
 _MAY_MEAN_UNKNOWN = ("accountDoesNotExist", "unauthorized", "malformed")
 
 
-class Account:
+class AcmeAccount:
     """The account of one attempt. All methods raise RaftmftError."""
 
     def __init__(self, state: JobState, send: Send, directory: Directory) -> None:
@@ -31,7 +31,7 @@ class Account:
         self._contact = [f"mailto:{self._spec['contact']}"] if self._spec["contact"] else []
         self._has_registered = False
 
-    async def log_in(self) -> Client:
+    async def log_in(self) -> AcmeClient:
         """Registers an account if one is needed. If the CA refuses, the previous one renews a due certificate."""
         acme = self._state.read()
         key = self._state.open(ACCOUNT_KEY, acme.sealed_account_key)
@@ -47,22 +47,22 @@ class Account:
                     error.advice += f"; the previous account renews the certificate when it is due; {_undoing(acme)}"
                     raise
                 log.warning("the previous ACME account renews the certificate, because %s", error)
-        return Client(self._send, self._directory, key, acme.account_url)
+        return AcmeClient(self._send, self._directory, key, acme.account_url)
 
-    async def send_contact(self, client: Client) -> None:
+    async def send_contact(self, client: AcmeClient) -> None:
         """Sets the account's contact to that of the settings."""
         await client.post(
             client.account_url, {"contact": self._contact}, "the contact", "give another address with --contact"
         )
 
-    async def update_contact(self, client: Client) -> None:
+    async def update_contact(self, client: AcmeClient) -> None:
         """Sends the contact if the CA may have another. A refusal does not stop the order; a later job reports it."""
         acme = self._state.read()
         is_outdated = acme.needs_other_contact if acme.registration else self._contact and not self._has_registered
         if is_outdated and not acme.needs_other_account and await self._try_contact(client):
             await self._save(client, acme.sealed_account_key)
 
-    async def recover(self, client: Client, error: AcmeError) -> None:
+    async def recover(self, client: AcmeClient, error: AcmeError) -> None:
         """Registers the key again if `error` may mean that the CA has lost the account. Otherwise, raises `error`.
 
         A deactivated account is not replaced automatically, because someone has decided that it must not order.
@@ -80,7 +80,7 @@ class Account:
             raise error from None
         await self._save(client, acme.sealed_account_key)
 
-    async def _register_next(self) -> Client:
+    async def _register_next(self) -> AcmeClient:
         state = self._state
         acme = self._state.read()
         # Without a binding, one key serves all CAs, so that a return to a CA finds the account there.
@@ -95,12 +95,12 @@ class Account:
                 if state.is_upgraded
                 else state.save(sealed_account_key=bytes.fromhex(sealed))
             )
-        client = Client(self._send, self._directory, key)
+        client = AcmeClient(self._send, self._directory, key)
         await self._register(client, may_exist=stored_key is not None)
         await self._save(client, sealed)
         return client
 
-    async def _register(self, client: Client, *, may_exist: bool) -> None:
+    async def _register(self, client: AcmeClient, *, may_exist: bool) -> None:
         spec = self._spec
         eab_key = self._state.open(EAB_KEY, self._state.read().sealed_eab_key)
         try:
@@ -119,7 +119,7 @@ class Account:
         if self._contact and not is_new:  # the CA has ignored the fields of the request
             await self._try_contact(client)
 
-    async def _try_contact(self, client: Client) -> bool:
+    async def _try_contact(self, client: AcmeClient) -> bool:
         try:
             await self.send_contact(client)
         except AcmeError as error:
@@ -129,7 +129,7 @@ class Account:
             return False
         return True
 
-    async def _save(self, client: Client, sealed_key: str) -> None:
+    async def _save(self, client: AcmeClient, sealed_key: str) -> None:
         state = self._state
         await (
             state.commit(AcmeAccountSave(*state.attempt, bytes.fromhex(sealed_key), client.account_url))

@@ -19,13 +19,13 @@ from raftmft.core.acme.commands import AcmeAccountSave, AcmeAssign, AcmeFailed, 
 from raftmft.core.acme.state import CERTIFICATE_KEY, REFUSED
 from raftmft.core.command import Command
 from raftmft.features.acme import certificates, needs
-from raftmft.features.acme.account import Account
+from raftmft.features.acme.account import AcmeAccount
 from raftmft.features.acme.client import (
     CHECK_DIRECTORY,
+    AcmeClient,
     AcmeError,
     Authorization,
     Challenge,
-    Client,
     Directory,
     Order,
     Problem,
@@ -36,7 +36,7 @@ from raftmft.features.acme.client import (
 )
 from raftmft.features.acme.egress import Egress, LocalError
 from raftmft.features.acme.job_state import JobState
-from raftmft.features.acme.progress import Progress
+from raftmft.features.acme.progress import OrderProgress
 from raftmft.features.base import Node
 from raftmft.node.egress import http
 from raftmft.node.runtime.jobs import Assignment
@@ -53,7 +53,7 @@ _DNS_ADVICE = "check that the program publishes the TXT record, or raise --dns-w
 class OrderAttempt:
     """Implements node/runtime/jobs.py's Attempt."""
 
-    def __init__(self, node: Node, assignment: Assignment, progress: Progress) -> None:
+    def __init__(self, node: Node, assignment: Assignment, progress: OrderProgress) -> None:
         self._node = node
         self._progress = progress
         self._state = JobState(node, assignment)
@@ -71,7 +71,7 @@ class OrderAttempt:
                 "set https_port in raftmft.toml, or give --dns-program",
             )
         self._progress.step = "contacting the CA"
-        account = Account(self._state, self._egress.send, await self._read_directory())
+        account = AcmeAccount(self._state, self._egress.send, await self._read_directory())
         client = await account.log_in()
         self._egress.working.add(needs.KEYS)
         try:
@@ -80,7 +80,7 @@ class OrderAttempt:
             await account.recover(client, error)
             self._result = await self._use(account, client)
 
-    async def _use(self, account: Account, client: Client) -> Command:
+    async def _use(self, account: AcmeAccount, client: AcmeClient) -> Command:
         acme = self._state.read()
         if acme.needs_other_contact and self._state.now_ms() < acme.renew_ms:
             await account.send_contact(client)
@@ -154,7 +154,7 @@ class OrderAttempt:
             )
         return directory
 
-    async def _continue_order(self, client: Client) -> tuple[str, Order, bytes] | None:
+    async def _continue_order(self, client: AcmeClient) -> tuple[str, Order, bytes] | None:
         stored = self._state.read().order
         if stored is None or (key := self._state.open(CERTIFICATE_KEY, stored.sealed_key)) is None:
             return None
@@ -167,7 +167,7 @@ class OrderAttempt:
         # Unless this job has asked for the validation, an earlier one has failed, and its cause may be fixed by now.
         return None if order.status == "invalid" and not self._state.read().challenges else (stored.url, order, key)
 
-    async def _begin_order(self, client: Client) -> tuple[str, Order, bytes]:
+    async def _begin_order(self, client: AcmeClient) -> tuple[str, Order, bytes]:
         key = await trio.to_thread.run_sync(certificates.new_key, self._spec["key_type"])
         sealed_key = await self._node.vault.seal(CERTIFICATE_KEY, key)
         answer = await self._request_order(client)
@@ -176,7 +176,7 @@ class OrderAttempt:
         await self._state.save(order_url=url, sealed_key=sealed_key)
         return url, order, key
 
-    async def _request_order(self, client: Client) -> http.Answer:
+    async def _request_order(self, client: AcmeClient) -> http.Answer:
         """Names the certificate that the order replaces, which exempts a timely renewal from the CA's rate limits."""
         spec = self._spec
         old = self._state.read().certificate
@@ -199,7 +199,7 @@ class OrderAttempt:
                 log.info("ordering without naming the previous certificate, because %s", error)
         return await client.post(client.directory.newOrder, fields, "the order")
 
-    async def _validate(self, client: Client, order: Order) -> None:
+    async def _validate(self, client: AcmeClient, order: Order) -> None:
         is_by_dns = bool(self._spec["dns_program"])
         pending: dict[str, tuple[str, Challenge]] = {}
         for url in order.authorizations[: len(self._spec["names"])]:

@@ -203,7 +203,7 @@ async def fetch(send: Send, url: str, what: str, advice: str) -> Answer:
     return await _patiently(lambda: send("GET", url, {}, b""), what, advice)
 
 
-class Client:
+class AcmeClient:
     """The requests of one account, whose key is in PEM format. All methods raise AcmeError."""
 
     def __init__(self, send: Send, directory: Directory, key: bytes, account_url: str = "") -> None:

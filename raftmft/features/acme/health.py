@@ -16,36 +16,36 @@ VALID = "valid"
 _OVERDUE = "its renewal is overdue; if no order is running, see raftmft task list"
 
 
-class Health(NamedTuple):
+class AcmeHealth(NamedTuple):
     """`problem` has the cause and the next step, or is "". It remains while a failed order is retried."""
 
     state: str
     problem: str = ""
 
 
-def health_of(acme: AcmeState, is_paused: bool, now_ms: int) -> Health:
+def health_of(acme: AcmeState, is_paused: bool, now_ms: int) -> AcmeHealth:
     """The first failure is reported, which for a renewal is about a third of the lifetime before the expiry."""
     if not acme.spec:
-        return Health(OFF)
+        return AcmeHealth(OFF)
     is_idle = acme.job is None and acme.failure is None and now_ms < acme.due_ms
     if is_idle and not (acme.window and acme.window.end_ms <= now_ms):
-        return Health(VALID)
+        return AcmeHealth(VALID)
     if is_paused:
-        return Health(WAITING, IS_PAUSED)
+        return AcmeHealth(WAITING, IS_PAUSED)
     next_ms = acme.next_order_ms(now_ms)
     limit = acme.limit(now_ms)
     if is_idle:
-        return Health(
+        return AcmeHealth(
             WAITING,
             f"recent orders delay the replacement until {time_text(next_ms)}; to order now, run "
             "raftmft https acme renew",
         )
     parts = [part for part in (acme.failure.error, acme.failure.advice) if part] if acme.failure else []
     if acme.job or next_ms <= now_ms:
-        return Health(ORDERING, "; ".join(parts) or _OVERDUE * _is_overdue(acme, now_ms))
+        return AcmeHealth(ORDERING, "; ".join(parts) or _OVERDUE * _is_overdue(acme, now_ms))
     reason = f", because {limit.reason}" if limit and limit.until_ms == next_ms else ""
     parts.append(f"the next attempt is at {time_text(next_ms)}{reason}")
-    return Health(FAILED if acme.failure else WAITING, "; ".join(parts))
+    return AcmeHealth(FAILED if acme.failure else WAITING, "; ".join(parts))
 
 
 def _is_overdue(acme: AcmeState, now_ms: int) -> bool:

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 
 
 @dataclass
-class Progress:
+class OrderProgress:
     """`step` is a phrase for administrators."""
 
     step: str = "starting"

@@ -21,7 +21,7 @@ from raftmft.core.members.local_failures import LocalFailure
 from raftmft.errors import RaftmftError
 from raftmft.features.acme import needs
 from raftmft.features.acme.poller import Reading, RenewalPoller
-from raftmft.features.acme.progress import Progress
+from raftmft.features.acme.progress import OrderProgress
 from raftmft.features.base import Node
 from raftmft.node.egress.errors import Failed
 from raftmft.node.listener.https_certificate import acme_certificate
@@ -58,7 +58,7 @@ class AcmeService:
                 "order",
                 _COMMANDS,
                 self._assignments,
-                Progress,
+                OrderProgress,
                 self._begin,
                 lambda one: AcmeAssign(one.job, one.attempt + 1, self._choose_member()),
                 lambda one, error: AcmeFailed(one.job, one.attempt, error),
@@ -153,7 +153,7 @@ class AcmeService:
         job = AcmeState.read(self._settings).job
         return [Assignment(*job)] if job else []
 
-    def _begin(self, assignment: Assignment, progress: Progress) -> Attempt | None:
+    def _begin(self, assignment: Assignment, progress: OrderProgress) -> Attempt | None:
         from raftmft.features.acme.attempt import OrderAttempt  # most nodes never need its libraries
 
         return OrderAttempt(self._node, assignment, progress) if assignment in self._assignments() else None

@@ -10,7 +10,7 @@ from raftmft.core.backup.targets import BackupTarget
 from raftmft.core.machine.state_machine import Machine
 from raftmft.errors import RaftmftError
 from raftmft.features.backup.agent import Agent
-from raftmft.features.backup.progress import JobResult, Progress
+from raftmft.features.backup.progress import BackupProgress, JobResult
 from raftmft.node.host.clock import now_ms
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.text.amounts import size_text
@@ -20,7 +20,7 @@ SNAPSHOTS = "raftmft.features.backup.tasks.snapshots"
 
 
 async def prune(
-    machine: Machine, epoch: Epoch, job: BackupJob, target: BackupTarget, agent: Agent, progress: Progress
+    machine: Machine, epoch: Epoch, job: BackupJob, target: BackupTarget, agent: Agent, progress: BackupProgress
 ) -> JobResult:
     """Deletes the snapshots that the target does not keep, and their data. Raises RaftmftError."""
 
@@ -63,7 +63,7 @@ async def prune(
 
 
 async def verify(
-    machine: Machine, target: BackupTarget, agent: Agent, progress: Progress, read_percent: int = 0
+    machine: Machine, target: BackupTarget, agent: Agent, progress: BackupProgress, read_percent: int = 0
 ) -> JobResult:
     """Verifies the target, and determines its newest good snapshot again. Raises RaftmftError.
 

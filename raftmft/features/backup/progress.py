@@ -8,7 +8,7 @@ from typing import Any
 
 
 @dataclass(slots=True)
-class Progress:
+class BackupProgress:
     """The current phase of a job. `done` and `total` are in `unit`, which is "bytes" or "items"; 0 is unknown."""
 
     phase: str = "starting"

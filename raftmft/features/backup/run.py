@@ -25,7 +25,7 @@ from raftmft.features.backup.activity import ClientActivity
 from raftmft.features.backup.agent import Agent, first_error
 from raftmft.features.backup.batches import BatchQueue, divide
 from raftmft.features.backup.losses import LossCheck
-from raftmft.features.backup.progress import JobResult, Progress
+from raftmft.features.backup.progress import BackupProgress, JobResult
 from raftmft.features.backup.upkeep import Upkeep
 from raftmft.features.backup.uploader import Uploader
 from raftmft.immutable import immutable
@@ -75,7 +75,7 @@ class BackupRun:
     """One attempt, on the member to which it is assigned. Cancellation leaves only packs, which the next run uses."""
 
     def __init__(
-        self, services: RunServices, job: BackupJob, target: BackupTarget, agent: Agent, progress: Progress
+        self, services: RunServices, job: BackupJob, target: BackupTarget, agent: Agent, progress: BackupProgress
     ) -> None:
         self._node = services
         self._job = job

@@ -16,7 +16,7 @@ from raftmft.errors import FailureCondition, condition_of
 from raftmft.features.backup import maintenance
 from raftmft.features.backup.access import CHECK, SERVICE, TargetAccess, service_of
 from raftmft.features.backup.agent import Agent
-from raftmft.features.backup.progress import JobResult, Progress
+from raftmft.features.backup.progress import BackupProgress, JobResult
 from raftmft.features.backup.run import BackupRun, RunServices
 from raftmft.features.backup.schedule import BackupScheduler
 from raftmft.features.base import Node
@@ -55,7 +55,7 @@ class BackupService:
                 name="backup",
                 noun="job",
                 commands=_COMMANDS,
-                new_progress=Progress,
+                new_progress=BackupProgress,
                 begin=self._begin,
                 assignments=lambda: [
                     Assignment(job.id, job.attempt, job.member, job.epoch) for job in self._machine.backups.running()
@@ -77,7 +77,7 @@ class BackupService:
         ]
 
     async def progress_of(self, job: BackupJob) -> dict[str, Any] | None:
-        """Returns the fields of a running job's Progress, or None if its member does not report any."""
+        """Returns the fields of a running job's BackupProgress, or None if its member does not report any."""
         return await self.jobs.progress_of(job.member, job.id, job.attempt)
 
     async def _clean_up(self) -> None:
@@ -93,7 +93,7 @@ class BackupService:
         job = self._machine.backups.job(one.job)
         return BackupAssign(one.job, one.attempt, self.scheduler.coordinator(job.target if job else ""))
 
-    def _begin(self, one: Assignment, progress: Progress) -> _Attempt | None:
+    def _begin(self, one: Assignment, progress: BackupProgress) -> _Attempt | None:
         job = self._machine.backups.job(one.job)
         if job is None or not self._machine.backups.is_current(one.job, one.attempt):
             return None
@@ -104,7 +104,7 @@ class _Attempt:
     """A backup, verification or prune on this member."""
 
     def __init__(
-        self, services: RunServices, access: TargetAccess, failover: Failover, job: BackupJob, progress: Progress
+        self, services: RunServices, access: TargetAccess, failover: Failover, job: BackupJob, progress: BackupProgress
     ) -> None:
         self._node = services
         self._machine = services.machine
@@ -121,7 +121,7 @@ class _Attempt:
         self._progress.begin("starting")
         self._result = await self._perform(job, self._progress)
 
-    async def _perform(self, job: BackupJob, progress: Progress) -> JobResult:
+    async def _perform(self, job: BackupJob, progress: BackupProgress) -> JobResult:
         target = self._access.require(job.target)
         async with self._access.open(target.name) as agent:
             await agent.call(CHECK)

@@ -18,7 +18,7 @@ from raftmft.core.machine.state_machine import Machine
 from raftmft.errors import NotApplied, OutcomeUnknown, RaftmftError
 from raftmft.features.backup import maintenance
 from raftmft.features.backup.agent import Agent
-from raftmft.features.backup.progress import JobResult, Progress
+from raftmft.features.backup.progress import BackupProgress, JobResult
 from raftmft.node.host.clock import now_ms
 from raftmft.node.runtime import schedules
 from raftmft.node.runtime.epoch import Epoch
@@ -40,7 +40,13 @@ class Upkeep:
     """Surrounds the saving of snapshots in one attempt at a run."""
 
     def __init__(
-        self, machine: Machine, epoch: Epoch, job: BackupJob, target: BackupTarget, agent: Agent, progress: Progress
+        self,
+        machine: Machine,
+        epoch: Epoch,
+        job: BackupJob,
+        target: BackupTarget,
+        agent: Agent,
+        progress: BackupProgress,
     ) -> None:
         self._machine = machine
         self._epoch = epoch

@@ -187,7 +187,7 @@ class ConnectionsApi:
             spec = specs.fields_from(before, call.body)
             model.check_level(spec, self._machine.settings.level)
             if is_dry_run and model.lacks_host_key(spec):
-                draft = specs.Draft(spec | {"secrets": []}, {})  # the test ends once it has seen the host key
+                draft = specs.ConnectionDraft(spec | {"secrets": []}, {})  # the test ends once it has seen the host key
             else:
                 draft = specs.from_request(before, stored, call.body)
         warnings = {
@@ -205,7 +205,7 @@ class ConnectionsApi:
         await self._epoch.value(draft.command(name, before, sealed, call.actor))
         return self._shown(self._known(name), self._machine.members.names()) | {"test": None} | warnings
 
-    async def _try(self, name: str, draft: specs.Draft, actor: str) -> Any:
+    async def _try(self, name: str, draft: specs.ConnectionDraft, actor: str) -> Any:
         if draft.secrets is None:
             raise BadRequest(f"connection {name}: {specs.NO_SECRETS}")
         report = await self._run_test(

@@ -38,7 +38,7 @@ class SecretsNeeded(ValueError):
 
 
 @immutable
-class Draft:
+class ConnectionDraft:
     """A checked connection that is not stored yet. `secrets` is None if they are not available."""
 
     spec: Fields
@@ -60,7 +60,7 @@ def secrets_of(connection: StoredConnection, vault: Opener) -> dict[str, str] | 
 
 def drafted(
     before: StoredConnection | None, stored: Mapping[str, str] | None, spec: Fields, secrets: Mapping[str, str | None]
-) -> Draft:
+) -> ConnectionDraft:
     """Checks the complete fields `spec` together with the secrets. Raises ValueError with one line.
 
     A secret that is None is not known to the caller, and is taken from `stored`, the secrets of `before`, if that is
@@ -77,9 +77,9 @@ def drafted(
         raise ValueError(f"a connection can have at most {MAX_SPEC_BYTES} bytes; give fewer keys and certificates")
     known = model.read_secrets({name: value for name, value in secrets.items() if value is not None}, spec)
     if not (unknown := sorted(secrets.keys() - known.keys())):
-        return Draft(spec, known)
+        return ConnectionDraft(spec, known)
     if before is None or stored is None:
-        return Draft(spec, None)
+        return ConnectionDraft(spec, None)
     if _recipient(before.spec) != _recipient(spec):
         raise SecretsNeeded(
             "stored secrets are not reused when the server, the user or what is trusted changes; give "
@@ -87,10 +87,10 @@ def drafted(
         )
     if lacking := [name for name in unknown if name not in stored]:
         raise SecretsNeeded(f"a secret is not stored yet; give {_listed(lacking)}")
-    return Draft(spec, {name: stored[name] for name in unknown} | known)
+    return ConnectionDraft(spec, {name: stored[name] for name in unknown} | known)
 
 
-def from_request(before: StoredConnection | None, stored: Mapping[str, str] | None, body: Fields) -> Draft:
+def from_request(before: StoredConnection | None, stored: Mapping[str, str] | None, body: Fields) -> ConnectionDraft:
     """Returns `before`, changed by the body of a request, in which "" removes a secret. Raises ValueError."""
     spec = fields_from(before, body)
     secrets = kept_secrets(before, spec)
@@ -119,7 +119,9 @@ def kept_secrets(before: StoredConnection | None, spec: Fields) -> dict[str, str
     return {name: None for name in (before.spec.get("secrets", ()) if before else ()) if model.applies(name, kind)}
 
 
-def kept_seal(before: StoredConnection | None, stored: Mapping[str, str] | None, draft: Draft) -> bytes | None:
+def kept_seal(
+    before: StoredConnection | None, stored: Mapping[str, str] | None, draft: ConnectionDraft
+) -> bytes | None:
     """Returns the sealed secrets of a draft, or None if they are new and must be sealed.
 
     Secrets whose key was lost are not kept for another recipient, because the key may come back.

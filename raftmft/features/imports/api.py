@@ -31,7 +31,7 @@ from raftmft.core.retention.enforcement.policies import TreePolicy, period_text
 from raftmft.core.state import Refuse
 from raftmft.features.imports.removal import preview_removal, remove
 from raftmft.features.imports.visibility import regions
-from raftmft.features.imports.writer import Writer
+from raftmft.features.imports.writer import ImportWriter
 from raftmft.node.api.fields import Field, validating
 from raftmft.node.api.operations import ADMIN, V1, ApiOperation, Call
 from raftmft.node.config.view import read_view
@@ -74,7 +74,7 @@ RESULT = {"result": str, "reason?": str, "detail?": str}
 class ImportsApi:
     """The operations. All of them need the role admin."""
 
-    def __init__(self, machine: Machine, epoch: Epoch, writer: Writer) -> None:
+    def __init__(self, machine: Machine, epoch: Epoch, writer: ImportWriter) -> None:
         self._machine = machine
         self._epoch = epoch
         self._writer = writer

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from raftmft.features.base import Feature
 from raftmft.features.imports.api import ImportsApi
-from raftmft.features.imports.writer import Writer
+from raftmft.features.imports.writer import ImportWriter
 from raftmft.node.api.operations import ApiOperation
 
 
@@ -13,5 +13,7 @@ class ImportsFeature(Feature):
 
     def operations(self) -> list[ApiOperation]:
         node = self._node
-        writer = Writer(self._machine, node.epoch, node.contents, node.inspector, node.inline_uploads.may_log_content)
+        writer = ImportWriter(
+            self._machine, node.epoch, node.contents, node.inspector, node.inline_uploads.may_log_content
+        )
         return ImportsApi(self._machine, node.epoch, writer).operations()

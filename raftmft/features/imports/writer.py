@@ -41,7 +41,7 @@ MAX_STORING = 16
 Result = dict[str, str]
 
 
-class Writer:
+class ImportWriter:
     """`may_log_content` is that of InlineUploads."""
 
     def __init__(

@@ -35,7 +35,7 @@ class Letter:
     reply_to: str = ""
 
 
-class Draft(NamedTuple):
+class LetterDraft(NamedTuple):
     """What a template gets: a queued message's values, opened secret and expiry, and the name of the site."""
 
     values: Mapping[str, Any]
@@ -44,7 +44,7 @@ class Draft(NamedTuple):
     site: str
 
 
-Template = Callable[[Draft], Letter]
+Template = Callable[[LetterDraft], Letter]
 
 
 def time_text(time_ms: int) -> str:

@@ -156,7 +156,7 @@ class Mailer:
         except Failed as failure:
             failure.unavailable = True
             raise
-        server = replace(smtp.Server.of(options), access_token=access_token)
+        server = replace(smtp.SmtpServer.of(options), access_token=access_token)
         try:
             await smtp.send(self._machine, self._settings, server, message, recipients, tokens=tokens, is_shared=True)
         except smtp.SessionRefused as refusal:

@@ -17,7 +17,7 @@ from raftmft.cluster.certificates import SealBroken
 from raftmft.core.levels import RELEASE_0_5, not_yet
 from raftmft.core.mail.server import StoredServer
 from raftmft.features.mail.oauth import token_url_of
-from raftmft.features.mail.smtp import Server
+from raftmft.features.mail.smtp import SmtpServer
 from raftmft.node.config.common import values
 from raftmft.node.config.common.model import Fields, Resource
 from raftmft.node.config.common.values import Line, Secret
@@ -162,7 +162,7 @@ def _possible_secrets(spec: Fields) -> tuple[str, ...]:
 def _check(spec: Fields) -> None:
     if not spec["server"] or not spec["from"]:
         raise ValueError("give the server (--server) and the sender's address (--from)")
-    _ = Server.of(spec).endpoint
+    _ = SmtpServer.of(spec).endpoint
     allowed_addresses.check_ca(spec["ca"], spec["tls"] != "no")
     if any(spec[name] for name in _OAUTH):
         _check_oauth(spec)

@@ -11,7 +11,7 @@ from raftmft.core.mail.server import stored_server
 from raftmft.core.options import HOSTS_KEY, PUBLIC_URL_KEY
 from raftmft.errors import RaftmftError
 from raftmft.features.mail import model
-from raftmft.features.mail.smtp import Server
+from raftmft.features.mail.smtp import SmtpServer
 from raftmft.node.egress import allowed_addresses
 from raftmft.node.keys.vault import Sealer
 from raftmft.text.addresses import address_text
@@ -42,7 +42,7 @@ def blocked_hosts(machine: Machine) -> dict[str, str]:
     """Returns each HOST:PORT of the settings that an administrator has yet to allow, with the reason."""
     if (stored := stored_server(machine.settings)) is None:
         return {}
-    endpoints = [Server.of(stored.spec).endpoint]
+    endpoints = [SmtpServer.of(stored.spec).endpoint]
     blocked = {}
     if (url := urlsplit(stored.spec["token_url"])).hostname:
         endpoints.append((url.hostname or "", url.port or 443))

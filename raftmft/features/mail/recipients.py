@@ -12,11 +12,11 @@ import json
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 
-from raftmft.features.mail.replies import Verdict
+from raftmft.features.mail.replies import ReplyVerdict
 from raftmft.text.display import clipped
 
 MAX_REPLY_CHARS = 120
-"""With addresses saved as hashes, the replies for 50 recipients fit into `Job.progress`."""
+"""With addresses saved as hashes, the replies for 50 recipients fit into `ActionJob.progress`."""
 _ACCEPTED = ""
 
 
@@ -59,7 +59,7 @@ class Recipients:
         self._accepted.update(addresses)
         self.confirmation = reply_text(code, message)
 
-    def reject(self, addresses: Iterable[str], verdict: Verdict, reply: str) -> None:
+    def reject(self, addresses: Iterable[str], verdict: ReplyVerdict, reply: str) -> None:
         """Records a negative reply, permanent or temporary, for these recipients."""
         replies = self.refused if verdict.is_final else self.deferred
         replies.update(dict.fromkeys(addresses, reply))

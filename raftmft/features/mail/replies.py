@@ -49,29 +49,29 @@ _MAILBOX_CODES = (450, 501, 556)
 _MAILBOX_OR_POLICY_CODES = (550, 551, 553)
 
 
-class Verdict(NamedTuple):
+class ReplyVerdict(NamedTuple):
     """`cause` is ACCOUNT if every message of the sender would fail, a cause of core/mail/outbox.py, or ""."""
 
     cause: str
     is_final: bool
 
 
-def classify(stage: str, code: int, text: str, address: str = "") -> Verdict:
+def classify(stage: str, code: int, text: str, address: str = "") -> ReplyVerdict:
     """Returns what a reply is about, and whether a retry is pointless. `address` is that of RCPT."""
     status, is_permanent = found[1] if (found := _STATUS.match(text)) else "", 500 <= code <= 599
     is_quota = is_permanent and (status == "2.0" or (status == "2.2" and stage != RCPT))
     if status in _OF_ACCOUNT or is_quota or (code, status) == (454, ""):  # the last is the quota of Amazon SES
-        return Verdict(ACCOUNT, False)
+        return ReplyVerdict(ACCOUNT, False)
     if stage not in (RCPT, DATA) or code in _ACCOUNT_CODES:
-        return Verdict(ACCOUNT, is_permanent)
+        return ReplyVerdict(ACCOUNT, is_permanent)
     if status == "6.7":
-        return Verdict(NEEDS_UTF8, is_permanent)
+        return ReplyVerdict(NEEDS_UTF8, is_permanent)
     if stage == RCPT and not status and code in _MAILBOX_OR_POLICY_CODES:
-        return Verdict(UNEXPLAINED, True)
+        return ReplyVerdict(UNEXPLAINED, True)
     if status in _OF_ADDRESS or (stage == RCPT and _is_about_mailbox(code, status, address)):
-        return Verdict(ADDRESS, is_permanent)
+        return ReplyVerdict(ADDRESS, is_permanent)
     # Any other status at RCPT is a policy, such as a refusal to relay, which an administrator can change.
-    return Verdict("", is_permanent and not (stage == RCPT and status))
+    return ReplyVerdict("", is_permanent and not (stage == RCPT and status))
 
 
 def _is_about_mailbox(code: int, status: str, address: str) -> bool:

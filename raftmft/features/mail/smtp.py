@@ -15,7 +15,7 @@ from raftmft.core.machine.state_machine import Machine
 from raftmft.core.mail.outbox import NEEDS_UTF8
 from raftmft.core.rules.destinations.mail import MAX_SESSIONS, PORTS
 from raftmft.features.mail.recipients import Recipients, reply_text
-from raftmft.features.mail.replies import ACCOUNT, AUTH, CONNECT, DATA, MAIL, RCPT, Verdict, classify
+from raftmft.features.mail.replies import ACCOUNT, AUTH, CONNECT, DATA, MAIL, RCPT, ReplyVerdict, classify
 from raftmft.immutable import immutable
 from raftmft.node.egress import allowed_addresses, asyncio_bridge
 from raftmft.node.egress.answers import HIDDEN, MIN_PART_CHARS, without_secrets
@@ -27,7 +27,7 @@ MAX_KNOWN_LOGINS = 1000
 
 
 @immutable
-class Server:
+class SmtpServer:
     """A mail server and its login. `access_token` is for XOAUTH2, in place of the password."""
 
     address: str
@@ -39,7 +39,7 @@ class Server:
     access_token: str = field(default="", repr=False)
 
     @classmethod
-    def of(cls, options: Mapping[str, Any]) -> Server:
+    def of(cls, options: Mapping[str, Any]) -> SmtpServer:
         """Reads the options of an action, or the settings of the cluster's server."""
         return cls(
             options["server"],
@@ -63,7 +63,7 @@ class SessionRefused(Failed):
 async def send(
     machine: Machine,
     settings: Settings,
-    server: Server,
+    server: SmtpServer,
     message: bytes,
     recipients: Recipients,
     *,
@@ -92,7 +92,7 @@ async def send(
         raise type(failure)(hide(failure.args[0]), final=failure.final).caused_by(failure) from None
 
 
-async def reach(machine: Machine, settings: Settings, server: Server) -> None:
+async def reach(machine: Machine, settings: Settings, server: SmtpServer) -> None:
     """Raises Failed unless the server greets this member, and its certificate is trusted. It does not log in."""
 
     async def greet(_: asyncio_bridge.BridgeSession) -> None:
@@ -104,7 +104,7 @@ async def reach(machine: Machine, settings: Settings, server: Server) -> None:
     await asyncio_bridge.run(machine, settings, "aiosmtplib", server.endpoint[0], greet, None)
 
 
-def _new_client(kind: Callable[..., Any], server: Server) -> Any:
+def _new_client(kind: Callable[..., Any], server: SmtpServer) -> Any:
     host, port = server.endpoint
     return kind(
         hostname=host,
@@ -118,7 +118,7 @@ def _new_client(kind: Callable[..., Any], server: Server) -> Any:
 
 
 async def _session(
-    server: Server,
+    server: SmtpServer,
     message: bytes,
     recipients: Recipients,
     hide: Callable[[str], str],
@@ -209,7 +209,7 @@ def login_history(_address: str, _user: str, _password: str) -> _LoginHistory:
     return _LoginHistory()
 
 
-async def _log_in(client: Any, server: Server) -> None:
+async def _log_in(client: Any, server: SmtpServer) -> None:
     """Tries each mechanism only at the first use of a password, and one afterwards.
 
     Some servers offer a mechanism that does not work, but every refusal counts toward a lockout.
@@ -247,11 +247,11 @@ async def _begin(client: Any, sender: str, recipients: Recipients) -> None:
     elif sender in international:
         raise Failed(f"{sender}: {_NO_UTF8}; choose another sender", unavailable=True)
     elif international:
-        recipients.reject(international, Verdict(NEEDS_UTF8, True), _NO_UTF8)
+        recipients.reject(international, ReplyVerdict(NEEDS_UTF8, True), _NO_UTF8)
     await client.mail(sender, options=options, encoding="utf-8")
 
 
-def _hidden(server: Server, tokens: Sequence[str], text: str) -> str:
+def _hidden(server: SmtpServer, tokens: Sequence[str], text: str) -> str:
     """A server may quote a command or the message, also wrapped or cut off, so any longer part of a token counts."""
     if server.access_token:
         login = f"user={server.user}\1auth=Bearer {server.access_token}\1\1"

@@ -36,7 +36,7 @@ _KIND = "space history"
 _FORMAT = 1
 
 
-class Usage(NamedTuple):
+class SpaceUsage(NamedTuple):
     """The space in bytes of files, which count once. It is only approximate unless all members are reporting."""
 
     used_bytes: int
@@ -44,14 +44,14 @@ class Usage(NamedTuple):
     is_complete: bool
 
 
-class Sample(NamedTuple):
+class SpaceSample(NamedTuple):
     """The used space at a time."""
 
     time_ms: int
     used_bytes: int
 
 
-def usage_of(facts: StatusFacts) -> Usage | None:
+def usage_of(facts: StatusFacts) -> SpaceUsage | None:
     """Returns the cluster's usage. Copies that are still to be made count, so a change of members does not move it.
 
     Returns None while a live member has not reported, as after a restart, because its disk would count as full.
@@ -61,7 +61,7 @@ def usage_of(facts: StatusFacts) -> Usage | None:
         return None
     status = describe(facts)
     copies = max(1, min(facts.model.copies, len(storing)))
-    return Usage(
+    return SpaceUsage(
         (status["live_bytes"] + status["to_copy"]["bytes"]) // copies,
         status["room_bytes"],
         all(member["is_reporting"] for member in status["members"]),
@@ -73,17 +73,17 @@ class SpaceHistory:
 
     def __init__(self, path: Path) -> None:
         self._path = path
-        self._samples: list[Sample] | None = None
+        self._samples: list[SpaceSample] | None = None
         self._lock = trio.Lock()
 
-    async def record(self, usage: Usage, now_ms: int) -> dict[str, Any]:
+    async def record(self, usage: SpaceUsage, now_ms: int) -> dict[str, Any]:
         """Stores the usage if a sample is due, and returns it with its growth in the form SPACE."""
         async with self._lock:
             if self._samples is None:
                 self._samples = await trio.to_thread.run_sync(self._load)
             samples = [one for one in self._samples if one.time_ms <= now_ms]  # the clock may have been set back
             if usage.is_complete and (not samples or now_ms - samples[-1].time_ms >= EVERY_MS):
-                self._samples = samples = [*samples, Sample(now_ms, usage.used_bytes)][-MAX_SAMPLES:]
+                self._samples = samples = [*samples, SpaceSample(now_ms, usage.used_bytes)][-MAX_SAMPLES:]
                 content = jsonfile.render(_KIND, _FORMAT, {"samples": samples})
                 with suppress(OSError):  # the status reports a full disk, and the next sample writes them all
                     await trio.to_thread.run_sync(write_file, self._path, content)
@@ -93,19 +93,19 @@ class SpaceHistory:
             "growth": _growth(samples, usage, now_ms),
         }
 
-    def _load(self) -> list[Sample]:
+    def _load(self) -> list[SpaceSample]:
         try:
             samples = jsonfile.read(self._path, _KIND, _FORMAT)["samples"]
-            return [Sample(int(time_ms), int(used_bytes)) for time_ms, used_bytes in samples]
+            return [SpaceSample(int(time_ms), int(used_bytes)) for time_ms, used_bytes in samples]
         except (OSError, ValueError, TypeError, KeyError, ConfigError):
             return []
 
 
-def _growth(samples: list[Sample], usage: Usage, now_ms: int) -> dict[str, Any] | None:
+def _growth(samples: list[SpaceSample], usage: SpaceUsage, now_ms: int) -> dict[str, Any] | None:
     """Returns None if the history is too short. While a member is silent, the last sample stands for the present."""
     if not samples:
         return None
-    last = Sample(now_ms, usage.used_bytes) if usage.is_complete else samples[-1]
+    last = SpaceSample(now_ms, usage.used_bytes) if usage.is_complete else samples[-1]
     basis_ms = min(last.time_ms - samples[0].time_ms, MAX_BASIS_MS)
     if basis_ms < MIN_BASIS_MS:
         return None

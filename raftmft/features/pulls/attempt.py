@@ -29,16 +29,16 @@ from raftmft.errors import RaftmftError
 from raftmft.features.pulls import subdirectories
 from raftmft.features.pulls.calls import Times
 from raftmft.features.pulls.directories import Directories, JobIndex
-from raftmft.features.pulls.fetcher import Fetcher, OpenSession, Progress
-from raftmft.features.pulls.listing import Listing, sliced
+from raftmft.features.pulls.fetcher import Fetcher, OpenSession, PullProgress
+from raftmft.features.pulls.listing import PullListing, sliced
 from raftmft.features.pulls.moving_times import list_job
 from raftmft.features.pulls.planning import (
     AWAITS_INSPECTION,
     KEEPS_CHANGING,
     TOUCHED,
     Action,
-    Decision,
     Planner,
+    PullDecision,
     oldest_first,
 )
 from raftmft.features.pulls.recorder import JobEdited, Recorder
@@ -111,7 +111,7 @@ class Attempt:
         run: Run,
         fetcher: Fetcher,
         open_session: OpenSession,
-        progress: Progress,
+        progress: PullProgress,
         rescuer: Rescuer,
         index: JobIndex,
     ) -> None:
@@ -185,7 +185,7 @@ class Attempt:
         if problem := self._store.user_problem(self._job, now_ms()) or location_problem(self._job, self._profiles):
             raise UserProblem(problem)
 
-    async def _list(self) -> Listing:
+    async def _list(self) -> PullListing:
         self._recorder.check_settings()
         self._progress.begin("listing")
         self._has_worked = self._taker.may_have_lost = False
@@ -196,7 +196,7 @@ class Attempt:
         self._has_moving_times |= bool(listing.moving)
         return listing
 
-    async def _wait(self, listing: Listing) -> None:
+    async def _wait(self, listing: PullListing) -> None:
         """Waits until the files of a listing can have settled, or until those that await inspection are decided."""
         self._progress.begin("waiting")
         until_s = listing.ended_s + self._settings.stable_for_s if self.has_unsettled else 0.0
@@ -212,7 +212,7 @@ class Attempt:
                     await trio.sleep(INSPECTION_POLL_S)
         self._held = []
 
-    async def _work_through(self, listing: Listing, *, rechecks: bool) -> None:
+    async def _work_through(self, listing: PullListing, *, rechecks: bool) -> None:
         self.report = PullRunReport(unchanged=self.report.unchanged, lost=self.report.lost)
         self.has_unsettled = False
         for path, reason in listing.problems:
@@ -251,8 +251,8 @@ class Attempt:
             if one.action == Action.TAKE and self._planner.is_rule_marker(one.file)
         }
         decisions.sort(key=lambda one: (one.file.mtime or 0, one.file in markers))
-        ready: list[Decision] = []
-        others: list[Decision] = []
+        ready: list[PullDecision] = []
+        others: list[PullDecision] = []
         async for decision in sliced(decisions):
             is_unsettled = decision.must_settle and not self._has_settled(decision.file, listing)
             is_ready = decision.action in (Action.TAKE, Action.REMOVE) and not is_unsettled
@@ -285,7 +285,7 @@ class Attempt:
                 await self._removal.record()
                 return await self._work_through(await self._list(), rechecks=rechecks)
             if (file := decision.file) in markers and gaps.get(dirname(file.path), math.inf) <= (file.mtime or 0):
-                self._count(self._planner.unless_overdue(Decision(file, Action.WAIT, AWAITS_DATA)))
+                self._count(self._planner.unless_overdue(PullDecision(file, Action.WAIT, AWAITS_DATA)))
                 continue
             await self._handle(decision, listing)
             if markers:
@@ -306,14 +306,14 @@ class Attempt:
             time = file.mtime or 0
             gaps[directory] = min(time, gaps.get(directory, time))
 
-    async def _record_ready(self, decisions: list[Decision]) -> None:
+    async def _record_ready(self, decisions: list[PullDecision]) -> None:
         """Records the next files before any of them is opened."""
         if self._planner.is_accounting:
             files = [one.file for one in decisions if self._state_of(one.file) not in (*READ, READY, FAILED)]
             await self._recorder.observe(READY, files)
             self._taker.unopened.update(file.key(self._settings.connection) for file in files)
 
-    async def _record_waiting(self, decisions: list[Decision]) -> None:
+    async def _record_waiting(self, decisions: list[PullDecision]) -> None:
         if self._planner.is_accounting:
             await self._recorder.observe(
                 WAITING,
@@ -327,7 +327,7 @@ class Attempt:
     def _state_of(self, file: RemoteFile) -> str:
         return "" if (record := self._recorder.record_of(file)) is None else record.state
 
-    def _has_settled(self, file: RemoteFile, listing: Listing) -> bool:
+    def _has_settled(self, file: RemoteFile, listing: PullListing) -> bool:
         """The file's time may have been dropped since the first listing."""
         connection = self._settings.connection
         self._first_seen_s.setdefault((file._replace(mtime=None).key(connection), file.ctime_ns), listing.ended_s)
@@ -336,9 +336,9 @@ class Attempt:
 
     def _leave_unsettled(self, file: RemoteFile) -> None:
         self.has_unsettled = True
-        self._count(self._planner.unless_overdue(Decision(file, Action.WAIT, KEEPS_CHANGING)))
+        self._count(self._planner.unless_overdue(PullDecision(file, Action.WAIT, KEEPS_CHANGING)))
 
-    def _count(self, decision: Decision) -> None:
+    def _count(self, decision: PullDecision) -> None:
         if decision.action == Action.PROBLEM:
             self.report.add_problem(text_of(decision.file.path), decision.reason)
         self.report.waiting += decision.action == Action.WAIT
@@ -357,7 +357,7 @@ class Attempt:
                 self.has_unsettled |= await self._persistently(partial(self._taker.is_rewritten, file, record))
 
     # --- one file --------------------------------------------------------------------------------
-    async def _handle(self, planned: Decision, listing: Listing) -> None:
+    async def _handle(self, planned: PullDecision, listing: PullListing) -> None:
         """Takes and removes a file as far as that remains to be done, and counts the result."""
         self._recorder.check_settings()
         self._check_user()
@@ -365,7 +365,7 @@ class Attempt:
         if len(rescued) >= MAX_RESCUED_FILES or sum(record.size for record in rescued) >= MAX_RESCUED_BYTES:
             raise KeepsLosing(RESCUING)
         if self._settings.if_exists == REPLACE and any(record.path == planned.file.path for record in rescued):
-            return self._count(Decision(planned.file, Action.PROBLEM, AFTER_RESCUED))
+            return self._count(PullDecision(planned.file, Action.PROBLEM, AFTER_RESCUED))
         self._has_worked = True
         file = planned.file
         times = Times.REAL

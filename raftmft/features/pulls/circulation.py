@@ -36,7 +36,7 @@ from raftmft.core.rules.uploads import RENAME, UPLOAD
 from raftmft.features.base import Lookup
 from raftmft.features.connections.urls import server_of
 from raftmft.features.pulls.directories import Account, account_of, whole_path
-from raftmft.features.pulls.selection import Selection
+from raftmft.features.pulls.selection import PullSelection
 from raftmft.features.pulls.targets import view_of
 from raftmft.features.pulls.warnings import merged_patterns, same_servers, wanted_patterns
 from raftmft.features.rules import inputs, specs
@@ -213,7 +213,7 @@ class _Search:
         """Yields the circles on which a remote file returns to a job for the second time."""
         settings = self._jobs[job]
         passed = [name for kind, name in trail if kind == "job"]
-        selection = Selection(settings, self._view.fs.namespace.fresh.names)
+        selection = PullSelection(settings, self._view.fs.namespace.fresh.names)
         user = settings.user
         self._hints[settings.patterns, ()] = None
         if not selection.selects(path) or (account := self._accounts(USER, user)) is None:

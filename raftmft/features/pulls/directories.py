@@ -21,8 +21,8 @@ from raftmft.core.pulls.files import FileRecord, RemoteFile
 from raftmft.core.pulls.jobs import MOVE, StoredPullJob, ancestors, rebased
 from raftmft.features.connections.urls import server_of
 from raftmft.features.pulls.fetcher import Fetcher
-from raftmft.features.pulls.listing import MAX_DEPTH, Listing, sliced
-from raftmft.features.pulls.selection import Selection
+from raftmft.features.pulls.listing import MAX_DEPTH, PullListing, sliced
+from raftmft.features.pulls.selection import PullSelection
 from raftmft.outbound.remote import checks
 from raftmft.outbound.remote.base import FileError, RemoteError, Step
 from raftmft.outbound.remote.endpoint import FTPS, SFTP, Endpoint
@@ -110,7 +110,7 @@ class Neighbor(NamedTuple):
     """Another job on the same account, with the real paths of its directory and of its archives."""
 
     job: StoredPullJob
-    selection: Selection
+    selection: PullSelection
     source: bytes
     archives: list[bytes]
 
@@ -131,11 +131,11 @@ class Directories:
         self.neighbors: list[Neighbor] = []
         """Valid after `find_neighbors`. It includes disabled jobs."""
 
-    async def selection(self) -> Selection:
+    async def selection(self) -> PullSelection:
         """Returns the job's selection, which recognizes its archives under any spelling."""
         settings = self._job.settings
         if not settings.recursive or not settings.archive_paths:
-            return Selection(settings, self._machine.namespace.fresh.names)
+            return PullSelection(settings, self._machine.namespace.fresh.names)
         own = await self._located(self._job, self._server)
         if settings.after == MOVE and own.source.startswith(b"/") != own.archives[0].startswith(b"/"):
             raise RemoteError(
@@ -197,7 +197,7 @@ class Directories:
         """Returns a neighbor's real path as the job spells it, or None if it is outside the job's directory."""
         return rebased(real, self._source, self._job.settings.source_path)
 
-    async def respelled(self, records: Iterable[FileRecord], listing: Listing) -> dict[bytes, FileRecord]:
+    async def respelled(self, records: Iterable[FileRecord], listing: PullListing) -> dict[bytes, FileRecord]:
         """Returns those of the records that describe a listed file under another spelling, by that file's key."""
         files = {file.path: (key, file) async for key, file in sliced(listing.files.items())}
         found = {}
@@ -224,7 +224,7 @@ class Directories:
             await self._real(one, path) for _, one in self._connections(job, server) for path in settings.archive_paths
         ]
         spelled = [path for one in archives if (path := rebased(one.lower(), source.lower(), settings.source_path))]
-        return Neighbor(job, Selection(settings, self._machine.namespace.fresh.names, spelled), source, archives)
+        return Neighbor(job, PullSelection(settings, self._machine.namespace.fresh.names, spelled), source, archives)
 
     async def _real(self, server: Endpoint, directory: bytes) -> bytes:
         return await self._resolved(whole_path(server, directory))

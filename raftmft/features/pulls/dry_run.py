@@ -15,8 +15,8 @@ from raftmft.core.pulls.jobs import REPLACE, StoredPullJob
 from raftmft.core.state import Refuse
 from raftmft.features.pulls import subdirectories
 from raftmft.features.pulls.directories import Directories
-from raftmft.features.pulls.listing import Listing, sliced
-from raftmft.features.pulls.planning import BEFORE_RESTORE, EXISTS, Action, Decision, Planner, oldest_first
+from raftmft.features.pulls.listing import PullListing, sliced
+from raftmft.features.pulls.planning import BEFORE_RESTORE, EXISTS, Action, Planner, PullDecision, oldest_first
 
 _RANKS = {action: rank for rank, action in enumerate(Action)}
 
@@ -41,7 +41,7 @@ class DryRun(NamedTuple):
 
 
 async def dry_run(
-    machine: Machine, job: StoredPullJob, listing: Listing, directories: Directories, limit: int
+    machine: Machine, job: StoredPullJob, listing: PullListing, directories: Directories, limit: int
 ) -> DryRun:
     """Returns the plan of a run on request. It has every listed entry, and the files that the run finds lost."""
     planner = Planner(machine, job, directories, retries_at_once=True)
@@ -71,17 +71,17 @@ async def dry_run(
     return DryRun(files[:limit], {action.value: counts[action] for action in Action}, sorted(warnings))
 
 
-def _foreseen(machine: Machine, job: StoredPullJob, planner: Planner, decision: Decision) -> Decision:
+def _foreseen(machine: Machine, job: StoredPullJob, planner: Planner, decision: PullDecision) -> PullDecision:
     """Adds what a run finds out only when it acts on a decision."""
     file = decision.file
     if decision.action == Action.TAKE:
         if planner.is_skipped(file):
-            return Decision(file, Action.SKIP, EXISTS)
+            return PullDecision(file, Action.SKIP, EXISTS)
         if not planner.comparable(file.key(job.settings.connection)):
             try:
                 _check_limits(machine, job, planner, file)
             except Refuse as refusal:
-                return Decision(file, Action.PROBLEM, refusal.rejection.text)
+                return PullDecision(file, Action.PROBLEM, refusal.rejection.text)
     return decision._replace(action=Action.PROBLEM) if decision.reason == BEFORE_RESTORE else decision
 
 
@@ -98,7 +98,7 @@ def _check_limits(machine: Machine, job: StoredPullJob, planner: Planner, file: 
         check_space(Space(namespace.quota(Principal(0, "", "", job.uid, user, 0, 1), rule.mount.tree), file.size, 1))
 
 
-def _planned(planner: Planner, decision: Decision) -> PlannedFile:
+def _planned(planner: Planner, decision: PullDecision) -> PlannedFile:
     file = decision.file
     target = path_text(planner.selection.local_path(file.path)) if decision.action == Action.TAKE else ""
     return PlannedFile(text_of(file.path), file.size, file.mtime, decision.action.value, decision.reason, target)

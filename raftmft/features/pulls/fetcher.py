@@ -43,7 +43,7 @@ OpenSession = Callable[[socket.socket, str], Awaitable[None]]
 
 
 @dataclass(slots=True)
-class Progress:
+class PullProgress:
     """What a run is doing. `done` and `total` are the bytes of `file`, which is a remote path."""
 
     phase: str = "queued"
@@ -71,7 +71,7 @@ class Fetcher:
         self,
         endpoint: Callable[[], Awaitable[Endpoint]],
         slots: trio.Semaphore,
-        progress: Progress,
+        progress: PullProgress,
         idle: IdleProcesses | None = None,
         answers: Mapping[str, Callable[..., Awaitable[Any]]] | None = None,
         spool_directory: str = "",

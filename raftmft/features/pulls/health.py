@@ -13,7 +13,7 @@ from raftmft.core.pulls.jobs import KEEP, StoredPullJob
 from raftmft.core.pulls.locations import moved_text
 from raftmft.core.pulls.runs import DONE, FAILED, Run
 from raftmft.core.rules.destinations.health import REFUSED
-from raftmft.features.pulls.targets import Target, current_target
+from raftmft.features.pulls.targets import PullTarget, current_target
 from raftmft.node.api.attention import command_for
 from raftmft.node.runtime import schedules
 
@@ -62,7 +62,7 @@ class JobHealth:
         return self._pulls.last_finished(self.job.id)
 
     @cached_property
-    def target(self) -> Target | None:
+    def target(self) -> PullTarget | None:
         """The target directory, or None if the user does not exist."""
         return current_target(self._machine, self.job.settings)
 

@@ -15,7 +15,7 @@ from raftmft.core.names import MAX_PATH_BYTES, text_of
 from raftmft.core.pulls.files import MAX_MTIME, RemoteFile, name_problem
 from raftmft.core.pulls.jobs import JobSettings, ancestors, joined
 from raftmft.features.pulls.fetcher import Fetcher
-from raftmft.features.pulls.selection import Selection
+from raftmft.features.pulls.selection import PullSelection
 from raftmft.outbound.remote.base import Entry, FileError, NotFound, RemoteError, Step
 from raftmft.outbound.remote.checks import SPECIAL_FILE
 
@@ -29,7 +29,7 @@ _T = TypeVar("_T")
 
 
 @dataclass(slots=True)
-class Listing:
+class PullListing:
     """What the server has shown between `began_s` and `ended_s`, on trio's clock.
 
     `files` are by their keys, and `markers` by their paths in lower case. `problems` has the path and the reason for
@@ -53,7 +53,7 @@ class Listing:
         """Returns whether the listing would have shown a file at this path."""
         return not self.is_cut and (not self.unlisted or self.unlisted.isdisjoint(ancestors(path)))
 
-    def add(self, file: RemoteFile, settings: JobSettings, selection: Selection) -> bytes:
+    def add(self, file: RemoteFile, settings: JobSettings, selection: PullSelection) -> bytes:
         """Adds a file, and returns its key."""
         self.files[key := file.key(settings.connection)] = file
         if selection.is_marker(file.name):
@@ -67,9 +67,9 @@ class Listing:
             self.problems.append((text_of(directory) or ".", problem))
 
 
-async def list_source(fetcher: Fetcher, settings: JobSettings, selection: Selection) -> Listing:
+async def list_source(fetcher: Fetcher, settings: JobSettings, selection: PullSelection) -> PullListing:
     """Returns the job's remote files. Raises RemoteError, also if its directory cannot be listed."""
-    listing = Listing(trio.current_time())
+    listing = PullListing(trio.current_time())
     count = 0
     directories = deque([(settings.source_path, 0)])
     while directories and not listing.is_cut:

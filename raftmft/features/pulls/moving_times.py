@@ -17,15 +17,15 @@ from raftmft.core.pulls.jobs import StoredPullJob, joined
 from raftmft.core.pulls.store import PullStore
 from raftmft.features.pulls.calls import TICK_S
 from raftmft.features.pulls.fetcher import Fetcher
-from raftmft.features.pulls.listing import MAX_ENTRIES, Listing, list_source, sliced
-from raftmft.features.pulls.selection import Selection
+from raftmft.features.pulls.listing import MAX_ENTRIES, PullListing, list_source, sliced
+from raftmft.features.pulls.selection import PullSelection
 from raftmft.node.host.clock import now_ms
 from raftmft.outbound.remote.base import FileError
 
 
 async def list_job(
-    fetcher: Fetcher, store: PullStore, job: StoredPullJob, selection: Selection, *, is_suspected: bool = False
-) -> Listing:
+    fetcher: Fetcher, store: PullStore, job: StoredPullJob, selection: PullSelection, *, is_suspected: bool = False
+) -> PullListing:
     """Like `list_source`, without moving times. Directories are listed twice if the server `is_suspected` of those, or
     if a recent file differs from its record.
     """

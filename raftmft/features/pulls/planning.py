@@ -18,9 +18,9 @@ from raftmft.core.rules.store import is_batched
 from raftmft.core.rules.uploads import UPLOAD
 from raftmft.core.state import Refuse
 from raftmft.features.pulls.directories import Directories
-from raftmft.features.pulls.listing import Listing
-from raftmft.features.pulls.selection import Selection
-from raftmft.features.pulls.survey import Survey, Surveyor, has_same_metadata
+from raftmft.features.pulls.listing import PullListing
+from raftmft.features.pulls.selection import PullSelection
+from raftmft.features.pulls.survey import PullSurvey, Surveyor, has_same_metadata
 from raftmft.node.host.clock import now_ms
 from raftmft.node.runtime.schedules import is_ahead
 from raftmft.text.amounts import duration_text
@@ -53,7 +53,7 @@ class Action(StrEnum):
     IGNORE = "ignore"
 
 
-class Decision(NamedTuple):
+class PullDecision(NamedTuple):
     """With `must_settle`, a file is taken only if a later listing shows it unchanged. `file` has its marker's key.
 
     A skipped file that `renews` a record is the file of that record, with a new key.
@@ -78,7 +78,7 @@ class Planner:
         self._settings = job.settings
         self.directories = directories
         self._retries_at_once = retries_at_once
-        self.selection = Selection(job.settings, machine.namespace.fresh.names)
+        self.selection = PullSelection(job.settings, machine.namespace.fresh.names)
         self.failed: set[bytes] = set()
         """The keys of the files that have failed in this run, and are not tried again in it."""
         self.level = machine.settings.level
@@ -87,7 +87,7 @@ class Planner:
         self._predecessors: dict[bytes, list[FileRecord]] = {}
         self._respelled: dict[bytes, FileRecord] = {}
 
-    async def survey(self, listing: Listing) -> Survey:
+    async def survey(self, listing: PullListing) -> PullSurvey:
         """Compares a new listing with the records. Call it before `decide`. Raises RemoteError."""
         self.selection = await self.directories.selection()
         if listing.files:
@@ -101,17 +101,17 @@ class Planner:
         self._respelled = survey.respelled
         return survey
 
-    def decide(self, listing: Listing, key: bytes) -> Decision:
+    def decide(self, listing: PullListing, key: bytes) -> PullDecision:
         """Returns the decision for a listed file."""
         file = listing.files[key]
         if reason := self.selection.reason_to_ignore(file.path):
-            return Decision(file, Action.IGNORE, reason)
+            return PullDecision(file, Action.IGNORE, reason)
         record = self._respelled.get(key) or self._store.file(self._job.id, key)
         if record is not None and (decision := self.by_record(file, record)) is not None:
             return self.unless_overdue(decision)
         for earlier in self._predecessors.get(key, ()):
             if earlier.state == EXISTING and has_same_metadata(earlier, file):
-                return Decision(file, Action.SKIP, earlier.detail, renews=earlier)
+                return PullDecision(file, Action.SKIP, earlier.detail, renews=earlier)
         decision = self._by_marker(listing, file) if self._settings.marker else self._when_stable(file)
         if decision.action == Action.TAKE and (comparable := self.comparable(key)):
             return decision._replace(
@@ -130,39 +130,39 @@ class Planner:
             if record.digest and self._store.file(self._job.id, record.key) is not None
         ]
 
-    def unless_overdue(self, decision: Decision) -> Decision:
+    def unless_overdue(self, decision: PullDecision) -> PullDecision:
         """Turns the decision to wait into a problem if the file has waited for too long."""
         if decision.action != Action.WAIT or not (limit_s := self._settings.max_wait_s):
             return decision
         since_ms = self._store.waiting_since(self._job.id, decision.file.path)
         if since_ms is None or now_ms() - since_ms < 1000 * limit_s:
             return decision
-        return Decision(
+        return PullDecision(
             decision.file,
             Action.PROBLEM,
             f"it has waited for more than {duration_text(limit_s)}, because "
             f"{decision.reason}; fix that, use --exclude, or raise --max-wait",
         )
 
-    def by_record(self, file: RemoteFile, record: FileRecord) -> Decision | None:
+    def by_record(self, file: RemoteFile, record: FileRecord) -> PullDecision | None:
         """Returns the decision that follows from a file's record, or None if the file is to be taken."""
         if record.state == HELD:
             if problem := self.inspection_problem(record):
-                return Decision(file, Action.PROBLEM, problem)
-            return Decision(file, Action.WAIT, AWAITS_INSPECTION)
+                return PullDecision(file, Action.PROBLEM, problem)
+            return PullDecision(file, Action.WAIT, AWAITS_INSPECTION)
         if record.state == REFUSED:
-            return Decision(file, Action.PROBLEM, f"{record.detail}; to fetch it again, run raftmft job forget")
+            return PullDecision(file, Action.PROBLEM, f"{record.detail}; to fetch it again, run raftmft job forget")
         if record.state == EXISTING or (record.state == SKIPPED and self._settings.if_exists == SKIP):
-            return Decision(file, Action.SKIP, record.detail)
+            return PullDecision(file, Action.SKIP, record.detail)
         if record.state == TAKEN and self._settings.after == KEEP:
             if self.is_touched(file, record):
-                return Decision(file, Action.DONE, TOUCHED, must_settle=bool(self._settings.stable_for_s))
-            return Decision(file, Action.DONE, "it has been taken")
+                return PullDecision(file, Action.DONE, TOUCHED, must_settle=bool(self._settings.stable_for_s))
+            return PullDecision(file, Action.DONE, "it has been taken")
         if record.state in (TAKEN, FAILED) and self.is_pausing(record):
-            return Decision(file, Action.PROBLEM, record.detail)
+            return PullDecision(file, Action.PROBLEM, record.detail)
         if record.state != TAKEN:
             return None
-        return self._needed_by_others(file) or Decision(
+        return self._needed_by_others(file) or PullDecision(
             file,
             Action.REMOVE,
             BEFORE_RESTORE
@@ -210,7 +210,7 @@ class Planner:
         except Refuse:
             return False
 
-    def with_marker(self, listing: Listing, key: bytes) -> RemoteFile:
+    def with_marker(self, listing: PullListing, key: bytes) -> RemoteFile:
         """Returns a listed file with the key of its marker, if that is listed."""
         file = listing.files[key]
         marker = listing.markers.get(self.selection.marker_of(file.path))
@@ -242,41 +242,41 @@ class Planner:
         is_early = 0 < record.retry_ms - now_ms() <= 2 * MAX_PAUSE_MS  # a later time comes from a wrong clock
         return record.key in self.failed or (is_early and not self._retries_at_once)
 
-    def _needed_by_others(self, file: RemoteFile) -> Decision | None:
+    def _needed_by_others(self, file: RemoteFile) -> PullDecision | None:
         for job, record in self.records_of_others(file):
             if record is None or record.state != TAKEN:
                 is_stuck = not job.settings.enabled or (record is not None and record.state in (REFUSED, SKIPPED))
-                return Decision(
+                return PullDecision(
                     file,
                     Action.PROBLEM if is_stuck else Action.WAIT,
                     f"it has been taken, but is not {self.removal} until the job {job.name} has it too",
                 )
         return None
 
-    def _when_stable(self, file: RemoteFile) -> Decision:
+    def _when_stable(self, file: RemoteFile) -> PullDecision:
         if not (stable_for_s := self._settings.stable_for_s):
-            return Decision(file, Action.TAKE, "it is new")
-        return Decision(
+            return PullDecision(file, Action.TAKE, "it is new")
+        return PullDecision(
             file,
             Action.TAKE,
             f"it is new, and is taken if it does not change for {duration_text(stable_for_s)}",
             must_settle=True,
         )
 
-    def _by_marker(self, listing: Listing, file: RemoteFile) -> Decision:
+    def _by_marker(self, listing: PullListing, file: RemoteFile) -> PullDecision:
         """Both times are the server's, so they can be compared however wrong its clock is."""
         if (marker := listing.markers.get(self.selection.marker_of(file.path))) is None:
-            return Decision(file, Action.WAIT, "its marker does not exist")
+            return PullDecision(file, Action.WAIT, "its marker does not exist")
         if marker.mtime is not None and file.mtime is not None and marker.mtime < file.mtime:
             if now_ms() // 1000 - file.mtime > MAX_OLD_MARKER_S:
-                return Decision(file, Action.PROBLEM, OLD_MARKER)
-            return Decision(file, Action.WAIT, "its marker is older than the file")
+                return PullDecision(file, Action.PROBLEM, OLD_MARKER)
+            return PullDecision(file, Action.WAIT, "its marker is older than the file")
         file = file._replace(marker=marker.key(self._settings.connection))
         if None in (marker.mtime, file.mtime) or self._store.is_marker_used(self._job.id, file.marker, file.path):
             return self._when_stable(file)  # the marker may belong to an earlier file with this name
-        return Decision(file, Action.TAKE, "it is new, and its marker exists")
+        return PullDecision(file, Action.TAKE, "it is new, and its marker exists")
 
 
-def oldest_first(decision: Decision) -> tuple[int, bytes]:
+def oldest_first(decision: PullDecision) -> tuple[int, bytes]:
     """The order in which files are taken."""
     return decision.file.mtime or 0, decision.file.path

@@ -16,8 +16,8 @@ from raftmft.core.pulls.jobs import StoredPullJob
 from raftmft.core.pulls.records import MAX_FILES, MAX_KEYS
 from raftmft.core.pulls.runs import MAX_LINE_CHARS, Run
 from raftmft.core.pulls.store import PullStore
-from raftmft.features.pulls.listing import Listing, sliced
-from raftmft.features.pulls.survey import Survey
+from raftmft.features.pulls.listing import PullListing, sliced
+from raftmft.features.pulls.survey import PullSurvey
 from raftmft.logs.lines import fields
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.text.display import clipped, counted
@@ -116,7 +116,7 @@ class Recorder:
                 )
             )
 
-    async def reconcile(self, listing: Listing, survey: Survey) -> None:
+    async def reconcile(self, listing: PullListing, survey: PullSurvey) -> None:
         """Commits a survey, and deletes the partial uploads of the files that the listing lacks."""
         for reason, records in survey.lost.items():
             for batch in _batches(records):

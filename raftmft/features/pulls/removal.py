@@ -15,8 +15,8 @@ from raftmft.core.pulls.files import TAKEN, FileRecord, Mark, RemoteFile
 from raftmft.core.pulls.jobs import StoredPullJob
 from raftmft.core.pulls.runs import PullRunReport, Run
 from raftmft.core.pulls.store import PullStore
-from raftmft.features.pulls.fetcher import Fetcher, Progress
-from raftmft.features.pulls.listing import Listing, sliced
+from raftmft.features.pulls.fetcher import Fetcher, PullProgress
+from raftmft.features.pulls.listing import PullListing, sliced
 from raftmft.features.pulls.planning import BEFORE_RESTORE, Planner
 from raftmft.features.pulls.recorder import LONG_PAUSE_MS, Recorder
 from raftmft.outbound.remote.base import Changed, FileError, NotFound
@@ -43,7 +43,7 @@ class Removal:
         planner: Planner,
         fetcher: Fetcher,
         recorder: Recorder,
-        progress: Progress,
+        progress: PullProgress,
     ) -> None:
         self._store = store
         self._job = job
@@ -115,7 +115,7 @@ class Removal:
         self._unrecorded = []
         self._recorded_s = trio.current_time()
 
-    async def record_vanished(self, listing: Listing) -> None:
+    async def record_vanished(self, listing: PullListing) -> None:
         """Records the vanished files that a new listing lacks as removed, so that their successors count as new."""
         listed = {file.path async for file in sliced(listing.files.values())} if self.vanished else set()
         records = [self._store.file(self._job.id, key) for key in sorted(self.vanished)]
@@ -126,7 +126,7 @@ class Removal:
         self.vanished = set()
         await self.record()
 
-    async def remove_markers(self, listing: Listing, report: PullRunReport) -> None:
+    async def remove_markers(self, listing: PullListing, report: PullRunReport) -> None:
         """Removes the markers that the job has used and that no listed file of any job needs."""
         directories = self._planner.directories
         own = self._planner.selection

@@ -16,7 +16,7 @@ _STEM = STEM_PLACEHOLDER.encode()
 _UNMET = {EXCLUDE: "it is excluded", NAMES: "its name does not match the patterns"}
 
 
-class Selection:
+class PullSelection:
     """The paths of one job. `archives` are further spellings of its archives. The case of A to Z is ignored."""
 
     def __init__(self, settings: JobSettings, temporary_names: TemporaryNames, archives: Iterable[bytes] = ()) -> None:

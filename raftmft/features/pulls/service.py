@@ -32,9 +32,9 @@ from raftmft.features.connections.endpoints import endpoint_of, refusal
 from raftmft.features.connections.feature import ConnectionsFeature
 from raftmft.features.pulls.attempt import Attempt, KeepsLosing, UserProblem
 from raftmft.features.pulls.directories import Directories, JobIndex
-from raftmft.features.pulls.fetcher import Fetcher, Progress
+from raftmft.features.pulls.fetcher import Fetcher, PullProgress
 from raftmft.features.pulls.idle import IdleProcesses
-from raftmft.features.pulls.listing import Listing
+from raftmft.features.pulls.listing import PullListing
 from raftmft.features.pulls.moving_times import list_job
 from raftmft.features.pulls.recorder import JobEdited
 from raftmft.features.pulls.rescue import Rescuer
@@ -94,7 +94,7 @@ class PullService:
                 name="pull",
                 noun="run",
                 commands=_COMMANDS,
-                new_progress=Progress,
+                new_progress=PullProgress,
                 begin=self._begin,
                 assignments=lambda: map(Assignment._make, self._machine.pulls.assignments()),
                 reassign=lambda one: PullAssign(one.job, one.attempt, self._scheduler.choose_member()),
@@ -118,16 +118,16 @@ class PullService:
         return int((await self._node.epoch.value(begin))["run"])
 
     async def progress_of(self, run: Run) -> dict[str, Any] | None:
-        """Returns the fields of an unfinished run's Progress, or None if its member does not report any."""
+        """Returns the fields of an unfinished run's PullProgress, or None if its member does not report any."""
         return await self._runs.progress_of(run.member, run.id, run.attempt)
 
-    async def listing(self, job: StoredPullJob) -> Listing:
+    async def listing(self, job: StoredPullJob) -> PullListing:
         """Lists the job's remote files from this member, outside any run. Raises RaftmftError."""
         async with self.listed(job) as (listing, _):
             return listing
 
     @asynccontextmanager
-    async def listed(self, job: StoredPullJob) -> AsyncIterator[tuple[Listing, Directories]]:
+    async def listed(self, job: StoredPullJob) -> AsyncIterator[tuple[PullListing, Directories]]:
         """Like `listing`, and stays connected during the block."""
         self._refuse_if_paused(job)
         if problem := (
@@ -136,7 +136,7 @@ class PullService:
             or location_problem(job, self._machine.profiles)
         ):
             raise RaftmftError(problem)
-        fetcher = self._fetcher(job, self._dry_run_slots, Progress())
+        fetcher = self._fetcher(job, self._dry_run_slots, PullProgress())
         directories = Directories(self._machine, self._index, job, fetcher)
         try:
             with trio.move_on_after(MAX_DRY_RUN_S):
@@ -154,7 +154,7 @@ class PullService:
         if self._machine.events.destinations.of_connection(name := job.settings.connection).is_paused(now_ms()):
             raise Rejected(Code.CONFLICT, f"the connection {name} is paused; run raftmft connection resume {name}")
 
-    def _fetcher(self, job: StoredPullJob, slots: trio.Semaphore, progress: Progress) -> Fetcher:
+    def _fetcher(self, job: StoredPullJob, slots: trio.Semaphore, progress: PullProgress) -> Fetcher:
         endpoint = partial(endpoint_of, job.settings.connection, self._machine, self._node.vault, self._node.settings)
         return Fetcher(
             endpoint,
@@ -165,7 +165,7 @@ class PullService:
             str(self._node.data_dir.path) if self._machine.settings.level >= RELEASE_0_5 else "",
         )
 
-    def _begin(self, one: Assignment, progress: Progress) -> _AssignedRun | None:
+    def _begin(self, one: Assignment, progress: PullProgress) -> _AssignedRun | None:
         try:
             job, run = self._machine.pulls.current(one.job, one.attempt)
         except Refuse:
@@ -189,7 +189,7 @@ class _AssignedRun:
         node: Node,
         job: StoredPullJob,
         run: Run,
-        progress: Progress,
+        progress: PullProgress,
         new_fetcher: Callable[[], Fetcher],
         substitute: Callable[[str, bool], Awaitable[str]],
         index: JobIndex,

@@ -10,17 +10,17 @@ from raftmft.core.pulls.commands import PullSkip
 from raftmft.core.pulls.jobs import StoredPullJob
 from raftmft.core.pulls.records import MAX_FILES
 from raftmft.errors import RaftmftError
-from raftmft.features.pulls.listing import Listing, sliced
-from raftmft.features.pulls.selection import Selection
+from raftmft.features.pulls.listing import PullListing, sliced
+from raftmft.features.pulls.selection import PullSelection
 from raftmft.node.runtime.epoch import Epoch
 
 
-async def skip_listed(machine: Machine, epoch: Epoch, job: StoredPullJob, listing: Listing, actor: str) -> int:
+async def skip_listed(machine: Machine, epoch: Epoch, job: StoredPullJob, listing: PullListing, actor: str) -> int:
     """Skips the listed files that match the job, and returns their number. Raises RaftmftError."""
     if listing.is_cut or listing.unlisted:
         reason = "".join(f" ({path}: {reason})" for path, reason in listing.problems[:1])
         raise RaftmftError(f"no files were skipped, because the server's listing is incomplete{reason}")
-    selection = Selection(job.settings, machine.namespace.fresh.names)
+    selection = PullSelection(job.settings, machine.namespace.fresh.names)
     files = [file.encode() async for file in sliced(listing.files.values()) if selection.selects(file.path)]
     count = 0
     for start in range(0, len(files), MAX_FILES):

@@ -11,7 +11,7 @@ from raftmft.core.identity.access.selector import Selector
 from raftmft.core.pulls.jobs import KEEP, JobSettings, ancestors, below
 from raftmft.core.pulls.runs import MAX_WARNINGS
 from raftmft.features.pulls.directories import Directories
-from raftmft.features.pulls.listing import Listing, sliced
+from raftmft.features.pulls.listing import PullListing, sliced
 from raftmft.outbound.remote.checks import shown
 
 _NO_DELIVERIES = re.compile(
@@ -48,7 +48,7 @@ def of_archives(jobs: Mapping[str, JobSettings]) -> Iterator[tuple[str, str, str
                         yield name, owner, _entered(name, other, archive, f"the archive of the job {owner}")
 
 
-async def of_listing(name: str, settings: JobSettings, listing: Listing, directories: Directories) -> list[str]:
+async def of_listing(name: str, settings: JobSettings, listing: PullListing, directories: Directories) -> list[str]:
     """Returns lines about the subdirectories that a job has listed."""
     owners = {directories.own_path(path): one.job.name for one in directories.neighbors for path in one.archives}
     negative = [one for one in settings.patterns.split(",") if one.startswith("!")]

@@ -31,8 +31,8 @@ from raftmft.core.pulls.jobs import KEEP, StoredPullJob, below
 from raftmft.core.pulls.records import FORGET_AFTER_MS
 from raftmft.core.pulls.store import PullStore
 from raftmft.features.pulls.directories import Directories
-from raftmft.features.pulls.listing import SLICE, Listing, sliced
-from raftmft.features.pulls.selection import Selection
+from raftmft.features.pulls.listing import SLICE, PullListing, sliced
+from raftmft.features.pulls.selection import PullSelection
 from raftmft.node.host.clock import now_ms
 
 GONE = "it has left the server before it was stored"
@@ -44,7 +44,7 @@ _KNOWN = (*READ, EXISTING)
 
 
 @dataclass(slots=True)
-class Survey:
+class PullSurvey:
     """`marks` and `lost` are the changes to the records, and `lost` is by reason.
 
     `predecessors` has, by the key of a listed file, the records of files that are no longer listed and may be that one.
@@ -78,14 +78,20 @@ class Surveyor:
     """Makes the survey of one listing. Without `is_accounting` (feature level 13), it only ages records."""
 
     def __init__(
-        self, store: PullStore, job: StoredPullJob, selection: Selection, listing: Listing, *, is_accounting: bool
+        self,
+        store: PullStore,
+        job: StoredPullJob,
+        selection: PullSelection,
+        listing: PullListing,
+        *,
+        is_accounting: bool,
     ) -> None:
         self._store = store
         self._job = job
         self._selection = selection
         self._listing = listing
         self._is_accounting = is_accounting
-        self._survey = Survey()
+        self._survey = PullSurvey()
         self._by_path: dict[bytes, RemoteFile] = {}
         self._names: dict[bytes, RemoteFile | None] = {}
         """The listed files by their names in lower case, or None where several have a name."""
@@ -94,7 +100,7 @@ class Surveyor:
         self._unlisted: list[FileRecord] = []
         """The records of known files that are not listed, while a file of their name is."""
 
-    async def survey(self, directories: Directories) -> Survey:
+    async def survey(self, directories: Directories) -> PullSurvey:
         """Returns the survey. Raises RemoteError."""
         async for file in sliced(self._listing.files.values()):
             self._by_path[file.path] = file

@@ -13,7 +13,7 @@ from raftmft.core.pulls.files import FAILED, READ, SKIPPED, STORED, WAITING, Fil
 from raftmft.core.pulls.jobs import KEEP, REPLACE, SKIP, StoredPullJob
 from raftmft.errors import NotApplied
 from raftmft.features.pulls.calls import TICK_S, Fetched, Times
-from raftmft.features.pulls.fetcher import Fetcher, OpenSession, Progress
+from raftmft.features.pulls.fetcher import Fetcher, OpenSession, PullProgress
 from raftmft.features.pulls.planning import EXISTS, Action, Planner
 from raftmft.features.pulls.recorder import LONG_PAUSE_MS, SHORT_PAUSE_MS, Recorder
 from raftmft.features.pulls.removal import Removal
@@ -37,7 +37,7 @@ class Taker:
         recorder: Recorder,
         removal: Removal,
         open_session: OpenSession,
-        progress: Progress,
+        progress: PullProgress,
         check_user: Callable[[], None],
         rescuer: Rescuer,
     ) -> None:

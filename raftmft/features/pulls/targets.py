@@ -18,7 +18,7 @@ from raftmft.core.pulls.locations import location_of
 from raftmft.features.base import Lookup
 
 
-class Target(NamedTuple):
+class PullTarget(NamedTuple):
     """A target directory. `location` is like "/:inbox/bank" or "/acme/in", and `problem` is "" if it is writable."""
 
     location: str
@@ -26,14 +26,14 @@ class Target(NamedTuple):
     problem: str
 
 
-def target_of(settings: JobSettings, lookup: Lookup) -> Target | None:
+def target_of(settings: JobSettings, lookup: Lookup) -> PullTarget | None:
     """Returns the target of a job in any configuration, or None if its user does not exist there."""
     if (account := lookup(USER, settings.user)) is None:
         return None
     return _target(settings, view_of(settings.user, account, lookup), account["read_only"])
 
 
-def current_target(machine: Machine, settings: JobSettings) -> Target | None:
+def current_target(machine: Machine, settings: JobSettings) -> PullTarget | None:
     """Like `target_of` for the current configuration, but faster."""
     if (profile := machine.profiles.peek(settings.user)) is None:
         return None
@@ -41,7 +41,7 @@ def current_target(machine: Machine, settings: JobSettings) -> Target | None:
     return _target(settings, profile.view, is_read_only)
 
 
-def _target(settings: JobSettings, view: View, is_read_only: bool) -> Target:
+def _target(settings: JobSettings, view: View, is_read_only: bool) -> PullTarget:
     user = settings.user
     path = settings.target_path
     rule = view.rule(path)
@@ -57,7 +57,7 @@ def _target(settings: JobSettings, view: View, is_read_only: bool) -> Target:
             f"the user {user} has no {' or '.join(lacking)} right in {settings.target} ({location}); choose "
             "another directory, or add the right with raftmft folder grant"
         )
-    return Target(location, rule.rights, problem)
+    return PullTarget(location, rule.rights, problem)
 
 
 def is_retargeted(before: StoredPullJob | None, settings: JobSettings) -> bool:

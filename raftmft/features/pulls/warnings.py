@@ -17,14 +17,14 @@ from raftmft.core.pulls.jobs import DELETE, KEEP, REPLACE, JobSettings, below
 from raftmft.core.state import Refuse
 from raftmft.features.connections.urls import server_of
 from raftmft.features.pulls.directories import account_of, whole_path
-from raftmft.features.pulls.targets import Target
+from raftmft.features.pulls.targets import PullTarget
 from raftmft.node.config.view import ConfigView, plain_part, read_view
 from raftmft.outbound.remote.endpoint import DIRECTORY, Endpoint
 
 MAX_OVERLAPS = 5
 
 
-async def warnings_of(machine: Machine, name: str, settings: JobSettings, target: Target | None) -> list[str]:
+async def warnings_of(machine: Machine, name: str, settings: JobSettings, target: PullTarget | None) -> list[str]:
     """Returns one line for each doubtful setting of the job with this name."""
     return [
         *_of_settings(machine, settings),
@@ -33,7 +33,7 @@ async def warnings_of(machine: Machine, name: str, settings: JobSettings, target
     ]
 
 
-def of_home(settings: JobSettings, target: Target, is_folder: Callable[[str], bool]) -> Iterator[str]:
+def of_home(settings: JobSettings, target: PullTarget, is_folder: Callable[[str], bool]) -> Iterator[str]:
     """Yields a line if the target has the name of a shared folder, but leads into the user's home."""
     path = settings.target_path
     if path and not target.location.startswith("/:") and is_folder(folder := text_of(path[0])):
@@ -59,7 +59,7 @@ def _of_settings(machine: Machine, settings: JobSettings) -> Iterator[str]:
         )
 
 
-def _of_target(machine: Machine, settings: JobSettings, target: Target) -> Iterator[str]:
+def _of_target(machine: Machine, settings: JobSettings, target: PullTarget) -> Iterator[str]:
     user = settings.user
     yield from of_home(settings, target, partial(machine.catalog.has, FOLDER))
     if not target.rights & rights.MKDIR:

@@ -18,7 +18,7 @@ from raftmft.features.base import Node
 from raftmft.features.recalls.effects import Effects
 from raftmft.features.recalls.execution import RESULT, Execution
 from raftmft.features.recalls.exposure import DOWNLOAD, Exposure, exposure_of
-from raftmft.features.recalls.plan import Item, Plan, Request, make_plan
+from raftmft.features.recalls.plan import Item, RecallPlan, RecallRequest, make_plan
 from raftmft.features.transfers.service import Transfers
 from raftmft.node.api.fields import Field
 from raftmft.node.api.operations import OPERATOR, V1, ApiOperation, Call
@@ -89,8 +89,8 @@ class RecallsApi:
         ]
 
     async def _preview(self, call: Call) -> Any:
-        def examine(view: ConfigView) -> tuple[Plan, Impact]:
-            plan = make_plan(view, Request(**call.query))
+        def examine(view: ConfigView) -> tuple[RecallPlan, Impact]:
+            plan = make_plan(view, RecallRequest(**call.query))
             return plan, Effects(view, plan, now_ms()).impact()
 
         # The state is read first, so a download that ends meanwhile appears twice instead of not at all.
@@ -103,7 +103,7 @@ class RecallsApi:
         fields = dict(call.body)
         reason = fields.pop("reason", "")
         fingerprint = fields.pop("fingerprint", None)
-        plan = await self._read(lambda view: make_plan(view, Request(**fields)))
+        plan = await self._read(lambda view: make_plan(view, RecallRequest(**fields)))
         if fingerprint not in (None, plan.fingerprint):
             raise Rejected(Code.CONFLICT, f"{clipped(plan.source.text)}: {CHANGED}")
         return await Execution(self._machine, self._node.epoch, self._node.inspector, plan, reason, call.actor).run()

@@ -13,7 +13,7 @@ from raftmft.core.retention.tables import SYNTHETIC_VERSION
 from raftmft.core.retention.trash import recall_of
 from raftmft.core.rules.registry import RuleRegistry
 from raftmft.core.rules.triggers import INSPECT, UPLOAD
-from raftmft.features.recalls.plan import Plan
+from raftmft.features.recalls.plan import RecallPlan
 from raftmft.node.config.impact import Amount, Impact, some_of
 from raftmft.node.config.view import ConfigView
 from raftmft.text.display import actor_text, counted
@@ -27,7 +27,7 @@ _KEPT = "SELECT version, tree, file, path, ids, digest FROM kept WHERE"
 class Effects:
     """The preview of one plan. Use it in the thread of the view."""
 
-    def __init__(self, view: ConfigView, plan: Plan, now_ms: int) -> None:
+    def __init__(self, view: ConfigView, plan: RecallPlan, now_ms: int) -> None:
         self._view = view
         self._plan = plan
         self._now_ms = now_ms

@@ -14,7 +14,7 @@ from raftmft.core.machine.state_machine import Machine
 from raftmft.core.outcome import Code, Rejection
 from raftmft.core.recalls.commands import DirectoryRecall, FileRecall
 from raftmft.core.state import Refuse
-from raftmft.features.recalls.plan import Item, Plan, explained
+from raftmft.features.recalls.plan import Item, RecallPlan, explained
 from raftmft.features.retention.file_restore.execution import COMMAND_LIMIT_S
 from raftmft.features.retention.file_restore.support import for_each
 from raftmft.node.config.impact import some_of
@@ -35,7 +35,7 @@ class Execution:
     """Carries out one plan."""
 
     def __init__(
-        self, machine: Machine, epoch: Epoch, inspector: Inspector, plan: Plan, reason: str, actor: str
+        self, machine: Machine, epoch: Epoch, inspector: Inspector, plan: RecallPlan, reason: str, actor: str
     ) -> None:
         self._machine = machine
         self._epoch = epoch

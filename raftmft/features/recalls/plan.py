@@ -22,7 +22,7 @@ MAX_ENTRIES = 100_000
 _COLUMNS = "i.kind, id, version, size, digest"
 
 
-class Request(NamedTuple):
+class RecallRequest(NamedTuple):
     """The fields that a recall and its preview share."""
 
     path: str
@@ -45,10 +45,10 @@ class Item(NamedTuple):
 
 
 @dataclass(slots=True)
-class Plan:
+class RecallPlan:
     """`items` has each directory before its entries. `protected` is the item that retention refuses, if any."""
 
-    request: Request
+    request: RecallRequest
     source: RecallLocation
     target: RecallLocation | None
     items: list[Item] = field(default_factory=list)
@@ -62,7 +62,7 @@ class Plan:
         return [item for item in self.items if item.kind == kind]
 
 
-def make_plan(view: ConfigView, request: Request) -> Plan:
+def make_plan(view: ConfigView, request: RecallRequest) -> RecallPlan:
     """Returns the plan. Raises Refuse if the request names nothing that can be recalled."""
     if view.level < RELEASE_0_5:
         raise Refuse(Code.CONFLICT, not_yet(RELEASE_0_5, view.level))
@@ -70,11 +70,13 @@ def make_plan(view: ConfigView, request: Request) -> Plan:
     source = queries.locate(request.path)
     if request.version:
         content, digest = queries.kept(source, request.version)
-        plan = Plan(request, source, None, [Item(source.text, "", FILE, 0, request.version, content.size, digest)])
+        plan = RecallPlan(
+            request, source, None, [Item(source.text, "", FILE, 0, request.version, content.size, digest)]
+        )
     else:
         _check_source(view, queries, source, request.recursive)
         target = None if request.to is None else _destination(queries, source, request.to)
-        plan = Plan(request, source, target, _walk(view, source, target.text if target else ""))
+        plan = RecallPlan(request, source, target, _walk(view, source, target.text if target else ""))
     _predict(view, queries, plan)
     summary = hashlib.sha256(b"%d" % (plan.target.tree if plan.target else 0))
     for item in plan.items:
@@ -138,7 +140,7 @@ def _walk(view: ConfigView, source: RecallLocation, to: str) -> list[Item]:
     return items
 
 
-def _predict(view: ConfigView, queries: RecallQueries, plan: Plan) -> None:
+def _predict(view: ConfigView, queries: RecallQueries, plan: RecallPlan) -> None:
     source = plan.source
     target = plan.target
     namespace = view.fs.namespace

@@ -23,7 +23,7 @@ from raftmft.features.connections import endpoints
 from raftmft.features.mail.mailer import Mailer
 from raftmft.features.rules import specs, steps
 from raftmft.features.rules.actions import push
-from raftmft.features.rules.actions.base import TEST_EVENT, Job, Kind, Options, UnknownHostKey
+from raftmft.features.rules.actions.base import TEST_EVENT, ActionJob, ActionKind, Options, UnknownHostKey
 from raftmft.features.rules.actions.inspectors import INSPECTORS, Objection
 from raftmft.features.rules.facts import placeholder_values
 from raftmft.features.rules.specs import Spec
@@ -128,7 +128,9 @@ class ActionTester:
         if any(member.name == name and not member.stores for member in self._machine.members.list()):
             raise ValueError(f"{name} stores no files and runs no actions; run the test on another member")
 
-    def _opened(self, step: Mapping[str, Any], stored: Sequence[Spec], inspects: bool) -> tuple[str, Kind, Options]:
+    def _opened(
+        self, step: Mapping[str, Any], stored: Sequence[Spec], inspects: bool
+    ) -> tuple[str, ActionKind, Options]:
         given = step.get("options")
         if (
             step.get("kind") == "push"
@@ -155,7 +157,7 @@ class ActionTester:
             raise ValueError(f"{name} has no receiver or target to test")
         return name, INSPECTORS[name] if inspects else kind, endpoints.for_action(options, self._machine)
 
-    async def _run(self, kind: Kind, options: Options, job: Job, inspects: bool) -> Result:
+    async def _run(self, kind: ActionKind, options: Options, job: ActionJob, inspects: bool) -> Result:
         limit_s = min(duration_of(options["timeout"]), self.max_test_s)
         attempt = kind.test or kind.perform
         assert attempt is not None
@@ -176,7 +178,7 @@ class ActionTester:
             return Result(False, f"internal error; see the log of {self._settings.name}")
         return Result(False, f"the test did not finish within {limit_s:g} s; check the address and any firewall")
 
-    def _job(self, rule: str) -> Job:
+    def _job(self, rule: str) -> ActionJob:
         machine = self._machine
         key = f"{machine.settings.cluster_id[:12]}-test-{secrets.token_hex(8)}"
         facts = placeholder_values(
@@ -184,7 +186,7 @@ class ActionTester:
             rule or TEST_EVENT,
             {**SAMPLE_FACTS, "event": TEST_EVENT, "key": key, "index": machine.applied, "time": now_ms()},
         )
-        return Job(
+        return ActionJob(
             key,
             {**facts, "member": self._settings.name},
             machine,

@@ -42,7 +42,7 @@ from raftmft.core.state import Refuse
 from raftmft.features.connections import endpoints
 from raftmft.features.mail.mailer import Mailer
 from raftmft.features.rules import corrections, results, specs
-from raftmft.features.rules.actions.base import Facts, File, Job
+from raftmft.features.rules.actions.base import ActionJob, Facts, File
 from raftmft.features.rules.actions.files import exists_of, target_of
 from raftmft.features.rules.actions.push_as2 import As2Push, terms_of
 from raftmft.features.rules.destinations import with_current_login
@@ -211,7 +211,7 @@ class Attempt:
                 owner, _, progress = self._event.progress.partition(" ")  # a changed rule may have another action here
                 answer = await perform(
                     self._options,
-                    Job(
+                    ActionJob(
                         key,
                         facts,
                         self._machine,

@@ -16,7 +16,7 @@ from raftmft.core.rules.corrections.deliveries import place_of
 from raftmft.core.rules.events import Event
 from raftmft.features.connections import endpoints, urls
 from raftmft.features.rules import specs
-from raftmft.features.rules.actions.base import Job, Options, is_yes
+from raftmft.features.rules.actions.base import ActionJob, Options, is_yes
 from raftmft.features.rules.actions.push import remote_path
 from raftmft.features.rules.inputs import has_result
 from raftmft.node.egress import allowed_addresses, credential_programs
@@ -94,13 +94,13 @@ class _Superseded(Failed):
 
 
 async def push_in_order(
-    perform: Callable[[Options, Job], Awaitable[str | None]],
+    perform: Callable[[Options, ActionJob], Awaitable[str | None]],
     epoch: Epoch,
     file: Event,
     result: int,
     label: str,
     options: Options,
-    job: Job,
+    job: ActionJob,
 ) -> str | None:
     """Performs a push unless its file is superseded, which ends the turn. Raises Failed or RaftmftError.
 
@@ -136,7 +136,7 @@ class _Guard:
     If the place may have a `rival` (core/rules/corrections/sources.py), the attempt does not overwrite.
     """
 
-    def __init__(self, epoch: Epoch, file: Event, result: int, label: str, options: Options, job: Job) -> None:
+    def __init__(self, epoch: Epoch, file: Event, result: int, label: str, options: Options, job: ActionJob) -> None:
         self._epoch = epoch
         self._file = file
         self._options = options
@@ -160,7 +160,7 @@ class _Guard:
         )
 
     async def save(self, text: str) -> None:
-        """Replaces `Job.save_progress`."""
+        """Replaces `ActionJob.save_progress`."""
         progress = _parsed(text)
         self.temporary = progress.temporary or self.temporary
         if progress.stage != Stage.CLOSING:

@@ -60,11 +60,11 @@ class Slot:
     progressed_at: float = math.inf
 
     def progressed(self) -> None:
-        """Implements `Job.progressed`."""
+        """Implements `ActionJob.progressed`."""
         self.progressed_at = trio.current_time()
 
     def connected(self) -> None:
-        """Implements `Job.connected`."""
+        """Implements `ActionJob.connected`."""
         self.is_connected = True
         self.on_connected()
 

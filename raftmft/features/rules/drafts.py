@@ -20,7 +20,7 @@ _VALUES = {"min_bytes": "--min-size", "max_bytes": "--max-size"}
 
 
 @dataclass(slots=True)
-class Draft:
+class RuleDraft:
     """What is valid of a request, and its errors. `spec` is the whole rule, or None if there are errors."""
 
     fields: Spec = field(default_factory=dict)
@@ -46,9 +46,9 @@ class DryRunSealer:
         return self._secrets[sealed] if sealed in self._secrets else self._vault.open(name, sealed)
 
 
-async def checked(before: Spec, given: Mapping[str, Any], vault: Sealer, level: int) -> Draft:
+async def checked(before: Spec, given: Mapping[str, Any], vault: Sealer, level: int) -> RuleDraft:
     """Checks each field and step of a request by itself, and then the rule that they would make of `before`."""
-    draft = Draft()
+    draft = RuleDraft()
     for name in (name for name in given if name not in specs.ACTION_LISTS.values()):
         try:
             draft.fields[name] = Rule.read({name: given[name]})[name]
@@ -84,7 +84,7 @@ def _valid_steps(given: Mapping[int, Spec], stored: Sequence[Spec], errors: list
             errors.append(Invalid(str(error), steps.option_at_fault(str(step.get("kind")), error), number))
 
 
-def command_of(name: str, draft: Draft, *, is_new: bool) -> str:
+def command_of(name: str, draft: RuleDraft, *, is_new: bool) -> str:
     """Returns the arguments of the command that makes the same change. It contains no secrets."""
     words = ["rule", "add" if is_new else "set", name or "NAME"]
     for key, value in draft.fields.items():

@@ -31,7 +31,7 @@ from raftmft.core.rules.store import triggers_of
 from raftmft.core.rules.triggers import INSPECT
 from raftmft.errors import RaftmftError, TemporaryOutage
 from raftmft.features.rules.action_tests import SAMPLE_FACTS, read_sample
-from raftmft.features.rules.actions.base import Job
+from raftmft.features.rules.actions.base import ActionJob
 from raftmft.features.rules.actions.inspectors import INSPECTORS, Objection
 from raftmft.features.rules.facts import placeholder_values
 from raftmft.features.rules.specs import opened
@@ -292,7 +292,9 @@ class InspectionRunner:
                 "member": self._me,
             },
         )
-        job = Job(key, facts, machine, self._settings, read or partial(self._contents.read, case.content), _no_write)
+        job = ActionJob(
+            key, facts, machine, self._settings, read or partial(self._contents.read, case.content), _no_write
+        )
         limit_s = duration_of(options["timeout"])
         with trio.move_on_after(limit_s if is_awaited else math.inf):  # A client also waits for the queue.
             async with self._slots_of(rule):

@@ -11,7 +11,7 @@ from raftmft.core.mail.outbox import SEALED_AS, MailMessage, concerns_only_user,
 from raftmft.core.rules.commands import EventProgress
 from raftmft.core.rules.events import Event
 from raftmft.errors import RaftmftError
-from raftmft.features.mail.letter import Draft
+from raftmft.features.mail.letter import LetterDraft
 from raftmft.features.mail.mailer import Mailer, NotAccepted, site_of
 from raftmft.features.mail.templates import TEMPLATES
 from raftmft.node.egress.answers import sanitized
@@ -70,7 +70,7 @@ class MessageAttempt:
         if (template := TEMPLATES.get(message.template)) is None:
             raise Failed(f"this member's version cannot compose the message {message.template}; upgrade it")
         secret = self._vault.open(SEALED_AS, message.sealed).decode() if message.sealed else ""
-        letter = template(Draft(message.values, secret, message.expires_ms, site_of(self._machine)))
+        letter = template(LetterDraft(message.values, secret, message.expires_ms, site_of(self._machine)))
         # Mailboxes discard a second message with the same ID, so one that was replaced in the queue gets another.
         key = json.dumps([self._event.facts["key"], self._event.facts["time"], message.values], sort_keys=True)
         self.answer = sanitized(

@@ -21,7 +21,7 @@ from raftmft.core.retention.enforcement.policies import period_text
 from raftmft.core.rules.restorable import DEFAULT_PERIOD, NO_PERIOD
 from raftmft.core.rules.store import ACTION_FAILED, is_batched
 from raftmft.core.rules.triggers import BACKUP_FAILED, FILE_LATE, FILE_MISSED, INSPECT, SCHEDULE, TRIGGERS, WITH_FILE
-from raftmft.features.rules.actions.base import Invalid, Kind, check_template
+from raftmft.features.rules.actions.base import ActionKind, Invalid, check_template
 from raftmft.features.rules.actions.formats import dates
 from raftmft.features.rules.actions.inspectors import INSPECTORS
 from raftmft.features.rules.actions.kinds import KINDS as ACTIONS
@@ -199,7 +199,7 @@ class Action(NamedTuple):
         return cls(name, given)
 
     @property
-    def kind(self) -> Kind:
+    def kind(self) -> ActionKind:
         """What the action does."""
         return KINDS[self.name]
 

@@ -93,7 +93,7 @@ class ActionChecks:
                 await http.request(
                     self._machine, self._settings, "POST", url, {}, b"", ca=options["ca"], connected=_stop
                 )
-        await smtp.reach(self._machine, self._settings, smtp.Server.of(options))
+        await smtp.reach(self._machine, self._settings, smtp.SmtpServer.of(options))
 
     async def _webhook(self, options: Options, error: str) -> None:
         """A proxy that forwards plain HTTP shows its refusal only in the answer to a request."""

@@ -30,7 +30,7 @@ MAX_PARSED_LINES = 4096
 _CONDITIONS = {USER: "users", GROUP: "groups", FOLDER: "folders"}
 
 
-class Reference(NamedTuple):
+class RuleReference(NamedTuple):
     """One use of a user, group or folder. `use` is CONDITION, PATH, QUARANTINE or TARGET. A target also has the number
     of its action, counted from 1, and the action's name.
     """
@@ -42,19 +42,21 @@ class Reference(NamedTuple):
     action: str = ""
 
 
-def references(spec: Spec) -> list[Reference]:
+def references(spec: Spec) -> list[RuleReference]:
     """Returns everything that the rule names. A target whose user or folder has a placeholder is omitted."""
-    found = [Reference(kind, name, CONDITION) for kind, field in _CONDITIONS.items() for name in spec.get(field, ())]
+    found = [
+        RuleReference(kind, name, CONDITION) for kind, field in _CONDITIONS.items() for name in spec.get(field, ())
+    ]
     if spec.get("path", "").startswith("/"):
-        found.append(Reference(*owner_of(spec["path"]), PATH))
+        found.append(RuleReference(*owner_of(spec["path"]), PATH))
     if spec.get("quarantine"):
-        found.append(Reference(FOLDER, spec["quarantine"], QUARANTINE))
+        found.append(RuleReference(FOLDER, spec["quarantine"], QUARANTINE))
     for step, (action, options) in enumerate(actions_of(spec), 1):
         path = options.get("to", "")
         tree = path.lstrip("/").partition("/")[0]
         if is_local_target(action, options) and tree and "{{" not in tree:
             kind = FOLDER if tree.startswith(":") else USER
-            found.append(Reference(kind, tree.removeprefix(":"), TARGET, step, action))
+            found.append(RuleReference(kind, tree.removeprefix(":"), TARGET, step, action))
     return found
 
 
@@ -88,7 +90,7 @@ def rules_naming(rules: Mapping[str, Spec], kind: str, name: str, exists: Exists
     return sentences
 
 
-def missing_references(spec: Spec, exists: Exists) -> list[Reference]:
+def missing_references(spec: Spec, exists: Exists) -> list[RuleReference]:
     """Returns the references to users, groups and folders that do not exist."""
     return [one for one in references(spec) if not exists(one.kind, one.name)]
 
@@ -98,7 +100,7 @@ def problems(spec: Spec, exists: Exists) -> list[str]:
     return [problem_text(spec, one, exists) for one in missing_references(spec, exists)]
 
 
-def problem_text(spec: Spec, missing: Reference, exists: Exists) -> str:
+def problem_text(spec: Spec, missing: RuleReference, exists: Exists) -> str:
     """Describes one missing reference and its effect."""
     role = "" if missing.use in (CONDITION, PATH) else f"{missing.use} "
     return (
@@ -107,7 +109,7 @@ def problem_text(spec: Spec, missing: Reference, exists: Exists) -> str:
     )
 
 
-def consequence(spec: Spec, missing: Reference, exists: Exists) -> str:
+def consequence(spec: Spec, missing: RuleReference, exists: Exists) -> str:
     """Says what the rule does while this reference is missing."""
     if missing.use == QUARANTINE:
         return (

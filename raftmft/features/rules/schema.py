@@ -8,7 +8,7 @@ from raftmft.core.levels import RELEASE_0_5
 from raftmft.core.rules.triggers import INSPECT, TRIGGERS, WITH_FILE
 from raftmft.features.rules import specs
 from raftmft.features.rules.actions import forms
-from raftmft.features.rules.actions.base import Kind
+from raftmft.features.rules.actions.base import ActionKind
 from raftmft.features.rules.actions.command import OUTPUT_OPTIONS
 from raftmft.features.rules.actions.formats import dates
 from raftmft.features.rules.actions.inspectors import INSPECTORS
@@ -142,7 +142,7 @@ def rule_schema(level: int = RELEASE_0_5) -> dict[str, Any]:
     }
 
 
-def _kind(name: str, kind: Kind) -> dict[str, Any]:
+def _kind(name: str, kind: ActionKind) -> dict[str, Any]:
     form = kind.form or forms.Form(name, "", {option: forms.Input(option, "") for option in kind.options})
     defaults = {**kind.options, "file": "", "timeout": f"{kind.timeout_s}s"}
     options = [

@@ -33,7 +33,7 @@ from raftmft.core.rules.store import ACTION_FAILED, FAILURE_FACTS, NOTIFICATIONS
 from raftmft.core.rules.triggers import BACKUP_FAILED, FILE_LATE, FILE_MISSED, LINK_USED, SCHEDULE, UPLOAD_FAILED
 from raftmft.errors import RaftmftError
 from raftmft.features.rules import inputs, placeholders
-from raftmft.features.rules.actions.base import DERIVED_PLACEHOLDER, Invalid, Kind
+from raftmft.features.rules.actions.base import DERIVED_PLACEHOLDER, ActionKind, Invalid
 from raftmft.features.rules.actions.command import OUTPUT_OPTIONS
 from raftmft.features.rules.actions.formats import dates
 from raftmft.features.rules.model import MAX_ACTIONS, MAX_RULE_BYTES, Action, Rule, check_rule, has_senders
@@ -229,7 +229,7 @@ def check_level(action: Action, level: int) -> None:
         raise ValueError(f"{action.name} {newer[0]}=: {not_yet(EVENT_ORDER, level)}")
 
 
-def opened(stored: Spec, vault: Sealer | None = None) -> tuple[str, Kind, dict[str, str]]:
+def opened(stored: Spec, vault: Sealer | None = None) -> tuple[str, ActionKind, dict[str, str]]:
     """Returns an action's name, kind and all options; the secrets only with a vault. Raises as Vault.open."""
     action = Action.parse(stored["line"])
     if vault is not None and action.secrets:
@@ -237,7 +237,7 @@ def opened(stored: Spec, vault: Sealer | None = None) -> tuple[str, Kind, dict[s
     return action.name, action.kind, action.options()
 
 
-def opened_step(spec: Spec, step: int, vault: Sealer | None = None) -> tuple[str, Kind, dict[str, str]]:
+def opened_step(spec: Spec, step: int, vault: Sealer | None = None) -> tuple[str, ActionKind, dict[str, str]]:
     """Like `opened`, for a step of a rule, counted from 1. Its `to` also names a private result."""
     name, kind, options = opened(spec["actions"][step - 1], vault)
     if kind.private_to and step in private_steps(spec):

@@ -41,7 +41,7 @@ from raftmft.core.state import Refuse
 from raftmft.features.rules import results
 from raftmft.features.rules.actions.base import Facts, Options
 from raftmft.features.rules.actions.zip_paths import listing_of
-from raftmft.features.rules.actions.zip_reader import BadArchive, Entry, ZipReader
+from raftmft.features.rules.actions.zip_reader import BadArchive, ZipEntry, ZipReader
 from raftmft.features.rules.actions.zips import directory_of
 from raftmft.features.rules.inspection import Read
 from raftmft.node.chunks.contents import ContentStore
@@ -51,12 +51,12 @@ from raftmft.node.runtime.errors import Rejected
 from raftmft.text.amounts import size_of, size_text
 from raftmft.text.display import clipped, counted
 
-Files = list[tuple[bytes, Entry]]
+Files = list[tuple[bytes, ZipEntry]]
 Judge = Callable[[EventAction, Read | None], Awaitable[Verdict]]
 """Returns the verdict for the target of an action. Raises Failed if the inspection is inconclusive."""
 
 
-class Progress(NamedTuple):
+class UnpackProgress(NamedTuple):
     """An event's progress. `key` identifies archive and target, because a retry may follow a changed rule."""
 
     key: str
@@ -69,7 +69,7 @@ class Progress(NamedTuple):
         return f"unzip {self.key} {self.published} {self.files}"
 
     @classmethod
-    def parse(cls, text: str) -> Progress:
+    def parse(cls, text: str) -> UnpackProgress:
         """Reads `text`. The progress of any other action is that of no archive."""
         name, *words = text.split(" ")
         return cls(words[0], int(words[1]), int(words[2])) if name == "unzip" else cls("")
@@ -77,7 +77,7 @@ class Progress(NamedTuple):
 
 def progress_text(event: Event) -> str:
     """Says how much of an event's archive is unpacked. Returns "" unless that has begun."""
-    progress = Progress.parse(event.progress)
+    progress = UnpackProgress.parse(event.progress)
     return f"{progress.published} of {counted(progress.files, 'file')} unpacked" if progress.key else ""
 
 
@@ -165,8 +165,8 @@ class Unpacker:
         facts = self._archive.facts  # a private result may have other chunks after it was rebuilt
         identity = facts["digest"].encode() if MADE_FROM in facts else self._archive.ids
         key = blake3(identity + self._directory.encode()).hexdigest(8)
-        saved = Progress.parse(self._command.before)
-        progress = saved if saved.key == key else Progress(key, 0, len(files))
+        saved = UnpackProgress.parse(self._command.before)
+        progress = saved if saved.key == key else UnpackProgress(key, 0, len(files))
         files = files[progress.published :]
         try:
             missing = await self._check_target(files, directories)
@@ -256,7 +256,7 @@ class Unpacker:
         [(size, names)] = self._machine.catalog.rows("SELECT size, nlink FROM inodes WHERE id = ?", inode)
         return int(size) if kind == FILE and names == 1 else None
 
-    async def _check_content(self, path: bytes, entry: Entry) -> Verdict:
+    async def _check_content(self, path: bytes, entry: ZipEntry) -> Verdict:
         """Decompresses and inspects a file. If it is refused, it goes to the quarantine and the event fails."""
         digest = blake3()
         async with aclosing(self._reader.read(entry)) as pieces:
@@ -272,7 +272,7 @@ class Unpacker:
             await self._publish(replace(command, verdict=verdict), entry)
         return verdict
 
-    async def _publish(self, command: EventEntry, entry: Entry) -> None:
+    async def _publish(self, command: EventEntry, entry: ZipEntry) -> None:
         async def commit(content: Manifest, digest: str, placement: int) -> None:
             stored = replace(command, content=content, digest=digest, placement=placement)
             try:

@@ -63,15 +63,15 @@ class Accounts:
             detail="" if is_hidden else transfer.detail,
         )
 
-    def scope(self, user: str | None, *, any_holder: bool = False) -> Scope | None:
+    def scope(self, user: str | None, *, any_holder: bool = False) -> UserScope | None:
         """Returns the accounts that a filter selects, or None if the names in the records alone decide."""
         if self._part is not None:
             users = self._users_in(self._part, user)
             pairs = [*((name, name) for name in users), *self.names.former_of_all(list(users))]
-            return Scope(pairs, self.periods, is_limited=True)
+            return UserScope(pairs, self.periods, is_limited=True)
         if user is None or any_holder or (periods := self.names.selected(user, self._narrowed)) == [NamePeriod(user)]:
             return None
-        return Scope({(user, one.name) for one in periods}, lambda _: periods, is_limited=False)
+        return UserScope({(user, one.name) for one in periods}, lambda _: periods, is_limited=False)
 
     def counted_periods(self, user: str | None) -> list[NamePeriod] | None:
         """Returns the periods whose transfers a filter for `user` selects, or None for all.
@@ -126,7 +126,7 @@ class Accounts:
         return period._replace(since=row[0]) if row and not period.since else period
 
 
-class Scope:
+class UserScope:
     """Some users. `names` has those that have had each name. Each is checked only when a search meets its name."""
 
     def __init__(

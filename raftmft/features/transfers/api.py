@@ -15,7 +15,7 @@ from raftmft.features.transfers.model import (
     MAX_LIMIT,
     RESULTS,
     Completeness,
-    Step,
+    TimelineStep,
     Transfer,
     TransferQuery,
     parse_id,
@@ -175,7 +175,7 @@ class TransfersApi:
         steps = with_messages(self._machine.as2.messages, timeline)
         now = now_ms()
         waits = [
-            Step(
+            TimelineStep(
                 now,
                 self._machine.applied,
                 "action",
@@ -208,7 +208,7 @@ def _row(transfer: Transfer, members: dict[str, str]) -> dict[str, Any]:
     return {key: shown[key] if key in shown else getattr(transfer, key) for key in TRANSFER}
 
 
-def _step(step: Step) -> dict[str, Any]:
+def _step(step: TimelineStep) -> dict[str, Any]:
     shown = {"time": iso(step.time_ms), "index": step.raft_index}
     return {key: shown[key] if key in shown else getattr(step, key) for key in STEP}
 

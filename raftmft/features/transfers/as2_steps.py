@@ -8,7 +8,7 @@ from heapq import merge
 
 from raftmft.core.as2 import messages as as2
 from raftmft.features.transfers.indexing.actions import ADDED_TEXT
-from raftmft.features.transfers.model import FAILED, OK, Step, Timeline
+from raftmft.features.transfers.model import FAILED, OK, Timeline, TimelineStep
 from raftmft.text.display import counted
 
 MAX_EVENTS = 20
@@ -23,7 +23,7 @@ _RECEIPTS = {
 }
 
 
-def with_messages(store: as2.MessageStore, timeline: Timeline) -> list[Step]:
+def with_messages(store: as2.MessageStore, timeline: Timeline) -> list[TimelineStep]:
     """Returns the timeline's steps, with those of the message that brought its file and of those that sent it."""
     first, *steps = timeline.steps
     found = store.select("id = ? AND direction = ?", first.raft_index, as2.IN)
@@ -41,7 +41,7 @@ def with_messages(store: as2.MessageStore, timeline: Timeline) -> list[Step]:
         else:
             found += store.select("event > 0 AND event = ? LIMIT ?", event, MAX_MESSAGES)
     added = [
-        Step(time_ms, message.id, step, text, state, "", first.location, "", "", "", None, None)
+        TimelineStep(time_ms, message.id, step, text, state, "", first.location, "", "", "", None, None)
         for message in found
         for time_ms, step, state, text in _steps_of(message)
     ]

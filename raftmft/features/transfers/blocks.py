@@ -28,7 +28,7 @@ from raftmft.features.transfers.globs import NAMES, PATHS, NamePattern
 from raftmft.features.transfers.model import FAILED, KINDS, RESULTS, TransferQuery, folder_of
 
 if TYPE_CHECKING:  # the indexing process must not load the state machine
-    from raftmft.features.transfers.accounts import Scope
+    from raftmft.features.transfers.accounts import UserScope
 
 BLOCK_RECORDS = 4096
 MANY_USERS = 32
@@ -79,7 +79,7 @@ class BlockSearch:
     found only by a filter for that user.
     """
 
-    def __init__(self, query: TransferQuery, scope: Scope | None = None) -> None:
+    def __init__(self, query: TransferQuery, scope: UserScope | None = None) -> None:
         self._classes = [
             number
             for (is_test, kind, result, is_undelivered), number in _CLASSES.items()

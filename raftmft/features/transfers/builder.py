@@ -18,9 +18,9 @@ from raftmft.core.sqlite_errors import read_failure
 from raftmft.core.state import State
 from raftmft.errors import RaftmftError
 from raftmft.features.transfers import blocks, derived, sums, terms
-from raftmft.features.transfers.database import Position, Start, Unusable, boot_id, position_of, start_of
+from raftmft.features.transfers.database import IndexPosition, Start, Unusable, boot_id, position_of, start_of
 from raftmft.features.transfers.indexing.indexer import Indexer
-from raftmft.features.transfers.indexing.writer import Record
+from raftmft.features.transfers.indexing.writer import NumberedRecord
 from raftmft.store.reserve import INDEX_FLOORS, free_and_floor
 from raftmft.text.display import counted
 
@@ -76,7 +76,7 @@ class Builder:
                 indexer.save()
         return wanted
 
-    def check(self) -> Position:
+    def check(self) -> IndexPosition:
         """Checks that the index was derived from this log, and returns its position."""
         self._db.execute("BEGIN")
         try:
@@ -87,7 +87,7 @@ class Builder:
         finally:
             self._db.execute("ROLLBACK")
 
-    def add_batch(self, least_records: int) -> tuple[Position, bool]:
+    def add_batch(self, least_records: int) -> tuple[IndexPosition, bool]:
         """Indexes at least this many records, or all that are left, in one transaction.
 
         Returns the new position, and whether it is the end of the log.
@@ -138,7 +138,7 @@ class Builder:
         except sqlite3.Error as error:
             raise read_failure(error, "the audit log") from None
 
-    def _next(self, position: Position) -> tuple[list[Record], Position, int]:
+    def _next(self, position: IndexPosition) -> tuple[list[NumberedRecord], IndexPosition, int]:
         """Returns the records that follow a position, the position after them, and the number of records in the log."""
         with self._state() as state:
             audit = AuditLog(state, self._read)
@@ -158,9 +158,9 @@ class Builder:
                     "INSERT OR REPLACE INTO gaps VALUES (?,?,?,?)",
                     (pack.start, pack.first, pack.last, pack.start + pack.records - position.records),
                 )
-                return [], Position(pack.start + pack.records, pack.last, pack.head), total
+                return [], IndexPosition(pack.start + pack.records, pack.last, pack.head), total
         records = [
-            Record(
+            NumberedRecord(
                 row[0],
                 row[1],
                 row[2],
@@ -179,7 +179,7 @@ class Builder:
             for no, (row, chained) in enumerate(rows, position.records + 1)
         ]
         if records:
-            position = Position(records[-1].no, records[-1].idx, records[-1].hash)
+            position = IndexPosition(records[-1].no, records[-1].idx, records[-1].hash)
         if position.records > total or (not records and position.records != total):
             raise Unusable(OTHER_LOG)
         return records, position, total
@@ -210,7 +210,7 @@ def _current_settings(state: sqlite3.Connection) -> list[str]:
     return [f"feature level {settings.level}", *[f"config set {TEMPORARY_KEY}={names}"] * bool(names)]
 
 
-def _packed(audit: AuditLog, pack: Pack, position: Position) -> list[tuple[Fields, bytes]]:
+def _packed(audit: AuditLog, pack: Pack, position: IndexPosition) -> list[tuple[Fields, bytes]]:
     done = position.records - pack.start
     if not done and pack.previous != position.head:
         raise Unusable(OTHER_LOG)
@@ -221,7 +221,7 @@ def _packed(audit: AuditLog, pack: Pack, position: Position) -> list[tuple[Field
     return list(zip(fields, [chained for _, chained in lines[done:]], strict=True))
 
 
-def _unpacked(audit: AuditLog, position: Position) -> list[tuple[Fields, bytes]]:
+def _unpacked(audit: AuditLog, position: IndexPosition) -> list[tuple[Fields, bytes]]:
     rows = audit.rows_after(position.raft_index, position.head, MAX_RECORDS)
     if rows is None:
         raise Unusable(OTHER_LOG)

@@ -111,7 +111,7 @@ class Unusable(InvalidContent):
     """The file has another format, or was derived from another audit log. It must be rebuilt."""
 
 
-class Position(NamedTuple):
+class IndexPosition(NamedTuple):
     """The number of indexed records, and the Raft index and hash of the last one."""
 
     records: int = 0
@@ -192,12 +192,12 @@ def sync(path: Path) -> None:
             os.fsync(file.fileno())
 
 
-def position_of(db: sqlite3.Connection) -> Position:
+def position_of(db: sqlite3.Connection) -> IndexPosition:
     """Returns how far the index has read the audit log."""
     row = db.execute("SELECT count, idx, head FROM position").fetchone()
     if row is None or tuple(map(type, row)) != (int, int, bytes):
         raise Unusable("its position is damaged")
-    return Position(*row)
+    return IndexPosition(*row)
 
 
 def start_of(db: sqlite3.Connection) -> Start:

@@ -104,7 +104,7 @@ class Transfer:
         return int(self.id.partition(".")[0])
 
 
-class Step(NamedTuple):
+class TimelineStep(NamedTuple):
     """One line of a timeline. `transfer` is the id of a related upload or download."""
 
     time_ms: int
@@ -121,7 +121,7 @@ class Step(NamedTuple):
     transfer: str | None
 
 
-class Progress(NamedTuple):
+class IndexingProgress(NamedTuple):
     """How many of the audit log's records are indexed. `error` says why no more can be, or is ""."""
 
     done: int
@@ -136,13 +136,13 @@ class Completeness:
     If the index lacks only old records, it has those from `indexed_since_ms` on.
     """
 
-    indexing: Progress | None = None
+    indexing: IndexingProgress | None = None
     warnings: tuple[str, ...] = ()
     indexed_since_ms: int | None = None
 
 
 @dataclass(frozen=True, slots=True)
-class Page:
+class TransferPage:
     """Transfers, newest first. `next` is the value of `before` for the following page, or None after the last."""
 
     transfers: list[Transfer]
@@ -157,7 +157,7 @@ class Timeline:
     """The steps of a file, oldest first, and where the file and its copies are now. With `more`, steps are omitted."""
 
     transfer: Transfer
-    steps: list[Step]
+    steps: list[TimelineStep]
     locations: list[str]
     more: bool
     completeness: Completeness = field(default_factory=Completeness)

@@ -11,10 +11,10 @@ from typing import Any
 from raftmft.core.audit.query import END
 from raftmft.core.protocols import SFTP
 from raftmft.features.transfers import derived
-from raftmft.features.transfers.accounts import Scope
+from raftmft.features.transfers.accounts import UserScope
 from raftmft.features.transfers.blocks import BLOCK_RECORDS, BlockSearch, Candidate
 from raftmft.features.transfers.database import first_at, first_key, position_of
-from raftmft.features.transfers.model import FAILED, Page, Transfer, TransferQuery, folder_of, id_text, parse_id
+from raftmft.features.transfers.model import FAILED, Transfer, TransferPage, TransferQuery, folder_of, id_text, parse_id
 
 MAX_MERGES = 8
 MAX_MATCHED = 10
@@ -24,7 +24,7 @@ _SELECT = """SELECT idx, ordinal, kind, time, user, path, label, size, digest, r
     FROM transfers LEFT JOIN sessions ON id = session WHERE no = ?"""
 
 
-def matching(db: sqlite3.Connection, query: TransferQuery, scope: Scope | None = None) -> Iterator[Transfer]:
+def matching(db: sqlite3.Connection, query: TransferQuery, scope: UserScope | None = None) -> Iterator[Transfer]:
     """Yields all transfers that match a query, newest first. Its `limit` is ignored, and `scope` replaces its user."""
     low = max(first_key(db), first_at(db, "time", query.since) if query.since else 0)
     high = first_at(db, "time", query.until) if query.until < END else position_of(db).records + 1
@@ -45,7 +45,7 @@ def matching(db: sqlite3.Connection, query: TransferQuery, scope: Scope | None =
 
 
 def _candidates(
-    db: sqlite3.Connection, query: TransferQuery, scope: Scope | None, low: int, high: int
+    db: sqlite3.Connection, query: TransferQuery, scope: UserScope | None, low: int, high: int
 ) -> Iterator[Candidate]:
     """With a filter for visitors, searches only the blocks that have their transfers."""
     search = BlockSearch(query, scope)
@@ -64,10 +64,10 @@ def _candidates(
         yield from (one for one in search.candidates(db, min(keys), max(keys) + 1) if one.no in keys)
 
 
-def page(db: sqlite3.Connection, query: TransferQuery, scope: Scope | None = None) -> Page:
+def page(db: sqlite3.Connection, query: TransferQuery, scope: UserScope | None = None) -> TransferPage:
     """Returns the newest transfers that match a query."""
     found = list(islice(matching(db, query, scope), query.limit + 1))
-    return Page(found[: query.limit], found[query.limit - 1].id if len(found) > query.limit else None)
+    return TransferPage(found[: query.limit], found[query.limit - 1].id if len(found) > query.limit else None)
 
 
 def key_of(db: sqlite3.Connection, transfer_id: str) -> int | None:

@@ -35,8 +35,15 @@ from raftmft.features.audit.reading import AuditReader
 from raftmft.features.transfers import database, process, pruning, search
 from raftmft.features.transfers.accounts import Accounts, open_accounts
 from raftmft.features.transfers.builder import NO_SPACE, Builder, warnings_of
-from raftmft.features.transfers.database import FAILURES, Position, Start, Unusable, is_damage
-from raftmft.features.transfers.model import Completeness, Page, Progress, Timeline, Transfer, TransferQuery
+from raftmft.features.transfers.database import FAILURES, IndexPosition, Start, Unusable, is_damage
+from raftmft.features.transfers.model import (
+    Completeness,
+    IndexingProgress,
+    Timeline,
+    Transfer,
+    TransferPage,
+    TransferQuery,
+)
 from raftmft.features.transfers.terms import PackFilter
 from raftmft.features.transfers.timeline import limited_timeline_of, timeline_of
 from raftmft.logs.lines import fields
@@ -76,7 +83,7 @@ class Indexing(RaftmftError):
     """The answer needs records that are not indexed yet."""
 
     def __init__(self, completeness: Completeness) -> None:
-        done, total, _ = completeness.indexing or Progress(0, 0)
+        done, total, _ = completeness.indexing or IndexingProgress(0, 0)
         super().__init__(
             "; ".join(
                 (
@@ -143,20 +150,20 @@ class Transfers:
         state.on_installed(lambda: self._start_due.set())
 
     # --- queries -------------------------------------------------------------------------------------------------
-    async def page(self, query: TransferQuery, actor: str = "") -> Page:
+    async def page(self, query: TransferQuery, actor: str = "") -> TransferPage:
         """Returns the newest transfers that match a query. If `actor` is a manager, only those of their users."""
 
-        def find(db: sqlite3.Connection, accounts: Accounts) -> Page:
+        def find(db: sqlite3.Connection, accounts: Accounts) -> TransferPage:
             scope = accounts.scope(query.user, any_holder=query.any_holder)
             found = search.page(db, query, scope)
-            return Page(
+            return TransferPage(
                 list(map(accounts.shown, found.transfers)),
                 found.next,
                 hides_holders=bool(scope and query.user and accounts.hides_holders(query.user)),
             )
 
         page, completeness = await self.read_as(actor, find)
-        return replace(page or Page([], None), completeness=completeness)
+        return replace(page or TransferPage([], None), completeness=completeness)
 
     async def read_as(
         self, actor: str, work: Callable[[sqlite3.Connection, Accounts], T]
@@ -251,7 +258,7 @@ class Transfers:
             return closing(database.open_reader(self._path))
 
     async def _query(self, work: Callable[[sqlite3.Connection], T], wait_s: float) -> tuple[T, Completeness]:
-        def run() -> tuple[T, Start, Position, list[str]]:
+        def run() -> tuple[T, Start, IndexPosition, list[str]]:
             with self._reader() as db:
                 interrupt_on_cancel(db)
                 return work(db), database.start_of(db), database.position_of(db), warnings_of(db)
@@ -289,7 +296,7 @@ class Transfers:
             warnings.append(f"the transfer index cannot be updated: {problem}")
         done = max(position.records - max(start.records, removed), self._next_done)
         return result, Completeness(
-            Progress(done, max(done, total - removed), problem),
+            IndexingProgress(done, max(done, total - removed), problem),
             tuple(warnings),
             start.time_ms + 1 if is_current else None,
         )

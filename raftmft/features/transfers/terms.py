@@ -16,14 +16,14 @@ from raftmft.core.audit.packs import MAX_RECORDS, Pack
 from raftmft.core.audit.query import AuditQuery
 from raftmft.core.sqlite_errors import log_sql_error
 from raftmft.features.transfers.database import FAILURES, Unusable, position_of, start_of
-from raftmft.features.transfers.indexing.writer import Record
+from raftmft.features.transfers.indexing.writer import NumberedRecord
 
 _USER = "\x01"
 _HEX = re.compile("[0-9a-f]*")
 _PORT = re.compile(r":\d+$", re.MULTILINE)
 
 
-def add(db: sqlite3.Connection, records: Sequence[Record]) -> None:
+def add(db: sqlite3.Connection, records: Sequence[NumberedRecord]) -> None:
     """Stores the terms of consecutive records."""
     while records:
         segment, offset = divmod(records[0].no - 1, MAX_RECORDS)

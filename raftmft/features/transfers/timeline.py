@@ -14,7 +14,7 @@ from raftmft.features.transfers.indexing.actions import MAX_MOVES_FOLLOWED
 from raftmft.features.transfers.indexing.links import MAX_LINKS, links_at
 from raftmft.features.transfers.indexing.places import Move, next_move
 from raftmft.features.transfers.indexing.steps import ARRIVES, LEAVES, STEP_KINDS
-from raftmft.features.transfers.model import DOWNLOAD, FAILED, OK, Step, Timeline, Transfer, id_text
+from raftmft.features.transfers.model import DOWNLOAD, FAILED, OK, Timeline, TimelineStep, Transfer, id_text
 from raftmft.features.transfers.search import transfer_at
 from raftmft.text.amounts import size_text
 from raftmft.text.display import actor_text
@@ -256,7 +256,7 @@ def _download(db: sqlite3.Connection, no: int) -> _Stored:
     return _Stored(began, DOWNLOAD, 0, time, "", None, "", other=no)
 
 
-def _step(db: sqlite3.Connection, stored: _Stored) -> Step:
+def _step(db: sqlite3.Connection, stored: _Stored) -> TimelineStep:
     if stored.what == DOWNLOAD and stored.other is not None:
         return _download_step(transfer_at(db, stored.other))._replace(time_ms=stored.time)
     kind = STEP_KINDS[stored.what]
@@ -268,7 +268,7 @@ def _step(db: sqlite3.Connection, stored: _Stored) -> Step:
     who = f"rule {rule}" if rule else actor_text(stored.user, *visitor) or "the cluster"
     text = kind.text.format(who=who, location=stored.location, source=stored.source, detail=stored.detail)
     other = db.execute("SELECT idx, ordinal FROM transfers WHERE no = ?", (stored.other,)).fetchone()
-    return Step(
+    return TimelineStep(
         stored.time,
         stored.idx,
         kind.step,
@@ -284,7 +284,7 @@ def _step(db: sqlite3.Connection, stored: _Stored) -> Step:
     )
 
 
-def _upload_step(upload: Transfer, origin: str | None, was_received: bool) -> Step:
+def _upload_step(upload: Transfer, origin: str | None, was_received: bool) -> TimelineStep:
     location = origin or upload.location
     if was_received:
         text = f"Uploaded to {location} ({size_text(upload.size or 0)}) {_by(upload)}"
@@ -297,7 +297,7 @@ def _upload_step(upload: Transfer, origin: str | None, was_received: bool) -> St
     )
 
 
-def _download_step(download: Transfer) -> Step:
+def _download_step(download: Transfer) -> TimelineStep:
     if download.result == OK:
         text = f"Downloaded from {download.location} {_by(download)}" + (download.detail and f" ({download.detail})")
     else:
@@ -306,8 +306,8 @@ def _download_step(download: Transfer) -> Step:
     return _own_step(download, "downloaded", text, download.result)
 
 
-def _own_step(transfer: Transfer, step: str, text: str, state: str) -> Step:
-    return Step(
+def _own_step(transfer: Transfer, step: str, text: str, state: str) -> TimelineStep:
+    return TimelineStep(
         transfer.time_ms,
         transfer.raft_index,
         step,

@@ -6,7 +6,7 @@ from raftmft.core import commands as c
 from raftmft.core.mail.outbox import message_of
 from raftmft.core.options import MAIL_ADDRESS_KEY
 from raftmft.core.rules.store import MAIL
-from raftmft.features.mail.letter import Draft
+from raftmft.features.mail.letter import LetterDraft
 from raftmft.features.mail.templates import TEMPLATES
 from raftmft.node.api.operations import V1
 from tests.support.core.expectations_world import Expecting
@@ -30,7 +30,7 @@ async def sent(w, time):
     letters = []
     for event in waiting(w):
         message = message_of(event)
-        letters.append(TEMPLATES[message.template](Draft(message.values, "", 0, "Files")))
+        letters.append(TEMPLATES[message.template](LetterDraft(message.values, "", 0, "Files")))
         w.ok(c.EventStep(event.id, event.turn))
     return letters
 

@@ -12,7 +12,7 @@ from raftmft.core.mail.limits import HOUR_MS
 from raftmft.core.mail.outbox import message_of
 from raftmft.core.outcome import Code
 from raftmft.core.rules.store import MAIL
-from raftmft.features.mail.letter import Draft
+from raftmft.features.mail.letter import LetterDraft
 from raftmft.features.mail.templates import TEMPLATES
 from raftmft.features.share_links.proofs import Proofs
 from tests.support.core import inspections
@@ -48,7 +48,7 @@ def waiting(w, to=None):
 
 def letter(event):
     message = message_of(event)
-    return TEMPLATES[message.template](Draft(message.values, "TOKEN", message.expires_ms, "Site"))
+    return TEMPLATES[message.template](LetterDraft(message.values, "TOKEN", message.expires_ms, "Site"))
 
 
 def download(w, session, name, received=BIG):

@@ -12,7 +12,7 @@ from raftmft.cluster.keyring import KeyMissing
 from raftmft.core import commands as c
 from raftmft.core.acme.state import UNUSABLE, WEEK_MS
 from raftmft.features.acme import certificates, needs
-from raftmft.features.acme.client import AcmeError, Client, Directory, Resource, read_directory
+from raftmft.features.acme.client import AcmeClient, AcmeError, Directory, Resource, read_directory
 from raftmft.features.acme.health import health_of
 from raftmft.node.egress.http import Answer
 from tests.support.https.acme_member import refusal
@@ -158,7 +158,7 @@ async def test_polling_continues_despite_a_long_retry_after_and_then_reports_the
         )
 
     times = []
-    client = Client(send, Directory(newNonce="", newAccount="", newOrder=""), certificates.new_key("ecdsa"))
+    client = AcmeClient(send, Directory(newNonce="", newAccount="", newOrder=""), certificates.new_key("ecdsa"))
     with pytest.raises(AcmeError, match="still pending: no route") as caught:
         await client.get(Resource, "", wait_while={"pending"})
     assert 10 < len(times) < 30 and caught.value.retry_after_s == 0
@@ -174,7 +174,7 @@ async def test_the_next_request_waits_for_retry_after(autojump_clock, status, de
         return Answer(200, {}, b'{"status": "valid"}')
 
     times = []
-    client = Client(send, Directory(newNonce="", newAccount="", newOrder=""), certificates.new_key("ecdsa"))
+    client = AcmeClient(send, Directory(newNonce="", newAccount="", newOrder=""), certificates.new_key("ecdsa"))
     await client.get(Resource, "", wait_while={"pending"})
     assert times == [0, delay_s, 2 * delay_s]
 

@@ -12,7 +12,7 @@ import trio
 
 from raftmft.errors import RaftmftError
 from raftmft.features.backup import maintenance
-from raftmft.features.backup.progress import Progress
+from raftmft.features.backup.progress import BackupProgress
 from raftmft.features.backup.tasks.snapshots import prune_target, verify_target
 from raftmft.repository.snapshots import snapshot_ids
 from raftmft.repository.usage import no_progress
@@ -56,7 +56,7 @@ async def test_damage_found_before_a_verification_fails_is_still_reported(
             damage(storage.objects, pack_with(repository, 100), how)
         monkeypatch.setattr(f"raftmft.repository.verify._Verification.{failing_step}", fail)
         target = SimpleNamespace(good_snapshot=ids[1], damaged=[])
-        verifying = maintenance.verify(MACHINE, target, SimpleNamespace(call=call), Progress(), 100)
+        verifying = maintenance.verify(MACHINE, target, SimpleNamespace(call=call), BackupProgress(), 100)
         if not suspects:
             with pytest.raises(RaftmftError, match="has ended"):
                 await verifying
@@ -78,5 +78,5 @@ async def test_a_prune_keeps_damaged_snapshots_while_none_is_good(tmp_path: Path
             good_snapshot=ids[2] if has_good else "", damaged=ids[:2], settings=SimpleNamespace(keep={"hourly": 1})
         )
         job = SimpleNamespace(arguments={"forget": [ids[0][:-1]]})
-        await maintenance.prune(MACHINE, None, job, target, SimpleNamespace(call=call), Progress())
+        await maintenance.prune(MACHINE, None, job, target, SimpleNamespace(call=call), BackupProgress())
         assert snapshot_ids(repository) == ids[-kept:]

@@ -212,7 +212,7 @@ async def test_a_server_without_smtputf8_still_gets_the_other_recipients(w):
 @pytest.mark.parametrize("password", [PASSWORD, "stale"])
 def test_only_the_first_use_of_a_password_tries_another_mechanism(password):
     async def logs_in():
-        login = smtp.Server(mailbox.server, SENDER, "no", user="files", password=password)
+        login = smtp.SmtpServer(mailbox.server, SENDER, "no", user="files", password=password)
         async with aiosmtplib.SMTP(hostname=login.endpoint[0], port=login.endpoint[1]) as client:
             await client.ehlo()
             try:

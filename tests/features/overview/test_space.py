@@ -6,7 +6,7 @@ import pytest
 
 from raftmft.core.audit.formats import iso
 from raftmft.core.validity import DAY_MS
-from raftmft.features.overview.space import EVERY_MS, MAX_SAMPLES, SpaceHistory, Usage, usage_of
+from raftmft.features.overview.space import EVERY_MS, MAX_SAMPLES, SpaceHistory, SpaceUsage, usage_of
 from tests.support.node.member_facts import ALIVE, FACTS
 
 START_MS = 20_000 * DAY_MS
@@ -16,7 +16,7 @@ ROOM = 1_200_000
 async def lived(path, hours, used_at):
     """Records each hour's usage with a node that was just restarted, and returns the last growth."""
     for hour in range(hours + 1):
-        space = await SpaceHistory(path).record(Usage(used_at(hour), ROOM, True), START_MS + hour * EVERY_MS)
+        space = await SpaceHistory(path).record(SpaceUsage(used_at(hour), ROOM, True), START_MS + hour * EVERY_MS)
     return space["growth"]
 
 
@@ -39,7 +39,7 @@ async def test_the_figures_of_a_cluster_with_a_silent_member_are_not_recorded_or
     await lived(tmp_path / "space", 2, lambda hour: 1000 * hour)
     history = SpaceHistory(tmp_path / "space")
     for hour in (3, 4):
-        space = await history.record(Usage(0, ROOM, False), START_MS + hour * EVERY_MS)
+        space = await history.record(SpaceUsage(0, ROOM, False), START_MS + hour * EVERY_MS)
         assert space["growth"]["bytes_per_day"] == 24_000
 
 
@@ -48,12 +48,12 @@ async def test_the_history_begins_again_after_damage_or_when_the_clock_is_set_ba
     assert await lived(path, 0, int) is None
     assert await lived(path, 2, int)
     history = SpaceHistory(path)
-    assert (await history.record(Usage(7, ROOM, True), START_MS - DAY_MS))["growth"] is None
-    assert (await history.record(Usage(9, ROOM, True), START_MS - DAY_MS // 2))["growth"]["bytes_per_day"] == 4
+    assert (await history.record(SpaceUsage(7, ROOM, True), START_MS - DAY_MS))["growth"] is None
+    assert (await history.record(SpaceUsage(9, ROOM, True), START_MS - DAY_MS // 2))["growth"]["bytes_per_day"] == 4
 
 
 def test_the_usage_is_unknown_until_each_live_member_has_reported():
     load = {"disk_mib": 100, "room_mib": 60, "live_mib": 30}
     facts = replace(FACTS, loads={"id1": load, "id2": load})
     assert usage_of(facts) is None
-    assert usage_of(replace(facts, states={**ALIVE, "id3": "dead"})) == Usage(30 << 20, 60 << 20, False)
+    assert usage_of(replace(facts, states={**ALIVE, "id3": "dead"})) == SpaceUsage(30 << 20, 60 << 20, False)

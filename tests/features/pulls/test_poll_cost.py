@@ -44,7 +44,7 @@ async def polls(monkeypatch, nursery):
         async def resolved():
             return endpoint
 
-        poll = fetcher.Fetcher(resolved, slots, fetcher.Progress(), processes)
+        poll = fetcher.Fetcher(resolved, slots, fetcher.PullProgress(), processes)
         entries = await poll.entries(b"", 10)
         if work:
             await work(poll)

@@ -10,7 +10,7 @@ from raftmft.core.audit.kinds import ActionResult, ActionStep
 from raftmft.core.levels import EXPECTED_FILES, FULL_BACKUPS
 from raftmft.core.manifest import Manifest
 from raftmft.features.audit.reading import AuditReader
-from raftmft.features.rules.actions.base import PLACEHOLDERS, Kind
+from raftmft.features.rules.actions.base import PLACEHOLDERS, ActionKind
 from raftmft.features.rules.api import RulesApi
 from raftmft.features.rules.attempt import Services
 from raftmft.features.rules.delivery import Delivery
@@ -49,9 +49,9 @@ def w(tmp_path, monkeypatch, request):
 
     for kinds in (ACTIONS, KINDS):
         monkeypatch.setitem(
-            kinds, "try", Kind({"secret": ""}, len, None, answer, ("secret",), destination=lambda *_: "to host")
+            kinds, "try", ActionKind({"secret": ""}, len, None, answer, ("secret",), destination=lambda *_: "to host")
         )
-        monkeypatch.setitem(kinds, "rewrite", Kind({"overwrite": "no", "exists": ""}, len, None, rewrite))
+        monkeypatch.setitem(kinds, "rewrite", ActionKind({"overwrite": "no", "exists": ""}, len, None, rewrite))
     world = World(tmp_path)
     level = getattr(request, "param", EXPECTED_FILES)
     for member in MEMBERS:

@@ -13,7 +13,7 @@ from raftmft.core.levels import AUTOMATION, EVENT_ORDER
 from raftmft.core.manifest import CHUNK_SIZE, Manifest
 from raftmft.features.audit.reading import AuditReader
 from raftmft.features.rules import delivery, dispatcher, results
-from raftmft.features.rules.actions.base import Kind
+from raftmft.features.rules.actions.base import ActionKind
 from raftmft.features.rules.actions.files import TARGET_OPTIONS
 from raftmft.features.rules.api import RulesApi
 from raftmft.features.rules.attempt import Services
@@ -115,7 +115,7 @@ def manifest(size):
 async def node(tmp_path, monkeypatch, nursery):
     monkeypatch.setattr(dispatcher, "now_ms", lambda: NOW_MS + int(1000 * trio.current_time()))
     node = Node(tmp_path)
-    kind = Kind({"to": None, **TARGET_OPTIONS}, len, None, node.expand, needs_file=True)
+    kind = ActionKind({"to": None, **TARGET_OPTIONS}, len, None, node.expand, needs_file=True)
     for kinds in (ACTIONS, KINDS):
         monkeypatch.setitem(kinds, "expand", kind)
     nursery.start_soon(node.delivery.run)

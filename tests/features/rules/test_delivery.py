@@ -16,7 +16,7 @@ from raftmft.core.validity import Validity
 from raftmft.errors import NoQuorum
 from raftmft.features.audit.reading import AuditReader
 from raftmft.features.rules import delivery
-from raftmft.features.rules.actions.base import PLACEHOLDERS, Kind
+from raftmft.features.rules.actions.base import PLACEHOLDERS, ActionKind
 from raftmft.features.rules.actions.files import target_of
 from raftmft.features.rules.api import RulesApi
 from raftmft.features.rules.attempt import Services
@@ -42,7 +42,7 @@ def w(tmp_path, monkeypatch, request):
         await world.behave()
 
     for kinds in (ACTIONS, KINDS):
-        monkeypatch.setitem(kinds, "try", Kind({"secret": ""}, len, None, perform, ("secret",)))
+        monkeypatch.setitem(kinds, "try", ActionKind({"secret": ""}, len, None, perform, ("secret",)))
     world = World(tmp_path)
     level = getattr(request, "param", EVENT_ORDER)
     for member in MEMBERS:

@@ -21,7 +21,7 @@ from raftmft.core.rules.destinations.names import target_of
 from raftmft.features.connections.api import ConnectionsApi
 from raftmft.features.pulls.scheduler import PullScheduler
 from raftmft.features.rules import attention, specs
-from raftmft.features.rules.actions.base import Kind
+from raftmft.features.rules.actions.base import ActionKind
 from raftmft.features.rules.actions.push import NO_PIN
 from raftmft.features.rules.attempt import Services
 from raftmft.features.rules.delivery import Delivery
@@ -136,7 +136,7 @@ async def w(tmp_path, monkeypatch, autojump_clock, nursery, request):
         w.local.append(job)
 
     for kinds in (ACTIONS, KINDS):
-        monkeypatch.setitem(kinds, "local", Kind({}, len, None, local))
+        monkeypatch.setitem(kinds, "local", ActionKind({}, len, None, local))
         for name in ("push", "webhook", "amqp"):
             monkeypatch.setitem(kinds, name, replace(kinds[name], perform=w.perform, needs_file=False))
     for module in ("rules.dispatcher", "connections.api"):

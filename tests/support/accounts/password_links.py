@@ -14,7 +14,7 @@ from raftmft.features.accounts.api.invitations import InvitationsApi
 from raftmft.features.accounts.api.sheet import SheetApi
 from raftmft.features.accounts.web.password_links import PasswordLinks
 from raftmft.features.accounts.web.sign_ins import SignIns
-from raftmft.features.mail.letter import Draft, Letter
+from raftmft.features.mail.letter import Letter, LetterDraft
 from raftmft.features.mail.templates import TEMPLATES
 from raftmft.node.auth.logins import Logins, hash_password
 from raftmft.node.host.clock import now_ms
@@ -81,7 +81,7 @@ class Site(World):
 
     def letter(self, message: MailMessage) -> Letter:
         secret = message.sealed and self.vault.open(SEALED_AS, message.sealed)
-        return TEMPLATES[message.template](Draft(message.values, secret.decode(), message.expires_ms, "Acme"))
+        return TEMPLATES[message.template](LetterDraft(message.values, secret.decode(), message.expires_ms, "Acme"))
 
     def mailed_token(self, position: int = -1) -> str:
         return self.letter(self.waiting()[position]).button.path.rpartition("/")[2]

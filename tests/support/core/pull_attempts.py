@@ -14,7 +14,7 @@ from raftmft.features.pulls import attempt, moving_times, planning, survey
 from raftmft.features.pulls.calls import Fetched
 from raftmft.features.pulls.directories import Directories, JobIndex
 from raftmft.features.pulls.dry_run import dry_run
-from raftmft.features.pulls.fetcher import Progress
+from raftmft.features.pulls.fetcher import PullProgress
 from raftmft.features.pulls.skipping import skip_listed
 from raftmft.files.errors import Refused
 from raftmft.files.failures import reason_of
@@ -176,7 +176,7 @@ class Running(Pulling):
                 self.machine.pulls.run(self.run),
                 self.server,
                 None,
-                Progress(),
+                PullProgress(),
                 None,
                 self.job_index,
             )

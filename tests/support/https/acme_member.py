@@ -17,7 +17,7 @@ from raftmft.errors import RaftmftError
 from raftmft.features.acme import model
 from raftmft.features.acme.attempt import OrderAttempt
 from raftmft.features.acme.health import health_of
-from raftmft.features.acme.progress import Progress
+from raftmft.features.acme.progress import OrderProgress
 from raftmft.node.egress.http import Answer
 from raftmft.node.host.clock import now_ms
 from raftmft.node.host.datadir import DataDir
@@ -103,7 +103,7 @@ class Member(Cluster):
         """Runs the next attempt, and returns the problem. It stops dead after a request whose URL has `dies_after`."""
         job = self.acme.job
         self.ok(c.AcmeAssign(self.acme.last_job + (not job), job.attempt + 1 if job else 1, "id-n1"))
-        attempt = OrderAttempt(self, Assignment(*self.acme.job), Progress())
+        attempt = OrderAttempt(self, Assignment(*self.acme.job), OrderProgress())
         error = None
         send = attempt._egress.send
 

@@ -22,7 +22,7 @@ from raftmft.core.backup.jobs import BackupJob
 from raftmft.core.backup.targets import BackupTarget, TargetSettings
 from raftmft.core.manifest import Manifest
 from raftmft.errors import RaftmftError
-from raftmft.features.backup.progress import Progress
+from raftmft.features.backup.progress import BackupProgress
 from raftmft.features.backup.service import _Attempt
 from raftmft.repository.repository import Repository
 from raftmft.repository.snapshots import cluster_key_of, contents_of, load_state, read_snapshot
@@ -83,7 +83,7 @@ class Member:
         job = backups.job(self.world.ok(c.BackupBegin("t", kind, ME, json.dumps(arguments)))["job"])
         access = SimpleNamespace(require=lambda _: self.target, open=self._agent)
         failover = SimpleNamespace(succeeded=AsyncMock(), failed=AsyncMock(return_value=""))  # no other member
-        attempt = _Attempt(self._services(), access, failover, job, Progress())
+        attempt = _Attempt(self._services(), access, failover, job, BackupProgress())
         failure = None
         try:
             await attempt.perform()

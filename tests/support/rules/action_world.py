@@ -14,7 +14,7 @@ import trustme
 
 from raftmft.core.names import text_of
 from raftmft.core.options import HOSTS_KEY, OPTIONS, SITE_NAME_KEY
-from raftmft.features.rules.actions.base import PLACEHOLDERS, Job
+from raftmft.features.rules.actions.base import PLACEHOLDERS, ActionJob
 from raftmft.features.rules.actions.kinds import KINDS
 from raftmft.node.host.settings import Settings
 
@@ -46,7 +46,7 @@ def machine(allowed: str = "", *members: object) -> Any:
     )
 
 
-def job(name: bytes = b"a.csv", data: bytes = b"content", allowed: str = "127.0.0.1", **settings: Any) -> Job:
+def job(name: bytes = b"a.csv", data: bytes = b"content", allowed: str = "127.0.0.1", **settings: Any) -> ActionJob:
     async def content() -> AsyncGenerator[bytes, None]:
         yield data
 
@@ -67,7 +67,7 @@ def job(name: bytes = b"a.csv", data: bytes = b"content", allowed: str = "127.0.
         "index": 7,
         "time": "2026-01-31T08:00:00.000Z",
     }
-    return Job("k-7", facts, machine(allowed), Settings("a", "a", **settings), content, write)
+    return ActionJob("k-7", facts, machine(allowed), Settings("a", "a", **settings), content, write)
 
 
 def checked(kind: str, **given: str) -> dict[str, Any]:
@@ -76,7 +76,7 @@ def checked(kind: str, **given: str) -> dict[str, Any]:
     return options
 
 
-async def do(kind: str, work: Job, **given: str) -> str | None:
+async def do(kind: str, work: ActionJob, **given: str) -> str | None:
     options = checked(kind, **given)
     perform = KINDS[kind].perform
     assert perform and KINDS[kind].describe(options, work.facts)

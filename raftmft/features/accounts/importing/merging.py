@@ -22,7 +22,7 @@ _LISTS = ("keys", "groups", "grants")
 
 
 @dataclass(frozen=True, slots=True)
-class Record:
+class ImportedObjectRecord:
     """What the cluster remembers of an imported object.
 
     `file` is the format and location of the file that added it. `reasons` say why the import disabled a user. `salt`

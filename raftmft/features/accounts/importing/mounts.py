@@ -47,7 +47,7 @@ OUR_PLACEHOLDER = "{user}"
 
 
 @immutable
-class Target:
+class MountTarget:
     """What is mounted at a path. `is_shared`: it may contain the files of other users."""
 
     folder: str
@@ -86,7 +86,7 @@ class Mounts:
         """Sets the account's grants and quotas, and returns its areas by path. Raises ValueError."""
         fields = user.fields
         rights = _rights(account, user.permissions)
-        mounts: dict[str, Target] = {}
+        mounts: dict[str, MountTarget] = {}
         for at, mount in sorted(user.mounts.items(), reverse=True):  # a mount takes precedence over an outer one's list
             mounts = self._targets(account, user, at, mount) | mounts
         account.fields["read_only"] = set(rights.values()) == {_READ_ONLY}
@@ -94,7 +94,7 @@ class Mounts:
         place = _place(fields, "home_dir")
         is_shared = place is not None and (self._homes[place] > 1 or place in self._names)
         if "/" not in mounts and (is_shared or not (at_home == {_ALL} or account.fields["read_only"])):
-            mounts["/"] = Target(self._home(account, fields, place), is_shared=is_shared)
+            mounts["/"] = MountTarget(self._home(account, fields, place), is_shared=is_shared)
         else:
             account.fields.update({ours: max(fields[theirs], 0) for theirs, ours in _QUOTAS.items()})
         if place is None and fields["filesystem"]["provider"]:
@@ -135,7 +135,7 @@ class Mounts:
         self._use(account, name, fields)
         return name
 
-    def _targets(self, account: Account, user: EffectiveUser, at: str, mount: Fields) -> dict[str, Target]:
+    def _targets(self, account: Account, user: EffectiveUser, at: str, mount: Fields) -> dict[str, MountTarget]:
         """Returns what one entry of virtual_folders mounts, by path."""
         folder = self._folders.get(mount["name"], mount)
         try:
@@ -169,7 +169,7 @@ class Mounts:
         if mount["exposed_subpaths"]:
             return _exposed(account, user, at, mount["exposed_subpaths"], name, is_shared)
         try:
-            return {at: Target(name, _subdirectory(mount["subpath"], user.values), is_shared)}
+            return {at: MountTarget(name, _subdirectory(mount["subpath"], user.values), is_shared)}
         except UnresolvedPath as error:
             return _withheld(account, at, name, f"its subpath cannot be used ({error})")
 
@@ -214,22 +214,22 @@ def closest(path: str, among: Container[str]) -> str:
     return path
 
 
-def _grant(target: Target, at: str, path: str, rights: str) -> Fields:
+def _grant(target: MountTarget, at: str, path: str, rights: str) -> Fields:
     grant = {"folder": target.folder, "at": at, "path": path[len(at.rstrip("/")) :] or "/", "rights": rights}
     return grant if target.subdirectory == "/" else grant | {"subdirectory": target.subdirectory}
 
 
-def _withheld(account: Account, at: str, folder: str, reason: str, alternative: str = "") -> dict[str, Target]:
+def _withheld(account: Account, at: str, folder: str, reason: str, alternative: str = "") -> dict[str, MountTarget]:
     account.remark(
         f"gets no rights in the folder {folder} at {clipped(at)}: {reason}; grant what is safe with "
         f"raftmft folder grant{alternative}"
     )
-    return {at: Target(folder, is_withheld=True)}
+    return {at: MountTarget(folder, is_withheld=True)}
 
 
 def _exposed(
     account: Account, user: EffectiveUser, at: str, subpaths: list[str], folder: str, is_shared: bool
-) -> dict[str, Target]:
+) -> dict[str, MountTarget]:
     """Each exposed subpath is a mount of its own below `at`, which itself stays part of the enclosing mount."""
     targets = {}
     for subpath in subpaths:
@@ -243,7 +243,7 @@ def _exposed(
                 f"({error}); grant what is safe with raftmft folder grant"
             )
         else:
-            targets[tidy_path(f"{at}/{filled(subpath, user.values)}")] = Target(folder, subdirectory, is_shared)
+            targets[tidy_path(f"{at}/{filled(subpath, user.values)}")] = MountTarget(folder, subdirectory, is_shared)
     return targets
 
 

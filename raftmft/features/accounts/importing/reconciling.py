@@ -14,7 +14,7 @@ from raftmft.core.levels import RELEASE_0_5
 from raftmft.core.protocols import is_allowed, parse_protocols
 from raftmft.features.accounts.importing import merging
 from raftmft.features.accounts.importing.findings import AS_DISABLED, PASSWORD_FIELDS, Account, Findings
-from raftmft.features.accounts.importing.merging import Difference, Record, base_of, items_of
+from raftmft.features.accounts.importing.merging import Difference, ImportedObjectRecord, base_of, items_of
 from raftmft.features.accounts.importing.preparing import folders_of, hold_for_folders, report
 from raftmft.features.accounts.importing.renames import follow_renames, renamed_imports
 from raftmft.features.accounts.importing.sources import is_same_file, source_of
@@ -52,13 +52,13 @@ class Choices:
     overwrite: Collection[str] = ()
 
 
-def records_of(catalog: Catalog, kind: str) -> dict[str, Record]:
+def records_of(catalog: Catalog, kind: str) -> dict[str, ImportedObjectRecord]:
     """Returns the records of a kind by imported name, except those of removed objects whose name is in use again."""
     query = "SELECT name, origin, record FROM imported_accounts WHERE kind = ? ORDER BY name"
     rows = catalog.rows(query, kind) if catalog.level >= RELEASE_0_5 else []
     renamed = renamed_imports(catalog) if kind == USER else {}
     return {
-        name: Record(**json.loads(record))
+        name: ImportedObjectRecord(**json.loads(record))
         for name, origin, record in rows
         if name in renamed or origin_of(catalog, kind, name) in (0, origin)
     }
@@ -125,7 +125,7 @@ class Reconciliation:
             "source": self._source,
         }
 
-    def _own(self, kind: str) -> dict[str, Record]:
+    def _own(self, kind: str) -> dict[str, ImportedObjectRecord]:
         return {name: record for name, record in self._records[kind].items() if record.source == self._source}
 
     def _is_own(self, kind: str, name: str) -> bool:
@@ -169,7 +169,7 @@ class Reconciliation:
     ) -> None:
         wanted = items_of(fields)
         stored = self._records[kind].get(name)
-        fresh = Record(self._source, self._found.file, base_of(wanted))
+        fresh = ImportedObjectRecord(self._source, self._found.file, base_of(wanted))
         if account:
             fresh = replace(fresh, reasons=account.reasons, salt=account.salt)
         if (present := self._catalog.show(kind, name)) is not None:
@@ -190,7 +190,13 @@ class Reconciliation:
             self._new += [account] if account else []
 
     def _existing(
-        self, kind: str, name: str, present: Fields, wanted: Fields, unread: Collection[str], fresh: Record
+        self,
+        kind: str,
+        name: str,
+        present: Fields,
+        wanted: Fields,
+        unread: Collection[str],
+        fresh: ImportedObjectRecord,
     ) -> None:
         """Plans an object that both sides have."""
         ours = items_of(present)
@@ -259,7 +265,7 @@ class Reconciliation:
             )
             self._still_admitted.setdefault((how, step), set()).add(name)
 
-    def _missing_user(self, name: str, record: Record, is_doubted: bool) -> None:
+    def _missing_user(self, name: str, record: ImportedObjectRecord, is_doubted: bool) -> None:
         present = self._catalog.show(USER, name)
         if present is None or (not present["enabled"] and record.reasons == [REMOVED]):
             return
@@ -303,11 +309,11 @@ class Reconciliation:
         replaced = {key: present[key] for key in fields}
         return {"set": fields, "expected": digest_of([origin_of(self._catalog, kind, name), replaced])}
 
-    def _write(self, kind: str, name: str, record: Record, parts: Fields) -> None:
+    def _write(self, kind: str, name: str, record: ImportedObjectRecord, parts: Fields) -> None:
         if self._catalog.level < RELEASE_0_5:
             self.steps.append(Change("add", kind, name, parts["add"]))
         else:
-            stored = {key: value for key in Record.__slots__ if (value := getattr(record, key))}
+            stored = {key: value for key in ImportedObjectRecord.__slots__ if (value := getattr(record, key))}
             self.steps.append(Change(IMPORT, kind, name, parts | {"record": stored}))
 
     def _describe(self, verb: str, kind: str, name: str, before: Fields, fields: Fields) -> None:

@@ -7,7 +7,7 @@ from collections.abc import Collection
 from raftmft.core.identity.access.catalog import Catalog
 from raftmft.core.levels import RELEASE_0_5
 from raftmft.features.accounts.importing.findings import Findings
-from raftmft.features.accounts.importing.merging import Record
+from raftmft.features.accounts.importing.merging import ImportedObjectRecord
 
 
 def renamed_imports(catalog: Catalog) -> dict[str, str]:
@@ -25,7 +25,7 @@ def renamed_imports(catalog: Catalog) -> dict[str, str]:
 
 
 def follow_renames(
-    catalog: Catalog, found: Findings, records: dict[str, Record], source: str, overwrite: Collection[str]
+    catalog: Catalog, found: Findings, records: dict[str, ImportedObjectRecord], source: str, overwrite: Collection[str]
 ) -> list[str]:
     """Gives the users in `found` and `records` their current names, and returns warnings.
 

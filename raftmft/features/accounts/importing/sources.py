@@ -10,18 +10,18 @@ from collections import Counter
 from itertools import count
 
 from raftmft.core.identity.access.fields import Fields
-from raftmft.features.accounts.importing.merging import Record, base_of, items_of
+from raftmft.features.accounts.importing.merging import ImportedObjectRecord, base_of, items_of
 
 STREAM = "-"
 """The location of a pipe, which says nothing about what comes through it."""
 
 
-def is_same_file(record: Record, file: str) -> bool:
+def is_same_file(record: ImportedObjectRecord, file: str) -> bool:
     """Whether this file added the object."""
     return record.file == file and file.partition(" ")[2] != STREAM
 
 
-def source_of(file: str, users: dict[str, Fields], records: dict[str, Record]) -> str:
+def source_of(file: str, users: dict[str, Fields], records: dict[str, ImportedObjectRecord]) -> str:
     """Returns the name of the source that has these users, or else an unused name. `users` has their fields."""
     form, _, location = file.partition(" ")
     sizes = Counter(record.source for record in records.values())

@@ -56,7 +56,7 @@ LONGEST_REST_S = 2.0
 
 
 @dataclass(slots=True)
-class Share:
+class CopyProgress:
     """The progress of one member under the placement epoch `placement`.
 
     `copied_bytes` is the part of the snapshot's content of which the member stores its share. `missing` counts the
@@ -120,14 +120,14 @@ class Copier:
         self._recheck = recheck
         self.next_done = trio.Event()
         """Is set, and replaced, when the share has become complete."""
-        self._share = Share()
+        self._share = CopyProgress()
         self._begun_with = (0, 0)
         self._loops = Walk(lambda: self._begun_with != self._conditions())
 
     @property
-    def share(self) -> Share:
+    def share(self) -> CopyProgress:
         """This member's progress under the current placement."""
-        return self._share if self._begun_with == self._conditions() else Share(self._conditions()[0])
+        return self._share if self._begun_with == self._conditions() else CopyProgress(self._conditions()[0])
 
     async def run(self) -> None:
         """Copies whenever a restore is in progress, until cancelled. Raises StoreBroken, which must stop the node."""
@@ -138,7 +138,7 @@ class Copier:
                 await trio.sleep(LOOK_EVERY_S)
                 continue
             self._begun_with = self._conditions()
-            self._share = Share(self._begun_with[0])
+            self._share = CopyProgress(self._begun_with[0])
             try:
                 await self._copy_share()
             except WalkObsolete:  # the placement has changed, or copies were lost

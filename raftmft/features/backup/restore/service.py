@@ -20,7 +20,7 @@ from raftmft.coordination.survival import write_quorum
 from raftmft.core.commands import RestoreEnd
 from raftmft.core.restore.source import COPYING, Restore
 from raftmft.errors import RaftmftError
-from raftmft.features.backup.restore.copier import MAX_NAMED, Copier, Share
+from raftmft.features.backup.restore.copier import MAX_NAMED, Copier, CopyProgress
 from raftmft.features.backup.restore.source import BackupSource
 from raftmft.node.chunks.space import GrowthRate
 from raftmft.node.members.view import ClusterView
@@ -82,7 +82,7 @@ class RestoreService:
         self._copier = copier
         self._has_space = has_space
         self._files_of = files_of
-        self._others: dict[str, Share] = {}
+        self._others: dict[str, CopyProgress] = {}
         self._rate = GrowthRate()
         self._bytes_per_s = 0.0
         links.handle(OPERATION, contained(self._answer))
@@ -153,12 +153,12 @@ class RestoreService:
             },
         }
 
-    def _shares(self) -> dict[str, Share | None]:
+    def _shares(self) -> dict[str, CopyProgress | None]:
         """Returns the share of each storing member, or None if it did not answer."""
         known = {**self._others, self._me: self._own_share()}
         return {member.id: known.get(member.id) for member in self._view.storing()}
 
-    def _own_share(self) -> Share:
+    def _own_share(self) -> CopyProgress:
         share = self._copier.share
         error = self._source.read_error if self._source.is_deferred else share.error
         return replace(share, error=clipped(error, MAX_ERROR_CHARS))
@@ -169,7 +169,7 @@ class RestoreService:
         return sum(copied) // max(1, len(copied))
 
     async def _ask_all(self) -> None:
-        others: dict[str, Share] = {}
+        others: dict[str, CopyProgress] = {}
 
         async def ask(member: str) -> None:
             with suppress(RaftmftError):
@@ -222,16 +222,16 @@ def may_end(replicas: int, pending: int, unable: int) -> bool:
     return pending == unable <= replicas - write_quorum(replicas)
 
 
-def _percent(share: Share, restore: Restore) -> int:
+def _percent(share: CopyProgress, restore: Restore) -> int:
     return 100 if share.is_done else min(99, 100 * share.copied_bytes // max(1, restore.total_bytes))
 
 
-def _share_in(answer: Any) -> Share | None:
+def _share_in(answer: Any) -> CopyProgress | None:
     """Returns the share in a member's answer, or None if that is malformed."""
-    usual = asdict(Share())
+    usual = asdict(CopyProgress())
     if not isinstance(answer, dict) or any(type(answer.get(name)) is not type(value) for name, value in usual.items()):
         return None
-    share = Share(**{name: answer[name] for name in usual})
+    share = CopyProgress(**{name: answer[name] for name in usual})
     if len(share.missing_ids) > MAX_NAMED or not all(isinstance(chunk_id, bytes) for chunk_id in share.missing_ids):
         return None
     return replace(share, error=clipped(share.error, MAX_ERROR_CHARS))

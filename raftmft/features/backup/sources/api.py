@@ -7,8 +7,8 @@ from typing import Any
 
 from raftmft.core.audit.formats import iso
 from raftmft.core.identity.access.fields import FOLDER, USER
-from raftmft.features.backup.sources.recreation import Recreation, Report, Request
-from raftmft.features.backup.sources.snapshot import Selection
+from raftmft.features.backup.sources.recreation import Recreation, RecreationReport, RecreationRequest
+from raftmft.features.backup.sources.snapshot import SnapshotSelection
 from raftmft.node.api.fields import Field
 from raftmft.node.api.operations import ADMIN, V1, ApiOperation, Call
 from raftmft.node.host.clock import now_ms
@@ -80,7 +80,7 @@ class RecreationApi:
         return _shown(await self._recreation.finish(_request(call), is_complete=call.body.get("complete", False)))
 
 
-def _request(call: Call) -> Request:
+def _request(call: Call) -> RecreationRequest:
     body = call.body
     if body.get("snapshot") == "":
         raise BadRequest("snapshot is empty; give the id of a snapshot")
@@ -88,11 +88,11 @@ def _request(call: Call) -> Request:
         raise BadRequest("give as_of or snapshot, not both")
     if body.get("as_of", 0) > now_ms():
         raise BadRequest(f"the time is in the future: it is {iso(now_ms())}, and a time without an offset is in UTC")
-    selection = Selection(body.get("as_of"), body.get("snapshot", ""))
-    return Request(body["kind"], body["name"], body["from"], selection, body.get("enable", False), call.actor)
+    selection = SnapshotSelection(body.get("as_of"), body.get("snapshot", ""))
+    return RecreationRequest(body["kind"], body["name"], body["from"], selection, body.get("enable", False), call.actor)
 
 
-def _shown(report: Report) -> dict[str, Any]:
+def _shown(report: RecreationReport) -> dict[str, Any]:
     return {
         "state": report.state,
         "snapshot": report.snapshot,

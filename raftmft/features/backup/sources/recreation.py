@@ -21,8 +21,8 @@ from raftmft.core.levels import FULL_BACKUPS, not_yet
 from raftmft.core.names import NAME_RULE, user_name_problem
 from raftmft.core.outcome import Code
 from raftmft.features.backup.sources.accounts import AccountPlan, plan_account
-from raftmft.features.backup.sources.snapshot import Selection
-from raftmft.features.backup.sources.source import BackupSource, Survey
+from raftmft.features.backup.sources.snapshot import SnapshotSelection
+from raftmft.features.backup.sources.source import BackupSource, TreeSurvey
 from raftmft.features.backup.tasks.saved_account import SavedAccount, root_path
 from raftmft.node.config.keyring import DryRunVault, Keyring
 from raftmft.node.config.plans import run_plan
@@ -38,28 +38,28 @@ REMOVED = "removed"
 EXISTS = "exists"
 STATES = {EMPTY: "empty", CONFIGURED: "incomplete", COMPLETE: "restored"}
 """The state of an account that a restore has recreated."""
-OpenSource = Callable[[str, str, Selection], AbstractAsyncContextManager[BackupSource]]
+OpenSource = Callable[[str, str, SnapshotSelection], AbstractAsyncContextManager[BackupSource]]
 
 
-class Request(NamedTuple):
+class RecreationRequest(NamedTuple):
     """The user or folder to restore from the target `backup`. A user is enabled only with `enable`."""
 
     kind: str
     name: str
     backup: str
-    selection: Selection
+    selection: SnapshotSelection
     enable: bool
     actor: str
 
 
 @dataclass
-class Report:
+class RecreationReport:
     """What an operation found and did. `state` is the account's state before it."""
 
     state: str
     snapshot: str = ""
     time_ms: int = 0
-    survey: Survey = field(default_factory=Survey)
+    survey: TreeSurvey = field(default_factory=TreeSurvey)
     restored: list[str] = field(default_factory=list)
     warnings: list[str] = field(default_factory=list)
     is_enabled: bool = False
@@ -78,7 +78,7 @@ class Recreation:
         self._last: tuple[str, str, SavedAccount] | None = None
         """The target, snapshot and account of the last `start`, so that `finish` need not load the state again."""
 
-    async def start(self, request: Request, *, dry_run: bool) -> Report:
+    async def start(self, request: RecreationRequest, *, dry_run: bool) -> RecreationReport:
         """Selects the snapshot, rehearses the settings, and creates the empty tree unless it exists.
 
         Changes nothing, and does not open the target, if the account exists and has no unfinished restore.
@@ -89,7 +89,7 @@ class Recreation:
         present = await self._lineage(request)
         # A folder that is in use again is completed like any other folder, by a restore of its files.
         if present is not None and present.stage >= (COMPLETE if kind == USER else CONFIGURED):
-            return Report(
+            return RecreationReport(
                 STATES[present.stage] if present.snapshot else EXISTS,
                 present.snapshot,
                 is_enabled=self._is_enabled(request),
@@ -101,7 +101,7 @@ class Recreation:
             _check_same(request, present, saved)
             if kind == USER and (current := self._state.machine.users.names.name_of(saved.origin)) not in (None, name):
                 raise Rejected(Code.CONFLICT, not_removed(name, str(current)))
-            report = Report(
+            report = RecreationReport(
                 REMOVED if present is None else STATES[present.stage],
                 source.snapshot.id,
                 source.time_ms,
@@ -118,7 +118,7 @@ class Recreation:
             )
         return report
 
-    async def finish(self, request: Request, *, is_complete: bool) -> Report:
+    async def finish(self, request: RecreationRequest, *, is_complete: bool) -> RecreationReport:
         """Applies the settings unless an earlier attempt has, and records whether all files are back."""
         kind = request.kind
         name = request.name
@@ -133,7 +133,7 @@ class Recreation:
                 "meanwhile, so run the command again",
             )
         _check_same(request, present, saved)
-        report = Report(STATES[present.stage], snapshot, is_enabled=self._is_enabled(request))
+        report = RecreationReport(STATES[present.stage], snapshot, is_enabled=self._is_enabled(request))
         if present.stage != COMPLETE:
             plan = await self._plan(request, saved, present, report)
             await run_plan(self._epoch, self._state, plan.steps, request.actor)
@@ -142,7 +142,7 @@ class Recreation:
             )
         return report
 
-    async def _lineage(self, request: Request) -> Lineage | None:
+    async def _lineage(self, request: RecreationRequest) -> Lineage | None:
         if user_name_problem(request.name) is not None:
             raise BadRequest(f"a {request.kind} name has {NAME_RULE}")
         await self._epoch.barrier()
@@ -151,7 +151,7 @@ class Recreation:
             raise Rejected(Code.CONFLICT, not_yet(FULL_BACKUPS, machine.settings.level))
         return lineage_of(machine.catalog, request.kind, request.name)
 
-    async def _saved(self, request: Request) -> SavedAccount:
+    async def _saved(self, request: RecreationRequest) -> SavedAccount:
         if self._last is not None:
             backup, snapshot, saved = self._last
             self._last = None
@@ -161,7 +161,7 @@ class Recreation:
             return await source.snapshot.account()
 
     async def _plan(
-        self, request: Request, saved: SavedAccount, present: Lineage | None, report: Report
+        self, request: RecreationRequest, saved: SavedAccount, present: Lineage | None, report: RecreationReport
     ) -> AccountPlan:
         """Plans the settings, and describes them in `report`."""
 
@@ -183,12 +183,12 @@ class Recreation:
         report.warnings = report.warnings + plan.warnings
         return plan
 
-    def _is_enabled(self, request: Request) -> bool:
+    def _is_enabled(self, request: RecreationRequest) -> bool:
         user = self._state.machine.users.get(request.name) if request.kind == USER else None
         return user is not None and user.enabled
 
 
-def _check_same(request: Request, present: Lineage | None, saved: SavedAccount) -> None:
+def _check_same(request: RecreationRequest, present: Lineage | None, saved: SavedAccount) -> None:
     if present is not None and present.origin != saved.origin:
         raise Rejected(
             Code.CONFLICT,

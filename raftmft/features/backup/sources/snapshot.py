@@ -26,7 +26,7 @@ from raftmft.node.runtime.errors import Rejected
 _TASKS = "raftmft.features.backup.tasks.restore_source"
 
 
-class Selection(NamedTuple):
+class SnapshotSelection(NamedTuple):
     """Selects the snapshot with the id `snapshot`, or else the newest one at or before `time_ms`.
 
     Without either, it selects `preferred` if the target has it, and otherwise the newest one that contains the path.
@@ -97,7 +97,7 @@ class OpenSnapshot:
 
 @asynccontextmanager
 async def open_snapshot(
-    access: TargetAccess, machine: Machine, target: str, path: str, selection: Selection
+    access: TargetAccess, machine: Machine, target: str, path: str, selection: SnapshotSelection
 ) -> AsyncIterator[OpenSnapshot]:
     """Loads the selected snapshot for the duration of a block. Raises Rejected if it does not contain `path`."""
     kind, name = owner_of(path)

@@ -20,7 +20,13 @@ from raftmft.core.outcome import Code
 from raftmft.core.retention.restore.entries import RestoreRequest, Wanted
 from raftmft.features.backup.access import TargetAccess
 from raftmft.features.backup.sources.chunks import ChunkImport
-from raftmft.features.backup.sources.snapshot import OpenSnapshot, SavedEntry, Selection, names_in_tree, open_snapshot
+from raftmft.features.backup.sources.snapshot import (
+    OpenSnapshot,
+    SavedEntry,
+    SnapshotSelection,
+    names_in_tree,
+    open_snapshot,
+)
 from raftmft.features.backup.tasks.saved_account import root_path
 from raftmft.features.retention.file_restore.source import Supply
 from raftmft.node.runtime.errors import Rejected
@@ -30,7 +36,7 @@ MAX_EXAMPLES = 10
 
 
 @dataclass
-class Survey:
+class TreeSurvey:
     """The files of a tree in a snapshot. `examples` describes the first of those whose content is `unavailable`."""
 
     files: int = 0
@@ -40,7 +46,9 @@ class Survey:
 
 
 class BackupSource:
-    """The entries at and below one path of a snapshot. See `Source` in features/retention/file_restore/source.py."""
+    """The entries at and below one path of a snapshot. See `FileRestoreSource` in
+    features/retention/file_restore/source.py.
+    """
 
     def __init__(self, snapshot: OpenSnapshot, machine: Machine, chunks: ChunkImport, *, is_recursive: bool) -> None:
         self.snapshot = snapshot
@@ -91,9 +99,9 @@ class BackupSource:
         """Brings the files' content into the cluster, and protects it from the sweep until the block ends."""
         return self._chunks.imported(self.snapshot, _contents(files))
 
-    async def survey(self) -> Survey:
+    async def survey(self) -> TreeSurvey:
         """Reads all remaining pages, and counts their files."""
-        survey = Survey()
+        survey = TreeSurvey()
         request = RestoreRequest(self.snapshot.path, None)
         self.notes = notes = list(self.notes)
         while page := await self.next_page():
@@ -135,7 +143,7 @@ class BackupSources:
         self._open_snapshot = partial(open_snapshot, access, machine)
 
     @asynccontextmanager
-    async def open_tree(self, target: str, path: str, selection: Selection) -> AsyncIterator[BackupSource]:
+    async def open_tree(self, target: str, path: str, selection: SnapshotSelection) -> AsyncIterator[BackupSource]:
         """Opens everything at and below a path, which need not exist in the cluster."""
         async with self._open_snapshot(target, path, selection) as snapshot:
             yield BackupSource(snapshot, self._machine, self._chunks, is_recursive=True)
@@ -151,7 +159,7 @@ class BackupSources:
                     Code.NOT_FOUND, f"the user {name} was renamed; begin the path with /{new}, also for older snapshots"
                 )
             raise Rejected(Code.NOT_FOUND, _removed(kind, name, request.backup))
-        selection = Selection(request.time_ms, request.snapshot)
+        selection = SnapshotSelection(request.time_ms, request.snapshot)
         async with self._open_snapshot(request.backup, request.path, selection) as snapshot:
             present = lineage_of(self._machine.catalog, kind, name)
             if present is not None and not request.to and present.origin != snapshot.origin:

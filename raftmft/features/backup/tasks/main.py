@@ -31,7 +31,7 @@ MIN_WORK_S = 1.0
 """A process that uses less CPU time than this within its stall limit, and transfers nothing, is stuck."""
 
 
-class Server:
+class TaskServer:
     """Serves the calls of the node."""
 
     def __init__(self, link: Link) -> None:
@@ -123,4 +123,4 @@ class Server:
 
 
 if __name__ == "__main__":
-    run(lambda link: Server(link).serve())
+    run(lambda link: TaskServer(link).serve())

@@ -43,7 +43,7 @@ class _PinExpired(Exception):
     """The checkpoint has been pinned for too long."""
 
 
-class Plan:
+class BackupPlan:
     """What the target lacks of one state. `info` and `block_ids` are set once that state is known."""
 
     info: SnapshotInfo
@@ -114,10 +114,10 @@ def begin(task: Task) -> None:
     _new_plan(task)
 
 
-def _new_plan(task: Task) -> Plan:
+def _new_plan(task: Task) -> BackupPlan:
     if PLAN in task.shared:
         task.shared[PLAN].close()
-    made = task.shared[PLAN] = Plan(task)
+    made = task.shared[PLAN] = BackupPlan(task)
     return made
 
 
@@ -134,7 +134,7 @@ def read_state(
 
     The callback "chunk" returns a chunk, or None if no member has it.
     """
-    made: Plan = task.shared[PLAN]
+    made: BackupPlan = task.shared[PLAN]
     state = Path(path)
     try:
         try:
@@ -164,7 +164,7 @@ def _damaged_blocks(state: Path, block_ids: bytes) -> list[int]:
 
 def plan(task: Task, term: int) -> dict[str, Any]:
     """Returns the name of the state's cluster key, and the number and size of the lacking chunks. See `read_state`."""
-    made: Plan = task.shared[PLAN]
+    made: BackupPlan = task.shared[PLAN]
     if made.copy is not None:
         made.list_contents(task, made.copy, term)
     ((chunks, size),) = made.rows("SELECT count(*), total(size) FROM lacking")
@@ -203,7 +203,7 @@ def page(task: Task, after: int, limit: int) -> list[Any]:
 
 def needed(task: Task, prefixes: list[bytes]) -> list[bytes]:
     """Returns those of `prefixes` with which the id of a lacking chunk begins."""
-    made: Plan = task.shared[PLAN]
+    made: BackupPlan = task.shared[PLAN]
     return [
         prefix
         for prefix in prefixes
@@ -225,7 +225,7 @@ def commit(
     Unless this is the last try, nothing is saved and None is returned if the snapshot would not be good. If no current
     file needs the missing chunks, the callback "lost" decides that (`LossCheck.confirm`).
     """
-    made: Plan = task.shared[PLAN]
+    made: BackupPlan = task.shared[PLAN]
     info = made.info
     missing = [*missing, *made.unreadable]
     is_dispensable = missing and all(

@@ -61,7 +61,7 @@ def select(
     writer: str,
     renames: Sequence[Rename] = (),
 ) -> dict[str, Any] | str:
-    """Loads the snapshot that a Selection describes, and returns its description, or else why there is none.
+    """Loads the snapshot that a SnapshotSelection describes, and returns its description, or else why there is none.
 
     `names` are the names of `path` within its home or folder. For `writer`, see `retire_suspects`.
     The path has today's names, and `renames` says which ones a snapshot may have instead.

@@ -5,7 +5,7 @@ from __future__ import annotations
 from raftmft.core.protocols import HTTPS, SFTP
 from raftmft.core.web_accounts.password_reviews import PASSWORD_EXPIRY
 from raftmft.core.web_accounts.password_tokens import INVITATION, PASSWORD_CHANGED, RESET
-from raftmft.features.mail.letter import Button, Draft, Letter, Template, time_text
+from raftmft.features.mail.letter import Button, Letter, LetterDraft, Template, time_text
 
 
 def path_of(kind: str, token: str) -> str:
@@ -13,7 +13,7 @@ def path_of(kind: str, token: str) -> str:
     return f"/#/{kind}/{token}"
 
 
-def _invitation(draft: Draft) -> Letter:
+def _invitation(draft: LetterDraft) -> Letter:
     path = path_of(INVITATION, draft.secret)
     name = f"Your user name is {draft.values['user']}."
     if protocols := draft.values.get("protocols"):
@@ -42,7 +42,7 @@ def _invitation(draft: Draft) -> Letter:
     )
 
 
-def _reset(draft: Draft) -> Letter:
+def _reset(draft: LetterDraft) -> Letter:
     if not draft.values.get("has_password", True):
         return Letter(
             f"Choose your password for {draft.site}",
@@ -61,7 +61,7 @@ def _reset(draft: Draft) -> Letter:
     )
 
 
-def _password_changed(draft: Draft) -> Letter:
+def _password_changed(draft: LetterDraft) -> Letter:
     return Letter(
         f"Your password for {draft.site} was changed",
         [
@@ -72,7 +72,7 @@ def _password_changed(draft: Draft) -> Letter:
     )
 
 
-def _password_expiry(draft: Draft) -> Letter:
+def _password_expiry(draft: LetterDraft) -> Letter:
     values = draft.values
     is_expired = values["is_expired"]
     has_web_client = HTTPS in values["protocols"]
@@ -99,7 +99,7 @@ def _password_expiry(draft: Draft) -> Letter:
     )
 
 
-def _validity(draft: Draft) -> str:
+def _validity(draft: LetterDraft) -> str:
     return f"The link works once, until {time_text(draft.expires_ms)}."
 
 

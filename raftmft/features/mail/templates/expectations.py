@@ -8,7 +8,7 @@ from typing import Any
 from raftmft.core.expectations import notices
 from raftmft.core.expectations.deadlines import TOO_FEW_FILES
 from raftmft.core.rules.triggers import FILE_LATE, FILE_MISSED
-from raftmft.features.mail.letter import Draft, Letter, Template
+from raftmft.features.mail.letter import Letter, LetterDraft, Template
 from raftmft.text.display import counted
 
 
@@ -29,7 +29,7 @@ def headline_of(trigger: str, facts: Mapping[str, Any]) -> str:
     return f"Expected file {files} has not arrived"
 
 
-def _notice(draft: Draft) -> Letter:
+def _notice(draft: LetterDraft) -> Letter:
     totals = []
     headlines = []
     items = []

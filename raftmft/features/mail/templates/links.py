@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from raftmft.core.links import notices, unlocking
-from raftmft.features.mail.letter import Button, Draft, Letter, Template, time_text
+from raftmft.features.mail.letter import Button, Letter, LetterDraft, Template, time_text
 from raftmft.text.amounts import size_text
 from raftmft.text.display import counted
 
 
-def _share(draft: Draft) -> Letter:
+def _share(draft: LetterDraft) -> Letter:
     values = draft.values
     entries = values["entries"]
     count = values["count"]
@@ -24,12 +24,12 @@ def _share(draft: Draft) -> Letter:
     return _to_recipient(draft, f"has sent you {what}", items, "Download", limit)
 
 
-def _request(draft: Draft) -> Letter:
+def _request(draft: LetterDraft) -> Letter:
     limit = [f"You can send up to {size_text(most)}."] if (most := draft.values["max_bytes"]) else []
     return _to_recipient(draft, "asks you for files", [], "Upload files", limit)
 
 
-def _to_recipient(draft: Draft, news: str, items: list[str], label: str, terms: list[str]) -> Letter:
+def _to_recipient(draft: LetterDraft, news: str, items: list[str], label: str, terms: list[str]) -> Letter:
     values = draft.values
     sender = values["sender"]
     reply_to = values["reply_to"]
@@ -74,7 +74,7 @@ def _fact(what: str, who: str, name: str) -> str:
     return f"{who or 'A visitor'} {'downloaded' if what == notices.DOWNLOADED else 'sent you'} {name}"
 
 
-def _notice(draft: Draft) -> Letter:
+def _notice(draft: LetterDraft) -> Letter:
     facts = draft.values["facts"]
     more = draft.values["more"]
     link = draft.values["link"]

@@ -11,7 +11,7 @@ from raftmft.core.retention.commands import RestorePut
 from raftmft.core.retention.restore.entries import Wanted
 from raftmft.core.retention.restore.plan import REPAIR, Places, RestoreStep
 from raftmft.errors import RaftmftError
-from raftmft.features.retention.file_restore.source import Source, Supply
+from raftmft.features.retention.file_restore.source import FileRestoreSource, Supply
 from raftmft.features.retention.file_restore.support import for_each
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.services.inspector import Inspector
@@ -47,7 +47,9 @@ def batches(page: Sequence[Work]) -> Iterator[list[Work]]:
 class Executor:
     """Carries out the steps of one plan."""
 
-    def __init__(self, machine: Machine, epoch: Epoch, inspection: Inspector, source: Source, places: Places) -> None:
+    def __init__(
+        self, machine: Machine, epoch: Epoch, inspection: Inspector, source: FileRestoreSource, places: Places
+    ) -> None:
         self._machine = machine
         self._epoch = epoch
         self._inspection = inspection

@@ -17,7 +17,7 @@ from raftmft.core.retention.restore.entries import RestoreRequest, Wanted
 from raftmft.core.retention.restore.past import PastTree, history_since_ms
 from raftmft.core.retention.restore.plan import PAGE
 from raftmft.core.state import Refuse
-from raftmft.features.retention.file_restore.source import Source, Supply
+from raftmft.features.retention.file_restore.source import FileRestoreSource, Supply
 from raftmft.features.retention.file_restore.support import for_each, scratch_database
 from raftmft.node.chunks.presence import ContentLost, ContentUnreachable, Presence
 from raftmft.node.host.clock import now_ms
@@ -29,7 +29,7 @@ _USE_BACKUP = "restore from a backup with --from NAME"
 
 
 class HistorySource:
-    """A Source whose content is already in the cluster."""
+    """A FileRestoreSource whose content is already in the cluster."""
 
     name = "versions and trash"
 
@@ -70,7 +70,7 @@ class HistorySource:
 @asynccontextmanager
 async def open_history(
     machine: Machine, presence: Presence, directory: FilePath, time_text: Callable[[int], str], request: RestoreRequest
-) -> AsyncIterator[Source]:
+) -> AsyncIterator[FileRestoreSource]:
     """Opens the history of the requested tree. Raises Refuse if it does not cover the requested time."""
     time_ms = request.time_ms
     tree, view, names = machine.browser.locate(request.path)

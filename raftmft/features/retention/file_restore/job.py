@@ -24,7 +24,7 @@ from raftmft.core.sqlite_errors import describe, log_sql_error
 from raftmft.core.state import Refuse
 from raftmft.errors import RaftmftError, first_exception
 from raftmft.features.retention.file_restore.execution import MAX_BATCH_FILES, Executor, batches
-from raftmft.features.retention.file_restore.source import OpenSource, Source
+from raftmft.features.retention.file_restore.source import FileRestoreSource, OpenSource
 from raftmft.features.retention.file_restore.support import for_each, scratch_database
 from raftmft.node.chunks.presence import ContentLost, ContentUnreachable, Presence
 from raftmft.node.config.impact import some_of
@@ -153,7 +153,7 @@ class RestoreJob:
         async with self._lock:
             return await trio.to_thread.run_sync(function, *values)
 
-    async def _make_plan(self, source: Source) -> Places:
+    async def _make_plan(self, source: FileRestoreSource) -> Places:
         self.source_name = source.name
         self.time_ms = source.time_ms
         self.notes = list(source.notes)
@@ -206,7 +206,7 @@ class RestoreJob:
             lost.clear()
         return has_lost
 
-    async def _mark_missing(self, source: Source) -> None:
+    async def _mark_missing(self, source: FileRestoreSource) -> None:
         last = None
         while page := await self._blocking(self._plan.runnable, last):
             last = page[-1][0]
@@ -219,7 +219,7 @@ class RestoreJob:
                         [step._replace(problem=reasons[step.path]) for step, _ in part if step.path in reasons],
                     )
 
-    async def _execute(self, source: Source, places: Places) -> None:
+    async def _execute(self, source: FileRestoreSource, places: Places) -> None:
         machine = self._services.machine
         epoch = self._services.epoch
         origin = [] if self.request.backup else [machine.browser.locate(self.request.path)[1].uid]

@@ -21,7 +21,7 @@ class Supply(NamedTuple):
     boot_epoch: int | None = None
 
 
-class Source(Protocol):
+class FileRestoreSource(Protocol):
     """The tree as it was at `time_ms`. `name` is for the output and the audit log, and `notes` are for the operator.
 
     A method that raises RaftmftError stops the restore.
@@ -41,5 +41,5 @@ class Source(Protocol):
         """Brings the files' content into the cluster, and protects it from the sweep until the block ends."""
 
 
-OpenSource = Callable[[RestoreRequest], AbstractAsyncContextManager[Source]]
+OpenSource = Callable[[RestoreRequest], AbstractAsyncContextManager[FileRestoreSource]]
 """Opens a source for the whole of one restore."""

@@ -1,4 +1,6 @@
-"""The interface of an action: its definition (`Kind`), its input (`Job`), and placeholders in its options."""
+"""The interface of an action: its definition (`ActionKind`), its input (`ActionJob`), and placeholders in its
+options.
+"""
 
 from __future__ import annotations
 
@@ -109,7 +111,7 @@ def _no_warnings(_options: Options) -> list[str]:
 
 
 @immutable
-class Job:
+class ActionJob:
     """The input of one attempt at one action.
 
     `key` is the same in all attempts. `content` reads the action's input file. `write(path, content)` publishes a file
@@ -154,7 +156,7 @@ class Job:
 
 
 @dataclass(frozen=True, slots=True)
-class Kind:
+class ActionKind:
     """The definition of a kind of action, which a rule writes as `NAME option=value ...`.
 
     - `options` maps each option to its default, or to None if it is required. Every kind also has the option `timeout`,
@@ -176,13 +178,13 @@ class Kind:
     options: Mapping[str, str | None]
     check: Callable[[Options], object]
     describe: Callable[[Options, Facts], str]
-    perform: Callable[[Options, Job], Awaitable[str | None]] | None
+    perform: Callable[[Options, ActionJob], Awaitable[str | None]] | None
     secrets: tuple[str, ...] = ()
     timeout_s: int = 30
     needs_file: bool = False
     warnings: Callable[[Options], list[str]] = _no_warnings
     form: Form | None = None
-    test: Callable[[Options, Job], Awaitable[str]] | None = None
+    test: Callable[[Options, ActionJob], Awaitable[str]] | None = None
     destination: Callable[[Options, Facts], str] = _no_destination
     replaced_by: Mapping[str, str] = field(default_factory=dict)
     private_to: str = ""

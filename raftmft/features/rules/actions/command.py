@@ -13,9 +13,9 @@ from dataclasses import replace
 
 from raftmft.features.rules.actions.base import (
     PLACEHOLDERS,
+    ActionJob,
+    ActionKind,
     Facts,
-    Job,
-    Kind,
     Options,
     about,
     check_template,
@@ -87,7 +87,7 @@ def _destination(options: Options, facts: Facts) -> str:
     return words_of(options["run"])[0] + (f" {destination(options, facts)}" if options["to"] else "")
 
 
-async def run(options: Options, job: Job, stdin: running.Stdin, sink: running.Sink | None = None) -> running.Ran:
+async def run(options: Options, job: ActionJob, stdin: running.Stdin, sink: running.Sink | None = None) -> running.Ran:
     """Runs the command and returns its result, whatever the exit status. Raises Failed if it cannot be run."""
     argv = arguments(options["run"], job.facts)
     env = {f"RAFTMFT_EVENT_{name.upper()}": one_line(str(job.facts[name])) for name in PLACEHOLDERS}
@@ -96,7 +96,7 @@ async def run(options: Options, job: Job, stdin: running.Stdin, sink: running.Si
     )
 
 
-async def _perform(options: Options, job: Job) -> str:
+async def _perform(options: Options, job: ActionJob) -> str:
     job.connected()  # a program has no login, and may hang because of one file
     if not options["to"]:
         await _run_successfully(options, job)
@@ -107,7 +107,7 @@ async def _perform(options: Options, job: Job) -> str:
     return _SUCCESS
 
 
-async def _run_successfully(options: Options, job: Job, sink: running.Sink | None = None) -> None:
+async def _run_successfully(options: Options, job: ActionJob, sink: running.Sink | None = None) -> None:
     async with aclosing(job.content()) as content:
         ran = await run(options, job, content, sink)
     program = words_of(options["run"])[0]
@@ -122,7 +122,7 @@ async def _run_successfully(options: Options, job: Job, sink: running.Sink | Non
         )
 
 
-async def _test(options: Options, job: Job) -> str:
+async def _test(options: Options, job: ActionJob) -> str:
     answer = await _perform(options, discarding(job))
     return f"{answer}; {await probe_target(options, job)}" if options["to"] else answer
 
@@ -149,7 +149,7 @@ FORM = Form(
     },
     test="Runs the program once, with a short sample text on standard input and RAFTMFT_EVENT_EVENT=test.",
 )
-KIND = Kind(
+KIND = ActionKind(
     {"run": None, **OUTPUT_OPTIONS},
     _check,
     _describe,

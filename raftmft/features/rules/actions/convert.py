@@ -6,7 +6,7 @@ from contextlib import aclosing
 
 import trio
 
-from raftmft.features.rules.actions.base import Invalid, Job, Kind, Options
+from raftmft.features.rules.actions.base import ActionJob, ActionKind, Invalid, Options
 from raftmft.features.rules.actions.files import destination, probe_target
 from raftmft.features.rules.actions.formats.charsets import NL, charset_of
 from raftmft.features.rules.actions.formats.text import MAX_RECORD_CHARS, NEWLINES, TextConverter
@@ -52,7 +52,7 @@ def _check(options: Options) -> None:
     _converter(options)
 
 
-async def _convert(options: Options, job: Job) -> None:
+async def _convert(options: Options, job: ActionJob) -> None:
     converter = await trio.to_thread.run_sync(_converter, options)  # this may import codecs
     async with aclosing(job.content()) as content, publishing(options, job) as result:
         async for piece in content:
@@ -93,7 +93,7 @@ _FORM = Form(
     },
     "Checks that the target's folder or user exists and that no file is in the way. No file is changed.",
 )
-KIND = Kind(
+KIND = ActionKind(
     {
         "from": "",
         "charset": "",

@@ -12,10 +12,10 @@ from raftmft.core.names import bytes_of
 from raftmft.core.rules.actions.targets import EXISTS, FAIL, NUMBER, OVERWRITE, WAIT
 from raftmft.core.rules.file_lists import BASE, SUBDIRECTORY
 from raftmft.features.rules.actions.base import (
+    ActionJob,
+    ActionKind,
     Facts,
     Invalid,
-    Job,
-    Kind,
     Options,
     before_placeholders,
     fill,
@@ -100,7 +100,7 @@ def _describe(verb: str, options: Options, facts: Facts) -> str:
     return f"{verb} {facts['file']}" + (f" to {target_of(options['to'], facts)}" if "to" in options else "")
 
 
-async def probe_target(options: Options, job: Job) -> str:
+async def probe_target(options: Options, job: ActionJob) -> str:
     """Checks the part of `to` that is the same for all events against the cluster's files. Raises Failed."""
     example = target_of(options["to"], job.facts)
     fixed = before_placeholders(options["to"])
@@ -131,7 +131,7 @@ _FORMS = {
     "rename": Form("Rename the file", "Gives the file another name or path.", TARGET_INPUTS, _TEST),
 }
 KINDS = {
-    verb: Kind(
+    verb: ActionKind(
         {"to": None, **TARGET_OPTIONS},
         check_target,
         partial(_describe, verb),
@@ -143,7 +143,7 @@ KINDS = {
     )
     for verb, form in _FORMS.items()
 }
-KINDS["delete"] = Kind(
+KINDS["delete"] = ActionKind(
     {},
     lambda _: None,
     partial(_describe, "delete"),

@@ -1,6 +1,6 @@
 """Describes the options of an action for a form. The control panel generates its rule editor from these descriptions.
 
-Defaults, and which options are required or secret, are not repeated here: they come from the action's `Kind`.
+Defaults, and which options are required or secret, are not repeated here: they come from the action's `ActionKind`.
 """
 
 from __future__ import annotations

@@ -15,8 +15,8 @@ from tempfile import TemporaryDirectory
 import trio
 
 from raftmft.features.rules.actions.gpg_status import (
+    GpgReport,
     Key,
-    Report,
     check_environment,
     environment_error,
     imported_fingerprints,
@@ -48,7 +48,7 @@ class Gpg:
         stdin: AsyncIterable[bytes] | None = None,
         sink: running.Sink | None = None,
         starts_agent: bool = False,
-    ) -> Report:
+    ) -> GpgReport:
         """Raises a Failed that is not final if the host made gpg fail; the caller judges everything else."""
         # Status lines go to a pipe, because gpg does not notice when a full disk truncates a status file.
         # An agent that has died is not restarted, so that its death can be told from a missing key afterwards.
@@ -75,17 +75,17 @@ class Gpg:
             stdin,
             sink=sink,
         )
-        report = Report.parse(ran.status, ran.errors, ran.output)
+        report = GpgReport.parse(ran.status, ran.errors, ran.output)
         check_environment(report)
         return report
 
     async def run_on_message(
         self, *arguments: str, stdin: AsyncIterable[bytes], sink: running.Sink | None = None
-    ) -> Report:
+    ) -> GpgReport:
         """As `run`, but discards gpg's log, which quotes the sender's input and must not mix with the status lines."""
         return await self.run("--log-file", os.devnull, *arguments, stdin=stdin, sink=sink)
 
-    async def verify(self, packets: AsyncIterable[bytes]) -> Report:
+    async def verify(self, packets: AsyncIterable[bytes]) -> GpgReport:
         """Checks every signature of a signed message."""
 
         async def discard(_log: bytes) -> None:

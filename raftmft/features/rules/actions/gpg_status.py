@@ -47,7 +47,7 @@ _SIGNATURE_ERRORS = {
 
 
 @immutable
-class Report:
+class GpgReport:
     """One run of gpg: the status lines as words, the other messages, and the output unless it was streamed."""
 
     exit_code: int
@@ -56,7 +56,7 @@ class Report:
     output: bytes
 
     @classmethod
-    def parse(cls, exit_code: int, errors: bytes, output: bytes) -> Report:
+    def parse(cls, exit_code: int, errors: bytes, output: bytes) -> GpgReport:
         lines = [line for line in errors.decode(errors="replace").split("\n") if line]
         return cls(
             exit_code,
@@ -153,7 +153,7 @@ def parse_keys(listing: bytes) -> list[Key]:
     return keys
 
 
-def check_environment(report: Report) -> None:
+def check_environment(report: GpgReport) -> None:
     """Raises a Failed that is not final if the host, rather than the input, made gpg fail."""
     if report.exit_code < 0:
         raise Failed(f"gpg was killed by signal {-report.exit_code}; check the member's memory and system log")
@@ -176,7 +176,7 @@ def environment_error(detail: str) -> Failed:
     )
 
 
-def imported_fingerprints(report: Report, option: str) -> list[str]:
+def imported_fingerprints(report: GpgReport, option: str) -> list[str]:
     """Returns the fingerprints of the imported keys. Raises Failed if any key was left out."""
     fingerprints = list(dict.fromkeys(words[1] for words in report.all("IMPORT_OK") if len(words) > 1))
     totals = next(iter(report.all("IMPORT_RES")), None)
@@ -197,14 +197,14 @@ def imported_fingerprints(report: Report, option: str) -> list[str]:
     return fingerprints
 
 
-def has_session_key(report: Report) -> bool:
+def has_session_key(report: GpgReport) -> bool:
     """Whether gpg got as far as decrypting the data."""
     if report.has("DECRYPTION_KEY", "DECRYPTION_OKAY"):
         return True
     return report.has("DECRYPTION_INFO") and not report.has_wrong_passphrase  # encrypted with a passphrase
 
 
-def check_decryption(report: Report, *, is_protected: bool, needs_mdc: bool) -> None:
+def check_decryption(report: GpgReport, *, is_protected: bool, needs_mdc: bool) -> None:
     """Raises Failed unless the message was decrypted completely, and its integrity check, if it has one, passed."""
     if not report.has("END_DECRYPTION"):
         raise environment_error(f"exit code {report.exit_code}")
@@ -223,7 +223,7 @@ def check_decryption(report: Report, *, is_protected: bool, needs_mdc: bool) -> 
         raise Failed(DAMAGED, final=True)
 
 
-def check_signatures(report: Report, keys: Iterable[Key]) -> None:
+def check_signatures(report: GpgReport, keys: Iterable[Key]) -> None:
     """Raises Failed unless one signature is good, and none is bad or made by a revoked key. gpg reports an expiry in
     place of a revocation if both apply, so `keys` must list the signers if anything has expired.
     """
@@ -252,7 +252,7 @@ def check_signatures(report: Report, keys: Iterable[Key]) -> None:
     raise Failed("the file's signature is damaged; ask the sender to send it again", final=True)
 
 
-def check_encryption(report: Report, *, signer: Key | None) -> None:
+def check_encryption(report: GpgReport, *, signer: Key | None) -> None:
     """Raises Failed unless the message is complete, addressed to all recipients, and signed if there is a signer."""
     if signer and report.has_wrong_passphrase:
         raise wrong_passphrase([signer])

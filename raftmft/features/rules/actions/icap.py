@@ -14,7 +14,7 @@ import trio
 from blake3 import blake3
 
 from raftmft.features.rules.actions import scan_results
-from raftmft.features.rules.actions.base import Job, Options
+from raftmft.features.rules.actions.base import ActionJob, Options
 from raftmft.features.rules.actions.scan_results import Body, Head, Outcome, ScanResult
 from raftmft.node.egress import allowed_addresses, http
 
@@ -32,7 +32,7 @@ def check_url(url: str) -> SplitResult:
     raise ValueError("url must look like icap://HOST[:PORT]/SERVICE, or icaps://... for TLS")
 
 
-async def scan(options: Options, job: Job) -> ScanResult:
+async def scan(options: Options, job: ActionJob) -> ScanResult:
     """Sends the file to the scanner. Raises Failed if there is no complete response."""
     parts = check_url(options["url"])
     context = (
@@ -66,7 +66,7 @@ async def scan(options: Options, job: Job) -> ScanResult:
 class _Exchange:
     """One request and its response. Raises ValueError if the response is incomplete or is not ICAP."""
 
-    def __init__(self, stream: trio.abc.Stream, job: Job) -> None:
+    def __init__(self, stream: trio.abc.Stream, job: ActionJob) -> None:
         self._stream = stream
         self._job = job
         self._sent = blake3()

@@ -17,7 +17,7 @@ import trio
 
 from raftmft.core.inspection.verdicts import TOO_LARGE
 from raftmft.features.rules.actions import command, icap, scan_results, webhook
-from raftmft.features.rules.actions.base import Facts, Invalid, Job, Kind, Options, about
+from raftmft.features.rules.actions.base import ActionJob, ActionKind, Facts, Invalid, Options, about
 from raftmft.features.rules.actions.forms import CA, Form, Input
 from raftmft.features.rules.actions.scan_results import Outcome
 from raftmft.node.egress import allowed_addresses, http
@@ -36,7 +36,7 @@ class Objection(Exception):
     """The reason why an inspector refuses a file. The client can read it."""
 
 
-async def _command(options: Options, job: Job) -> str | None:
+async def _command(options: Options, job: ActionJob) -> str | None:
     async with aclosing(job.content()) as content:
         stdin = WatchedInput(content, job.facts["size"])
         ran = await command.run(options, job, stdin)
@@ -87,7 +87,7 @@ def _check_http(options: Options) -> None:
         )
 
 
-async def _http(options: Options, job: Job) -> None:
+async def _http(options: Options, job: ActionJob) -> None:
     headers = {name: value.strip() for name, value in webhook.headers_of(options["headers"]).items()}
     headers |= {f"raftmft-{fact}": http.header_text(job.facts[fact]) for fact in _HEADER_FACTS}
     headers |= {"content-type": "application/octet-stream", "content-length": str(job.facts["size"])}
@@ -107,7 +107,7 @@ def _check_icap(options: Options) -> None:
     _check_url_and_ca(options, icap.check_url)
 
 
-async def _icap(options: Options, job: Job) -> str | None:
+async def _icap(options: Options, job: ActionJob) -> str | None:
     result = await icap.scan(options, job)
     if result.outcome is Outcome.REFUSED:
         raise Objection(result.reason)
@@ -154,7 +154,7 @@ _ICAP_FORM = Form(
 )
 INSPECTORS = {
     "command": replace(command.KIND, perform=_command, test=None),
-    "http": Kind(
+    "http": ActionKind(
         {"url": None, "headers": "", "ca": ""},
         _check_http,
         _describe,
@@ -163,5 +163,7 @@ INSPECTORS = {
         destination=_destination,
         form=_HTTP_FORM,
     ),
-    "icap": Kind({"url": None, "ca": ""}, _check_icap, _describe, _icap, destination=_destination, form=_ICAP_FORM),
+    "icap": ActionKind(
+        {"url": None, "ca": ""}, _check_icap, _describe, _icap, destination=_destination, form=_ICAP_FORM
+    ),
 }

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from raftmft.features.rules.actions import command, convert, files, mail, pgp, push, queues, report, webhook, zips
-from raftmft.features.rules.actions.base import Kind
+from raftmft.features.rules.actions.base import ActionKind
 
-KINDS: dict[str, Kind] = {
+KINDS: dict[str, ActionKind] = {
     "webhook": webhook.KIND,
     "command": command.KIND,
     "mail": mail.KIND,

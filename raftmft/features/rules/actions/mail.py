@@ -15,7 +15,16 @@ from raftmft.features.mail import render, smtp
 from raftmft.features.mail.mailer import site_of
 from raftmft.features.mail.recipients import Recipients
 from raftmft.features.rules.actions import notification
-from raftmft.features.rules.actions.base import Facts, Invalid, Job, Kind, Options, about, check_template, fill
+from raftmft.features.rules.actions.base import (
+    ActionJob,
+    ActionKind,
+    Facts,
+    Invalid,
+    Options,
+    about,
+    check_template,
+    fill,
+)
 from raftmft.features.rules.actions.forms import CA, CHOICE, LINES, Form, Input
 from raftmft.node.egress import allowed_addresses
 from raftmft.node.egress.errors import Failed
@@ -87,7 +96,7 @@ def _destination(options: Options, _facts: Facts) -> str:
     return f"to {first}{f' and {len(others)} more' if others else ''} via {server_text(options)}"
 
 
-async def _save(job: Job, progress: str) -> bool:
+async def _save(job: ActionJob, progress: str) -> bool:
     """Returns whether `progress` was saved. Waits out an election, because lost progress means duplicate mails."""
     for attempt in range(MAX_SAVE_ATTEMPTS):
         if attempt:
@@ -98,7 +107,7 @@ async def _save(job: Job, progress: str) -> bool:
     return False
 
 
-async def _perform(options: Options, job: Job) -> str:
+async def _perform(options: Options, job: ActionJob) -> str:
     subject = _subject(options, job.facts)
     if options["body"]:
         text = fill(options["body"], job.facts, one_line)
@@ -107,12 +116,12 @@ async def _perform(options: Options, job: Job) -> str:
     return await deliver(options, job, subject, render.content_of(letter, site_of(job.machine), ""))
 
 
-async def _transmit(options: Options, job: Job, subject: str, content: Message, recipients: Recipients) -> None:
+async def _transmit(options: Options, job: ActionJob, subject: str, content: Message, recipients: Recipients) -> None:
     to = _recipients(options)
     options = {**options, "from": _address(options["from"])}
     if options["server"]:
         message = render.with_headers(content, job.key, subject, options["from"], to)
-        await smtp.send(job.machine, job.settings, smtp.Server.of(options), message, recipients)
+        await smtp.send(job.machine, job.settings, smtp.SmtpServer.of(options), message, recipients)
         return
     assert job.mailer is not None, "every job of a rule's action has the mailer"
     server = job.mailer.cluster_server(options["from"])
@@ -121,9 +130,9 @@ async def _transmit(options: Options, job: Job, subject: str, content: Message, 
     await job.mailer.transmit(server, message, recipients)
 
 
-async def deliver(options: Options, job: Job, subject: str, content: Message) -> str:
+async def deliver(options: Options, job: ActionJob, subject: str, content: Message) -> str:
     """Mails the content to the recipients who do not have it yet, and returns the server's reply. Raises Failed."""
-    host = smtp.Server.of(options).endpoint[0] if options["server"] else server_text(options)
+    host = smtp.SmtpServer.of(options).endpoint[0] if options["server"] else server_text(options)
     recipients = Recipients(_recipients(options), job.progress, job.connected)
     session_error = ""
     is_final = False
@@ -154,7 +163,7 @@ async def deliver(options: Options, job: Job, subject: str, content: Message) ->
     raise Failed("; ".join(problems), final=is_final).caused_by(cause)
 
 
-async def _test(options: Options, job: Job) -> str:
+async def _test(options: Options, job: ActionJob) -> str:
     return await _perform({**options, "subject": "[Test] " + (options["subject"] or notification.TEST_SUBJECT)}, job)
 
 
@@ -192,7 +201,7 @@ FORM = Form(
     },
     test="Sends one email to all recipients. Its subject begins with [Test].",
 )
-KIND = Kind(
+KIND = ActionKind(
     {"server": "", "from": "", "to": None, "subject": "", "body": "", **_OWN_SERVER},
     _check,
     _describe,

@@ -20,11 +20,11 @@ import trio
 
 from raftmft.core.names import bytes_of
 from raftmft.features.rules.actions import gpg_status, pgp_packets
-from raftmft.features.rules.actions.base import Facts, Invalid, Job, Kind, Options, is_yes
+from raftmft.features.rules.actions.base import ActionJob, ActionKind, Facts, Invalid, Options, is_yes
 from raftmft.features.rules.actions.files import destination, probe_target, target_of
 from raftmft.features.rules.actions.forms import FILE, FLAG, Form, Input
 from raftmft.features.rules.actions.gpg import Gpg, temporary_gpg
-from raftmft.features.rules.actions.gpg_status import HIDDEN_RECIPIENT, Key, Report, listed
+from raftmft.features.rules.actions.gpg_status import HIDDEN_RECIPIENT, GpgReport, Key, listed
 from raftmft.features.rules.actions.pgp_packets import EncryptedMessage, MalformedMessage, Reader
 from raftmft.features.rules.actions.publishing import (
     RESULT_INPUTS,
@@ -58,7 +58,7 @@ def _describe(verb: str, options: Options, facts: Facts) -> str:
     return f"{verb} {facts['file']} to {target_of(options['to'], facts)}"
 
 
-async def _decrypt(options: Options, job: Job) -> str:
+async def _decrypt(options: Options, job: ActionJob) -> str:
     async with temporary_gpg(options["passphrase"]) as gpg:
         fingerprints = await gpg.import_keys("key", options["key"])
         signers = await gpg.import_keys("signer", options["signer"]) if options["signer"] else []
@@ -116,7 +116,7 @@ async def _unwrap(gpg: Gpg, source: Reader, fingerprints: list[str], needs_mdc: 
     gpg_status.check_decryption(report, is_protected=message.is_protected, needs_mdc=needs_mdc)
 
 
-async def _explain_missing_session_key(gpg: Gpg, report: Report, fingerprints: list[str]) -> Failed:
+async def _explain_missing_session_key(gpg: Gpg, report: GpgReport, fingerprints: list[str]) -> Failed:
     keys = await gpg.list_keys(fingerprints, private=True)  # raises if the agent has died
     recipients = [words[0] for words in report.all("ENC_TO")]
     addressed = [key for key in keys if any(part.has_secret and part.key_id in recipients for part in key.parts)]
@@ -176,7 +176,7 @@ async def _read_signed(gpg: Gpg, packets: Reader, result: Sink, signers: list[st
     return listed(words[0] for words in report.all("GOODSIG"))
 
 
-async def _encrypt(options: Options, job: Job) -> str:
+async def _encrypt(options: Options, job: ActionJob) -> str:
     async with temporary_gpg(options["passphrase"]) as gpg:
         name = bytes_of(job.facts["name"])[:MAX_EMBEDDED_NAME_BYTES].decode(errors="surrogateescape")
         arguments = ["--utf8-strings", "--set-filename", name, "--encrypt", *["--armor"] * is_yes(options, "armor")]
@@ -217,7 +217,7 @@ def _start_stage(tasks: trio.Nursery, stage: Callable[[Sink], Awaitable[None]]) 
     return Reader.of(receive)
 
 
-async def _test_decrypt(options: Options, job: Job) -> str:
+async def _test_decrypt(options: Options, job: ActionJob) -> str:
     async with temporary_gpg(options["passphrase"]) as gpg:
         keys = await gpg.list_keys(await gpg.import_keys("key", options["key"]), private=True)
         usable = [key for key in keys if any(part.has_secret and "e" in part.capabilities for part in key.parts)]
@@ -234,7 +234,7 @@ async def _test_decrypt(options: Options, job: Job) -> str:
     return f"{text}; {await probe_target(options, job)}"
 
 
-async def _test_encrypt(options: Options, job: Job) -> str:
+async def _test_encrypt(options: Options, job: ActionJob) -> str:
     answer = await _encrypt(options, discarding(job))
     return f"the sample was {answer}; {await probe_target(options, job)}"
 
@@ -271,7 +271,7 @@ _ENCRYPT_FORM = Form(
 )
 _OPTIONS = {"key": None, "signer": "", "passphrase": "", **RESULT_OPTIONS}
 _kind = partial(
-    Kind, secrets=("key", "signer", "passphrase"), timeout_s=TIMEOUT_S, needs_file=True, destination=destination
+    ActionKind, secrets=("key", "signer", "passphrase"), timeout_s=TIMEOUT_S, needs_file=True, destination=destination
 )
 KINDS = {
     "decrypt": _kind(

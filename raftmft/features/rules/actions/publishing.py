@@ -8,7 +8,7 @@ from dataclasses import replace
 
 import trio
 
-from raftmft.features.rules.actions.base import Invalid, Job, Options, about
+from raftmft.features.rules.actions.base import ActionJob, Invalid, Options, about
 from raftmft.features.rules.actions.files import TARGET_INPUTS, TARGET_OPTIONS, check_target, target_of
 from raftmft.features.rules.actions.forms import Input
 from raftmft.node.egress.errors import Failed
@@ -40,7 +40,7 @@ def check_result(options: Options) -> None:
 
 
 @asynccontextmanager
-async def publishing(options: Options, job: Job) -> AsyncIterator[Sink]:
+async def publishing(options: Options, job: ActionJob) -> AsyncIterator[Sink]:
     """Yields a sink for the result, which is published only if the block ends without an exception."""
     target = target_of(options["to"], job.facts)
     remaining_bytes = size_of(options["limit"])
@@ -59,7 +59,7 @@ async def publishing(options: Options, job: Job) -> AsyncIterator[Sink]:
         send.close()
 
 
-def discarding(job: Job) -> Job:
+def discarding(job: ActionJob) -> ActionJob:
     """Returns a job whose result is discarded, for the test of an action."""
 
     async def discard(_path: str, pieces: AsyncIterator[bytes]) -> None:

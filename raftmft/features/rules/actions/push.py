@@ -28,10 +28,10 @@ from raftmft.errors import RaftmftError
 from raftmft.features.connections.probe import probe, safe_text
 from raftmft.features.rules.actions import push_pool
 from raftmft.features.rules.actions.base import (
+    ActionJob,
+    ActionKind,
     Facts,
     Invalid,
-    Job,
-    Kind,
     Options,
     UnknownHostKey,
     about,
@@ -117,7 +117,7 @@ def _describe(options: Options, facts: Facts) -> str:
 class _Link:
     """Serves the requests of the push process, which outbound/push_link.py describes."""
 
-    def __init__(self, job: Job) -> None:
+    def __init__(self, job: ActionJob) -> None:
         self.is_delivered = False
         self._logging_in = ExitStack()
         self._job = job
@@ -216,7 +216,7 @@ def _hashed(text: str) -> str:
     return hashlib.sha256(text.encode()).hexdigest()[:24]
 
 
-def _placement(options: Options, job: Job, server: list[object], path: bytes) -> dict[str, object]:
+def _placement(options: Options, job: ActionJob, server: list[object], path: bytes) -> dict[str, object]:
     """Returns the fields that both kinds of order have. Saved progress applies only to the same `server`."""
     target = path.hex()
     is_temporary = is_yes(options, "temporary")
@@ -232,7 +232,7 @@ def _placement(options: Options, job: Job, server: list[object], path: bytes) ->
     }
 
 
-async def _order(options: Options, job: Job) -> dict[str, object]:
+async def _order(options: Options, job: ActionJob) -> dict[str, object]:
     """Returns the fields of an Order (outbound/sftp/link.py)."""
     host, port = allowed_addresses.server_of(options["server"], 22)
     route = await proxies.route(job.machine, job.settings, host, port)
@@ -248,7 +248,7 @@ async def _order(options: Options, job: Job) -> dict[str, object]:
     }
 
 
-def _connection_order(options: Options, job: Job, endpoint: Endpoint) -> dict[str, object]:
+def _connection_order(options: Options, job: ActionJob, endpoint: Endpoint) -> dict[str, object]:
     """Returns the order for outbound/push/main.py."""
     path = remote_path(options["to"], job.facts)
     if endpoint.kind in BUCKETS:
@@ -264,7 +264,7 @@ async def _start(endpoint: Endpoint | None) -> children.Child:
     return await children.fork("push", _CONNECTION_PUSHER, [*endpoint.client_modules, delivery], mount=endpoint.root)
 
 
-def _account_and_key(job: Job, endpoint: Endpoint | None, order: dict[str, object]) -> tuple[str, str]:
+def _account_and_key(job: ActionJob, endpoint: Endpoint | None, order: dict[str, object]) -> tuple[str, str]:
     """Returns the account whose sessions a server may limit, and a hash of all that a login depends on."""
     login: dict[str, Any] = asdict(endpoint) if endpoint else {one.name: order.get(one.name) for one in fields(Login)}
     kind = endpoint.kind if endpoint else SFTP
@@ -275,7 +275,7 @@ def _account_and_key(job: Job, endpoint: Endpoint | None, order: dict[str, objec
     return key if kind in (*BUCKETS, DIRECTORY) else f"{login['user']}@{login['host']}:{login['port']}", key
 
 
-async def _deliver(link: _Link, job: Job, endpoint: Endpoint | None, order: dict[str, object]) -> tuple[str, str]:
+async def _deliver(link: _Link, job: ActionJob, endpoint: Endpoint | None, order: dict[str, object]) -> tuple[str, str]:
     """Like `_Link.run`, with a kept process or a new one."""
 
     async def start() -> push_pool.Pusher:
@@ -304,7 +304,7 @@ async def _deliver(link: _Link, job: Job, endpoint: Endpoint | None, order: dict
     return await link.run(await start(), order)
 
 
-async def _perform(options: Options, job: Job) -> str:
+async def _perform(options: Options, job: ActionJob) -> str:
     link = _Link(job)
     try:
         endpoint = await job.endpoint(options["connection"]) if options["connection"] else None
@@ -344,7 +344,7 @@ def _stored_as(target: bytes, endpoint: Endpoint | None) -> str:
     return posixpath.normpath(posixpath.join(endpoint.directory, path)) if endpoint else path
 
 
-async def _test_connection(options: Options, job: Job) -> str:
+async def _test_connection(options: Options, job: ActionJob) -> str:
     endpoint = await job.endpoint(options["connection"])
     subject = f"connection {options['connection']}"
     findings = await probe(endpoint, job.settings, job.machine)
@@ -357,7 +357,7 @@ async def _test_connection(options: Options, job: Job) -> str:
     return f"{subject}: logged in to {options['server']}, and listed the connection's directory"
 
 
-async def _test(options: Options, job: Job) -> str:
+async def _test(options: Options, job: ActionJob) -> str:
     if options["connection"]:
         return await _test_connection(options, job)
     order = await _order(options, job)
@@ -412,7 +412,7 @@ FORM = Form(
     test="Verifies the server, logs in, and looks at the remote directory. Nothing is written, so the permission to "
     "write is not tested.",
 )
-KIND = Kind(
+KIND = ActionKind(
     {
         "server": None,
         "user": None,

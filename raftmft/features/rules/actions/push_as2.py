@@ -31,7 +31,7 @@ from raftmft.errors import RaftmftError
 from raftmft.features.connections import as2, specs
 from raftmft.features.connections.probe import safe_text
 from raftmft.features.rules.actions import push_pool
-from raftmft.features.rules.actions.base import Job, Options
+from raftmft.features.rules.actions.base import ActionJob, Options
 from raftmft.features.rules.actions.push import remote_path
 from raftmft.node.egress.answers import without_secrets
 from raftmft.node.egress.errors import Failed
@@ -62,8 +62,8 @@ class As2Push:
         self._label = label
         self._begun: As2Message | None = None
 
-    async def perform(self, options: Options, job: Job) -> str:
-        """Implements `Kind.perform`. If an asynchronous MDN is to follow, this ends the event's turn."""
+    async def perform(self, options: Options, job: ActionJob) -> str:
+        """Implements `ActionKind.perform`. If an asynchronous MDN is to follow, this ends the event's turn."""
         subject = f"connection {options['connection']}"
         messages = job.machine.as2.messages
         name = text_of(posixpath.basename(remote_path(options["to"], job.facts))).replace("\\", "_")
@@ -114,7 +114,13 @@ class As2Push:
         )
 
     async def _review(
-        self, subject: str, message: As2Message, file: Event, agreement: dict[str, Any], endpoint: Endpoint, job: Job
+        self,
+        subject: str,
+        message: As2Message,
+        file: Event,
+        agreement: dict[str, Any],
+        endpoint: Endpoint,
+        job: ActionJob,
     ) -> As2Message:
         """Judges the kept MDNs again. Raises Failed if the outcome stays unknown, and a repeat could do harm."""
         from raftmft.outbound.as2.verdicts import judged  # only a node that needs them loads the parsers
@@ -133,7 +139,7 @@ class As2Push:
         return message
 
     async def _run(
-        self, account: str, order: dict[str, Any], ids: tuple[str, str, str], endpoint: Endpoint, job: Job
+        self, account: str, order: dict[str, Any], ids: tuple[str, str, str], endpoint: Endpoint, job: ActionJob
     ) -> Result:
         """Serves the requests of a kept or a new process. Raises RaftmftError."""
         pool = push_pool.current()
@@ -167,7 +173,7 @@ class As2Push:
                     case ["end", *fields]:
                         return Result(*fields)
 
-    async def _commit(self, result: Result, message: As2Message, endpoint: Endpoint, job: Job) -> None:
+    async def _commit(self, result: Result, message: As2Message, endpoint: Endpoint, job: ActionJob) -> None:
         """Waits out an election, because the MDN for a repeat may prove less than this one."""
         reason = without_secrets(result.reason, (endpoint.password, endpoint.passphrase))
         result = result._replace(detail=safe_text(result.detail, endpoint), reason=reason)
@@ -178,7 +184,7 @@ class As2Push:
             await trio.sleep(COMMIT_AGAIN_S)
 
 
-async def _twice(job: Job) -> AsyncGenerator[bytes, None]:
+async def _twice(job: ActionJob) -> AsyncGenerator[bytes, None]:
     for _ in range(2):
         async with aclosing(job.content()) as pieces:
             async for piece in pieces:

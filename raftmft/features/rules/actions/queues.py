@@ -18,10 +18,10 @@ from raftmft.core.machine.state_machine import Machine
 from raftmft.features.rules.actions import bodies
 from raftmft.features.rules.actions.base import (
     TEST_EVENT,
+    ActionJob,
+    ActionKind,
     Facts,
     Invalid,
-    Job,
-    Kind,
     Options,
     about,
     check_template,
@@ -50,7 +50,7 @@ def _check(options: Options) -> None:
         raise Invalid("give user and password together", "user")
 
 
-def _test_headers(job: Job) -> dict[str, str]:
+def _test_headers(job: ActionJob) -> dict[str, str]:
     return {"raftmft-test": "true"} if job.facts["event"] == TEST_EVENT else {}
 
 
@@ -112,7 +112,7 @@ async def _amqp_login(connection: Any, server: str, user: str) -> None:
         ) from None
 
 
-async def _amqp(options: Options, job: Job) -> str:
+async def _amqp(options: Options, job: ActionJob) -> str:
     server = _amqp_server(options)
     has_tls = is_yes(options, "tls")
     key = _routing_key(options, job.facts)
@@ -208,7 +208,7 @@ async def reach(kind: str, options: Options, machine: Machine, settings: Setting
     await connect(servers[-1])
 
 
-async def _kafka(options: Options, job: Job) -> str:
+async def _kafka(options: Options, job: ActionJob) -> str:
     has_tls = is_yes(options, "tls")
     answer = ""
 
@@ -306,7 +306,7 @@ _KAFKA_FORM = Form(
     _TEST,
 )
 KINDS = {
-    "amqp": Kind(
+    "amqp": ActionKind(
         {**_COMMON, "user": None, "password": None, "vhost": "/", "exchange": "", "routing_key": ""},
         _check_amqp,
         _describe_amqp,
@@ -315,7 +315,7 @@ KINDS = {
         destination=_amqp_destination,
         form=_AMQP_FORM,
     ),
-    "kafka": Kind(
+    "kafka": ActionKind(
         {**_COMMON, "topic": None, "key": "{{path}}", "user": "", "password": "", "mechanism": "PLAIN"},
         _check_kafka,
         _describe_kafka,

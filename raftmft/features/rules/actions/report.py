@@ -14,7 +14,7 @@ from raftmft.core.identity.credentials.saslprep import composed
 from raftmft.core.rules.triggers import SCHEDULE
 from raftmft.features.mail.render import MAX_SUBJECT_CHARS
 from raftmft.features.rules.actions import mail
-from raftmft.features.rules.actions.base import Facts, Invalid, Job, Kind, Options, about, fill
+from raftmft.features.rules.actions.base import ActionJob, ActionKind, Facts, Invalid, Options, about, fill
 from raftmft.features.rules.actions.forms import CHOICE, LINES, Form, Input
 from raftmft.features.transfers.reports import formats
 from raftmft.features.transfers.reports.periods import DAY, MONTH, PERIODS, WEEK, period_of, zone_of
@@ -49,7 +49,7 @@ def _destination(options: Options, facts: Facts) -> str:
     return f"on {options['partner']} {mail.KIND.destination(options, facts)}"
 
 
-def _zone(options: Options, job: Job) -> str:
+def _zone(options: Options, job: ActionJob) -> str:
     """The default is the schedule's zone. In another one, the last day may not have ended yet when the rule runs."""
     rule = job.machine.rules.all.get(job.facts["rule"])
     return options["zone"] or schedules.split_zone(rule.spec["schedule"] if rule else "")[1] or "UTC"
@@ -60,7 +60,7 @@ def _time_ms(facts: Facts) -> int:
     return int(datetime.fromisoformat(facts["detail" if facts["event"] == SCHEDULE else "time"]).timestamp()) * 1000
 
 
-async def _send(options: Options, job: Job, prefix: str) -> str:
+async def _send(options: Options, job: ActionJob, prefix: str) -> str:
     assert job.transfers is not None, "every job of a rule's action has the index"
     partner = composed(options["partner"])
     try:
@@ -89,11 +89,11 @@ async def _send(options: Options, job: Job, prefix: str) -> str:
     return await mail.deliver(options, job, clipped(prefix + subject, MAX_SUBJECT_CHARS), message)
 
 
-async def _perform(options: Options, job: Job) -> str:
+async def _perform(options: Options, job: ActionJob) -> str:
     return await _send(options, job, "")
 
 
-async def _test(options: Options, job: Job) -> str:
+async def _test(options: Options, job: ActionJob) -> str:
     return await _send(options, job, "[Test] ")
 
 
@@ -118,7 +118,7 @@ FORM = Form(
     },
     test="Sends the latest report to all recipients. Its subject begins with [Test].",
 )
-KIND = Kind(
+KIND = ActionKind(
     {"partner": None, "period": DAY, "zone": "", **mail.KIND.options, "subject": ""},
     _check,
     _describe,

@@ -12,7 +12,16 @@ from functools import partial
 from urllib.parse import quote, urlsplit
 
 from raftmft.features.rules.actions import bodies
-from raftmft.features.rules.actions.base import Facts, Invalid, Job, Kind, Options, about, check_template, fill
+from raftmft.features.rules.actions.base import (
+    ActionJob,
+    ActionKind,
+    Facts,
+    Invalid,
+    Options,
+    about,
+    check_template,
+    fill,
+)
 from raftmft.features.rules.actions.formats import dates
 from raftmft.features.rules.actions.forms import CA, LINES, Form, Input
 from raftmft.node.egress import allowed_addresses, http
@@ -109,7 +118,7 @@ def _destination(options: Options, _facts: Facts) -> str:
     return f"to {parts.scheme}://{parts.netloc}"
 
 
-async def _perform(options: Options, job: Job) -> str:
+async def _perform(options: Options, job: ActionJob) -> str:
     url = _url(options, job.facts)
     body = bodies.body(options, job.facts)
     key = http.header_text(job.key)
@@ -163,7 +172,7 @@ def _error_message(url: str, status: int, forwarder: str) -> str:
     return f"{parts.netloc}{ANSWERED}{status}; see its log"
 
 
-async def _test(options: Options, job: Job) -> str:
+async def _test(options: Options, job: ActionJob) -> str:
     return await _perform({**options, "headers": options["headers"] + "\nRaftmft-Test: true"}, job)
 
 
@@ -191,7 +200,7 @@ FORM = Form(
     },
     test='Sends one request to the URL, with the event "test" and the header Raftmft-Test: true.',
 )
-KIND = Kind(
+KIND = ActionKind(
     {"url": None, "secret": "", "headers": "", "ca": "", "proxy": "", **bodies.OPTIONS},
     _check,
     _describe,

@@ -9,28 +9,28 @@ from dataclasses import dataclass, field
 from raftmft.cluster.walks import Walk
 from raftmft.core.names import check_path
 from raftmft.core.state import Refuse
-from raftmft.features.rules.actions.zip_reader import BadArchive, Entry, too_many_entries
+from raftmft.features.rules.actions.zip_reader import BadArchive, ZipEntry, too_many_entries
 
 _DRIVE = re.compile(rb"[A-Za-z]:")
 
 
 @dataclass(slots=True)
-class Listing:
+class ZipListing:
     """What an archive unpacks to, by relative path. Each directory follows its parent, even if it has no entry."""
 
-    files: dict[bytes, Entry] = field(default_factory=dict)
+    files: dict[bytes, ZipEntry] = field(default_factory=dict)
     directories: dict[bytes, None] = field(default_factory=dict)
     metadata_files: int = 0
     """The number of macOS's own files, which are omitted."""
 
 
-async def listing_of(entries: list[Entry], encoding: str, most: int) -> Listing:
+async def listing_of(entries: list[ZipEntry], encoding: str, most: int) -> ZipListing:
     """Returns at most `most` paths. Raises BadArchive.
 
     macOS and Info-ZIP write UTF-8 without saying so. A single name in a code page can be valid UTF-8 by chance, so
     `encoding` applies to all undeclared names as soon as one of them is not.
     """
-    listing = Listing()
+    listing = ZipListing()
     walk = Walk()
     is_utf8 = all([_is_utf8(entry.raw_name) async for entry in walk.over(entries) if entry.utf8_name is None])
     async for entry in walk.over(entries, 4):
@@ -50,7 +50,7 @@ async def listing_of(entries: list[Entry], encoding: str, most: int) -> Listing:
     return listing
 
 
-def _check(entry: Entry, name: bytes, steps: list[bytes], is_directory: bool) -> None:
+def _check(entry: ZipEntry, name: bytes, steps: list[bytes], is_directory: bool) -> None:
     if name.startswith(b"/") or b".." in steps or (steps and _DRIVE.match(steps[0])):
         raise _refused(entry, "would be outside the target directory")
     if entry.file_type == stat.S_IFLNK:
@@ -63,7 +63,7 @@ def _check(entry: Entry, name: bytes, steps: list[bytes], is_directory: bool) ->
         raise _refused(entry, "has a name that is too long or contains a null byte") from None
 
 
-def _add(listing: Listing, entry: Entry, path: bytes, is_directory: bool) -> None:
+def _add(listing: ZipListing, entry: ZipEntry, path: bytes, is_directory: bool) -> None:
     if not is_directory:
         if path in listing.files or path in listing.directories:
             raise _refused(entry, "has the same name as another entry")
@@ -78,7 +78,7 @@ def _add(listing: Listing, entry: Entry, path: bytes, is_directory: bool) -> Non
     listing.directories.update(dict.fromkeys(reversed(missing)))
 
 
-def _refused(entry: Entry, problem: str) -> BadArchive:
+def _refused(entry: ZipEntry, problem: str) -> BadArchive:
     return BadArchive(f"the entry '{entry.shown}' {problem}; ask the sender for an archive without it")
 
 
@@ -86,7 +86,7 @@ def _is_utf8(name: bytes) -> bool:
     return name.decode(errors="ignore").encode() == name
 
 
-def _decoded(entry: Entry, encoding: str) -> bytes:
+def _decoded(entry: ZipEntry, encoding: str) -> bytes:
     try:
         return entry.raw_name.decode(encoding).encode()
     except UnicodeError:

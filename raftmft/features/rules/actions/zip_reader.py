@@ -67,7 +67,7 @@ def _damaged(cause: str) -> BadArchive:
 
 
 @dataclass(slots=True)
-class Entry:
+class ZipEntry:
     """A record of the central directory. `utf8_name` is None if the record does not say how its name is encoded."""
 
     raw_name: bytes
@@ -105,11 +105,11 @@ class ZipReader:
         if self._stream is not None:
             await self._stream.aclose()
 
-    async def entries(self, most: int, password: str = "") -> list[Entry]:
+    async def entries(self, most: int, password: str = "") -> list[ZipEntry]:
         """Returns the entries in the order of their data. There may be at most `most`. `read` uses the password."""
         self._password = password.removeprefix("\ufeff").rstrip("\r\n").encode()  # it usually comes from a file
         count, start, end = await self._find_directory()
-        entries: list[Entry] = []
+        entries: list[ZipEntry] = []
         position = start
         async for _ in Walk().over(range(most), 4):
             if position >= end:
@@ -125,7 +125,7 @@ class ZipReader:
             entry.end, start = start, entry.offset
         return entries
 
-    async def read(self, entry: Entry) -> AsyncGenerator[bytes, None]:
+    async def read(self, entry: ZipEntry) -> AsyncGenerator[bytes, None]:
         """Yields an entry's content in pieces of at most a chunk. It is intact only if the iteration ends normally."""
         signature, name_bytes, extra_bytes = _LOCAL.unpack(await self._read(entry.offset, _LOCAL.size))
         name = await self._read(entry.offset + _LOCAL.size, name_bytes)
@@ -160,7 +160,7 @@ class ZipReader:
         if size != entry.size or entry.crc not in (crc, None):
             raise _damaged(f"{entry.shown} has a wrong {'checksum' if size == entry.size else 'size'}")
 
-    async def _decrypted(self, entry: Entry, position: int, end: int) -> AsyncGenerator[bytes, None]:
+    async def _decrypted(self, entry: ZipEntry, position: int, end: int) -> AsyncGenerator[bytes, None]:
         """Yields an entry's compressed data. If that is encrypted, it is authenticated after the last piece."""
         aes = None
         if entry.salt_bytes:
@@ -204,7 +204,7 @@ class ZipReader:
             raise _damaged("it is truncated, or was altered in transit")
         raise BadArchive("the file is not a zip archive; ask the sender for one, or narrow the rule with --names")
 
-    async def _entry_at(self, position: int) -> tuple[Entry, int]:
+    async def _entry_at(self, position: int) -> tuple[ZipEntry, int]:
         """Returns a record of the central directory, and the offset of the next one."""
         (
             signature,
@@ -236,7 +236,7 @@ class ZipReader:
         if (path := fields.get(_UNICODE_PATH_FIELD, b""))[:5] == b"\1" + zlib.crc32(name).to_bytes(4, "little"):
             utf8_name = path[5:] or name
         file_type = stat.S_IFMT(attributes >> 16) if system in _UNIX_SYSTEMS else 0
-        entry = Entry(
+        entry = ZipEntry(
             name,
             utf8_name,
             stat.S_IFDIR if attributes & _DOS_DIRECTORY else file_type,
@@ -259,7 +259,7 @@ class ZipReader:
             )
         return entry, position + name_bytes + extra_bytes + comment_bytes
 
-    def _read_encryption(self, entry: Entry, field: bytes) -> None:
+    def _read_encryption(self, entry: ZipEntry, field: bytes) -> None:
         if entry.method != _AES or len(field) < _AES_HEADER.size:
             raise BadArchive(
                 f"{entry.shown} is encrypted with ZipCrypto or another unsupported method; ask the sender "

@@ -15,7 +15,7 @@ import trio
 
 from raftmft.core.names import bytes_of
 from raftmft.core.rules.file_lists import SUBDIRECTORY
-from raftmft.features.rules.actions.base import Facts, Invalid, Job, Kind, Options
+from raftmft.features.rules.actions.base import ActionJob, ActionKind, Facts, Invalid, Options
 from raftmft.features.rules.actions.files import TO, destination, probe_target, target_of
 from raftmft.features.rules.actions.forms import Form, Input
 from raftmft.features.rules.actions.publishing import RESULT_INPUTS, RESULT_OPTIONS, check_result, publishing
@@ -42,7 +42,7 @@ class _Output(bytearray):
         return data
 
 
-async def _zip(options: Options, job: Job) -> None:
+async def _zip(options: Options, job: ActionJob) -> None:
     output = _Output()
     taken = Counter[str]()
     async with aclosing(job.files()) as files, publishing(options, job) as result:
@@ -94,7 +94,7 @@ def _check_unzip(options: Options) -> None:
         raise Invalid("encoding must be a code page like cp437, cp850, cp866, cp932 or gbk", "encoding")
 
 
-async def _test_unzip(options: Options, job: Job) -> str:
+async def _test_unzip(options: Options, job: ActionJob) -> str:
     return await probe_target(_for_one_file(options), job)
 
 
@@ -126,7 +126,7 @@ _UNZIP_FORM = Form(
     _TEST,
 )
 KINDS = {
-    "zip": Kind(
+    "zip": ActionKind(
         {"to": "{{name}}.zip", **RESULT_OPTIONS},
         check_result,
         lambda options, facts: f"zip {facts['file']} {destination(options, facts)}",
@@ -137,7 +137,7 @@ KINDS = {
         test=probe_target,
         destination=destination,
     ),
-    "unzip": Kind(
+    "unzip": ActionKind(
         {"to": "{{stem}}/", **RESULT_OPTIONS, "entries": "10000", "encoding": "cp437", "password": ""},
         _check_unzip,
         lambda options, facts: f"unzip {facts['file']} to {directory_of(options, facts)}/",

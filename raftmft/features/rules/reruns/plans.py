@@ -32,7 +32,7 @@ MAX_COPIES = 16
 
 
 @dataclass(slots=True)
-class Plan:
+class ResendPlan:
     """A resend. A download has no `rule`. `handled_at` is the Raft index at which the rule first got the file, or 0.
 
     `followers` are the rules that came after it, and `corrections` the later uploads to the files' locations. With
@@ -60,9 +60,9 @@ class Planner:
         self._batches = BatchMembers(db)
         state, settings, _, audit = view.context
         self._rules = RuleRegistry(state, settings, view.fs.namespace.profiles, audit).all
-        self._plan = Plan(transfer_at(db, no))
+        self._plan = ResendPlan(transfer_at(db, no))
 
-    def plan(self, name: str) -> Plan:
+    def plan(self, name: str) -> ResendPlan:
         """Returns the plan for a rule or, without a name, for the one that has handled the file."""
         plan = self._plan
         transfer = self._plan.transfer

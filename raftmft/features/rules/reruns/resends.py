@@ -20,7 +20,7 @@ from raftmft.features.connections.endpoints import for_action
 from raftmft.features.rules import specs
 from raftmft.features.rules.actions.files import TARGET_OPTIONS, TO, exists_of
 from raftmft.features.rules.facts import placeholder_values
-from raftmft.features.rules.reruns.plans import Plan, Planner
+from raftmft.features.rules.reruns.plans import Planner, ResendPlan
 from raftmft.features.rules.reruns.runs import require_level
 from raftmft.features.transfers.api import ID, no_such_transfer
 from raftmft.features.transfers.search import key_of
@@ -114,8 +114,8 @@ class ResendApi(Previews):
             "warnings": plan.impact.warnings,
         }
 
-    async def _plan(self, transfer: str, rule: str = "", force: bool = False) -> Plan:
-        def make(db: sqlite3.Connection) -> Plan | Refuse | None:
+    async def _plan(self, transfer: str, rule: str = "", force: bool = False) -> ResendPlan:
+        def make(db: sqlite3.Connection) -> ResendPlan | Refuse | None:
             with open_view(machine.path) as view:
                 try:
                     return None if (no := key_of(db, transfer)) is None else Planner(db, view, no).plan(composed(rule))
@@ -125,7 +125,7 @@ class ResendApi(Previews):
         machine = self._machine
         await self._epoch.barrier()
         require_level(machine)
-        if not isinstance(plan := await self._transfers.read(make), Plan):
+        if not isinstance(plan := await self._transfers.read(make), ResendPlan):
             raise plan or no_such_transfer(transfer, machine.audit.removed)
         if plan.rule is None:
             machine.resends.check_free(location := plan.files[0].location)
@@ -148,7 +148,7 @@ class ResendApi(Previews):
             await self._presence.require(machine.resends.stored(file).content, file.location)
         return plan
 
-    def _describe(self, plan: Plan, rule: StoredRule) -> None:
+    def _describe(self, plan: ResendPlan, rule: StoredRule) -> None:
         machine = self._machine
         lines = plan.impact.lines
         first = plan.batch or plan.files[0]
@@ -185,7 +185,7 @@ class ResendApi(Previews):
         if 0 < plan.handled_at < rule.version:
             plan.impact.warnings.append(f"Rule {rule.name} has changed since the upload. Its current actions run.")
 
-    def _warn_of_corrections(self, plan: Plan, rule: StoredRule, force: bool) -> None:
+    def _warn_of_corrections(self, plan: ResendPlan, rule: StoredRule, force: bool) -> None:
         replaces = any(
             exists_of(TARGET_OPTIONS | options) == OVERWRITE
             for one in (rule, *plan.followers)

@@ -38,7 +38,7 @@ MAX_LISTINGS = 2
 _CURSOR = re.compile(r"([0-9]{1,16})\.([01])\.([0-9]{1,16})")
 
 
-class Listed(NamedTuple):
+class RerunFile(NamedTuple):
     """A file. The first two fields are its position in the run, which the names of a hard link share."""
 
     is_marker: int
@@ -59,7 +59,7 @@ class RuleRuns:
     def __init__(self, machine: Machine, epoch: Epoch) -> None:
         self._machine = machine
         self._epoch = epoch
-        self._listings: dict[tuple[int, str, str], tuple[list[Listed], int]] = {}
+        self._listings: dict[tuple[int, str, str], tuple[list[RerunFile], int]] = {}
         """The remaining files and their number, by the rule's version, the path and the cursor."""
 
     def operations(self) -> list[ApiOperation]:
@@ -142,7 +142,7 @@ class RuleRuns:
 
 def _listing(
     view: ConfigView, rule: StoredRule, path: str, run: int, after: tuple[int, int]
-) -> tuple[list[Listed], int]:
+) -> tuple[list[RerunFile], int]:
     """Returns the first MAX_LISTED files after a position, and the number of all of them. Links are not followed."""
     tree, root, names = view.fs.browser.locate(path)
     total = 0
@@ -163,7 +163,7 @@ def _listing(
         }
     )
 
-    def remaining() -> Iterator[Listed]:
+    def remaining() -> Iterator[RerunFile]:
         nonlocal total
         pending = view.rows(
             "SELECT id, kind, version, size, ? FROM inodes WHERE id = ?",
@@ -172,7 +172,7 @@ def _listing(
         )
         for version, size, location in _files(view.db, pending):
             is_last = is_marker(rule, location, size)
-            file = Listed(int(is_last), version, location, is_last and location.rpartition("/")[0] in busy)
+            file = RerunFile(int(is_last), version, location, is_last and location.rpartition("/")[0] in busy)
             if version <= run and file[:2] > after:
                 total += 1
                 yield file

@@ -22,7 +22,7 @@ from raftmft.core.audit.kinds import (
 from raftmft.features.transfers.indexing.batches import BatchMembers
 from raftmft.features.transfers.indexing.places import mark_of, next_move
 from raftmft.features.transfers.indexing.values import DONE, FAILED, RETRYING, SUPERSEDED
-from raftmft.features.transfers.indexing.writer import Record, Writer
+from raftmft.features.transfers.indexing.writer import NumberedRecord, TransferWriter
 
 MAX_MOVES_FOLLOWED = 16
 ADDED_TEXT = "added to batch "
@@ -36,12 +36,12 @@ _WORST_FIRST = (FAILED, RETRYING, _RUNNING, SUPERSEDED, DONE)
 class Actions:
     """The handler. The first attempt of an event decides which file it is about, and `events` remembers that."""
 
-    def __init__(self, writer: Writer) -> None:
+    def __init__(self, writer: TransferWriter) -> None:
         self._writer = writer
         self._db = writer.db
         self._batches = BatchMembers(writer.db)
 
-    def attempted(self, record: Record) -> None:
+    def attempted(self, record: NumberedRecord) -> None:
         """Handles `action`."""
         if (step := ActionStep.parse(record.target or "")) is None or not record.path:
             if record.path and (change := BatchChange.parse(record.target or "")):
@@ -77,7 +77,7 @@ class Actions:
         self._db.execute("INSERT OR REPLACE INTO events VALUES (?,?,?,?)", (step.event, owner, transfer, state))
         self._update_delivery(transfer)
 
-    def requested(self, record: Record) -> None:
+    def requested(self, record: NumberedRecord) -> None:
         """Handles the `admin` record of one file of `rule run` or `transfer resend`."""
         writer = self._writer
         location = record.path
@@ -101,7 +101,7 @@ class Actions:
             self._batches.set_state(event, DONE)
             self._db.execute("UPDATE events SET state = ? WHERE id = ?", (DONE, event))
 
-    def _batch_changed(self, record: Record, path: str, batch: BatchChange) -> None:
+    def _batch_changed(self, record: NumberedRecord, path: str, batch: BatchChange) -> None:
         event = batch.event
         rule = record.user.removeprefix("rule:")
         detail = ActionResult.parse(record.outcome).answer
@@ -125,7 +125,7 @@ class Actions:
             self._writer.step(owner, record, "action ok", path, detail=f"Rule {rule}: {text}", event=event)
             self._update_delivery(owner)
 
-    def _batch_attempted(self, record: Record, path: str, step: ActionStep) -> None:
+    def _batch_attempted(self, record: NumberedRecord, path: str, step: ActionStep) -> None:
         """All files of a batch get its failure and the steps that concern them all, but only the first retry."""
         result = ActionResult.parse(record.outcome)
         rule = record.user.removeprefix("rule:")
@@ -181,7 +181,7 @@ class Actions:
                 return upload or download, download
         return upload, upload
 
-    def _claim_copy(self, record: Record, owner: int) -> None:
+    def _claim_copy(self, record: NumberedRecord, owner: int) -> None:
         """Corrects the original of a copy in the same entry. Its source may have been overwritten since the event."""
         if (copy := self._writer.take_note(record, "copy")) is None or copy[1] == owner:
             return

@@ -23,15 +23,15 @@ from raftmft.core.audit.kinds import (
 from raftmft.core.command import EXPECTED_FILES
 from raftmft.features.transfers.indexing.actions import Actions
 from raftmft.features.transfers.indexing.downloads import Downloads
-from raftmft.features.transfers.indexing.places import Move, Place, mark_of
+from raftmft.features.transfers.indexing.places import FilePlace, Move, mark_of
 from raftmft.features.transfers.indexing.uploads import Uploads
-from raftmft.features.transfers.indexing.writer import Record, Writer
+from raftmft.features.transfers.indexing.writer import NumberedRecord, TransferWriter
 from raftmft.text.amounts import size_text
 
 _VERSION = re.compile(rf"({KEPT_VERSION}|{PURGED_VERSION})(\d+)")
 
 
-def is_of_rule(record: Record) -> bool:
+def is_of_rule(record: NumberedRecord) -> bool:
     """Returns whether a rule made the change. The paths of such a record are locations."""
     return record.session is None and record.user.startswith("rule:")
 
@@ -39,14 +39,14 @@ def is_of_rule(record: Record) -> bool:
 class Changes:
     """The handlers."""
 
-    def __init__(self, writer: Writer, uploads: Uploads, downloads: Downloads) -> None:
+    def __init__(self, writer: TransferWriter, uploads: Uploads, downloads: Downloads) -> None:
         self._writer = writer
         self._places = writer.places
         self._uploads = uploads
         self._downloads = downloads
         self._actions = Actions(writer)
 
-    def renamed(self, record: Record) -> None:
+    def renamed(self, record: NumberedRecord) -> None:
         """Handles `rename`."""
         if self._writer.take_note(record, "user renamed"):
             self._move_with_user(record, record.path, record.target or "")
@@ -69,14 +69,14 @@ class Changes:
         is_in_place = source.rpartition("/")[0] == target.rpartition("/")[0]
         self._move(record, place, "renamed" if is_in_place else "moved", source, target)
 
-    def linked(self, record: Record) -> None:
+    def linked(self, record: NumberedRecord) -> None:
         """Handles `link`."""
         source, target = self._ends(record)
         if (place := self._places.current(source)) is not None:
             self._writer.step(place.upload, record, "linked", target, source=source)
             self._put(record, target, place.upload, place.mark)
 
-    def copied(self, record: Record) -> None:
+    def copied(self, record: NumberedRecord) -> None:
         """Handles `copy`. A client's copy is an upload of its own, whereas a rule's copy belongs to the original."""
         source = record.path
         target = record.target or ""
@@ -99,7 +99,7 @@ class Changes:
         self._writer.step(upload, record, what, target, source=source, detail=size_text(record.size or 0))
         self._put(record, target, upload, mark_of(record.digest))
 
-    def removed(self, record: Record) -> None:
+    def removed(self, record: NumberedRecord) -> None:
         """Handles `remove`."""
         location = record.path if is_of_rule(record) else record.location
         self._writer.session(record).writes.pop(record.path, None)
@@ -111,7 +111,7 @@ class Changes:
         else:
             self._writer.leave(record, place, "deleted", location)
 
-    def operation_failed(self, record: Record) -> None:
+    def operation_failed(self, record: NumberedRecord) -> None:
         """Handles `operation_failed`. It is recorded with a delay, so the client may have removed the file since."""
         if not record.path or (place := self._places.last(record.location)) is None:
             return
@@ -120,7 +120,7 @@ class Changes:
         if (is_rename and self._uploads.rename_failed(record, place.upload, failure)) or not place.is_gone:
             self._writer.step(place.upload, record, "refused", record.location, detail=record.outcome)
 
-    def retention(self, record: Record) -> None:
+    def retention(self, record: NumberedRecord) -> None:
         """Handles `retention`, whose paths are locations."""
         outcome = record.outcome
         location = record.path
@@ -144,11 +144,11 @@ class Changes:
         elif outcome.startswith(REMOVED_BY_RESTORE):
             self._writer.leave(record, place, "discarded", location, f"it was {outcome}")
 
-    def tree_removed(self, record: Record, tree: str) -> None:
+    def tree_removed(self, record: NumberedRecord, tree: str) -> None:
         """Handles the removal of a home or shared folder, so that a new one with its name inherits no files."""
         self._places.move_directory(Move(tree, record.no, record.idx, record.time, record.user, None, None))
 
-    def user_renamed(self, record: Record, old: str, new: str) -> None:
+    def user_renamed(self, record: NumberedRecord, old: str, new: str) -> None:
         """Moves a home, and the unfinished uploads that later records will continue under the new name."""
         db = self._writer.db
         self._move_with_user(record, f"/{old}", f"/{new}")
@@ -159,7 +159,7 @@ class Changes:
         )
         self._writer.mounts.rename(old, new)
 
-    def _recalled(self, record: Record, recall: Recall) -> None:
+    def _recalled(self, record: NumberedRecord, recall: Recall) -> None:
         if record.size is None:  # a directory
             return
         writer = self._writer
@@ -177,19 +177,19 @@ class Changes:
         elif place:
             writer.leave(record, place, "recalled", source, detail)
 
-    def _move_with_user(self, record: Record, source: str, target: str) -> None:
+    def _move_with_user(self, record: NumberedRecord, source: str, target: str) -> None:
         """The further `rename` records of the entry are those of the user's directories in shared folders."""
         self._places.move_directory(Move(source, record.no, record.idx, record.time, record.user, None, target, True))
         self._writer.note(record, "user renamed", True)
 
-    def _restored(self, record: Record, target: str) -> None:
+    def _restored(self, record: NumberedRecord, target: str) -> None:
         if record.size is not None:  # not a directory or a link
             place = self._places.with_digest(record.path, record.digest, is_gone=True)
             upload = place.upload if place else 0
             self._writer.step(upload, record, "restored", target)
             self._put(record, target, upload, mark_of(record.digest))
 
-    def _version(self, record: Record, what: str, version: str) -> None:
+    def _version(self, record: NumberedRecord, what: str, version: str) -> None:
         """A version is recorded as kept before its file is deleted or replaced, but after it has expired."""
         place = self._places.with_digest(record.path, record.digest, is_gone=what == "purged")
         if place is not None and place.is_gone:
@@ -197,7 +197,7 @@ class Changes:
         elif what == "kept":
             self._writer.note(record, "kept", [record.path, version])
 
-    def _ends(self, record: Record) -> tuple[str, str]:
+    def _ends(self, record: NumberedRecord) -> tuple[str, str]:
         """Returns the two locations of a rename or link. Below level 10, they may have to be inferred."""
         source = record.path
         target = record.target or record.path
@@ -211,10 +211,10 @@ class Changes:
         mounts = self._writer.mounts
         return mounts.label(record.user, source) or home + source, mounts.label(record.user, target) or home + target
 
-    def _move(self, record: Record, place: Place, what: str, source: str, target: str) -> None:
+    def _move(self, record: NumberedRecord, place: FilePlace, what: str, source: str, target: str) -> None:
         self._places.vacate(place)
         self._writer.step(place.upload, record, what, target, source=source)
         self._put(record, target, place.upload, place.mark)
 
-    def _put(self, record: Record, location: str, upload: int, mark: int) -> None:
+    def _put(self, record: NumberedRecord, location: str, upload: int, mark: int) -> None:
         self._writer.arrive(record, location, upload, mark, self._places.current(location))

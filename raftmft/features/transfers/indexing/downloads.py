@@ -9,7 +9,7 @@ from raftmft.core.fs.opens import CHECKSUM, CONNECTION_LOST, IN_ARCHIVE, INCOMPL
 from raftmft.features.transfers.indexing.failures import ENDING, REPORT, Failures
 from raftmft.features.transfers.indexing.sessions import MAX_OPEN, bounded
 from raftmft.features.transfers.indexing.values import DOWNLOAD, OK
-from raftmft.features.transfers.indexing.writer import Record, Writer
+from raftmft.features.transfers.indexing.writer import NumberedRecord, TransferWriter
 from raftmft.text.amounts import size_text
 
 MAX_SEGMENTS = 64
@@ -23,7 +23,7 @@ _ENDINGS = {
 _OTHER_ENDING = Failure("error", "failed after {part}")
 
 
-class Read(NamedTuple):
+class ReadInProgress(NamedTuple):
     """A file that is open for reading. It is not a download if the server reads it for a checksum or a copy."""
 
     location: str
@@ -39,11 +39,11 @@ class Read(NamedTuple):
 class Downloads:
     """The handlers."""
 
-    def __init__(self, writer: Writer, failures: Failures) -> None:
+    def __init__(self, writer: TransferWriter, failures: Failures) -> None:
         self._writer = writer
         self._failures = failures
 
-    def opened(self, record: Record) -> None:
+    def opened(self, record: NumberedRecord) -> None:
         """Handles an `open` for reading."""
         place = self._writer.places.with_digest(record.location, record.digest)
         reads = self._writer.session(record).reads
@@ -62,7 +62,7 @@ class Downloads:
         del handles[:-MAX_OPEN]
         bounded(reads)
 
-    def copied(self, record: Record) -> int:
+    def copied(self, record: NumberedRecord) -> int:
         """Takes note that a client's `copy` reads an open file, and returns that file's upload or 0."""
         handles = self._writer.session(record).reads.get(record.path)
         if not handles:
@@ -70,7 +70,7 @@ class Downloads:
         handles[-1][3] = False
         return int(handles[-1][1])
 
-    def ended(self, record: Record) -> None:
+    def ended(self, record: NumberedRecord) -> None:
         """Handles `read_end`."""
         writer = self._writer
         if not record.user:  # it only counts reads
@@ -117,24 +117,24 @@ class Downloads:
             no = self._failures.add(row, DOWNLOAD, ENDING, read.location, failure, **columns)
         writer.note(record, "interrupted", [no, record.session, record.path])
 
-    def failed(self, record: Record) -> None:
+    def failed(self, record: NumberedRecord) -> None:
         """Handles `download_failed`."""
         if (failure := self._failures.unexplained(record, DOWNLOAD)) is not None:
             location = record.location if record.path else ""
             place = self._writer.places.current(location)
             self._failures.add(record, DOWNLOAD, REPORT, location, failure, upload=place.upload if place else 0)
 
-    def _close(self, record: Record) -> Read:
+    def _close(self, record: NumberedRecord) -> ReadInProgress:
         reads = self._writer.session(record).reads
         if (handles := reads.get(record.path)) is None:
             location = self._writer.mounts.label(record.user, record.path) or record.location
             place = self._writer.places.with_digest(location, record.digest)
-            return Read(location, place.upload if place else 0, None, True, record.no, record.time)
+            return ReadInProgress(location, place.upload if place else 0, None, True, record.no, record.time)
         if len(handles) == 1:
             del reads[record.path]
-        return Read(*handles.pop(0))
+        return ReadInProgress(*handles.pop(0))
 
-    def _join_parts(self, record: Record, no: int) -> None:
+    def _join_parts(self, record: NumberedRecord, no: int) -> None:
         """Hides the incomplete reads that were segments of a download. An interrupted read remains a failure."""
         rows = self._writer.db.execute(
             "SELECT no, user, path, reason, time, link, email FROM transfers LEFT JOIN sessions ON id = session "

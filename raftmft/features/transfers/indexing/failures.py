@@ -12,7 +12,7 @@ from typing import Any
 from raftmft.core.audit.kinds import Failure
 from raftmft.features.transfers.indexing.sessions import LINGER_MS
 from raftmft.features.transfers.indexing.values import FAILED
-from raftmft.features.transfers.indexing.writer import Record, Writer, label_of
+from raftmft.features.transfers.indexing.writer import NumberedRecord, TransferWriter, label_of
 
 REPORT = "report"
 """A source of a failure: the record of level 10."""
@@ -28,10 +28,10 @@ _SAME_CAUSE = ({"scan result", "unavailable", "error"}, {"retention", "permissio
 class Failures:
     """The recent failures of each session, as [kind, path, location, key, time, reason, sources]."""
 
-    def __init__(self, writer: Writer) -> None:
+    def __init__(self, writer: TransferWriter) -> None:
         self._writer = writer
 
-    def find(self, record: Record, kind: str, source: str, location: str, reason: str) -> list[Any] | None:
+    def find(self, record: NumberedRecord, kind: str, source: str, location: str, reason: str) -> list[Any] | None:
         """Returns the oldest recent failure that a record from this source describes again."""
         for recent in self._writer.session(record).failures:
             its_kind, path, its_location, _, time, its_reason, sources = recent
@@ -46,7 +46,9 @@ class Failures:
                 return recent
         return None
 
-    def add(self, record: Record, kind: str, source: str, location: str, failure: Failure, **columns: Any) -> int:
+    def add(
+        self, record: NumberedRecord, kind: str, source: str, location: str, failure: Failure, **columns: Any
+    ) -> int:
         """Adds the row of a failed transfer, and returns its key."""
         no = self._writer.add(
             record, kind, FAILED, location, reason=failure.reason, detail=failure.detail, times=failure.times, **columns
@@ -58,7 +60,7 @@ class Failures:
             self.reported(record, no)
         return no
 
-    def complete(self, recent: list[Any], record: Record, source: str, location: str, failure: Failure) -> int:
+    def complete(self, recent: list[Any], record: NumberedRecord, source: str, location: str, failure: Failure) -> int:
         """Adds what a further record knows to the row of a recent failure, and returns the row's key.
 
         A report has the best reason and path. A refusal has the best detail, because it names the rule.
@@ -81,11 +83,11 @@ class Failures:
         sources.append(source)
         return int(no)
 
-    def reported(self, record: Record, no: int) -> None:
+    def reported(self, record: NumberedRecord, no: int) -> None:
         """Remembers the transfer that a report is about, because the report may trigger rules."""
         self._writer.db.execute("INSERT OR REPLACE INTO reports VALUES (?,?,?)", (record.idx, record.location, no))
 
-    def unexplained(self, record: Record, kind: str) -> Failure | None:
+    def unexplained(self, record: NumberedRecord, kind: str) -> Failure | None:
         """Completes the rows that a report describes. Returns the failures in it that have no row yet, or None."""
         failure = Failure.parse(record.outcome)
         for times in range(failure.times, 0, -1):

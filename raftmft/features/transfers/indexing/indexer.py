@@ -38,7 +38,7 @@ from raftmft.features.transfers.indexing.downloads import Downloads
 from raftmft.features.transfers.indexing.failures import Failures
 from raftmft.features.transfers.indexing.links import link_recorded
 from raftmft.features.transfers.indexing.uploads import Uploads
-from raftmft.features.transfers.indexing.writer import Record, Writer
+from raftmft.features.transfers.indexing.writer import NumberedRecord, TransferWriter
 from raftmft.text.temporary_names import TemporaryNames
 
 NONSENSE = (ValueError, TypeError, LookupError, AttributeError, OverflowError, struct.error)
@@ -55,7 +55,7 @@ class Indexer:
     """Indexes records within one transaction of the caller's."""
 
     def __init__(self, db: sqlite3.Connection) -> None:
-        self._writer = writer = Writer(db)
+        self._writer = writer = TransferWriter(db)
         self.arrivals = writer.arrivals
         failures = Failures(writer)
         self._uploads = Uploads(writer, failures)
@@ -66,7 +66,7 @@ class Indexer:
         changes = self._changes
         self._time = 0
         self._actions = Actions(writer)
-        self._handlers: dict[str, Callable[[Record], None]] = {
+        self._handlers: dict[str, Callable[[NumberedRecord], None]] = {
             "login": self._login,
             CLIENT: self._client,
             PROTOCOL: self._protocol,
@@ -92,7 +92,7 @@ class Indexer:
             SHARE_LINK: partial(link_recorded, writer),
         }
 
-    def add(self, records: Iterable[Record]) -> None:
+    def add(self, records: Iterable[NumberedRecord]) -> None:
         """Indexes the next records of the log."""
         handlers = self._handlers
         for record in records:
@@ -116,7 +116,7 @@ class Indexer:
         self._writer.save(self._time)
         return self._writer.changed
 
-    def _login(self, record: Record) -> None:
+    def _login(self, record: NumberedRecord) -> None:
         if record.session is not None:
             self._writer.sessions.begin(record.session)
             if (record.target or "").startswith(VISITOR_METHOD):
@@ -125,26 +125,26 @@ class Indexer:
                 session.link = int(link)
                 session.email = email or None
 
-    def _client(self, record: Record) -> None:
+    def _client(self, record: NumberedRecord) -> None:
         self._writer.session(record).client = record.target or ""
 
-    def _protocol(self, record: Record) -> None:
+    def _protocol(self, record: NumberedRecord) -> None:
         self._writer.db.execute(
             "UPDATE sessions SET protocol = ? WHERE id = ?", (record.target, self._writer.client_of(record))
         )
 
-    def _open(self, record: Record) -> None:
+    def _open(self, record: NumberedRecord) -> None:
         self._learn_mount(record)
         (self._uploads if record.outcome == TO_WRITE else self._downloads).opened(record)
 
-    def _learn_mount(self, record: Record) -> None:
+    def _learn_mount(self, record: NumberedRecord) -> None:
         if record.session is not None and (record.kind == "open" or record.label):
             self._writer.mounts.learn(record.user, record.path, record.label)
 
-    def _locations(self, record: Record) -> None:
+    def _locations(self, record: NumberedRecord) -> None:
         self._writer.note(record, "locations", [record.path, record.target])
 
-    def _admin(self, record: Record) -> None:
+    def _admin(self, record: NumberedRecord) -> None:
         if record.path:
             self._actions.requested(record)
         if renamed := UserRenamed.parse(record.target or ""):

@@ -11,13 +11,13 @@ import sqlite3
 from raftmft.core.identity.access.private_storage import STORAGE_NAME
 from raftmft.core.links.records import CHANGE_RECORD, CREATED, INCLUDES, RECIPIENTS_TERM, SELECTION_TERM, USE_RECORD
 from raftmft.features.transfers.indexing.places import MAX_DEPTH
-from raftmft.features.transfers.indexing.writer import Record, Writer
+from raftmft.features.transfers.indexing.writer import NumberedRecord, TransferWriter
 
 MAX_LINKS = 100
 """The number of links that one timeline follows."""
 
 
-def link_recorded(writer: Writer, record: Record) -> None:
+def link_recorded(writer: TransferWriter, record: NumberedRecord) -> None:
     """Handles `share_link`."""
     if use := USE_RECORD.fullmatch(record.outcome):  # the login has no name, and cuts a long address
         writer.db.execute(

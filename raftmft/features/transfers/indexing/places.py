@@ -23,7 +23,7 @@ def mark_of(digest: str | None) -> int:
     return crc32(digest.encode()) >> 1 if digest else 0
 
 
-class Place(NamedTuple):
+class FilePlace(NamedTuple):
     """A stay of a file at a location, since the Raft index `idx`. `upload` is 0 if the file's origin is unknown."""
 
     directory: int
@@ -94,27 +94,27 @@ class Places:
         self.last_directory = last_directory
         self._ids: dict[str, int] = {}
 
-    def last(self, location: str, at_index: int = 1 << 62) -> Place | None:
+    def last(self, location: str, at_index: int = 1 << 62) -> FilePlace | None:
         """Returns the last file that had arrived at a location by a Raft index, even if it has left since."""
         directory, _, name = location.rpartition("/")
         row = self._db.execute(
             "SELECT * FROM places WHERE directory = ? AND name = ? AND idx <= ? ORDER BY idx DESC LIMIT 1",
             (self._directory(directory), name, at_index),
         ).fetchone()
-        return None if row is None else Place._make(row)
+        return None if row is None else FilePlace._make(row)
 
-    def current(self, location: str) -> Place | None:
+    def current(self, location: str) -> FilePlace | None:
         """Returns the file that is at a location."""
         place = self.last(location)
         return None if place is None or place.is_gone else place
 
-    def with_digest(self, location: str, digest: str | None, *, is_gone: bool = False) -> Place | None:
+    def with_digest(self, location: str, digest: str | None, *, is_gone: bool = False) -> FilePlace | None:
         """Returns the last file at a location that had this content. With `is_gone`, prefers one that has left."""
         directory, _, name = location.rpartition("/")
         mark = mark_of(digest)
         found = None
         for place in map(
-            Place._make,
+            FilePlace._make,
             self._db.execute(
                 "SELECT * FROM places WHERE directory = ? AND name = ? ORDER BY idx DESC LIMIT ?",
                 (self._directory(directory), name, MAX_HISTORY),
@@ -134,11 +134,11 @@ class Places:
             (self._directory(directory, create=True), name, index, upload, mark),
         )
 
-    def update(self, place: Place) -> None:
+    def update(self, place: FilePlace) -> None:
         """Stores the changed fields of a stay."""
         self._db.execute("INSERT OR REPLACE INTO places VALUES (?,?,?,?,?,?)", place)
 
-    def vacate(self, place: Place) -> None:
+    def vacate(self, place: FilePlace) -> None:
         """Records that a file has left."""
         self.update(place._replace(is_gone=1))
 

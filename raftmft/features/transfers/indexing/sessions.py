@@ -18,7 +18,7 @@ _PRIVATE = f"/{STORAGE_NAME.decode()}/"
 
 
 @dataclass
-class Session:
+class IndexedSession:
     """The state of a session. Its values are JSON's types, so that it is the same after it was stored and loaded.
 
     `writes` and `reads` have the open files by path, and `failures` has the recent failed transfers, which a second
@@ -46,22 +46,24 @@ class Sessions:
 
     def __init__(self, db: sqlite3.Connection) -> None:
         self._db = db
-        self._used: dict[int, Session] = {}
+        self._used: dict[int, IndexedSession] = {}
 
     def begin(self, number: int) -> None:
         """Starts a session."""
-        self._used[number] = Session()
+        self._used[number] = IndexedSession()
 
-    def get(self, number: int | None, time: int) -> Session:
+    def get(self, number: int | None, time: int) -> IndexedSession:
         """Returns a session. One that is unknown or has lingered too long is replaced by an empty one."""
         if number is None:
-            return Session()
+            return IndexedSession()
         if (session := self._used.get(number)) is None:
             row = self._db.execute("SELECT state FROM live WHERE session = ?", (number,)).fetchone()
-            session = self._used[number] = Session(ended=time) if row is None else Session(**json.loads(row[0]))
+            session = self._used[number] = (
+                IndexedSession(ended=time) if row is None else IndexedSession(**json.loads(row[0]))
+            )
         if session.ended:
             if session.ended < time - LINGER_MS:
-                session = self._used[number] = Session()
+                session = self._used[number] = IndexedSession()
             session.ended = time
         return session
 

@@ -13,10 +13,10 @@ from raftmft.core.fs.fresh_uploads import FRESH_MS
 from raftmft.core.outcome import EXISTS_SUFFIX
 from raftmft.core.protocols import FTPS
 from raftmft.features.transfers.indexing.failures import ENDING, REFUSAL, REPORT, Failures
-from raftmft.features.transfers.indexing.places import Place, mark_of
+from raftmft.features.transfers.indexing.places import FilePlace, mark_of
 from raftmft.features.transfers.indexing.sessions import bounded
 from raftmft.features.transfers.indexing.values import FAILED, OK, PENDING, UPLOAD
-from raftmft.features.transfers.indexing.writer import Record, Scan, Writer, label_of, packed
+from raftmft.features.transfers.indexing.writer import NumberedRecord, Scan, TransferWriter, label_of, packed
 from raftmft.text.amounts import size_text
 
 NOT_RECORDED = "the file was opened but never stored; the cause was not recorded"
@@ -55,13 +55,13 @@ class Opened(NamedTuple):
 class Uploads:
     """The handlers. An upload gets its row when it has a result."""
 
-    def __init__(self, writer: Writer, failures: Failures) -> None:
+    def __init__(self, writer: TransferWriter, failures: Failures) -> None:
         self._writer = writer
         self._db = writer.db
         self._places = writer.places
         self._failures = failures
 
-    def opened(self, record: Record) -> None:
+    def opened(self, record: NumberedRecord) -> None:
         """Handles an `open` for writing."""
         writes = self._writer.session(record).writes
         if (earlier := writes.get(record.path)) is not None and self._writer.state.level < EXPECTED_FILES:
@@ -69,7 +69,7 @@ class Uploads:
         writes[record.path] = [record.location, record.size or 0, record.no, record.idx, record.time, record.hash.hex()]
         bounded(writes)
 
-    def published(self, record: Record) -> None:
+    def published(self, record: NumberedRecord) -> None:
         """Handles `publish`."""
         writer = self._writer
         location = record.location
@@ -94,7 +94,7 @@ class Uploads:
         writer.attach_scan(no, record, location)
         writer.arrive(record, location, no, mark, there)
 
-    def pulled(self, record: Record) -> None:
+    def pulled(self, record: NumberedRecord) -> None:
         """Handles `pull`, whose entry has already published, held or refused the file."""
         row = self._db.execute(
             "SELECT no FROM (SELECT no, idx, ordinal FROM transfers ORDER BY no DESC LIMIT ?) WHERE "
@@ -107,7 +107,7 @@ class Uploads:
             detail = f"from {origin.path} on the connection {origin.connection} by the job {origin.job}"
             self._writer.step(row[0], record, "pulled", record.location, detail=detail)
 
-    def failed(self, record: Record) -> None:
+    def failed(self, record: NumberedRecord) -> None:
         """Handles `upload_failed`."""
         if no := self._writer.take_note(record, "pending refused"):  # the preceding `inspect` record has failed its row
             self._failures.reported(record, no)
@@ -116,7 +116,7 @@ class Uploads:
                 self._writer.session(record).writes[record.path] = list(opened._replace(may_have_failed=True))
             self._failures.add(record, UPLOAD, REPORT, record.location if record.path else "", failure)
 
-    def partial(self, record: Record) -> None:
+    def partial(self, record: NumberedRecord) -> None:
         """Handles `partial`."""
         writer = self._writer
         key = (record.user, record.path)
@@ -135,7 +135,7 @@ class Uploads:
         else:
             self._fail(record, ENDING, location, Failure("error", f"abandoned after {size}"))
 
-    def refused_by_retention(self, record: Record) -> bool:
+    def refused_by_retention(self, record: NumberedRecord) -> bool:
         """Handles a `retention` record of a refusal, whose path is a location. Returns whether it was of an upload."""
         command, _, detail = record.outcome.removeprefix(kinds.REFUSED_COMMAND).partition(": ")
         if command not in _UPLOAD_COMMANDS or record.session is None:
@@ -144,7 +144,7 @@ class Uploads:
         self._fail(record._replace(path=path), REFUSAL, record.path, Failure("retention", detail))
         return True
 
-    def session_ended(self, record: Record) -> None:
+    def session_ended(self, record: NumberedRecord) -> None:
         """Adds a failed row for each file that the session has opened and not stored, unless the cluster is at level
         10 and records these failures itself.
         """
@@ -160,7 +160,7 @@ class Uploads:
         session.ended = max(1, record.time)
 
     # --- inspection ------------------------------------------------------------------------------------------------
-    def inspected(self, record: Record) -> None:
+    def inspected(self, record: NumberedRecord) -> None:
         """Handles `inspect`. It is about an upload, a pending file, a rename, or a file that a rule delivers."""
         writer = self._writer
         outcome = record.outcome
@@ -186,7 +186,7 @@ class Uploads:
         else:
             self._refused(record)
 
-    def _refused(self, record: Record) -> None:
+    def _refused(self, record: NumberedRecord) -> None:
         writer = self._writer
         outcome = record.outcome
         location = record.location
@@ -202,7 +202,7 @@ class Uploads:
             writer.change(no, size=record.size, digest=packed(record.digest))
             writer.attach_scan(no, record, location)
 
-    def _pending(self, record: Record) -> tuple[int, str] | None:
+    def _pending(self, record: NumberedRecord) -> tuple[int, str] | None:
         """Returns the key and location of the pending file that an `inspect` record is about.
 
         The record has the file's current path, which differs if a directory above it was renamed, and has only the
@@ -221,7 +221,7 @@ class Uploads:
         ]
         return min(rows, key=lambda row: row[2] != record.path)[:2] if rows else None
 
-    def _decided(self, record: Record, no: int, location: str) -> None:
+    def _decided(self, record: NumberedRecord, no: int, location: str) -> None:
         writer = self._writer
         outcome = record.outcome
         if outcome == kinds.RENAMED_WHILE_HELD:
@@ -250,7 +250,7 @@ class Uploads:
             writer.step(no, record, "dropped", location, detail=outcome)
 
     # --- for the handlers of renames and removals --------------------------------------------------------------------
-    def renamed(self, record: Record, no: int, source: str, target: str) -> None:
+    def renamed(self, record: NumberedRecord, no: int, source: str, target: str) -> None:
         """Gives an upload its final name if a client's rename completes it.
 
         After any other prompt rename by the sender, a search finds the upload under both names.
@@ -267,7 +267,7 @@ class Uploads:
         elif is_prompt:
             self._writer.change(no, alias=record.target)
 
-    def rename_failed(self, record: Record, no: int, failure: Failure) -> bool:
+    def rename_failed(self, record: NumberedRecord, no: int, failure: Failure) -> bool:
         """Marks an upload as failed if its sender could not give it its final name, and returns whether it did."""
         *facts, origin = self._writer.columns(no, "session, path, result, origin")
         if facts != [record.session, record.path, OK] or not self._writer.is_temporary(record.path):
@@ -277,7 +277,7 @@ class Uploads:
         )
         return True
 
-    def final_rename_refused(self, record: Record, no: int) -> None:
+    def final_rename_refused(self, record: NumberedRecord, no: int) -> None:
         """Marks an upload as failed whose temporary file is removed because it could not get its final name."""
         if (scan := self._writer.attach_scan(no, record, record.location)) is not None:
             self._writer.change(no, alias=scan.path)
@@ -300,7 +300,7 @@ class Uploads:
         )
 
     # --- helpers -------------------------------------------------------------------------------------------------
-    def _close(self, record: Record, *, may_have_moved: bool = False) -> Opened | None:
+    def _close(self, record: NumberedRecord, *, may_have_moved: bool = False) -> Opened | None:
         """Removes and returns the open that a record ends. Its directory may have been renamed in the meantime."""
         writes = self._writer.session(record).writes
         opened = writes.pop(record.path, None)
@@ -309,7 +309,7 @@ class Uploads:
             opened = writes.pop(next((path for path in writes if path.endswith(name)), ""), None)
         return None if opened is None else Opened(*opened)
 
-    def _continues(self, record: Record, there: Place, opened: Opened | None) -> bool:
+    def _continues(self, record: NumberedRecord, there: FilePlace, opened: Opened | None) -> bool:
         """Returns whether a publish belongs to the upload that is already at its location.
 
         That is so after an fsync, which needs no new open, if the sender fills its empty or temporary file, and for
@@ -334,7 +334,7 @@ class Uploads:
             return self._writer.state.level >= RELEASE_0_4
         return is_unfinished and not delivery and record.time - time <= FRESH_MS
 
-    def _absorb_placeholder(self, record: Record, no: int, location: str) -> None:
+    def _absorb_placeholder(self, record: NumberedRecord, no: int, location: str) -> None:
         """Hides the empty file with which a client has reserved the final name."""
         if (place := self._places.last(location)) is None or place.upload == no:
             return
@@ -348,20 +348,20 @@ class Uploads:
         ):
             self._writer.change(place.upload, merged=no)
 
-    def _resumed(self, record: Record, opened: Opened) -> None:
+    def _resumed(self, record: NumberedRecord, opened: Opened) -> None:
         if interrupted := self._take_partial(record):
             self._writer.step(interrupted, record, "resumed", record.location, other=record.no)
             self._writer.step(
                 record.no, record, "resumes", record.location, detail=size_text(opened.size), other=interrupted
             )
 
-    def _take_partial(self, record: Record) -> int:
+    def _take_partial(self, record: NumberedRecord) -> int:
         key = (record.user, record.path)
         row = self._db.execute("SELECT no FROM partials WHERE user = ? AND path = ?", key).fetchone()
         self._db.execute("DELETE FROM partials WHERE user = ? AND path = ?", key)
         return row[0] if row else 0
 
-    def _fail(self, record: Record, source: str, location: str, failure: Failure) -> int:
+    def _fail(self, record: NumberedRecord, source: str, location: str, failure: Failure) -> int:
         """Adds or completes the row of a failed upload. A file that is still open has no row yet."""
         if (opened := self._close(record)) is not None:
             location = opened.location
@@ -370,7 +370,7 @@ class Uploads:
             return self._failures.complete(recent, record, source, location, failure)
         return self._failures.add(record, UPLOAD, source, location, failure)
 
-    def _never_stored(self, record: Record, path: str, opened: Opened, failure: Failure) -> None:
+    def _never_stored(self, record: NumberedRecord, path: str, opened: Opened, failure: Failure) -> None:
         """Adds a failed row for an open without a result.
 
         No row is added if the client may have left an existing file unchanged.
@@ -392,6 +392,6 @@ class Uploads:
         self._failures.add(began, UPLOAD, ENDING, opened.location, failure)
 
 
-def _rejection(record: Record) -> Scan:
+def _rejection(record: NumberedRecord) -> Scan:
     quarantine = record.target if record.outcome.startswith(kinds.QUARANTINED_BY) else None
     return Scan(record.no, "rejected", record.outcome, record.path, quarantine, mark_of(record.digest))

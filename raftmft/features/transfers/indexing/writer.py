@@ -9,8 +9,8 @@ from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
 from raftmft.core.names import bytes_of
-from raftmft.features.transfers.indexing.places import Place, Places
-from raftmft.features.transfers.indexing.sessions import Mounts, Session, Sessions
+from raftmft.features.transfers.indexing.places import FilePlace, Places
+from raftmft.features.transfers.indexing.sessions import IndexedSession, Mounts, Sessions
 from raftmft.features.transfers.indexing.steps import ARRIVALS
 from raftmft.text.temporary_names import DEFAULT, TemporaryNames
 
@@ -21,7 +21,7 @@ _TEMPORARY_SUFFIX = re.compile(r"(\.[0-9a-f]{8}(?=\.partial$))?\.[a-z]+$")
 _HEX = re.compile(r"(?:[0-9a-f]{2})+")
 
 
-class Record(NamedTuple):
+class NumberedRecord(NamedTuple):
     """An audit record with its number in the log and its hash. A missing user or path is ""."""
 
     idx: int
@@ -62,7 +62,7 @@ class Scan(NamedTuple):
 
 
 @dataclass
-class State:
+class IndexerState:
     """The indexer's own variables, in JSON's types.
 
     `ordinal` counts the transfers of the Raft index `idx`. `notes` has what earlier records of the Raft index
@@ -79,7 +79,7 @@ class State:
     notes: dict[str, Any] = field(default_factory=dict)
 
 
-class Writer:
+class TransferWriter:
     """The tables, as the handlers of records use them. It is valid for one transaction."""
 
     def __init__(self, db: sqlite3.Connection) -> None:
@@ -87,7 +87,7 @@ class Writer:
         self.changed: set[int] = set()
         self.arrivals: list[tuple[int, int, str]] = []
         self._last_uses: dict[int, int] = {}
-        self.state = State(**json.loads(db.execute("SELECT state FROM position").fetchone()[0]))
+        self.state = IndexerState(**json.loads(db.execute("SELECT state FROM position").fetchone()[0]))
         self.places = Places(db, self.state.last_directory)
         self.sessions = Sessions(db)
         self.mounts = Mounts(db)
@@ -100,18 +100,18 @@ class Writer:
         self.db.executemany("UPDATE sessions SET used_idx = max(used_idx, ?2) WHERE id = ?1", self._last_uses.items())
         self.db.execute("UPDATE position SET state = ?", (json.dumps(vars(self.state)),))
 
-    def session(self, record: Record) -> Session:
+    def session(self, record: NumberedRecord) -> IndexedSession:
         """Returns the state of the record's session."""
         return self.sessions.get(record.session, record.time)
 
-    def note(self, record: Record, name: str, value: Any) -> None:
+    def note(self, record: NumberedRecord, name: str, value: Any) -> None:
         """Leaves a JSON value for the later records of the same Raft entry."""
         if self.state.noted_idx != record.idx:
             self.state.noted_idx = record.idx
             self.state.notes = {}
         self.state.notes[name] = value
 
-    def take_note(self, record: Record, name: str) -> Any:
+    def take_note(self, record: NumberedRecord, name: str) -> Any:
         """Removes and returns a value that an earlier record of the same Raft entry has left, or returns None."""
         return self.state.notes.pop(name, None) if self.state.noted_idx == record.idx else None
 
@@ -124,7 +124,7 @@ class Writer:
         return self.temporary_names.is_temporary(name) or self.temporary_names.is_provisional(name)
 
     # --- transfers -----------------------------------------------------------------------------------------------
-    def add(self, record: Record, kind: str, result: str, location: str, **columns: Any) -> int:
+    def add(self, record: NumberedRecord, kind: str, result: str, location: str, **columns: Any) -> int:
         """Adds the transfer that begins with a record, and returns its key."""
         state = self.state
         path = record.path
@@ -162,7 +162,7 @@ class Writer:
         )
         return record.no
 
-    def change(self, no: int, result_from: Record | None = None, **columns: Any) -> None:
+    def change(self, no: int, result_from: NumberedRecord | None = None, **columns: Any) -> None:
         """Changes a transfer. `result_from` is the record that now states its result."""
         if result_from is not None:
             columns |= {"last_idx": result_from.idx, "hash": result_from.hash[:HASH_BYTES]}
@@ -176,7 +176,7 @@ class Writer:
         row = self.db.execute(f"SELECT {names} FROM transfers WHERE no = ?", (no,)).fetchone()
         return row or (None,) * (names.count(",") + 1)
 
-    def client_of(self, record: Record) -> int | None:
+    def client_of(self, record: NumberedRecord) -> int | None:
         """Returns the row of `sessions` with the record's address and client, which is negative without a session."""
         if record.session is None and record.address is None:
             return None
@@ -196,7 +196,7 @@ class Writer:
     def step(
         self,
         owner: int,
-        record: Record,
+        record: NumberedRecord,
         what: str,
         location: str,
         *,
@@ -234,7 +234,7 @@ class Writer:
         if path is not None and location != (label or f"/{user}{path}"):
             self.arrivals.append((owner, no, location))
 
-    def attach_scan(self, owner: int, record: Record, location: str) -> Scan | None:
+    def attach_scan(self, owner: int, record: NumberedRecord, location: str) -> Scan | None:
         """Adds and returns the result of an inspection that was noted in the same Raft entry, if there is one."""
         if (note := self.take_note(record, "scan")) is None:
             return None
@@ -245,7 +245,7 @@ class Writer:
             self.places.put(scan.quarantine, record.idx, owner, scan.mark)
         return scan
 
-    def arrive(self, record: Record, location: str, upload: int, mark: int, there: Place | None) -> None:
+    def arrive(self, record: NumberedRecord, location: str, upload: int, mark: int, there: FilePlace | None) -> None:
         """Puts a file at a location. `there` is the file that is currently at the location, which it replaces."""
         kept = self.take_note(record, "kept")
         if there is not None:
@@ -255,13 +255,15 @@ class Writer:
                 self._kept(there.upload, record, location, kept)
         self.places.put(location, record.idx, upload, mark)
 
-    def leave(self, record: Record, place: Place, what: str, location: str, detail: str | None = None) -> None:
+    def leave(
+        self, record: NumberedRecord, place: FilePlace, what: str, location: str, detail: str | None = None
+    ) -> None:
         """Takes a file away from its location."""
         self.places.vacate(place)
         self.step(place.upload, record, what, location, detail=detail)
         self._kept(place.upload, record, location, self.take_note(record, "kept"))
 
-    def _kept(self, owner: int, record: Record, location: str, kept: list[str] | None) -> None:
+    def _kept(self, owner: int, record: NumberedRecord, location: str, kept: list[str] | None) -> None:
         if kept is not None and kept[0] == location:
             self.step(owner, record, "kept", location, detail=kept[1])
 

@@ -25,7 +25,7 @@ class Day(NamedTuple):
     until_ms: int
 
 
-class Period(NamedTuple):
+class ReportPeriod(NamedTuple):
     """One of PERIODS. It is complete if it had ended when it was chosen."""
 
     kind: str
@@ -56,7 +56,7 @@ def zone_of(name: str) -> ZoneInfo:
         raise ValueError(f"'{clipped(name, 64)}' is not a time zone; give a name like Europe/Berlin or UTC") from None
 
 
-def period_of(kind: str, zone_name: str, now_ms: int, day: str = "") -> Period:
+def period_of(kind: str, zone_name: str, now_ms: int, day: str = "") -> ReportPeriod:
     """Returns the period that contains `day`, or without one the last that has ended at `now_ms`. Raises ValueError."""
     zone = zone_of(zone_name)
     now = datetime.fromtimestamp(now_ms // 1000, zone)
@@ -65,7 +65,7 @@ def period_of(kind: str, zone_name: str, now_ms: int, day: str = "") -> Period:
     dates = [first + timedelta(days=number) for number in range(length + 1)]
     # If a clock change skips midnight, this is the time of the change. If it repeats midnight, it is the first one.
     starts = [int(datetime(one.year, one.month, one.day, tzinfo=zone).timestamp()) * 1000 for one in dates]
-    return Period(kind, zone, list(map(Day, dates, starts, starts[1:])), starts[-1] <= now_ms)
+    return ReportPeriod(kind, zone, list(map(Day, dates, starts, starts[1:])), starts[-1] <= now_ms)
 
 
 def _extent(kind: str, day: date) -> tuple[date, int]:

@@ -9,12 +9,12 @@ from raftmft.core.audit.log import AuditLog
 from raftmft.core.audit.query import AuditQuery, Record
 from raftmft.core.fs.fresh_uploads import FRESH_MS
 from raftmft.errors import RaftmftError
-from raftmft.features.transfers.model import UPLOAD, Step, Transfer
+from raftmft.features.transfers.model import UPLOAD, TimelineStep, Transfer
 
 MAX_RENAMES = 8
 
 
-def records_of(audit: AuditLog, transfer: Transfer, steps: Iterable[Step]) -> list[Record]:
+def records_of(audit: AuditLog, transfer: Transfer, steps: Iterable[TimelineStep]) -> list[Record]:
     """Returns the records of a successful transfer, oldest first. `steps` is its timeline. Raises RaftmftError."""
     kind = "publish" if transfer.kind == UPLOAD else "read_end"
     result = next(
@@ -43,7 +43,7 @@ def origin_of(audit: AuditLog, transfer: Transfer) -> PullOrigin | None:
     return None
 
 
-def _renames(audit: AuditLog, transfer: Transfer, publish: Record, steps: Iterable[Step]) -> Iterator[Record]:
+def _renames(audit: AuditLog, transfer: Transfer, publish: Record, steps: Iterable[TimelineStep]) -> Iterator[Record]:
     """Yields the renames with which the sender finished its upload: those up to the transfer's final name, and those
     that the same session made promptly, because a client may use a temporary name that the cluster does not know.
     """

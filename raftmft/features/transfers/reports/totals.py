@@ -28,7 +28,7 @@ from raftmft.features.transfers.accounts import Accounts, open_accounts
 from raftmft.features.transfers.database import first_at
 from raftmft.features.transfers.model import FAILED, OK
 from raftmft.features.transfers.reports.formats import COUNTS, Report
-from raftmft.features.transfers.reports.periods import Day, Period
+from raftmft.features.transfers.reports.periods import Day, ReportPeriod
 from raftmft.features.transfers.service import Transfers
 from raftmft.node.runtime.errors import Rejected
 
@@ -54,7 +54,7 @@ class _Total(NamedTuple):
 async def report_of(
     machine: Machine,
     transfers: Transfers,
-    period: Period,
+    period: ReportPeriod,
     *,
     user: str | None = None,
     group: str | None = None,
@@ -94,7 +94,7 @@ async def report_of(
     }
 
 
-def _misses(accounts: Accounts, period: Period, user: str | None) -> dict[str, list[Miss]]:
+def _misses(accounts: Accounts, period: ReportPeriod, user: str | None) -> dict[str, list[Miss]]:
     where, values = ("", ()) if user is None else ("AND user = ?", (user,))
     misses: dict[str, list[Miss]] = {}
     try:
@@ -179,7 +179,9 @@ def _check_gaps(db: sqlite3.Connection, low: int, high: int) -> None:
         )
 
 
-def _partner(user: str, period: Period, days: list[Day], totals: Iterable[_Total], misses: Iterable[Miss]) -> Report:
+def _partner(
+    user: str, period: ReportPeriod, days: list[Day], totals: Iterable[_Total], misses: Iterable[Miss]
+) -> Report:
     parts = [dict.fromkeys(COUNTS, 0) for _ in range(len(days) or 1)]
     failures = Counter[tuple[str, str]]()
     visitors: dict[tuple[str, str], dict[str, int]] = {}
@@ -216,7 +218,7 @@ def _count(counts: dict[str, int], total: _Total) -> None:
         counts[f"failed_{total.kind}s" if total.result == FAILED else "pending"] += total.transfers
 
 
-def _miss(miss: Miss, period: Period) -> dict[str, Any]:
+def _miss(miss: Miss, period: ReportPeriod) -> dict[str, Any]:
     if miss.file:
         text = f"{miss.file.rpartition('/')[2]} was not collected in time"
     else:

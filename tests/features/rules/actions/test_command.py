@@ -13,7 +13,7 @@ import trio
 
 from raftmft.core.names import text_of
 from raftmft.errors import ConfigError
-from raftmft.features.rules.actions.base import Job
+from raftmft.features.rules.actions.base import ActionJob
 from raftmft.node.egress import running
 from raftmft.node.egress.errors import Failed
 from raftmft.node.host.settings import parse, render
@@ -23,11 +23,11 @@ from tests.support.rules.action_world import NAMES, checked, do, job
 pytestmark = pytest.mark.slow
 
 
-def allowed(name: bytes = b"a.csv", data: bytes = b"content", user: str = str(os.geteuid())) -> Job:
+def allowed(name: bytes = b"a.csv", data: bytes = b"content", user: str = str(os.geteuid())) -> ActionJob:
     return job(name, data, commands=("/bin/",), command_user=user)
 
 
-async def script(work: Job, text: str, words: str = "") -> None:
+async def script(work: ActionJob, text: str, words: str = "") -> None:
     await do("command", work, run=f"/bin/sh -c {shlex.quote(text)} sh {words}")
 
 

@@ -14,7 +14,7 @@ import trio
 from asyncssh import SFTPFailure, SFTPOpUnsupported, SFTPPermissionDenied
 
 from raftmft.errors import RaftmftError
-from raftmft.features.rules.actions.base import Job
+from raftmft.features.rules.actions.base import ActionJob
 from raftmft.features.rules.actions.kinds import KINDS
 from raftmft.node.egress.errors import Failed, TargetTaken
 from raftmft.node.host.settings import Settings
@@ -46,7 +46,7 @@ class Event:
     saves_progress: bool = True
     commits: list[str] = field(default_factory=list)
 
-    def job(self, member: str = "a") -> Job:
+    def job(self, member: str = "a") -> ActionJob:
         async def save(text: str) -> None:
             if self.saves_progress:
                 self.commits.append(text)
