@@ -60,8 +60,8 @@ _NO_SEQ = 0
 """A placeholder. The connection that sends a request gives it its number."""
 _RESPONSES: dict[type, tuple[type, ...]] = {
     peer.Put: (peer.Ack, peer.Passed),
-    peer.Get: (peer.Found,),
-    peer.GetMany: (peer.Found, peer.Ack),
+    peer.Get: (peer.GetResponse,),
+    peer.GetMany: (peer.GetResponse, peer.Ack),
 }
 
 
@@ -429,14 +429,14 @@ class _Connection:
                 or member not in request.waits_for
                 or (isinstance(message, peer.Passed) and member == self.member)  # its own result must be an Ack
                 or type(message) not in request.responses
-                or not isinstance(message, peer.Ack | peer.Found | peer.Passed)  # only narrows the type
+                or not isinstance(message, peer.Ack | peer.GetResponse | peer.Passed)  # only narrows the type
             ):
                 raise FrameError(f"{self.member} sent an invalid response")
             if member == self.member:
                 self._unanswered -= 1
                 self.waiting_bytes -= request.size
                 request.body = body
-            refusal = "" if isinstance(message, peer.Found) else message.refusal
+            refusal = "" if isinstance(message, peer.GetResponse) else message.refusal
             if request.answered(member, self.member, refusal):
                 del self._requests[message.seq]
             if not self.usable and not self._requests:

@@ -237,7 +237,7 @@ class _Served:
         data = await (self._server.find(get) if isinstance(get, peer.Get) else self._server.find_many(get))
         # The semaphore is released only after sending, which limits the queued data to MAX_GETS chunks.
         sent = trio.Event()
-        self._send(peer.encode_bulk(peer.Found(get.seq), len(data)), data, sent)
+        self._send(peer.encode_bulk(peer.GetResponse(get.seq), len(data)), data, sent)
         await sent.wait()
         self._gets.release()
 

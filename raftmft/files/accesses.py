@@ -5,7 +5,7 @@ from __future__ import annotations
 from raftmft.core.manifest import CHUNK_SIZE
 from raftmft.files.attrs import FileAttrs
 from raftmft.files.handles import MAX_HANDLES, Handle, InlineHandle, ReadFile, WriteHandle, WriteMode
-from raftmft.files.overlap import Access, Kind
+from raftmft.files.overlap import Access, AccessKind
 from raftmft.files.paths import BadPath, parse_path
 from raftmft.files.session_parts import SessionParts
 from raftmft.files.user_session import UserSession
@@ -24,7 +24,7 @@ class Accesses:
 
     def look(self, path: bytes) -> Access | None:
         """For `stat`, `real_path` and `read_link`."""
-        return self._at(Kind.LOOK, path)
+        return self._at(AccessKind.LOOK, path)
 
     def open(self, path: bytes, how: WriteMode | None) -> Access | None:
         """For `open_write`, or without `how`, for `open_read` and `open_directory`."""
@@ -32,22 +32,22 @@ class Accesses:
         if budget.handles >= MAX_HANDLES - SPARE_HANDLES or not budget.has_handle():
             return None
         if how is None:
-            return self._at(Kind.LOOK, path)
+            return self._at(AccessKind.LOOK, path)
         is_whole = how.create and (how.truncate or how.exclusive) and not how.append
-        return self._at(Kind.CREATE, path) if is_whole else None
+        return self._at(AccessKind.CREATE, path) if is_whole else None
 
     def name(self, path: bytes, other: bytes | None = None) -> Access | None:
         """For creating, removing or renaming a name."""
-        return self._at(Kind.NAME, path) if other is None or self._at(Kind.NAME, other) else None
+        return self._at(AccessKind.NAME, path) if other is None or self._at(AccessKind.NAME, other) else None
 
     def set_attrs(self, path: bytes, attrs: FileAttrs) -> Access | None:
         """For `set_attrs`, which is one command unless it resizes or may lead to an open upload."""
         has_uploads = self._user.uploads() or self._user.upload_group in self._inline.by_session
-        return None if has_uploads or attrs.size is not None else self._at(Kind.NAME, path)
+        return None if has_uploads or attrs.size is not None else self._at(AccessKind.NAME, path)
 
     def read(self, handle: Handle | None) -> Access | None:
         """For `read`."""
-        return Access(Kind.READ, handle.path, may_wait=False) if isinstance(handle, ReadFile) else None
+        return Access(AccessKind.READ, handle.path, may_wait=False) if isinstance(handle, ReadFile) else None
 
     def write(self, handle: Handle | None, offset: int = 0) -> Access | None:
         """For `write`, and for the attributes of an upload other than its size.
@@ -58,18 +58,22 @@ class Accesses:
         may_wait = offset < CHUNK_SIZE and self._user.budget.handles > 1 and not self._pace.is_limited
         if isinstance(handle, InlineHandle):
             if handle.ordinary is None:
-                return None if handle.is_synced else Access(Kind.WRITE, handle.path, may_wait)
+                return None if handle.is_synced else Access(AccessKind.WRITE, handle.path, may_wait)
             handle = handle.ordinary
         if not isinstance(handle, WriteHandle) or not handle.is_owner or not handle.upload.is_changed:
             return None
-        return Access(Kind.WRITE if handle.upload.reservation is None else Kind.RESERVE, handle.upload.path, may_wait)
+        return Access(
+            AccessKind.WRITE if handle.upload.reservation is None else AccessKind.RESERVE, handle.upload.path, may_wait
+        )
 
     def commit(self, handle: Handle | None) -> Access | None:
         """For `commit`."""
         if handle is None:
             return None
         if not isinstance(handle, InlineHandle | WriteHandle):
-            return Access(Kind.LOOK, handle.path, may_wait=not isinstance(handle, ReadFile))  # downloads end in order
+            return Access(
+                AccessKind.LOOK, handle.path, may_wait=not isinstance(handle, ReadFile)
+            )  # downloads end in order
         if (written := self.write(handle)) is None:
             return None
         ordinary = handle.ordinary if isinstance(handle, InlineHandle) else handle
@@ -78,13 +82,13 @@ class Accesses:
         if isinstance(handle, InlineHandle) and (
             ordinary is None or (not self._user.has_renamed and ordinary.upload.file == handle.target.file)
         ):
-            return Access(Kind.COMMIT, written.path, target=handle.target)
-        return Access(Kind.COMMIT, written.path)
+            return Access(AccessKind.COMMIT, written.path, target=handle.target)
+        return Access(AccessKind.COMMIT, written.path)
 
-    def _at(self, kind: Kind, raw: bytes) -> Access | None:
+    def _at(self, kind: AccessKind, raw: bytes) -> Access | None:
         """Only a lookup may have a path that needs the node to resolve it."""
         try:
             names, is_directory = parse_path(raw, self._user.start_directory)
         except BadPath:
             return None
-        return None if b".." in names or (is_directory and kind is not Kind.LOOK) else Access(kind, names)
+        return None if b".." in names or (is_directory and kind is not AccessKind.LOOK) else Access(kind, names)

@@ -27,7 +27,7 @@ from raftmft.wire.worker.failures import UPLOAD, OperationFailed
 from raftmft.wire.worker.uploads import Base, BeginStaging, Begun, EndStaging
 
 
-class Source(Protocol):
+class ReceivedContent(Protocol):
     """Content that has arrived completely."""
 
     @property
@@ -57,7 +57,7 @@ class MessageUpload:
         self._ask = self._parts.lookup.ask
         files.keeps_partials = False
 
-    async def store(self, payload: Source, signed_body: Source | None) -> None:
+    async def store(self, payload: ReceivedContent, signed_body: ReceivedContent | None) -> None:
         """Returns once the file is durable, which that of a duplicate already is.
 
         Raises one of FILE_ERRORS, and reports it for the audit log. After a cancellation, the message may be stored.
@@ -82,7 +82,7 @@ class MessageUpload:
             raise
         parts.traffic.ended(True, OK, began_s)
 
-    async def _store_new(self, payload: Source, signed_body: Source | None) -> None:
+    async def _store_new(self, payload: ReceivedContent, signed_body: ReceivedContent | None) -> None:
         plan = await self._plan(payload.size)
         with ExitStack() as cleanup:
             pieces = self._paced(payload)
@@ -112,7 +112,7 @@ class MessageUpload:
             ) from None
         return await self._ask(request)
 
-    async def _repeat(self, payload: Source) -> None:
+    async def _repeat(self, payload: ReceivedContent) -> None:
         digest = blake3()
         async for piece in self._slices(payload):
             digest.update(piece)
@@ -137,12 +137,12 @@ class MessageUpload:
             self._files.user.closed(upload)
             upload.ended()
 
-    async def _paced(self, source: Source) -> AsyncIterator[memoryview]:
+    async def _paced(self, source: ReceivedContent) -> AsyncIterator[memoryview]:
         async for piece in self._slices(source):
             await self._parts.receive(len(piece))
             yield piece
 
-    async def _slices(self, source: Source) -> AsyncIterator[memoryview]:
+    async def _slices(self, source: ReceivedContent) -> AsyncIterator[memoryview]:
         async for piece in source.pieces():
             await asyncio.sleep(0)  # neither the source nor the consumer may have to wait
             if end_reason := self._files.user.login.end_reason:

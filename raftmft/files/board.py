@@ -14,7 +14,7 @@ import mmap
 import time
 
 from raftmft.wire.worker import board
-from raftmft.wire.worker.board import RECORD_BYTES, Record
+from raftmft.wire.worker.board import RECORD_BYTES, BoardRecord
 
 
 class BoardReader:
@@ -24,9 +24,9 @@ class BoardReader:
         """Raises OSError. The descriptor may be closed afterward."""
         self._page = mmap.mmap(descriptor, RECORD_BYTES, access=mmap.ACCESS_READ)
         self._data = b""
-        self._record: Record | None = None
+        self._record: BoardRecord | None = None
 
-    def look(self) -> Record | None:
+    def look(self) -> BoardRecord | None:
         """Returns the board's record, or None if the node must answer all reads at the moment."""
         record = self._read()
         # The clock is read last, so that the lease was still running when the record was copied.
@@ -34,7 +34,7 @@ class BoardReader:
             return None
         return record
 
-    def confirms(self, record: Record) -> bool:
+    def confirms(self, record: BoardRecord) -> bool:
         """Whether the state's file and configuration are still those of `record`. The lease may have ended since."""
         now = self._read()
         return (
@@ -43,7 +43,7 @@ class BoardReader:
             and now.configuration_generation == record.configuration_generation
         )
 
-    def _read(self) -> Record | None:
+    def _read(self) -> BoardRecord | None:
         data = self._page[:]
         if data != self._data:
             self._data, self._record = data, board.decode(data)

@@ -239,7 +239,7 @@ class InlineHandle:
 DOTS = (b".", b"..")
 
 
-class Directory:
+class DirectoryHandle:
     """A directory that is being listed: "." and "..", pages of published names, then the session's own uploads."""
 
     def __init__(self, path: Path, first_page: Page) -> None:
@@ -282,14 +282,14 @@ class Directory:
             self.last = self.last_sent
 
 
-OrdinaryHandle = ReadFile | WriteHandle | Directory
+OrdinaryHandle = ReadFile | WriteHandle | DirectoryHandle
 Handle = OrdinaryHandle | InlineHandle
 _H = TypeVar("_H", bound=Handle)
 
 
 def check_readable(handle: Handle) -> None:
     """Raises FileError, with the reason that OpenSSH gives, unless the handle can be read from."""
-    if isinstance(handle, Directory):
+    if isinstance(handle, DirectoryHandle):
         raise FileError(Reason.FAILED)
     if not isinstance(handle, ReadFile) and not handle.readable:
         raise FileError(Reason.NOT_FOUND)
@@ -298,13 +298,13 @@ def check_readable(handle: Handle) -> None:
 def readable(handle: OrdinaryHandle) -> ReadFile | WriteHandle:
     """Returns the handle if it can be read from. Raises like `check_readable`."""
     check_readable(handle)
-    assert not isinstance(handle, Directory)
+    assert not isinstance(handle, DirectoryHandle)
     return handle
 
 
 def writable(handle: OrdinaryHandle) -> Upload:
     """Returns the upload that a handle writes to, and marks the handle as having written. Raises like `readable`."""
-    if isinstance(handle, Directory):
+    if isinstance(handle, DirectoryHandle):
         raise FileError(Reason.FAILED)
     if isinstance(handle, ReadFile) or not handle.writable:
         raise FileError(Reason.NOT_FOUND)

@@ -13,13 +13,13 @@ from enum import Enum, auto
 from raftmft.files import operation_ids
 from raftmft.files.attrs import DiskSpace, FileAttrs, attrs_of
 from raftmft.files.errors import FileError, Reason, Refused
-from raftmft.files.handles import Directory
+from raftmft.files.handles import DirectoryHandle
 from raftmft.files.node_link import NodeLink, Reply
 from raftmft.files.overlap import request_in_turn
 from raftmft.files.paths import BadPath, Path, parse_path
 from raftmft.files.user_session import UserSession
 from raftmft.files.write.upload import Upload
-from raftmft.wire.worker.message import Request
+from raftmft.wire.worker.message import WorkerRequest
 from raftmft.wire.worker.names import HIDDEN_SIZE, Found, ListDirectory, Stat, StatSpace
 
 PAGE_NAMES = 500
@@ -47,7 +47,7 @@ class Lookup:
         self._link = link
         self._session = session
 
-    async def ask(self, request: Request[Reply]) -> Reply:
+    async def ask(self, request: WorkerRequest[Reply]) -> Reply:
         """Returns the node's reply to a request that is sent for the client operation being served."""
         if self._session.overlapping.used:
             return await request_in_turn(self._link, request, operation_ids.present())
@@ -124,15 +124,15 @@ class Lookup:
         return (await self.look(path)).path if path else path
 
     # --- directories -----------------------------------------------------------------------------
-    async def open_directory(self, path: Path) -> Directory:
+    async def open_directory(self, path: Path) -> DirectoryHandle:
         """Opens a directory and fetches its first page."""
         page = await self.ask(ListDirectory(self._session.id, path, None, PAGE_NAMES, bool(self._session.uploads())))
         self._session.has_listed = True
-        directory = Directory(path, page)
+        directory = DirectoryHandle(path, page)
         directory.apply_budget(self._session.budget)
         return directory
 
-    async def read_directory(self, directory: Directory, accept: Callable[[bytes, FileAttrs], bool]) -> None:
+    async def read_directory(self, directory: DirectoryHandle, accept: Callable[[bytes, FileAttrs], bool]) -> None:
         """Offers the next names to `accept`: the dots, the published names, then the session's own uploads."""
         if not directory.entries and directory.has_more:
             page = await self.ask(ListDirectory(self._session.id, directory.path, directory.last, PAGE_NAMES))

@@ -22,7 +22,7 @@ from raftmft.files.errors import Refused, SessionOver
 from raftmft.files.node_link import NodeLink, Reply
 from raftmft.files.paths import Path
 from raftmft.wire.worker import names, uploads
-from raftmft.wire.worker.message import Request
+from raftmft.wire.worker.message import WorkerRequest
 
 # These limit the paths with operations in progress, except that each channel may always have one. A path has one
 # request at the node, so half of the smallest lane that they use (wire/worker/lanes.py) remains for other clients.
@@ -32,7 +32,7 @@ MAX_WORKER_FILES = 128
 NOT_ATTEMPTED = "no quorum: an earlier request timed out, so this one was not attempted; try again later"
 
 
-class Kind(IntEnum):
+class AccessKind(IntEnum):
     """What an operation does."""
 
     LOOK = auto()
@@ -52,16 +52,16 @@ class Kind(IntEnum):
     OTHER = auto()
 
 
-_UPLOADING = frozenset({Kind.CREATE, Kind.WRITE, Kind.RESERVE, Kind.COMMIT})
-MAY_FOLLOW: dict[Kind, frozenset[Kind]] = {
-    Kind.LOOK: frozenset({Kind.LOOK}),
-    Kind.READ: _UPLOADING | {Kind.LOOK, Kind.NAME},
-    Kind.CREATE: _UPLOADING,
-    Kind.WRITE: _UPLOADING,
-    Kind.RESERVE: _UPLOADING - {Kind.COMMIT},
-    Kind.COMMIT: _UPLOADING | {Kind.LOOK},
-    Kind.NAME: frozenset({Kind.NAME}),
-    Kind.OTHER: frozenset(),
+_UPLOADING = frozenset({AccessKind.CREATE, AccessKind.WRITE, AccessKind.RESERVE, AccessKind.COMMIT})
+MAY_FOLLOW: dict[AccessKind, frozenset[AccessKind]] = {
+    AccessKind.LOOK: frozenset({AccessKind.LOOK}),
+    AccessKind.READ: _UPLOADING | {AccessKind.LOOK, AccessKind.NAME},
+    AccessKind.CREATE: _UPLOADING,
+    AccessKind.WRITE: _UPLOADING,
+    AccessKind.RESERVE: _UPLOADING - {AccessKind.COMMIT},
+    AccessKind.COMMIT: _UPLOADING | {AccessKind.LOOK},
+    AccessKind.NAME: frozenset({AccessKind.NAME}),
+    AccessKind.OTHER: frozenset(),
 }
 """For each kind, the earlier operations that may still be in progress when it starts."""
 _LOCKED = frozenset({uploads.PutFile, uploads.PublishStaged})
@@ -89,7 +89,7 @@ class Access(NamedTuple):
     Without `may_wait`, the operation overlaps others only if it needs no waiting itself.
     """
 
-    kind: Kind
+    kind: AccessKind
     path: Path
     may_wait: bool = True
     target: UploadTarget | None = None
@@ -114,7 +114,7 @@ def current_turn() -> Turn | None:
     return turn if turn is not None and turn.task is asyncio.current_task() else None
 
 
-async def request_in_turn(link: NodeLink, message: Request[Reply], operation_id: str) -> Reply:
+async def request_in_turn(link: NodeLink, message: WorkerRequest[Reply], operation_id: str) -> Reply:
     """Like `link.request`, and keeps the order of the running operation if it overlaps others."""
     turn = current_turn()
     return await (link.request(message, operation_id) if turn is None else turn.request(link, message, operation_id))
@@ -132,7 +132,7 @@ class Overlap:
         self._login = login
         self._worker = worker
         self.turns: list[Turn] = []
-        self._kinds: Counter[Kind] = Counter()
+        self._kinds: Counter[AccessKind] = Counter()
         self._latest: dict[Path, Turn] = {}
 
     def allows(self, access: Access) -> bool:
@@ -223,7 +223,7 @@ class Turn:
         except BaseException:
             await self.__aexit__()
             raise
-        if self.access.kind is Kind.CREATE:
+        if self.access.kind is AccessKind.CREATE:
             self._unconfirmed = self._earlier()
 
     async def __aexit__(self, *_: object) -> None:
@@ -253,7 +253,7 @@ class Turn:
 
     async def after_commits(self) -> None:
         """Waits until all earlier commits have ended."""
-        await _until_ended([turn for turn in self._earlier() if turn.access.kind is Kind.COMMIT])
+        await _until_ended([turn for turn in self._earlier() if turn.access.kind is AccessKind.COMMIT])
 
     async def confirm(self, target: UploadTarget) -> bool:
         """Returns whether an open would have been bound to `target` after the earlier operations too.
@@ -262,20 +262,20 @@ class Turn:
         """
         earlier = self._unconfirmed
         self._unconfirmed = []
-        await _until_ended([turn for turn in earlier if turn.access.kind is Kind.CREATE])
-        changes = [turn for turn in earlier if turn._has_sent or turn.access.kind is Kind.COMMIT]
+        await _until_ended([turn for turn in earlier if turn.access.kind is AccessKind.CREATE])
+        changes = [turn for turn in earlier if turn._has_sent or turn.access.kind is AccessKind.COMMIT]
         conflicts = [
             turn for turn in changes if (other := turn.access.target) is None or may_be_same_file(other, target)
         ]
         await _until_ended(conflicts)
         return not conflicts
 
-    async def request(self, link: NodeLink, message: Request[Reply], operation_id: str) -> Reply:
+    async def request(self, link: NodeLink, message: WorkerRequest[Reply], operation_id: str) -> Reply:
         """Sends a request when the earlier operations allow it, and returns its reply. Raises like the link."""
         try:
             if type(message) in _CHANGES:
                 return await self._change(link, message, operation_id)
-            if self.access.kind is not Kind.LOOK and type(message) not in _PREPARATIONS:
+            if self.access.kind is not AccessKind.LOOK and type(message) not in _PREPARATIONS:
                 while self._overlap.turns[0] is not self:
                     await self._wait()
             if self.is_expired and type(message) is uploads.EndUpload:
@@ -287,7 +287,7 @@ class Turn:
                 self._overlap.expire()
             raise
 
-    async def _change(self, link: NodeLink, message: Request[Reply], operation_id: str) -> Reply:
+    async def _change(self, link: NodeLink, message: WorkerRequest[Reply], operation_id: str) -> Reply:
         is_locked = type(message) in _LOCKED
         if is_locked and not self._is_next():
             self.is_displaced = True
@@ -337,7 +337,7 @@ async def _until_ended(turns: list[Turn]) -> None:
             await turn._ended.wait()
 
 
-def _send_unawaited(link: NodeLink, message: Request[Reply], operation_id: str) -> None:
+def _send_unawaited(link: NodeLink, message: WorkerRequest[Reply], operation_id: str) -> None:
     async def send() -> None:
         with suppress(RaftmftError):
             await link.request(message, operation_id)

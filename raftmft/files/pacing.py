@@ -20,7 +20,7 @@ from raftmft.coordination.bandwidth import LEASE_S, round_s
 from raftmft.wire import leases
 from raftmft.wire.leases import MAX_AMOUNTS, Amount, Note
 from raftmft.wire.worker.bandwidth import Lease, Limited, Want
-from raftmft.wire.worker.message import Message
+from raftmft.wire.worker.message import WorkerMessage
 
 LATELY_S = 0.25
 IDLE_S = 0.3
@@ -134,7 +134,7 @@ class Pacer:
         """Returns the upload and download paces for a new channel."""
         return Pace(self, session, leases.UP), Pace(self, session, leases.DOWN)
 
-    def receive(self, message: Message) -> None:
+    def receive(self, message: WorkerMessage) -> None:
         """Handles a notification from the node."""
         if isinstance(message, Limited):
             self.limited = {(session, direction): user for session, user, direction in message.sessions}

@@ -1,7 +1,8 @@
 """Resumable uploads (core/fs/resumable.py), for protocols whose clients send one file in several requests.
 
-A request that sends bytes gets a `Writer`, and must end it, normally with `finish`. A request may end before the file
-does, or meet an outage. The client then continues later, so neither is reported or counted as a failed transfer.
+A request that sends bytes gets a `ResumableWriter`, and must end it, normally with `finish`. A request may end before
+the file does, or meet an outage. The client then continues later, so neither is reported or counted as a failed
+transfer.
 
 A checkpoint cannot be undone. A writer whose bytes have yet to be verified therefore makes none (`hold`). The checksums
 of the whole file are part of the upload's metadata, so that any writer on any node verifies them before it publishes.
@@ -93,7 +94,7 @@ class Resumables:
             parts.traffic.ended(True, OK, began_s)
         return progress
 
-    async def create(self, spec: ResumableSpec, began_s: float, *, has_content: bool) -> Progress | Writer:
+    async def create(self, spec: ResumableSpec, began_s: float, *, has_content: bool) -> Progress | ResumableWriter:
         """Creates an upload, or continues the one that has the same key. Returns a writer if the caller `has_content`
         and the upload is not complete, and possibly in other cases.
         """
@@ -105,7 +106,7 @@ class Resumables:
             raise
         return self._writer(spec.key, resumed)
 
-    async def open(self, key: bytes, offset: int, length: int | None) -> Progress | Writer:
+    async def open(self, key: bytes, offset: int, length: int | None) -> Progress | ResumableWriter:
         """Takes over an upload that is at `offset`. Returns its state instead of a writer if it is complete."""
         self._parts.begin()
         return self._writer(key, await self._parts.lookup.ask(OpenResumable(self._session, key, offset, length)))
@@ -121,7 +122,7 @@ class Resumables:
         if progress.is_complete or progress.offset != progress.length:
             return progress
         opened = await self.open(key, progress.offset, None)
-        finished = await opened.finish() if isinstance(opened, Writer) else opened
+        finished = await opened.finish() if isinstance(opened, ResumableWriter) else opened
         finished.metadata = progress.metadata
         return finished
 
@@ -130,13 +131,13 @@ class Resumables:
         self._parts.begin()
         await self._parts.lookup.ask(DeleteResumable(self._session, key, is_cancelled=True))
 
-    def _writer(self, key: bytes, resumed: Resumed) -> Progress | Writer:
+    def _writer(self, key: bytes, resumed: Resumed) -> Progress | ResumableWriter:
         if resumed.begun is None:
             return resumed.progress
-        return Writer(self._files, key, resumed, self._checksums_of(resumed.progress.metadata))
+        return ResumableWriter(self._files, key, resumed, self._checksums_of(resumed.progress.metadata))
 
 
-class Writer:
+class ResumableWriter:
     """Appends the bytes of one request to a resumable upload."""
 
     def __init__(self, files: FileSession, key: bytes, resumed: Resumed, checksums: Sequence[Checksum]) -> None:

@@ -36,7 +36,7 @@ from raftmft.files.failures import FailureReporter, has_failed, note_refused_wri
 from raftmft.files.handles import (
     DOTS,
     REPLACE,
-    Directory,
+    DirectoryHandle,
     Handle,
     InlineHandle,
     OpenHandles,
@@ -169,7 +169,7 @@ class FileSession:
         self._begin()
         if isinstance(where, bytes):
             return await self._lookup.disk_space(await self._resolve(where))
-        return await self._lookup.disk_space(where.path if isinstance(where, Directory) else ())
+        return await self._lookup.disk_space(where.path if isinstance(where, DirectoryHandle) else ())
 
     async def mkdir(self, path: bytes, mode: int | None = None) -> None:
         """Creates a directory."""
@@ -239,7 +239,7 @@ class FileSession:
             await (self._attrs.at_path(resolved, attrs) if follow else self._attrs.at_link(resolved, attrs))
 
     # --- directories ---------------------------------------------------------------------------------------------
-    async def open_directory(self, path: bytes) -> Directory:
+    async def open_directory(self, path: bytes) -> DirectoryHandle:
         """Opens a directory for `read_directory`. End it with `commit` or `abort`."""
         self._begin()
         async with self._failures.of("list", path):
@@ -253,12 +253,12 @@ class FileSession:
         A name that was not accepted is offered again by the next call. Nothing is offered after the last name.
         """
         self._begin()
-        if not isinstance(directory, Directory):
+        if not isinstance(directory, DirectoryHandle):
             raise FileError(Reason.FAILED)
         async with self._failures.of("list", directory):
             await self._lookup.read_directory(directory, accept)
 
-    async def entries(self, where: bytes | Directory) -> AsyncIterator[tuple[bytes, FileAttrs]]:
+    async def entries(self, where: bytes | DirectoryHandle) -> AsyncIterator[tuple[bytes, FileAttrs]]:
         """Yields the names and attributes in a directory, without "." and "..". It needs no open handle."""
         self._begin()
         if isinstance(where, bytes):

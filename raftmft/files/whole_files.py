@@ -21,7 +21,7 @@ from raftmft.files.handles import ReadFile
 from raftmft.files.lookup import Slash
 from raftmft.files.paths import BadPath, Path, path_bytes
 from raftmft.files.session import FileSession
-from raftmft.files.whole_upload import Stored, WholeUpload
+from raftmft.files.whole_upload import CommittedUpload, WholeUpload
 from raftmft.files.write.resume_guard import UNFINISHED
 from raftmft.wire.worker import whole_files as messages
 from raftmft.wire.worker.failures import DOWNLOAD
@@ -188,7 +188,7 @@ class WholeFiles:
                 await self._files.rmdir(path_bytes(path))
                 path = path[:-1]
 
-    async def copy(self, source: bytes, target: bytes, *, replace: bool, mtime: int | None = None) -> Stored:
+    async def copy(self, source: bytes, target: bytes, *, replace: bool, mtime: int | None = None) -> CommittedUpload:
         """Copies a file on the server, sharing its chunks. Without `replace`, the target has to be absent."""
         if (file := await self.open_file(source)) is None:
             raise Refused(Code.IS_A_DIRECTORY, "a directory cannot be copied; copy its files one by one")
@@ -224,7 +224,7 @@ class WholeFiles:
         """Returns a deleted file or a previous version that the user may see."""
         return await self._lookup.ask(messages.FindKept(self._session, version))
 
-    async def restore(self, version: int, kept: KeptContent, target: bytes, *, replace: bool) -> Stored:
+    async def restore(self, version: int, kept: KeptContent, target: bytes, *, replace: bool) -> CommittedUpload:
         """Uploads kept content again with its mode and modification time, and creates missing directories."""
         await self.make_directories(target.rpartition(b"/")[0])
         condition = None if replace else ABSENT

@@ -25,7 +25,7 @@ from raftmft.wire.worker.uploads import NoteSentName
 from raftmft.wire.worker.whole_files import CheckUpload, CopyFromKept
 
 
-class Stored(NamedTuple):
+class CommittedUpload(NamedTuple):
     """A committed upload. `version` is 0 if the file awaits inspection. `is_new` is as of the upload's beginning."""
 
     version: int
@@ -135,7 +135,7 @@ class WholeUpload:
         with suppress(*FILE_ERRORS):
             (await self._files.upload_of(self._handle)).saves.poison(Refused(Code.INVALID, message))
 
-    async def commit(self, mtime: int | None = None) -> Stored:
+    async def commit(self, mtime: int | None = None) -> CommittedUpload:
         """Publishes the file if the precondition still holds. When this returns, the file is durable."""
         files = self._files
         handle = self._handle
@@ -148,9 +148,9 @@ class WholeUpload:
         self._is_open = False
         await files.commit(handle)
         if (upload := self._ordinary()) is not None:
-            return Stored(upload.published_version, upload.size, not upload.file)
+            return CommittedUpload(upload.published_version, upload.size, not upload.file)
         assert isinstance(handle, InlineHandle)
-        return Stored(handle.published_version, handle.size, not handle.target.file)
+        return CommittedUpload(handle.published_version, handle.size, not handle.target.file)
 
     @property
     def handle(self) -> Handle:

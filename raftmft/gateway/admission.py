@@ -23,7 +23,7 @@ ADDRESS_SHARE = 4
 """One address may have this fraction of all connections."""
 
 
-class Refused(Exception):
+class AdmissionRefused(Exception):
     """A connection exceeds a limit. The text names the limit, for the log."""
 
 
@@ -50,9 +50,9 @@ class Admission:
 
     @contextmanager
     def connection(self) -> Iterator[None]:
-        """Counts a connection. Raises Refused."""
+        """Counts a connection. Raises AdmissionRefused."""
         if self.connections >= self.max_connections:
-            raise Refused(f"the gateway has {self.connections} connections (--max-connections)")
+            raise AdmissionRefused(f"the gateway has {self.connections} connections (--max-connections)")
         self.connections += 1
         try:
             yield
@@ -61,11 +61,11 @@ class Admission:
 
     @contextmanager
     def share(self, address: Address, protocol: str) -> Iterator[None]:
-        """Counts a connection toward its address. Raises Refused."""
+        """Counts a connection toward its address. Raises AdmissionRefused."""
         key = address_key(address)
         most = max(1, self.max_connections // ADDRESS_SHARE)
         if self._of_address[key] >= most and not self._is_reverse_proxy(address, protocol):
-            raise Refused(f"the address has {most} connections, which is its share of --max-connections")
+            raise AdmissionRefused(f"the address has {most} connections, which is its share of --max-connections")
         self._of_address[key] += 1
         try:
             yield
@@ -75,7 +75,7 @@ class Admission:
                 del self._of_address[key]
 
     async def pace(self, address: Address, protocol: str, has_left: Callable[[], bool] = lambda: False) -> None:
-        """Delays a connection that exceeds the rate of its address, as a member would. Raises Refused."""
+        """Delays a connection that exceeds the rate of its address, as a member would. Raises AdmissionRefused."""
         if self._is_reverse_proxy(address, protocol):
             return
         rate = self.rules.rate_per_address * (HTTPS_RATE_FACTOR if protocol == HTTPS else 1)
@@ -87,7 +87,7 @@ class Admission:
                 if wait_s := self._rates[protocol].take(address, rate, asyncio.get_running_loop().time()):
                     await asyncio.sleep(wait_s)
         except Overloaded:
-            raise Refused("the address exceeds login.rate_per_address") from None
+            raise AdmissionRefused("the address exceeds login.rate_per_address") from None
 
     def _is_reverse_proxy(self, address: Address, protocol: str) -> bool:
         return protocol == HTTPS and any(covers(network, address) for network in self._reverse_proxies)

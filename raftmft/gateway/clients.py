@@ -14,7 +14,7 @@ from raftmft.cluster.accepting import has_left
 from raftmft.core.identity.credentials.bans import covers, parse_host
 from raftmft.core.protocols import FTPS, HTTPS, SFTP
 from raftmft.errors import Overloaded
-from raftmft.gateway.admission import Admission, Refused
+from raftmft.gateway.admission import Admission, AdmissionRefused
 from raftmft.gateway.dead_connections import is_unanswered
 from raftmft.gateway.members import Banned, Carried, Declined, Member, Members
 from raftmft.gateway.passive_ports import ARRIVAL_ADVICE, PassivePorts
@@ -24,11 +24,11 @@ from raftmft.gateway.sockets import Address, peek, read_exactly
 from raftmft.logs.lines import fields
 from raftmft.logs.rate_limit import LimitedLog
 from raftmft.protocols.ftp.control import keep_alive
-from raftmft.protocols.ftp.entry import Entry, forwarding_pump
+from raftmft.protocols.ftp.entry import EntrySession, forwarding_pump
 from raftmft.protocols.ftp.settings import FtpSettings
-from raftmft.protocols.host import Client
+from raftmft.protocols.host import AcceptedClient
 from raftmft.protocols.login_queue import turn
-from raftmft.protocols.pump import Policy, Pump, Pumps
+from raftmft.protocols.pump import ClosePolicy, Pump, Pumps
 from raftmft.store import descriptors
 from raftmft.text.addresses import address_text
 from raftmft.text.passive import advertised_of, port_range_of
@@ -74,7 +74,7 @@ class Service(NamedTuple):
         return TLS_ALERT if self.protocol == HTTPS or self.is_implicit else ftp_refusal(text)
 
 
-class Route(NamedTuple):
+class ClientRoute(NamedTuple):
     """A client link that `member` has accepted. For FTPS, `request` asks for a data link of the same session."""
 
     member: Member
@@ -114,7 +114,7 @@ class Clients:
                 async with asyncio.timeout(admission.rules.limit_s) as limit:
                     counted.enter_context(admission.connection())
                     if descriptors.are_few(connection.fileno()):
-                        raise Refused(FEW_DESCRIPTORS)
+                        raise AdmissionRefused(FEW_DESCRIPTORS)
                     header = await self._proxy_header(connection, peer)
                     client = (header and header.client) or peer
                     address = parse_host(client[0])
@@ -141,7 +141,7 @@ class Clients:
             except Banned:
                 self.refused += 1
                 return
-            except (Refused, Overloaded) as error:
+            except (AdmissionRefused, Overloaded) as error:
                 self._refusals.say(
                     "refused a connection from %s: %s", client[0], error, extra=fields(address=client[0])
                 )
@@ -165,13 +165,13 @@ class Clients:
             try:
                 held.enter_context(self._admission.connection())
                 if descriptors.are_few(connection.fileno()):
-                    raise Refused(FEW_DESCRIPTORS)
+                    raise AdmissionRefused(FEW_DESCRIPTORS)
                 header = await self._proxy_header(connection, peer)
                 address = parse_host(((header and header.client) or peer)[0])
                 assert address is not None
                 held.enter_context(self._admission.share(address, FTPS))
                 link = await owner.forward(connection.getsockname()[1], str(address))
-            except (Refused, OSError) as error:
+            except (AdmissionRefused, OSError) as error:
                 self._unforwarded.say(
                     "did not forward a data connection from %s to the gateway %s: %s",
                     peer[0],
@@ -189,7 +189,7 @@ class Clients:
                     )
 
     async def _proxy_header(self, connection: socket.socket, peer: Address) -> ProxyHeader | None:
-        """Returns the header of a trusted load balancer, or None for any other peer. Raises Refused."""
+        """Returns the header of a trusted load balancer, or None for any other peer. Raises AdmissionRefused."""
         if not any(covers(network, parse_host(peer[0])) for network in self._admission.trusted_proxies):
             return None
         reader = HeaderReader()
@@ -198,12 +198,12 @@ class Clients:
                 while reader.header is None:
                     connection.recv(reader.feed(await peek(connection, MAX_BYTES)))
         except (FrameError, OSError) as error:
-            raise Refused(
+            raise AdmissionRefused(
                 f"it is in proxy.trusted, but sent no valid PROXY header ({str(error) or 'timed out'})"
             ) from None
         return reader.header
 
-    async def _route(self, request: Open, deadline_s: float, gives_up_s: float) -> Route | None:
+    async def _route(self, request: Open, deadline_s: float, gives_up_s: float) -> ClientRoute | None:
         """Tries the members, the least loaded one first. Waits for one until `gives_up_s`. Raises Banned."""
         tried: set[Member] = set()
         while True:
@@ -229,7 +229,7 @@ class Clients:
                     extra=fields(member=member.name, address=request.host),
                 )
 
-    async def _ask(self, member: Member, request: Open) -> Route:
+    async def _ask(self, member: Member, request: Open) -> ClientRoute:
         """Returns once the member has accepted the client, none of whose data has been read. Raises OSError."""
         with ExitStack() as on_failure:
             link = on_failure.enter_context(await self._members.open(member, request))
@@ -240,21 +240,21 @@ class Clients:
             if request.protocol == FTPS:
                 request = replace(request, worker=int.from_bytes(await read_exactly(link, WORKER_SIZE)))
             on_failure.pop_all()
-        return Route(member, link, request)
+        return ClientRoute(member, link, request)
 
-    async def _join(self, connection: socket.socket, route: Route, header: ProxyHeader | None) -> None:
+    async def _join(self, connection: socket.socket, route: ClientRoute, header: ProxyHeader | None) -> None:
         member, link, request = route
         rules = self._admission.rules
         address = address_text(request.host, request.port)
         local_host = str(parse_host(connection.getsockname()[0]))
-        pump = Pump(self._pumps, connection, link, Policy(proves_delivery=request.protocol == HTTPS))
+        pump = Pump(self._pumps, connection, link, ClosePolicy(proves_delivery=request.protocol == HTTPS))
         member.pumps[pump] = Carried(link, address, local_host)
         try:
             if request.protocol != FTPS:
                 await asyncio.shield(pump.ended)
             elif not pump.ended.done():
                 keep_alive(connection, rules.keepalive_s)
-                client = Client(
+                client = AcceptedClient(
                     address,
                     0,
                     0,
@@ -264,7 +264,7 @@ class Clients:
                 settings = replace(
                     self._ftp, trusted_proxies=self._admission.trusted_proxies, allows_active=rules.allows_active
                 )
-                await Entry(
+                await EntrySession(
                     self._pumps,
                     pump,
                     settings,

@@ -14,7 +14,7 @@ from raftmft.logs.rate_limit import LimitedLog
 from raftmft.protocols.ftp import data_ports
 from raftmft.protocols.ftp.data_ports import NoFreePort, PassivePort
 from raftmft.protocols.ftp.settings import FtpSettings
-from raftmft.protocols.host import Client
+from raftmft.protocols.host import AcceptedClient
 from raftmft.text.passive import is_frequent, is_private
 from raftmft.wire.worker.ftp import EXHAUSTED, TIMED_OUT
 
@@ -51,7 +51,7 @@ class PassivePorts:
                 self.waiting[number].close()
             self._attempts.clear()
 
-    async def listen(self, settings: FtpSettings, client: Client, *, needs_address: bool) -> PassivePort:
+    async def listen(self, settings: FtpSettings, client: AcceptedClient, *, needs_address: bool) -> PassivePort:
         """Like `data_ports.listen`, within the share."""
         advertised = await data_ports.pasv_address(settings, client) if needs_address else ""
         try:

@@ -12,7 +12,7 @@ from raftmft.files.session import FileSession
 from raftmft.files.user_session import UserSession
 from raftmft.files.write.buffers import WorkerBudget
 from raftmft.wire.worker.logins import Proof, Verdict
-from raftmft.wire.worker.message import Request
+from raftmft.wire.worker.message import WorkerRequest
 
 _Result = TypeVar("_Result")
 
@@ -33,7 +33,7 @@ class ProtocolTimings:
     """A draining worker ends sessions that have no open file and were silent this long."""
 
 
-class Client(NamedTuple):
+class AcceptedClient(NamedTuple):
     """A connection that the node has handed over.
 
     `number` identifies it to the node, and `limit_s` is the time that it has left to log in. `software` is what the
@@ -60,7 +60,7 @@ class ClientConnection(Protocol):
     """None until the client has logged in."""
 
     @property
-    def client(self) -> Client:
+    def client(self) -> AcceptedClient:
         """The client at the other end."""
 
     def is_busy(self) -> bool:
@@ -92,16 +92,16 @@ class Host(Protocol):
     def disconnected(self, connection: ClientConnection, channels: list[asyncio.Task[None]]) -> None:
         """Forgets a connection. Its session ends when the tasks that serve its channels have finished."""
 
-    def ended_without_login(self, client: Client) -> None:
+    def ended_without_login(self, client: AcceptedClient) -> None:
         """Reports to the node that a connection has ended before it had a session."""
 
-    def left_during_login(self, client: Client) -> None:
+    def left_during_login(self, client: AcceptedClient) -> None:
         """Takes the requests of a client that has disconnected out of the node's login queue."""
 
     def file_session(self, session: UserSession) -> FileSession:
         """Returns the file operations for a new channel."""
 
-    async def ask(self, message: Request[_Result]) -> _Result:
+    async def ask(self, message: WorkerRequest[_Result]) -> _Result:
         """Returns the node's reply to a request that does not concern files. Raises RaftmftError."""
 
     def spawn(self, work: Coroutine[object, object, _Result]) -> asyncio.Task[_Result]:
@@ -111,22 +111,24 @@ class Host(Protocol):
 class Authenticator(Protocol):
     """Asks the node about credentials. Methods raise Refused for wrong ones, and RaftmftError if it cannot decide."""
 
-    async def check_key(self, client: Client, user: str, key: bytes) -> Verdict:
+    async def check_key(self, client: AcceptedClient, user: str, key: bytes) -> Verdict:
         """Returns whether the user may log in with this public key or certificate, without logging in."""
 
-    async def check_password(self, client: Client, user: str, password: str) -> Verdict:
+    async def check_password(self, client: AcceptedClient, user: str, password: str) -> Verdict:
         """Checks a password without logging in."""
 
-    async def log_in(self, client: Client, user: str, proof: Proof) -> UserSession:
+    async def log_in(self, client: AcceptedClient, user: str, proof: Proof) -> UserSession:
         """Commits a login. If the call is cancelled, the session is ended as soon as it exists."""
 
     async def log_in_by_password(
-        self, client: Client, user: str, password: str, new_password: str | None = None
+        self, client: AcceptedClient, user: str, password: str, new_password: str | None = None
     ) -> UserSession:
         """Checks a password and then works like `log_in`."""
 
-    async def log_in_by_ftp(self, client: Client, user: str, password: str, transport: FtpTransport) -> UserSession:
+    async def log_in_by_ftp(
+        self, client: AcceptedClient, user: str, password: str, transport: FtpTransport
+    ) -> UserSession:
         """Like `log_in_by_password`. The text of Refused may be shown to the client."""
 
-    def report_refusal(self, client: Client, user: str, reason: str, keys: str) -> None:
+    def report_refusal(self, client: AcceptedClient, user: str, reason: str, keys: str) -> None:
         """Reports a client that left after its keys were refused. `keys` is a digest of what it offered."""

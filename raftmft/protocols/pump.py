@@ -10,7 +10,7 @@ Servers and clients infer from the way a connection ends whether a transfer was 
 - A reset is passed on after the data that preceded it.
 - Closing a socket resets it until its stream has ended normally. That also holds if this process is killed.
 - A server may take a client's close as proof of delivery, once TCP has acknowledged all its data. Here it is the relay
-  that acknowledges, so a `Policy` can hold back that close until the client has acknowledged the data too.
+  that acknowledges, so a `ClosePolicy` can hold back that close until the client has acknowledged the data too.
 
 The sockets are in an epoll set of their own, because the event loop reports no error of a socket that it does not read.
 """
@@ -54,7 +54,7 @@ _TCP_NOTSENT_LOWAT = getattr(socket, "TCP_NOTSENT_LOWAT", 25)
 """A Python that was built against old kernel headers, like the single file's, lacks the name."""
 
 
-class Policy(NamedTuple):
+class ClosePolicy(NamedTuple):
     """How a connection ends. The first three fields limit the time without progress after each event."""
 
     client_closed_s: float = 60.0
@@ -165,9 +165,9 @@ class Pump:
         pumps: Pumps,
         client: socket.socket,
         target: socket.socket,
-        policy: Policy,
+        policy: ClosePolicy,
         *,
-        choices: Mapping[bytes, Policy] | None = None,
+        choices: Mapping[bytes, ClosePolicy] | None = None,
         after: Pump | None = None,
         repeats_choice: bool = False,
         target_reset_s: float = TARGET_RESET_S,

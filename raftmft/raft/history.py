@@ -24,7 +24,16 @@ from raftmft.core.members import timeline
 from raftmft.errors import CorruptFile
 from raftmft.raft.journal import Journal
 from raftmft.raft.replica import Replica
-from raftmft.wire.history import ID_BYTES, MAX_RUNS, Account, Finding, Position, Run, Sample, Verdict
+from raftmft.wire.history import (
+    ID_BYTES,
+    MAX_RUNS,
+    EntrySample,
+    Finding,
+    HistoryAccount,
+    HistoryVerdict,
+    LogPosition,
+    Run,
+)
 
 COMMITTED_SAMPLES = 3
 """One is not enough, because no-ops and configurations have no timestamp and can be equal in two histories."""
@@ -56,7 +65,7 @@ class Sighting(NamedTuple):
     """Another member's latest known run, and the term and committed entry that were on its disk during that run."""
 
     run: Run
-    position: Position
+    position: LogPosition
 
 
 @dataclass(slots=True)
@@ -75,7 +84,7 @@ class HistoryRecord:
         self.runs = (*self.runs, run)[-MAX_RUNS:]
 
 
-def has_gone_back(account: Account, seen: Sighting) -> bool:
+def has_gone_back(account: HistoryAccount, seen: Sighting) -> bool:
     """Returns whether the member lacks something that it had when it was seen, which must be before its account."""
     runs = account.runs
     oldest = runs[0]
@@ -85,11 +94,11 @@ def has_gone_back(account: Account, seen: Sighting) -> bool:
         return True  # the member has forgotten a run that its record would still list
     else:  # the run is too old to be listed, or the member has begun a new record
         later = runs
-    reached = Position(later[0].term, later[0].entry) if later else Position(account.term, account.last)
+    reached = LogPosition(later[0].term, later[0].entry) if later else LogPosition(account.term, account.last)
     return reached.term < seen.position.term or reached.entry < seen.position.entry
 
 
-def decide(mine: Finding, theirs: Verdict, *, has_quorum: bool) -> GreetingAction:
+def decide(mine: Finding, theirs: HistoryVerdict, *, has_quorum: bool) -> GreetingAction:
     """Combines this member's finding about a peer with the peer's verdict on this member."""
     finding = max(mine, theirs.finding)
     if finding is Finding.CLONE:
@@ -118,16 +127,16 @@ class ReplicaHistory:
         self._journal = replica.journal
         self._replays_to = self.position().entry  # the committed entry at the start
 
-    def position(self) -> Position:
+    def position(self) -> LogPosition:
         """Returns the term and the committed entry that are on this member's disk."""
-        return Position(self._engine.durable_term, min(self._engine.commit_index(), self._journal.durable_index))
+        return LogPosition(self._engine.durable_term, min(self._engine.commit_index(), self._journal.durable_index))
 
-    def account(self, nonce: bytes) -> Account:
+    def account(self, nonce: bytes) -> HistoryAccount:
         """Returns what this member says about itself in a greeting."""
         journal = self._journal
         commit = self._engine.commit_index()
         indexes = sorted({journal.last_index, *range(commit, commit - COMMITTED_SAMPLES, -1)})
-        return Account(
+        return HistoryAccount(
             nonce=nonce,
             is_reverted=self.record.standing is not HistoryStanding.INTACT,
             term=self._engine.term(),
@@ -140,7 +149,7 @@ class ReplicaHistory:
             samples=tuple(filter(None, map(self._sample, indexes))),
         )
 
-    def judge(self, account: Account, seen: Sighting | None) -> Finding:
+    def judge(self, account: HistoryAccount, seen: Sighting | None) -> Finding:
         """Compares a peer's account with this log and state, and with a sighting from before the account was made."""
         commit = self._engine.commit_index()
         committed = min(commit, account.commit)
@@ -172,28 +181,28 @@ class ReplicaHistory:
     def accept(self, member: str, run: Run) -> None:
         """Records the run with which a peer link is opened."""
         seen = self.record.sightings.get(member)
-        self.record.sightings[member] = Sighting(run, seen.position if seen else Position(0, 0))
+        self.record.sightings[member] = Sighting(run, seen.position if seen else LogPosition(0, 0))
 
-    def advance(self, member: str, position: Position) -> None:
+    def advance(self, member: str, position: LogPosition) -> None:
         """Records a position of a member that is linked in its accepted run."""
         run, known = self.record.sightings[member]
         self.record.sightings[member] = Sighting(
-            run, Position(max(known.term, position.term), max(known.entry, position.entry))
+            run, LogPosition(max(known.term, position.term), max(known.entry, position.entry))
         )
 
     def observe(self, member: str) -> None:
         """Like `advance`, with what Raft's messages have shown. A leader has every committed entry on its disk."""
         engine = self._engine
         if (progress := engine.progress.get(member)) is not None and progress.match:
-            self.advance(member, Position(engine.term(), min(progress.match, engine.commit_index())))
+            self.advance(member, LogPosition(engine.term(), min(progress.match, engine.commit_index())))
         elif engine.leader() == member:
-            self.advance(member, Position(engine.term(), engine.commit_index()))
+            self.advance(member, LogPosition(engine.term(), engine.commit_index()))
 
-    def _sample(self, index: int) -> Sample | None:
+    def _sample(self, index: int) -> EntrySample | None:
         if not self._journal.base_index < index <= self._journal.last_index:
             return None
         try:
             command, _, term = self._journal.slice(index, index)[0]
         except CorruptFile:
             return None  # damage says nothing about the history, and the scrub reports it
-        return Sample(index, term, blake3(command).digest(ID_BYTES))
+        return EntrySample(index, term, blake3(command).digest(ID_BYTES))

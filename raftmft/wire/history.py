@@ -1,7 +1,7 @@
 """What members tell each other about their history when they open a control link. The module does no I/O.
 
-After the Hello and the Welcome, each side sends an Account, and then its Verdict on the other's (raft/history.py). Each
-is a msgpack array, to which later versions may append fields. Decoders raise FrameError.
+After the Hello and the Welcome, each side sends a HistoryAccount, and then its HistoryVerdict on the other's
+(raft/history.py). Each is a msgpack array, to which later versions may append fields. Decoders raise FrameError.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ MAX_SAMPLES = 8
 ID_BYTES = 8
 
 
-class Position(NamedTuple):
+class LogPosition(NamedTuple):
     """A term and a log index."""
 
     term: int
@@ -37,7 +37,7 @@ class Run(NamedTuple):
     entry: int
 
 
-class Sample(NamedTuple):
+class EntrySample(NamedTuple):
     """The index and term of a log entry, and a digest of its content."""
 
     entry: int
@@ -45,7 +45,7 @@ class Sample(NamedTuple):
     digest: bytes
 
 
-class Account(NamedTuple):
+class HistoryAccount(NamedTuple):
     """A member's description of its own history.
 
     `nonce` identifies this greeting, and `runs` ends with the current run. The log has the entries after `base` up to
@@ -61,7 +61,7 @@ class Account(NamedTuple):
     applied: int
     timeline: bytes
     runs: tuple[Run, ...]
-    samples: tuple[Sample, ...]
+    samples: tuple[EntrySample, ...]
 
 
 class Finding(IntEnum):
@@ -76,16 +76,16 @@ class Finding(IntEnum):
     CLONE = 5
 
 
-class Verdict(NamedTuple):
+class HistoryVerdict(NamedTuple):
     """A finding, and whether the sender has a quorum that does not depend on the receiver."""
 
     finding: Finding
     can_readmit: bool
 
 
-def decode_position(value: object) -> Position:
-    """Decodes a Position."""
-    return Position(*_typed(value, int, int))
+def decode_position(value: object) -> LogPosition:
+    """Decodes a LogPosition."""
+    return LogPosition(*_typed(value, int, int))
 
 
 def decode_run(value: object) -> Run:
@@ -96,21 +96,21 @@ def decode_run(value: object) -> Run:
     return run
 
 
-def decode_account(value: object) -> Account:
-    """Decodes an Account."""
-    raw = Account(*_typed(value, bytes, bool, int, int, int, int, int, bytes, list, list))
+def decode_account(value: object) -> HistoryAccount:
+    """Decodes a HistoryAccount."""
+    raw = HistoryAccount(*_typed(value, bytes, bool, int, int, int, int, int, bytes, list, list))
     if not 0 < len(raw.runs) <= MAX_RUNS or len(raw.samples) > MAX_SAMPLES or len(raw.timeline) % MARK.size:
         raise FrameError("a history of the wrong length")
     return raw._replace(
         runs=tuple(map(decode_run, raw.runs)),
-        samples=tuple(Sample(*_typed(sample, int, int, bytes)) for sample in raw.samples),
+        samples=tuple(EntrySample(*_typed(sample, int, int, bytes)) for sample in raw.samples),
     )
 
 
-def decode_verdict(value: object) -> Verdict:
-    """Decodes a Verdict. A finding of a later version refuses the link without any other consequence."""
+def decode_verdict(value: object) -> HistoryVerdict:
+    """Decodes a HistoryVerdict. A finding of a later version refuses the link without any other consequence."""
     finding, can_readmit = _typed(value, int, bool)
-    return Verdict(Finding(finding) if finding <= max(Finding) else Finding.UNDECIDED, can_readmit)
+    return HistoryVerdict(Finding(finding) if finding <= max(Finding) else Finding.UNDECIDED, can_readmit)
 
 
 def _typed(value: object, *types: type) -> list[Any]:

@@ -20,7 +20,7 @@ import msgpack
 from raftmft.errors import FailureCondition, OutcomeUnknown, RaftmftError
 from raftmft.wire.frames import MAX_FRAME, FrameError
 from raftmft.wire.worker.codec import Malformed
-from raftmft.wire.worker.message import Message, Notification, Request, decode_message
+from raftmft.wire.worker.message import Notification, WorkerMessage, WorkerRequest, decode_message
 
 REQUEST = 0
 REPLY = 1
@@ -66,7 +66,7 @@ class Call:
     """The sender's span as W3C Trace Context. Empty while traces are off."""
     order: Order | None = None
 
-    def message(self) -> Message:
+    def message(self) -> WorkerMessage:
         """Decodes the message, which consumes `fields`. Raises UnknownOperation or Malformed."""
         return decode_message(self.name, self.fields)
 
@@ -78,7 +78,7 @@ class Success:
     id: int
     plain: object
 
-    def value(self, request: Request[_Reply]) -> _Reply:
+    def value(self, request: WorkerRequest[_Reply]) -> _Reply:
         """Decodes the reply to `request`, which consumes `plain`. Raises OutcomeUnknown if it is malformed."""
         try:
             value: _Reply = request.REPLY_CODEC.decode(self.plain)
@@ -100,7 +100,7 @@ class Failure:
 
 def request(
     number: int,
-    message: Request[object],
+    message: WorkerRequest[object],
     operation_id: str = "",
     trace: dict[str, str] | None = None,
     max_bytes: int = MAX_FRAME,
@@ -116,7 +116,7 @@ def notification(message: Notification, max_bytes: int = MAX_FRAME) -> bytes:
     return _frame((NOTIFICATION, message.NAME, message.CODEC.encode(message)), max_bytes)
 
 
-def success(number: int, message: Message, value: object, max_bytes: int = MAX_FRAME) -> bytes:
+def success(number: int, message: WorkerMessage, value: object, max_bytes: int = MAX_FRAME) -> bytes:
     """Returns the frame that answers `message` with the value that its handler returned."""
     return _frame((REPLY, number, OK, message.REPLY_CODEC.encode(value)), max_bytes)
 

@@ -10,8 +10,8 @@ exactly one more Hello follows, for the intended channel:
   `checks_history`, the messages of wire/history.py come first.
 - *bulk*: `u32 header length, u32 body length, header, body`. The header is msgpack. The body is the raw chunk, which
   stays outside msgpack so that it is neither copied nor parsed. The dialing side sends requests (Put, Get), and the
-  other side responds (Ack, Found) in any order, matched by `seq`. A Put that is to be forwarded gets one Ack and, in
-  any order, one Passed for each further member. A GetMany gets one Found with several chunks.
+  other side responds (Ack, GetResponse) in any order, matched by `seq`. A Put that is to be forwarded gets one Ack and,
+  in any order, one Passed for each further member. A GetMany gets one GetResponse with several chunks.
 
 A Hello with a RecoveryNote is an *inquiry*, and the connection ends after its Welcome. It names the lineage channel, so
 that a release before 0.6.0 opens no link.
@@ -169,7 +169,7 @@ class Get:
 
 @immutable
 class GetMany:
-    """A bulk request for up to MAX_GET_MANY chunks. The body of its Found has as many of the first ones as fit
+    """A bulk request for up to MAX_GET_MANY chunks. The body of its GetResponse has as many of the first ones as fit
     (`encode_chunks`). Versions before 0.4.0 refuse it with an Ack.
     """
 
@@ -178,7 +178,7 @@ class GetMany:
 
 
 @immutable
-class Found:
+class GetResponse:
     """The bulk response to a Get. The body is the chunk, or empty if the member has no intact copy."""
 
     seq: int
@@ -198,9 +198,9 @@ class Unknown:
     seq: int
 
 
-Bulk = Put | Ack | Get | GetMany | Found | Passed | Probe
+Bulk = Put | Ack | Get | GetMany | GetResponse | Passed | Probe
 _PASS_ON = 5
-_BULK_CODES: dict[type, int] = {Put: 1, Ack: 2, Get: 3, Found: 4, Passed: 6, GetMany: 7, Probe: 8}
+_BULK_CODES: dict[type, int] = {Put: 1, Ack: 2, Get: 3, GetResponse: 4, Passed: 6, GetMany: 7, Probe: 8}
 
 
 def encode_hello(hello: Hello) -> bytes:
@@ -380,7 +380,7 @@ def decode_bulk(header: bytes | bytearray | memoryview, body_length: int) -> Bul
     if code == 3 and not body_length:
         return Get(seq, _chunk_id(detail))
     if code == 4 and detail == b"":
-        return Found(seq)
+        return GetResponse(seq)
     if code == _PASS_ON and body_length and type(detail) is list and 2 <= len(detail) <= 1 + MAX_PASSED_ON:
         then = tuple(_text(member, MAX_NAME) for member in detail[1:])
         if len(set(then)) == len(then):

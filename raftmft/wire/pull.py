@@ -29,7 +29,7 @@ MAX_DATA_BYTES = 256 << 10
 MAX_BODY_BYTES = 16 << 20
 
 
-class Kind(IntEnum):
+class PullFrameKind(IntEnum):
     """The kinds of frames."""
 
     OFFER = 1
@@ -62,7 +62,7 @@ class Result(NamedTuple):
     text: str = ""
 
 
-def encode(kind: Kind, value: object = None) -> bytes:
+def encode(kind: PullFrameKind, value: object = None) -> bytes:
     """Returns a frame other than DATA."""
     body = msgpack.packb(value, unicode_errors="replace")
     return HEAD.pack(kind, len(body)) + bytes(body)
@@ -73,9 +73,9 @@ def decode(body: bytes | bytearray) -> Any:
     return msgpack.unpackb(body)
 
 
-def head_of(head: bytes | bytearray) -> tuple[Kind, int]:
+def head_of(head: bytes | bytearray) -> tuple[PullFrameKind, int]:
     """Returns the kind and the length of the body. Raises ValueError."""
     kind, length = HEAD.unpack(head)
     if length > MAX_BODY_BYTES:
         raise ValueError(f"a frame has {length} bytes")
-    return Kind(kind), length
+    return PullFrameKind(kind), length

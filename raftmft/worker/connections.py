@@ -28,9 +28,9 @@ from raftmft.files.write.buffers import WorkerBudget
 from raftmft.files.write.checkpoint import TICK_S, CheckpointTimings
 from raftmft.files.write.chunk_writer import ChunkWriter
 from raftmft.logs.lines import fields
-from raftmft.protocols.host import Client, ClientConnection, Pooled, ProtocolTimings
+from raftmft.protocols.host import AcceptedClient, ClientConnection, Pooled, ProtocolTimings
 from raftmft.wire.worker.logins import ClientLeft, ConnectionEnded, CutGateway, EndSession
-from raftmft.wire.worker.message import Request
+from raftmft.wire.worker.message import WorkerRequest
 from raftmft.wire.worker.uploads import PING_LIMIT_S
 from raftmft.worker.pressure import WorkerPressure
 
@@ -106,11 +106,11 @@ class Connections:
         if connection.session is not None:
             self.spawn(self._end(connection.session, channels))
 
-    def ended_without_login(self, client: Client) -> None:
+    def ended_without_login(self, client: AcceptedClient) -> None:
         """Reports to the node that a connection has ended before it had a session."""
         self.link.notify(ConnectionEnded(client.number))
 
-    def left_during_login(self, client: Client) -> None:
+    def left_during_login(self, client: AcceptedClient) -> None:
         """Takes the requests of a client that has disconnected out of the node's login queue."""
         self.link.notify(ClientLeft(client.address))
 
@@ -122,7 +122,7 @@ class Connections:
         """Returns the file operations for a new channel."""
         return FileSession(self._services, session)
 
-    async def ask(self, message: Request[_Result]) -> _Result:
+    async def ask(self, message: WorkerRequest[_Result]) -> _Result:
         """Returns the node's reply to a request that does not concern files."""
         return await self.link.request(message)
 
@@ -171,7 +171,7 @@ class Connections:
         for connection in list(self._connections):
             self._end_if_cut(connection)
 
-    def is_cut(self, client: Client) -> bool:
+    def is_cut(self, client: AcceptedClient) -> bool:
         """Returns whether the client's gateway was revoked or lost after it had connected."""
         cut = self._cuts.get(client.gateway)
         return cut is not None and client.number <= cut.last_connection
@@ -200,7 +200,7 @@ class Connections:
         sessions = [connection.session for connection in self._sessions.values() if connection.session is not None]
         await self._ends(sessions, max(0.0, deadline - loop.time()))
 
-    def end_idle(self, is_meant: Callable[[Client], bool]) -> int:
+    def end_idle(self, is_meant: Callable[[AcceptedClient], bool]) -> int:
         """Ends those connections of the given clients that are not busy. Returns how many there were, busy or not."""
         meant = [
             connection

@@ -15,7 +15,7 @@ from raftmft.protocols.ftp.contexts import SessionTls
 from raftmft.protocols.ftp.relayed_ports import RelayedPorts
 from raftmft.protocols.ftp.server import FtpServer
 from raftmft.protocols.ftp.settings import FtpSettings
-from raftmft.protocols.host import Client
+from raftmft.protocols.host import AcceptedClient
 from raftmft.protocols.tls_contexts import Offers
 from raftmft.store.descriptors import are_exhausted
 from raftmft.wire.worker.ftp import DataProblems, FtpConfig
@@ -50,7 +50,7 @@ class FtpService:
     def begin(
         self,
         connection: socket.socket,
-        client: Client,
+        client: AcceptedClient,
         config: FtpConfig,
         offers: Offers,
         *,

@@ -19,11 +19,11 @@ from raftmft.logs.lines import fields
 from raftmft.wire import frames
 from raftmft.wire import link as wire
 from raftmft.wire.worker.lanes import MAX_IN_PROGRESS, Lanes
-from raftmft.wire.worker.message import Message, Notification, Request, UnknownOperation
+from raftmft.wire.worker.message import Notification, UnknownOperation, WorkerMessage, WorkerRequest
 
 log = logging.getLogger(__name__)
 
-Handler = Callable[[Message], Awaitable[object]]
+Handler = Callable[[WorkerMessage], Awaitable[object]]
 _Reply = TypeVar("_Reply")
 
 
@@ -45,11 +45,11 @@ class Link(asyncio.Protocol):
         self._lanes.pause()
         self._served: set[asyncio.Task[None]] = set()
         self._is_lost = False
-        self.on_notification: Callable[[Message], None] = lambda message: None
+        self.on_notification: Callable[[WorkerMessage], None] = lambda message: None
         """Called with each notification from the node, before any later message is handled."""
 
     async def request(
-        self, message: Request[_Reply], operation_id: str = "", order: wire.Order | None = None
+        self, message: WorkerRequest[_Reply], operation_id: str = "", order: wire.Order | None = None
     ) -> _Reply:
         """Sends a request and returns the node's reply.
 

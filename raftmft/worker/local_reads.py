@@ -29,11 +29,11 @@ from raftmft.files.node_link import NodeLink, Reply
 from raftmft.store.open_journal import SYNC_LIMIT_S, JournalWriter
 from raftmft.store.shared_places import SharedPlaces
 from raftmft.wire import link as wire
-from raftmft.wire.worker.board import Record
+from raftmft.wire.worker.board import BoardRecord
 from raftmft.wire.worker.chunks import BadChunk, LocateChunks, Place
 from raftmft.wire.worker.handover import JournalFile, ReportPipe
 from raftmft.wire.worker.logins import EndSession
-from raftmft.wire.worker.message import Notification, Request
+from raftmft.wire.worker.message import Notification, WorkerRequest
 from raftmft.wire.worker.names import ListDirectory, SetAttrs, Stat
 from raftmft.wire.worker.reads import Opened, OpenFile, ReadEnded
 from raftmft.wire.worker.reports import (
@@ -108,7 +108,9 @@ class LocalReads:
         """Takes the shared cache of chunk locations, which local opens need."""
         self._places = places
 
-    async def request(self, message: Request[Reply], operation_id: str = "", order: wire.Order | None = None) -> Reply:
+    async def request(
+        self, message: WorkerRequest[Reply], operation_id: str = "", order: wire.Order | None = None
+    ) -> Reply:
         """Returns the reply, normally without suspending the caller if it is computed here. Raises like the link."""
         if order is not None:
             if type(message) in _AFTER_REPORTS and self._has_uncollected:
@@ -144,8 +146,8 @@ class LocalReads:
             self._places.discard(message.id)
         self._link.notify(message)
 
-    async def _request_after_reports(self, message: Request[Reply], operation_id: str) -> Reply:
-        request: Request[Any] = message
+    async def _request_after_reports(self, message: WorkerRequest[Reply], operation_id: str) -> Reply:
+        request: WorkerRequest[Any] = message
         if type(request) is CopyData and request.open >= FIRST_LOCAL_OPEN:
             request.open = await self._link.request(RecordedId(request.session, request.open))
         elif type(request) in _AFTER_REPORTS and self._has_uncollected:
@@ -166,7 +168,7 @@ class LocalReads:
         self._has_uncollected = False
         self._link.notify(CollectReports())
 
-    def _answer(self, message: Request[Any], record: Record, operation_id: str, began_s: float) -> object:
+    def _answer(self, message: WorkerRequest[Any], record: BoardRecord, operation_id: str, began_s: float) -> object:
         """Returns the reply or its Rejection, or None if the node must answer."""
         reader = self._reader or self._open_reader()
         if reader is None:
@@ -177,7 +179,7 @@ class LocalReads:
         return reader.answer(message, record)
 
     def _open(
-        self, reader: StateReader, request: OpenFile, record: Record, operation_id: str, began_s: float
+        self, reader: StateReader, request: OpenFile, record: BoardRecord, operation_id: str, began_s: float
     ) -> Opened | _Unsynced | None:
         # For a checksum, the node adds the digests that it has cached.
         if not self.may_open or self._places is None or request.checksum:

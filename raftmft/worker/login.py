@@ -7,7 +7,7 @@ import asyncio
 from raftmft.core.identity.commands import FtpTransport
 from raftmft.files.node_link import NodeLink
 from raftmft.files.user_session import UserSession
-from raftmft.protocols.host import Client
+from raftmft.protocols.host import AcceptedClient
 from raftmft.wire.worker.ftp import LogInByFtp
 from raftmft.wire.worker.logins import (
     CheckKey,
@@ -19,7 +19,7 @@ from raftmft.wire.worker.logins import (
     Proof,
     Verdict,
 )
-from raftmft.wire.worker.message import Request
+from raftmft.wire.worker.message import WorkerRequest
 from raftmft.worker.connections import Connections
 
 
@@ -30,29 +30,31 @@ class NodeAuthenticator:
         self._link = link
         self._connections = connections
 
-    async def check_key(self, client: Client, user: str, key: bytes) -> Verdict:
+    async def check_key(self, client: AcceptedClient, user: str, key: bytes) -> Verdict:
         return await self._link.request(CheckKey(user, key, client.address))
 
-    async def check_password(self, client: Client, user: str, password: str) -> Verdict:
+    async def check_password(self, client: AcceptedClient, user: str, password: str) -> Verdict:
         return await self._link.request(CheckPassword(user, password, client.address))
 
-    async def log_in(self, client: Client, user: str, proof: Proof) -> UserSession:
+    async def log_in(self, client: AcceptedClient, user: str, proof: Proof) -> UserSession:
         return await self._commit(client, user, LogIn(user, client.address, client.number, proof, client.software))
 
     async def log_in_by_password(
-        self, client: Client, user: str, password: str, new_password: str | None = None
+        self, client: AcceptedClient, user: str, password: str, new_password: str | None = None
     ) -> UserSession:
         request = LogInByPassword(user, client.address, client.number, password, new_password, client.software)
         return await self._commit(client, user, request)
 
-    async def log_in_by_ftp(self, client: Client, user: str, password: str, transport: FtpTransport) -> UserSession:
+    async def log_in_by_ftp(
+        self, client: AcceptedClient, user: str, password: str, transport: FtpTransport
+    ) -> UserSession:
         request = LogInByFtp(user, client.address, client.number, password, transport, client.software)
         return await self._commit(client, user, request)
 
-    def report_refusal(self, client: Client, user: str, reason: str, keys: str) -> None:
+    def report_refusal(self, client: AcceptedClient, user: str, reason: str, keys: str) -> None:
         self._link.notify(LoginRefused(user, client.address, reason, keys))
 
-    async def _commit(self, client: Client, user: str, request: Request[LoggedIn]) -> UserSession:
+    async def _commit(self, client: AcceptedClient, user: str, request: WorkerRequest[LoggedIn]) -> UserSession:
         committing = self._connections.spawn(self._link.request(request))
         try:
             login = await asyncio.shield(committing)

@@ -43,10 +43,10 @@ from raftmft.files.read.serving import ChunkServer
 from raftmft.files.user_session import UserSession
 from raftmft.files.write.chunk_writer import ChunkWriter
 from raftmft.logs.lines import LineFormatter, fields, log_what_nobody_catches
-from raftmft.protocols.host import Client
+from raftmft.protocols.host import AcceptedClient
 from raftmft.protocols.ssh.options import ServerOptions, server_options
 from raftmft.protocols.ssh.passwords import take_passwords_as_sent
-from raftmft.protocols.ssh.server import Connection, Server, assert_patched_names
+from raftmft.protocols.ssh.server import SshConnection, SshServer, assert_patched_names
 from raftmft.protocols.tls_contexts import Offers
 from raftmft.store import descriptors
 from raftmft.store.contentkeys import ContentKeys
@@ -72,7 +72,7 @@ from raftmft.wire.worker.copies import COPIES, ReadHeldChunk, ReleaseChunk, Send
 from raftmft.wire.worker.ftp import FtpConfig
 from raftmft.wire.worker.logins import ConnectionEnded, CutGateway, KillConnections, KillSession
 from raftmft.wire.worker.members import Credentials, Members
-from raftmft.wire.worker.message import Message
+from raftmft.wire.worker.message import WorkerMessage
 from raftmft.wire.worker.relays import CutRelay
 from raftmft.wire.worker.reports import ConfirmReports
 from raftmft.wire.worker.routing import Routes, handles
@@ -166,7 +166,7 @@ class Worker:
             self._arrived(*self._early_arrivals.pop(0))
         await self._connections.tick()
 
-    def _notified(self, message: Message) -> None:
+    def _notified(self, message: WorkerMessage) -> None:
         if isinstance(message, Members | Credentials):
             self._peers.update(message)
         elif isinstance(message, CutRelay):
@@ -198,7 +198,7 @@ class Worker:
         self._https_proxies = [parse_network(network) for network in settings.https_proxies]
         authenticator = NodeAuthenticator(self._link, connections)
         self._options = server_options(
-            settings, self._banner, lambda: Server(connections, authenticator, settings.notice)
+            settings, self._banner, lambda: SshServer(connections, authenticator, settings.notice)
         )
 
     @cached_property
@@ -268,7 +268,7 @@ class Worker:
             os.close(fds.pop())
         if not fds:  # the kernel drops the descriptor if the limit on open files is reached
             if isinstance(message, handover.NewConnection | handover.NewFtpConnection):
-                self._connections.ended_without_login(Client("", message.connection, 0))
+                self._connections.ended_without_login(AcceptedClient("", message.connection, 0))
             elif isinstance(message, handover.NewPull):
                 self._connections.end_orphan(message.session)
             return
@@ -302,7 +302,7 @@ class Worker:
         if isinstance(message, handover.NewPull):
             self._arrived_from_job(connection, message)
             return
-        client = Client(
+        client = AcceptedClient(
             message.address,
             message.connection,
             message.limit_s,
@@ -329,7 +329,7 @@ class Worker:
 
     def _arrived_by_ftp(self, connection: socket.socket, message: handover.NewFtpConnection) -> None:
         assert self._connections is not None
-        client = Client(
+        client = AcceptedClient(
             message.address,
             message.connection,
             message.limit_s,
@@ -362,7 +362,7 @@ class Worker:
         stream.setblocking(False)
         connections.spawn(PullConnection(connections, session).serve(stream))
 
-    def _is_full(self, connection: socket.socket, client: Client, protocol: str) -> bool:
+    def _is_full(self, connection: socket.socket, client: AcceptedClient, protocol: str) -> bool:
         """Refuses the client and returns True if the remaining file descriptors are needed for the store."""
         assert self._connections is not None
         if not descriptors.are_few(connection.fileno()):
@@ -381,7 +381,7 @@ class Worker:
             self._connections.spawn(self._turn_away(connection, client))
         return True
 
-    async def _turn_away(self, connection: socket.socket, client: Client) -> None:
+    async def _turn_away(self, connection: socket.socket, client: AcceptedClient) -> None:
         """Sends the reason and reads until the client disconnects, because a TCP reset could discard the message."""
         connection.setblocking(False)
         loop = asyncio.get_running_loop()
@@ -400,13 +400,13 @@ class Worker:
             pass
         connection.close()
 
-    async def _serve(self, connection: socket.socket, client: Client) -> None:
+    async def _serve(self, connection: socket.socket, client: AcceptedClient) -> None:
         assert self._connections is not None and self._options is not None
         loop = asyncio.get_running_loop()
         options = self._options
         connection.setblocking(False)
         try:
-            await loop.connect_accepted_socket(lambda: Connection(loop, options, client, self._timings), connection)
+            await loop.connect_accepted_socket(lambda: SshConnection(loop, options, client, self._timings), connection)
         except OSError as error:
             log.debug(
                 "a connection from %s was lost before it could be served: %s",
@@ -417,7 +417,7 @@ class Worker:
             connection.close()
             self._connections.ended_without_login(client)
 
-    async def _handle_request(self, request: Message) -> object:
+    async def _handle_request(self, request: WorkerMessage) -> object:
         if self._connections is None:
             raise RaftmftError("the worker is not ready")
         return await self._routes.handler_of(request)(self._connections, request)
@@ -490,7 +490,7 @@ class Worker:
     async def _end_idle(self, connections: Connections, request: EndIdle) -> int:
         addresses = set(request.addresses)
 
-        def is_meant(client: Client) -> bool:
+        def is_meant(client: AcceptedClient) -> bool:
             return request.is_for_all or client.address in addresses
 
         return connections.end_idle(is_meant) + (self._https.end_idle(is_meant) if "_https" in vars(self) else 0)

@@ -13,8 +13,8 @@ from raftmft.core.protocols import FTPS, HTTPS
 from raftmft.files.node_link import NodeLink
 from raftmft.logs.lines import fields
 from raftmft.logs.rate_limit import LimitedLog
-from raftmft.protocols.host import Client
-from raftmft.protocols.pump import Policy, Pump, Pumps
+from raftmft.protocols.host import AcceptedClient
+from raftmft.protocols.pump import ClosePolicy, Pump, Pumps
 from raftmft.store import descriptors
 from raftmft.wire.worker.handover import NewRelay
 from raftmft.wire.worker.relays import RelayEnded, SignDataLink
@@ -53,7 +53,7 @@ class Relays:
             self._ended(number)
             return
         client, target = sockets
-        pump = Pump(self._pumps, client, target, Policy(proves_delivery=message.protocol == HTTPS))
+        pump = Pump(self._pumps, client, target, ClosePolicy(proves_delivery=message.protocol == HTTPS))
         if message.protocol == FTPS:
             task = asyncio.create_task(self._serve_ftp(message, pump, client, target))
             self._cuts[number] = task.cancel
@@ -77,7 +77,7 @@ class Relays:
 
     async def _serve_ftp(self, message: NewRelay, control: Pump, client: socket.socket, target: socket.socket) -> None:
         from raftmft.protocols.ftp.control import keep_alive
-        from raftmft.protocols.ftp.entry import Entry
+        from raftmft.protocols.ftp.entry import EntrySession
 
         settings = self._ftp_settings()
         try:
@@ -87,8 +87,8 @@ class Relays:
             )
         except OSError:  # one side has already gone
             return
-        who = Client(message.address, 0, 0, server_host=message.server_host, is_proxied=message.is_proxied)
-        await Entry(self._pumps, control, settings, who, dial).run()
+        who = AcceptedClient(message.address, 0, 0, server_host=message.server_host, is_proxied=message.is_proxied)
+        await EntrySession(self._pumps, control, settings, who, dial).run()
 
 
 async def _dial(family: int, address: tuple[str, int], sign: Callable[[], Awaitable[bytes]]) -> socket.socket:

@@ -25,8 +25,8 @@ from raftmft.errors import RaftmftError
 from raftmft.files.board import BoardReader
 from raftmft.wire.frames import NONSENSE
 from raftmft.wire.worker import answers
-from raftmft.wire.worker.board import Record
-from raftmft.wire.worker.message import Request
+from raftmft.wire.worker.board import BoardRecord
+from raftmft.wire.worker.message import WorkerRequest
 from raftmft.wire.worker.names import Found, ListDirectory, Page, Stat
 from raftmft.wire.worker.reads import Opened, OpenFile
 from raftmft.wire.worker.uploads import Prepared, PrepareUpload
@@ -54,10 +54,10 @@ class StateReader:
         self._questions: _Questions | None = None
         self._file_generation = self._configuration_generation = -1
         self._failed_s = self._logged_s = float("-inf")
-        self._last_files: dict[int, tuple[Record, Found]] = {}
+        self._last_files: dict[int, tuple[BoardRecord, Found]] = {}
         """The regular file that each session has last looked up."""
 
-    def answer(self, request: Request[Any], record: Record) -> Any:
+    def answer(self, request: WorkerRequest[Any], record: BoardRecord) -> Any:
         """Returns the reply or its Rejection, or None if the node must answer. For OpenFile, it returns a LocalOpen.
 
         `record` must have been read from the board after the request arrived.
@@ -98,7 +98,7 @@ class StateReader:
             self._questions.view.close()
             self._questions = None
 
-    def _failed(self, record: Record, error: Exception) -> None:
+    def _failed(self, record: BoardRecord, error: Exception) -> None:
         self.close()
         if not self._board.confirms(record):
             return  # errors are expected while a snapshot replaces the file
@@ -119,7 +119,7 @@ class _Questions:
     def __init__(self, view: StateView) -> None:
         self.view = view
         self._answers = answers.Answers(view.fs.namespace, view.fs.uploads, view.pending, view.tombstones)
-        self.by_kind: dict[type, Callable[[Any, Record], object]] = {
+        self.by_kind: dict[type, Callable[[Any, BoardRecord], object]] = {
             Stat: self._stat,
             ListDirectory: self._list,
             OpenFile: self._open,
@@ -136,7 +136,7 @@ class _Questions:
             and not (request.own or found.caveat or may_have_rows["held"] or may_have_rows["tombstones"])
         )
 
-    def _stat(self, request: Stat, record: Record) -> Found | Rejection | None:
+    def _stat(self, request: Stat, record: BoardRecord) -> Found | Rejection | None:
         user = reader(self.view.state, request.session).user
         path = request.path
         found = self._answers.stat(user, request, time.time_ns() // 1_000_000)
@@ -156,12 +156,12 @@ class _Questions:
             return None
         return found
 
-    def _list(self, request: ListDirectory, record: Record) -> Page | Rejection | None:
+    def _list(self, request: ListDirectory, record: BoardRecord) -> Page | Rejection | None:
         if record.uploads and request.after is None:  # later pages need not be newer than the first
             return None
         return self._answers.page(reader(self.view.state, request.session).user, request, time.time_ns() // 1_000_000)
 
-    def _prepare(self, request: PrepareUpload, record: Record) -> Prepared | None:
+    def _prepare(self, request: PrepareUpload, record: BoardRecord) -> Prepared | None:
         prepared = answers.prepared(self.view.inline_uploads, request)
         if prepared is None or not record.uploads:
             return prepared
@@ -172,7 +172,7 @@ class _Questions:
             return None
         return None if record.may_change(target.name, 0, 0) else prepared
 
-    def _open(self, request: OpenFile, record: Record) -> LocalOpen | None:
+    def _open(self, request: OpenFile, record: BoardRecord) -> LocalOpen | None:
         """Leaves refusals to the node, which logs them, and knows the exceptions for a sender's own upload."""
         view = self.view
         path = request.path

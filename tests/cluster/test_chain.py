@@ -237,7 +237,7 @@ async def test_damaged_bytes_are_refused_by_every_member(tmp_path):
         [peer.Passed(0, "n3"), peer.Passed(0, "n3")],
         [peer.Ack(0), peer.Ack(0)],
         [peer.Passed(1, "n3")],
-        [peer.Found(0)],
+        [peer.GetResponse(0)],
     ],
 )
 async def test_answers_that_were_not_asked_for_end_the_connection(tmp_path, lies):

@@ -13,14 +13,14 @@ import pytest
 import uvloop
 
 from raftmft.protocols import pump as pump_module
-from raftmft.protocols.pump import Policy, Pump, Pumps
+from raftmft.protocols.pump import ClosePolicy, Pump, Pumps
 from tests.support.readiness import readable
 from tests.support.sockets import tcp_pair
 from tests.support.steady_clock import GUARD_S
 
 pytestmark = pytest.mark.slow
 
-PATIENT = Policy(math.inf, math.inf, math.inf)
+PATIENT = ClosePolicy(math.inf, math.inf, math.inf)
 
 
 @pytest.fixture(params=["splice", "no pipes", "no splice"])

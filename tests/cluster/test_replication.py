@@ -431,7 +431,7 @@ async def test_an_unknown_bulk_request_is_refused_and_the_connection_stays_open(
 async def test_malformed_bulk_answers_fail_the_request_and_the_connection(tmp_path):
     async with cluster_of(tmp_path, "n1", "n2") as cluster:
         n1, n2 = cluster.nodes.values()
-        answers = [peer.encode_bulk(peer.Found(0)), peer.encode_bulk(peer.Ack(5)), b"\xff" * 8, b""]
+        answers = [peer.encode_bulk(peer.GetResponse(0)), peer.encode_bulk(peer.Ack(5)), b"\xff" * 8, b""]
 
         async def liar(member, stream):
             await stream.receive_into(memoryview(bytearray(10)))

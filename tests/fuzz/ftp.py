@@ -9,7 +9,7 @@ from raftmft.protocols.ftp import arguments
 from raftmft.protocols.ftp.line_endings import FromNetwork, NotText, ToNetwork
 from raftmft.protocols.ftp.listing_formats import matcher
 from raftmft.protocols.ftp.parser import Command, CommandParser, LineTooLong
-from raftmft.protocols.ftp.replies import CommandFailed, Reply
+from raftmft.protocols.ftp.replies import CommandFailed, FtpReply
 from tests.fuzz.target import Target, cut, refused
 
 _PARSERS = (
@@ -41,7 +41,7 @@ def _commands(data: bytes) -> None:
         for parse in _PARSERS:
             refused(partial(parse, argument), CommandFailed)
         matcher(argument[:255])(data[:255])
-    assert re.fullmatch(rb"250-[^\r\n]*\r\n [^\r\n]*\r\n250 End\r\n", Reply(250, data, [data]).encode())
+    assert re.fullmatch(rb"250-[^\r\n]*\r\n [^\r\n]*\r\n250 End\r\n", FtpReply(250, data, [data]).encode())
 
 
 def _text(data: bytes) -> None:

@@ -7,11 +7,11 @@ import functools
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from raftmft.protocols.host import Client
-from raftmft.protocols.https.http.connection import Connection
+from raftmft.protocols.host import AcceptedClient
+from raftmft.protocols.https.http.connection import HttpConnection
 from raftmft.protocols.https.http.limits import HttpTimings
 from raftmft.protocols.https.http.messages import json_response
-from raftmft.protocols.https.http.routing import Route, Router
+from raftmft.protocols.https.http.routing import HttpRoute, HttpRouter
 from raftmft.protocols.tls import ConnectionLost
 from tests.fuzz.target import Target, cut
 
@@ -69,13 +69,17 @@ async def _requests_in(pieces):
         seen.append(await request.json(Form))
         return json_response({})
 
-    router = Router(
-        [Route("GET", "/files{path}", file), Route("PUT", "/files{path}", file), Route("POST", "/s/{token}/form", form)]
+    router = HttpRouter(
+        [
+            HttpRoute("GET", "/files{path}", file),
+            HttpRoute("PUT", "/files{path}", file),
+            HttpRoute("POST", "/s/{token}/form", form),
+        ]
     )
     stream = Stream(pieces)
-    await Connection(
+    await HttpConnection(
         stream,
-        Client("192.0.2.1:1", 1, 10),
+        AcceptedClient("192.0.2.1:1", 1, 10),
         lambda request: router.handler_of(request)(request),
         HttpTimings(),
         lambda: None,

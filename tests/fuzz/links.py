@@ -38,7 +38,7 @@ from raftmft.wire.commands import decode_envelope, encode_envelope
 from raftmft.wire.frames import FrameError
 from raftmft.wire.leases import UP, Amount, Note
 from raftmft.wire.worker import bandwidth, chunks, control, failures, handover, logins, names, reads, uploads
-from raftmft.wire.worker.message import Message
+from raftmft.wire.worker.message import WorkerMessage
 from raftmft.wire.worker.routing import handles
 from raftmft.worker.link import Link as WorkerLink
 from tests.fuzz.target import Target, chosen, cut, for_choice, refused
@@ -113,7 +113,7 @@ def _encoded(message: Any) -> bytes:
     return wire.request(7, message, "x.1")
 
 
-def _decoded(frame: bytes) -> Message:
+def _decoded(frame: bytes) -> WorkerMessage:
     call = wire.parse(frames.FrameReader().feed(frame)[0])
     assert isinstance(call, wire.Call)
     return call.message()
@@ -332,7 +332,7 @@ async def _worker_hears(frame: bytes) -> None:
     """An answer reaches who waits for it, whatever it is; garbage ends the link."""
     lost: list[bool] = []
 
-    async def handle(message: Message) -> None:
+    async def handle(message: WorkerMessage) -> None:
         if not isinstance(message, control.Drain | control.Settings):
             raise RaftmftError("not served here")
 
@@ -362,7 +362,7 @@ def seeds() -> Sequence[bytes]:
     note = Note("", 1.5, [Amount(1, "anna", UP, 70_000)], [])
     listing = names.ListDirectory(SESSION, (), None, 500, own=True)
     ended = reads.ReadEnded(SESSION, 1, 5, 5, "closed", ((0, 5),))
-    requests: list[Message] = [
+    requests: list[WorkerMessage] = [
         control.Hello(1),
         control.Load(1, 1, 2, 3, [(True, wire.OK, 0.5)]),
         logins.ConnectionEnded(1),

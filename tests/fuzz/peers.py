@@ -133,7 +133,7 @@ def seeds() -> Sequence[bytes]:
         (peer.Put(1, b"i" * 32, ("a", "b")), 7),
         (peer.Ack(1, "no"), 0),
         (peer.Get(1, b"i" * 32), 0),
-        (peer.Found(1), 7),
+        (peer.GetResponse(1), 7),
         (peer.Passed(1, "a", ""), 0),
     ]
     framed = [

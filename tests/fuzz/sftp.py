@@ -17,7 +17,7 @@ from unittest import mock
 from raftmft.errors import NoQuorum
 from raftmft.files import changing_attrs, copying
 from raftmft.files.errors import FileError, Reason
-from raftmft.files.overlap import Access, Allowance, Kind, Overlap
+from raftmft.files.overlap import Access, AccessKind, Allowance, Overlap
 from raftmft.files.paths import BadPath
 from raftmft.files.user_session import UserSession
 from raftmft.files.write import slots, upload
@@ -26,7 +26,7 @@ from raftmft.protocols.ssh.scp.transfer import Scp
 from raftmft.protocols.ssh.sftp import extended as x
 from raftmft.protocols.ssh.sftp import handle_names
 from raftmft.protocols.ssh.sftp import packets as p
-from raftmft.protocols.ssh.sftp.engine import Engine
+from raftmft.protocols.ssh.sftp.engine import SftpEngine
 from raftmft.protocols.ssh.sftp.operations import Buffers, Operations
 from raftmft.wire.worker.logins import EndSession
 from tests.fuzz.streams import ANSWER_LIMIT_S, SEPARATOR, Channel, Played, asked, check, examples, play, stream_of
@@ -49,7 +49,7 @@ class Echo:
 
     def access(self, request: p.Request) -> Access | None:
         runs_alone = isinstance(request, p.Init | x.CheckFile) or not request.id % 7
-        return None if runs_alone else Access(Kind.LOOK, (b"%d" % (request.id % 5),))
+        return None if runs_alone else Access(AccessKind.LOOK, (b"%d" % (request.id % 5),))
 
     def try_serve(self, request: p.Request) -> Buffers | None:
         if isinstance(request, p.Write) and not len(request.data) % 3:
@@ -100,8 +100,8 @@ def run_engine(data: bytes) -> None:
         is_clear.set()
         want = asked(stream)
 
-        def engine(channel: Channel) -> Engine:
-            return Engine(channel, Echo(), is_clear)  # type: ignore[arg-type]
+        def engine(channel: Channel) -> SftpEngine:
+            return SftpEngine(channel, Echo(), is_clear)  # type: ignore[arg-type]
 
         whole = await play(engine, [stream], len(want.ids))
         pieces = await play(engine, _pieces(stream, data), len(want.ids))
@@ -215,7 +215,7 @@ class House:
     async def _play(self, nodes: TwoNodes, user: str, pieces: Sequence[bytes], count: int) -> Played:
         async with self._session(nodes, user) as (session, is_clear):
             operations = Operations(nodes.nodes[0].connections.file_session(session))
-            played = await play(lambda channel: Engine(channel, operations, is_clear), pieces, count)
+            played = await play(lambda channel: SftpEngine(channel, operations, is_clear), pieces, count)
         own = struct.pack(">II", session.uid, session.uid)
         return Played(
             [

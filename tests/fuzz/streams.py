@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from raftmft.protocols.ssh.sftp import engine as e
 from raftmft.protocols.ssh.sftp import packets as p
-from raftmft.protocols.ssh.sftp.engine import Engine
+from raftmft.protocols.ssh.sftp.engine import SftpEngine
 from tests.support.worker.raw_client import PUT, RW_CREAT, s
 
 INIT = b"\x01\x00\x00\x00\x03"
@@ -102,7 +102,7 @@ class Channel:
         return False
 
 
-async def play(engine_of: Callable[[Channel], Engine], pieces: Sequence[bytes], count: int) -> Played:
+async def play(engine_of: Callable[[Channel], SftpEngine], pieces: Sequence[bytes], count: int) -> Played:
     """Feeds the pieces, and waits for `count` replies or the channel's end. Every few pieces the client does not read
     for a moment.
     """
@@ -130,7 +130,7 @@ async def play(engine_of: Callable[[Channel], Engine], pieces: Sequence[bytes], 
     return Played(channel.replies, channel.exit_status)
 
 
-def check_bounds(engine: Engine, fed_bytes: int) -> None:
+def check_bounds(engine: SftpEngine, fed_bytes: int) -> None:
     """What an engine keeps is bounded, but for what one more piece brings."""
     assert len(engine._queue) <= e.MAX_QUEUED + 1 + fed_bytes // LEAST_REQUEST_BYTES
     assert engine._queued_bytes <= e.MAX_QUEUED_BYTES + p.MAX_PACKET + fed_bytes

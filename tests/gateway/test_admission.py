@@ -7,7 +7,7 @@ from ipaddress import ip_address
 import pytest
 
 from raftmft.errors import ConfigError
-from raftmft.gateway.admission import Admission, Refused
+from raftmft.gateway.admission import Admission, AdmissionRefused
 from raftmft.gateway.settings import GatewaySettings
 from raftmft.wire.gateway import Rules
 
@@ -19,7 +19,7 @@ def test_an_ipv6_network_shares_one_limit_and_a_reverse_proxy_is_exempt_for_http
         for host in ("2001:db8::1", "2001:db8::2", *["192.0.2.1"] * 3):
             held.enter_context(admission.share(ip_address(host), "https"))
         for host, protocol in (("2001:db8::3", "https"), ("192.0.2.1", "sftp")):
-            with pytest.raises(Refused, match="its share"), admission.share(ip_address(host), protocol):
+            with pytest.raises(AdmissionRefused, match="its share"), admission.share(ip_address(host), protocol):
                 pass
     with admission.share(ip_address("2001:db8::3"), "https"):
         pass
@@ -27,7 +27,7 @@ def test_an_ipv6_network_shares_one_limit_and_a_reverse_proxy_is_exempt_for_http
 
 def test_the_total_number_of_connections_is_limited():
     admission = Admission(1)
-    with admission.connection(), pytest.raises(Refused, match="--max-connections"), admission.connection():
+    with admission.connection(), pytest.raises(AdmissionRefused, match="--max-connections"), admission.connection():
         pass
     assert admission.connections == 0
 

@@ -9,7 +9,7 @@ import pytest
 from raftmft.gateway.dead_connections import DeadConnections, is_unanswered
 from raftmft.gateway.members import Carried, Member
 from raftmft.node.host import filters
-from raftmft.protocols.pump import Policy, Pump, Pumps
+from raftmft.protocols.pump import ClosePolicy, Pump, Pumps
 from tests.support.cluster.harness import wait_for
 
 
@@ -40,7 +40,7 @@ def test_only_the_connections_to_an_address_that_has_left_the_host_are_reset():
         pumps = Pumps(lambda _: False)
         for dialed in ("192.0.2.1", "203.0.113.7", "127.0.0.2"):
             client, link = connected()
-            member.pumps[Pump(pumps, client, link, Policy())] = Carried(link, "198.51.100.1:4000", dialed)
+            member.pumps[Pump(pumps, client, link, ClosePolicy())] = Carried(link, "198.51.100.1:4000", dialed)
         dead_connections = DeadConnections(addresses.pop)
         for _ in range(2):
             dead_connections.reset([member])

@@ -18,7 +18,7 @@ from raftmft.gateway.sockets import Port, read_exactly
 from raftmft.gateway.tickets import Tickets
 from raftmft.protocols.ftp.data_ports import NoFreePort
 from raftmft.protocols.ftp.settings import FtpSettings
-from raftmft.protocols.host import Client
+from raftmft.protocols.host import AcceptedClient
 from raftmft.wire.gateway import Peer
 
 HOST = "127.0.0.1"
@@ -26,7 +26,9 @@ CLIENT = "198.51.100.7"
 
 
 async def listen(ports):
-    return await ports.listen(FtpSettings(), Client(f"{CLIENT}:5000", 0, 0, server_host=HOST), needs_address=True)
+    return await ports.listen(
+        FtpSettings(), AcceptedClient(f"{CLIENT}:5000", 0, 0, server_host=HOST), needs_address=True
+    )
 
 
 class Host:

@@ -349,7 +349,7 @@ def test_protocols_reach_files_only_through_a_file_session() -> None:
         "stream_upload",
         "sender_view.Query",
         "overlap.Access",
-        "overlap.Kind",
+        "overlap.AccessKind",
         "overlap.Turn",
         "as2_upload",
     )

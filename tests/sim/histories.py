@@ -14,7 +14,7 @@ from raftmft.core.machine.state_machine import CommittedEntry
 from raftmft.core.members.timeline import extended
 from raftmft.core.outcome import Outcome
 from raftmft.raft.history import GreetingAction, HistoryRecord, HistoryStanding, ReplicaHistory, decide
-from raftmft.wire.history import Finding, Verdict
+from raftmft.wire.history import Finding, HistoryVerdict
 from tests.sim.cluster import Cluster
 from tests.sim.disk import SimDisk
 from tests.sim.machine import MemoryState
@@ -133,7 +133,7 @@ class CheckedCluster(Cluster):
     def _greet(self, one: Host, other: Host) -> None:
         sides = ((one, other), (other, one))
         verdicts = {
-            host: Verdict(
+            host: HistoryVerdict(
                 host.history.judge(peer.history.account(b""), host.record.sightings.get(peer.name)),
                 host.history.can_readmit(peer.name),
             )

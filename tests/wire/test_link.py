@@ -18,7 +18,7 @@ from raftmft.wire.worker.chunks import FetchChunk, LocateChunks, OfferChunk
 from raftmft.wire.worker.codec import Malformed, codec_of
 from raftmft.wire.worker.control import Drain, Settings
 from raftmft.wire.worker.logins import ConnectionEnded, LogIn, LogInByPassword, Proof
-from raftmft.wire.worker.message import Request, UnknownOperation, decode_message
+from raftmft.wire.worker.message import UnknownOperation, WorkerRequest, decode_message
 from raftmft.wire.worker.names import Entry, Found, ListDirectory, Page, Stat
 from raftmft.wire.worker.routing import Routes, handles
 from raftmft.wire.worker.uploads import Publish
@@ -50,7 +50,7 @@ ROWS = [(b".", 0, 1, 2, 0o40755, 3, 4, 1), (b"\xff", (1 << 63) - 1, 5, 6, 0o1006
         (Drain(2), None),
     ],
 )
-def test_a_request_and_its_reply_round_trip(message: Request[object], reply: object) -> None:
+def test_a_request_and_its_reply_round_trip(message: WorkerRequest[object], reply: object) -> None:
     call = whole(wire.request(7, message, "7f3a.12", {"traceparent": "00"}))
     assert (call.id, call.message(), call.operation_id, call.trace) == (7, message, "7f3a.12", {"traceparent": "00"})
     assert whole(wire.success(7, message, reply)).value(message) == reply

@@ -116,7 +116,7 @@ def test_an_answer_round_trips(seq, value):
     st.one_of(
         st.builds(peer.Put, seqs, ids),
         st.builds(peer.Get, seqs, ids),
-        st.builds(peer.Found, seqs),
+        st.builds(peer.GetResponse, seqs),
         st.builds(peer.Ack, seqs, st.text(max_size=peer.MAX_TEXT)),
         st.builds(
             peer.Put, seqs, ids, st.lists(names, min_size=1, max_size=peer.MAX_PASSED_ON, unique=True).map(tuple)

@@ -13,7 +13,7 @@ import pytest
 
 from raftmft.files.limits import MAX_DATA
 from raftmft.files.write import checkpoint
-from raftmft.wire.worker.message import Request
+from raftmft.wire.worker.message import WorkerRequest
 from raftmft.wire.worker.uploads import Checkpoint
 from tests.support.worker.chunk_writer import Account, make
 
@@ -40,7 +40,7 @@ class SlowCommits(Account):
     def kept_bytes(self) -> int:
         return self.committed[-1][1].size if self.committed else 0
 
-    async def request(self, message: Request[Any], operation_id: str = "") -> Any:
+    async def request(self, message: WorkerRequest[Any], operation_id: str = "") -> Any:
         if isinstance(message, Checkpoint):
             self._done_ms = self.now_ms + self._commit_ms
             while self.now_ms < self._done_ms:

@@ -188,7 +188,7 @@ def test_drain_does_not_cut_a_batch_between_two_files(clocked_node: FakeNode) ->
 def test_an_internal_error_that_ends_a_session_is_logged(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
     node = FakeNode(
         tmp_path,
-        changes="from raftmft.protocols.ssh import server; server.Server.session_requested = lambda self: 1 / 0",
+        changes="from raftmft.protocols.ssh import server; server.SshServer.session_requested = lambda self: 1 / 0",
     )
     try:
         assert node.sftp("ls", check=False).returncode != 0

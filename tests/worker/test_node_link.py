@@ -18,7 +18,7 @@ from raftmft.wire.worker.chunks import LocateChunks, OfferChunk
 from raftmft.wire.worker.control import Drain, Load
 from raftmft.wire.worker.lanes import LOGINS, MAX_IN_PROGRESS
 from raftmft.wire.worker.logins import CheckKey, LoginRefused
-from raftmft.wire.worker.message import Message
+from raftmft.wire.worker.message import WorkerMessage
 from raftmft.wire.worker.names import Remove
 from raftmft.wire.worker.uploads import RevokeUpload
 from raftmft.worker.link import Link, LinkLost
@@ -53,7 +53,7 @@ def run(test: Callable[[Link, Node, list[str]], Awaitable[None]]) -> None:
         there.setblocking(False)
         lost: list[str] = []
 
-        async def handler(message: Message) -> None:
+        async def handler(message: WorkerMessage) -> None:
             if message == Drain(0.0):
                 raise OSError("too many open files")
             if message != Drain(1.5):

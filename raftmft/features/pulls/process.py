@@ -44,7 +44,7 @@ from raftmft.outbound.remote.clients import connect
 from raftmft.outbound.remote.comparer import listed_entry
 from raftmft.outbound.remote.endpoint import Endpoint
 from raftmft.wire import pull
-from raftmft.wire.pull import Kind, Offer, Result
+from raftmft.wire.pull import Offer, PullFrameKind, Result
 
 PROGRESS_EVERY_S = 0.25
 ENTRIES_AT_ONCE = 500
@@ -62,15 +62,15 @@ class Stream:
     def __init__(self, worker: socket.socket) -> None:
         self._socket = worker
 
-    def send(self, kind: Kind, value: Any = None) -> None:
+    def send(self, kind: PullFrameKind, value: Any = None) -> None:
         """Sends a frame other than DATA."""
         self._send(pull.encode(kind, value))
 
     def send_data(self, data: memoryview) -> None:
         """Sends at most MAX_DATA_BYTES of content."""
-        self._send(pull.HEAD.pack(Kind.DATA, len(data)) + data)
+        self._send(pull.HEAD.pack(PullFrameKind.DATA, len(data)) + data)
 
-    def receive(self) -> tuple[Kind, Any]:
+    def receive(self) -> tuple[PullFrameKind, Any]:
         """Returns the kind and the value of the next frame."""
         kind, length = pull.head_of(self._exactly(pull.HEAD.size))
         return kind, pull.decode(self._exactly(length))
@@ -202,9 +202,9 @@ class Calls:
         self._remote.move(file.path, target, _entry_of(file))
 
     def _fetch(self, file: RemoteFile, offer: Offer, known: Sequence[str], times: Times, spool: list[Any]) -> Fetched:
-        self._worker.send(Kind.OFFER, offer)
+        self._worker.send(PullFrameKind.OFFER, offer)
         kind, value = self._worker.receive()
-        if kind == Kind.RESULT:
+        if kind == PullFrameKind.RESULT:
             return Fetched(*value)
         offset = value
         first = Reading(value)
@@ -213,7 +213,7 @@ class Calls:
         self._refusal = None
         try:
             if not self._send_content(file, first, is_hashed=not offset):
-                return Fetched(*self._end(Kind.SUSPEND), was_opened=True)
+                return Fetched(*self._end(PullFrameKind.SUSPEND), was_opened=True)
             has_vanished = self._remote.has_vanished
             if offset:
                 if first.is_touched:
@@ -224,10 +224,10 @@ class Calls:
                 digest, is_verified = first.digest, not has_vanished and self._confirm(file, first, times)
         except RemoteError as error:
             is_wrong = isinstance(error, Changed | NotFound | CannotResume | whole_files.WrongLength)
-            self._end(Kind.DISCARD if is_wrong else Kind.SUSPEND)
+            self._end(PullFrameKind.DISCARD if is_wrong else PullFrameKind.SUSPEND)
             raise
         same_as = digest if digest in known else ""
-        result = self._end(Kind.WITHDRAW if same_as else Kind.PUBLISH)
+        result = self._end(PullFrameKind.WITHDRAW if same_as else PullFrameKind.PUBLISH)
         if not result.reason:
             self._spool.close()
         return Fetched(*result, True, is_verified, has_vanished, same_as, self._spool.is_whole)
@@ -238,7 +238,7 @@ class Calls:
             for piece in pieces:
                 self._spool.write(piece)
                 if self._refusal is None and self._worker.has_input():
-                    self._refusal = self._end(Kind.SUSPEND)
+                    self._refusal = self._end(PullFrameKind.SUSPEND)
                 if self._refusal is None:
                     with suppress(StreamClosed):  # `_end` reports it
                         self._worker.send_data(piece)
@@ -292,7 +292,7 @@ class Calls:
             reading.hash.update(piece)
         return reading
 
-    def _end(self, ending: Kind) -> Result:
+    def _end(self, ending: PullFrameKind) -> Result:
         if self._refusal is not None:
             return self._refusal
         self._node.send("storing", None)

@@ -27,7 +27,7 @@ from raftmft.features.pulls.recorder import SHORT_PAUSE_MS
 from raftmft.node.chunks.contents import ContentStore
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.wire import pull
-from raftmft.wire.pull import Kind, Offer, Result
+from raftmft.wire.pull import Offer, PullFrameKind, Result
 
 RETRY_PAUSES_S = (1.0, 5.0, 15.0)
 
@@ -93,19 +93,19 @@ class Rescuer:
             await self._epoch.value(PullNote(*self._attempt, metadata, HELD, error, SHORT_PAUSE_MS))
 
     async def _upload(self, stream: trio.SocketStream, offer: Offer, content: Manifest) -> Result:
-        await stream.send_all(pull.encode(Kind.OFFER, offer))
+        await stream.send_all(pull.encode(PullFrameKind.OFFER, offer))
         kind, value = await _receive(stream)
-        if kind == Kind.READY:
+        if kind == PullFrameKind.READY:
             assert value == 0, "a rescued file is never resumed"
             async with aclosing(self._contents.read(content)) as chunks:
                 async for chunk in chunks:
-                    await stream.send_all(pull.HEAD.pack(Kind.DATA, len(chunk)) + chunk)
-            await stream.send_all(pull.encode(Kind.PUBLISH))
+                    await stream.send_all(pull.HEAD.pack(PullFrameKind.DATA, len(chunk)) + chunk)
+            await stream.send_all(pull.encode(PullFrameKind.PUBLISH))
             _, value = await _receive(stream)
         return Result(*value)
 
 
-async def _receive(stream: trio.SocketStream) -> tuple[Kind, Any]:
+async def _receive(stream: trio.SocketStream) -> tuple[PullFrameKind, Any]:
     async def exactly(size: int) -> bytes:
         data = b""
         while len(data) < size:

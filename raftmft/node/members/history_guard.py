@@ -33,10 +33,10 @@ from raftmft.wakeups import beat
 from raftmft.wire.frames import unpack
 from raftmft.wire.history import (
     ID_BYTES,
-    Account,
     Finding,
-    Position,
-    Verdict,
+    HistoryAccount,
+    HistoryVerdict,
+    LogPosition,
     decode_account,
     decode_position,
     decode_verdict,
@@ -145,7 +145,7 @@ class HistoryGuard:
         finding = await self._compare_with_link(member, account)
         if finding is None:
             finding = Finding.FORKED if member in self._contradicting else self._history.judge(account, seen)
-        verdict = decode_verdict(await exchange(Verdict(finding, self._history.can_readmit(member))))
+        verdict = decode_verdict(await exchange(HistoryVerdict(finding, self._history.can_readmit(member))))
         action = decide(finding, verdict, has_quorum=self._engine.has_quorum())
         if action is not GreetingAction.LINK:
             raise PeerRefused(self._refuse(member, action))
@@ -159,7 +159,7 @@ class HistoryGuard:
         self._problems.pop(member, None)
         self._save_sighting(member)
 
-    async def _compare_with_link(self, member: str, account: Account) -> Finding | None:
+    async def _compare_with_link(self, member: str, account: HistoryAccount) -> Finding | None:
         """Returns a finding if the member's existing link belongs to another process, or may."""
         try:
             is_same = await self._links.request(member, GREETED, {"nonce": account.nonce}, timeout_s=self.ask_limit_s)
@@ -328,7 +328,7 @@ class HistoryGuard:
                     del self._problems[member]
             elif self._regressions[member] > count:
                 if member in self._checked:  # the next greeting makes it rejoin
-                    self._history.advance(member, Position(self._engine.term(), progress[member].match))
+                    self._history.advance(member, LogPosition(self._engine.term(), progress[member].match))
                     self._links.cut_off(member)
                 else:
                     self._report(member, _REGRESSED)

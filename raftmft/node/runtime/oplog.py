@@ -19,7 +19,7 @@ from raftmft.logs.lines import MAX_USER_CHARS
 from raftmft.node.runtime.errors import Rejected
 from raftmft.node.runtime.ordering import RequestPosition
 from raftmft.text.display import clipped
-from raftmft.wire.worker.message import Message
+from raftmft.wire.worker.message import WorkerMessage
 
 log = logging.getLogger("raftmft.operations")
 
@@ -74,7 +74,7 @@ MAX_ID_CHARS = 32
 class LoggedOperation(Protocol):
     """A request of a worker, and its result once it has ended."""
 
-    message: Message
+    message: WorkerMessage
     index: int
     value: object
     error: Exception | None

@@ -42,7 +42,7 @@ from raftmft.store import open_journal
 from raftmft.wire import frames
 from raftmft.wire import link as wire
 from raftmft.wire.worker import handover
-from raftmft.wire.worker.message import Message
+from raftmft.wire.worker.message import WorkerMessage
 from raftmft.wire.worker.reads import OpenFile, ReadEnded
 from raftmft.wire.worker.reports import CollectReports, ConfirmReports, OpenedLocally, RecordedId
 from raftmft.wire.worker.routing import handles
@@ -88,7 +88,7 @@ class _Pipe:
 class _LoggedOpen:
     """A successful open, as an `oplog.LoggedOperation`."""
 
-    message: Message
+    message: WorkerMessage
     index: int = 0
     value: object = None
     error: Exception | None = None

@@ -16,7 +16,7 @@ from raftmft.core.options import READS_KEY
 from raftmft.memory_file import create_memory_file
 from raftmft.node.runtime.state import ReplicatedState
 from raftmft.wire.worker import board
-from raftmft.wire.worker.board import RECORD_BYTES, Record
+from raftmft.wire.worker.board import RECORD_BYTES, BoardRecord
 
 MAX_UPLOADS = 256
 """The limit for unapplied uploads that are tracked one by one. Any further one blocks all reads until it is applied."""
@@ -71,7 +71,7 @@ class Board:
         for _, bits in self._uploads:
             uploads |= bits
         self._page[:] = board.encode(
-            Record(
+            BoardRecord(
                 expires_s if applied >= self._blocking else 0.0,
                 self._file_generation,
                 self._configuration_generation,

@@ -33,7 +33,7 @@ from raftmft.polling import Poller, Watch
 from raftmft.wire import frames
 from raftmft.wire import link as wire
 from raftmft.wire.worker.lanes import MAX_IN_PROGRESS, Lanes
-from raftmft.wire.worker.message import Notification, Request, decode_message
+from raftmft.wire.worker.message import Notification, WorkerRequest, decode_message
 
 log = logging.getLogger(__name__)
 
@@ -108,7 +108,7 @@ class Link:
                 event.set()
             self._sock.close()
 
-    async def request(self, message: Request[_Reply]) -> _Reply:
+    async def request(self, message: WorkerRequest[_Reply]) -> _Reply:
         """Sends a request when its lane has a free slot, and returns the worker's reply.
 
         Raises trio.BrokenResourceError if the worker is gone, and RaftmftError if the request failed. If the call is

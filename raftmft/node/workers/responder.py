@@ -25,8 +25,8 @@ from raftmft.node.runtime.epoch import OPERATION_LIMIT_S, Epoch
 from raftmft.node.runtime.errors import Rejected
 from raftmft.node.runtime.ordering import RequestPosition
 from raftmft.wire.link import Call
-from raftmft.wire.worker.message import Message
-from raftmft.wire.worker.routing import Route
+from raftmft.wire.worker.message import WorkerMessage
+from raftmft.wire.worker.routing import HandlerRoute
 
 log = logging.getLogger(__name__)
 _Reply = TypeVar("_Reply")
@@ -46,7 +46,7 @@ class Responder(Generic[_Reply]):
     """Answers one request or notification. Only the first result counts, and no method raises."""
 
     __slots__ = ("call", "message", "value", "error", "index", "span", "position", "is_over", "_owner", "_at_end")
-    message: Message
+    message: WorkerMessage
 
     def __init__(self, owner: ResponderLink, call: Call) -> None:
         self._owner = owner
@@ -60,7 +60,7 @@ class Responder(Generic[_Reply]):
         self.is_over = False
         self._at_end: tuple[Callable[[], object], ...] = ()
 
-    def serve(self, route: Route, worker: object) -> None:
+    def serve(self, route: HandlerRoute, worker: object) -> None:
         """Calls the handler of `message` in the way that its form requires."""
         if route.is_async:
             return self.in_task(route.handler, worker, self.message)

@@ -6,12 +6,12 @@ import math
 
 from raftmft.protocols.ftp import arguments, limits
 from raftmft.protocols.ftp.login import LoginFailed, log_in
-from raftmft.protocols.ftp.replies import CommandFailed, Reply
-from raftmft.protocols.ftp.session import Handler, Session
+from raftmft.protocols.ftp.replies import CommandFailed, FtpReply
+from raftmft.protocols.ftp.session import FtpSession, Handler
 from raftmft.wire.worker.ftp import NameClient
 
 
-async def authenticate(session: Session, argument: bytes) -> None:
+async def authenticate(session: FtpSession, argument: bytes) -> None:
     """AUTH: continues the control connection with TLS."""
     control = session.control
     if control.stream.is_tls or session.user is not None:
@@ -23,17 +23,17 @@ async def authenticate(session: Session, argument: bytes) -> None:
         raise CommandFailed(421, "Nothing may be sent between AUTH and its reply")
     session.user_name = None
     session.protects_data = mechanism in ("TLS-P", "SSL")  # clients from before RFC 4217 send no PROT
-    control.reply_now(Reply(234, "Begin the TLS handshake"))
+    control.reply_now(FtpReply(234, "Begin the TLS handshake"))
     await control.start_tls(session.tls)
 
 
-async def buffer_size(session: Session, argument: bytes) -> Reply:
+async def buffer_size(session: FtpSession, argument: bytes) -> FtpReply:
     """PBSZ."""
     _require_tls(session)
-    return Reply(200, "PBSZ=0")
+    return FtpReply(200, "PBSZ=0")
 
 
-async def protection(session: Session, argument: bytes) -> Reply:
+async def protection(session: FtpSession, argument: bytes) -> FtpReply:
     """PROT: chooses whether data connections are encrypted."""
     _require_tls(session)
     level = arguments.word(argument)
@@ -42,25 +42,27 @@ async def protection(session: Session, argument: bytes) -> Reply:
     if level == "C" and not session.settings.allows_plain(session.client):
         raise CommandFailed(534, "Data connections must be encrypted; use PROT P")
     session.protects_data = level == "P"
-    return Reply(200, "Data connections are encrypted" if session.protects_data else "Data connections are plain text")
+    return FtpReply(
+        200, "Data connections are encrypted" if session.protects_data else "Data connections are plain text"
+    )
 
 
-async def clear_control(session: Session, argument: bytes) -> Reply:
+async def clear_control(session: FtpSession, argument: bytes) -> FtpReply:
     """CCC: refused, because anyone on the network could then send commands in the session."""
-    return Reply(534, "The control connection stays encrypted")
+    return FtpReply(534, "The control connection stays encrypted")
 
 
-async def client_software(session: Session, argument: bytes) -> Reply:
+async def client_software(session: FtpSession, argument: bytes) -> FtpReply:
     """CLNT: the first text is recorded in the audit log, with the login if it precedes that."""
     if argument and not session.client.software:
         software = argument.decode("utf-8", "replace")[: limits.MAX_SOFTWARE_CHARS]
         session.client = session.client._replace(software=software)
         if session.user is not None:
             await session.host.ask(NameClient(session.user.id, software))
-    return Reply(200, "Noted")
+    return FtpReply(200, "Noted")
 
 
-async def user(session: Session, argument: bytes) -> Reply:
+async def user(session: FtpSession, argument: bytes) -> FtpReply:
     """USER: refused without TLS, so that the client does not go on to send its password."""
     if session.user is not None:
         raise CommandFailed(530, "The user cannot be changed; connect again")
@@ -70,13 +72,13 @@ async def user(session: Session, argument: bytes) -> Reply:
     if not argument:
         raise CommandFailed(501, "USER needs a name")
     session.user_name = argument
-    return Reply(331, "Send the password")
+    return FtpReply(331, "Send the password")
 
 
-async def password(session: Session, argument: bytes) -> Reply:
+async def password(session: FtpSession, argument: bytes) -> FtpReply:
     """PASS: the login is committed before it is confirmed."""
     if session.user is not None:
-        return Reply(230, "Already logged in")
+        return FtpReply(230, "Already logged in")
     name = session.user_name
     session.user_name = None
     if name is None:
@@ -99,15 +101,15 @@ async def password(session: Session, argument: bytes) -> Reply:
             raise CommandFailed(421, str(failure)) from None
         if session.passwords < limits.MAX_PASSWORDS:
             raise CommandFailed(530, str(failure)) from None
-        session.control.reply_now(Reply(530, str(failure)))
+        session.control.reply_now(FtpReply(530, str(failure)))
         raise CommandFailed(421, "Too many failed logins") from None
     session.files = session.host.file_session(session.user)
     session.directory = session.user.start_directory or b"/"
     session.control.deadline = math.inf
-    return Reply(230, "Logged in")
+    return FtpReply(230, "Logged in")
 
 
-def _require_tls(session: Session) -> None:
+def _require_tls(session: FtpSession) -> None:
     if not session.control.stream.is_tls:
         raise CommandFailed(503, "Send AUTH TLS first")
 

@@ -7,8 +7,8 @@ import re
 from raftmft.files.errors import FILE_ERRORS
 from raftmft.protocols.ftp import access, downloads, listings, name_encoding, names, parameters, uploads
 from raftmft.protocols.ftp.parser import Command
-from raftmft.protocols.ftp.replies import CommandFailed, Reply, reply_for
-from raftmft.protocols.ftp.session import Handler, Session
+from raftmft.protocols.ftp.replies import CommandFailed, FtpReply, reply_for
+from raftmft.protocols.ftp.session import FtpSession, Handler
 
 VERBS_PER_LINE = 14
 NOT_IMPLEMENTED = frozenset({"REIN", "SMNT", "ADAT", "MIC", "CONF", "ENC", "HOST", "LANG", "LPRT", "LPSV"})
@@ -16,14 +16,14 @@ KEEP_RENAME_SOURCE = frozenset({"RNFR", "NOOP", "PWD", "XPWD", "CWD", "XCWD", "C
 _TILDE = re.compile(rb"(?:^| )~(?:[/ ]|$)")
 
 
-async def _help(session: Session, argument: bytes) -> Reply:
+async def _help(session: FtpSession, argument: bytes) -> FtpReply:
     verbs = sorted(verb.encode() for verb in COMMANDS)
     lines = [b" ".join(verbs[start : start + VERBS_PER_LINE]) for start in range(0, len(verbs), VERBS_PER_LINE)]
-    return Reply(214, "These commands are supported:", lines)
+    return FtpReply(214, "These commands are supported:", lines)
 
 
-async def _quit(session: Session, argument: bytes) -> Reply:
-    return Reply(221, "Goodbye")
+async def _quit(session: FtpSession, argument: bytes) -> FtpReply:
+    return FtpReply(221, "Goodbye")
 
 
 BEFORE_LOGIN: dict[str, Handler] = {**access.BEFORE_LOGIN, **parameters.BEFORE_LOGIN, "HELP": _help, "QUIT": _quit}
@@ -37,15 +37,15 @@ COMMANDS: dict[str, Handler] = {
 }
 
 
-async def execute(session: Session, command: Command) -> Reply | None:
+async def execute(session: FtpSession, command: Command) -> FtpReply | None:
     """Executes a command, and returns its last reply unless that was sent. Raises ConnectionLost."""
     if session.user is None and command.verb not in BEFORE_LOGIN:
-        return Reply(530, "Log in with USER and PASS first")
+        return FtpReply(530, "Log in with USER and PASS first")
     try:
         if command.verb in NOT_IMPLEMENTED:
-            return Reply(502, "This command is not supported")
+            return FtpReply(502, "This command is not supported")
         if command.verb not in COMMANDS:
-            return Reply(500, "Unknown command; see HELP")
+            return FtpReply(500, "Unknown command; see HELP")
         return await _run(session, command)
     except CommandFailed as failure:
         return failure.reply
@@ -57,7 +57,7 @@ async def execute(session: Session, command: Command) -> Reply | None:
             session.rename_source = None
 
 
-async def _run(session: Session, command: Command) -> Reply | None:
+async def _run(session: FtpSession, command: Command) -> FtpReply | None:
     """Calls the handler, which sees and returns names as they are stored."""
     handler = COMMANDS[command.verb]
     argument = command.argument
@@ -72,4 +72,4 @@ async def _run(session: Session, command: Command) -> Reply | None:
     if reply is None:
         return None
     text = session.shown(reply.text) if isinstance(reply.text, bytes) else reply.text
-    return Reply(reply.code, text, [session.shown(line) for line in reply.lines])
+    return FtpReply(reply.code, text, [session.shown(line) for line in reply.lines])

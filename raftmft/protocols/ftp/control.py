@@ -14,7 +14,7 @@ from contextlib import contextmanager, suppress
 from raftmft.protocols.ftp import limits
 from raftmft.protocols.ftp.contexts import SessionTls
 from raftmft.protocols.ftp.parser import Command, CommandParser, LineTooLong
-from raftmft.protocols.ftp.replies import CommandFailed, Reply
+from raftmft.protocols.ftp.replies import CommandFailed, FtpReply
 from raftmft.protocols.host import ProtocolTimings
 from raftmft.protocols.tls import RECORD_BYTES, ConnectionLost, NotTls, TlsStream
 
@@ -107,7 +107,7 @@ class Control:
             await tls.handshake(self.stream, self.deadline)
         except ConnectionLost as error:
             if isinstance(error, NotTls):
-                self.stream.write_plain(Reply(421, "A TLS handshake was expected").encode())
+                self.stream.write_plain(FtpReply(421, "A TLS handshake was expected").encode())
             self.stream.abort()
             raise
 
@@ -117,7 +117,7 @@ class Control:
             raise self._failure
         return self._queued.popleft() if self._queued else await self._read()
 
-    async def watch(self, interrupt: Callable[[], None], status: Callable[[], Reply]) -> None:
+    async def watch(self, interrupt: Callable[[], None], status: Callable[[], FtpReply]) -> None:
         """Reads commands during a transfer, until it is cancelled, which loses nothing.
 
         NOOP and STAT are answered, and other commands are kept for later. ABOR and the end of the connection call
@@ -127,7 +127,7 @@ class Control:
             while not self._queued or self._queued[-1].verb not in ("ABOR", "QUIT"):
                 command = await self._read()
                 if not self._queued and command in (Command("NOOP"), Command("STAT")):
-                    await self.reply(status() if command.verb == "STAT" else Reply(200, "OK"))
+                    await self.reply(status() if command.verb == "STAT" else FtpReply(200, "OK"))
                 elif len(self._queued) < limits.MAX_QUEUED_COMMANDS:
                     self._queued.append(command)
                 else:
@@ -142,7 +142,7 @@ class Control:
         """Records that the current command concerns a file, so that it does not count as part of a flood."""
         self._idle_commands = 0
 
-    async def reply(self, reply: Reply) -> None:
+    async def reply(self, reply: FtpReply) -> None:
         """Sends a reply, and waits while the client leaves too many unread."""
         await self.send(reply.encode())
 
@@ -152,7 +152,7 @@ class Control:
         self.stream.write(data)
         await self.stream.drain(min(self._timings.ftp_reply_limit_s, self.deadline - time.monotonic()), len(data))
 
-    def reply_now(self, reply: Reply) -> None:
+    def reply_now(self, reply: FtpReply) -> None:
         """Sends a reply without waiting, if the connection is still open."""
         with suppress(ConnectionLost):
             self.stream.write(reply.encode())

@@ -18,7 +18,7 @@ from raftmft.protocols.ftp.data_links import DOWNLOAD, UPLOAD
 from raftmft.protocols.ftp.data_ports import DataPortError, PassivePort
 from raftmft.protocols.ftp.relayed_ports import NO_ENTRY, TRANSFER_LIMIT_S, RelayedPort
 from raftmft.protocols.ftp.replies import CommandFailed
-from raftmft.protocols.ftp.session import Session
+from raftmft.protocols.ftp.session import FtpSession
 from raftmft.protocols.tls import ConnectionLost, HandshakeFailed, TlsStream
 
 _NOT_BEGUN = "not_begun", "the connection was silent or cut; check the client's TLS settings, and firewalls on the way"
@@ -27,7 +27,7 @@ _NOT_BEGUN = "not_begun", "the connection was silent or cut; check the client's 
 class DataConnection:
     """Implements `DataPort` of session.py. In active mode, `port` is the client's address."""
 
-    def __init__(self, session: Session, port: PassivePort | RelayedPort | tuple[str, int]) -> None:
+    def __init__(self, session: FtpSession, port: PassivePort | RelayedPort | tuple[str, int]) -> None:
         self._session = session
         self._port = port
         self._loop = asyncio.get_running_loop()

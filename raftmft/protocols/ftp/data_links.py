@@ -34,7 +34,7 @@ MAX_TEXT_BYTES = 255
 _HEAD = struct.Struct(">cHB")
 
 
-class Message(NamedTuple):
+class DataLinkMessage(NamedTuple):
     """It is encoded as: kind (1) | port u16 | length of the text u8 | text."""
 
     kind: bytes
@@ -42,16 +42,16 @@ class Message(NamedTuple):
     text: str = ""
 
 
-def send(link: socket.socket, message: Message) -> None:
+def send(link: socket.socket, message: DataLinkMessage) -> None:
     """Sends a message, for which a new connection always has buffer space. Raises OSError."""
     text = message.text.encode()[:MAX_TEXT_BYTES]
     link.sendall(_HEAD.pack(message.kind, message.port, len(text)) + text)
 
 
-async def receive(link: socket.socket) -> Message:
+async def receive(link: socket.socket) -> DataLinkMessage:
     """Reads exactly one message. Raises OSError. After a cancellation, the link must be closed."""
     kind, port, length = _HEAD.unpack(await _read_exactly(link, _HEAD.size))
-    return Message(kind, port, (await _read_exactly(link, length)).decode(errors="replace"))
+    return DataLinkMessage(kind, port, (await _read_exactly(link, length)).decode(errors="replace"))
 
 
 async def _read_exactly(link: socket.socket, size: int) -> bytes:

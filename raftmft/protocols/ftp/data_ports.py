@@ -24,7 +24,7 @@ from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields
 from raftmft.logs.rate_limit import LimitedLog
 from raftmft.protocols.ftp.settings import FtpSettings
-from raftmft.protocols.host import Client
+from raftmft.protocols.host import AcceptedClient
 from raftmft.protocols.pump import Pump
 from raftmft.text.passive import LOWEST_PORT, port_range_text
 from raftmft.wire.frames import FrameError
@@ -68,7 +68,7 @@ class PassivePort:
         self,
         listener: socket.socket,
         settings: FtpSettings,
-        client: Client,
+        client: AcceptedClient,
         advertised: str,
         *,
         connect_limit_s: float = CONNECT_LIMIT_S,
@@ -213,19 +213,19 @@ class PassivePort:
             connection.close()
 
 
-async def listen(settings: FtpSettings, client: Client, *, needs_address: bool) -> PassivePort:
+async def listen(settings: FtpSettings, client: AcceptedClient, *, needs_address: bool) -> PassivePort:
     """Opens a passive port. PASV `needs_address`, and EPSV does not. Raises DataPortError."""
     advertised = await pasv_address(settings, client) if needs_address else ""
     return listen_within(settings.passive_ports, settings, client, advertised)
 
 
-async def pasv_address(settings: FtpSettings, client: Client) -> str:
+async def pasv_address(settings: FtpSettings, client: AcceptedClient) -> str:
     """Returns the IPv4 address for the reply to this client's PASV. Raises DataPortError."""
     return await _ipv4_of(settings.advertised_host(client))
 
 
 def listen_within(
-    allowed: range | tuple[int, ...], settings: FtpSettings, client: Client, advertised: str
+    allowed: range | tuple[int, ...], settings: FtpSettings, client: AcceptedClient, advertised: str
 ) -> PassivePort:
     """Opens one of these passive ports. Raises NoFreePort."""
     ports = share_of(allowed, parse_host(client.address))
@@ -304,7 +304,7 @@ async def _ipv4_of(host: str) -> str:
     return address
 
 
-def check_active(settings: FtpSettings, client: Client, host: str, port: int) -> None:
+def check_active(settings: FtpSettings, client: AcceptedClient, host: str, port: int) -> None:
     """Raises ActiveRefused unless the node may connect to this address for the client."""
     if not settings.allows_active:
         raise ActiveRefused("Active mode is off; use passive mode.")
@@ -313,7 +313,7 @@ def check_active(settings: FtpSettings, client: Client, host: str, port: int) ->
         raise ActiveRefused(f"Active mode is refused: {why}; use passive mode.")
 
 
-def _objection(settings: FtpSettings, client: Client, target: Address | None, port: int) -> str:
+def _objection(settings: FtpSettings, client: AcceptedClient, target: Address | None, port: int) -> str:
     if target is None or target != parse_host(client.address):
         return "that is not the address of the control connection"
     if not LOWEST_PORT <= port <= 65535:
@@ -339,7 +339,7 @@ def _is_local(address: Address) -> bool:
         return False
 
 
-async def connect(settings: FtpSettings, client: Client, host: str, port: int) -> socket.socket:
+async def connect(settings: FtpSettings, client: AcceptedClient, host: str, port: int) -> socket.socket:
     """Returns a non-blocking connection to the client, for active mode. Raises DataPortError."""
     check_active(settings, client, host, port)
     target = parse_host(host)
@@ -366,6 +366,6 @@ def _family_of(address: Address) -> socket.AddressFamily:
     return socket.AF_INET6 if isinstance(address, ipaddress.IPv6Address) else socket.AF_INET
 
 
-def _record(settings: FtpSettings, client: Client, problem: str, text: str) -> None:
+def _record(settings: FtpSettings, client: AcceptedClient, problem: str, text: str) -> None:
     settings.count(problem)
     _logs[problem].say("FTP client %s: %s", client.address, text, extra=fields(address=client.address, reason=problem))

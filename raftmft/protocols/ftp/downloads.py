@@ -23,8 +23,8 @@ from raftmft.files.session import FileSession
 from raftmft.files.whole_files import WholeFiles
 from raftmft.protocols.ftp import limits
 from raftmft.protocols.ftp.line_endings import ToNetwork
-from raftmft.protocols.ftp.replies import CommandFailed, Reply
-from raftmft.protocols.ftp.session import Handler, Session
+from raftmft.protocols.ftp.replies import CommandFailed, FtpReply
+from raftmft.protocols.ftp.session import FtpSession, Handler
 from raftmft.protocols.ftp.transfer import PATIENCE, Transfer
 from raftmft.protocols.ftp.uploads import NO_ASCII_RESTART
 from raftmft.protocols.tls import ConnectionLost, TlsStream, TooSlow
@@ -35,7 +35,7 @@ RESET_GRACE_S = 0.1
 """A client that gives up may send `close_notify` just before its reset."""
 
 
-async def retrieve(session: Session, argument: bytes) -> Reply:
+async def retrieve(session: FtpSession, argument: bytes) -> FtpReply:
     """RETR: sends a file or, after REST, the rest of it."""
     path = session.path(argument)
     offset = session.restart_offset
@@ -70,7 +70,7 @@ async def retrieve(session: Session, argument: bytes) -> Reply:
             stream.shut_down()
         await stream.drain(*PATIENCE)
         transfer.close_later(partial(_await_delivery, files, file, is_proxied))
-    return Reply(226, f"Sent {transfer.bytes} bytes")
+    return FtpReply(226, f"Sent {transfer.bytes} bytes")
 
 
 async def _send(transfer: Transfer, stream: TlsStream, file: ReadFile, offset: int, text: ToNetwork | None) -> None:

@@ -18,11 +18,11 @@ from raftmft.logs.lines import fields
 from raftmft.logs.rate_limit import LimitedLog
 from raftmft.protocols.ftp import data_links, data_ports, limits
 from raftmft.protocols.ftp.control import keep_alive
-from raftmft.protocols.ftp.data_links import CONNECT, DOWNLOAD, EPSV, FAILED, OK, PASV, UPLOAD, Message
+from raftmft.protocols.ftp.data_links import CONNECT, DOWNLOAD, EPSV, FAILED, OK, PASV, UPLOAD, DataLinkMessage
 from raftmft.protocols.ftp.data_ports import DataPortError, PassivePort
 from raftmft.protocols.ftp.settings import FtpSettings
-from raftmft.protocols.host import Client
-from raftmft.protocols.pump import Policy, Pump, Pumps
+from raftmft.protocols.host import AcceptedClient
+from raftmft.protocols.pump import ClosePolicy, Pump, Pumps
 
 DIAL_LIMIT_S = 5.0
 FIRST_PAUSE_S = 0.1
@@ -35,7 +35,7 @@ ORPHAN_STALL_S = 30.0
 PATIENT_S = 2 * limits.STALL_LIMIT_S
 """The server's own limit comes first."""
 
-_UPLOAD = Policy(PATIENT_S, PATIENT_S, PATIENT_S, holds_fin_s=0.25)
+_UPLOAD = ClosePolicy(PATIENT_S, PATIENT_S, PATIENT_S, holds_fin_s=0.25)
 """If the entry closed its link first, each file would occupy one of its outgoing ports for a minute (TIME_WAIT)."""
 _DOWNLOAD = _UPLOAD._replace(proves_delivery=True, holds_fin_s=math.inf)
 """The client's FIN reaches the server only when the whole stream is delivered."""
@@ -49,11 +49,11 @@ def forwarding_pump(pumps: Pumps, connection: socket.socket, link: socket.socket
     return Pump(pumps, connection, link, _UPLOAD, choices=_policies(is_proxied))
 
 
-def _policies(is_proxied: bool) -> dict[bytes, Policy]:
+def _policies(is_proxied: bool) -> dict[bytes, ClosePolicy]:
     return {UPLOAD: _UPLOAD, DOWNLOAD: _PROXIED_DOWNLOAD if is_proxied else _DOWNLOAD}
 
 
-class Entry:
+class EntrySession:
     """One session, whose control connection `control` relays.
 
     `dial` returns a new, non-blocking data link, or raises OSError or RaftmftError.
@@ -64,7 +64,7 @@ class Entry:
         pumps: Pumps,
         control: Pump,
         settings: FtpSettings,
-        client: Client,
+        client: AcceptedClient,
         dial: Callable[[], Awaitable[socket.socket]],
         listen: Callable[..., Awaitable[PassivePort]] = data_ports.listen,
     ) -> None:
@@ -102,7 +102,7 @@ class Entry:
                 opening = group.create_task(self._open(link, request))
                 opening.add_done_callback(lambda _, link=link: link.close())  # type: ignore[misc]
 
-    async def _next_request(self) -> tuple[socket.socket, Message]:
+    async def _next_request(self) -> tuple[socket.socket, DataLinkMessage]:
         pause_s = FIRST_PAUSE_S
         while True:
             with ExitStack() as on_failure:
@@ -125,7 +125,7 @@ class Entry:
             await asyncio.sleep(pause_s)
             pause_s = min(2 * pause_s, LONGEST_PAUSE_S)
 
-    async def _open(self, link: socket.socket, request: Message) -> None:
+    async def _open(self, link: socket.socket, request: DataLinkMessage) -> None:
         with suppress(OSError):  # the server has closed the link
             try:
                 if request.kind in (PASV, EPSV):
@@ -133,7 +133,7 @@ class Entry:
                 elif request.kind == CONNECT:
                     self._join(link, await data_ports.connect(self._settings, self._client, request.text, request.port))
             except DataPortError as error:
-                data_links.send(link, Message(FAILED, text=str(error)))
+                data_links.send(link, DataLinkMessage(FAILED, text=str(error)))
 
     async def _accept(self, link: socket.socket, *, needs_address: bool) -> None:
         """Opens a passive port, and joins the client's connection with the link."""
@@ -153,7 +153,7 @@ class Entry:
                 port.close()
 
         with closing(await self._listen(self._settings, self._client, needs_address=needs_address)) as port:
-            data_links.send(link, Message(OK, port.port, port.advertised))
+            data_links.send(link, DataLinkMessage(OK, port.port, port.advertised))
             loop.add_reader(link.fileno(), read_link)
             try:
                 connection = await port.connection()
@@ -173,7 +173,7 @@ class Entry:
         try:
             if on_forwarded is not None:
                 connection.sendall(direction)
-            data_links.send(link, Message(OK))
+            data_links.send(link, DataLinkMessage(OK))
         except OSError:
             connection.close()
             raise

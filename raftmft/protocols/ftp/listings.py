@@ -17,8 +17,8 @@ from raftmft.files.sender_view import Query
 from raftmft.files.session import FileSession
 from raftmft.protocols.ftp import arguments, limits, name_encoding
 from raftmft.protocols.ftp.listing_formats import facts_line, is_pattern, matcher
-from raftmft.protocols.ftp.replies import CommandFailed, Reply, inner_lines, one_line
-from raftmft.protocols.ftp.session import Handler, Session
+from raftmft.protocols.ftp.replies import CommandFailed, FtpReply, inner_lines, one_line
+from raftmft.protocols.ftp.session import FtpSession, Handler
 from raftmft.protocols.ftp.transfer import PATIENCE, Transfer
 from raftmft.protocols.long_names import longname
 from raftmft.wire.worker.ftp import WantsRawNames
@@ -27,33 +27,35 @@ LINES_PER_WRITE = 200
 Lines = AsyncIterator[bytes]
 
 
-async def list_long(session: Session, argument: bytes) -> Reply:
+async def list_long(session: FtpSession, argument: bytes) -> FtpReply:
     """LIST: lines in the format of `ls -l`."""
     return await _send(session, lambda files: _open_ls(session, files, argument, is_long=True))
 
 
-async def list_names(session: Session, argument: bytes) -> Reply:
+async def list_names(session: FtpSession, argument: bytes) -> FtpReply:
     """NLST: names that RETR accepts, or with -l the same as LIST."""
     is_long = b"l" in arguments.flags_and_path(argument).flags
     return await _send(session, lambda files: _open_ls(session, files, argument, is_long=is_long))
 
 
-async def list_facts(session: Session, argument: bytes) -> Reply:
+async def list_facts(session: FtpSession, argument: bytes) -> FtpReply:
     """MLSD: the facts of all names in a directory."""
     return await _send(session, lambda files: _open_facts(session, files, session.path(argument or b".")))
 
 
-async def describe(session: Session, argument: bytes) -> Reply:
+async def describe(session: FtpSession, argument: bytes) -> FtpReply:
     """MLST: the facts of one name."""
     path = session.path(argument or b".")
     attrs = await session.files.stat(path, query=Query.ATTRIBUTES)
-    return Reply(250, "Facts follow", [facts_line(path_bytes(await session.files.resolve(path)), attrs, session.facts)])
+    return FtpReply(
+        250, "Facts follow", [facts_line(path_bytes(await session.files.resolve(path)), attrs, session.facts)]
+    )
 
 
-async def status(session: Session, argument: bytes) -> Reply:
+async def status(session: FtpSession, argument: bytes) -> FtpReply:
     """STAT: the state of the session or, with an argument, a listing on the control connection."""
     if not argument:
-        return Reply(
+        return FtpReply(
             211,
             "Status of this session",
             [
@@ -68,10 +70,10 @@ async def status(session: Session, argument: bytes) -> Reply:
         await _send_status(session, await _open_ls(session, files, argument, is_long=True))
     finally:
         await files.close()
-    return Reply(213, "End")
+    return FtpReply(213, "End")
 
 
-async def _send_status(session: Session, lines: Lines) -> None:
+async def _send_status(session: FtpSession, lines: Lines) -> None:
     await session.control.send(b"213-Status follows\r\n")
     try:
         async for batch in _batches(session, lines):
@@ -80,7 +82,7 @@ async def _send_status(session: Session, lines: Lines) -> None:
         raise CommandFailed(421, f"The listing is incomplete: {message_of(error)}") from None
 
 
-async def _send(session: Session, open_lines: Callable[[FileSession], Awaitable[Lines]]) -> Reply:
+async def _send(session: FtpSession, open_lines: Callable[[FileSession], Awaitable[Lines]]) -> FtpReply:
     session.restart_offset = 0
     async with Transfer(session) as transfer:
         lines = await open_lines(transfer.files)
@@ -93,10 +95,10 @@ async def _send(session: Session, open_lines: Callable[[FileSession], Awaitable[
         stream.shut_down()
         await stream.drain(*PATIENCE)
         transfer.close_later()
-    return Reply(226, "The listing is complete")
+    return FtpReply(226, "The listing is complete")
 
 
-async def _batches(session: Session, lines: Lines) -> AsyncIterator[list[bytes]]:
+async def _batches(session: FtpSession, lines: Lines) -> AsyncIterator[list[bytes]]:
     batch: list[bytes] = []
     async for line in lines:
         if session.has_raw_names is None and not name_encoding.is_utf8(line):
@@ -108,7 +110,7 @@ async def _batches(session: Session, lines: Lines) -> AsyncIterator[list[bytes]]
     yield batch
 
 
-async def _open_facts(session: Session, files: FileSession, path: bytes) -> Lines:
+async def _open_facts(session: FtpSession, files: FileSession, path: bytes) -> Lines:
     """Opens a directory, so that a refusal precedes the transfer, and returns its lines."""
     try:
         directory = await files.open_directory(path)
@@ -128,7 +130,7 @@ async def _open_facts(session: Session, files: FileSession, path: bytes) -> Line
     return lines()
 
 
-async def _open_ls(session: Session, files: FileSession, argument: bytes, *, is_long: bool) -> Lines:
+async def _open_ls(session: FtpSession, files: FileSession, argument: bytes, *, is_long: bool) -> Lines:
     """Like `_open_facts`, for a directory, a file, or a pattern in the last name. Names that exist are no patterns."""
     flags, given = arguments.flags_and_path(argument)
     path = session.path(given or b".")

@@ -13,7 +13,7 @@ from raftmft.errors import FailureCondition, RaftmftError
 from raftmft.files.errors import Refused
 from raftmft.files.user_session import UserSession
 from raftmft.logs.lines import fields
-from raftmft.protocols.host import Authenticator, Client
+from raftmft.protocols.host import AcceptedClient, Authenticator
 from raftmft.text.certificate_lists import fingerprint_of, id_of
 
 log = logging.getLogger(__name__)
@@ -31,7 +31,7 @@ class LoginFailed(Exception):
 
 async def log_in(
     authenticator: Authenticator,
-    client: Client,
+    client: AcceptedClient,
     user: str | bytes,
     password: str | bytes,
     *,

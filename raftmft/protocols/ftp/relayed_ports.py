@@ -8,7 +8,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 
 from raftmft.protocols.ftp import data_links, data_ports
-from raftmft.protocols.ftp.data_links import CONNECT, EPSV, OK, PASV, Message
+from raftmft.protocols.ftp.data_links import CONNECT, EPSV, OK, PASV, DataLinkMessage
 from raftmft.protocols.ftp.data_ports import DataPortError
 
 ANSWER_LIMIT_S = 15.0
@@ -25,7 +25,7 @@ class RelayedPort:
         self.port = 0
         self.advertised = ""
 
-    async def request(self, message: Message) -> None:
+    async def request(self, message: DataLinkMessage) -> None:
         """Sends the request, and waits for the number of a passive port. Raises DataPortError."""
         async with self._step(ANSWER_LIMIT_S):
             self._link.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
@@ -55,7 +55,7 @@ class RelayedPort:
         """Releases the entry's port, and closes a connection that `connection` has not returned."""
         self._link.close()
 
-    async def _answer(self) -> Message:
+    async def _answer(self) -> DataLinkMessage:
         answer = await data_links.receive(self._link)
         if answer.kind != OK:
             raise DataPortError(answer.text)
@@ -93,13 +93,13 @@ class RelayedPorts:
 
     async def listen(self, *, needs_address: bool) -> RelayedPort:
         """Opens a passive port on the entry."""
-        return await self._request(Message(PASV if needs_address else EPSV))
+        return await self._request(DataLinkMessage(PASV if needs_address else EPSV))
 
     async def connect(self, host: str, port: int) -> RelayedPort:
         """Makes the entry connect to the client."""
-        return await self._request(Message(CONNECT, port, host))
+        return await self._request(DataLinkMessage(CONNECT, port, host))
 
-    async def _request(self, message: Message) -> RelayedPort:
+    async def _request(self, message: DataLinkMessage) -> RelayedPort:
         try:
             async with asyncio.timeout(ANSWER_LIMIT_S):
                 port = RelayedPort(await self._unused.get())

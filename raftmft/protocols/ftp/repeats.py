@@ -10,25 +10,25 @@ from contextlib import suppress
 
 from raftmft.core.fs.blocks import MAX_WAITING_PER_SESSION
 from raftmft.files.errors import FILE_ERRORS, CannotResume
-from raftmft.protocols.ftp.session import Session
+from raftmft.protocols.ftp.session import FtpSession
 from raftmft.wire.client_guesses import Guess
 from raftmft.wire.worker.failures import UPLOAD
 from raftmft.wire.worker.uploads import FinishBlocks
 
 
-def note_stored(session: Session, path: bytes) -> None:
+def note_stored(session: FtpSession, path: bytes) -> None:
     """Remembers an upload, so that commands for other names need no request to the node."""
     session.stored_names.append(_name(path))
     del session.stored_names[:-MAX_WAITING_PER_SESSION]
 
 
-async def before_size(session: Session, path: bytes) -> None:
+async def before_size(session: FtpSession, path: bytes) -> None:
     """Finishes the previous upload, unless the client may only be verifying it."""
     if session.data_port is not None or Guess.NEVER_VERIFIES.applies_to(session.client.software):
         await _finish(session, path, is_resume=True)
 
 
-async def before_upload(session: Session, path: bytes, *, truncates: bool) -> None:
+async def before_upload(session: FtpSession, path: bytes, *, truncates: bool) -> None:
     """Finishes the previous upload, unless this is its next block."""
     try:
         await _finish(session, path, is_resume=not truncates, only_after_size=not truncates)
@@ -37,7 +37,7 @@ async def before_upload(session: Session, path: bytes, *, truncates: bool) -> No
         raise
 
 
-async def _finish(session: Session, path: bytes, *, is_resume: bool, only_after_size: bool = False) -> None:
+async def _finish(session: FtpSession, path: bytes, *, is_resume: bool, only_after_size: bool = False) -> None:
     """Returns when a rule has taken the file, if one is going to. Raises CannotResume if it is too slow."""
     user = session.files.user
     resolved = None

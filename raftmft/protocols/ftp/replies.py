@@ -35,7 +35,7 @@ MAX_MESSAGE_LINE_CHARS = 200
 """Clients read a line into a buffer, which may have only 1,024 bytes."""
 
 
-class Reply(NamedTuple):
+class FtpReply(NamedTuple):
     """A reply. With `lines`, `text` is the first line of a multi-line reply."""
 
     code: int
@@ -43,7 +43,7 @@ class Reply(NamedTuple):
     lines: Sequence[bytes] = ()
     preamble: bytes = b""
 
-    def preceded_by(self, message: str) -> Reply:
+    def preceded_by(self, message: str) -> FtpReply:
         """Returns the reply with a message before it. Each line has the code, which simple clients rely on."""
         lines = [part for line in message.splitlines() for part in textwrap.wrap(line, MAX_MESSAGE_LINE_CHARS) or [""]]
         return self._replace(preamble=b"".join(b"%d-%s\r\n" % (self.code, one_line(line)) for line in lines))
@@ -60,7 +60,7 @@ class CommandFailed(Exception):
 
     def __init__(self, code: int, text: str) -> None:
         super().__init__(text)
-        self.reply = Reply(code, text)
+        self.reply = FtpReply(code, text)
 
 
 def one_line(text: str | bytes) -> bytes:
@@ -78,11 +78,11 @@ def quoted(path: bytes) -> bytes:
     return b'"%s"' % path.replace(b'"', b'""')
 
 
-def reply_for(error: Exception) -> Reply:
+def reply_for(error: Exception) -> FtpReply:
     """Returns the reply to one of FILE_ERRORS."""
     if isinstance(error, CannotResume) or str(error) == TOO_LATE:
-        return Reply(554, str(error))
+        return FtpReply(554, str(error))
     if is_scanner_outage(error):
-        return Reply(451, message_of(error))
+        return FtpReply(451, message_of(error))
     is_permanent = isinstance(error, Refused) and error.code == Code.NOT_EMPTY
-    return Reply(550 if is_permanent else _CODES.get(reason_of(error), 451), message_of(error))
+    return FtpReply(550 if is_permanent else _CODES.get(reason_of(error), 451), message_of(error))

@@ -13,10 +13,10 @@ from raftmft.protocols.ftp import commands, limits
 from raftmft.protocols.ftp.contexts import SessionTls
 from raftmft.protocols.ftp.control import Control
 from raftmft.protocols.ftp.relayed_ports import RelayedPorts
-from raftmft.protocols.ftp.replies import CommandFailed, Reply
-from raftmft.protocols.ftp.session import Session
+from raftmft.protocols.ftp.replies import CommandFailed, FtpReply
+from raftmft.protocols.ftp.session import FtpSession
 from raftmft.protocols.ftp.settings import FtpSettings
-from raftmft.protocols.host import Authenticator, Client, Host
+from raftmft.protocols.host import AcceptedClient, Authenticator, Host
 from raftmft.protocols.tls import TLS_HANDSHAKE, ConnectionLost, TooSlow
 
 log = logging.getLogger(__name__)
@@ -35,7 +35,7 @@ class FtpServer:
     async def serve(
         self,
         accepted: socket.socket,
-        client: Client,
+        client: AcceptedClient,
         settings: FtpSettings,
         tls: SessionTls,
         *,
@@ -57,15 +57,17 @@ class FtpServer:
             accepted.close()
             self._host.ended_without_login(client)
             return
-        await Connection(
-            Session(self._host, self._authenticator, settings, tls, control, client, entry, protects_data=is_implicit)
+        await FtpConnection(
+            FtpSession(
+                self._host, self._authenticator, settings, tls, control, client, entry, protects_data=is_implicit
+            )
         ).serve()
 
 
-class Connection:
+class FtpConnection:
     """One control connection. Implements `ClientConnection` of protocols/host.py."""
 
-    def __init__(self, state: Session) -> None:
+    def __init__(self, state: FtpSession) -> None:
         self._state = state
         self._control = state.control
         self._host = state.host
@@ -73,7 +75,7 @@ class Connection:
         self._is_cut = self._has_quit = False
 
     @property
-    def client(self) -> Client:
+    def client(self) -> AcceptedClient:
         """The client, with its software once it has sent CLNT."""
         return self._state.client
 
@@ -84,7 +86,7 @@ class Connection:
 
     def disconnect(self, reason: str) -> None:
         """Tells the client why, and ends the connection and its transfer."""
-        self._control.reply_now(Reply(421, reason))
+        self._control.reply_now(FtpReply(421, reason))
         self._control.abort()
         if self._state.interrupt is not None:
             self._state.interrupt()
@@ -100,7 +102,7 @@ class Connection:
             self._control.reply_now(failure.reply)
         except TooSlow:
             if self.session is None:
-                self._control.reply_now(Reply(421, "The time to log in has passed"))
+                self._control.reply_now(FtpReply(421, "The time to log in has passed"))
         except ConnectionLost:
             self._is_cut = self._control.stream.is_lost and not self._has_quit
         except Exception:
@@ -108,7 +110,7 @@ class Connection:
             log.exception(
                 "an FTP session ended because of an internal error; please report this", extra=fields(**about)
             )
-            self._control.reply_now(Reply(421, "Internal error; see the server's log"))
+            self._control.reply_now(FtpReply(421, "Internal error; see the server's log"))
         finally:
             await self._end()
 

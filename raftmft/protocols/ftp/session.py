@@ -14,9 +14,9 @@ from raftmft.protocols.ftp.contexts import SessionTls
 from raftmft.protocols.ftp.control import Control
 from raftmft.protocols.ftp.listing_formats import FACTS
 from raftmft.protocols.ftp.relayed_ports import RelayedPorts
-from raftmft.protocols.ftp.replies import CommandFailed, Reply
+from raftmft.protocols.ftp.replies import CommandFailed, FtpReply
 from raftmft.protocols.ftp.settings import FtpSettings
-from raftmft.protocols.host import Authenticator, Client, Host
+from raftmft.protocols.host import AcceptedClient, Authenticator, Host
 from raftmft.protocols.tls import TlsStream
 
 
@@ -31,7 +31,7 @@ class DataPort(Protocol):
 
 
 @dataclass(eq=False)
-class Session:
+class FtpSession:
     """The state of a control connection. `user` and `files` exist once the client has logged in."""
 
     host: Host
@@ -39,7 +39,7 @@ class Session:
     settings: FtpSettings
     tls: SessionTls
     control: Control
-    client: Client
+    client: AcceptedClient
     entry: RelayedPorts | None = None
     """Makes the data connections if the session is relayed."""
 
@@ -102,7 +102,7 @@ class Session:
         self.data_port = port
 
 
-Handler = Callable[[Session, bytes], Awaitable[Reply | None]]
+Handler = Callable[[FtpSession, bytes], Awaitable[FtpReply | None]]
 """Executes a command and returns its last reply, or None if it has sent that.
 
 It raises CommandFailed or one of FILE_ERRORS, which become the reply, or ConnectionLost for the control connection.

@@ -11,7 +11,7 @@ from raftmft.core.gateways.session_reuse import EXEMPT, PARALLEL
 from raftmft.logs.lines import fields
 from raftmft.protocols import tls_failures
 from raftmft.protocols.ftp.replies import CommandFailed
-from raftmft.protocols.ftp.session import Session
+from raftmft.protocols.ftp.session import FtpSession
 from raftmft.protocols.tls import TlsStream
 from raftmft.wire.worker.ftp import WaivesSessionReuse
 
@@ -20,19 +20,19 @@ log = logging.getLogger(__name__)
 FIRST_PAUSE_S = 0.05
 
 
-def is_required(session: Session) -> bool:
+def is_required(session: FtpSession) -> bool:
     """Whether a requirement applies to this login, as far as is known."""
     return session.settings.requires_reuse(session.client) and EXEMPT not in session.reuse_waivers
 
 
-def is_checked(session: Session) -> bool:
+def is_checked(session: FtpSession) -> bool:
     """Whether it matters if a data connection resumes the session of this login."""
     settings = session.settings
     client = session.client
     return EXEMPT not in session.reuse_waivers and (settings.requires_reuse(client) or settings.expects_reuse(client))
 
 
-async def check(session: Session, stream: TlsStream) -> None:
+async def check(session: FtpSession, stream: TlsStream) -> None:
     """Raises CommandFailed or RaftmftError unless a data connection may go without the session of its login.
 
     The caller has compared the client certificates.
@@ -58,7 +58,7 @@ async def check(session: Session, stream: TlsStream) -> None:
         )
 
 
-def _evident_waiver(session: Session, stream: TlsStream) -> str:
+def _evident_waiver(session: FtpSession, stream: TlsStream) -> str:
     if is_required(session):
         return ""
     if stream.has_skipped_handshake:
@@ -74,7 +74,7 @@ def _evident_waiver(session: Session, stream: TlsStream) -> str:
     return ""
 
 
-async def _ask_node(session: Session) -> str:
+async def _ask_node(session: FtpSession) -> str:
     """A parallel connection replaces the client's session with its handshake, so its login may still be in progress."""
     host = session.host
     required = is_required(session)
@@ -96,7 +96,7 @@ async def _ask_node(session: Session) -> str:
         pause_s *= 2
 
 
-def _refusal(session: Session) -> CommandFailed:
+def _refusal(session: FtpSession) -> CommandFailed:
     """Logs why a data connection is refused, and returns the reply."""
     user = session.files.user
     if session.tls.has_expired:

@@ -7,12 +7,12 @@ from collections.abc import Callable
 
 from raftmft.core.identity.credentials.bans import Address, Network, covers, parse_host
 from raftmft.immutable import immutable
-from raftmft.protocols.ftp.replies import Reply
-from raftmft.protocols.host import Client
+from raftmft.protocols.ftp.replies import FtpReply
+from raftmft.protocols.host import AcceptedClient
 from raftmft.text.passive import DEFAULT_PORTS, DIALED, Advertised, advertised_of, port_range_of
 from raftmft.wire.worker.ftp import FtpConfig
 
-GREETING = Reply(220, "raftmft is ready")
+GREETING = FtpReply(220, "raftmft is ready")
 _DEFAULT_RANGE = port_range_of(DEFAULT_PORTS)
 
 
@@ -32,7 +32,7 @@ class FtpSettings:
     keepalive_s: float = 0
     ascii_allows_nul: bool = False
     lenient_gateways: list[str] | None = None
-    greeting: Reply = GREETING
+    greeting: FtpReply = GREETING
     arrival_advice: str = "check firewalls and ftp_advertise"
     """What the log recommends when a data connection does not arrive."""
     is_reserved: Callable[[int], bool] = lambda descriptor: False
@@ -57,16 +57,16 @@ class FtpSettings:
             GREETING.preceded_by(config.notice),
         )
 
-    def expects_reuse(self, client: Client) -> bool:
+    def expects_reuse(self, client: AcceptedClient) -> bool:
         """Whether the client must keep resuming the TLS session of its login once it has done so."""
         return bool(client.gateway) and self.lenient_gateways is not None
 
-    def requires_reuse(self, client: Client) -> bool:
+    def requires_reuse(self, client: AcceptedClient) -> bool:
         """Whether each data connection must resume that session. It must if this worker does not know the gateway."""
         is_lenient = client.gateway in (self.lenient_gateways or ())
         return self.requires_session_reuse or (self.expects_reuse(client) and not is_lenient)
 
-    def allows_plain(self, client: Client) -> bool:
+    def allows_plain(self, client: AcceptedClient) -> bool:
         """Whether the client may log in and transfer files without TLS."""
         address = parse_host(client.address)
         return any(covers(network, address) for network in self.plain_networks)
@@ -75,7 +75,7 @@ class FtpSettings:
         """Whether connections from this address begin with a PROXY header."""
         return any(covers(network, address) for network in self.trusted_proxies)
 
-    def advertised_host(self, client: Client) -> str:
+    def advertised_host(self, client: AcceptedClient) -> str:
         """Returns the address or DNS name at which the client reaches the passive ports."""
         address = parse_host(client.address)
         host = next((one.host for one in self.advertised if covers(one.network, address)), DIALED)

@@ -14,8 +14,8 @@ from types import TracebackType
 from raftmft.files.errors import FILE_ERRORS
 from raftmft.logs.lines import fields
 from raftmft.protocols.ftp import limits
-from raftmft.protocols.ftp.replies import CommandFailed, Reply
-from raftmft.protocols.ftp.session import Session
+from raftmft.protocols.ftp.replies import CommandFailed, FtpReply
+from raftmft.protocols.ftp.session import FtpSession
 from raftmft.protocols.tls import ConnectionLost, TlsStream
 
 log = logging.getLogger(__name__)
@@ -32,7 +32,7 @@ class Transfer:
     Within it, ConnectionLost refers to the data connection, and becomes the reply 426.
     """
 
-    def __init__(self, session: Session, *, is_upload: bool = False) -> None:
+    def __init__(self, session: FtpSession, *, is_upload: bool = False) -> None:
         assert session.user is not None
         self._session = session
         self._is_upload = is_upload
@@ -71,7 +71,7 @@ class Transfer:
         """Sends the reply 150, and returns the data connection. Raises CommandFailed or ConnectionLost."""
         session = self._session
         self._check()
-        session.control.reply_now(Reply(150, announcement))
+        session.control.reply_now(FtpReply(150, announcement))
         self._watching = asyncio.create_task(session.control.watch(self._interrupt, self._status))
         self._connecting = asyncio.create_task(self._connect())
         await asyncio.wait([self._connecting])
@@ -144,8 +144,8 @@ class Transfer:
                 extra=fields(**user.about),
             )
 
-    def _status(self) -> Reply:
-        return Reply(213, f"{self.bytes} bytes have been transferred so far")
+    def _status(self) -> FtpReply:
+        return FtpReply(213, f"{self.bytes} bytes have been transferred so far")
 
     def _interrupt(self) -> None:
         self._is_interrupted = True

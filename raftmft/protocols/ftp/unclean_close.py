@@ -9,7 +9,7 @@ from __future__ import annotations
 import shlex
 
 from raftmft.files.stream_upload import StreamUpload
-from raftmft.protocols.ftp.session import Session
+from raftmft.protocols.ftp.session import FtpSession
 from raftmft.protocols.ftp.transfer import Transfer
 from raftmft.protocols.tls import ConnectionLost
 from raftmft.wire.worker.ftp import AllowsUncleanClose
@@ -23,7 +23,7 @@ NOT_ALLOWED = (
 )
 
 
-async def confirm_empty(session: Session, transfer: Transfer, upload: StreamUpload, announced: int | None) -> None:
+async def confirm_empty(session: FtpSession, transfer: Transfer, upload: StreamUpload, announced: int | None) -> None:
     """Like `confirm_whole`, for a connection without a handshake, which is how some clients send an empty file.
 
     A failed connection looks the same, so no user may replace or complete any content in this way.
@@ -38,7 +38,7 @@ async def confirm_empty(session: Session, transfer: Transfer, upload: StreamUplo
         raise ConnectionLost("the client sent no TLS handshake, and QUIT before the reply, so nothing was changed")
 
 
-async def confirm_whole(session: Session, transfer: Transfer, announced: int | None, offset: int) -> None:
+async def confirm_whole(session: FtpSession, transfer: Transfer, announced: int | None, offset: int) -> None:
     """Raises ConnectionLost with the cause unless the upload may be published, or RaftmftError.
 
     `announced` is the size from ALLO. For an upload that resumes at `offset`, it may include the earlier bytes.

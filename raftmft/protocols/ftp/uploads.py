@@ -13,8 +13,8 @@ from raftmft.files.whole_upload import note_sent_name
 from raftmft.protocols.ftp import arguments, limits, repeats, unclean_close
 from raftmft.protocols.ftp.default_type import ConversionDetector
 from raftmft.protocols.ftp.line_endings import FromNetwork
-from raftmft.protocols.ftp.replies import CommandFailed, Reply
-from raftmft.protocols.ftp.session import Handler, Session
+from raftmft.protocols.ftp.replies import CommandFailed, FtpReply
+from raftmft.protocols.ftp.session import FtpSession, Handler
 from raftmft.protocols.ftp.transfer import Transfer
 from raftmft.protocols.tls import RECORD_BYTES, ConnectionLost, TlsStream, TooSlow
 from raftmft.wire.client_guesses import Guess
@@ -32,18 +32,18 @@ FIRST_BLOCK = WriteMode(create=True, truncate=True, append=True)
 NO_ASCII_RESTART = "A transfer cannot be resumed in ASCII mode; use binary mode (TYPE I), or start again"
 
 
-async def store(session: Session, argument: bytes) -> Reply:
+async def store(session: FtpSession, argument: bytes) -> FtpReply:
     """STOR: replaces a file or, after REST, continues it."""
     has_blocks = session.follows_rest and Guess.ANNOUNCES_BLOCKS.applies_to(session.client.software)
     return await _upload(session, session.path(argument), FIRST_BLOCK if has_blocks else REPLACE, "Send the file")
 
 
-async def append(session: Session, argument: bytes) -> Reply:
+async def append(session: FtpSession, argument: bytes) -> FtpReply:
     """APPE: appends to a file or a partial upload, or creates the file."""
     return await _upload(session, session.path(argument), APPEND, "Send the file")
 
 
-async def store_unique(session: Session, argument: bytes) -> Reply:
+async def store_unique(session: FtpSession, argument: bytes) -> FtpReply:
     """STOU: creates a file with a new name, which the reply 150 gives (RFC 1123, 4.1.2.9)."""
     stem, extension = arguments.stem_and_extension(argument)
     name = b"%s.%s%s" % (stem, secrets.token_hex(6).encode(), extension)
@@ -54,8 +54,8 @@ async def store_unique(session: Session, argument: bytes) -> Reply:
 
 
 async def _upload(
-    session: Session, path: bytes, how: WriteMode, announcement: str | bytes, *, sent_name: bytes = b""
-) -> Reply:
+    session: FtpSession, path: bytes, how: WriteMode, announcement: str | bytes, *, sent_name: bytes = b""
+) -> FtpReply:
     offset = session.restart_offset
     session.restart_offset = 0
     announced = session.announced_bytes
@@ -97,7 +97,7 @@ async def _upload(
             await transfer.settle(grace_s if grace_s >= LEAST_GRACE_S else 0)
             await upload.commit()
     repeats.note_stored(session, path)
-    return Reply(226, f"Stored {transfer.bytes} bytes")
+    return FtpReply(226, f"Stored {transfer.bytes} bytes")
 
 
 async def _receive(

@@ -24,8 +24,8 @@ from raftmft.protocols.https.common.openapi import (
     parameter,
 )
 from raftmft.protocols.https.common.site import Site
-from raftmft.protocols.https.http.messages import HttpError, Request, Response, json_response
-from raftmft.protocols.https.http.routing import Route
+from raftmft.protocols.https.http.messages import HttpError, HttpRequest, Response, json_response
+from raftmft.protocols.https.http.routing import HttpRoute
 from raftmft.wire.worker.api_keys import CreateApiKey, ListApiKeys, RevokeApiKey
 
 KEYS = "/api/api-keys"
@@ -40,7 +40,7 @@ _ERRORS: dict[Code | str, tuple[int, str]] = {
     Code.STALE_CREDENTIAL: (403, "confirmation_required"),
 }
 """The rejections that keep their own text, which the file layer's mapping would replace."""
-_Handler = Callable[[Site, Request, int], Awaitable[Response]]
+_Handler = Callable[[Site, HttpRequest, int], Awaitable[Response]]
 
 
 @immutable
@@ -51,7 +51,7 @@ class NewKey:
     expires: str | None = None
 
 
-def routes(site: Site) -> list[Route]:
+def routes(site: Site) -> list[HttpRoute]:
     """Returns the routes."""
     described = partial(
         operation,
@@ -60,7 +60,7 @@ def routes(site: Site) -> list[Route]:
         description="This needs the user's password. An API key cannot manage API keys.",
     )
     return [
-        Route(
+        HttpRoute(
             "GET",
             KEYS,
             partial(_serve, site, _list),
@@ -68,7 +68,7 @@ def routes(site: Site) -> list[Route]:
                 "List your API keys", {200: answer("The keys.", object_of(api_keys=array_of(object_of(**_KEY))))}
             ),
         ),
-        Route(
+        HttpRoute(
             "POST",
             KEYS,
             partial(_serve, site, _create),
@@ -82,7 +82,7 @@ def routes(site: Site) -> list[Route]:
                 body=NewKey,
             ),
         ),
-        Route(
+        HttpRoute(
             "DELETE",
             KEYS + "/{id}",
             partial(_serve, site, _revoke),
@@ -95,7 +95,7 @@ def routes(site: Site) -> list[Route]:
     ]
 
 
-async def _serve(site: Site, handler: _Handler, request: Request) -> Response:
+async def _serve(site: Site, handler: _Handler, request: HttpRequest) -> Response:
     async def work(files: FileSession) -> Response:
         try:
             return await handler(site, request, files.user.id)
@@ -108,17 +108,17 @@ async def _serve(site: Site, handler: _Handler, request: Request) -> Response:
     return await site.access.serve(request, work)
 
 
-async def _list(site: Site, _: Request, session: int) -> Response:
+async def _list(site: Site, _: HttpRequest, session: int) -> Response:
     return json_response({"api_keys": list(map(asdict, await site.ask(ListApiKeys(session))))})
 
 
-async def _create(site: Site, request: Request, session: int) -> Response:
+async def _create(site: Site, request: HttpRequest, session: int) -> Response:
     body = await request.json(NewKey)
     new = await site.ask(CreateApiKey(session, body.name, None if body.expires is None else _time_ms(body.expires)))
     return json_response({**asdict(new.about), "key": new.key}, 201)
 
 
-async def _revoke(site: Site, request: Request, session: int) -> Response:
+async def _revoke(site: Site, request: HttpRequest, session: int) -> Response:
     if not re.fullmatch("[0-9]{1,18}", request.params["id"]):
         raise HttpError(404, "there is no API key with this id", "not_found")
     await site.ask(RevokeApiKey(session, int(request.params["id"])))

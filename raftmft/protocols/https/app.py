@@ -12,13 +12,13 @@ from raftmft.protocols.https.common import bans, openapi, pages
 from raftmft.protocols.https.common.errors import http_error
 from raftmft.protocols.https.common.site import Site
 from raftmft.protocols.https.files import routes as file_routes
-from raftmft.protocols.https.http.messages import HttpError, Request, Response, json_response
-from raftmft.protocols.https.http.routing import Route, Router
+from raftmft.protocols.https.http.messages import HttpError, HttpRequest, Response, json_response
+from raftmft.protocols.https.http.routing import HttpRoute, HttpRouter
 from raftmft.protocols.https.links import changes, deletion, drafts, owners, visitors
 from raftmft.protocols.https.tus import routes as tus
 
 
-def all_routes(site: Site) -> list[Route]:
+def all_routes(site: Site) -> list[HttpRoute]:
     """Returns the routes of all areas."""
     return [
         *tus.routes(site),
@@ -42,9 +42,9 @@ class App:
     def __init__(self, host: Host) -> None:
         self._host = host
         self._routes = all_routes(Site(host))
-        self._router = Router([*self._routes, Route("GET", "/openapi.json", self._describe)])
+        self._router = HttpRouter([*self._routes, HttpRoute("GET", "/openapi.json", self._describe)])
 
-    async def handle(self, request: Request) -> Response | None:
+    async def handle(self, request: HttpRequest) -> Response | None:
         """Runs the handler of a request. Raises HttpError or ConnectionLost."""
         try:
             return await challenges.guarded(self._host, self._router.handler_of(request), request)
@@ -53,7 +53,7 @@ class App:
         except HttpError as error:
             return await bans.explained(self._host, request, error)
 
-    async def _describe(self, _: Request) -> Response:
+    async def _describe(self, _: HttpRequest) -> Response:
         return self._description
 
     @cached_property

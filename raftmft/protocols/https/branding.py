@@ -11,8 +11,8 @@ import time
 
 from raftmft.protocols.https.common.pages import revalidated
 from raftmft.protocols.https.common.site import Site
-from raftmft.protocols.https.http.messages import HttpError, Request, Response, json_response
-from raftmft.protocols.https.http.routing import Route
+from raftmft.protocols.https.http.messages import HttpError, HttpRequest, Response, json_response
+from raftmft.protocols.https.http.routing import HttpRoute
 from raftmft.wire.worker.branding import Branding, GetBranding
 
 DEFAULT_NAME = "File transfer"
@@ -26,10 +26,10 @@ LOGO_HEADERS = {
 }
 
 
-def routes(site: Site) -> list[Route]:
+def routes(site: Site) -> list[HttpRoute]:
     """Returns the routes of the name and the logo."""
     branding = CachedBranding(site)
-    return [Route("GET", "/api/site", branding.describe), Route("GET", "/logo", branding.logo)]
+    return [HttpRoute("GET", "/api/site", branding.describe), HttpRoute("GET", "/logo", branding.logo)]
 
 
 class CachedBranding:
@@ -41,7 +41,7 @@ class CachedBranding:
         self._expires = float("-inf")
         self._asking = asyncio.Lock()
 
-    async def describe(self, _: Request) -> Response:
+    async def describe(self, _: HttpRequest) -> Response:
         """Returns what the sign-in page shows. The logo's address changes with the logo, and is null without one."""
         branding = await self._current()
         logo = f"/logo?v={branding.logo_sha256[:16]}" if branding.logo_sha256 else None
@@ -54,7 +54,7 @@ class CachedBranding:
             }
         )
 
-    async def logo(self, request: Request) -> Response:
+    async def logo(self, request: HttpRequest) -> Response:
         """Returns the logo."""
         branding = await self._current()
         if not branding.logo_sha256:

@@ -13,7 +13,7 @@ from functools import partial
 
 from raftmft.errors import RaftmftError
 from raftmft.protocols.host import Host
-from raftmft.protocols.https.http.messages import HttpError, Request, Response
+from raftmft.protocols.https.http.messages import HttpError, HttpRequest, Response
 from raftmft.protocols.https.http.routing import Handler
 from raftmft.wire.client_guesses import Guess
 from raftmft.wire.worker.https_clients import NoteChallenge, TakeChallenge
@@ -24,7 +24,7 @@ EXHAUSTED = (
 )
 
 
-async def guarded(host: Host, handle: Handler, request: Request) -> Response | None:
+async def guarded(host: Host, handle: Handler, request: HttpRequest) -> Response | None:
     """Runs a handler. Reading a body that has lost its content raises HttpError in it."""
     if request.method != "PUT" or not (request.content_length == 0 or _may_be_stream(request)):
         return await handle(request)
@@ -45,7 +45,7 @@ async def guarded(host: Host, handle: Handler, request: Request) -> Response | N
     return response
 
 
-def _may_be_stream(request: Request) -> bool:
+def _may_be_stream(request: HttpRequest) -> bool:
     """A stream is chunked, but a proxy may give it a length. Python and Node are then recognized by their headers."""
     headers = request.headers
     is_python_or_node = headers.get("accept-encoding") == "identity" or Guess.CANNOT_REPEAT_BODY.applies_to(
@@ -55,7 +55,7 @@ def _may_be_stream(request: Request) -> bool:
     return request.content_length is None or (is_python_or_node and may_be_proxied)
 
 
-def _key_of(request: Request) -> bytes:
+def _key_of(request: HttpRequest) -> bytes:
     client_host = request.client.address.rpartition(":")[0]
     return hashlib.blake2b(f"{client_host} {request.path} {request.client.software}".encode(), digest_size=16).digest()
 

@@ -24,7 +24,7 @@ from raftmft.logs.lines import fields
 from raftmft.logs.rate_limit import LimitedLog
 from raftmft.protocols.host import Host
 from raftmft.protocols.https.common.errors import http_error
-from raftmft.protocols.https.http.messages import HttpError, Request, Response
+from raftmft.protocols.https.http.messages import HttpError, HttpRequest, Response
 from raftmft.protocols.https.http.routing import Handler
 from raftmft.wire.worker.https_clients import AdmitForwarded, ReportUnlistedProxy
 
@@ -48,7 +48,7 @@ class ReverseProxies:
         self._unlisted = LimitedLog(log)
         self._misconfigured = LimitedLog(log)
 
-    async def handle(self, request: Request) -> Response | None:
+    async def handle(self, request: HttpRequest) -> Response | None:
         """Runs the handler. Raises HttpError or ConnectionLost."""
         peer = request.client.address
         is_trusted = bool(self._trusted()) and self._is_trusted(parse_host(peer))
@@ -94,7 +94,7 @@ class ReverseProxies:
             )
         return f"[{host}]:0" if host.version == 6 else f"{host}:0"
 
-    async def _admit(self, request: Request) -> None:
+    async def _admit(self, request: HttpRequest) -> None:
         address = request.client.address
         now_s = time.monotonic()
         if now_s - self._admitted_since_s >= ADMITTED_S:
@@ -125,5 +125,5 @@ class ReverseProxies:
             await self._host.ask(ReportUnlistedProxy(peer))
 
 
-def _may_log_in(request: Request) -> bool:
+def _may_log_in(request: HttpRequest) -> bool:
     return "authorization" in request.headers or request.method == "POST"

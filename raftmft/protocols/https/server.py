@@ -17,12 +17,12 @@ from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields
 from raftmft.logs.rate_limit import LimitedLog
 from raftmft.protocols import tls_failures
-from raftmft.protocols.host import Client, Host
+from raftmft.protocols.host import AcceptedClient, Host
 from raftmft.protocols.https.acme_challenges import challenge_context
 from raftmft.protocols.https.http import limits
-from raftmft.protocols.https.http.connection import Connection
+from raftmft.protocols.https.http.connection import HttpConnection
 from raftmft.protocols.https.http.limits import HttpTimings
-from raftmft.protocols.https.http.messages import Request
+from raftmft.protocols.https.http.messages import HttpRequest
 from raftmft.protocols.https.http.routing import Handler
 from raftmft.protocols.tls import ConnectionLost, TlsStream
 from raftmft.protocols.tls_contexts import Offer, Offers, base_context
@@ -44,9 +44,9 @@ class HttpsServer:
         self._handle = handle
         self.timings = timings or HttpTimings()
         self._context_for = lru_cache(2)(server_context)
-        self._connections: set[Connection] = set()
+        self._connections: set[HttpConnection] = set()
         self._is_draining = False
-        self.is_cut: Callable[[Client], bool] = lambda client: False
+        self.is_cut: Callable[[AcceptedClient], bool] = lambda client: False
         """Returns whether the client's gateway was revoked or lost."""
         self._full = LimitedLog(log)
         self._unread = LimitedLog(log)
@@ -58,7 +58,7 @@ class HttpsServer:
         """The number of connections that are serving a request."""
         return sum(connection.idle_since is None for connection in self._connections)
 
-    async def serve(self, accepted: socket.socket, client: Client, offers: Offers) -> None:
+    async def serve(self, accepted: socket.socket, client: AcceptedClient, offers: Offers) -> None:
         """Serves a connection until it ends."""
         try:
             if not self._make_space(client):
@@ -75,7 +75,7 @@ class HttpsServer:
             accepted.close()
             self._host.ended_without_login(client)
             return
-        connection = Connection(
+        connection = HttpConnection(
             stream,
             client,
             self._handle,
@@ -100,7 +100,7 @@ class HttpsServer:
         for connection in list(self._connections):
             connection.close_when_idle()
 
-    def end_idle(self, is_meant: Callable[[Client], bool]) -> int:
+    def end_idle(self, is_meant: Callable[[AcceptedClient], bool]) -> int:
         """Closes the connections of these clients after their current request, and returns their number."""
         meant = [connection for connection in self._connections if is_meant(connection.client)]
         for connection in meant:
@@ -119,7 +119,7 @@ class HttpsServer:
             if connection.idle_since is not None and connection.client.number in numbers:
                 connection.abort()
 
-    def _report_discard_limit(self, request: Request, limit: str) -> None:
+    def _report_discard_limit(self, request: HttpRequest, limit: str) -> None:
         """The client sees only a broken connection, so the administrator must be able to find the cause."""
         address = request.client.address
         if request.status == 401 and "authorization" not in request.headers:
@@ -139,7 +139,7 @@ class HttpsServer:
         with suppress(RaftmftError):
             await self._host.ask(report)
 
-    def _make_space(self, client: Client) -> bool:
+    def _make_space(self, client: AcceptedClient) -> bool:
         """Returns whether there is space for another connection, after closing one if necessary.
 
         Anyone can keep a connection busy with a slow anonymous request, so only authenticated requests are spared.
@@ -163,7 +163,7 @@ class HttpsServer:
         chosen.abort()
         return True
 
-    async def _handshake(self, stream: TlsStream, client: Client, offers: Offers, deadline: float) -> None:
+    async def _handshake(self, stream: TlsStream, client: AcceptedClient, offers: Offers, deadline: float) -> None:
         async def widen() -> ssl.SSLContext:
             return self._context_for(await offers.widen())
 

@@ -17,11 +17,11 @@ from raftmft.errors import RaftmftError
 from raftmft.files.errors import FILE_ERRORS
 from raftmft.files.failures import message_of, reason_of
 from raftmft.files.paths import Path, parse_path, path_bytes
-from raftmft.files.resumable import Resumables, Writer, is_content_missing, is_temporary
+from raftmft.files.resumable import Resumables, ResumableWriter, is_content_missing, is_temporary
 from raftmft.files.user_session import UserSession
-from raftmft.protocols.host import Client, Host
+from raftmft.protocols.host import AcceptedClient, Host
 from raftmft.wire import pull
-from raftmft.wire.pull import Kind, Offer, Result
+from raftmft.wire.pull import Offer, PullFrameKind, Result
 
 _DISCONNECTED = (EOFError, OSError)
 _FIXED_LENGTH = (
@@ -40,7 +40,7 @@ class PullConnection:
         self._host = host
         self._files = host.file_session(session)
         self.session: UserSession | None = session
-        self.client = Client(session.address, 0, 0)
+        self.client = AcceptedClient(session.address, 0, 0)
         self._resumables = Resumables(self._files)
         self._is_receiving = False
         """Whether the frame that ends the current file has not arrived yet."""
@@ -54,8 +54,8 @@ class PullConnection:
             with suppress(*_DISCONNECTED):
                 while True:
                     kind, body = await self._receive()
-                    assert kind == Kind.OFFER, "a file begins with its offer"
-                    self._send(Kind.RESULT, await self._result_of(Offer(*pull.decode(body))))
+                    assert kind == PullFrameKind.OFFER, "a file begins with its offer"
+                    self._send(PullFrameKind.RESULT, await self._result_of(Offer(*pull.decode(body))))
                     while self._is_receiving:
                         await self._receive()
         finally:
@@ -71,19 +71,19 @@ class PullConnection:
         self._sender.transport.abort()
         self._files.connection_lost()
 
-    async def _receive(self) -> tuple[Kind, bytes]:
+    async def _receive(self) -> tuple[PullFrameKind, bytes]:
         kind, length = pull.head_of(await self._reader.readexactly(pull.HEAD.size))
-        self._is_receiving = kind == Kind.DATA
+        self._is_receiving = kind == PullFrameKind.DATA
         return kind, await self._reader.readexactly(length)
 
-    def _send(self, kind: Kind, value: object) -> None:
+    def _send(self, kind: PullFrameKind, value: object) -> None:
         """The frames are small and each awaits an answer, so they need no flow control."""
         if not self._sender.is_closing():
             self._sender.write(pull.encode(kind, value))
 
     def _ready(self, offset: int) -> None:
         self._is_receiving = True
-        self._send(Kind.READY, offset)
+        self._send(PullFrameKind.READY, offset)
 
     async def _result_of(self, offer: Offer) -> Result:
         began_s = time.monotonic()
@@ -118,21 +118,21 @@ class PullConnection:
         """Publishes a file in one entry, if nothing prevents that."""
         self._ready(0)
         content = bytearray()
-        while (frame := await self._receive())[0] == Kind.DATA:
+        while (frame := await self._receive())[0] == PullFrameKind.DATA:
             content += frame[1]
             if not self._resumables.may_put(len(content)):
                 break
-        if frame[0] in (Kind.SUSPEND, Kind.DISCARD, Kind.WITHDRAW):
+        if frame[0] in (PullFrameKind.SUSPEND, PullFrameKind.DISCARD, PullFrameKind.WITHDRAW):
             return
         spec = replace(spec, length=len(content))
-        if frame[0] == Kind.PUBLISH and await self._resumables.put(spec, content, began_s) is not None:
+        if frame[0] == PullFrameKind.PUBLISH and await self._resumables.put(spec, content, began_s) is not None:
             return
         writer = await self._create(spec, began_s)
         if writer.offset:  # the node takes the stored content for what was just read, so nothing older may remain
             await writer.discard(RaftmftError("the file is fetched again"))
             writer = await self._create(spec, began_s)
         await self._write(writer, memoryview(content))
-        await (self._publish if frame[0] == Kind.PUBLISH else self._store_rest)(writer, spec)
+        await (self._publish if frame[0] == PullFrameKind.PUBLISH else self._store_rest)(writer, spec)
 
     async def _upload(self, spec: ResumableSpec, began_s: float) -> None:
         """Commits the upload first, so that a refusal comes before the content."""
@@ -141,28 +141,28 @@ class PullConnection:
         await writer.expect((spec.length or 0) - writer.offset)
         await self._store_rest(writer, spec)
 
-    async def _store_rest(self, writer: Writer, spec: ResumableSpec) -> None:
+    async def _store_rest(self, writer: ResumableWriter, spec: ResumableSpec) -> None:
         try:
-            while (frame := await self._receive())[0] == Kind.DATA:
+            while (frame := await self._receive())[0] == PullFrameKind.DATA:
                 await self._write(writer, memoryview(frame[1]))
         except _DISCONNECTED:
             await self._suspend(writer)
             raise
-        if frame[0] == Kind.PUBLISH:
+        if frame[0] == PullFrameKind.PUBLISH:
             await self._publish(writer, spec)
-        elif frame[0] == Kind.SUSPEND:
+        elif frame[0] == PullFrameKind.SUSPEND:
             await self._suspend(writer)
-        elif frame[0] == Kind.WITHDRAW:
+        elif frame[0] == PullFrameKind.WITHDRAW:
             await writer.withdraw()
         else:
             await writer.discard(RaftmftError("the remote file was changed, or cannot be read or resumed"))
 
-    async def _create(self, spec: ResumableSpec, began_s: float) -> Writer:
+    async def _create(self, spec: ResumableSpec, began_s: float) -> ResumableWriter:
         writer = await self._resumables.create(spec, began_s, has_content=True)
-        assert isinstance(writer, Writer), "the state keeps no completed uploads of a job"
+        assert isinstance(writer, ResumableWriter), "the state keeps no completed uploads of a job"
         return writer
 
-    async def _write(self, writer: Writer, data: memoryview) -> None:
+    async def _write(self, writer: ResumableWriter, data: memoryview) -> None:
         """Appends content, and ends the writer if that fails."""
         if writer.length is not None and writer.offset + len(data) > writer.length:
             await self._refuse_length(writer)
@@ -172,11 +172,11 @@ class PullConnection:
             await (writer.end() if is_temporary(error) and not is_content_missing(error) else writer.discard(error))
             raise
 
-    async def _refuse_length(self, writer: Writer) -> None:
+    async def _refuse_length(self, writer: ResumableWriter) -> None:
         await writer.discard(error := RaftmftError(_FIXED_LENGTH))
         raise error
 
-    async def _publish(self, writer: Writer, spec: ResumableSpec) -> None:
+    async def _publish(self, writer: ResumableWriter, spec: ResumableSpec) -> None:
         if writer.length not in (None, writer.offset):
             await self._refuse_length(writer)
         writer.length = writer.offset
@@ -187,7 +187,7 @@ class PullConnection:
                 await self._resumables.cancel(spec.key)
             raise
 
-    async def _suspend(self, writer: Writer) -> None:
+    async def _suspend(self, writer: ResumableWriter) -> None:
         """Keeps what has arrived.
 
         Even with all its bytes, a file is not published before it is known to be unchanged.

@@ -76,7 +76,7 @@ PROFILES = {
 
 
 def server_options(settings: Settings, banner: str, make_server: Callable[[], asyncssh.SSHServer]) -> ServerOptions:
-    """Returns the options for new connections. The login timeout is set per connection, from `Client.limit_s`.
+    """Returns the options for new connections. The login timeout is set per connection, from `AcceptedClient.limit_s`.
 
     Raises KeyError for an unknown algorithm profile, and ValueError for a key that cannot be read.
     """

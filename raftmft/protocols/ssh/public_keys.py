@@ -19,7 +19,7 @@ from raftmft.core.identity.credentials.key_authorization import MAX_KEY_BYTES, U
 from raftmft.core.identity.credentials.user_certificates import is_certificate, parse_certificate
 from raftmft.core.identity.refusals import NO_ANSWER
 from raftmft.errors import RaftmftError
-from raftmft.protocols.host import Authenticator, Client
+from raftmft.protocols.host import AcceptedClient, Authenticator
 
 
 class Proven(NamedTuple):
@@ -40,7 +40,7 @@ class KeyVerifier:
     audit log.
     """
 
-    def __init__(self, authenticator: Authenticator, client: Client, signatures: frozenset[bytes]) -> None:
+    def __init__(self, authenticator: Authenticator, client: AcceptedClient, signatures: frozenset[bytes]) -> None:
         self._authenticator = authenticator
         self._client = client
         self._signatures = signatures

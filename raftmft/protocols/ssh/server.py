@@ -26,7 +26,7 @@ from raftmft.errors import FailureCondition, Overloaded, RaftmftError
 from raftmft.files.errors import Refused
 from raftmft.files.user_session import UserSession
 from raftmft.logs.lines import fields
-from raftmft.protocols.host import Authenticator, Client, Host, ProtocolTimings
+from raftmft.protocols.host import AcceptedClient, Authenticator, Host, ProtocolTimings
 from raftmft.protocols.ssh import channel, cipher_offer, encryption, hardening, negotiation, quirks
 from raftmft.protocols.ssh.channel import WINDOW_BYTES, WindowedChannel
 from raftmft.protocols.ssh.cipher_offer import GcmPreferringConnection
@@ -35,7 +35,7 @@ from raftmft.protocols.ssh.options import MAX_PKTSIZE, ServerOptions
 from raftmft.protocols.ssh.public_keys import KeyVerifier
 from raftmft.protocols.ssh.scp.command_line import Command
 from raftmft.protocols.ssh.scp.transfer import Scp
-from raftmft.protocols.ssh.sftp.engine import Engine
+from raftmft.protocols.ssh.sftp.engine import SftpEngine
 from raftmft.protocols.ssh.sftp.operations import Operations
 from raftmft.protocols.ssh.subsystem import Serving, SftpChannel
 from raftmft.text.display import clipped
@@ -98,11 +98,11 @@ def assert_patched_names() -> None:
     } <= names, "asyncssh renamed its state"
 
 
-class Connection(GcmPreferringConnection):
+class SshConnection(GcmPreferringConnection):
     """One SSH connection. `is_clear` is set while no key exchange is in progress and the peer is reading."""
 
     def __init__(
-        self, loop: asyncio.AbstractEventLoop, options: ServerOptions, client: Client, timings: ProtocolTimings
+        self, loop: asyncio.AbstractEventLoop, options: ServerOptions, client: AcceptedClient, timings: ProtocolTimings
     ) -> None:
         self.client = client
         self.address = client.address
@@ -180,12 +180,12 @@ class Connection(GcmPreferringConnection):
         """Replaces asyncssh's checks of keys and certificates with those of public_keys.py."""
         owner = self.get_owner()
         signed = asyncssh.packet.String(self._session_id) + msg if msg else b""
-        return isinstance(owner, Server) and await owner.check_key(username, key_data, signed, signature)
+        return isinstance(owner, SshServer) and await owner.check_key(username, key_data, signed, signature)
 
     def send_userauth_failure(self, partial_success: bool) -> None:
         """Sends a failure, or disconnects the client if it has used up its attempts."""
         owner = self.get_owner()
-        if isinstance(owner, Server) and owner.is_out_of_attempts():
+        if isinstance(owner, SshServer) and owner.is_out_of_attempts():
             self.disconnect(asyncssh.DISC_NO_MORE_AUTH_METHODS_AVAILABLE, "Too many authentication failures")
             return
         super().send_userauth_failure(partial_success)
@@ -194,22 +194,22 @@ class Connection(GcmPreferringConnection):
         """Commits the login and then sends the success, unless a newer attempt has replaced this one."""
         owner = self.get_owner()
         attempt = self._auth
-        if not isinstance(owner, Server) or not await owner.commit_login():
+        if not isinstance(owner, SshServer) or not await owner.commit_login():
             if self._transport is not None and self._auth is attempt:
-                self.send_userauth_failure(isinstance(owner, Server) and owner.interactive.has_key)
+                self.send_userauth_failure(isinstance(owner, SshServer) and owner.interactive.has_key)
             return
         if self._transport is not None and self._auth is attempt:
             await super().send_userauth_success()
 
 
-class Server(asyncssh.SSHServer):
+class SshServer(asyncssh.SSHServer):
     """Authenticates the client of one connection and opens its channels."""
 
     def __init__(self, host: Host, authenticator: Authenticator, notice: str = "") -> None:
         self._host = host
         self._unsent_notice = notice
         self._authenticator = authenticator
-        self._connection: Connection | None = None
+        self._connection: SshConnection | None = None
         self.key_verifier: KeyVerifier  # set in connection_made
         self._passwords = self._attempts = self._channels = 0
         self._engines: set[Serving] = set()
@@ -220,7 +220,7 @@ class Server(asyncssh.SSHServer):
     # --- asyncssh.SSHServer ----------------------------------------------------------------------
     def connection_made(self, conn: asyncssh.SSHServerConnection) -> None:
         """Registers the new connection with the worker."""
-        assert isinstance(conn, Connection)
+        assert isinstance(conn, SshConnection)
         self._connection = conn
         self.key_verifier = KeyVerifier(self._authenticator, conn.client, conn.signature_algorithms)
         conn.budget = self._host.memory
@@ -301,7 +301,7 @@ class Server(asyncssh.SSHServer):
         return SftpChannel(self.channel_opened, self.channel_closed)
 
     @property
-    def client(self) -> Client:
+    def client(self) -> AcceptedClient:
         """The client, as the listener handed it over, and with its version string once that has arrived."""
         assert self._connection is not None
         return self._connection.client._replace(software=self._connection.get_extra_info("client_version", ""))
@@ -342,7 +342,9 @@ class Server(asyncssh.SSHServer):
         is_clear = self._connection.is_clear
         engine: Serving
         if command is None:
-            engine = Engine(channel, Operations(files, sends_link_first=self._connection.sends_link_first), is_clear)
+            engine = SftpEngine(
+                channel, Operations(files, sends_link_first=self._connection.sends_link_first), is_clear
+            )
         else:
             engine = Scp(channel, is_clear, command, files)
         self._engines.add(engine)

@@ -7,7 +7,7 @@ from dataclasses import field
 
 from raftmft.immutable import unchanging
 from raftmft.wire.worker.lanes import LOGINS
-from raftmft.wire.worker.message import Request, message
+from raftmft.wire.worker.message import WorkerRequest, message
 
 OIDC_CALLBACK = "/api/oidc/callback"
 OIDC_LIMIT_S = 600
@@ -22,7 +22,7 @@ MUST_ENROLL = "must_enroll"
 
 
 @message("account.sign_in", LOGINS)
-class SignInByPassword(Request[str]):
+class SignInByPassword(WorkerRequest[str]):
     """Verifies a password and a one-time code, and returns the cookie of a new sign-in."""
 
     user: str
@@ -33,14 +33,14 @@ class SignInByPassword(Request[str]):
 
 
 @message("account.sign_out", LOGINS)
-class SignOut(Request[None]):
+class SignOut(WorkerRequest[None]):
     """Ends a sign-in and its sessions, if it exists."""
 
     cookie: str = field(repr=False)
 
 
 @message("account.has_provider", LOGINS)
-class HasProvider(Request[bool]):
+class HasProvider(WorkerRequest[bool]):
     """Returns whether users can use single sign-on. It is rejected for a ban, which the sign-in page then shows."""
 
     address: str
@@ -60,7 +60,7 @@ class OidcStep:
 
 
 @message("account.oidc_begin", LOGINS)
-class BeginOidc(Request[OidcStep]):
+class BeginOidc(WorkerRequest[OidcStep]):
     """Starts single sign-on. The browser returns to `origin`, unless the cluster has a public URL."""
 
     address: str
@@ -68,7 +68,7 @@ class BeginOidc(Request[OidcStep]):
 
 
 @message("account.oidc_finish", LOGINS)
-class FinishOidc(Request[OidcStep]):
+class FinishOidc(WorkerRequest[OidcStep]):
     """Verifies the provider's response, which is in `query`. Signs in, unless the user also needs a one-time code."""
 
     address: str
@@ -77,7 +77,7 @@ class FinishOidc(Request[OidcStep]):
 
 
 @message("account.oidc_code", LOGINS)
-class EnterOidcCode(Request[OidcStep]):
+class EnterOidcCode(WorkerRequest[OidcStep]):
     """Completes single sign-on with a one-time code."""
 
     address: str
@@ -110,14 +110,14 @@ class Account:
 
 
 @message("account.show")
-class ShowAccount(Request[Account]):
+class ShowAccount(WorkerRequest[Account]):
     """Returns the account of a session."""
 
     session: int
 
 
 @message("account.confirm")
-class ConfirmPassword(Request[None]):
+class ConfirmPassword(WorkerRequest[None]):
     """Verifies the password of a signed-in user, which permits changes for a while."""
 
     session: int
@@ -125,7 +125,7 @@ class ConfirmPassword(Request[None]):
 
 
 @message("account.password")
-class ChangePassword(Request[str]):
+class ChangePassword(WorkerRequest[str]):
     """Changes the user's password. Returns the cookie that replaces the session's sign-in, or "" if it has none."""
 
     session: int
@@ -134,14 +134,14 @@ class ChangePassword(Request[str]):
 
 
 @message("account.keys")
-class ListOwnKeys(Request[str]):
+class ListOwnKeys(WorkerRequest[str]):
     """Returns the user's SSH keys as a JSON list, in the admin API's format."""
 
     session: int
 
 
 @message("account.key_add")
-class AddOwnKey(Request[str]):
+class AddOwnKey(WorkerRequest[str]):
     """Adds an SSH public key in any supported format, and returns its fingerprint."""
 
     session: int
@@ -149,7 +149,7 @@ class AddOwnKey(Request[str]):
 
 
 @message("account.key_remove")
-class RemoveOwnKey(Request[None]):
+class RemoveOwnKey(WorkerRequest[None]):
     """Removes an SSH key."""
 
     session: int
@@ -166,14 +166,14 @@ class OfferedSeed:
 
 
 @message("account.seed")
-class OfferSeed(Request[OfferedSeed]):
+class OfferSeed(WorkerRequest[OfferedSeed]):
     """Returns a new seed, without storing it."""
 
     session: int
 
 
 @message("account.totp_set")
-class SetSecondFactor(Request[None]):
+class SetSecondFactor(WorkerRequest[None]):
     """Stores a seed if `code` is a current one-time code for it."""
 
     session: int
@@ -182,28 +182,28 @@ class SetSecondFactor(Request[None]):
 
 
 @message("account.totp_remove")
-class RemoveSecondFactor(Request[None]):
+class RemoveSecondFactor(WorkerRequest[None]):
     """Turns the user's one-time codes off."""
 
     session: int
 
 
 @message("account.recovery_codes")
-class CreateRecoveryCodes(Request[list[str]]):
+class CreateRecoveryCodes(WorkerRequest[list[str]]):
     """Replaces the user's recovery codes, and returns the new ones."""
 
     session: int
 
 
 @message("account.first_seed", LOGINS)
-class OfferFirstSeed(Request[OfferedSeed]):
+class OfferFirstSeed(WorkerRequest[OfferedSeed]):
     """Like OfferSeed, after a sign-in was rejected with MUST_ENROLL. `user` is only the label in the app."""
 
     user: str
 
 
 @message("account.oidc_seed", LOGINS)
-class OfferOidcSeed(Request[OfferedSeed]):
+class OfferOidcSeed(WorkerRequest[OfferedSeed]):
     """Like OfferSeed, after single sign-on has returned `must_enroll`."""
 
     sealed: str = field(repr=False)
@@ -218,7 +218,7 @@ class Enrolled:
 
 
 @message("account.enroll", LOGINS)
-class EnrollByPassword(Request[Enrolled]):
+class EnrollByPassword(WorkerRequest[Enrolled]):
     """Signs in, and stores the seed `secret` as the user's first second factor. The sign-in's code must be for it."""
 
     sign_in: SignInByPassword
@@ -226,7 +226,7 @@ class EnrollByPassword(Request[Enrolled]):
 
 
 @message("account.oidc_enroll", LOGINS)
-class EnrollByOidc(Request[Enrolled]):
+class EnrollByOidc(WorkerRequest[Enrolled]):
     """Like EnrollByPassword, for single sign-on."""
 
     sign_in: EnterOidcCode

@@ -3,7 +3,7 @@
 from dataclasses import field
 
 from raftmft.immutable import unchanging
-from raftmft.wire.worker.message import Request, message
+from raftmft.wire.worker.message import WorkerRequest, message
 
 
 @unchanging
@@ -26,14 +26,14 @@ class NewApiKey:
 
 
 @message("api_keys.list")
-class ListApiKeys(Request[list[ApiKey]]):
+class ListApiKeys(WorkerRequest[list[ApiKey]]):
     """Lists the user's keys, oldest first."""
 
     session: int
 
 
 @message("api_keys.create")
-class CreateApiKey(Request[NewApiKey]):
+class CreateApiKey(WorkerRequest[NewApiKey]):
     """Creates a key, which never expires if `expires_ms` is None."""
 
     session: int
@@ -42,7 +42,7 @@ class CreateApiKey(Request[NewApiKey]):
 
 
 @message("api_keys.revoke")
-class RevokeApiKey(Request[None]):
+class RevokeApiKey(WorkerRequest[None]):
     """Revokes a key and ends its sessions."""
 
     session: int

@@ -3,7 +3,7 @@
 from raftmft.core.as2.agreement import Agreement
 from raftmft.immutable import unchanging
 from raftmft.wire.worker.lanes import CONTROL, LOGINS
-from raftmft.wire.worker.message import Request, message
+from raftmft.wire.worker.message import WorkerRequest, message
 
 
 @unchanging
@@ -20,7 +20,7 @@ class Sender:
 
 
 @message("as2.find_sender", LOGINS)
-class FindSender(Request[Sender]):
+class FindSender(WorkerRequest[Sender]):
     """Looks up a pair of AS2 IDs after a read barrier, and records a refusal if they are unknown but not empty."""
 
     their_id: str
@@ -29,7 +29,7 @@ class FindSender(Request[Sender]):
 
 
 @message("as2.refused", LOGINS)
-class ReportRefusal(Request[None]):
+class ReportRefusal(WorkerRequest[None]):
     """Records the real reason of a refusal. `partner` is "" if the request names none."""
 
     partner: str
@@ -38,7 +38,7 @@ class ReportRefusal(Request[None]):
 
 
 @message("as2.reserve_spool", CONTROL)
-class ReserveSpool(Request[None]):
+class ReserveSpool(WorkerRequest[None]):
     """Sets the disk space of one of the worker's messages, or is rejected. A size of 0 releases it."""
 
     number: int
@@ -49,7 +49,7 @@ class ReserveSpool(Request[None]):
 
 
 @message("as2.accept_mdn", LOGINS)
-class AcceptMdn(Request[str]):
+class AcceptMdn(WorkerRequest[str]):
     """Verifies and commits an asynchronous MDN. Returns "", or the reason for refusing it."""
 
     partner: str
@@ -57,7 +57,7 @@ class AcceptMdn(Request[str]):
 
 
 @message("as2.queue_refusal")
-class QueueNegativeMdn(Request[None]):
+class QueueNegativeMdn(WorkerRequest[None]):
     """Commits the negative MDN of a verified message, for delivery to the partner's URL."""
 
     partner: str

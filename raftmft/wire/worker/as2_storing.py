@@ -4,7 +4,7 @@ from raftmft.core.as2.commands import Arrival, Proof
 from raftmft.core.manifest import Manifest
 from raftmft.immutable import unchanging
 from raftmft.wire.worker.lanes import UPLOADS
-from raftmft.wire.worker.message import Request, message
+from raftmft.wire.worker.message import WorkerRequest, message
 
 
 @unchanging
@@ -26,7 +26,7 @@ class StoredContent:
 
 
 @message("as2.plan")
-class PlanMessage(Request[StoragePlan]):
+class PlanMessage(WorkerRequest[StoragePlan]):
     """Refuses a message that is known or could not be stored. It relies on the read barrier of the session's pool."""
 
     session: int
@@ -35,7 +35,7 @@ class PlanMessage(Request[StoragePlan]):
 
 
 @message("as2.store", UPLOADS)
-class StoreMessage(Request[None]):
+class StoreMessage(WorkerRequest[None]):
     """Has the payload inspected if necessary, and commits As2Receive."""
 
     session: int
@@ -47,7 +47,7 @@ class StoreMessage(Request[None]):
 
 
 @message("as2.repeat")
-class RepeatMessage(Request[None]):
+class RepeatMessage(WorkerRequest[None]):
     """Commits As2Repeat."""
 
     session: int

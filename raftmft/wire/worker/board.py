@@ -33,7 +33,7 @@ _CRC_BYTES = 4
 RECORD_BYTES = _BODY.size + _CRC_BYTES
 
 
-class Record(NamedTuple):
+class BoardRecord(NamedTuple):
     """The content of the board."""
 
     expires_s: float
@@ -62,27 +62,27 @@ class Record(NamedTuple):
 
 
 def name_bit(name: bytes) -> int:
-    """Returns the bit of `Record.uploads` for a name, in any directory."""
+    """Returns the bit of `BoardRecord.uploads` for a name, in any directory."""
     return 1 << zlib.crc32(name) % FILTER_BITS
 
 
 def inode_bit(inode: int) -> int:
-    """Returns the bit of `Record.uploads` for the ID of a file or directory."""
+    """Returns the bit of `BoardRecord.uploads` for the ID of a file or directory."""
     return 1 << inode % FILTER_BITS
 
 
-def encode(record: Record) -> bytes:
+def encode(record: BoardRecord) -> bytes:
     """Returns the RECORD_BYTES that represent a record."""
     body = _BODY.pack(*record[:-1], record.uploads.to_bytes(FILTER_BITS // 8, "little"))
     return body + zlib.crc32(body).to_bytes(_CRC_BYTES, "little")
 
 
-def decode(data: bytes) -> Record | None:
+def decode(data: bytes) -> BoardRecord | None:
     """Returns the record in a copy of the board, or None if the node was writing while the copy was made."""
     body = data[: _BODY.size]
     if zlib.crc32(body) != int.from_bytes(data[_BODY.size :], "little"):
         return None
     expires_s, file_generation, configuration_generation, applied, is_all_applied, uploads = _BODY.unpack(body)
-    return Record(
+    return BoardRecord(
         expires_s, file_generation, configuration_generation, applied, is_all_applied, int.from_bytes(uploads, "little")
     )

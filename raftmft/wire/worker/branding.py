@@ -4,7 +4,7 @@ from dataclasses import field
 
 from raftmft.immutable import unchanging
 from raftmft.wire.worker.lanes import LOGINS
-from raftmft.wire.worker.message import Request, message
+from raftmft.wire.worker.message import WorkerRequest, message
 
 
 @unchanging
@@ -23,7 +23,7 @@ class Branding:
 
 
 @message("https.branding", LOGINS)
-class GetBranding(Request[Branding]):
+class GetBranding(WorkerRequest[Branding]):
     """Reads the node's own copy of the state, without a barrier, so it also works without a quorum."""
 
     known_sha256: str

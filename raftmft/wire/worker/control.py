@@ -5,14 +5,14 @@ from dataclasses import field
 from raftmft.immutable import unchanging
 from raftmft.wire.worker.ftp import FtpConfig
 from raftmft.wire.worker.lanes import CONTROL, LOGINS
-from raftmft.wire.worker.message import Notification, Request, message
+from raftmft.wire.worker.message import Notification, WorkerRequest, message
 
 EXIT_DISK_FAILED = 3
 """The exit code of a worker after a failed write or sync."""
 
 
 @message("settings", CONTROL)
-class Settings(Request[None]):
+class Settings(WorkerRequest[None]):
     """Gives a worker the settings for new connections and new chunks. Existing connections keep theirs."""
 
     algorithms: str
@@ -43,12 +43,12 @@ class Settings(Request[None]):
 
 
 @message("tls.rsa_certificate", LOGINS)
-class GetRsaCertificate(Request[bytes]):
+class GetRsaCertificate(WorkerRequest[bytes]):
     """Returns the RSA counterpart of `Settings.https_certificate`, or b"". It is valid until the next `Settings`."""
 
 
 @message("tls.acme_challenges", LOGINS)
-class GetAcmeChallenges(Request[dict[str, bytes]]):
+class GetAcmeChallenges(WorkerRequest[dict[str, bytes]]):
     """Returns the SHA-256 of the key authorization for each name that a CA may be validating by TLS-ALPN-01."""
 
 
@@ -74,14 +74,14 @@ class Greeting:
 
 
 @message("hello", CONTROL)
-class Hello(Request[Greeting]):
+class Hello(WorkerRequest[Greeting]):
     """A worker's first message."""
 
     pid: int
 
 
 @message("worker.settle")
-class AwaitSettings(Request[None]):
+class AwaitSettings(WorkerRequest[None]):
     """Waits, for a limited time, until all workers have the settings that the node has applied."""
 
 
@@ -105,26 +105,26 @@ class Load(Notification):
 
 
 @message("tls.probe_tickets")
-class ProbeTickets(Request[list[str]]):
+class ProbeTickets(WorkerRequest[list[str]]):
     """Asks a worker what it cannot do with the TLS sessions of FTPS (protocols/ftp/ticket_probe.py)."""
 
 
 @message("drain", CONTROL)
-class Drain(Request[None]):
+class Drain(WorkerRequest[None]):
     """Asks a worker to take no more connections, checkpoint its uploads and end its sessions within the time."""
 
     timeout_s: float
 
 
 @message("drill.delay_syncs", CONTROL)
-class DelaySyncs(Request[None]):
+class DelaySyncs(WorkerRequest[None]):
     """Makes a worker's syncs slow for this long, as part of a drill."""
 
     seconds: float
 
 
 @message("end-idle", CONTROL)
-class EndIdle(Request[int]):
+class EndIdle(WorkerRequest[int]):
     """Asks a worker to end idle connections: all, or those from `addresses`. Returns how many of them it still has."""
 
     is_for_all: bool

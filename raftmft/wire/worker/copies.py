@@ -2,14 +2,14 @@
 
 from raftmft.wire.worker.chunks import Place
 from raftmft.wire.worker.lanes import CHUNKS, CONTROL
-from raftmft.wire.worker.message import Notification, Request, message
+from raftmft.wire.worker.message import Notification, WorkerRequest, message
 
 COPIES = ".copies"
 """The suffix that is added to a worker's writer name for the segments of the copies that it receives."""
 
 
 @message("chunk.put_held", CHUNKS)
-class PutHeldChunk(Request[bool]):
+class PutHeldChunk(WorkerRequest[bool]):
     """Like PutChunk, for a chunk that is only in the worker's memory. It stays there until ReleaseChunk or an error.
 
     Returns False, and does nothing, if this member is an owner and its disk is not full.
@@ -46,7 +46,7 @@ class ChunksSent(Notification):
 
 
 @message("copies.read", CONTROL)
-class ReadHeldChunk(Request[bytes]):
+class ReadHeldChunk(WorkerRequest[bytes]):
     """Returns a chunk from the worker's outbox."""
 
     number: int
@@ -60,14 +60,14 @@ class ReleaseChunk(Notification):
 
 
 @message("copies.touch", CONTROL)
-class TouchChunks(Request[list[bool]]):
+class TouchChunks(WorkerRequest[list[bool]]):
     """Returns for each received chunk whether a durable copy on this node takes its place (`dedup.scope`)."""
 
     ids: list[bytes]
 
 
 @message("copies.stored", CONTROL)
-class CopiesStored(Request[None]):
+class CopiesStored(WorkerRequest[None]):
     """Reports received copies that are verified and synced. The reply means that they are in the index."""
 
     copies: list[tuple[bytes, Place]]

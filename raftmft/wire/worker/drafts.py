@@ -1,7 +1,7 @@
 """Messages about drafts (protocols/https/links/drafts.py). Each is answered after a read barrier."""
 
 from raftmft.immutable import unchanging
-from raftmft.wire.worker.message import Request, message
+from raftmft.wire.worker.message import WorkerRequest, message
 from raftmft.wire.worker.share_links import CreatedLink, CreateLink
 
 
@@ -14,7 +14,7 @@ class OwnDraft:
 
 
 @message("drafts.prepare")
-class PrepareDraft(Request[OwnDraft]):
+class PrepareDraft(WorkerRequest[OwnDraft]):
     """Checks that `link` could be sent after `files` more files with `size` bytes. Creates a draft if `draft` is 0."""
 
     link: CreateLink
@@ -24,7 +24,7 @@ class PrepareDraft(Request[OwnDraft]):
 
 
 @message("drafts.send")
-class SendDraft(Request[CreatedLink]):
+class SendDraft(WorkerRequest[CreatedLink]):
     """Creates `link` for a draft, or for a new private directory if `draft` is 0. The link's path is ignored."""
 
     link: CreateLink
@@ -32,14 +32,14 @@ class SendDraft(Request[CreatedLink]):
 
 
 @message("drafts.list")
-class ListDrafts(Request[list[OwnDraft]]):
+class ListDrafts(WorkerRequest[list[OwnDraft]]):
     """Lists the drafts of the session's user."""
 
     session: int
 
 
 @message("drafts.delete")
-class DeleteSending(Request[None]):
+class DeleteSending(WorkerRequest[None]):
     """Commits SendingDelete."""
 
     session: int

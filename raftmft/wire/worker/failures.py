@@ -2,7 +2,7 @@
 
 from raftmft.core.command import Path
 from raftmft.wire.worker.lanes import CONTROL
-from raftmft.wire.worker.message import Notification, Request, message
+from raftmft.wire.worker.message import Notification, WorkerRequest, message
 
 UPLOAD = "upload"
 DOWNLOAD = "download"
@@ -25,5 +25,5 @@ class OperationFailed(Notification):
 
 
 @message("failure.confirm", CONTROL)
-class ConfirmFailures(Request[None]):
+class ConfirmFailures(WorkerRequest[None]):
     """The reply confirms that the node has read all earlier reports."""

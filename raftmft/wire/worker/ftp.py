@@ -7,7 +7,7 @@ from raftmft.immutable import unchanging
 from raftmft.text.passive import DEFAULT_PORTS
 from raftmft.wire.worker.lanes import LOGINS
 from raftmft.wire.worker.logins import LoggedIn
-from raftmft.wire.worker.message import Notification, Request, message
+from raftmft.wire.worker.message import Notification, WorkerRequest, message
 
 EXHAUSTED, STRANGER, BAD_HEADER, TIMED_OUT, BOUNCE = DATA_PROBLEMS = (
     "no_free_port",
@@ -43,7 +43,7 @@ class FtpConfig:
 
 
 @message("ftp.login", LOGINS)
-class LogInByFtp(Request[LoggedIn]):
+class LogInByFtp(WorkerRequest[LoggedIn]):
     """Checks a password and commits the login. The text of a rejection may be shown to the client."""
 
     user: str
@@ -55,7 +55,7 @@ class LogInByFtp(Request[LoggedIn]):
 
 
 @message("ftp.client")
-class NameClient(Request[None]):
+class NameClient(WorkerRequest[None]):
     """Records the software that a client has named after its login."""
 
     session: int
@@ -63,14 +63,14 @@ class NameClient(Request[None]):
 
 
 @message("ftp.unclean_close")
-class AllowsUncleanClose(Request[bool]):
+class AllowsUncleanClose(WorkerRequest[bool]):
     """Asks whether the user's uploads may end without a TLS close_notify."""
 
     user: str
 
 
 @message("ftp.session_reuse")
-class WaivesSessionReuse(Request[str]):
+class WaivesSessionReuse(WorkerRequest[str]):
     """Asks why a session may continue without TLS session reuse. "" refuses it, which is recorded if it `is_final`."""
 
     session: int
@@ -80,7 +80,7 @@ class WaivesSessionReuse(Request[str]):
 
 
 @message("ftp.raw_names")
-class WantsRawNames(Request[bool]):
+class WantsRawNames(WorkerRequest[bool]):
     """Asks whether the user's listings have names that are not UTF-8 unchanged."""
 
     user: str

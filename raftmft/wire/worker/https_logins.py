@@ -4,7 +4,7 @@ from dataclasses import field
 
 from raftmft.immutable import unchanging
 from raftmft.wire.worker.lanes import LOGINS
-from raftmft.wire.worker.message import Request, message
+from raftmft.wire.worker.message import WorkerRequest, message
 
 # The kinds of credential. Except for a password, the kind is also the prefix of a session's `source`.
 PASSWORD = "password"
@@ -35,7 +35,7 @@ class HttpsLogin:
 
 
 @message("https.login", LOGINS)
-class LogInByCredential(Request[HttpsLogin]):
+class LogInByCredential(WorkerRequest[HttpsLogin]):
     """Verifies a credential and commits a login. `user` may be "" if the secret identifies the user."""
 
     kind: str
@@ -46,7 +46,7 @@ class LogInByCredential(Request[HttpsLogin]):
 
 
 @message("https.confirm")
-class ConfirmLogin(Request[bool]):
+class ConfirmLogin(WorkerRequest[bool]):
     """Returns, after a read barrier, whether a session may serve another request. See HttpsLogin for `credential`."""
 
     session: int

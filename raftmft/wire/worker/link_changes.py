@@ -1,10 +1,10 @@
 """Messages with which the session's user changes one of their links; see core/links/changes.py."""
 
-from raftmft.wire.worker.message import Request, message
+from raftmft.wire.worker.message import WorkerRequest, message
 
 
 @message("share_links.extend")
-class ExtendLink(Request[None]):
+class ExtendLink(WorkerRequest[None]):
     """`expires` is a time, or a duration from now."""
 
     session: int
@@ -13,7 +13,7 @@ class ExtendLink(Request[None]):
 
 
 @message("share_links.mail")
-class MailLink(Request[None]):
+class MailLink(WorkerRequest[None]):
     """Commits ShareLinkMail."""
 
     session: int
@@ -24,7 +24,7 @@ class MailLink(Request[None]):
 
 
 @message("share_links.limit")
-class LimitLink(Request[None]):
+class LimitLink(WorkerRequest[None]):
     """Sets the download limit per recipient. 0 removes it."""
 
     session: int

@@ -8,7 +8,7 @@ from dataclasses import field
 
 from raftmft.immutable import unchanging
 from raftmft.wire.worker.lanes import KILLS, LOGINS, LOGOUTS, REVOCATIONS
-from raftmft.wire.worker.message import Notification, Request, message
+from raftmft.wire.worker.message import Notification, WorkerRequest, message
 
 
 @unchanging
@@ -26,7 +26,7 @@ class Verdict:
 
 
 @message("auth.key", LOGINS)
-class CheckKey(Request[Verdict]):
+class CheckKey(WorkerRequest[Verdict]):
     """Checks whether a public key or certificate is accepted for the user. The worker verifies the signatures."""
 
     user: str
@@ -35,7 +35,7 @@ class CheckKey(Request[Verdict]):
 
 
 @message("auth.check", LOGINS)
-class CheckPassword(Request[Verdict]):
+class CheckPassword(WorkerRequest[Verdict]):
     """Checks a password without logging in."""
 
     user: str
@@ -65,7 +65,7 @@ class LoggedIn:
 
 
 @message("auth.login", LOGINS)
-class LogIn(Request[LoggedIn]):
+class LogIn(WorkerRequest[LoggedIn]):
     """Commits a login whose password or key has been checked."""
 
     user: str
@@ -76,7 +76,7 @@ class LogIn(Request[LoggedIn]):
 
 
 @message("auth.password", LOGINS)
-class LogInByPassword(Request[LoggedIn]):
+class LogInByPassword(WorkerRequest[LoggedIn]):
     """Checks a password and commits the login. A one-time code, if the user needs one, is appended to the password."""
 
     user: str
@@ -113,7 +113,7 @@ class ConnectionEnded(Notification):
 
 
 @message("session.end", LOGOUTS)
-class EndSession(Request[None]):
+class EndSession(WorkerRequest[None]):
     """Commits the logout of a session whose files are all closed."""
 
     session: int
@@ -121,7 +121,7 @@ class EndSession(Request[None]):
 
 
 @message("conn.kill", REVOCATIONS)
-class KillConnections(Request[None]):
+class KillConnections(WorkerRequest[None]):
     """Asks a worker to close those of these connections that have not logged in."""
 
     connections: list[int]
@@ -129,7 +129,7 @@ class KillConnections(Request[None]):
 
 
 @message("gateway.cut", REVOCATIONS)
-class CutGateway(Request[None]):
+class CutGateway(WorkerRequest[None]):
     """Asks a worker to close a gateway's connections up to this number, including those that it has yet to receive."""
 
     gateway: str
@@ -138,7 +138,7 @@ class CutGateway(Request[None]):
 
 
 @message("session.kill", KILLS)
-class KillSession(Request[None]):
+class KillSession(WorkerRequest[None]):
     """Asks a worker to disconnect a session."""
 
     session: int

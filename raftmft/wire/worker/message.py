@@ -14,9 +14,9 @@ from raftmft.wire.worker.codec import Codec, codec_of
 from raftmft.wire.worker.lanes import SESSIONS, Lane
 
 Reply = TypeVar("Reply", covariant=True)
-_Message = TypeVar("_Message", bound="Message")
+_Message = TypeVar("_Message", bound="WorkerMessage")
 
-_BY_NAME: dict[str, type["Message"]] = {}
+_BY_NAME: dict[str, type["WorkerMessage"]] = {}
 
 
 class UnknownOperation(RaftmftError):
@@ -26,7 +26,7 @@ class UnknownOperation(RaftmftError):
         super().__init__(f"there is no operation {name[:40]!r}")
 
 
-class Message:
+class WorkerMessage:
     """A request or a notification."""
 
     __slots__ = ()
@@ -40,13 +40,13 @@ class Message:
     REPLY_CODEC: ClassVar[Codec]
 
 
-class Request(Message, Generic[Reply]):
+class WorkerRequest(WorkerMessage, Generic[Reply]):
     """A message whose sender waits for a value of the type `Reply`, or for an error."""
 
     __slots__ = ()
 
 
-class Notification(Message):
+class Notification(WorkerMessage):
     """A message without a reply. It is handled before any message that was sent after it."""
 
     __slots__ = ()
@@ -54,7 +54,9 @@ class Notification(Message):
 
 @dataclass_transform(field_specifiers=(field,))
 def message(name: str, lane: Lane = SESSIONS) -> Callable[[type[_Message]], type[_Message]]:
-    """Turns a direct subclass of `Request[...]` or `Notification` into a dataclass, and registers it under `name`."""
+    """Turns a direct subclass of `WorkerRequest[...]` or `Notification` into a dataclass, and registers it under
+    `name`.
+    """
 
     def define(declared: type[_Message]) -> type[_Message]:
         if name in _BY_NAME:
@@ -62,7 +64,7 @@ def message(name: str, lane: Lane = SESSIONS) -> Callable[[type[_Message]], type
         kind = unchanging(declared)
         kind.NAME = name
         kind.LANE = lane
-        kind.REPLY = get_args(vars(kind)["__orig_bases__"][0])[0] if issubclass(kind, Request) else type(None)
+        kind.REPLY = get_args(vars(kind)["__orig_bases__"][0])[0] if issubclass(kind, WorkerRequest) else type(None)
         kind.CODEC, kind.REPLY_CODEC = codec_of(kind), codec_of(kind.REPLY)
         _BY_NAME[name] = kind
         return kind
@@ -70,10 +72,10 @@ def message(name: str, lane: Lane = SESSIONS) -> Callable[[type[_Message]], type
     return define
 
 
-def decode_message(name: str, fields: object) -> Message:
+def decode_message(name: str, fields: object) -> WorkerMessage:
     """Returns the message that arrived with this name and these fields. Raises UnknownOperation or Malformed."""
     kind = _BY_NAME.get(name)
     if kind is None:
         raise UnknownOperation(name)
-    decoded: Message = kind.CODEC.decode(fields)
+    decoded: WorkerMessage = kind.CODEC.decode(fields)
     return decoded

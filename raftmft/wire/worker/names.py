@@ -5,7 +5,7 @@ from typing import Annotated
 from raftmft.core.command import Attrs, Path
 from raftmft.immutable import unchanging
 from raftmft.wire.worker.codec import PACKED
-from raftmft.wire.worker.message import Request, message
+from raftmft.wire.worker.message import WorkerRequest, message
 
 Row = tuple[bytes, int, int, int, int, int, int, int]
 """A name in a directory with its size, uid, gid, mode, atime, mtime and nlink."""
@@ -62,7 +62,7 @@ class Found:
 
 
 @message("fs.stat")
-class Stat(Request[Found]):
+class Stat(WorkerRequest[Found]):
     """Looks up a path."""
 
     session: int
@@ -84,7 +84,7 @@ class Page:
 
 
 @message("fs.list")
-class ListDirectory(Request[Page]):
+class ListDirectory(WorkerRequest[Page]):
     """Returns up to `limit` names that follow `after`, which is None for the first page."""
 
     session: int
@@ -106,7 +106,7 @@ class Space:
 
 
 @message("fs.statvfs")
-class StatSpace(Request[Space]):
+class StatSpace(WorkerRequest[Space]):
     """Returns the space of the home or folder that contains a path."""
 
     session: int
@@ -114,7 +114,7 @@ class StatSpace(Request[Space]):
 
 
 @message("fs.mkdir")
-class MakeDirectory(Request[None]):
+class MakeDirectory(WorkerRequest[None]):
     """Creates a directory. The node applies its umask to `mode`."""
 
     session: int
@@ -123,7 +123,7 @@ class MakeDirectory(Request[None]):
 
 
 @message("fs.rmdir")
-class RemoveDirectory(Request[None]):
+class RemoveDirectory(WorkerRequest[None]):
     """Removes an empty directory."""
 
     session: int
@@ -131,7 +131,7 @@ class RemoveDirectory(Request[None]):
 
 
 @message("fs.remove")
-class Remove(Request[list[int]]):
+class Remove(WorkerRequest[list[int]]):
     """Removes a file's name. Returns the ids of the uploads that lost their name with it."""
 
     session: int
@@ -139,7 +139,7 @@ class Remove(Request[list[int]]):
 
 
 @message("fs.rename")
-class Rename(Request[None]):
+class Rename(WorkerRequest[None]):
     """Renames a file or directory. An existing target is an error unless `replace` is set."""
 
     session: int
@@ -149,7 +149,7 @@ class Rename(Request[None]):
 
 
 @message("fs.setstat")
-class SetAttrs(Request[None]):
+class SetAttrs(WorkerRequest[None]):
     """Sets attributes of `path`, or of the open file with the id `file` if that is not 0."""
 
     session: int
@@ -160,7 +160,7 @@ class SetAttrs(Request[None]):
 
 
 @message("fs.symlink")
-class Symlink(Request[None]):
+class Symlink(WorkerRequest[None]):
     """Creates a symbolic link at `path`."""
 
     session: int
@@ -169,7 +169,7 @@ class Symlink(Request[None]):
 
 
 @message("fs.link")
-class HardLink(Request[None]):
+class HardLink(WorkerRequest[None]):
     """Gives the file at `source` the additional name `target`."""
 
     session: int

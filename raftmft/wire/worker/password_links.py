@@ -5,11 +5,11 @@ from dataclasses import field
 from raftmft.immutable import unchanging
 from raftmft.wire.worker.accounts import OfferedSeed
 from raftmft.wire.worker.lanes import LOGINS
-from raftmft.wire.worker.message import Request, message
+from raftmft.wire.worker.message import WorkerRequest, message
 
 
 @message("account.reset_request", LOGINS)
-class RequestReset(Request[None]):
+class RequestReset(WorkerRequest[None]):
     """Asks for a password reset for a user name or an email address. The reply is the same for any text."""
 
     user: str
@@ -36,7 +36,7 @@ class PasswordLink:
 
 
 @message("account.link_show", LOGINS)
-class ShowPasswordLink(Request[PasswordLink]):
+class ShowPasswordLink(WorkerRequest[PasswordLink]):
     """Describes a token, without using it up."""
 
     token: str = field(repr=False)
@@ -52,7 +52,7 @@ class PasswordChosen:
 
 
 @message("account.link_redeem", LOGINS)
-class RedeemPasswordLink(Request[PasswordChosen]):
+class RedeemPasswordLink(WorkerRequest[PasswordChosen]):
     """Uses up a token, and sets the password. `code` is needed if the user has a second factor."""
 
     token: str = field(repr=False)
@@ -62,7 +62,7 @@ class RedeemPasswordLink(Request[PasswordChosen]):
 
 
 @message("account.invitation_accept", LOGINS)
-class AcceptInvitation(Request[str]):
+class AcceptInvitation(WorkerRequest[str]):
     """Uses up the invitation of a user without the web client. The reply has the details for connecting, as JSON.
 
     `code` belongs to the offered `secret`, or else to the user's second factor.

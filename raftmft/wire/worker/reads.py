@@ -4,7 +4,7 @@ from raftmft.core.command import Path
 from raftmft.core.manifest import Manifest
 from raftmft.immutable import unchanging
 from raftmft.wire.worker.chunks import Place
-from raftmft.wire.worker.message import Notification, Request, message
+from raftmft.wire.worker.message import Notification, WorkerRequest, message
 from raftmft.wire.worker.names import Entry
 
 
@@ -29,7 +29,7 @@ class Opened:
 
 
 @message("fs.open")
-class OpenFile(Request[Opened]):
+class OpenFile(WorkerRequest[Opened]):
     """Opens a file for reading. With `checksum`, a sender may open its fresh upload without the right to read."""
 
     session: int

@@ -1,7 +1,7 @@
 """Messages about the connections that a worker relays to other members. `handover.NewRelay` begins one."""
 
 from raftmft.wire.worker.lanes import CONTROL
-from raftmft.wire.worker.message import Notification, Request, message
+from raftmft.wire.worker.message import Notification, WorkerRequest, message
 
 
 @message("relay.ended")
@@ -19,7 +19,7 @@ class CutRelay(Notification):
 
 
 @message("relay.sign", CONTROL)
-class SignDataLink(Request[bytes]):
+class SignDataLink(WorkerRequest[bytes]):
     """Returns the preface for the next data link of a relayed FTPS session. Only the node has the key."""
 
     relay: int

@@ -13,7 +13,7 @@ from raftmft.core.fs.commands import DeferredOpen
 from raftmft.core.manifest import Manifest
 from raftmft.wire.frames import FrameError, unpack
 from raftmft.wire.worker.lanes import CONTROL
-from raftmft.wire.worker.message import Notification, Request, message
+from raftmft.wire.worker.message import Notification, WorkerRequest, message
 from raftmft.wire.worker.reads import ReadEnded
 
 FIRST_LOCAL_OPEN = 1 << 62
@@ -53,7 +53,7 @@ class CollectReports(Notification):
 
 
 @message("report.id")
-class RecordedId(Request[int]):
+class RecordedId(WorkerRequest[int]):
     """Returns the ID by which the state machine knows a local open, once the open is recorded."""
 
     session: int
@@ -61,7 +61,7 @@ class RecordedId(Request[int]):
 
 
 @message("report.confirm", CONTROL)
-class ConfirmReports(Request[None]):
+class ConfirmReports(WorkerRequest[None]):
     """Allows or forbids local opens. The reply confirms that all opens that have read the state are in the pipe."""
 
     may_open: bool

@@ -4,7 +4,7 @@ from raftmft.core.command import Path
 from raftmft.core.fs.commands import ResumableSpec
 from raftmft.immutable import unchanging
 from raftmft.wire.worker.lanes import UPLOADS
-from raftmft.wire.worker.message import Request, message
+from raftmft.wire.worker.message import WorkerRequest, message
 from raftmft.wire.worker.uploads import Begun
 
 
@@ -34,7 +34,7 @@ class Resumed:
 
 
 @message("resumable.create")
-class CreateResumable(Request[Resumed]):
+class CreateResumable(WorkerRequest[Resumed]):
     """Creates an upload, with a writer if it `has_content`. If the key is known, it continues that upload instead."""
 
     session: int
@@ -43,7 +43,7 @@ class CreateResumable(Request[Resumed]):
 
 
 @message("resumable.put", UPLOADS)
-class PutResumable(Request[Progress | None]):
+class PutResumable(WorkerRequest[Progress | None]):
     """Creates and publishes a small upload in one entry. `stored` is its chunk in the stored form.
 
     The reply is None if nothing has happened and the upload needs CreateResumable, which includes every refusal.
@@ -56,7 +56,7 @@ class PutResumable(Request[Progress | None]):
 
 
 @message("resumable.check_put")
-class CheckPut(Request[bool]):
+class CheckPut(WorkerRequest[bool]):
     """Asks whether PutResumable would succeed now, without a commit. If not, CreateResumable gives the reason."""
 
     session: int
@@ -64,7 +64,7 @@ class CheckPut(Request[bool]):
 
 
 @message("resumable.open")
-class OpenResumable(Request[Resumed]):
+class OpenResumable(WorkerRequest[Resumed]):
     """Begins a writer at `offset`, and revokes the previous one. A complete upload gets no writer."""
 
     session: int
@@ -74,7 +74,7 @@ class OpenResumable(Request[Resumed]):
 
 
 @message("resumable.query")
-class QueryResumable(Request[Progress]):
+class QueryResumable(WorkerRequest[Progress]):
     """Revokes the upload's writer, if it has one, and returns the state, which only a later request can change."""
 
     session: int
@@ -82,7 +82,7 @@ class QueryResumable(Request[Progress]):
 
 
 @message("resumable.delete")
-class DeleteResumable(Request[None]):
+class DeleteResumable(WorkerRequest[None]):
     """Deletes an upload. If it `is_cancelled` by the client, the node records it as failed."""
 
     session: int

@@ -7,7 +7,7 @@ from functools import cache
 from inspect import getmembers_static, iscoroutinefunction
 from typing import Any, NamedTuple, TypeVar, get_args, get_type_hints
 
-from raftmft.wire.worker.message import Message, UnknownOperation
+from raftmft.wire.worker.message import UnknownOperation, WorkerMessage
 
 Handler = Callable[..., Any]
 _Handler = TypeVar("_Handler", bound=Handler)
@@ -24,7 +24,7 @@ def handles(method: _Handler) -> _Handler:
     return method
 
 
-class Route(NamedTuple):
+class HandlerRoute(NamedTuple):
     """A bound method that handles a message, and its form."""
 
     handler: Handler
@@ -39,32 +39,32 @@ class Routes:
     """
 
     def __init__(self, *services: object) -> None:
-        self._routes: dict[type[Message], Route] = {}
+        self._routes: dict[type[WorkerMessage], HandlerRoute] = {}
         for service in services:
             service_class: type = type(service)
             for kind, name, takes_responder in _marked_methods(service_class):
                 handler = getattr(service, name)
-                route = Route(handler, iscoroutinefunction(handler), takes_responder)
+                route = HandlerRoute(handler, iscoroutinefunction(handler), takes_responder)
                 if self._routes.setdefault(kind, route) != route:
                     raise TypeError(f"{kind.NAME} has two handlers")
 
-    def __contains__(self, message: Message) -> bool:
+    def __contains__(self, message: WorkerMessage) -> bool:
         return type(message) in self._routes
 
-    def route_of(self, message: Message) -> Route:
+    def route_of(self, message: WorkerMessage) -> HandlerRoute:
         """Returns the route of the message. Raises UnknownOperation."""
         try:
             return self._routes[type(message)]
         except KeyError:
             raise UnknownOperation(message.NAME) from None
 
-    def handler_of(self, message: Message) -> Handler:
+    def handler_of(self, message: WorkerMessage) -> Handler:
         """Returns the bound method that handles the message. Raises UnknownOperation."""
         return self.route_of(message).handler
 
 
 @cache
-def _marked_methods(service: type) -> list[tuple[type[Message], str, bool]]:
+def _marked_methods(service: type) -> list[tuple[type[WorkerMessage], str, bool]]:
     found = []
     for name, method in getmembers_static(service, lambda member: hasattr(member, _MARK)):
         *parameters, reply = get_type_hints(method).values()

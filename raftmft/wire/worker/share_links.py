@@ -5,7 +5,7 @@ from dataclasses import field
 from raftmft.core.command import Path
 from raftmft.immutable import unchanging
 from raftmft.wire.worker.lanes import LOGINS
-from raftmft.wire.worker.message import Request, message
+from raftmft.wire.worker.message import WorkerRequest, message
 
 WRONG_GUESS = "wrong_guess"
 """The code of the rejection for a wrong password or one-time code."""
@@ -168,7 +168,7 @@ class CountedDownload:
 
 
 @message("share_links.create")
-class CreateLink(Request[CreatedLink]):
+class CreateLink(WorkerRequest[CreatedLink]):
     """`expires` is a time or a duration, or "" for the default. `origin` is the URL that the owner is using.
 
     With `needs_code`, the `recipients` are added to the `emails`.
@@ -189,7 +189,7 @@ class CreateLink(Request[CreatedLink]):
 
 
 @message("share_links.list")
-class ListLinks(Request[OwnLinks]):
+class ListLinks(WorkerRequest[OwnLinks]):
     """Lists the unexpired links of the session's user."""
 
     session: int
@@ -197,7 +197,7 @@ class ListLinks(Request[OwnLinks]):
 
 
 @message("share_links.show")
-class ShowLink(Request[UsedLink]):
+class ShowLink(WorkerRequest[UsedLink]):
     """Shows an active or ended link of the session's user."""
 
     session: int
@@ -207,7 +207,7 @@ class ShowLink(Request[UsedLink]):
 
 
 @message("share_links.history")
-class ListEndedLinks(Request[EndedLinks]):
+class ListEndedLinks(WorkerRequest[EndedLinks]):
     """Searches the ended links of the session's user. `is_stored` selects those that still have private content."""
 
     session: int
@@ -217,7 +217,7 @@ class ListEndedLinks(Request[EndedLinks]):
 
 
 @message("share_links.readers")
-class FindReaders(Request[str]):
+class FindReaders(WorkerRequest[str]):
     """Returns a sentence about who else can read a directory of the session's user, or ""."""
 
     session: int
@@ -225,7 +225,7 @@ class FindReaders(Request[str]):
 
 
 @message("share_links.withdraw")
-class WithdrawLink(Request[None]):
+class WithdrawLink(WorkerRequest[None]):
     """Locks one recipient out of a link of the session's user."""
 
     session: int
@@ -234,7 +234,7 @@ class WithdrawLink(Request[None]):
 
 
 @message("share_links.revoke")
-class RevokeLink(Request[None]):
+class RevokeLink(WorkerRequest[None]):
     """Revokes a link of the session's user."""
 
     session: int
@@ -242,7 +242,7 @@ class RevokeLink(Request[None]):
 
 
 @message("share_links.open", LOGINS)
-class OpenLink(Request[OpenedLink]):
+class OpenLink(WorkerRequest[OpenedLink]):
     """Looks up the link of a request. `proof` is the cookie that unlocks it, and `password` that of Basic
     authentication. `cookie` is the one that identifies the visitor, or "", and `software` is the User-Agent.
     `name` is what the visitor calls themselves. Only with `is_detailed` does the reply have `used_up_files`.
@@ -259,7 +259,7 @@ class OpenLink(Request[OpenedLink]):
 
 
 @message("share_links.send_code", LOGINS)
-class SendCode(Request[None]):
+class SendCode(WorkerRequest[None]):
     """Mails a code if the address is listed and the limits allow it. The reply does not depend on either."""
 
     token: str = field(repr=False)
@@ -269,7 +269,7 @@ class SendCode(Request[None]):
 
 
 @message("share_links.unlock", LOGINS)
-class UnlockLink(Request[str]):
+class UnlockLink(WorkerRequest[str]):
     """Checks the password and the code, as far as the link has them, and returns a proof."""
 
     token: str = field(repr=False)
@@ -280,7 +280,7 @@ class UnlockLink(Request[str]):
 
 
 @message("share_links.count")
-class CountDownload(Request[CountedDownload]):
+class CountDownload(WorkerRequest[CountedDownload]):
     """Commits ShareLinkDownload."""
 
     session: int
@@ -289,7 +289,7 @@ class CountDownload(Request[CountedDownload]):
 
 
 @message("share_links.count_archived")
-class CountArchived(Request[list[int]]):
+class CountArchived(WorkerRequest[list[int]]):
     """Commits ShareLinkArchive, or only predicts its value if `download` is 0.
 
     The first request for an archive names its `directory`, and waits briefly for the cut of an earlier attempt.
@@ -302,7 +302,7 @@ class CountArchived(Request[list[int]]):
 
 
 @message("share_links.delivered")
-class ReportDelivery(Request[None]):
+class ReportDelivery(WorkerRequest[None]):
     """Commits ShareLinkDelivered or ShareLinkCut."""
 
     download: int

@@ -11,7 +11,7 @@ from raftmft.core.manifest import Manifest
 from raftmft.immutable import unchanging
 from raftmft.wire.worker.chunks import Place
 from raftmft.wire.worker.lanes import BACKGROUND, REVOCATIONS, UPLOADS
-from raftmft.wire.worker.message import Notification, Request, message
+from raftmft.wire.worker.message import Notification, WorkerRequest, message
 
 PING_LIMIT_S = 2.0
 
@@ -69,7 +69,7 @@ class Begun:
 
 
 @message("fs.begin")
-class BeginUpload(Request[Begun]):
+class BeginUpload(WorkerRequest[Begun]):
     """Opens a file for writing, with the flags of open(2). The node applies its umask to `mode`."""
 
     session: int
@@ -82,7 +82,7 @@ class BeginUpload(Request[Begun]):
 
 
 @message("fs.note_overwrite", UPLOADS)
-class NoteOverwrite(Request[bool]):
+class NoteOverwrite(WorkerRequest[bool]):
     """Commits the row of an unfinished overwrite. Returns False if the cluster's feature level is too low."""
 
     session: int
@@ -92,7 +92,7 @@ class NoteOverwrite(Request[bool]):
 
 
 @message("fs.probe_writer")
-class ProbeWriter(Request[bool]):
+class ProbeWriter(WorkerRequest[bool]):
     """Returns whether the client of the session `writer`, on any member, is known to be connected."""
 
     session: int
@@ -100,14 +100,14 @@ class ProbeWriter(Request[bool]):
 
 
 @message("session.ping", BACKGROUND)
-class PingClient(Request[bool]):
+class PingClient(WorkerRequest[bool]):
     """From the node: returns whether the session's client is connected. It has PING_LIMIT_S to prove that."""
 
     session: int
 
 
 @message("fs.reserve", UPLOADS)
-class ReserveSpace(Request[int]):
+class ReserveSpace(WorkerRequest[int]):
     """Reserves quota, like the command of this name. Returns the size up to which the upload may write."""
 
     session: int
@@ -119,7 +119,7 @@ class ReserveSpace(Request[int]):
 
 
 @message("fs.note_sent_name", UPLOADS)
-class NoteSentName(Request[None]):
+class NoteSentName(WorkerRequest[None]):
     """Commits NoteSentName. Below feature level 13, it does nothing."""
 
     session: int
@@ -128,7 +128,7 @@ class NoteSentName(Request[None]):
 
 
 @message("fs.checkpoint", UPLOADS)
-class Checkpoint(Request[None]):
+class Checkpoint(WorkerRequest[None]):
     """Commits a prefix of the upload. The worker must have synced its own copies of the chunks."""
 
     session: int
@@ -149,7 +149,7 @@ class Published:
 
 
 @message("fs.publish", UPLOADS)
-class Publish(Request[Published | None]):
+class Publish(WorkerRequest[Published | None]):
     """Publishes the upload. The worker must have synced its own copies of the chunks.
 
     With `goes_on` the upload stays open, and continues from the new version. The reply is None if the file is pending.
@@ -179,7 +179,7 @@ class Prepared:
 
 
 @message("fs.prepare")
-class PrepareUpload(Request[Prepared | None]):
+class PrepareUpload(WorkerRequest[Prepared | None]):
     """Checks an open with CREAT. The reply is None if the open needs BeginUpload.
 
     With `looks_ahead`, the node first guesses from its local state whether the open needs a commit, and then omits the
@@ -205,7 +205,7 @@ class Synced:
 
 
 @message("fs.put", UPLOADS)
-class PutFile(Request[Synced | int | None]):
+class PutFile(WorkerRequest[Synced | int | None]):
     """Publishes an inline upload. `stored` is its chunk in the stored form.
 
     The reply is a Synced if it `goes_on`, the new version with `reports_version`, and otherwise None. After a
@@ -224,7 +224,7 @@ class PutFile(Request[Synced | int | None]):
 
 
 @message("fs.publish_inline", UPLOADS)
-class PublishInline(Request[int]):
+class PublishInline(WorkerRequest[int]):
     """Publishes a live upload with content as in PutFile, and returns the new version. A refusal leaves it live."""
 
     session: int
@@ -237,7 +237,7 @@ class PublishInline(Request[int]):
 
 
 @message("fs.staging_limit", UPLOADS)
-class StagingLimit(Request[int]):
+class StagingLimit(WorkerRequest[int]):
     """Returns the size in bytes up to which an inline upload may continue as a staged one, or 0."""
 
     session: int
@@ -245,14 +245,14 @@ class StagingLimit(Request[int]):
 
 
 @message("fs.begin_staging", UPLOADS)
-class BeginStaging(Request[int]):
+class BeginStaging(WorkerRequest[int]):
     """Returns a number that takes the place of an upload's id in requests about chunks, until EndStaging."""
 
     session: int
 
 
 @message("fs.publish_staged", UPLOADS)
-class PublishStaged(Request[int]):
+class PublishStaged(WorkerRequest[int]):
     """Publishes a staged upload, and returns the new version. The worker must have synced its own copy of the chunk.
 
     After a refusal, nothing has happened, and the upload can be registered.
@@ -268,7 +268,7 @@ class PublishStaged(Request[int]):
 
 
 @message("fs.adopt_staged", UPLOADS)
-class AdoptStaged(Request[None]):
+class AdoptStaged(WorkerRequest[None]):
     """Allows a live upload to use a staged chunk."""
 
     session: int
@@ -294,7 +294,7 @@ class Registered:
 
 
 @message("fs.register", UPLOADS)
-class RegisterUpload(Request[Registered]):
+class RegisterUpload(WorkerRequest[Registered]):
     """Turns an inline upload into a live one without content. With `is_synced`, it continues from `bound_to.base`."""
 
     session: int
@@ -306,7 +306,7 @@ class RegisterUpload(Request[Registered]):
 
 
 @message("fs.end", UPLOADS)
-class EndUpload(Request[None]):
+class EndUpload(WorkerRequest[None]):
     """Ends an upload without publishing it. With `keep`, its last checkpoint remains as a partial upload."""
 
     session: int
@@ -324,7 +324,7 @@ class ReleaseUpload(Notification):
 
 
 @message("fs.base", UPLOADS)
-class CurrentBase(Request[Base]):
+class CurrentBase(WorkerRequest[Base]):
     """Returns the current version of the file to which an upload appends."""
 
     session: int
@@ -332,7 +332,7 @@ class CurrentBase(Request[Base]):
 
 
 @message("fs.copy", UPLOADS)
-class CopyData(Request[None]):
+class CopyData(WorkerRequest[None]):
     """Allows an upload to share the chunks of a file that is open for reading. `count` bytes will be copied."""
 
     session: int
@@ -343,7 +343,7 @@ class CopyData(Request[None]):
 
 
 @message("upload.revoked", REVOCATIONS)
-class RevokeUpload(Request[None]):
+class RevokeUpload(WorkerRequest[None]):
     """Informs a worker that another session has taken over one of its uploads, or that it was discarded."""
 
     upload: int
@@ -351,7 +351,7 @@ class RevokeUpload(Request[None]):
 
 
 @message("upload.finish_blocks")
-class FinishBlocks(Request[bool]):
+class FinishBlocks(WorkerRequest[bool]):
     """Ends the wait for further blocks of the user's FTP upload, if a rule is going to move or delete the file.
 
     The reply waits a few seconds for that rule, and says whether it has yet to act.

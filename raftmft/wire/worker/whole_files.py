@@ -8,7 +8,7 @@ from raftmft.core.manifest import Manifest
 from raftmft.core.retention.kept_items import KeptContent, KeptItem, Position, RetentionTerms
 from raftmft.immutable import unchanging
 from raftmft.wire.worker.lanes import UPLOADS
-from raftmft.wire.worker.message import Request, message
+from raftmft.wire.worker.message import WorkerRequest, message
 from raftmft.wire.worker.names import Entry
 
 
@@ -27,7 +27,7 @@ class Described:
 
 
 @message("fs.describe")
-class Describe(Request[Described]):
+class Describe(WorkerRequest[Described]):
     """Describes a path. With `to_read`, it is refused unless the user may download the file or list the directory."""
 
     session: int
@@ -37,7 +37,7 @@ class Describe(Request[Described]):
 
 
 @message("fs.search")
-class SearchNames(Request[Matches]):
+class SearchNames(WorkerRequest[Matches]):
     """Returns up to `limit` matches below a directory, after a position. The page may be empty although more follow."""
 
     session: int
@@ -48,7 +48,7 @@ class SearchNames(Request[Matches]):
 
 
 @message("fs.check_upload")
-class CheckUpload(Request[int]):
+class CheckUpload(WorkerRequest[int]):
     """Refuses an upload of `size` bytes that could not be published. Returns the largest size that the quota allows."""
 
     session: int
@@ -60,7 +60,7 @@ class CheckUpload(Request[int]):
 
 
 @message("fs.remove_if")
-class RemoveIf(Request[list[int]]):
+class RemoveIf(WorkerRequest[list[int]]):
     """Like Remove, if the condition holds."""
 
     session: int
@@ -69,7 +69,7 @@ class RemoveIf(Request[list[int]]):
 
 
 @message("read.archive_end")
-class EndArchive(Request[None]):
+class EndArchive(WorkerRequest[None]):
     """Records whether the archive with these files has reached the client."""
 
     session: int
@@ -86,7 +86,7 @@ class TrashPage:
 
 
 @message("kept.trash")
-class ListTrash(Request[TrashPage]):
+class ListTrash(WorkerRequest[TrashPage]):
     """Returns up to `limit` of the deleted files that the user may see. The page may be empty although more follow."""
 
     session: int
@@ -95,7 +95,7 @@ class ListTrash(Request[TrashPage]):
 
 
 @message("kept.versions")
-class ListVersions(Request[list[KeptItem]]):
+class ListVersions(WorkerRequest[list[KeptItem]]):
     """Returns the previous versions of a file."""
 
     session: int
@@ -103,7 +103,7 @@ class ListVersions(Request[list[KeptItem]]):
 
 
 @message("kept.terms")
-class ShowRetention(Request[RetentionTerms]):
+class ShowRetention(WorkerRequest[RetentionTerms]):
     """Returns what is kept of the files at and below a path."""
 
     session: int
@@ -111,7 +111,7 @@ class ShowRetention(Request[RetentionTerms]):
 
 
 @message("kept.find")
-class FindKept(Request[KeptContent]):
+class FindKept(WorkerRequest[KeptContent]):
     """Returns a deleted file or previous version that the user may see."""
 
     session: int
@@ -119,7 +119,7 @@ class FindKept(Request[KeptContent]):
 
 
 @message("kept.copy", UPLOADS)
-class CopyFromKept(Request[None]):
+class CopyFromKept(WorkerRequest[None]):
     """Allows an upload to share the chunks of a deleted file or previous version."""
 
     session: int
@@ -129,7 +129,7 @@ class CopyFromKept(Request[None]):
 
 
 @message("fs.unfinished")
-class ListUnfinished(Request[list[UnfinishedUpload]]):
+class ListUnfinished(WorkerRequest[list[UnfinishedUpload]]):
     """Returns up to `limit` of the user's unfinished uploads whose IDs follow `after`."""
 
     session: int
@@ -138,7 +138,7 @@ class ListUnfinished(Request[list[UnfinishedUpload]]):
 
 
 @message("fs.discard")
-class DiscardUnfinished(Request[None]):
+class DiscardUnfinished(WorkerRequest[None]):
     """Discards one of the user's unfinished uploads."""
 
     session: int

@@ -29,7 +29,7 @@ from raftmft.raft.progress import FollowerProgress
 from raftmft.raft.replica import Replica
 from raftmft.wire import peer
 from raftmft.wire.frames import FrameError, unpack
-from raftmft.wire.history import MAX_RUNS, Finding, Position, decode_account, decode_verdict
+from raftmft.wire.history import MAX_RUNS, Finding, LogPosition, decode_account, decode_verdict
 from tests.sim.disk import SimDisk
 from tests.sim.machine import MemoryMachine
 from tests.support.peers.peer_nodes import Cluster, MemoryStorage, Node, until
@@ -164,7 +164,7 @@ def test_uncommitted_entries_of_one_term_must_be_equal() -> None:
 
 def test_a_revert_is_still_detected_after_the_log_has_grown_again() -> None:
     history = new_history(replica := new_replica())
-    seen = Sighting(history.record.runs[0], Position(0, 2))
+    seen = Sighting(history.record.runs[0], LogPosition(0, 2))
     history.record.begin_run(b"other id", replica.journal)
     replica.engine.append([(b"\x01", 2, 1)])
     assert has_gone_back(history.account(b""), seen)
@@ -172,7 +172,7 @@ def test_a_revert_is_still_detected_after_the_log_has_grown_again() -> None:
 
 def test_expired_history_causes_no_false_report_of_a_revert_or_fork() -> None:
     history = new_history(replica := new_replica())
-    seen = Sighting(history.record.runs[0], Position(0, 1))
+    seen = Sighting(history.record.runs[0], LogPosition(0, 1))
     marks = [b""]
     for number in range(1, 2 * max(MAX_RUNS, timeline.MAX_MARKS)):
         history.record.begin_run(b"%8d" % number, replica.journal)
@@ -197,7 +197,7 @@ def test_a_damaged_or_foreign_history_file_is_ignored(tmp_path: Path) -> None:
     (data_dir := DataDir(tmp_path)).history.parent.mkdir()
     file = HistoryFile(data_dir, Mock(cluster_id="c", me="a"))
     record = new_history(new_replica()).record
-    record.sightings["b"] = Sighting(record.runs[0], Position(3, 4))
+    record.sightings["b"] = Sighting(record.runs[0], LogPosition(3, 4))
     file.write(record)
     assert file.open() == record
     file.write(HistoryRecord(standing=HistoryStanding.REJOINING))

@@ -20,7 +20,7 @@ from raftmft.node.runtime import oplog
 from raftmft.node.runtime.errors import Rejected
 from raftmft.node.workers.responder import Responder
 from raftmft.wire.worker.logins import LoggedIn, LogInByPassword
-from raftmft.wire.worker.message import Message
+from raftmft.wire.worker.message import WorkerMessage
 from raftmft.wire.worker.names import MakeDirectory, Rename, SetAttrs, Symlink
 from raftmft.wire.worker.uploads import Base, BeginUpload, Begun
 from tests.support.node.serving import responded
@@ -28,7 +28,7 @@ from tests.support.node.serving import responded
 MKDIR = MakeDirectory(41, (b"a",), None)
 
 
-async def told(work: Any, request: Message = MKDIR, operation_id: str = "7f3a.12") -> Any:
+async def told(work: Any, request: WorkerMessage = MKDIR, operation_id: str = "7f3a.12") -> Any:
     def begin(reply: Responder[Any]) -> None:
         reply.on_end(partial(oplog.write, reply, operation_id, ("anna", "192.0.2.1:7"), time.monotonic()))
         reply.in_task(lambda: work)

@@ -21,7 +21,7 @@ from raftmft.wire.worker.chunks import FetchChunk
 from raftmft.wire.worker.control import Drain
 from raftmft.wire.worker.lanes import KILLS, MAX_IN_PROGRESS
 from raftmft.wire.worker.logins import EndSession, KillSession
-from raftmft.wire.worker.message import Message
+from raftmft.wire.worker.message import WorkerMessage
 from raftmft.wire.worker.names import Stat
 from raftmft.wire.worker.reads import ReadEnded
 from tests.support.steady_clock import GUARD_S, steady_clock  # noqa: F401
@@ -128,7 +128,7 @@ async def test_malformed_input_closes_the_link_without_reaching_a_handler(garbag
 async def test_a_malformed_request_fails_and_the_next_one_is_served(name: str, text: str) -> None:
     link, worker = pair()
 
-    async def handler(message: Message, call: wire.Call) -> None:
+    async def handler(message: WorkerMessage, call: wire.Call) -> None:
         assert (message, call.operation_id) == (EndSession(1, "closed"), "7f3a.12")
 
     with trio.fail_after(GUARD_S):

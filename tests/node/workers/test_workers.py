@@ -13,7 +13,7 @@ import trio.testing
 from raftmft.errors import RaftmftError
 from raftmft.node.workers.workers import Worker, Workers
 from raftmft.wire.worker.handover import NewLogFile
-from raftmft.wire.worker.message import Message
+from raftmft.wire.worker.message import WorkerMessage
 
 pytestmark = pytest.mark.slow
 
@@ -29,7 +29,7 @@ async def test_a_stop_is_clean_though_a_worker_is_not_ready_yet() -> None:
         def __init__(self, refusal: str) -> None:
             self.refusal = refusal
 
-        async def request(self, message: Message) -> None:
+        async def request(self, message: WorkerMessage) -> None:
             asked.append(message.NAME)
             if self.refusal:
                 raise RaftmftError(self.refusal)

@@ -12,14 +12,14 @@ import uvloop
 
 from raftmft.protocols.ftp.data_ports import ActiveRefused, DataPortError, check_active, connect, listen, share_of
 from raftmft.protocols.ftp.settings import FtpSettings
-from raftmft.protocols.host import Client
+from raftmft.protocols.host import AcceptedClient
 from raftmft.store.descriptors import are_exhausted
 from raftmft.text.passive import advertised_of
 from raftmft.wire.proxy_header import V2_SIGNATURE
 from tests.support.store.scarce_descriptors import leave_only_the_reserve
 from tests.support.suite.ports import own_address
 
-CLIENT = Client("127.0.0.2:5000", 1, 30, server_host="127.0.0.1")
+CLIENT = AcceptedClient("127.0.0.2:5000", 1, 30, server_host="127.0.0.1")
 PROXY = (ipaddress.ip_network("127.0.0.9"),)
 
 
@@ -69,7 +69,7 @@ async def test_a_connection_from_another_address_is_closed_and_the_client_is_sti
 async def test_behind_a_load_balancer_the_header_names_the_client(header):
     counted = []
     settings = FtpSettings(trusted_proxies=PROXY, count=counted.append)
-    client = Client("192.0.2.5:5000", 1, 30)
+    client = AcceptedClient("192.0.2.5:5000", 1, 30)
     with closing(await listen(settings, client, needs_address=False)) as port, dial(port, "127.0.0.9") as silent:
         for wrong in (header("192.0.2.6"), b"no header"):
             with dial(port, "127.0.0.9", wrong) as refused:
@@ -87,14 +87,14 @@ async def test_a_dual_stack_port_recognizes_ipv4_clients_and_only_they_can_use_p
         with dial(port, "127.0.0.2"), await port.connection() as accepted:
             assert (accepted.getpeername()[0], port.advertised) == ("::ffff:127.0.0.2", "127.0.0.1")
     with pytest.raises(DataPortError, match="use EPSV"):
-        await listen(settings, Client("[::1]:5000", 1, 30, server_host="::1"), needs_address=True)
+        await listen(settings, AcceptedClient("[::1]:5000", 1, 30, server_host="::1"), needs_address=True)
 
 
 @in_loop
 async def test_the_most_specific_network_decides_the_advertised_address():
     settings = FtpSettings(advertised=advertised_of("203.0.113.7, 10.0.0.0/8=auto; 10.1.0.0/16 = localhost"))
     for address, expected in (("192.0.2.1", "203.0.113.7"), ("10.2.0.1", "10.0.0.5"), ("10.1.0.1", "127.0.0.1")):
-        client = Client(f"{address}:5000", 1, 30, server_host="10.0.0.5")
+        client = AcceptedClient(f"{address}:5000", 1, 30, server_host="10.0.0.5")
         with closing(await listen(settings, client, needs_address=True)) as port:
             assert port.advertised == expected
 
@@ -111,7 +111,7 @@ async def test_one_client_gets_half_of_the_range_and_a_port_is_free_once_it_is_c
         ports = [await take(CLIENT) for _ in range(10)]
         with pytest.raises(DataPortError, match="No passive port is free"):
             await take(CLIENT._replace(address="127.0.0.2:5001"))
-        assert (await take(Client("127.0.0.3:5000", 2, 30))).port in settings.passive_ports
+        assert (await take(AcceptedClient("127.0.0.3:5000", 2, 30))).port in settings.passive_ports
         with dial(ports[0], "127.0.0.2", host=settings.listen), await ports[0].connection():
             assert (await take(CLIENT)).port == ports[0].port
     assert counted == ["no_free_port"]
@@ -146,7 +146,7 @@ async def test_an_unused_data_port_times_out():
 def test_unsafe_active_mode_requests_are_refused_with_a_reason(address, is_proxied, host, port, why):
     settings = FtpSettings(allows_active=True, trusted_proxies=PROXY, own_ports=frozenset({47480}))
     with pytest.raises(ActiveRefused, match=why):
-        check_active(settings, Client(f"{address}:5000", 1, 30, is_proxied=is_proxied), host, port)
+        check_active(settings, AcceptedClient(f"{address}:5000", 1, 30, is_proxied=is_proxied), host, port)
 
 
 @in_loop

@@ -10,7 +10,7 @@ from raftmft.protocols.ftp.default_type import ConversionDetector, ConvertedBina
 from raftmft.protocols.ftp.limits import MAX_LINE_BYTES
 from raftmft.protocols.ftp.line_endings import FromNetwork, NotText, ToNetwork
 from raftmft.protocols.ftp.parser import MALFORMED, Command, CommandParser, LineTooLong
-from raftmft.protocols.ftp.replies import CommandFailed, Reply
+from raftmft.protocols.ftp.replies import CommandFailed, FtpReply
 from raftmft.protocols.tls_records import RecordBoundaries
 
 
@@ -49,8 +49,8 @@ def test_a_long_line_is_refused_before_it_ends():
 
 
 def test_line_breaks_in_text_cannot_forge_a_reply():
-    assert Reply(257, b"a\r\n230 b").encode() == b"257 a??230 b\r\n"
-    assert Reply(250, "a", [b"250 b\n250 c"]).encode() == b"250-a\r\n 250 b?250 c\r\n250 End\r\n"
+    assert FtpReply(257, b"a\r\n230 b").encode() == b"257 a??230 b\r\n"
+    assert FtpReply(250, "a", [b"250 b\n250 c"]).encode() == b"250-a\r\n 250 b?250 c\r\n250 End\r\n"
 
 
 def test_command_arguments_are_parsed():

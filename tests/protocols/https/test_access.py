@@ -11,7 +11,7 @@ from raftmft.core.identity.credentials.api_key_format import render_api_key
 from raftmft.core.outcome import Code
 from raftmft.files.errors import FileError, Refused
 from raftmft.node.runtime.errors import Rejected
-from raftmft.protocols.host import Client
+from raftmft.protocols.host import AcceptedClient
 from raftmft.protocols.https.access import Access, Credential, pool
 from raftmft.protocols.https.access.credentials import parse_authorization
 from raftmft.protocols.https.http.messages import HttpError
@@ -55,7 +55,7 @@ class FakeRequest:
 
     def __init__(self, password="right", address="192.0.2.1:5000", **headers):
         self.headers = {"authorization": basic(f"ann:{password}".encode()), **headers}
-        self.client = Client(address, 1, 120.0)
+        self.client = AcceptedClient(address, 1, 120.0)
         self.aborted = asyncio.Event()
         self.interrupt = self.aborted.set
 

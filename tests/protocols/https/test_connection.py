@@ -13,7 +13,7 @@ import pytest
 
 from raftmft.protocols.https.http import limits, replies
 from raftmft.protocols.https.http.messages import BodyCut, Response, json_response
-from raftmft.protocols.https.http.routing import Route, Router
+from raftmft.protocols.https.http.routing import HttpRoute, HttpRouter
 from tests.support.https.raw_requests import answer, ask, request, rest_of
 from tests.support.https.server import serving
 
@@ -69,14 +69,14 @@ def site():
     async def header(request):
         return Response(200, b"", {"x-name": request.query["name"]})
 
-    router = Router(
+    router = HttpRouter(
         [
-            Route("GET", "/files{path}", echo),
-            Route("GET", "/s/{token}/files{path}", echo),
-            Route("PUT", "/put", put),
-            Route("GET", "/get", download),
-            Route("POST", "/form", form),
-            Route("GET", "/header", header),
+            HttpRoute("GET", "/files{path}", echo),
+            HttpRoute("GET", "/s/{token}/files{path}", echo),
+            HttpRoute("PUT", "/put", put),
+            HttpRoute("GET", "/get", download),
+            HttpRoute("POST", "/form", form),
+            HttpRoute("GET", "/header", header),
         ]
     )
     with serving(lambda request: router.handler_of(request)(request)) as served:

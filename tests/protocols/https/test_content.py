@@ -10,12 +10,12 @@ import pytest
 from raftmft.errors import NotApplied
 from raftmft.files.checksums import Checksum, Hashes
 from raftmft.files.write.running_digest import RunningDigest
-from raftmft.protocols.host import Client
+from raftmft.protocols.host import AcceptedClient
 from raftmft.protocols.https.content import forms, intent
 from raftmft.protocols.https.content.digests import parse_checksums
 from raftmft.protocols.https.http.heads import parse_head
 from raftmft.protocols.https.http.limits import HttpTimings
-from raftmft.protocols.https.http.messages import HttpError, Request
+from raftmft.protocols.https.http.messages import HttpError, HttpRequest
 
 MD5, SHA1, SHA256 = (hashlib.new(name, b"abc").digest() for name in ("md5", "sha1", "sha256"))
 
@@ -117,7 +117,9 @@ def test_a_form_that_is_cut_or_ambiguous_never_ends_its_file():
 def put(addition, buffered=b""):
     query, header = (addition, "") if addition.startswith("?") else ("", f"{addition}\r\n")
     head = parse_head(f"PUT /files/a{query} HTTP/1.1\r\nHost: x\r\n{header}\r\n".encode())
-    return Request(SimpleNamespace(buffered=buffered, timings=HttpTimings()), head, Client("client:1", 0, 1.0))
+    return HttpRequest(
+        SimpleNamespace(buffered=buffered, timings=HttpTimings()), head, AcceptedClient("client:1", 0, 1.0)
+    )
 
 
 def is_accepted(request):

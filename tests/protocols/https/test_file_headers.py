@@ -170,7 +170,7 @@ def test_entry_names_are_distinct_and_stay_in_their_directory_on_any_system(name
 
 @pytest.mark.parametrize(("name", "count"), [("a", zip_plan.MAX_ENTRIES), ("a" * 4096, 512)], ids=["many", "long"])
 def test_the_entries_of_an_archive_are_bounded(name, count):
-    plan = zip_plan.Plan()
+    plan = zip_plan.ZipPlan()
     entry = zip_plan.Planned(name, (), b"a", 0, 0)
     for number in range(count):
         plan.add(entry, "link" if number % 2 else "file")

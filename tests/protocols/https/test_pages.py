@@ -16,7 +16,7 @@ from raftmft.core.options import OPTIONS
 from raftmft.node.services.https.branding import BrandingService
 from raftmft.protocols.https import branding
 from raftmft.protocols.https.common import pages
-from raftmft.protocols.https.http.routing import Router
+from raftmft.protocols.https.http.routing import HttpRouter
 from raftmft.wire.worker.routing import Routes
 from tests.support.https.server import certificates, serving
 from tests.support.node.api_world import MEMBERS, World
@@ -41,7 +41,7 @@ def getter(served):
 
 
 def serving_routes(routes):
-    router = Router(routes)
+    router = HttpRouter(routes)
     return serving(lambda request: router.handler_of(request)(request))
 
 

@@ -10,7 +10,7 @@ import asyncssh
 import pytest
 
 from raftmft.protocols.ssh.keyboard_interactive import KeyboardInteractive
-from raftmft.protocols.ssh.server import MAX_PASSWORDS, Server
+from raftmft.protocols.ssh.server import MAX_PASSWORDS, SshServer
 from tests.support.worker.fake_node import FakeNode
 
 pytestmark = pytest.mark.slow
@@ -94,7 +94,7 @@ def test_attempts_per_connection_are_limited(own_node: FakeNode, answers: tuple[
 
 def test_an_unanswered_prompt_counts_as_a_failed_attempt() -> None:
     """A client may ask to begin again instead of answering, and so never hear of a failure."""
-    server = Server(SimpleNamespace(), SimpleNamespace())  # type: ignore[arg-type]
+    server = SshServer(SimpleNamespace(), SimpleNamespace())  # type: ignore[arg-type]
     begun = [bool(server.get_kbdint_challenge("anna", "", "")) for _ in range(MAX_PASSWORDS + 2)]
     assert begun == [True] * MAX_PASSWORDS + [False] * 2
 

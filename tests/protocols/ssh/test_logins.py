@@ -11,9 +11,9 @@ from pathlib import Path
 import asyncssh
 import pytest
 
-from raftmft.protocols.host import Client, ProtocolTimings
+from raftmft.protocols.host import AcceptedClient, ProtocolTimings
 from raftmft.protocols.ssh.options import ServerOptions
-from raftmft.protocols.ssh.server import MAX_PASSWORDS, Connection, assert_patched_names
+from raftmft.protocols.ssh.server import MAX_PASSWORDS, SshConnection, assert_patched_names
 from tests.support import tiers
 from tests.support.process_tree import open_files
 from tests.support.worker.fake_node import CONNECTION_ENDED, FakeNode, wait_for
@@ -213,7 +213,7 @@ def test_waiting_for_the_node_does_not_use_up_the_time_to_log_in() -> None:
         now_s = 0
         loop.time = lambda: now_s
         options = ServerOptions(server_host_keys=[asyncssh.generate_private_key("ssh-ed25519")], gss_host=None)
-        connection = Connection(loop, options, Client("192.0.2.1:1", 1, 30), ProtocolTimings())
+        connection = SshConnection(loop, options, AcceptedClient("192.0.2.1:1", 1, 30), ProtocolTimings())
         connection._transport = asyncio.Transport()
         first = connection._login_timer
         now_s = 10

@@ -11,7 +11,7 @@ import types
 import trustme
 import uvloop
 
-from raftmft.protocols.host import Client
+from raftmft.protocols.host import AcceptedClient
 from raftmft.protocols.https.server import HttpsServer
 from raftmft.protocols.tls_contexts import Offers
 
@@ -52,7 +52,7 @@ class Served:
         connection, (host, port) = self.listener.accept()
         connection.setblocking(False)
         connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        client = Client(f"{self.proxied_host or host}:{port}", len(self.tasks), 120.0)
+        client = AcceptedClient(f"{self.proxied_host or host}:{port}", len(self.tasks), 120.0)
         self.tasks.append(self.loop.create_task(self.server.serve(connection, client, self.offers)))
 
     def connect_plain(self):

@@ -15,7 +15,7 @@ from raftmft.node.runtime.errors import Rejected
 from raftmft.node.runtime.ordering import RequestPosition
 from raftmft.node.workers.responder import Responder
 from raftmft.wire.link import Call
-from raftmft.wire.worker.message import Message
+from raftmft.wire.worker.message import WorkerMessage
 from raftmft.wire.worker.routing import Routes
 
 
@@ -55,7 +55,9 @@ async def responded(begin: Callable[[Responder[Any]], object], message: Any = No
     return reply.value
 
 
-async def served(routes: Routes, worker: object, message: Message, position: RequestPosition | None = None) -> Any:
+async def served(
+    routes: Routes, worker: object, message: WorkerMessage, position: RequestPosition | None = None
+) -> Any:
     """Returns or raises the result of the message's handler."""
 
     def begin(reply: Responder[Any]) -> None:

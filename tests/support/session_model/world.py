@@ -33,7 +33,7 @@ from raftmft.node.runtime.ordering import ORDERED, RequestOrder, RequestPosition
 from raftmft.node.services.files import Files
 from raftmft.node.services.inline_uploads import InlineUploads
 from raftmft.node.services.staged_uploads import StagedUploads
-from raftmft.protocols.ssh.sftp.engine import Engine
+from raftmft.protocols.ssh.sftp.engine import SftpEngine
 from raftmft.protocols.ssh.sftp.operations import Operations
 from raftmft.protocols.ssh.sftp.status import status_of
 from raftmft.store.contentkeys import ContentKeys
@@ -43,7 +43,7 @@ from raftmft.wire import link as wire
 from raftmft.wire.worker.chunks import BadChunk, FetchChunk, LocateChunks, OfferChunk, PutChunk
 from raftmft.wire.worker.failures import ConfirmFailures, OperationFailed
 from raftmft.wire.worker.logins import EndSession
-from raftmft.wire.worker.message import Message
+from raftmft.wire.worker.message import WorkerMessage
 from raftmft.wire.worker.reads import ReadEnded
 from raftmft.wire.worker.routing import Routes
 from raftmft.wire.worker.uploads import BeginUpload, ProbeWriter, PublishInline, PutFile
@@ -165,7 +165,7 @@ class Node:
         channel = _Channel()
         is_clear = asyncio.Event()
         is_clear.set()
-        channel.engine = Engine(channel, Operations(self.connections.file_session(session)), is_clear)
+        channel.engine = SftpEngine(channel, Operations(self.connections.file_session(session)), is_clear)
         server.engines.append(channel.engine)
         client = Client(None, _Stdin(channel), channel.reader, channel)
         client.node = self
@@ -180,7 +180,7 @@ class Node:
         self.connections.disconnected(server, [engine.task for engine in server.engines])
         await server.session.ended.wait()
 
-    async def serve(self, request: Message) -> object:
+    async def serve(self, request: WorkerMessage) -> object:
         """A request of the worker."""
         if isinstance(request, PutFile | PublishInline) and request.stored:  # this node is the chunk's only owner
             chunk_id, self.places[chunk_id] = await self.writer.append(request.stored, is_index=True)
@@ -257,7 +257,7 @@ class _Server:
 
     def __init__(self, session: UserSession) -> None:
         self.session = session
-        self.engines = list[Engine]()
+        self.engines = list[SftpEngine]()
 
 
 class _Channel:
@@ -267,7 +267,7 @@ class _Channel:
 
     def __init__(self) -> None:
         self.reader = asyncio.StreamReader(limit=1 << 24)
-        self.engine: Engine | None = None
+        self.engine: SftpEngine | None = None
         self._kept: list[bytes] | None = None
 
     def write(self, data: bytes) -> None:

@@ -36,7 +36,7 @@ from raftmft.wire.worker.chunks import Place
 from raftmft.wire.worker.control import Greeting, Settings
 from raftmft.wire.worker.ftp import FtpConfig
 from raftmft.wire.worker.logins import LoggedIn, Proof, Verdict
-from raftmft.wire.worker.message import Message, Notification, Request
+from raftmft.wire.worker.message import Notification, WorkerMessage, WorkerRequest
 from raftmft.wire.worker.names import PARTIAL, Caveat, Entry, Found, Page, Row, Space
 from raftmft.wire.worker.reads import Opened
 from raftmft.wire.worker.uploads import Base, Begun, Published, ReleaseUpload, RevokeUpload
@@ -317,7 +317,7 @@ class FakeNode:
         """Lets it through."""
         self._loop.call_soon_threadsafe(self.gates.pop(op).set)
 
-    def ask(self, request: Request[object], timeout_s: float = 60) -> Any:
+    def ask(self, request: WorkerRequest[object], timeout_s: float = 60) -> Any:
         """Asks the worker. Returns the status of its reply, and the value or the error text."""
         return asyncio.run_coroutine_threadsafe(self._ask(request), self._loop).result(timeout_s)
 
@@ -437,7 +437,7 @@ class FakeNode:
                     self.log.append((message.NAME, message))
                     self._spawn(self._answer(arrived.id, message))
 
-    async def _answer(self, number: int, request: Message) -> None:
+    async def _answer(self, number: int, request: WorkerMessage) -> None:
         gate = self.gates.get(request.NAME)
         if gate is not None:
             await gate.wait()
@@ -461,7 +461,7 @@ class FakeNode:
         except RaftmftError as error:
             return wire.FAILED, str(error)
 
-    async def _ask(self, request: Request[object]) -> tuple[str, object]:
+    async def _ask(self, request: WorkerRequest[object]) -> tuple[str, object]:
         number = self._next()
         answer = self._answers[number] = self._loop.create_future()
         await self._send(wire.request(number, request))

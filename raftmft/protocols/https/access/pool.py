@@ -23,7 +23,7 @@ from raftmft.core.outcome import Code
 from raftmft.files.errors import Refused
 from raftmft.files.session import FileSession
 from raftmft.files.user_session import IsolatedSession, UserSession
-from raftmft.protocols.host import Client, Host, Pooled
+from raftmft.protocols.host import AcceptedClient, Host, Pooled
 from raftmft.protocols.https.access.credentials import Credential
 from raftmft.wire.client_guesses import Guess
 from raftmft.wire.worker.https_logins import UNAVAILABLE, ConfirmLogin, HttpsLogin, LogInByCredential
@@ -42,7 +42,7 @@ MAX_ATTEMPTS = 3
 class PooledSession(Pooled):
     """A cluster session and its running requests. Implements `ClientConnection` of protocols/host.py."""
 
-    def __init__(self, host: Host, client: Client, login: HttpsLogin, leave_pool: Callable[[], object]) -> None:
+    def __init__(self, host: Host, client: AcceptedClient, login: HttpsLogin, leave_pool: Callable[[], object]) -> None:
         self._host = host
         self.client = client
         self.login = login
@@ -124,7 +124,7 @@ class SessionPool:
         self._logins: dict[bytes, asyncio.Task[PooledSession]] = {}
         """The logins in progress. The node's login queue limits them."""
 
-    async def get(self, credential: Credential, client: Client) -> PooledSession:
+    async def get(self, credential: Credential, client: AcceptedClient) -> PooledSession:
         """Returns an open session whose credential was valid at some time during this call.
 
         Raises Refused if the credential is not accepted, and RaftmftError if the cluster cannot decide.
@@ -153,7 +153,7 @@ class SessionPool:
             ConfirmLogin(session.login.session, session.login.credential)
         )
 
-    async def _log_in(self, key: bytes, credential: Credential, client: Client) -> PooledSession:
+    async def _log_in(self, key: bytes, credential: Credential, client: AcceptedClient) -> PooledSession:
         try:
             self._check_capacity()
             login = await self._host.ask(

@@ -14,7 +14,7 @@ from raftmft.files.session import FileSession
 from raftmft.protocols.host import Host
 from raftmft.protocols.https.access.credentials import SIGN_IN_COOKIE, Credential, parse_authorization
 from raftmft.protocols.https.access.pool import PooledSession, SessionPool
-from raftmft.protocols.https.http.messages import CLIENT_HEADER, HttpError, Request
+from raftmft.protocols.https.http.messages import CLIENT_HEADER, HttpError, HttpRequest
 from raftmft.text.wording import reworded
 from raftmft.wire.worker.https_logins import API_KEY, PASSWORD, SIGN_IN, UNAUTHENTICATED, UNAVAILABLE
 
@@ -31,7 +31,7 @@ class Access:
     def __init__(self, host: Host) -> None:
         self._pool = SessionPool(host)
 
-    def credential_of(self, request: Request) -> Credential | None:
+    def credential_of(self, request: HttpRequest) -> Credential | None:
         """Returns the credential that a request presents, without verifying it. The Authorization header wins."""
         if (header := request.headers.get("authorization")) is not None:
             return parse_authorization(header)
@@ -39,7 +39,10 @@ class Access:
         return Credential(SIGN_IN, "", ticket) if ticket and ticket.isascii() else None
 
     async def serve(
-        self, request: Request, work: Callable[[FileSession], Awaitable[_Result]], credential: Credential | None = None
+        self,
+        request: HttpRequest,
+        work: Callable[[FileSession], Awaitable[_Result]],
+        credential: Credential | None = None,
     ) -> _Result:
         """Returns `await work(files)`, where `files` belongs to this request alone and is closed afterwards.
 
@@ -55,7 +58,7 @@ class Access:
                 raise
         return await self._serve_once(request, work, credential)
 
-    def _presented(self, request: Request) -> Credential:
+    def _presented(self, request: HttpRequest) -> Credential:
         credential = self.credential_of(request)
         if credential is None:
             raise HttpError(401, NO_CREDENTIAL, UNAUTHENTICATED, _challenge(request, PASSWORD))
@@ -66,7 +69,7 @@ class Access:
         return credential
 
     async def _serve_once(
-        self, request: Request, work: Callable[[FileSession], Awaitable[_Result]], credential: Credential
+        self, request: HttpRequest, work: Callable[[FileSession], Awaitable[_Result]], credential: Credential
     ) -> _Result:
         session, files = await self._begin(request, credential)
         request.is_authenticated = True
@@ -76,7 +79,7 @@ class Access:
         finally:
             await session.end(files)
 
-    async def _begin(self, request: Request, credential: Credential) -> tuple[PooledSession, FileSession]:
+    async def _begin(self, request: HttpRequest, credential: Credential) -> tuple[PooledSession, FileSession]:
         try:
             session = await self._pool.get(credential, request.client)
             return session, session.begin(request.interrupt)
@@ -88,7 +91,7 @@ class Access:
             raise HttpError(503, UNDECIDED, UNAVAILABLE, _RETRY_SOON) from None  # its text may name a directory
 
 
-def _is_cross_site(request: Request) -> bool:
+def _is_cross_site(request: HttpRequest) -> bool:
     """Returns whether a page of another origin has caused a request. Programs send neither of these headers."""
     headers = request.headers
     return (
@@ -97,7 +100,7 @@ def _is_cross_site(request: Request) -> bool:
     )
 
 
-def _challenge(request: Request, kind: str) -> dict[str, str]:
+def _challenge(request: HttpRequest, kind: str) -> dict[str, str]:
     """Returns the header of a 401.
 
     The web client gets no Basic challenge, which would open the browser's own dialog.
@@ -108,7 +111,7 @@ def _challenge(request: Request, kind: str) -> dict[str, str]:
     return {"www-authenticate": 'Basic realm="raftmft", charset="UTF-8", Bearer realm="raftmft"'}
 
 
-def _error_of(refusal: Refused, request: Request, credential: Credential) -> HttpError:
+def _error_of(refusal: Refused, request: HttpRequest, credential: Credential) -> HttpError:
     text = reworded(str(refusal))
     if refusal.code == UNAUTHENTICATED:
         return HttpError(401, text, UNAUTHENTICATED, _challenge(request, credential.kind))

@@ -7,10 +7,10 @@ from raftmft.protocols.https.account.password_links import PasswordLinks
 from raftmft.protocols.https.account.self_service import SelfService
 from raftmft.protocols.https.account.sign_in import SignIn
 from raftmft.protocols.https.common.site import Site
-from raftmft.protocols.https.http.routing import Route
+from raftmft.protocols.https.http.routing import HttpRoute
 
 
-def routes(site: Site) -> list[Route]:
+def routes(site: Site) -> list[HttpRoute]:
     """Returns the routes of this area."""
     anonymous = AnonymousRequests(site)
     return [*SignIn(anonymous).routes(), *PasswordLinks(anonymous).routes(), *SelfService(site).routes()]

@@ -12,7 +12,7 @@ from raftmft.protocols.https.http.messages import HttpError
 from raftmft.text.wording import reworded
 from raftmft.wire.worker.accounts import MUST_ENROLL, OIDC_LIMIT_S, WRONG_CODE, WRONG_PASSWORD
 from raftmft.wire.worker.https_logins import UNAUTHENTICATED, UNAVAILABLE
-from raftmft.wire.worker.message import Request
+from raftmft.wire.worker.message import WorkerRequest
 
 OIDC_COOKIE = "__Host-raftmft-user-oidc"
 _ERRORS: dict[str, tuple[int, str]] = {
@@ -34,7 +34,7 @@ _ERRORS: dict[str, tuple[int, str]] = {
 _HEADERS = {401: {"www-authenticate": 'Bearer realm="raftmft"'}, 429: RETRY_AFTER, 503: RETRY_AFTER}
 
 
-async def ask(site: Site, message: Request[Reply]) -> Reply:
+async def ask(site: Site, message: WorkerRequest[Reply]) -> Reply:
     """Returns the node's reply. Raises HttpError if the node refuses, or a RaftmftError that is not about accounts."""
     try:
         return await site.ask(message)

@@ -8,8 +8,8 @@ from dataclasses import asdict, dataclass, field
 from raftmft.core.identity.credentials.saslprep import composed
 from raftmft.protocols.https.account.anonymous import AnonymousRequests, check_lengths
 from raftmft.protocols.https.account.answers import sign_in_cookie
-from raftmft.protocols.https.http.messages import Request, Response, json_response
-from raftmft.protocols.https.http.routing import Route
+from raftmft.protocols.https.http.messages import HttpRequest, Response, json_response
+from raftmft.protocols.https.http.routing import HttpRoute
 from raftmft.wire.worker import password_links as m
 
 
@@ -53,29 +53,29 @@ class PasswordLinks:
     def __init__(self, anonymous: AnonymousRequests) -> None:
         self._ask = anonymous.ask
 
-    def routes(self) -> list[Route]:
+    def routes(self) -> list[HttpRoute]:
         """Returns the routes."""
         return [
-            Route("POST", "/api/password-reset", self._request_reset),
-            Route("PUT", "/api/invitation", self._accept),
-            Route("POST", "/api/password-link", self._show),
-            Route("PUT", "/api/password-link", self._redeem),
+            HttpRoute("POST", "/api/password-reset", self._request_reset),
+            HttpRoute("PUT", "/api/invitation", self._accept),
+            HttpRoute("POST", "/api/password-link", self._show),
+            HttpRoute("PUT", "/api/password-link", self._redeem),
         ]
 
-    async def _request_reset(self, request: Request) -> Response:
+    async def _request_reset(self, request: HttpRequest) -> Response:
         request.check_same_origin()
         body = await request.json(ResetBody)
         check_lengths(body.user)
         await self._ask(request, m.RequestReset(composed(body.user.strip()), request.client.address))
         return json_response({}, 202)
 
-    async def _show(self, request: Request) -> Response:
+    async def _show(self, request: HttpRequest) -> Response:
         request.check_same_origin()
         body = await request.json(TokenBody)
         check_lengths(body.token)
         return json_response(asdict(await self._ask(request, m.ShowPasswordLink(body.token, request.client.address))))
 
-    async def _redeem(self, request: Request) -> Response:
+    async def _redeem(self, request: HttpRequest) -> Response:
         request.check_same_origin()
         body = await request.json(RedeemBody)
         check_lengths(body.token, body.new_password, body.code)
@@ -87,7 +87,7 @@ class PasswordLinks:
             headers={"set-cookie": sign_in_cookie(chosen.cookie)} if chosen.cookie else {},
         )
 
-    async def _accept(self, request: Request) -> Response:
+    async def _accept(self, request: HttpRequest) -> Response:
         request.check_same_origin()
         body = await request.json(AcceptBody)
         check_lengths(body.token, body.new_password, body.code, body.secret)

@@ -23,8 +23,8 @@ from raftmft.protocols.https.common.openapi import (
     parameter,
 )
 from raftmft.protocols.https.common.site import Site
-from raftmft.protocols.https.http.messages import HttpError, Request, Response, json_response
-from raftmft.protocols.https.http.routing import Route
+from raftmft.protocols.https.http.messages import HttpError, HttpRequest, Response, json_response
+from raftmft.protocols.https.http.routing import HttpRoute
 from raftmft.wire.worker import accounts as m
 
 _PASSWORD = "/api/account/password"
@@ -58,7 +58,7 @@ _KEY = object_of(
     **{"from": array_of(TEXT)},
 )
 _described = partial(operation, tags=["account"])
-_Handler = Callable[[Request, int], Awaitable[Response]]
+_Handler = Callable[[HttpRequest, int], Awaitable[Response]]
 """Takes the request and the id of its session."""
 
 
@@ -98,7 +98,7 @@ class SelfService:
     def __init__(self, site: Site) -> None:
         self._site = site
 
-    def routes(self) -> list[Route]:
+    def routes(self) -> list[HttpRoute]:
         """Returns the routes. Those that need a person with a browser are omitted from OpenAPI."""
         route = self._route
         changed = "The account was changed at the same time."
@@ -150,52 +150,52 @@ class SelfService:
             route("POST", "/api/account/recovery-codes", self._create_recovery_codes),
         ]
 
-    def _route(self, method: str, pattern: str, handler: _Handler, described: Json | None = None) -> Route:
-        async def serve(request: Request) -> Response:
+    def _route(self, method: str, pattern: str, handler: _Handler, described: Json | None = None) -> HttpRoute:
+        async def serve(request: HttpRequest) -> Response:
             async def work(files: FileSession) -> Response:
                 return await handler(request, files.user.id)
 
             return await self._site.access.serve(request, work)
 
-        return Route(method, pattern, serve, described)
+        return HttpRoute(method, pattern, serve, described)
 
-    async def _me(self, _: Request, session: int) -> Response:
+    async def _me(self, _: HttpRequest, session: int) -> Response:
         return json_response(asdict(await ask(self._site, m.ShowAccount(session))))
 
-    async def _confirm(self, request: Request, session: int) -> Response:
+    async def _confirm(self, request: HttpRequest, session: int) -> Response:
         await ask(self._site, m.ConfirmPassword(session, (await request.json(Confirmation)).password))
         return Response(204)
 
-    async def _change_password(self, request: Request, session: int) -> Response:
+    async def _change_password(self, request: HttpRequest, session: int) -> Response:
         body = await request.json(NewPassword)
         cookie = await ask(self._site, m.ChangePassword(session, body.password, body.new_password))
         return Response(204, headers={"set-cookie": sign_in_cookie(cookie)} if cookie else {})
 
-    async def _list_keys(self, _: Request, session: int) -> Response:
+    async def _list_keys(self, _: HttpRequest, session: int) -> Response:
         return json_response({"keys": json.loads(await ask(self._site, m.ListOwnKeys(session)))})
 
-    async def _add_key(self, request: Request, session: int) -> Response:
+    async def _add_key(self, request: HttpRequest, session: int) -> Response:
         key = (await request.json(NewKey)).key
         return json_response({"fingerprint": await ask(self._site, m.AddOwnKey(session, key))}, 201)
 
-    async def _remove_key(self, request: Request, session: int) -> Response:
+    async def _remove_key(self, request: HttpRequest, session: int) -> Response:
         fingerprint = request.query.get("fingerprint", "").replace(" ", "+")  # an unescaped "+" arrives as a space
         if not fingerprint or not fingerprint.isascii():
             raise HttpError(400, "the parameter fingerprint must be a key's fingerprint, SHA256:...", "invalid")
         await ask(self._site, m.RemoveOwnKey(session, fingerprint))
         return Response(204)
 
-    async def _offer_seed(self, _: Request, session: int) -> Response:
+    async def _offer_seed(self, _: HttpRequest, session: int) -> Response:
         return json_response(asdict(await ask(self._site, m.OfferSeed(session))))
 
-    async def _set_second_factor(self, request: Request, session: int) -> Response:
+    async def _set_second_factor(self, request: HttpRequest, session: int) -> Response:
         body = await request.json(NewSecondFactor)
         await ask(self._site, m.SetSecondFactor(session, body.secret, body.code))
         return Response(204)
 
-    async def _remove_second_factor(self, _: Request, session: int) -> Response:
+    async def _remove_second_factor(self, _: HttpRequest, session: int) -> Response:
         await ask(self._site, m.RemoveSecondFactor(session))
         return Response(204)
 
-    async def _create_recovery_codes(self, _: Request, session: int) -> Response:
+    async def _create_recovery_codes(self, _: HttpRequest, session: int) -> Response:
         return json_response({"recovery_codes": await ask(self._site, m.CreateRecoveryCodes(session))})

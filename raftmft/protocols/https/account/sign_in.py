@@ -12,8 +12,8 @@ from raftmft.core.identity.credentials.saslprep import composed
 from raftmft.protocols.https.access import SIGN_IN_COOKIE
 from raftmft.protocols.https.account.anonymous import MAX_FIELD_CHARS, AnonymousRequests, check_lengths
 from raftmft.protocols.https.account.answers import OIDC_COOKIE, oidc_cookie, sign_in_cookie
-from raftmft.protocols.https.http.messages import HttpError, Request, Response, json_response
-from raftmft.protocols.https.http.routing import Route
+from raftmft.protocols.https.http.messages import HttpError, HttpRequest, Response, json_response
+from raftmft.protocols.https.http.routing import HttpRoute
 from raftmft.wire.worker import accounts as m
 
 _CALLBACK_FIELDS = ("state", "code", "error")
@@ -49,22 +49,22 @@ class SignIn:
     def __init__(self, anonymous: AnonymousRequests) -> None:
         self._ask = anonymous.ask
 
-    def routes(self) -> list[Route]:
+    def routes(self) -> list[HttpRoute]:
         """Returns the routes."""
         return [
-            Route("GET", "/api/sign-in", self._methods),
-            Route("POST", "/api/sign-in", self._sign_in),
-            Route("POST", "/api/sign-out", self._sign_out),
-            Route("POST", "/api/oidc", self._begin_oidc),
-            Route("GET", m.OIDC_CALLBACK, self._callback),
-            Route("POST", "/api/oidc/code", self._enter_code),
-            Route("POST", "/api/oidc/second-factor", self._offer_oidc_seed),
+            HttpRoute("GET", "/api/sign-in", self._methods),
+            HttpRoute("POST", "/api/sign-in", self._sign_in),
+            HttpRoute("POST", "/api/sign-out", self._sign_out),
+            HttpRoute("POST", "/api/oidc", self._begin_oidc),
+            HttpRoute("GET", m.OIDC_CALLBACK, self._callback),
+            HttpRoute("POST", "/api/oidc/code", self._enter_code),
+            HttpRoute("POST", "/api/oidc/second-factor", self._offer_oidc_seed),
         ]
 
-    async def _methods(self, request: Request) -> Response:
+    async def _methods(self, request: HttpRequest) -> Response:
         return json_response({"oidc": await self._ask(request, m.HasProvider(request.client.address))})
 
-    async def _sign_in(self, request: Request) -> Response:
+    async def _sign_in(self, request: HttpRequest) -> Response:
         request.check_same_origin()
         body = await request.json(SignInBody)
         check_lengths(*asdict(body).values())
@@ -87,7 +87,7 @@ class SignIn:
             return json_response({"error": str(error), "code": error.code, **asdict(seed)}, error.status)
         return json_response({}, headers={"set-cookie": sign_in_cookie(cookie)})
 
-    async def _sign_out(self, request: Request) -> Response:
+    async def _sign_out(self, request: HttpRequest) -> Response:
         request.check_same_origin()
         try:
             await self._ask(request, m.SignOut(request.cookie(SIGN_IN_COOKIE)))
@@ -96,12 +96,12 @@ class SignIn:
                 raise
         return json_response({}, headers={"set-cookie": sign_in_cookie("")})
 
-    async def _begin_oidc(self, request: Request) -> Response:
+    async def _begin_oidc(self, request: HttpRequest) -> Response:
         request.check_same_origin()
         step = await self._ask(request, m.BeginOidc(request.client.address, request.origin))
         return json_response({"url": step.url}, headers={"set-cookie": oidc_cookie(step.sealed)})
 
-    async def _callback(self, request: Request) -> Response:
+    async def _callback(self, request: HttpRequest) -> Response:
         query = {name: value for name, value in request.query.items() if name in _CALLBACK_FIELDS and value.isascii()}
         if not (sealed := request.cookie(OIDC_COOKIE)):
             return Response(303, headers={"location": "/?oidc=failed"})
@@ -117,11 +117,11 @@ class SignIn:
         location = "/?oidc=enroll" if step.must_enroll else "/?oidc=code"
         return Response(303, headers={"location": location, "set-cookie": cookies})
 
-    async def _offer_oidc_seed(self, request: Request) -> Response:
+    async def _offer_oidc_seed(self, request: HttpRequest) -> Response:
         request.check_same_origin()
         return json_response(asdict(await self._ask(request, m.OfferOidcSeed(request.cookie(OIDC_COOKIE)))))
 
-    async def _enter_code(self, request: Request) -> Response:
+    async def _enter_code(self, request: HttpRequest) -> Response:
         request.check_same_origin()
         body = await request.json(CodeBody)
         sign_in = m.EnterOidcCode(request.client.address, request.cookie(OIDC_COOKIE), body.code[:MAX_FIELD_CHARS])

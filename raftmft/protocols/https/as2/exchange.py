@@ -25,7 +25,7 @@ from raftmft.files.user_session import UserSession
 from raftmft.protocols.host import Host, Pooled
 from raftmft.protocols.https.as2.storing import MessageStore, TryAgain, VerifiedMessage
 from raftmft.protocols.https.as2.unpacking import FairThreads, Unpacker, keys_of
-from raftmft.protocols.https.http.messages import BodyCut, HttpError, Request, Response
+from raftmft.protocols.https.http.messages import BodyCut, HttpError, HttpRequest, Response
 from raftmft.protocols.login_queue import turn
 from raftmft.wire.fair_queue import FairQueue
 from raftmft.wire.worker.as2 import AcceptMdn, FindSender, QueueNegativeMdn, ReportRefusal, Sender
@@ -65,7 +65,7 @@ class Receiver:
         self.small, self.known, self.unknown = (FairQueue(PLACES, PLACES_OF_ADDRESS) for _ in range(3))
         self.mdns = FairQueue(MDN_PLACES, MDN_PLACES_OF_ADDRESS)
 
-    async def receive(self, request: Request, sender: Sender) -> Response:
+    async def receive(self, request: HttpRequest, sender: Sender) -> Response:
         """Returns the response. Raises HttpError, BodyCut, or RaftmftError if the sender should try again."""
         if sender.agreement is None:
             return _refuse_stranger(request)
@@ -82,7 +82,7 @@ class _Exchange(Pooled):
 
     session: UserSession | None = None
 
-    def __init__(self, receiver: Receiver, request: Request, sender: Sender, agreement: Agreement) -> None:
+    def __init__(self, receiver: Receiver, request: HttpRequest, sender: Sender, agreement: Agreement) -> None:
         self._receiver = receiver
         self._host = receiver.host
         self._request = request
@@ -257,7 +257,7 @@ class _Refusal(HttpError):
         self.reason = reason or message
 
 
-def _refuse_stranger(request: Request) -> Response:
+def _refuse_stranger(request: HttpRequest) -> Response:
     """The MDN is unsigned, so it neither costs a signature nor reveals whether one of the IDs exists."""
     with suppress(As2Error):
         headers = parse_message_headers(request.headers)

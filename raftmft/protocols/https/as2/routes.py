@@ -13,8 +13,8 @@ from raftmft.errors import RaftmftError
 from raftmft.files.failures import message_of
 from raftmft.protocols.host import Host
 from raftmft.protocols.https.common.site import Site
-from raftmft.protocols.https.http.messages import HttpError, Request, Response
-from raftmft.protocols.https.http.routing import Route
+from raftmft.protocols.https.http.messages import HttpError, HttpRequest, Response
+from raftmft.protocols.https.http.routing import HttpRoute
 from raftmft.wire.worker.as2 import FindSender, ReportRefusal
 
 if TYPE_CHECKING:
@@ -23,10 +23,10 @@ if TYPE_CHECKING:
 RETRY_AFTER = {"retry-after": "30"}
 
 
-def routes(site: Site) -> list[Route]:
+def routes(site: Site) -> list[HttpRoute]:
     """Returns the routes. Partners test a URL with GET."""
     endpoint = _Endpoint(site.host)
-    return [Route(method, path, endpoint.handle) for method in ("GET", "POST") for path in (PATH, f"{PATH}/")]
+    return [HttpRoute(method, path, endpoint.handle) for method in ("GET", "POST") for path in (PATH, f"{PATH}/")]
 
 
 class _Endpoint:
@@ -34,13 +34,13 @@ class _Endpoint:
         self._host = host
         self._receiver: Receiver | None = None
 
-    async def handle(self, request: Request) -> Response:
+    async def handle(self, request: HttpRequest) -> Response:
         try:
             return await self._answer(request)
         except RaftmftError as error:  # senders retry after a 503, but not after a negative MDN
             raise HttpError(503, message_of(error), "unavailable", RETRY_AFTER) from None
 
-    async def _answer(self, request: Request) -> Response:
+    async def _answer(self, request: HttpRequest) -> Response:
         their_id = our_id = problem = ""
         try:
             their_id, our_id = parse_as2_ids(request.headers)

@@ -19,7 +19,7 @@ from raftmft.core.outcome import Code
 from raftmft.core.protocols import AS2, OUTSIDE_HOURS
 from raftmft.errors import RaftmftError
 from raftmft.files import resumable
-from raftmft.files.as2_upload import MessageUpload, Source
+from raftmft.files.as2_upload import MessageUpload, ReceivedContent
 from raftmft.files.errors import FILE_ERRORS, Refused
 from raftmft.files.failures import message_of, reason_of
 from raftmft.immutable import immutable
@@ -27,7 +27,7 @@ from raftmft.protocols.host import Host
 from raftmft.protocols.https.access.credentials import Credential
 from raftmft.protocols.https.access.pool import MAX_REQUESTS, PooledSession, SessionPool
 from raftmft.protocols.https.access.serving import UNDECIDED
-from raftmft.protocols.https.http.messages import HttpError, Request
+from raftmft.protocols.https.http.messages import HttpError, HttpRequest
 from raftmft.wire.worker.https_logins import UNAUTHENTICATED
 
 
@@ -45,8 +45,8 @@ class VerifiedMessage:
     headers: MessageHeaders
     result: ReceivedMessage
     own_certificate: bytes
-    payload: Source
-    signed_body: Source | None
+    payload: ReceivedContent
+    signed_body: ReceivedContent | None
     build_mdn: Callable[[bool], Awaitable[RawMdn | None]]
     is_async: bool
 
@@ -63,7 +63,7 @@ class MessageStore:
         self._turns: WeakValueDictionary[str, asyncio.Semaphore] = WeakValueDictionary()
         """By partner. Messages wait here instead of exceeding the limit of a session."""
 
-    async def store(self, request: Request, message: VerifiedMessage) -> RawMdn | None:
+    async def store(self, request: HttpRequest, message: VerifiedMessage) -> RawMdn | None:
         """Returns the requested MDN once the message is durable. An asynchronous one is already queued.
 
         Raises As2Error if the file is refused, HttpError if its user is, and otherwise TryAgain. It continues if the
@@ -90,7 +90,7 @@ class MessageStore:
                 await session.end(files)
         return mdn
 
-    async def _session(self, request: Request, message: VerifiedMessage) -> PooledSession:
+    async def _session(self, request: HttpRequest, message: VerifiedMessage) -> PooledSession:
         try:
             return await self._pool.get(Credential(AS2, message.user, message.partner), request.client)
         except Refused as refusal:

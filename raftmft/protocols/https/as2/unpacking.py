@@ -23,7 +23,7 @@ from raftmft.core.as2.agreement import Agreement
 from raftmft.errors import RaftmftError
 from raftmft.protocols.host import Host
 from raftmft.protocols.https.as2.spool import MEMORY_BYTES, Spool
-from raftmft.protocols.https.http.messages import Request
+from raftmft.protocols.https.http.messages import HttpRequest
 from raftmft.protocols.login_queue import turn
 from raftmft.wire.fair_queue import FairQueue
 from raftmft.wire.worker.as2 import ReserveSpool, Sender
@@ -60,7 +60,7 @@ class FairThreads:
 class Unpacker:
     """One message. Methods raise As2Error if it is refused, and otherwise RaftmftError or OSError."""
 
-    def __init__(self, host: Host, threads: FairThreads, request: Request, sender: Sender) -> None:
+    def __init__(self, host: Host, threads: FairThreads, request: HttpRequest, sender: Sender) -> None:
         assert sender.agreement is not None
         self._agreement = agreement = sender.agreement
         self._host = host

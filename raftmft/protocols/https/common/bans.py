@@ -9,12 +9,12 @@ from raftmft.core.identity.credentials.bans import parse_host
 from raftmft.errors import RaftmftError
 from raftmft.protocols.host import Host
 from raftmft.protocols.https.common import pages
-from raftmft.protocols.https.http.messages import HttpError, Request, Response
+from raftmft.protocols.https.http.messages import HttpError, HttpRequest, Response
 from raftmft.text.display import counted
 from raftmft.wire.worker.https_clients import BANNED, GetBanSeconds
 
 
-async def explained(host: Host, request: Request, error: HttpError) -> Response:
+async def explained(host: Host, request: HttpRequest, error: HttpError) -> Response:
     """Raises `error`, or a more helpful one if an automatic ban has caused it.
 
     A browser that would display it, or ask for a password in vain, gets the web client's page, which shows the ban.

@@ -7,7 +7,7 @@ from typing import Any
 
 from raftmft import __version__
 from raftmft.protocols.https.http.fields import schema_of
-from raftmft.protocols.https.http.routing import REST, Route
+from raftmft.protocols.https.http.routing import REST, HttpRoute
 
 Json = dict[str, Any]
 
@@ -86,7 +86,7 @@ def operation(
     }
 
 
-def document(routes: Iterable[Route]) -> Json:
+def document(routes: Iterable[HttpRoute]) -> Json:
     """Returns the OpenAPI document of the routes that have an operation."""
     paths: dict[str, Json] = {}
     for route in routes:

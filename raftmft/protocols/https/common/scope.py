@@ -1,10 +1,10 @@
 """Scope: the part of a user's view that a request may reach, and the URL at which it is mounted.
 
-The handlers of files, zips and resumable uploads take a Scope instead of a FileSession. The same handlers can thus
-serve a user's whole view at /files, and the folder of a link at /s/TOKEN/files.
+The handlers of files, zips and resumable uploads take a RequestScope instead of a FileSession. The same handlers can
+thus serve a user's whole view at /files, and the folder of a link at /s/TOKEN/files.
 
-A Scope only translates paths and URLs. It is not a security boundary, because a symbolic link can lead out of `root`.
-The state machine decides what the session may reach.
+A RequestScope only translates paths and URLs. It is not a security boundary, because a symbolic link can lead out of
+`root`. The state machine decides what the session may reach.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from raftmft.immutable import immutable
 
 
 @immutable
-class Scope:
+class RequestScope:
     """The files that one request works on."""
 
     files: FileSession

@@ -6,7 +6,7 @@ from typing import TypeVar
 
 from raftmft.protocols.host import Host
 from raftmft.protocols.https.access import Access
-from raftmft.wire.worker.message import Request
+from raftmft.wire.worker.message import WorkerRequest
 
 Reply = TypeVar("Reply")
 
@@ -18,6 +18,6 @@ class Site:
         self.host = host
         self.access = Access(host)
 
-    async def ask(self, message: Request[Reply]) -> Reply:
+    async def ask(self, message: WorkerRequest[Reply]) -> Reply:
         """Returns the node's reply. Raises Refused or another RaftmftError."""
         return await self.host.ask(message)

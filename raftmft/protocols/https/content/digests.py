@@ -13,7 +13,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 
 from raftmft.files.checksums import ALGORITHMS, Checksum, Hashes
-from raftmft.protocols.https.http.messages import HttpError, Request
+from raftmft.protocols.https.http.messages import HttpError, HttpRequest
 
 _FIELDS = {
     name.lower(): (name, algorithm)
@@ -94,7 +94,7 @@ class HashedBody:
     The algorithm of a trailer is unknown until it arrives, so announcing one has the body hashed with all of them.
     """
 
-    def __init__(self, request: Request) -> None:
+    def __init__(self, request: HttpRequest) -> None:
         self._request = request
         self.in_headers = parse_checksums(request.headers)
         names = request.headers.get("trailer", "").lower().replace(",", " ").split()
@@ -105,7 +105,7 @@ class HashedBody:
         self.hashes = Hashes(self.algorithms)
 
     async def read(self) -> memoryview:
-        """Like `Request.read`."""
+        """Like `HttpRequest.read`."""
         piece = await self._request.read()
         self.hashes.update(piece)
         return piece

@@ -14,7 +14,7 @@ from difflib import get_close_matches
 from typing import NamedTuple
 
 from raftmft.protocols.https.content.forms import media_type
-from raftmft.protocols.https.http.messages import HttpError, Request
+from raftmft.protocols.https.http.messages import HttpError, HttpRequest
 from raftmft.text.display import clipped
 
 Fields = Collection[tuple[str, str]]
@@ -100,14 +100,14 @@ _WHOLE_RANGE = re.compile(r"bytes[ =]0-(-1|[0-9]{1,18})/([0-9]{1,18})")
 _BOOLEANS = {"": True, "true": True, "1": True, "t": True, "false": False, "0": False, "f": False}
 
 
-def check_method(request: Request, method: str) -> None:
+def check_method(request: HttpRequest, method: str) -> None:
     """Refuses a request that asks for another method than the one as which it is served."""
     for asked in (*map(request.headers.get, _OVERRIDES), request.query.get("_method")):
         if asked and asked.upper() != method:
             raise _invalid(f"the method cannot be overridden here; send a real {clipped(asked, 16)} request")
 
 
-def check_change(request: Request, honored: Collection[str] = (), method: str = "") -> None:
+def check_change(request: HttpRequest, honored: Collection[str] = (), method: str = "") -> None:
     """Checks a request that changes something. `honored` has the parameters of the tables that its handler reads."""
     check_method(request, method or request.method)
     _check("header", request.headers.items(), _HEADERS)
@@ -170,7 +170,7 @@ def check_size(fields: Fields, size: int | None) -> None:
             raise _invalid(f"the request has {size} bytes of a file whose {name} is {value}; {_IN_PARTS}")
 
 
-def overwrite_of(request: Request, fields: Fields = ()) -> bool | None:
+def overwrite_of(request: HttpRequest, fields: Fields = ()) -> bool | None:
     """Returns what the query, the fields of a form, and WebDAV's header Overwrite say, or None if they are silent."""
     values = {
         _BOOLEANS.get(value.lower())

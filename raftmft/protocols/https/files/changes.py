@@ -10,19 +10,19 @@ from raftmft.core.fs.preconditions import UNMET
 from raftmft.core.outcome import Code
 from raftmft.files.errors import Refused
 from raftmft.files.whole_files import WholeFiles
-from raftmft.files.whole_upload import Stored
-from raftmft.protocols.https.common.scope import Scope
+from raftmft.files.whole_upload import CommittedUpload
+from raftmft.protocols.https.common.scope import RequestScope
 from raftmft.protocols.https.content import forms, intent
 from raftmft.protocols.https.files import conditions
 from raftmft.protocols.https.files.formats import LATEST_TIME_S, flag, number, text_of
 from raftmft.protocols.https.files.listings import shown_path
-from raftmft.protocols.https.http.messages import HttpError, Request, Response, json_response
+from raftmft.protocols.https.http.messages import HttpError, HttpRequest, Response, json_response
 
 ACTIONS = {"mkdir": (), "move": ("to",), "copy": ("to", "mtime")}
 """Each action with those of its parameters that are refused elsewhere."""
 
 
-async def delete(request: Request, scope: Scope) -> Response:
+async def delete(request: HttpRequest, scope: RequestScope) -> Response:
     """Removes a file, a link, an empty directory, or with ?recursive a whole tree."""
     whole = WholeFiles(scope.files)
     path = scope.path(_below_root(request.rest))
@@ -45,7 +45,7 @@ async def delete(request: Request, scope: Scope) -> Response:
     return Response(204)
 
 
-async def post(request: Request, scope: Scope) -> Response:
+async def post(request: HttpRequest, scope: RequestScope) -> Response:
     """Creates a directory, or moves or copies to the path in ?to=."""
     action = request.query.get("action", "")
     path = scope.path(request.rest)
@@ -74,7 +74,7 @@ async def post(request: Request, scope: Scope) -> Response:
 
 
 @asynccontextmanager
-async def recording_refusal(scope: Scope, operation: str, seen: bytes) -> AsyncIterator[None]:
+async def recording_refusal(scope: RequestScope, operation: str, seen: bytes) -> AsyncIterator[None]:
     """Reports an HttpError of its block as a failed operation, for the audit log."""
     try:
         yield
@@ -99,7 +99,7 @@ def name_taken() -> HttpError:
     return HttpError(409, "the target exists; add ?overwrite, or choose another name with ?to=", "exists")
 
 
-def stored_response(scope: Scope, seen: bytes, stored: Stored) -> Response:
+def stored_response(scope: RequestScope, seen: bytes, stored: CommittedUpload) -> Response:
     """Returns 201 for a new file, 204 for a replaced one, and 202 for one that awaits inspection."""
     seen = shown_path(seen)
     body = {"path": text_of(seen), "href": scope.href(seen), "pending": not stored.version}
@@ -111,7 +111,7 @@ def stored_response(scope: Scope, seen: bytes, stored: Stored) -> Response:
     return Response(204, headers=headers)
 
 
-def _created(scope: Scope, seen: bytes) -> Response:
+def _created(scope: RequestScope, seen: bytes) -> Response:
     seen = shown_path(seen)
     return json_response(
         {"path": text_of(seen), "href": scope.href(seen), "pending": False}, 201, {"location": scope.href(seen)}

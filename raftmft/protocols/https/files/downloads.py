@@ -15,17 +15,17 @@ from raftmft.files.handles import ReadFile
 from raftmft.files.limits import MAX_DATA
 from raftmft.files.session import FileSession
 from raftmft.files.whole_files import WholeFiles
-from raftmft.protocols.https.common.scope import Scope
+from raftmft.protocols.https.common.scope import RequestScope
 from raftmft.protocols.https.files import conditions, listings
 from raftmft.protocols.https.files.formats import attachment_headers, flag
-from raftmft.protocols.https.http.messages import ConnectionLost, HttpError, Request, Response
+from raftmft.protocols.https.http.messages import ConnectionLost, HttpError, HttpRequest, Response
 from raftmft.wire.client_guesses import Guess
 
 _MAY_SEND_NOTHING = conditions.CONDITIONAL_HEADERS | {"range"}
 _BLAKE3 = re.compile("[0-9a-f]{64}")
 
 
-async def get(request: Request, scope: Scope) -> Response | None:
+async def get(request: HttpRequest, scope: RequestScope) -> Response | None:
     """Answers GET and HEAD with a file, a page of a directory, or the description of a path."""
     if flag(request, "stat"):
         return await listings.describe(request, scope)
@@ -77,7 +77,7 @@ async def send_content(
         start += length
 
 
-async def _send_file(request: Request, files: FileSession, file: ReadFile, path: bytes) -> Response | None:
+async def _send_file(request: HttpRequest, files: FileSession, file: ReadFile, path: bytes) -> Response | None:
     """Sends an open file. Unless the client has received it, it is left to the end of the session to close it."""
     mtime = file.attrs.mtime or 0
     if conditions.is_not_modified(request.headers, file.version, mtime):

@@ -7,7 +7,7 @@ import time
 from functools import lru_cache
 from urllib.parse import quote
 
-from raftmft.protocols.https.http.messages import HttpError, Request
+from raftmft.protocols.https.http.messages import HttpError, HttpRequest
 from raftmft.text.file_names import name_for_saving
 
 LATEST_TIME_S = 253_402_300_799
@@ -15,7 +15,7 @@ LATEST_TIME_S = 253_402_300_799
 _UNSAFE_IN_QUOTES = re.compile(r'[^\x20-\x7e]|["%;]')
 
 
-def flag(request: Request, name: str) -> bool:
+def flag(request: HttpRequest, name: str) -> bool:
     """Returns whether a parameter such as ?recursive is set. Raises HttpError if its value is not a boolean."""
     value = request.query.get(name, "false").lower()
     if value not in ("", "true", "1", "false", "0"):
@@ -23,7 +23,7 @@ def flag(request: Request, name: str) -> bool:
     return value in ("", "true", "1")
 
 
-def number(request: Request, name: str, least: int, most: int) -> int | None:
+def number(request: HttpRequest, name: str, least: int, most: int) -> int | None:
     """Returns a whole number from the query, or None if it is missing or empty. Raises HttpError."""
     if not (value := request.query.get(name)):
         return None

@@ -10,10 +10,10 @@ from urllib.parse import quote_from_bytes
 
 from raftmft.core.identity.access.rights import words_of
 from raftmft.files.whole_files import WholeFiles
-from raftmft.protocols.https.common.scope import Scope
+from raftmft.protocols.https.common.scope import RequestScope
 from raftmft.protocols.https.files.conditions import entity_tag, precondition_failed, precondition_of
 from raftmft.protocols.https.files.formats import iso_time, number, text_of
-from raftmft.protocols.https.http.messages import HttpError, Request, Response, json_response
+from raftmft.protocols.https.http.messages import HttpError, HttpRequest, Response, json_response
 from raftmft.wire.worker.whole_files import Described
 
 DEFAULT_LIMIT = 1000
@@ -24,7 +24,7 @@ TYPES_BY_KIND = {"file": "file", "dir": "directory", "link": "link"}
 _TYPES_BY_MODE = {stat.S_IFREG: "file", stat.S_IFDIR: "directory", stat.S_IFLNK: "link"}
 
 
-async def list_directory(request: Request, scope: Scope, directory: Described) -> Response:
+async def list_directory(request: HttpRequest, scope: RequestScope, directory: Described) -> Response:
     """Returns a page of a directory that the user may list."""
     limit = number(request, "limit", 1, MAX_LIMIT) or DEFAULT_LIMIT
     after = _name_of(request.query.get("after", ""))
@@ -54,7 +54,7 @@ async def list_directory(request: Request, scope: Scope, directory: Described) -
     )
 
 
-async def describe(request: Request, scope: Scope) -> Response:
+async def describe(request: HttpRequest, scope: RequestScope) -> Response:
     """Returns the attributes of a path and the user's rights there. It also shows the user's own pending file."""
     found = await WholeFiles(scope.files).describe(scope.path(request.rest))
     entry = found.pending or found.entry

@@ -8,13 +8,13 @@ from typing import Any
 from raftmft.core.retention.kept_items import KeptItem, Position
 from raftmft.files.paths import path_bytes
 from raftmft.files.whole_files import WholeFiles
-from raftmft.protocols.https.common.scope import Scope
+from raftmft.protocols.https.common.scope import RequestScope
 from raftmft.protocols.https.content import intent
 from raftmft.protocols.https.files import conditions
 from raftmft.protocols.https.files.changes import if_unmet, name_taken, recording_refusal, stored_response
 from raftmft.protocols.https.files.formats import iso_time, number, text_of
 from raftmft.protocols.https.files.listings import shown_path
-from raftmft.protocols.https.http.messages import HttpError, Request, Response, json_response
+from raftmft.protocols.https.http.messages import HttpError, HttpRequest, Response, json_response
 
 DEFAULT_LIMIT = 200
 MAX_LIMIT = 1000
@@ -22,7 +22,7 @@ ID_PATTERN = "-?[0-9]{1,18}"
 CURSOR_PATTERN = f"(?:{ID_PATTERN}_{ID_PATTERN})?"
 
 
-async def list_trash(request: Request, scope: Scope) -> Response:
+async def list_trash(request: HttpRequest, scope: RequestScope) -> Response:
     """Returns a page of the deleted files in the user's view, newest first."""
     limit = number(request, "limit", 1, MAX_LIMIT) or DEFAULT_LIMIT
     items, after = await WholeFiles(scope.files).trash(_position_of(request.query.get("after", "")), limit)
@@ -31,7 +31,7 @@ async def list_trash(request: Request, scope: Scope) -> Response:
     )
 
 
-async def list_versions(request: Request, scope: Scope) -> Response:
+async def list_versions(request: HttpRequest, scope: RequestScope) -> Response:
     """Returns the previous versions of the file in ?path=, newest first."""
     items = await WholeFiles(scope.files).versions(request.query_path("path"))
     return json_response(
@@ -49,23 +49,23 @@ async def list_versions(request: Request, scope: Scope) -> Response:
     )
 
 
-async def show_terms(request: Request, scope: Scope) -> Response:
+async def show_terms(request: HttpRequest, scope: RequestScope) -> Response:
     """Returns what is kept of the files at and below ?path=."""
     return json_response((await WholeFiles(scope.files).retention(request.query_path("path")))._asdict())
 
 
-async def restore_deleted(request: Request, scope: Scope) -> Response:
+async def restore_deleted(request: HttpRequest, scope: RequestScope) -> Response:
     """Puts a deleted file back. It replaces a file that has taken its name only with ?overwrite."""
     return await _restore(request, scope, replace=bool(intent.overwrite_of(request)))
 
 
-async def restore_version(request: Request, scope: Scope) -> Response:
+async def restore_version(request: HttpRequest, scope: RequestScope) -> Response:
     """Makes a previous version the content of its file, or stores it under the name in ?to=."""
     overwrite = intent.overwrite_of(request)
     return await _restore(request, scope, replace="to" not in request.query if overwrite is None else overwrite)
 
 
-async def _restore(request: Request, scope: Scope, *, replace: bool) -> Response:
+async def _restore(request: HttpRequest, scope: RequestScope, *, replace: bool) -> Response:
     if not re.fullmatch(ID_PATTERN, request.params["id"]):
         raise HttpError(404, "there is no such file in the trash, and no such version", "not_found")
     whole = WholeFiles(scope.files)
@@ -79,7 +79,7 @@ async def _restore(request: Request, scope: Scope, *, replace: bool) -> Response
         return stored_response(scope, target, await whole.restore(version, kept, target, replace=replace))
 
 
-def _deleted(scope: Scope, item: KeptItem) -> dict[str, Any]:
+def _deleted(scope: RequestScope, item: KeptItem) -> dict[str, Any]:
     path = path_bytes(item.path)
     return {
         "id": str(item.version),

@@ -10,10 +10,10 @@ from raftmft.core.command import Path
 from raftmft.core.fs.search import Match
 from raftmft.core.identity.access.rights import words_of
 from raftmft.files.whole_files import WholeFiles
-from raftmft.protocols.https.common.scope import Scope
+from raftmft.protocols.https.common.scope import RequestScope
 from raftmft.protocols.https.files.formats import iso_time, number, text_of
 from raftmft.protocols.https.files.listings import TYPES_BY_KIND, shown_path
-from raftmft.protocols.https.http.messages import HttpError, Request, Response, json_response
+from raftmft.protocols.https.http.messages import HttpError, HttpRequest, Response, json_response
 
 DEFAULT_LIMIT = 100
 MAX_LIMIT = 1000
@@ -21,7 +21,7 @@ CURSOR_PATTERN = "(?:[A-Za-z0-9_-]{4}){0,1451}(?:[A-Za-z0-9_-]{2,3})?"
 """A cursor is the last path that was examined, in base64url. That is at most one name longer than a valid path."""
 
 
-async def search(request: Request, scope: Scope) -> Response:
+async def search(request: HttpRequest, scope: RequestScope) -> Response:
     """Returns a page of the entries below ?path= whose names match ?q=. It can be empty although more follow."""
     if "q" not in request.query:
         raise HttpError(400, "the parameter q is required; give a part of a name", "invalid")
@@ -34,7 +34,7 @@ async def search(request: Request, scope: Scope) -> Response:
     return json_response({"entries": [_described(scope, top, match) for match in page.found], "next": cursor})
 
 
-def _described(scope: Scope, top: bytes, match: Match) -> dict[str, Any]:
+def _described(scope: RequestScope, top: bytes, match: Match) -> dict[str, Any]:
     path = b"/".join((top.rstrip(b"/"), *match.path))
     return {
         "name": text_of(match.path[-1]),

@@ -8,21 +8,21 @@ from typing import Any
 from raftmft.core.fs.unfinished import MAX_LISTED, UnfinishedUpload
 from raftmft.core.names import bytes_of
 from raftmft.files.whole_files import WholeFiles
-from raftmft.protocols.https.common.scope import Scope
+from raftmft.protocols.https.common.scope import RequestScope
 from raftmft.protocols.https.files.formats import iso_time, number, text_of
-from raftmft.protocols.https.http.messages import HttpError, Request, Response, json_response
+from raftmft.protocols.https.http.messages import HttpError, HttpRequest, Response, json_response
 
 DEFAULT_LIMIT = 200
 CURSOR_PATTERN = "[0-9]{0,18}"
 
 
-async def free_space(request: Request, scope: Scope) -> Response:
+async def free_space(request: HttpRequest, scope: RequestScope) -> Response:
     """Returns the quota at ?path= and what is left of it, or the cluster's capacity where no quota applies."""
     found = await scope.files.disk_space(scope.path(request.query_path("path") if request.query.get("path") else b"/"))
     return json_response({"total": found.total_bytes, "free": found.free_bytes})
 
 
-async def list_unfinished(request: Request, scope: Scope) -> Response:
+async def list_unfinished(request: HttpRequest, scope: RequestScope) -> Response:
     """Returns a page of the user's unfinished uploads, oldest first."""
     limit = number(request, "limit", 1, MAX_LISTED) or DEFAULT_LIMIT
     after = request.query.get("after", "")
@@ -34,7 +34,7 @@ async def list_unfinished(request: Request, scope: Scope) -> Response:
     )
 
 
-async def discard_unfinished(request: Request, scope: Scope) -> Response:
+async def discard_unfinished(request: HttpRequest, scope: RequestScope) -> Response:
     """Discards an unfinished upload. If it is in progress, its sender gets an error."""
     if not re.fullmatch("[0-9]{1,18}", request.params["id"]):
         raise HttpError(404, "there is no such unfinished upload", "not_found")

@@ -16,18 +16,18 @@ from raftmft.files.checksums import Checksum, Hashes, Mismatch
 from raftmft.files.errors import FileError, Reason, Refused
 from raftmft.files.handles import REPLACE
 from raftmft.files.whole_files import WholeFiles
-from raftmft.files.whole_upload import Stored, WholeUpload
-from raftmft.protocols.https.common.scope import Scope
+from raftmft.files.whole_upload import CommittedUpload, WholeUpload
+from raftmft.protocols.https.common.scope import RequestScope
 from raftmft.protocols.https.content import forms, intent
 from raftmft.protocols.https.content.digests import HashedBody, parse_checksums
 from raftmft.protocols.https.files import changes, conditions
 from raftmft.protocols.https.files.formats import LATEST_TIME_S, flag, number
 from raftmft.protocols.https.http.heads import checked_path
-from raftmft.protocols.https.http.messages import BodyCut, HttpError, Request, Response
+from raftmft.protocols.https.http.messages import BodyCut, HttpError, HttpRequest, Response
 from raftmft.wire.client_guesses import Guess
 
 
-async def put(request: Request, scope: Scope, *, is_visitor: bool = False) -> Response:
+async def put(request: HttpRequest, scope: RequestScope, *, is_visitor: bool = False) -> Response:
     """Stores the request's file, and sets `request.rest` to its path. Only complete, verified content is published.
 
     The upload of a visitor always creates a new file, and must not reveal which names exist.
@@ -42,7 +42,7 @@ async def put(request: Request, scope: Scope, *, is_visitor: bool = False) -> Re
         return changes.stored_response(scope, request.rest, await incoming.store())
 
 
-async def post(request: Request, scope: Scope) -> Response:
+async def post(request: HttpRequest, scope: RequestScope) -> Response:
     """Stores the file of a form, or performs ?action=."""
     if request.content_length != 0 and request.query.get("action") not in changes.ACTIONS:
         return await put(request, scope)
@@ -56,7 +56,7 @@ class _Incoming:
     _hashes: Hashes
     """Of the file, which differs from the body in a form."""
 
-    def __init__(self, request: Request, scope: Scope, is_visitor: bool) -> None:
+    def __init__(self, request: HttpRequest, scope: RequestScope, is_visitor: bool) -> None:
         self._request = request
         self._scope = scope
         self._is_visitor = is_visitor
@@ -97,7 +97,7 @@ class _Incoming:
             await self._check_without_length()
         self._read_options(request.content_length if self._form is None else None)
 
-    async def store(self) -> Stored:
+    async def store(self) -> CommittedUpload:
         """Receives, verifies and publishes the content."""
         files = self._scope.files
         path = self._scope.path(self._request.rest)

@@ -90,7 +90,7 @@ def concerns_one_path(error: BaseException) -> bool:
 
 
 @dataclass(slots=True)
-class Plan:
+class ZipPlan:
     """The entries of an archive, and a line for each name that is left out."""
 
     entries: list[Planned] = field(default_factory=list)
@@ -139,9 +139,9 @@ class Plan:
             self.entries.append(entry._replace(name=entry.name + "/") if kind == "dir" else entry)
 
 
-async def plan_of(whole: WholeFiles, directory: Described, selection: list[bytes]) -> Plan:
+async def plan_of(whole: WholeFiles, directory: Described, selection: list[bytes]) -> ZipPlan:
     """Returns the plan for some names of a directory, or for all if none are selected, with everything below them."""
-    plan = Plan()
+    plan = ZipPlan()
     if not selection:
         await _add_directory(whole, plan, directory, "", plan.top_names)
     for last in dict.fromkeys(selection):
@@ -160,7 +160,7 @@ async def plan_of(whole: WholeFiles, directory: Described, selection: list[bytes
     return plan
 
 
-async def _add_selected(whole: WholeFiles, plan: Plan, directory: Path, last: bytes) -> None:
+async def _add_selected(whole: WholeFiles, plan: ZipPlan, directory: Path, last: bytes) -> None:
     name = plan.top_names.add(last)
     try:
         entry = (await whole.describe(path_bytes((*directory, last)), follow=False)).entry
@@ -173,7 +173,9 @@ async def _add_selected(whole: WholeFiles, plan: Plan, directory: Path, last: by
     return plan.add(Planned(name, directory, last, entry.mtime, entry.size), entry.kind)
 
 
-async def _add_directory(whole: WholeFiles, plan: Plan, directory: Described, prefix: str, names: EntryNames) -> None:
+async def _add_directory(
+    whole: WholeFiles, plan: ZipPlan, directory: Described, prefix: str, names: EntryNames
+) -> None:
     async for rows, _ in whole.pages(directory):
         for last, size, _, _, mode, _, mtime, _ in rows:
             kind = "dir" if stat.S_ISDIR(mode) else "link" if stat.S_ISLNK(mode) else "file"

@@ -23,12 +23,19 @@ from raftmft.files.handles import ReadFile
 from raftmft.files.session import FileSession
 from raftmft.files.whole_files import WholeFiles
 from raftmft.logs.lines import fields
-from raftmft.protocols.https.common.scope import Scope
+from raftmft.protocols.https.common.scope import RequestScope
 from raftmft.protocols.https.files.downloads import send_content
 from raftmft.protocols.https.files.formats import attachment_headers
-from raftmft.protocols.https.files.zip_plan import MAX_ENTRIES, REPORT_NAME, Plan, Planned, concerns_one_path, plan_of
+from raftmft.protocols.https.files.zip_plan import (
+    MAX_ENTRIES,
+    REPORT_NAME,
+    Planned,
+    ZipPlan,
+    concerns_one_path,
+    plan_of,
+)
 from raftmft.protocols.https.http.heads import checked_path, parse_query
-from raftmft.protocols.https.http.messages import HttpError, Reply, Request
+from raftmft.protocols.https.http.messages import HttpError, HttpReply, HttpRequest
 
 log = logging.getLogger(__name__)
 
@@ -51,7 +58,7 @@ counted separately, so that they cannot use up the owner's limit.
 """
 
 
-async def get_zip(request: Request, scope: Scope) -> None:
+async def get_zip(request: HttpRequest, scope: RequestScope) -> None:
     """Answers GET and POST. The field `dir` is a directory, and each field `name` selects one of its entries."""
     with _counted((scope.files.user.uid, bool(scope.base))):
         seen, selection = await _selection_of(request)
@@ -79,7 +86,7 @@ async def get_zip(request: Request, scope: Scope) -> None:
 class _Output:
     """The unseekable file into which zipfile writes. It keeps views of the content until `send`."""
 
-    def __init__(self, reply: Reply) -> None:
+    def __init__(self, reply: HttpReply) -> None:
         self._reply = reply
         self._pieces: list[bytearray | memoryview] = []
 
@@ -108,7 +115,7 @@ class _Output:
 class _Archive:
     """One archive that is being sent."""
 
-    def __init__(self, files: FileSession, reply: Reply, plan: Plan) -> None:
+    def __init__(self, files: FileSession, reply: HttpReply, plan: ZipPlan) -> None:
         self._files = files
         self._whole = WholeFiles(files)
         self._reply = reply
@@ -198,7 +205,7 @@ def _counted(who: tuple[int, bool]) -> Iterator[None]:
         _in_progress.remove(who)
 
 
-async def _selection_of(request: Request) -> tuple[bytes, list[bytes]]:
+async def _selection_of(request: HttpRequest) -> tuple[bytes, list[bytes]]:
     """Returns the directory and the selected names, from the query and from a form."""
     texts = request.query_fields + (await _form_fields(request) if request.method == "POST" else [])
     given = [(key, value.encode("utf-8", "surrogateescape")) for key, value in texts]
@@ -208,7 +215,7 @@ async def _selection_of(request: Request) -> tuple[bytes, list[bytes]]:
     return checked_path(dict(given).get("dir", b"/")), selection
 
 
-async def _form_fields(request: Request) -> list[tuple[str, str]]:
+async def _form_fields(request: HttpRequest) -> list[tuple[str, str]]:
     media_type = request.headers.get("content-type", "").partition(";")[0].strip().lower()
     if request.content_length != 0 and media_type != FORM_TYPE:
         raise HttpError(415, f"the body must be a form ({FORM_TYPE})", "invalid")

@@ -11,11 +11,11 @@ from contextlib import suppress
 
 from raftmft.logs.lines import fields
 from raftmft.logs.rate_limit import LimitedLog
-from raftmft.protocols.host import Client
+from raftmft.protocols.host import AcceptedClient
 from raftmft.protocols.https.http import limits
 from raftmft.protocols.https.http.bodies import BodyCut, DiscardLimit, Input
 from raftmft.protocols.https.http.heads import parse_head
-from raftmft.protocols.https.http.messages import HttpError, Request, Response
+from raftmft.protocols.https.http.messages import HttpError, HttpRequest, Response
 from raftmft.protocols.https.http.responses import encode_head
 from raftmft.protocols.https.http.routing import Handler
 from raftmft.protocols.tls import ConnectionLost, NotTls, TlsStream
@@ -27,7 +27,7 @@ _bugs = LimitedLog(log, logging.ERROR)
 _USE_TLS = HttpError(400, "this port speaks HTTPS; use an address that begins with https://")
 
 
-class Connection:
+class HttpConnection:
     """One client's connection. `on_first_request` is called once, at the latest when the connection ends.
 
     `on_discard_limit` gets a request whose client has probably not read the response, and the text of DiscardLimit.
@@ -37,12 +37,12 @@ class Connection:
     def __init__(
         self,
         stream: TlsStream,
-        client: Client,
+        client: AcceptedClient,
         handle: Handler,
         timings: limits.HttpTimings,
         on_first_request: Callable[[], None],
-        on_discard_limit: Callable[[Request, str], None] = lambda *_: None,
-        on_left: Callable[[Client], None] = lambda _: None,
+        on_discard_limit: Callable[[HttpRequest, str], None] = lambda *_: None,
+        on_left: Callable[[AcceptedClient], None] = lambda _: None,
     ) -> None:
         self._stream = stream
         self._input = Input(stream, timings)
@@ -50,7 +50,7 @@ class Connection:
         self.client = self._last_client = client
         self._on_discard_limit = on_discard_limit
         self._on_first_request: Callable[[], None] | None = on_first_request
-        self._request: Request | None = None
+        self._request: HttpRequest | None = None
         self._is_closing = False
         self.idle_since: float | None = time.monotonic()
         """When it began to wait for a request or for its end, or None while it serves a request."""
@@ -108,7 +108,7 @@ class Connection:
         deadline = time.monotonic() + min(self.client.limit_s, self._input.timings.head_limit_s)
         await handshake(deadline)
         while True:
-            request = Request(self._input, parse_head(await self._input.read_head(deadline)), self.client)
+            request = HttpRequest(self._input, parse_head(await self._input.read_head(deadline)), self.client)
             request.is_last |= self._is_closing
             request.is_first = self._on_first_request is not None
             self._report_first_request()
@@ -135,7 +135,7 @@ class Connection:
                 await self._input.fill(time.monotonic() + limits.IDLE_LIMIT_S)
             deadline = time.monotonic() + self._input.timings.head_limit_s
 
-    async def _answer(self, request: Request) -> None:
+    async def _answer(self, request: HttpRequest) -> None:
         try:
             error = await self._run_handler(request)
             if error is not None and request.reply is None:
@@ -150,14 +150,14 @@ class Connection:
             self._stream.abort()  # without close_notify, which could make a truncated body look complete
             raise
 
-    async def _skip_body_first(self, request: Request) -> None:
+    async def _skip_body_first(self, request: HttpRequest) -> None:
         self.idle_since = time.monotonic()  # as for any refused body, a drain does not wait for it
         try:
             await request.skip_body()
         except (BodyCut, DiscardLimit):
             request.abandon_body()
 
-    async def _run_handler(self, request: Request) -> HttpError | None:
+    async def _run_handler(self, request: HttpRequest) -> HttpError | None:
         """Sends the handler's response, or returns the error to send instead."""
         try:
             response = await self._handle(request)
@@ -198,7 +198,7 @@ class Connection:
             self._request.connection_lost()
 
 
-def _needs_late_challenge(request: Request) -> bool:
+def _needs_late_challenge(request: HttpRequest) -> bool:
     """Returns whether the client may be Mono, which can fail if a challenge arrives while it is sending the body.
 
     Mono sends no User-Agent, and does not wait for the 100 Continue that it asks for. .NET Framework does wait, and
@@ -212,7 +212,7 @@ def _needs_late_challenge(request: Request) -> bool:
     return headers.get("connection") == "keep-alive" if "expect" in headers else "x-forwarded-for" in headers
 
 
-async def _send(request: Request, response: Response) -> None:
+async def _send(request: HttpRequest, response: Response) -> None:
     reply = await request.respond(response.status, response.headers, len(response.body))
     await reply.write(response.body)
     await reply.finish()

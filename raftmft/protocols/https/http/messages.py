@@ -1,6 +1,6 @@
 """What a handler works with: the request, and the types of its answer.
 
-A handler returns a Response, raises HttpError, or streams a body through `Request.respond` and returns None. It is
+A handler returns a Response, raises HttpError, or streams a body through `HttpRequest.respond` and returns None. It is
 never cancelled. If the connection ends, reading and writing raise ConnectionLost.
 """
 
@@ -11,12 +11,12 @@ from collections.abc import Awaitable, Callable
 from functools import cached_property
 
 from raftmft.core.identity.credentials.bans import parse_host
-from raftmft.protocols.host import Client
+from raftmft.protocols.host import AcceptedClient
 from raftmft.protocols.https.http import limits
 from raftmft.protocols.https.http.bodies import Body, BodyCut, Input
 from raftmft.protocols.https.http.fields import Record, read_record
 from raftmft.protocols.https.http.heads import Head, checked_path, parse_query
-from raftmft.protocols.https.http.replies import Reply
+from raftmft.protocols.https.http.replies import HttpReply
 from raftmft.protocols.https.http.responses import Headers, HttpError, Response, encode_head, has_body, json_response
 from raftmft.protocols.tls import ConnectionLost, TooSlow
 
@@ -26,8 +26,8 @@ __all__ = [
     "ConnectionLost",
     "Headers",
     "HttpError",
-    "Reply",
-    "Request",
+    "HttpReply",
+    "HttpRequest",
     "Response",
     "json_response",
 ]
@@ -36,10 +36,10 @@ CLIENT_HEADER = "x-raftmft-client"
 """The web client sends this with each request. Another origin cannot, because this port allows no CORS requests."""
 
 
-class Request:
+class HttpRequest:
     """One request. Header names are in lower case, and their values are decoded as Latin-1."""
 
-    def __init__(self, source: Input, head: Head, client: Client) -> None:
+    def __init__(self, source: Input, head: Head, client: AcceptedClient) -> None:
         self._input = source
         self._head = head
         self._body = Body(source, head)
@@ -63,7 +63,7 @@ class Request:
         """Whether the request changes nothing, for `check_same_origin`."""
         self.is_authenticated = False
         """Whether it has a session. Until then, its connection may be closed to make space for another."""
-        self.reply: Reply | None = None
+        self.reply: HttpReply | None = None
         self.status = 0
         """The status of the response, once it has begun."""
         self.reply_headers: dict[str, str] = {}
@@ -206,7 +206,7 @@ class Request:
         """Whether nothing of the body was read and no response has begun, so that the handler can run again."""
         return not self._has_read and self.reply is None
 
-    async def respond(self, status: int, headers: Headers, length: int | None = None) -> Reply:
+    async def respond(self, status: int, headers: Headers, length: int | None = None) -> HttpReply:
         """Begins a response with a body of this length, or of an unknown one. For HEAD, the body is dropped."""
         assert self.reply is None, "the response has already begun"
         self.status = status
@@ -218,7 +218,7 @@ class Request:
         if has_body(status) and (is_chunked or length is not None):
             framing.append("transfer-encoding: chunked" if is_chunked else f"content-length: {length}")
         headers = {**self.reply_headers, **headers}
-        self.reply = Reply(
+        self.reply = HttpReply(
             self._input,
             encode_head(status, headers, framing),
             length,

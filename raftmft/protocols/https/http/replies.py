@@ -30,7 +30,7 @@ STALL_BYTES = int(limits.STALL_LIMIT_S * limits.LEAST_BYTES_PER_S)
 SLOW_READER_BYTES_PER_S = 16 << 10
 
 
-class Reply:
+class HttpReply:
     """A response whose body is being sent. All methods but `is_delivered` raise ConnectionLost.
 
     `length` is None if it is not known. The head is sent together with the first bytes of the body.

@@ -8,15 +8,15 @@ from typing import Any
 
 from raftmft.immutable import immutable
 from raftmft.protocols.https.http.heads import decode_path
-from raftmft.protocols.https.http.messages import HttpError, Request, Response
+from raftmft.protocols.https.http.messages import HttpError, HttpRequest, Response
 
-Handler = Callable[[Request], Awaitable[Response | None]]
+Handler = Callable[[HttpRequest], Awaitable[Response | None]]
 REST = "{path}"
 _SEGMENT = "[A-Za-z0-9_~=-][A-Za-z0-9_.~=-]{0,255}"
 
 
 @immutable
-class Route:
+class HttpRoute:
     """A method and a pattern, such as "/api/links/{id}" or "/files{path}".
 
     A {name} matches one segment of URL-safe characters. A final {path} matches nothing, or a slash and all that
@@ -29,10 +29,10 @@ class Route:
     operation: dict[str, Any] | None = None
 
 
-class Router:
+class HttpRouter:
     """Matches the path as it was sent, before any decoding. The first pattern that matches decides."""
 
-    def __init__(self, routes: Iterable[Route]) -> None:
+    def __init__(self, routes: Iterable[HttpRoute]) -> None:
         self._handlers: dict[str, dict[str, Handler]] = {}
         for route in routes:
             methods = self._handlers.setdefault(route.pattern, {})
@@ -43,7 +43,7 @@ class Router:
                 methods.setdefault("HEAD", methods["GET"])
         self._patterns = [(pattern, _compile(pattern)) for pattern in self._handlers if "{" in pattern]
 
-    def handler_of(self, request: Request) -> Handler:
+    def handler_of(self, request: HttpRequest) -> Handler:
         """Returns the handler, and stores the values of the pattern in the request. Raises HttpError."""
         request.route = self._match(request)
         methods = self._handlers[request.route]
@@ -52,7 +52,7 @@ class Router:
             raise HttpError(405, f"the methods at this address are {allowed}", headers={"allow": allowed})
         return methods[request.method]
 
-    def _match(self, request: Request) -> str:
+    def _match(self, request: HttpRequest) -> str:
         if request.path in self._handlers and "{" not in request.path:
             return request.path
         for pattern, expression in self._patterns:

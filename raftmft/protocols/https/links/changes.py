@@ -6,8 +6,8 @@ from raftmft.files.session import FileSession
 from raftmft.immutable import immutable
 from raftmft.protocols.https.common import openapi
 from raftmft.protocols.https.common.site import Site
-from raftmft.protocols.https.http.messages import HttpError, Request, Response
-from raftmft.protocols.https.http.routing import Route
+from raftmft.protocols.https.http.messages import HttpError, HttpRequest, Response
+from raftmft.protocols.https.http.routing import HttpRoute
 from raftmft.protocols.https.links.owners import id_of, recipient_limit_of, recipients_of
 from raftmft.wire.worker import link_changes as m
 
@@ -65,7 +65,7 @@ class NewLimit:
         return m.LimitLink(session, link, recipient_limit_of(self.max_downloads_per_recipient))
 
 
-def routes(site: Site) -> list[Route]:
+def routes(site: Site) -> list[HttpRoute]:
     """Returns the routes that change a link."""
     return [
         _route(site, "extend", "Extend a link", Extension),
@@ -75,8 +75,10 @@ def routes(site: Site) -> list[Route]:
     ]
 
 
-def _route(site: Site, name: str, summary: str, body: type[Extension | Resending | NewRecipients | NewLimit]) -> Route:
-    async def serve(request: Request) -> Response:
+def _route(
+    site: Site, name: str, summary: str, body: type[Extension | Resending | NewRecipients | NewLimit]
+) -> HttpRoute:
+    async def serve(request: HttpRequest) -> Response:
         async def change(files: FileSession) -> Response:
             given: Extension | Resending | NewRecipients | NewLimit = await request.json(body)
             await site.ask(given.message(files.user.id, id_of(request)))
@@ -84,7 +86,7 @@ def _route(site: Site, name: str, summary: str, body: type[Extension | Resending
 
         return await site.access.serve(request, change)
 
-    return Route(
+    return HttpRoute(
         "POST",
         f"/api/links/{{id}}/{name}",
         serve,

@@ -7,21 +7,21 @@ from functools import partial
 from raftmft.files.session import FileSession
 from raftmft.protocols.https.common import openapi
 from raftmft.protocols.https.common.site import Site
-from raftmft.protocols.https.http.messages import HttpError, Request, Response
-from raftmft.protocols.https.http.routing import Route
+from raftmft.protocols.https.http.messages import HttpError, HttpRequest, Response
+from raftmft.protocols.https.http.routing import HttpRoute
 from raftmft.wire.worker.drafts import DeleteSending
 
 _DELETED = "The files are deleted permanently, or will be when their legal hold or write-once period ends."
 
 
-def routes(site: Site) -> list[Route]:
+def routes(site: Site) -> list[HttpRoute]:
     """Returns the routes."""
 
-    def route(path: str, noun: str, summary: str, conflict: str) -> Route:
-        async def delete(request: Request) -> Response:
+    def route(path: str, noun: str, summary: str, conflict: str) -> HttpRoute:
+        async def delete(request: HttpRequest) -> Response:
             return await site.access.serve(request, partial(_delete, site, noun, request.params["id"]))
 
-        return Route(
+        return HttpRoute(
             "DELETE",
             path,
             delete,

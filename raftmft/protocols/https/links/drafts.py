@@ -14,8 +14,8 @@ from raftmft.immutable import immutable
 from raftmft.protocols.https.common import openapi
 from raftmft.protocols.https.common.openapi import INTEGER, TEXT, TIME, array_of, object_of
 from raftmft.protocols.https.common.site import Site
-from raftmft.protocols.https.http.messages import HttpError, Request, Response, json_response
-from raftmft.protocols.https.http.routing import Route
+from raftmft.protocols.https.http.messages import HttpError, HttpRequest, Response, json_response
+from raftmft.protocols.https.http.routing import HttpRoute
 from raftmft.protocols.https.links.owners import NewLink, ask_about_draft, creation_of
 from raftmft.wire.worker import drafts as m
 
@@ -30,18 +30,18 @@ class NewDraft(NewLink):
     files: int = 0
 
 
-def routes(site: Site) -> list[Route]:
+def routes(site: Site) -> list[HttpRoute]:
     """Returns the routes that create and list drafts."""
 
-    async def create(request: Request) -> Response:
+    async def create(request: HttpRequest) -> Response:
         return await site.access.serve(request, partial(_create, site, request))
 
-    async def show(request: Request) -> Response:
+    async def show(request: HttpRequest) -> Response:
         return await site.access.serve(request, partial(_list, site))
 
     operation = partial(openapi.operation, tags=["Links"])
     return [
-        Route(
+        HttpRoute(
             "GET",
             "/api/drafts",
             show,
@@ -54,7 +54,7 @@ def routes(site: Site) -> list[Route]:
                 },
             ),
         ),
-        Route(
+        HttpRoute(
             "POST",
             "/api/drafts",
             create,
@@ -78,7 +78,7 @@ def routes(site: Site) -> list[Route]:
     ]
 
 
-async def _create(site: Site, request: Request, files: FileSession) -> Response:
+async def _create(site: Site, request: HttpRequest, files: FileSession) -> Response:
     body = await request.json(NewDraft)
     if body.kind != SHARE:
         raise HttpError(400, "only a share link has a draft; create a request link with private instead", "invalid")

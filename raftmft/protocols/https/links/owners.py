@@ -21,12 +21,12 @@ from raftmft.protocols.https.common.openapi import BOOLEAN, INTEGER, TEXT, TIME,
 from raftmft.protocols.https.common.site import Reply, Site
 from raftmft.protocols.https.files.formats import flag, number, text_of
 from raftmft.protocols.https.http.heads import checked_path, decode_path
-from raftmft.protocols.https.http.messages import HttpError, Request, Response, json_response
-from raftmft.protocols.https.http.routing import Route
+from raftmft.protocols.https.http.messages import HttpError, HttpRequest, Response, json_response
+from raftmft.protocols.https.http.routing import HttpRoute
 from raftmft.text.mail_addresses import addresses_of
 from raftmft.wire.worker import share_links as m
 from raftmft.wire.worker.drafts import SendDraft
-from raftmft.wire.worker.message import Request as NodeRequest
+from raftmft.wire.worker.message import WorkerRequest
 
 _KIND = {**TEXT, "enum": [SHARE, REQUEST]}
 _RECIPIENT = object_of(
@@ -103,33 +103,33 @@ class Withdrawal:
     email: str
 
 
-def routes(site: Site) -> list[Route]:
+def routes(site: Site) -> list[HttpRoute]:
     """Returns the routes below /api/links."""
 
-    async def create(request: Request) -> Response:
+    async def create(request: HttpRequest) -> Response:
         return await site.access.serve(request, partial(_create, site, request))
 
-    async def show(request: Request) -> Response:
+    async def show(request: HttpRequest) -> Response:
         return await site.access.serve(request, partial(_list, site, request))
 
-    async def show_one(request: Request) -> Response:
+    async def show_one(request: HttpRequest) -> Response:
         return await site.access.serve(request, partial(_show, site, request))
 
-    async def history(request: Request) -> Response:
+    async def history(request: HttpRequest) -> Response:
         return await site.access.serve(request, partial(_history, site, request))
 
-    async def withdraw(request: Request) -> Response:
+    async def withdraw(request: HttpRequest) -> Response:
         return await site.access.serve(request, partial(_withdraw, site, request))
 
-    async def revoke(request: Request) -> Response:
+    async def revoke(request: HttpRequest) -> Response:
         return await site.access.serve(request, partial(_revoke, site, request))
 
-    async def readers(request: Request) -> Response:
+    async def readers(request: HttpRequest) -> Response:
         return await site.access.serve(request, partial(_readers, site, request))
 
     operation = partial(openapi.operation, tags=["Links"])
     return [
-        Route(
+        HttpRoute(
             "GET",
             "/api/links",
             show,
@@ -154,7 +154,7 @@ def routes(site: Site) -> list[Route]:
                 },
             ),
         ),
-        Route(
+        HttpRoute(
             "POST",
             "/api/links",
             create,
@@ -176,7 +176,7 @@ def routes(site: Site) -> list[Route]:
                 },
             ),
         ),
-        Route(
+        HttpRoute(
             "GET",
             "/api/links/{id}",
             show_one,
@@ -200,7 +200,7 @@ def routes(site: Site) -> list[Route]:
                 parameters=[_ID, openapi.parameter("page", "query", "The page of files and uses, from 1.", INTEGER)],
             ),
         ),
-        Route(
+        HttpRoute(
             "GET",
             "/api/link-history",
             history,
@@ -222,7 +222,7 @@ def routes(site: Site) -> list[Route]:
                 ],
             ),
         ),
-        Route(
+        HttpRoute(
             "POST",
             "/api/links/{id}/withdraw",
             withdraw,
@@ -233,7 +233,7 @@ def routes(site: Site) -> list[Route]:
                 body=Withdrawal,
             ),
         ),
-        Route(
+        HttpRoute(
             "DELETE",
             "/api/links/{id}",
             revoke,
@@ -241,7 +241,7 @@ def routes(site: Site) -> list[Route]:
                 "Revoke a link", {204: "The link has stopped working, and its transfers are cut."}, parameters=[_ID]
             ),
         ),
-        Route(
+        HttpRoute(
             "GET",
             "/api/link-readers",
             readers,
@@ -259,7 +259,7 @@ def routes(site: Site) -> list[Route]:
     ]
 
 
-async def _create(site: Site, request: Request, files: FileSession) -> Response:
+async def _create(site: Site, request: HttpRequest, files: FileSession) -> Response:
     body = await request.json(NewLink)
     is_private = body.private or body.draft is not None
     link = await creation_of(body, request, files, is_private=is_private)
@@ -279,7 +279,7 @@ async def _create(site: Site, request: Request, files: FileSession) -> Response:
     return json_response({**_shown(created.link), "url": url, "token": created.token}, 201)
 
 
-async def ask_about_draft(site: Site, message: NodeRequest[Reply]) -> Reply:
+async def ask_about_draft(site: Site, message: WorkerRequest[Reply]) -> Reply:
     """Like `Site.ask`, with the error codes that only drafts have."""
     try:
         return await site.ask(message)
@@ -291,7 +291,7 @@ async def ask_about_draft(site: Site, message: NodeRequest[Reply]) -> Reply:
         raise
 
 
-async def creation_of(body: NewLink, request: Request, files: FileSession, *, is_private: bool) -> m.CreateLink:
+async def creation_of(body: NewLink, request: HttpRequest, files: FileSession, *, is_private: bool) -> m.CreateLink:
     """Checks the body of a new link, and returns the request for the node. A private link has no path yet."""
     if is_private and (body.path, body.href, body.names) != (None, None, None):
         raise HttpError(400, "a draft or a private link has its own directory; omit path, href and names", "invalid")
@@ -336,7 +336,7 @@ async def creation_of(body: NewLink, request: Request, files: FileSession, *, is
     )
 
 
-async def _list(site: Site, request: Request, files: FileSession) -> Response:
+async def _list(site: Site, request: HttpRequest, files: FileSession) -> Response:
     own = await site.ask(m.ListLinks(files.user.id, request.origin))
     return json_response(
         {
@@ -354,7 +354,7 @@ async def _list(site: Site, request: Request, files: FileSession) -> Response:
     )
 
 
-async def _show(site: Site, request: Request, files: FileSession) -> Response:
+async def _show(site: Site, request: HttpRequest, files: FileSession) -> Response:
     page = number(request, "page", 1, 1_000_000) or 1
     used = await site.ask(m.ShowLink(files.user.id, id_of(request), request.origin, page))
     return json_response(
@@ -379,7 +379,7 @@ async def _show(site: Site, request: Request, files: FileSession) -> Response:
     )
 
 
-async def _history(site: Site, request: Request, files: FileSession) -> Response:
+async def _history(site: Site, request: HttpRequest, files: FileSession) -> Response:
     text = text_of(request.query.get("q", "").encode("utf-8", "surrogateescape"))
     ended = await site.ask(
         m.ListEndedLinks(files.user.id, text, number(request, "before", 1, 10**18 - 1) or 0, flag(request, "stored"))
@@ -387,17 +387,17 @@ async def _history(site: Site, request: Request, files: FileSession) -> Response
     return json_response({"links": [_shown(link) for link in ended.links], "next": ended.next})
 
 
-async def _withdraw(site: Site, request: Request, files: FileSession) -> Response:
+async def _withdraw(site: Site, request: HttpRequest, files: FileSession) -> Response:
     await site.ask(m.WithdrawLink(files.user.id, id_of(request), (await request.json(Withdrawal)).email))
     return Response(204)
 
 
-async def _revoke(site: Site, request: Request, files: FileSession) -> Response:
+async def _revoke(site: Site, request: HttpRequest, files: FileSession) -> Response:
     await site.ask(m.RevokeLink(files.user.id, id_of(request)))
     return Response(204)
 
 
-async def _readers(site: Site, request: Request, files: FileSession) -> Response:
+async def _readers(site: Site, request: HttpRequest, files: FileSession) -> Response:
     path = await files.resolve(_path_of(NewLink(href=request.query.get("href"))))
     text = await site.ask(m.FindReaders(files.user.id, path))
     return json_response({"shared": bool(text), "text": text or None})
@@ -418,7 +418,7 @@ def recipient_limit_of(given: int | None) -> int:
     return given or 0
 
 
-def id_of(request: Request) -> int:
+def id_of(request: HttpRequest) -> int:
     """Returns the ID of the link in the URL. Raises HttpError."""
     number = request.params["id"]
     if not number.isdigit() or len(number) > 18:

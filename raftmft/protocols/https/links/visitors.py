@@ -34,12 +34,12 @@ from raftmft.immutable import immutable
 from raftmft.protocols.https.access import Credential
 from raftmft.protocols.https.access.credentials import parse_authorization
 from raftmft.protocols.https.common import pages
-from raftmft.protocols.https.common.scope import Scope
+from raftmft.protocols.https.common.scope import RequestScope
 from raftmft.protocols.https.common.site import Site
 from raftmft.protocols.https.files import downloads, uploads, zips
 from raftmft.protocols.https.files.formats import text_of
-from raftmft.protocols.https.http.messages import CLIENT_HEADER, HttpError, Request, Response, json_response
-from raftmft.protocols.https.http.routing import Route
+from raftmft.protocols.https.http.messages import CLIENT_HEADER, HttpError, HttpRequest, Response, json_response
+from raftmft.protocols.https.http.routing import HttpRoute
 from raftmft.protocols.https.links import operations
 from raftmft.protocols.https.tus import routes as tus
 from raftmft.protocols.https.tus.routes import ScopedHandler
@@ -75,21 +75,21 @@ class Unlocking:
     code: str = field(default="", repr=False)
 
 
-def routes(site: Site) -> list[Route]:
+def routes(site: Site) -> list[HttpRoute]:
     """Returns the routes of visitors."""
     visitors = _Visitors(site)
     get, get_zip = (partial(visitors.serve, SHARE, handler=handler) for handler in (downloads.get, zips.get_zip))
     return [
-        Route("GET", PREFIX, _page),
-        Route("GET", f"{PREFIX}/", _page),
-        Route("GET", f"{PREFIX}/info", visitors.describe, operations.INFO),
-        Route("POST", f"{PREFIX}/code", visitors.send_code, operations.send_code(CodeWanted)),
-        Route("POST", f"{PREFIX}/unlock", visitors.unlock, operations.unlock(Unlocking)),
-        Route("GET", f"{PREFIX}/files{{path}}", get, operations.GET),
-        Route("PUT", f"{PREFIX}/files{{path}}", partial(visitors.serve, REQUEST, handler=_put), operations.PUT),
-        Route("POST", f"{PREFIX}/files{{path}}", partial(visitors.serve, REQUEST, handler=_put), operations.POST),
-        Route("GET", f"{PREFIX}/zip", get_zip, operations.ZIP),
-        Route("POST", f"{PREFIX}/zip", get_zip),
+        HttpRoute("GET", PREFIX, _page),
+        HttpRoute("GET", f"{PREFIX}/", _page),
+        HttpRoute("GET", f"{PREFIX}/info", visitors.describe, operations.INFO),
+        HttpRoute("POST", f"{PREFIX}/code", visitors.send_code, operations.send_code(CodeWanted)),
+        HttpRoute("POST", f"{PREFIX}/unlock", visitors.unlock, operations.unlock(Unlocking)),
+        HttpRoute("GET", f"{PREFIX}/files{{path}}", get, operations.GET),
+        HttpRoute("PUT", f"{PREFIX}/files{{path}}", partial(visitors.serve, REQUEST, handler=_put), operations.PUT),
+        HttpRoute("POST", f"{PREFIX}/files{{path}}", partial(visitors.serve, REQUEST, handler=_put), operations.POST),
+        HttpRoute("GET", f"{PREFIX}/zip", get_zip, operations.ZIP),
+        HttpRoute("POST", f"{PREFIX}/zip", get_zip),
         *tus.mount(PREFIX, partial(visitors.serve, REQUEST)),
     ]
 
@@ -100,7 +100,7 @@ class _Visitors:
     def __init__(self, site: Site) -> None:
         self._site = site
 
-    async def describe(self, request: Request) -> Response:
+    async def describe(self, request: HttpRequest) -> Response:
         """Returns what a locked link needs, or what an unlocked one offers. It never has the path, and names the owner
         only if the owner has chosen that.
         """
@@ -127,7 +127,7 @@ class _Visitors:
             }
         )
 
-    async def send_code(self, request: Request) -> Response:
+    async def send_code(self, request: HttpRequest) -> Response:
         """Asks for a code. The answer is the same for every address."""
         _check_origin(request)
         body = await request.json(CodeWanted)
@@ -135,7 +135,7 @@ class _Visitors:
             await self._site.ask(m.SendCode(request.params["token"], request.client.address, body.password, body.email))
         return Response(204)
 
-    async def unlock(self, request: Request) -> Response:
+    async def unlock(self, request: HttpRequest) -> Response:
         """Exchanges the password and the code for a cookie, which browsers send only to this link."""
         _check_origin(request)
         body = await request.json(Unlocking)
@@ -152,7 +152,7 @@ class _Visitors:
             },
         )
 
-    async def serve(self, kind: str, request: Request, handler: ScopedHandler) -> Response | None:
+    async def serve(self, kind: str, request: HttpRequest, handler: ScopedHandler) -> Response | None:
         """Runs a handler for the visitor of an unlocked link of this kind."""
         _check_origin(request)
         link = await self._open(request)
@@ -182,7 +182,7 @@ class _Visitors:
             )
 
     async def _run(
-        self, request: Request, link: m.OpenedLink, handler: ScopedHandler, files: FileSession
+        self, request: HttpRequest, link: m.OpenedLink, handler: ScopedHandler, files: FileSession
     ) -> Response | None:
         admitted: list[tuple[m.CountedDownload, tuple[int, int] | None]] = []
 
@@ -200,7 +200,7 @@ class _Visitors:
         try:
             return await handler(
                 request,
-                Scope(
+                RequestScope(
                     files,
                     path_bytes(link.path),
                     f"/s/{request.params['token']}",
@@ -235,7 +235,7 @@ class _Visitors:
             raise Refused(Code.LIMIT, OWN_USED_UP)
         return used_up
 
-    async def _open(self, request: Request, *, is_detailed: bool = False) -> m.OpenedLink:
+    async def _open(self, request: HttpRequest, *, is_detailed: bool = False) -> m.OpenedLink:
         header = request.headers.get("authorization", "")
         basic = parse_authorization(header) if header.lower().startswith("basic ") else None
         try:
@@ -260,17 +260,17 @@ class _Visitors:
         return link
 
 
-async def _page(request: Request) -> Response:
+async def _page(request: HttpRequest) -> Response:
     _set_visitor_cookie(request, _visitor_cookie(request) or secrets.token_hex(VISITOR_COOKIE_BYTES))
     return await pages.page(request)
 
 
-def _visitor_cookie(request: Request) -> str:
+def _visitor_cookie(request: HttpRequest) -> str:
     cookie = request.cookie(VISITOR_COOKIE)
     return cookie if _HEXADECIMAL.fullmatch(cookie) else ""
 
 
-def _visitor_name(request: Request) -> str:
+def _visitor_name(request: HttpRequest) -> str:
     """Returns the name in the header, or in the cookie that the page sets. Both may be percent-encoded."""
     data = unquote_to_bytes((request.headers.get(NAME_HEADER) or request.cookie(NAME_COOKIE)).encode("latin-1"))
     try:
@@ -280,7 +280,7 @@ def _visitor_name(request: Request) -> str:
     return clipped(unicodedata.normalize("NFC", " ".join(name.split())), MAX_NAME_CHARS)
 
 
-def _set_visitor_cookie(request: Request, cookie: str) -> None:
+def _set_visitor_cookie(request: HttpRequest, cookie: str) -> None:
     """With SameSite=Strict, a visitor who follows the link from webmail a second time would become a new one."""
     token = request.params["token"]
     if cookie and _HEXADECIMAL.fullmatch(token):
@@ -290,7 +290,7 @@ def _set_visitor_cookie(request: Request, cookie: str) -> None:
         )
 
 
-async def _put(request: Request, scope: Scope) -> Response:
+async def _put(request: HttpRequest, scope: RequestScope) -> Response:
     """Every upload of a visitor creates a new file, whose name the visitor does not learn."""
     response = await uploads.put(request, scope, is_visitor=True)
     return json_response(
@@ -298,14 +298,14 @@ async def _put(request: Request, scope: Scope) -> Response:
     )
 
 
-def _check_origin(request: Request) -> None:
+def _check_origin(request: HttpRequest) -> None:
     """Refuses a change that another site makes a browser request. A download may be linked from anywhere."""
     if not request.is_safe:
         request.is_safe = True  # programs need not send the web client's header, because the token is a secret too
         request.check_same_origin()
 
 
-def _check_not_speculative(request: Request) -> None:
+def _check_not_speculative(request: HttpRequest) -> None:
     """Refuses a download that no person has asked for, because it could use up the link or make a rule delete the file.
 
     A browser discards a refused prefetch, and asks again when the link is opened.
@@ -316,7 +316,7 @@ def _check_not_speculative(request: Request) -> None:
         )
 
 
-def _locked(request: Request, message: str, *, offers_basic: bool) -> HttpError:
+def _locked(request: HttpRequest, message: str, *, offers_basic: bool) -> HttpError:
     is_web_client = CLIENT_HEADER in request.headers or request.headers.get("sec-fetch-site") == "same-origin"
     challenge = 'Basic realm="link", charset="UTF-8"' if offers_basic and not is_web_client else 'Cookie realm="link"'
     return HttpError(401, message, "locked", {"www-authenticate": challenge})

@@ -21,7 +21,7 @@ _NUMBERED = re.compile(rb"(.+) \([0-9]{1,9}\)(.*)", re.DOTALL)
 _TIME = re.compile(rb"([0-9]{1,10})(?:\.[0-9]{1,9})?")
 
 
-class Target(NamedTuple):
+class TusTarget(NamedTuple):
     """What the metadata says about the file. `path` is as the client sees it, and `idempotency_key` may be empty.
 
     `sent_name` is the name before the client has numbered it, or b"".
@@ -50,7 +50,7 @@ def parse_metadata(header: str) -> dict[str, bytes]:
     return values
 
 
-def parse_target(header: str) -> Target:
+def parse_target(header: str) -> TusTarget:
     """Returns the file that an Upload-Metadata header describes. Unknown keys are ignored."""
     values = parse_metadata(header)
     path = values.get("path") or values.get("filename", b"")
@@ -67,7 +67,7 @@ def parse_target(header: str) -> Target:
     if 0 < len(key) < LEAST_KEY_BYTES:
         raise _invalid(f'"idempotency_key" in Upload-Metadata must be at least {LEAST_KEY_BYTES} random characters')
     parts = _NUMBERED.fullmatch(path.rpartition(b"/")[2]) if values.get("numbered") == b"true" else None
-    return Target(checked_path(path), overwrite == b"true", mtime, key, parts[1] + parts[2] if parts else b"")
+    return TusTarget(checked_path(path), overwrite == b"true", mtime, key, parts[1] + parts[2] if parts else b"")
 
 
 def number(headers: Mapping[str, str], name: str) -> int | None:

@@ -1,4 +1,4 @@
-"""The handlers of tus requests. Each takes a Scope, so that request links can mount them too.
+"""The handlers of tus requests. Each takes a RequestScope, so that request links can mount them too.
 
 An upload's ID is random, and only its hash reaches the node. If the metadata has an "idempotency_key", the ID is
 derived from it instead. A client that has missed the reply to its POST then gets the same upload by repeating it. That
@@ -18,14 +18,14 @@ from raftmft.core.fs.commands import Precondition, ResumableSpec
 from raftmft.core.fs.resumable import KEY_BYTES
 from raftmft.files.checksums import Checksum, Hashes, Mismatch
 from raftmft.files.errors import FILE_ERRORS, FileError, Reason
-from raftmft.files.resumable import Resumables, Writer
+from raftmft.files.resumable import Resumables, ResumableWriter
 from raftmft.files.whole_upload import note_sent_name
-from raftmft.protocols.https.common.scope import Scope
+from raftmft.protocols.https.common.scope import RequestScope
 from raftmft.protocols.https.content import intent
 from raftmft.protocols.https.content.digests import HashedBody, is_of_file
 from raftmft.protocols.https.files import conditions
 from raftmft.protocols.https.files.formats import number
-from raftmft.protocols.https.http.messages import BodyCut, HttpError, Request, Response
+from raftmft.protocols.https.http.messages import BodyCut, HttpError, HttpRequest, Response
 from raftmft.protocols.https.tus import checksums, fields
 from raftmft.wire.worker.resumable import Progress
 
@@ -33,7 +33,7 @@ CONTENT_TYPE = "application/offset+octet-stream"
 ID_BYTES = 16
 
 
-async def create(request: Request, scope: Scope) -> Response:
+async def create(request: HttpRequest, scope: RequestScope) -> Response:
     """POST: creates an upload, and stores the body if there is one. An empty file is published at once."""
     began_s = time.monotonic()
     metadata = request.headers.get("upload-metadata", "")
@@ -65,7 +65,7 @@ async def create(request: Request, scope: Scope) -> Response:
         await note_sent_name(scope.files, scope.path(target.path), target.sent_name)
     uploads = _uploads(scope)
     received = bytearray()
-    result: Progress | Writer | None = None
+    result: Progress | ResumableWriter | None = None
     if length is not None and length == request.content_length and uploads.may_put(length):
         while length and (piece := await body.read()):
             received += piece
@@ -77,14 +77,14 @@ async def create(request: Request, scope: Scope) -> Response:
         result = await uploads.put(spec, received, began_s)
     if result is None:
         result = await uploads.create(spec, began_s, has_content=has_body or length == 0)
-    if isinstance(result, Writer):
+    if isinstance(result, ResumableWriter):
         result = await _receive(request, body, result, 0, received, is_known=bool(target.idempotency_key))
     elif has_body:  # a repeated request. Browsers do not read a reply before they have sent everything.
         await _skip(request, result.length)
     return Response(201, headers={"location": f"{scope.base}/uploads/{upload_id}", **_headers(result)})
 
 
-async def describe(request: Request, scope: Scope) -> Response:
+async def describe(request: HttpRequest, scope: RequestScope) -> Response:
     """HEAD: stops any request that is still writing, and returns the offset from which to continue."""
     progress = await _uploads(scope).query(_key_of(request.params["id"]))
     length = {"upload-defer-length": "1"} if progress.length is None else {"upload-length": str(progress.length)}
@@ -92,7 +92,7 @@ async def describe(request: Request, scope: Scope) -> Response:
     return Response(200, headers={**_headers(progress), **length, "upload-metadata": metadata})
 
 
-async def append(request: Request, scope: Scope) -> Response:
+async def append(request: HttpRequest, scope: RequestScope) -> Response:
     """PATCH: appends the body. The offset in the reply is durable, and the last byte publishes the file."""
     offset = fields.number(request.headers, "Upload-Offset")
     length = fields.number(request.headers, "Upload-Length")
@@ -105,11 +105,11 @@ async def append(request: Request, scope: Scope) -> Response:
         _check_fits(offset + (request.content_length or 0), length)
     except HttpError as error:
         with suppress(*FILE_ERRORS):  # only a writer knows the path for the record
-            if isinstance(opened := await uploads.open(key, offset, None), Writer):
+            if isinstance(opened := await uploads.open(key, offset, None), ResumableWriter):
                 await opened.refuse(_recorded(error), is_unread=True)
         raise
     result = await uploads.open(key, offset, length)
-    if isinstance(result, Writer):
+    if isinstance(result, ResumableWriter):
         result = await _receive(request, body, result, offset, bytearray(), is_known=True)
     elif request.content_length or await request.read():
         _check_fits(offset + 1, result.length)
@@ -125,18 +125,18 @@ async def append(request: Request, scope: Scope) -> Response:
     return Response(204, headers=_headers(result))
 
 
-async def terminate(request: Request, scope: Scope) -> Response:
+async def terminate(request: HttpRequest, scope: RequestScope) -> Response:
     """DELETE: discards an unfinished upload, or forgets a complete one."""
     intent.check_method(request, "DELETE")
     await _uploads(scope).cancel(_key_of(request.params["id"]))
     return Response(204)
 
 
-def _uploads(scope: Scope) -> Resumables:
+def _uploads(scope: RequestScope) -> Resumables:
     return Resumables(scope.files, checksums.stored_in)
 
 
-def _checked_body(request: Request, method: str, offset: int) -> HashedBody:
+def _checked_body(request: HttpRequest, method: str, offset: int) -> HashedBody:
     """Checks the head of a request whose body belongs at `offset`. Raises HttpError."""
     intent.check_change(request, ("mtime",), method)
     intent.check_encoding(request.headers)
@@ -149,7 +149,7 @@ def _checked_body(request: Request, method: str, offset: int) -> HashedBody:
     return HashedBody(request)
 
 
-def _target_of(request: Request, metadata: str) -> fields.Target:
+def _target_of(request: HttpRequest, metadata: str) -> fields.TusTarget:
     """Returns the file that the metadata describes, with the options that a PUT would take from the request."""
     target = fields.parse_target(metadata)
     mtime = number(request, "mtime", 0, fields.MAX_MTIME_S)
@@ -158,7 +158,7 @@ def _target_of(request: Request, metadata: str) -> fields.Target:
     return target._replace(mtime=mtime) if target.mtime is None else target
 
 
-async def _report_refused_creation(request: Request, scope: Scope, error: Exception) -> None:
+async def _report_refused_creation(request: HttpRequest, scope: RequestScope, error: Exception) -> None:
     path = b"/"
     with suppress(HttpError):
         path = fields.parse_target(request.headers.get("upload-metadata", "")).path
@@ -171,7 +171,7 @@ def _recorded(error: Exception) -> Exception:
 
 
 async def _receive(
-    request: Request, body: HashedBody, writer: Writer, offset: int, received: bytearray, *, is_known: bool
+    request: HttpRequest, body: HashedBody, writer: ResumableWriter, offset: int, received: bytearray, *, is_known: bool
 ) -> Progress:
     """Writes a body that belongs at `offset` and begins with `received`, and ends the writer.
 
@@ -208,7 +208,7 @@ async def _receive(
     return await writer.finish(is_known=is_known)
 
 
-async def _verify(body: HashedBody, writer: Writer) -> None:
+async def _verify(body: HashedBody, writer: ResumableWriter) -> None:
     """Verifies the checksums of a complete body. The writer verifies those that the upload was created with."""
     unmatched = body.unmatched()
     if body.hashes.size != writer.length:
@@ -226,14 +226,14 @@ def _verify_small(content: bytearray, body: HashedBody, of_file: list[Checksum])
         hashes.verify(stated)
 
 
-async def _skip(request: Request, length: int | None) -> None:
+async def _skip(request: HttpRequest, length: int | None) -> None:
     skipped = 0
     while piece := await request.read():
         skipped += len(piece)
         _check_fits(skipped, length)
 
 
-def _check_content_type(request: Request) -> None:
+def _check_content_type(request: HttpRequest) -> None:
     if request.headers.get("content-type", "").partition(";")[0].strip().lower() != CONTENT_TYPE:
         raise HttpError(415, f"the content of an upload must have the Content-Type {CONTENT_TYPE}", "invalid")
 

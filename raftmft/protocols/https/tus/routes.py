@@ -15,17 +15,17 @@ from raftmft.files.errors import FILE_ERRORS
 from raftmft.files.resumable import is_content_missing, is_out_of_step, is_temporary
 from raftmft.protocols.https.common import openapi
 from raftmft.protocols.https.common.errors import RETRY_AFTER, http_error
-from raftmft.protocols.https.common.scope import Scope
+from raftmft.protocols.https.common.scope import RequestScope
 from raftmft.protocols.https.common.site import Site
-from raftmft.protocols.https.http.messages import HttpError, Request, Response
-from raftmft.protocols.https.http.routing import Route
+from raftmft.protocols.https.http.messages import HttpError, HttpRequest, Response
+from raftmft.protocols.https.http.routing import HttpRoute
 from raftmft.protocols.https.tus import handlers
 
 VERSION = "1.0.0"
 EXTENSIONS = "creation,creation-with-upload,creation-defer-length,termination,expiration,checksum,checksum-trailer"
 
-ScopedHandler = Callable[[Request, Scope], Awaitable[Response | None]]
-Serve = Callable[[Request, ScopedHandler], Awaitable[Response | None]]
+ScopedHandler = Callable[[HttpRequest, RequestScope], Awaitable[Response | None]]
+Serve = Callable[[HttpRequest, ScopedHandler], Awaitable[Response | None]]
 """Authenticates a request, and returns the result of calling the handler with the request's scope."""
 
 _OF_UPLOAD: dict[str, ScopedHandler] = {
@@ -35,35 +35,35 @@ _OF_UPLOAD: dict[str, ScopedHandler] = {
 }
 
 
-def routes(site: Site) -> list[Route]:
+def routes(site: Site) -> list[HttpRoute]:
     """Returns the routes at /uploads, for users."""
 
-    async def serve(request: Request, handler: ScopedHandler) -> Response | None:
-        return await site.access.serve(request, lambda files: handler(request, Scope(files)))
+    async def serve(request: HttpRequest, handler: ScopedHandler) -> Response | None:
+        return await site.access.serve(request, lambda files: handler(request, RequestScope(files)))
 
     described = _operations()
     return [
-        Route(route.method, route.pattern, route.handler, described.get((route.method, route.pattern)))
+        HttpRoute(route.method, route.pattern, route.handler, described.get((route.method, route.pattern)))
         for route in mount("", serve)
     ]
 
 
-def mount(prefix: str, serve: Serve) -> list[Route]:
+def mount(prefix: str, serve: Serve) -> list[HttpRoute]:
     """Returns the routes at `prefix`/uploads. The prefix may have parameters, but none that is named "id"."""
     collection = f"{prefix}/uploads"
     upload = f"{prefix}/uploads/{{id}}"
     return [
-        Route("OPTIONS", collection, _options),
-        Route("OPTIONS", upload, _options),
+        HttpRoute("OPTIONS", collection, _options),
+        HttpRoute("OPTIONS", upload, _options),
         *(
-            Route("POST", pattern, partial(_handle, serve, {"POST": handlers.create}))
+            HttpRoute("POST", pattern, partial(_handle, serve, {"POST": handlers.create}))
             for pattern in (collection, f"{collection}/")
         ),
-        *(Route(method, upload, partial(_handle, serve, _OF_UPLOAD)) for method in (*_OF_UPLOAD, "POST")),
+        *(HttpRoute(method, upload, partial(_handle, serve, _OF_UPLOAD)) for method in (*_OF_UPLOAD, "POST")),
     ]
 
 
-async def _options(_: Request) -> Response:
+async def _options(_: HttpRequest) -> Response:
     return Response(
         204,
         headers={
@@ -76,7 +76,7 @@ async def _options(_: Request) -> Response:
     )
 
 
-async def _handle(serve: Serve, by_method: dict[str, ScopedHandler], request: Request) -> Response | None:
+async def _handle(serve: Serve, by_method: dict[str, ScopedHandler], request: HttpRequest) -> Response | None:
     # Only POST can be overridden. The CSRF check exempts safe methods, which must therefore not turn into others.
     method = request.method
     if method == "POST":
@@ -97,7 +97,7 @@ async def _handle(serve: Serve, by_method: dict[str, ScopedHandler], request: Re
     return response
 
 
-async def _in_version(handler: ScopedHandler, request: Request, scope: Scope) -> Response | None:
+async def _in_version(handler: ScopedHandler, request: HttpRequest, scope: RequestScope) -> Response | None:
     if request.headers.get("tus-resumable") != VERSION:
         raise HttpError(
             412,

@@ -26,7 +26,7 @@ from raftmft.core.manifest import MAX_FILE_SIZE
 from raftmft.core.outcome import Code
 from raftmft.files.attrs import MODE_BITS, FileAttrs
 from raftmft.files.errors import FILE_ERRORS, FileError, FileTooLarge, Reason, Refused, describe, is_forbidden_name
-from raftmft.files.handles import Directory, Handle
+from raftmft.files.handles import DirectoryHandle, Handle
 from raftmft.files.paths import BadPath
 from raftmft.files.session import FileSession
 from raftmft.files.whole_upload import announce_size
@@ -153,7 +153,7 @@ class Scp:
         is_received = is_gone = False
         try:
             attrs = self._files.attrs_of(handle)
-            is_directory = isinstance(handle, Directory)
+            is_directory = isinstance(handle, DirectoryHandle)
             if is_directory and not self._command.recursive:
                 await self._report_error(path, "not a regular file")
                 return
@@ -168,7 +168,7 @@ class Scp:
             )
             if not await self._answer():
                 return
-            if isinstance(handle, Directory):
+            if isinstance(handle, DirectoryHandle):
                 directories.append((path, (name async for name, _ in self._files.entries(handle))))
                 return
             await self._send_bytes(path, handle, size)

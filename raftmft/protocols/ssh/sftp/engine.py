@@ -62,7 +62,7 @@ _NAMES = {
 _Reply = TypeVar("_Reply", bound=Buffers | DataReply | StoredWrite)
 
 
-class Engine:
+class SftpEngine:
     """Serves one SFTP channel in its own task. `is_clear` is set while the SSH connection can send."""
 
     max_wait_s = 0.4

@@ -17,7 +17,7 @@ _ROW_BYTES = 8 + 32
 """For each name: two lengths and the attributes."""
 
 
-class Listing:
+class ListingReply:
     """Collects the rows of one reply. `owner` is shown as the user and group of every name."""
 
     def __init__(self, owner: bytes) -> None:

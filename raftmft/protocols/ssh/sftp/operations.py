@@ -22,7 +22,7 @@ from raftmft.protocols.ssh.sftp import packets as p
 from raftmft.protocols.ssh.sftp import status
 from raftmft.protocols.ssh.sftp.early_close import ClosedEarly, precedes_early_close
 from raftmft.protocols.ssh.sftp.handle_names import HandleNames
-from raftmft.protocols.ssh.sftp.listing import Listing
+from raftmft.protocols.ssh.sftp.listing import ListingReply
 
 Buffers = list[bytes | bytearray | memoryview]
 
@@ -169,7 +169,7 @@ class Operations:
                     raise ClosedEarly  # the end of the channel suspends the upload
                 await files.commit(closed)
             case p.ByHandle(type=p.READDIR):
-                listing = Listing(self._user.owner_bytes)
+                listing = ListingReply(self._user.owner_bytes)
                 await files.read_directory(self._known(request.handle), listing.add)
                 if not listing.rows:
                     raise FileError(Reason.END_OF_FILE)

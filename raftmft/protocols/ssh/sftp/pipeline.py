@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 
 from raftmft.files.errors import FILE_ERRORS
-from raftmft.files.overlap import Access, Kind, Turn
+from raftmft.files.overlap import Access, AccessKind, Turn
 from raftmft.protocols.ssh.sftp import packets as p
 from raftmft.protocols.ssh.sftp.held_replies import outcome_of
 from raftmft.protocols.ssh.sftp.operations import Buffers, DataReply, Operations, StoredWrite
@@ -80,7 +80,7 @@ class Pipeline:
 
     def expired_turn(self) -> Turn:
         """Returns a turn for a request that runs alone, and fails if it needs the cluster."""
-        turn = self._operations.overlap.add(Access(Kind.OTHER, ()))
+        turn = self._operations.overlap.add(Access(AccessKind.OTHER, ()))
         turn.is_expired = True
         return turn
 

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from raftmft.protocols.ssh.sftp import packets as p
-from raftmft.protocols.ssh.sftp.engine import MAX_UNSENT_BYTES, TURNS, Engine
+from raftmft.protocols.ssh.sftp.engine import MAX_UNSENT_BYTES, TURNS, SftpEngine
 from raftmft.protocols.ssh.sftp.fields import pack, packet
 from raftmft.protocols.ssh.sftp.operations import Buffers
 
@@ -71,13 +71,13 @@ def reply(number: int, length: int = 1) -> bytes:
     return p.data_header(number, length) + bytes(length)
 
 
-def run(test: Callable[[Engine, RecordingChannel, ZeroReads], Awaitable[None]]) -> None:
+def run(test: Callable[[SftpEngine, RecordingChannel, ZeroReads], Awaitable[None]]) -> None:
     async def main() -> None:
         channel: Any = RecordingChannel()
         operations: Any = ZeroReads()
         is_clear = asyncio.Event()
         is_clear.set()
-        engine = Engine(channel, operations, is_clear)
+        engine = SftpEngine(channel, operations, is_clear)
         engine.feed(packet(struct.pack(">BI", p.INIT, p.VERSION)))
         channel.writes.clear()
         await test(engine, channel, operations)
@@ -88,7 +88,7 @@ def run(test: Callable[[Engine, RecordingChannel, ZeroReads], Awaitable[None]]) 
 
 
 def test_a_lone_request_is_answered_immediately() -> None:
-    async def test(engine: Engine, channel: RecordingChannel, _: ZeroReads) -> None:
+    async def test(engine: SftpEngine, channel: RecordingChannel, _: ZeroReads) -> None:
         engine.feed(read(1))
         assert channel.writes == [reply(1)]
 
@@ -98,7 +98,7 @@ def test_a_lone_request_is_answered_immediately() -> None:
 def test_replies_share_a_write_while_more_input_has_arrived() -> None:
     """The further input may belong to another channel, so the replies must not wait for it."""
 
-    async def test(engine: Engine, channel: RecordingChannel, _: ZeroReads) -> None:
+    async def test(engine: SftpEngine, channel: RecordingChannel, _: ZeroReads) -> None:
         channel.has_more_input = True
         engine.feed(read(1))
         engine.feed(read(2))
@@ -111,7 +111,7 @@ def test_replies_share_a_write_while_more_input_has_arrived() -> None:
 def test_a_reply_shares_a_write_with_that_of_a_queued_request() -> None:
     """lftp sends the WRITE and the FSETSTAT of a small file together."""
 
-    async def test(engine: Engine, channel: RecordingChannel, _: ZeroReads) -> None:
+    async def test(engine: SftpEngine, channel: RecordingChannel, _: ZeroReads) -> None:
         engine.feed(read(1) + read(2, handle=QUEUED))
         await asyncio.sleep(0)
         assert channel.writes == [reply(1) + reply(2)]
@@ -121,7 +121,7 @@ def test_a_reply_shares_a_write_with_that_of_a_queued_request() -> None:
 
 @pytest.mark.parametrize(("length", "count", "served_at_once"), [(1, 3 * TURNS, TURNS), (MAX_UNSENT_BYTES, 3, 1)])
 def test_one_packet_full_of_requests_does_not_block_the_loop(length: int, count: int, served_at_once: int) -> None:
-    async def test(engine: Engine, channel: RecordingChannel, operations: ZeroReads) -> None:
+    async def test(engine: SftpEngine, channel: RecordingChannel, operations: ZeroReads) -> None:
         engine.feed(b"".join(read(number, length) for number in range(count)))
         assert len(operations.served) == served_at_once
         for _ in range(count):
@@ -132,7 +132,7 @@ def test_one_packet_full_of_requests_does_not_block_the_loop(length: int, count:
 
 
 def test_a_bug_in_an_attempt_fails_only_that_request(caplog: pytest.LogCaptureFixture) -> None:
-    async def test(engine: Engine, channel: RecordingChannel, _: ZeroReads) -> None:
+    async def test(engine: SftpEngine, channel: RecordingChannel, _: ZeroReads) -> None:
         engine.feed(read(1, handle=DEFECTIVE) + read(2))
         assert channel.writes == [p.status_reply(1, 4, "internal error; see the server's log") + reply(2)]
 
