@@ -18,7 +18,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from raftmft.cli.common.client import Client
-from raftmft.cli.load.target import Target, found_or_started
+from raftmft.cli.load.target import LoadTarget, found_or_started
 from raftmft.drill.traffic import Traffic
 from raftmft.drill.verdict import judge
 from tests.support.cluster.harness import Cluster, process_is_alive, wait_for
@@ -48,7 +48,7 @@ def roll(cluster: Cluster, traffic: Traffic, drain: bool, due: Callable[[int], i
             traffic.commands = everywhere
 
 
-async def measure(target: Target, what: str, act: Callable[[Traffic], None]) -> None:
+async def measure(target: LoadTarget, what: str, act: Callable[[Traffic], None]) -> None:
     traffic = Traffic(target.commands(), what)
     async with traffic.flowing():
         await asyncio.to_thread(act, traffic)

@@ -28,7 +28,7 @@ from bench.common.servers import Server
 from bench.common.sftp import MIB, Sftp, run_together, sessions, write_new
 from bench.raft import minimal_commit
 from bench.raft.members import Handle
-from raftmft.bench.session import Session
+from raftmft.bench.session import BenchSession
 from raftmft.cli.common.client import Client
 from tests.support.node import many_partners
 
@@ -193,7 +193,7 @@ def first_bytes(server: Server, local: Path, scale: float) -> Figures:
 
     async def main() -> Figure:
         took: list[float] = []
-        session = await Session.open(
+        session = await BenchSession.open(
             ["ssh", *server.options(), "-s", "127.0.0.1", "sftp"],
             lambda name, seconds, _: took.append(seconds) if name in ("open to read", "read") else None,
         )

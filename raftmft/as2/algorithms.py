@@ -14,7 +14,7 @@ from cryptography.hazmat.primitives.ciphers import BlockCipherAlgorithm
 from cryptography.hazmat.primitives.ciphers.algorithms import AES
 
 from raftmft.as2.ber import Buffer as Buffer
-from raftmft.as2.certificates import Certificate, load_certificate
+from raftmft.as2.certificates import X509Certificate, load_certificate
 from raftmft.as2.errors import As2Error, Modifier
 from raftmft.immutable import immutable
 
@@ -28,7 +28,7 @@ RSA_PSS = f"{PKCS1}.10"
 class KeyPair:
     """One of our certificates and its private key."""
 
-    certificate: Certificate
+    certificate: X509Certificate
     key: PrivateKeyTypes
 
     @classmethod

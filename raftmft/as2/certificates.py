@@ -28,7 +28,7 @@ _CODECS = {0x14: "latin-1", 0x1C: "utf-32-be", 0x1E: "utf-16-be"}
 
 
 @immutable
-class Certificate:
+class X509Certificate:
     """`der`, `key_info` and `issuer_and_serial` have the original bytes. The names are text as in RFC 4514."""
 
     der: bytes
@@ -64,14 +64,14 @@ class Certificate:
 
 
 @lru_cache(maxsize=256)
-def load_certificate(der: bytes) -> Certificate:
+def load_certificate(der: bytes) -> X509Certificate:
     """Parses a certificate, and ignores any data after it. Raises ValueError."""
     try:
         signed, algorithm, signature = ber.split(der)
         fields = ber.split(signed)
         serial, _, issuer, validity, subject, key_info, *rest = fields[1:] if fields[0][0] == ber.CONTEXT_0 else fields
         begin, end = map(_time, ber.split(validity))
-        return Certificate(
+        return X509Certificate(
             ber.element(ber.SEQUENCE, signed, algorithm, signature),
             key_info,
             ber.element(ber.SEQUENCE, issuer, serial),

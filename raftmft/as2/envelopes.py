@@ -24,7 +24,7 @@ from cryptography.hazmat.primitives.padding import PKCS7
 
 from raftmft.as2 import ber, structures
 from raftmft.as2.algorithms import CIPHERS_BY_OID, DIGESTS, RSA, RSA_OAEP, Buffer, Cipher, KeyPair, check_allowed
-from raftmft.as2.certificates import Certificate
+from raftmft.as2.certificates import X509Certificate
 from raftmft.as2.errors import As2Error, Malformed, Modifier
 from raftmft.as2.structures import Algorithm, CertificateId
 from raftmft.immutable import immutable
@@ -58,7 +58,7 @@ class Encryptor:
     OAEP uses its default digest, SHA-1, which is safe for this purpose and the only one that some products read.
     """
 
-    def __init__(self, certificate: Certificate, cipher: Cipher, content_size: int, oaep: bool = False) -> None:
+    def __init__(self, certificate: X509Certificate, cipher: Cipher, content_size: int, oaep: bool = False) -> None:
         key = os.urandom(cipher.key_bytes)
         if cipher.name == "3des-cbc":  # RFC 3370 requires odd parity in each byte.
             key = bytes(byte if byte.bit_count() % 2 else byte ^ 1 for byte in key)
@@ -95,7 +95,7 @@ class Encryptor:
         return output
 
 
-def _recipient_info(certificate: Certificate, key: bytes, transport: Algorithm) -> bytes:
+def _recipient_info(certificate: X509Certificate, key: bytes, transport: Algorithm) -> bytes:
     public_key = certificate.public_key()
     if isinstance(public_key, rsa.RSAPublicKey):
         with suppress(ValueError):
@@ -191,7 +191,7 @@ class Decryptor(ber.Decoder):
         self._keys = keys
         self._allow_legacy = allow_legacy
         self.cipher: Cipher | None = None
-        self.recipient: Certificate | None = None
+        self.recipient: X509Certificate | None = None
         self.key_error: As2Error | None = None
 
     def _fields(self, reader: ber.Reader, content_type: bytes) -> ber.Content:

@@ -14,7 +14,7 @@ from enum import StrEnum
 
 from raftmft.as2 import mime
 from raftmft.as2.algorithms import DIGESTS, KeyPair, find_digest
-from raftmft.as2.certificates import Certificate
+from raftmft.as2.certificates import X509Certificate
 from raftmft.as2.errors import As2Error, LimitExceeded, Modifier
 from raftmft.as2.headers import (
     MdnRequest,
@@ -100,12 +100,12 @@ class Outcome(StrEnum):
 
 
 @immutable
-class Verdict:
+class MdnVerdict:
     """An outcome, its reason (for CONFIRMED a warning, or ""), and the certificate that verified the MDN."""
 
     outcome: Outcome
     reason: str
-    certificate: Certificate | None = None
+    certificate: X509Certificate | None = None
 
 
 def build_mdn(
@@ -235,8 +235,8 @@ def _summary(text: str) -> str:
 
 
 def verify_mdn(
-    mdn: Mdn, certificates: Sequence[Certificate], *, legacy_algorithms: bool = False
-) -> tuple[Certificate, bytes]:
+    mdn: Mdn, certificates: Sequence[X509Certificate], *, legacy_algorithms: bool = False
+) -> tuple[X509Certificate, bytes]:
     """Returns the signer's certificate and the exact bytes that were signed. Raises As2Error.
 
     Those bytes may differ from the transmitted part in ways that change no field: in their line ends, or, with libas2,
@@ -246,7 +246,7 @@ def verify_mdn(
         raise As2Error("it is not signed", Modifier.INSUFFICIENT_SECURITY)
     signature = Signature(mdn.signature)
 
-    def check(part: bytes) -> tuple[Certificate, bytes]:
+    def check(part: bytes) -> tuple[X509Certificate, bytes]:
         values = {digest.name: digest.new(part).digest() for digest in signature.digests}
         return signature.verify(values, certificates, allow_legacy=legacy_algorithms).certificate, part
 
@@ -263,12 +263,12 @@ def judge_mdn(
     mdn: Mdn,
     message_id: str,
     mic: str,
-    certificates: Sequence[Certificate],
+    certificates: Sequence[X509Certificate],
     *,
     require_signature: bool = True,
     require_mic: bool = True,
     legacy_algorithms: bool = False,
-) -> Verdict:
+) -> MdnVerdict:
     """Decides whether the MDN confirms the message with this Message-ID and MIC.
 
     A signature or a MIC that is present must be correct even if it is not required. Many products return no MIC for an
@@ -280,30 +280,30 @@ def judge_mdn(
         try:
             certificate, _ = verify_mdn(mdn, certificates, legacy_algorithms=legacy_algorithms)
         except As2Error as error:
-            return Verdict(Outcome.UNTRUSTED, f"the MDN cannot be trusted: {error.reason}; it reports {statement}")
+            return MdnVerdict(Outcome.UNTRUSTED, f"the MDN cannot be trusted: {error.reason}; it reports {statement}")
     if message_key(mdn.original_message_id) != message_key(message_id):
-        return Verdict(Outcome.UNTRUSTED, f"the MDN is for another message, {clipped(mdn.original_message_id)}")
+        return MdnVerdict(Outcome.UNTRUSTED, f"the MDN is for another message, {clipped(mdn.original_message_id)}")
     if not is_positive(mdn):
-        return Verdict(Outcome.REFUSED, f"{PARTNER_REFUSED} the message: {statement}", certificate)
+        return MdnVerdict(Outcome.REFUSED, f"{PARTNER_REFUSED} the message: {statement}", certificate)
     warnings = [f"the partner reports {statement}"] if "/" in mdn.disposition else []
     if mdn.mic is None:
         if "duplicate" in mdn.disposition.lower():
-            return Verdict(
+            return MdnVerdict(
                 Outcome.DUPLICATE,
                 f"the MDN has no MIC to prove that the partner has this file, but reports a duplicate: {statement}",
                 certificate,
             )
         warnings.append("the MDN has no MIC, so it does not prove which content the partner received")
         if require_mic:
-            return Verdict(Outcome.MISMATCH, "; ".join(warnings), certificate)
+            return MdnVerdict(Outcome.MISMATCH, "; ".join(warnings), certificate)
     elif _mic_value(mdn.mic) != _mic_value(mic):
-        return Verdict(
+        return MdnVerdict(
             Outcome.MISMATCH,
             f"the MDN has the MIC '{mdn.mic}' instead of '{mic}'; check that the partner "
             f"uses the same digest and does not convert line ends; it reports {statement}",
             certificate,
         )
-    return Verdict(Outcome.CONFIRMED, "; ".join(warnings), certificate)
+    return MdnVerdict(Outcome.CONFIRMED, "; ".join(warnings), certificate)
 
 
 def is_positive(mdn: Mdn) -> bool:

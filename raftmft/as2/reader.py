@@ -22,7 +22,7 @@ from typing import NamedTuple, Protocol
 
 from raftmft.as2 import ber, mime
 from raftmft.as2.algorithms import DIGESTS, Buffer, Digest, Hash, KeyPair, find_digest
-from raftmft.as2.certificates import Certificate
+from raftmft.as2.certificates import X509Certificate
 from raftmft.as2.compression import Decompressor
 from raftmft.as2.envelopes import Decryptor
 from raftmft.as2.errors import As2Error, LimitExceeded, Modifier
@@ -37,7 +37,7 @@ MAX_FRAMING_BYTES = 1 << 20
 
 
 @immutable
-class Policy:
+class InboundPolicy:
     """What a partner may send. The size is that of the payload."""
 
     max_size_bytes: int
@@ -65,7 +65,7 @@ class SignedPart:
 
     head: bytes
     signature: bytes
-    certificate: Certificate
+    certificate: X509Certificate
     algorithm: str
     body_is_payload: bool
     canonical: bool
@@ -89,7 +89,11 @@ class MessageReader:
     """Set when `finish` has completed."""
 
     def __init__(
-        self, http_headers: Headers, keys: Sequence[KeyPair], certificates: Sequence[Certificate], policy: Policy
+        self,
+        http_headers: Headers,
+        keys: Sequence[KeyPair],
+        certificates: Sequence[X509Certificate],
+        policy: InboundPolicy,
     ) -> None:
         request = parse_mdn_request(http_headers)
         requested = find_digest(request.algorithms[0]) if request and request.algorithms else None
@@ -103,7 +107,7 @@ class MessageReader:
         return "enveloped" in self._message.layers
 
     @property
-    def recipient(self) -> Certificate | None:
+    def recipient(self) -> X509Certificate | None:
         """Our certificate that the message names, whether or not its key decrypts the message."""
         return self._message.decryptor.recipient if self._message.decryptor else None
 
@@ -125,8 +129,8 @@ class _Message:
     """The settings that the layers share, and their findings."""
 
     keys: Sequence[KeyPair]
-    certificates: Sequence[Certificate]
-    policy: Policy
+    certificates: Sequence[X509Certificate]
+    policy: InboundPolicy
     requested: Digest | None
     name: str
     layers: set[str] = field(default_factory=set)
@@ -387,7 +391,7 @@ class _Cms:
         return OpaqueReader() if kind == "signed" else Decompressor(message.policy.max_encoded_bytes)
 
 
-def _expected_digests(headers: Headers, policy: Policy) -> list[Digest]:
+def _expected_digests(headers: Headers, policy: InboundPolicy) -> list[Digest]:
     """Returns the digests with which the signature may have been made."""
     allowed = [digest for digest in DIGESTS.values() if policy.legacy_algorithms or not digest.legacy]
     announced = [find_digest(name.strip()) for name in mime.parameters(headers).get("micalg", "").split(",")]
@@ -401,5 +405,5 @@ def _require_text(head: bytes) -> None:
         raise As2Error("the MIME headers outside the signature are not UTF-8 text")
 
 
-def _too_large(policy: Policy) -> LimitExceeded:
+def _too_large(policy: InboundPolicy) -> LimitExceeded:
     return LimitExceeded(f"the file exceeds this partner's maximum size of {policy.max_size_bytes} bytes")

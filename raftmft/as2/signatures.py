@@ -15,7 +15,7 @@ from cryptography.hazmat.primitives.asymmetric.utils import Prehashed
 
 from raftmft.as2 import ber, structures
 from raftmft.as2.algorithms import DIGESTS_BY_OID, RSA, RSA_PSS, Digest, KeyPair, check_allowed
-from raftmft.as2.certificates import Certificate
+from raftmft.as2.certificates import X509Certificate
 from raftmft.as2.errors import As2Error, LimitExceeded, Malformed, Modifier
 from raftmft.as2.structures import Algorithm, CertificateId
 from raftmft.immutable import immutable
@@ -70,7 +70,7 @@ def _time(now: datetime) -> bytes:
 class Signer:
     """The trusted certificate that verified a signature, and the digest that was signed."""
 
-    certificate: Certificate
+    certificate: X509Certificate
     digest: Digest
 
 
@@ -84,7 +84,7 @@ class SignerInfo:
     algorithm: Algorithm
     value: bytes
 
-    def verify(self, values: Mapping[str, bytes], certificate: Certificate, allow_legacy: bool) -> Signer:
+    def verify(self, values: Mapping[str, bytes], certificate: X509Certificate, allow_legacy: bool) -> Signer:
         """Verifies this signature with one certificate."""
         digest = DIGESTS_BY_OID.get(self.digest_oid)
         if digest is None:
@@ -115,7 +115,7 @@ class SignerInfo:
             )
         return Signer(certificate, digest)
 
-    def _covers(self, digest_value: bytes, digest: Digest, certificate: Certificate) -> bool:
+    def _covers(self, digest_value: bytes, digest: Digest, certificate: X509Certificate) -> bool:
         prehashed = Prehashed(digest.algorithm())
         try:
             key = certificate.public_key()
@@ -163,7 +163,7 @@ class Signature:
         self.digests = _known_digests([signer.digest_oid for signer in self._signers])
 
     def verify(
-        self, values: Mapping[str, bytes], certificates: Sequence[Certificate], allow_legacy: bool = False
+        self, values: Mapping[str, bytes], certificates: Sequence[X509Certificate], allow_legacy: bool = False
     ) -> Signer:
         """Returns the first of `certificates` that signed the content, whose digests are in `values` by name.
 

@@ -9,7 +9,7 @@ import base64
 from collections.abc import Iterable, Sequence
 
 from raftmft.as2.algorithms import DIGESTS, Buffer, Digest, Hash
-from raftmft.as2.certificates import Certificate
+from raftmft.as2.certificates import X509Certificate
 from raftmft.as2.errors import As2Error, Modifier
 from raftmft.as2.mime import CanonicalLines, base64_lines, decode_body, format_head, new_boundary, split_entity
 from raftmft.as2.signatures import Signature, Signer
@@ -86,7 +86,7 @@ class PartVerifier:
             self._hash(data)
 
     def verify(
-        self, signature: Signature, certificates: Sequence[Certificate], allow_legacy: bool
+        self, signature: Signature, certificates: Sequence[X509Certificate], allow_legacy: bool
     ) -> tuple[Signer, str, bool]:
         """Returns the signer, the MIC, and whether the canonical form was signed. Raises As2Error."""
 

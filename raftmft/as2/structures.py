@@ -14,7 +14,7 @@ from typing import Any
 
 from raftmft.as2 import ber
 from raftmft.as2.algorithms import DIGESTS, DIGESTS_BY_OID, Digest
-from raftmft.as2.certificates import KEY_ID, Certificate, name_text
+from raftmft.as2.certificates import KEY_ID, X509Certificate, name_text
 from raftmft.as2.errors import As2Error, Malformed
 from raftmft.immutable import immutable
 from raftmft.text.display import clipped
@@ -144,7 +144,7 @@ class CertificateId:
                 return CertificateId(data, key_id=bytes(value.getComponent()))
             return CertificateId(data, serial=int(value.getComponent()["serialNumber"]))
 
-    def match(self, certificate: Certificate) -> Match:
+    def match(self, certificate: X509Certificate) -> Match:
         """Compares this identifier with a certificate."""
         if self.serial is None:
             return Match.EXACT if self.key_id == _key_id(certificate) else Match.NONE
@@ -161,7 +161,7 @@ class CertificateId:
         return text
 
 
-def _key_id(certificate: Certificate) -> bytes:
+def _key_id(certificate: X509Certificate) -> bytes:
     """Without the extension, the identifier is the digest of the key's bits (RFC 5280, section 4.2.1.2)."""
     bits = ber.content(ber.split(certificate.key_info)[1])[1:]
     return certificate.extension(KEY_ID) or DIGESTS["sha1"].new(bits).digest()

@@ -15,7 +15,7 @@ from typing import Protocol
 
 from raftmft.as2 import compression
 from raftmft.as2.algorithms import CIPHERS, DIGESTS, Buffer, KeyPair
-from raftmft.as2.certificates import Certificate
+from raftmft.as2.certificates import X509Certificate
 from raftmft.as2.envelopes import Encryptor
 from raftmft.as2.errors import As2Error
 from raftmft.as2.headers import MessageHeaders, address_headers, check_content_type, content_disposition
@@ -31,7 +31,7 @@ class Protection:
 
     signer: KeyPair | None
     digest: str
-    recipient: Certificate | None
+    recipient: X509Certificate | None
     cipher: str | None
     compress: bool = False
     oaep: bool = False

@@ -39,7 +39,7 @@ _SHARED_HOST = " This host is saturated too; if it runs a node, run the benchmar
 
 
 @immutable
-class Sample:
+class UsageSample:
     """The counters at one moment, in seconds. `members` are the rows of GET /api/v1/usage.
 
     The other fields describe the load generator. `process_cpu_s` maps the id of each of its processes to the CPU time.
@@ -60,7 +60,9 @@ class Resource:
     utilization: float
 
 
-def analyze(first: Sample, last: Sample, files_per_s: float, member_count: int, leader: str) -> dict[str, Any]:
+def analyze(
+    first: UsageSample, last: UsageSample, files_per_s: float, member_count: int, leader: str
+) -> dict[str, Any]:
     """Returns the keys `usage`, `busiest_process` and `bottleneck` of the result document."""
     resources = [
         Resource(kind, member, round(utilization, 3))
@@ -105,7 +107,7 @@ def _busiest(resources: list[Resource], kinds: Sequence[str]) -> Resource | None
     )
 
 
-def _utilizations(first: Sample, last: Sample) -> Iterator[tuple[str, str, float | None]]:
+def _utilizations(first: UsageSample, last: UsageSample) -> Iterator[tuple[str, str, float | None]]:
     """Yields the kind, member and utilization of each resource. Of several workers or disks, the busiest counts."""
     earlier = {row["name"]: row for row in first.members}
     for row in last.members:

@@ -17,10 +17,10 @@ from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from itertools import count
 from typing import Protocol
 
-from raftmft.bench.bottleneck import Sample
+from raftmft.bench.bottleneck import UsageSample
 from raftmft.bench.figures import Figures
 from raftmft.bench.mix import Mix
-from raftmft.bench.session import Refused, Session, SessionLost, Stored, Took
+from raftmft.bench.session import BenchSession, OperationRefused, SessionLost, Took, UploadedFile
 from raftmft.errors import RaftmftError
 from raftmft.immutable import immutable
 
@@ -47,7 +47,7 @@ TELL_EVERY_S = 0.5
 
 
 @immutable
-class Plan:
+class BenchPlan:
     """A benchmark. `commands` has an ssh command line per address. `folder` is a directory in the user's home."""
 
     commands: Sequence[Sequence[str]]
@@ -70,7 +70,7 @@ class Observer(Protocol):
     def member_of_newest(self) -> str:
         """Returns the member that serves the most recently opened session."""
 
-    def sample(self, client_pids: Sequence[int]) -> Sample:
+    def sample(self, client_pids: Sequence[int]) -> UsageSample:
         """Returns the usage counters of the cluster, and of this process and its ssh clients."""
 
     def cpu_s(self) -> float:
@@ -80,7 +80,7 @@ class Observer(Protocol):
 class Load:
     """One run of a plan. `samples` are the usage counters at the start and at the end of the measurement."""
 
-    def __init__(self, plan: Plan, observer: Observer, tell: Callable[[str], None]) -> None:
+    def __init__(self, plan: BenchPlan, observer: Observer, tell: Callable[[str], None]) -> None:
         self._plan = plan
         self._observer = observer
         self._tell = tell
@@ -92,8 +92,8 @@ class Load:
         self._ended = asyncio.Event()
         self._tried = set[int]()
         self._paths = set[str]()
-        self._open = set[Session]()
-        self.samples: list[Sample] = []
+        self._open = set[BenchSession]()
+        self.samples: list[UsageSample] = []
 
     async def run(self) -> Figures:
         """Measures, and then removes the uploads. Raises RaftmftError if no session can be opened."""
@@ -132,10 +132,10 @@ class Load:
         self.samples.append(await asyncio.to_thread(self._observer.sample, [session.pid for session in self._open]))
 
     @asynccontextmanager
-    async def _session(self, took: Took = lambda *_: None) -> AsyncIterator[Session]:
+    async def _session(self, took: Took = lambda *_: None) -> AsyncIterator[BenchSession]:
         """Opens a session at the next address, and aborts it at the end of the block. Raises SessionLost."""
         commands = self._plan.commands
-        session = await Session.open(commands[next(self._addresses) % len(commands)], took)
+        session = await BenchSession.open(commands[next(self._addresses) % len(commands)], took)
         try:
             yield session
         finally:
@@ -146,7 +146,7 @@ class Load:
         while not self._ended.is_set():
             try:
                 await self._run_session(number, chance)
-            except (SessionLost, Refused) as error:
+            except (SessionLost, OperationRefused) as error:
                 self._figures.failed(str(error))
                 self._has_tried(number)
                 await asyncio.sleep(PAUSE_S)
@@ -177,8 +177,8 @@ class Load:
         if len(self._tried) == self._plan.sessions:
             self._all_tried.set()
 
-    async def _transfer(self, session: Session, member: str, number: int, chance: random.Random) -> None:
-        stored = dict[str, Stored]()
+    async def _transfer(self, session: BenchSession, member: str, number: int, chance: random.Random) -> None:
+        stored = dict[str, UploadedFile]()
         uploads = count()
         while not self._ended.is_set():
             if stored and chance.random() < self._plan.read_share:
@@ -204,10 +204,10 @@ class Load:
                         f"{self._plan.folder} manually: {error}"
                     ) from None
 
-    async def _remove_all(self, session: Session) -> None:
+    async def _remove_all(self, session: BenchSession) -> None:
         """Removes the files, with the help of further sessions if there are many, and then the directory."""
 
-        async def remove_files(remover: Session) -> None:
+        async def remove_files(remover: BenchSession) -> None:
             while left:
                 path = left.pop()
                 try:
@@ -233,7 +233,7 @@ class Load:
         await remove_files(session)  # those that the assistants have put back
         await _answered(session.remove(self._plan.folder, is_folder=True))
 
-    async def _with_any(self, work: Callable[[Session], Awaitable[None]]) -> None:
+    async def _with_any(self, work: Callable[[BenchSession], Awaitable[None]]) -> None:
         """Runs `work` in a session at the first address that accepts one."""
         for left in reversed(range(len(self._plan.commands))):
             try:

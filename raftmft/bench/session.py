@@ -39,7 +39,7 @@ class SessionLost(RaftmftError):
     """The session could not be opened, or has ended."""
 
 
-class Refused(RaftmftError):
+class OperationRefused(RaftmftError):
     """The server responded to an operation with an error or with wrong data."""
 
     def __init__(self, code: int, text: str) -> None:
@@ -48,15 +48,17 @@ class Refused(RaftmftError):
 
 
 @immutable
-class Stored:
+class UploadedFile:
     """A file that was uploaded: its size and the bytes that it begins with."""
 
     size: int
     stamp: bytes
 
 
-class Session:
-    """Runs one operation at a time and reports it to `took`. All operations can raise SessionLost and Refused."""
+class BenchSession:
+    """Runs one operation at a time and reports it to `took`. All operations can raise SessionLost and
+    OperationRefused.
+    """
 
     def __init__(self, process: asyncio.subprocess.Process, took: Took) -> None:
         assert process.stdin is not None and process.stdout is not None
@@ -68,7 +70,7 @@ class Session:
         self._mark = int.from_bytes(os.urandom(8), "big")
 
     @classmethod
-    async def open(cls, command: Sequence[str], took: Took) -> Session:
+    async def open(cls, command: Sequence[str], took: Took) -> BenchSession:
         """Opens a session with this ssh command line."""
         began = time.perf_counter()
         process = await asyncio.create_subprocess_exec(
@@ -127,7 +129,7 @@ class Session:
         await self._process.wait()
         return said[-1] if said else "the server ended the session"
 
-    async def put(self, path: str, size: int, is_enough: Callable[[], bool] = lambda: False) -> Stored:
+    async def put(self, path: str, size: int, is_enough: Callable[[], bool] = lambda: False) -> UploadedFile:
         """Uploads a file. Once `is_enough` returns True, the file is completed at the size that it has reached."""
         stamp = self._stamp()
         handle = await self._timed("open to write", packets.OPEN, _text(path), _TO_WRITE)
@@ -153,9 +155,9 @@ class Session:
             if is_enough():
                 size = offset
         await self._timed("close", packets.CLOSE, _text(handle))
-        return Stored(size, stamp[:size])
+        return UploadedFile(size, stamp[:size])
 
-    async def get(self, path: str, stored: Stored) -> None:
+    async def get(self, path: str, stored: UploadedFile) -> None:
         """Downloads a file that was uploaded."""
         handle = await self._timed("open to read", packets.OPEN, _text(path), _TO_READ)
         offset = got = 0
@@ -169,11 +171,11 @@ class Session:
             await self._stdin.drain()
             data = await self._answer()
             if not got and not data.startswith(stored.stamp):
-                raise Refused(status.FAILURE, f"{path} was downloaded with different content")
+                raise OperationRefused(status.FAILURE, f"{path} was downloaded with different content")
             got += len(data)
             self._took("read", time.perf_counter() - sent.popleft(), len(data))
         if got != stored.size:
-            raise Refused(status.FAILURE, f"{path} was downloaded with {got} of {stored.size} bytes")
+            raise OperationRefused(status.FAILURE, f"{path} was downloaded with {got} of {stored.size} bytes")
         await self._timed("close", packets.CLOSE, _text(handle))
 
     async def write(self, path: str, data: bytes) -> None:
@@ -190,7 +192,7 @@ class Session:
         try:
             while piece := await self._call(packets.READ, handle, struct.pack(">QI", len(data), PIECE)):
                 data += piece
-        except Refused as refusal:
+        except OperationRefused as refusal:
             if refusal.code != status.EOF:
                 raise
         await self._call(packets.CLOSE, handle)
@@ -229,7 +231,7 @@ class Session:
         """Returns the size of a file, or None if the server refuses the request."""
         try:
             return int.from_bytes((await self._call(packets.STAT, _text(path)))[:8], "big")
-        except Refused:
+        except OperationRefused:
             return None
 
     async def make_folder(self, path: str) -> None:
@@ -240,7 +242,7 @@ class Session:
         """Removes a file or directory, if it exists."""
         try:
             await self._call(packets.RMDIR if is_folder else packets.REMOVE, _text(path))
-        except Refused as refusal:
+        except OperationRefused as refusal:
             if refusal.code != status.NO_SUCH_FILE:
                 raise
 
@@ -289,9 +291,9 @@ class Session:
             raise SessionLost("the session ended") from None
 
 
-def _refusal(reply: bytes) -> Refused:
+def _refusal(reply: bytes) -> OperationRefused:
     code, length = struct.unpack_from(">II", reply, 5)
-    return Refused(code, reply[13 : 13 + length].decode(errors="replace"))
+    return OperationRefused(code, reply[13 : 13 + length].decode(errors="replace"))
 
 
 def _text(value: str | bytes) -> bytes:

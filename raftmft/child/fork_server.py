@@ -3,8 +3,8 @@
 This process only imports modules and forks. It never sees an order, a secret or a server's reply, so every child begins
 in the same clean state, and all that a child has learned ends with it.
 
-Standard input is a packet socket. Each packet is a Request with descriptors: a *lifeline*, and the child's tether, link
-and further sockets. The server answers on the lifeline with STARTED, or with the reason why it has no child.
+Standard input is a packet socket. Each packet is a ForkRequest with descriptors: a *lifeline*, and the child's tether,
+link and further sockets. The server answers on the lifeline with STARTED, or with the reason why it has no child.
 When the node shuts its end of the lifeline down, or dies, the server kills the child, reaps it and closes the lifeline.
 Only the parent can do that without the risk that the process ID has been reused. A killed child that waits for a mount
 may never exit, so the server does not block on it, and its lifeline stays open meanwhile.
@@ -37,7 +37,7 @@ MIN_REAP_PAUSE_S = 0.002
 MAX_REAP_PAUSE_S = 1.0
 
 
-class Request(NamedTuple):
+class ForkRequest(NamedTuple):
     """`title` is what `ps -e` shows. The first of the `modules` has the child's `main`.
 
     All are imported before the fork. If one has a function `prepare_fork`, that is called too.
@@ -70,7 +70,7 @@ class ForkServer:
                     packet, descriptors, _, _ = socket.recv_fds(self._requests, MAX_PACKET_BYTES, MAX_DESCRIPTORS)
                     if not packet:
                         return
-                    self._start(Request(*link.decode(packet[link.LENGTH.size :])), descriptors)
+                    self._start(ForkRequest(*link.decode(packet[link.LENGTH.size :])), descriptors)
         finally:
             for lifeline in self._children.keys() - self._killed.keys():
                 self._kill(lifeline)
@@ -80,7 +80,7 @@ class ForkServer:
             return min(max(time.monotonic() - max(self._killed.values()), MIN_REAP_PAUSE_S), MAX_REAP_PAUSE_S)
         return None if self._children else max_idle_s
 
-    def _start(self, request: Request, descriptors: list[int]) -> None:
+    def _start(self, request: ForkRequest, descriptors: list[int]) -> None:
         lifeline = socket.socket(fileno=descriptors.pop(0))
         answer = STARTED
         try:
@@ -101,7 +101,7 @@ class ForkServer:
         if answer != STARTED:
             lifeline.close()
 
-    def _become_child(self, request: Request, lifeline: socket.socket, descriptors: list[int]) -> NoReturn:
+    def _become_child(self, request: ForkRequest, lifeline: socket.socket, descriptors: list[int]) -> NoReturn:
         def main(node: link.Link) -> None:
             os.dup2(os.open(os.devnull, os.O_RDONLY), self._requests.detach())
             for other in (lifeline, *self._children):

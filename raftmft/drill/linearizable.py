@@ -19,7 +19,7 @@ MAX_STEPS = 200_000
 
 
 @immutable
-class Operation:
+class RegisterOperation:
     """`value` was written, or read. No two writes write the same value. `returned` is NEVER if the end is unknown."""
 
     key: int
@@ -38,9 +38,9 @@ class Undecided(AssertionError):
     """The history takes too long to check."""
 
 
-def violation(history: Iterable[Operation], initial: int = 0) -> str | None:
+def violation(history: Iterable[RegisterOperation], initial: int = 0) -> str | None:
     """Returns None if the history is linearizable, and otherwise a multi-line description of the violation."""
-    keys: dict[int, list[Operation]] = {}
+    keys: dict[int, list[RegisterOperation]] = {}
     for operation in history:
         keys.setdefault(operation.key, []).append(operation)
     for key in sorted(keys):
@@ -49,7 +49,7 @@ def violation(history: Iterable[Operation], initial: int = 0) -> str | None:
     return None
 
 
-def _violation_of_key(history: list[Operation], initial: int) -> str | None:
+def _violation_of_key(history: list[RegisterOperation], initial: int) -> str | None:
     read = {op.value for op in history if not op.writes and op.returned != NEVER}
     # An unanswered read says nothing. An unanswered write whose value nobody read can be assumed not to have happened.
     operations = sorted(
@@ -62,7 +62,7 @@ def _violation_of_key(history: list[Operation], initial: int) -> str | None:
     return _search(operations, initial)
 
 
-def _search(operations: list[Operation], initial: int) -> str | None:
+def _search(operations: list[RegisterOperation], initial: int) -> str | None:
     """Searches depth-first. A state is the set of operations that have taken effect, and the register's value.
 
     Two cases need no branching. A read of the current value can take effect immediately, because it changes nothing. A
@@ -118,7 +118,7 @@ def _search(operations: list[Operation], initial: int) -> str | None:
     )
 
 
-def _candidates(operations: list[Operation], done: int) -> list[int]:
+def _candidates(operations: list[RegisterOperation], done: int) -> list[int]:
     """Returns the operations that can be next: those called before any other remaining operation returned."""
     found: list[int] = []
     ends = NEVER

@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from blake3 import blake3
 
-from raftmft.bench.session import Refused, Session
+from raftmft.bench.session import BenchSession, OperationRefused
 from raftmft.core.manifest import CHUNK_SIZE
 from raftmft.core.names import MAX_PATH_BYTES, TEMPORARY_NAMES_SQL, text_of
 from raftmft.text.amounts import size_text
@@ -60,7 +60,7 @@ class ReadBack:
     failures: list[str] = field(default_factory=list)
 
 
-class Sample:
+class FileSample:
     """A random choice of current files, which always includes a large and a small one.
 
     Each file is chosen with a probability of `percent`. If that is None, SAMPLE_FILES and SAMPLE_BYTES apply.
@@ -127,14 +127,16 @@ class Sample:
         return path
 
 
-async def read_back(sample: Sample, admit: Callable[[Tree], Sequence[str]], tell: Callable[[str], None]) -> ReadBack:
+async def read_back(
+    sample: FileSample, admit: Callable[[Tree], Sequence[str]], tell: Callable[[str], None]
+) -> ReadBack:
     """Downloads and compares the files. Raises RaftmftError if a session cannot be opened or is lost.
 
     `admit(tree)` returns an ssh command line whose session has that tree as its root.
     """
     found = ReadBack()
     for tree, files in groupby(sample, key=lambda file: file.tree):
-        session = await Session.open(await asyncio.to_thread(admit, tree), lambda *_: None)
+        session = await BenchSession.open(await asyncio.to_thread(admit, tree), lambda *_: None)
         try:
             for file in files:
                 tell(f"{found.files} of {len(sample)} files, {size_text(found.size)} of {size_text(sample.size)}")
@@ -146,11 +148,11 @@ async def read_back(sample: Sample, admit: Callable[[Tree], Sequence[str]], tell
     return found
 
 
-async def _compare(session: Session, file: File, found: ReadBack) -> None:
+async def _compare(session: BenchSession, file: File, found: ReadBack) -> None:
     digest = blake3()
     try:
         size = await session.stream(file.path, digest.update)
-    except Refused as refusal:
+    except OperationRefused as refusal:
         found.failures.append(f"{file} cannot be read: {clipped(str(refusal))}")
         return
     if size != file.size:

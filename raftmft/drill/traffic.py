@@ -16,8 +16,8 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 from itertools import count
 
-from raftmft.bench.session import Refused, Session, SessionLost
-from raftmft.drill.linearizable import NEVER, Operation
+from raftmft.bench.session import BenchSession, OperationRefused, SessionLost
+from raftmft.drill.linearizable import NEVER, RegisterOperation
 from raftmft.protocols.ssh.sftp.status import NO_SUCH_FILE
 
 USUAL_RATE = 4
@@ -38,7 +38,7 @@ def content(path: str, size: int) -> bytes:
 
 
 @dataclass
-class Record:
+class TrafficRecord:
     """What the clients observed. Times are monotonic.
 
     `stored` and `doubtful` map path to size, for new files that were and were not acknowledged. `acknowledged` has the
@@ -49,7 +49,7 @@ class Record:
     doubtful: dict[str, int] = field(default_factory=dict)
     acknowledged: list[float] = field(default_factory=list)
     failures: Counter[str] = field(default_factory=Counter)
-    history: list[Operation] = field(default_factory=list)
+    history: list[RegisterOperation] = field(default_factory=list)
     began: float = 0.0
     ended: float = 0.0
 
@@ -61,7 +61,7 @@ class Traffic:
         self.commands = commands
         self._folder = folder
         self._rate = rate
-        self.record = Record()
+        self.record = TrafficRecord()
         self.sessions: list[asyncio.Task[None]] = []
 
     @asynccontextmanager
@@ -103,11 +103,11 @@ class Traffic:
         async with self._session(turn) as session:
             return [path for path, size in files.items() if not await self._is_right(session, path, size)]
 
-    async def _is_right(self, session: Session, path: str, size: int) -> bool:
+    async def _is_right(self, session: BenchSession, path: str, size: int) -> bool:
         try:
             async with asyncio.timeout(SESSION_LIMIT_S):
                 return await session.read(path) == content(path, size)
-        except Refused as refusal:
+        except OperationRefused as refusal:
             return path in self.record.doubtful and refusal.code == NO_SUCH_FILE
 
     async def _arrive(self) -> None:
@@ -125,46 +125,46 @@ class Traffic:
                     await self._upload(session, f"{self._folder}/{file}", SIZES[file % len(SIZES)])
                 await self._write_register(session, number % REGISTERS, number)
                 await self._read_registers(session)
-        except (SessionLost, Refused, TimeoutError) as error:
+        except (SessionLost, OperationRefused, TimeoutError) as error:
             self.record.failures[str(error) or "no answer in time"] += 1
 
-    async def _upload(self, session: Session, path: str, size: int) -> None:
+    async def _upload(self, session: BenchSession, path: str, size: int) -> None:
         record = self.record
         record.doubtful[path] = size
         await session.write(path, content(path, size))
         record.stored[path] = record.doubtful.pop(path)
         record.acknowledged.append(time.monotonic())
 
-    async def _write_register(self, session: Session, key: int, value: int) -> None:
+    async def _write_register(self, session: BenchSession, key: int, value: int) -> None:
         called = time.monotonic()
         returned = NEVER
         try:
             await session.write(self._register(key), b"%d" % value)
             self.record.acknowledged.append(returned := time.monotonic())
         finally:
-            self.record.history.append(Operation(key, True, value, called, returned))
+            self.record.history.append(RegisterOperation(key, True, value, called, returned))
 
-    async def _read_registers(self, session: Session) -> None:
+    async def _read_registers(self, session: BenchSession) -> None:
         for key in range(REGISTERS):
             called = time.monotonic()
             data = b""
             try:
                 data = await session.read(self._register(key))
-            except Refused as refusal:
+            except OperationRefused as refusal:
                 if refusal.code != NO_SUCH_FILE:
                     raise
             value = int(data) if data.isdigit() else NOBODY_WROTE
-            self.record.history.append(Operation(key, False, value, called, time.monotonic()))
+            self.record.history.append(RegisterOperation(key, False, value, called, time.monotonic()))
 
     def _register(self, key: int) -> str:
         return f"{self._folder}/shared-{key}"
 
     @asynccontextmanager
-    async def _session(self, turn: int) -> AsyncIterator[Session]:
+    async def _session(self, turn: int) -> AsyncIterator[BenchSession]:
         commands = self.commands
         for tried in range(len(commands)):
             try:
-                session = await Session.open(commands[(turn + tried) % len(commands)], lambda *_: None)
+                session = await BenchSession.open(commands[(turn + tried) % len(commands)], lambda *_: None)
                 break
             except SessionLost as error:
                 if not str(error).startswith(NO_CONNECTION) or tried == len(commands) - 1:

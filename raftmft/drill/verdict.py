@@ -8,13 +8,13 @@ from itertools import pairwise
 from typing import Any
 
 from raftmft.drill.linearizable import Undecided, violation
-from raftmft.drill.traffic import Record
+from raftmft.drill.traffic import TrafficRecord
 from raftmft.immutable import immutable
 from raftmft.text.display import counted
 
 
 @immutable
-class Kind:
+class DrillKind:
     """A kind of drill. With `may_cut`, sessions on or through the failing member are allowed to end."""
 
     what: str
@@ -27,25 +27,25 @@ class Kind:
 
 LOSE_ZONE = "lose-zone"
 KINDS = {
-    "kill-leader": Kind("The leader's processes are killed without warning, and restarted later.", True),
-    "kill-node": Kind("A follower's processes are killed without warning, and restarted later.", True),
-    "pause": Kind("A member is frozen with its connections open, and resumed later.", True),
-    "disk-full": Kind("A member behaves as if its disk were full. The disk is not actually filled.", False),
-    "slow-disk": Kind(
+    "kill-leader": DrillKind("The leader's processes are killed without warning, and restarted later.", True),
+    "kill-node": DrillKind("A follower's processes are killed without warning, and restarted later.", True),
+    "pause": DrillKind("A member is frozen with its connections open, and resumed later.", True),
+    "disk-full": DrillKind("A member behaves as if its disk were full. The disk is not actually filled.", False),
+    "slow-disk": DrillKind(
         "Each sync of a member's log and content takes 3 s. The status must report the member, and "
         "another one must lead.",
         True,
         detection_s=5,
         min_fault_s=20,
     ),
-    "rolling-restart": Kind("Each member in turn is stopped gracefully, as by SIGTERM, and restarted.", False),
-    "restore-backup": Kind(
+    "rolling-restart": DrillKind("Each member in turn is stopped gracefully, as by SIGTERM, and restarted.", False),
+    "restore-backup": DrillKind(
         "A backup of the state, without file content, is restored into a paused scratch cluster, "
         "where the drill's user checks the name and size of each earlier upload.",
         False,
     ),
-    "partition": Kind("A member is cut off from the others, but not from clients, for a while.", True),
-    LOSE_ZONE: Kind(
+    "partition": DrillKind("A member is cut off from the others, but not from clients, for a while.", True),
+    LOSE_ZONE: DrillKind(
         "All members of a zone are killed at the same moment, and restarted later. While they are down, small and "
         "large uploads must succeed at each remaining address, and every earlier upload must be readable.",
         True,
@@ -55,7 +55,7 @@ KINDS = {
 
 
 def judge(
-    kind: str, record: Record, lost: Sequence[str], torn: Sequence[str], errors: Sequence[str], max_gap_s: float
+    kind: str, record: TrafficRecord, lost: Sequence[str], torn: Sequence[str], errors: Sequence[str], max_gap_s: float
 ) -> dict[str, Any]:
     """Returns the figures of one drill, and the `reasons` why it failed. `errors` are other errors that occurred."""
     times = sorted(at for at in record.acknowledged if at < record.ended)

@@ -31,7 +31,7 @@ KEEPALIVE_S = 30
 """Firewalls forget idle connections, such as FTP's control connection during a long transfer."""
 
 
-class Route(NamedTuple):
+class DialRoute(NamedTuple):
     """The IP addresses to dial for a server. They are those of the `proxy`, if there is one (`Proxy.secret_url`)."""
 
     addresses: list[str]
@@ -41,7 +41,7 @@ class Route(NamedTuple):
         return ", ".join(self.addresses) + (f" ({parse(self.proxy)})" if self.proxy else "")
 
 
-Resolve = Callable[[str, int], Route]
+Resolve = Callable[[str, int], DialRoute]
 """Returns the route to a host and port. Raises RaftmftError to refuse the host."""
 
 
@@ -63,9 +63,9 @@ def query(host: str) -> list[str] | None:
     return list(dict.fromkeys(str(entry[4][0]) for entry in found))
 
 
-def route_to(host: str, port: int, resolve: Resolve | None) -> Route:
+def route_to(host: str, port: int, resolve: Resolve | None) -> DialRoute:
     """Returns a route with at least one address. Raises TransientError, and whatever `resolve` raises."""
-    if not (found := resolve(host, port) if resolve else Route(look_up(host))).addresses:
+    if not (found := resolve(host, port) if resolve else DialRoute(look_up(host))).addresses:
         raise TransientError(f"the host name {host} cannot be resolved")
     return found
 
@@ -118,7 +118,7 @@ def connect(
 
 
 def reach(
-    route: Route,
+    route: DialRoute,
     host: str,
     port: int,
     finish: Callable[[socket.socket, str], socket.socket] = lambda sock, address: sock,

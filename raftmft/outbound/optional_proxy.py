@@ -61,7 +61,7 @@ class OptionalProxy:
         lookup = resolver.shared.start(proxy.host, is_essential=True)
         if not (addresses := resolver.shared.addresses_in_time(lookup) or lookup.answer.result()):
             raise ProxyError(f"{proxy} cannot be resolved; check the setting proxy")
-        return dialer.reach(dialer.Route(addresses, proxy.secret_url), host, port, tunnel_limit_s=MAX_TUNNEL_S)
+        return dialer.reach(dialer.DialRoute(addresses, proxy.secret_url), host, port, tunnel_limit_s=MAX_TUNNEL_S)
 
 
 NO_PROXY = OptionalProxy()

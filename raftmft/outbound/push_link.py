@@ -103,7 +103,7 @@ class Task:
     """Whether the session has served an earlier task. If so, an error that is not final leads to a new session."""
 
 
-class Stage(StrEnum):
+class PushStage(StrEnum):
     """The stage that a push has reached."""
 
     NEW = "new"
@@ -114,7 +114,7 @@ class Stage(StrEnum):
 
 
 @immutable
-class Progress:
+class PushProgress:
     """The state of a push that later attempts need.
 
     The server acknowledged the first `offset` bytes, whose BLAKE3 hash is `digest`. `temporary` is the name that they
@@ -124,7 +124,7 @@ class Progress:
     By FTPS, the bytes were only sent. In a bucket, `temporary` is the id of the upload in parts.
     """
 
-    stage: str = Stage.NEW
+    stage: str = PushStage.NEW
     temporary: str = ""
     offset: int = 0
     digest: str = ""
@@ -186,7 +186,7 @@ async def _ask(node: Link, *request: str) -> bytes:
     return bytes((await asyncio.to_thread(node.receive))[0])
 
 
-class Journal:
+class PushJournal:
     """The progress of this push across attempts and members."""
 
     def __init__(self, node: Link, task: Task) -> None:
@@ -195,48 +195,48 @@ class Journal:
         self._next_checkpoint_s = 0.0
         try:
             scope, fields = json.loads(task.progress)
-            self.progress = Progress(**fields) if scope == task.scope else Progress()
+            self.progress = PushProgress(**fields) if scope == task.scope else PushProgress()
         except (ValueError, TypeError):  # nothing was saved, or another kind of action saved it
-            self.progress = Progress()
+            self.progress = PushProgress()
 
-    async def has_delivered(self, source: Source) -> bool:
+    async def has_delivered(self, source: PushSource) -> bool:
         """Whether an earlier attempt has delivered this content."""
         progress = self.progress
-        return progress.stage == Stage.DELIVERED and await source.begins_with(progress) and await source.at_end()
+        return progress.stage == PushStage.DELIVERED and await source.begins_with(progress) and await source.at_end()
 
     def confirm_session(self) -> None:
         """Reports that the server answers. A reused session must not change anything before that."""
         self._node.send("alive")
 
-    def note(self, progress: Progress) -> None:
+    def note(self, progress: PushProgress) -> None:
         """Has the node save the progress if this attempt fails."""
         self._node.send("note", self._adopt(progress))
 
-    def checkpoint_if_due(self, progress: Progress, sent_bytes: int) -> None:
+    def checkpoint_if_due(self, progress: PushProgress, sent_bytes: int) -> None:
         """From time to time, has the node try to save the progress now, so that another member can continue."""
         if sent_bytes >= FIRST_CHECKPOINT_BYTES and time.monotonic() >= self._next_checkpoint_s:
             self._next_checkpoint_s = time.monotonic() + CHECKPOINT_EVERY_S
             self._node.send("checkpoint", self._adopt(replace(progress, max_size=None)))
 
-    async def save(self, progress: Progress) -> None:
+    async def save(self, progress: PushProgress) -> None:
         """Returns once the progress is committed, which costs one Raft entry."""
         await _ask(self._node, "save", self._adopt(progress))
 
-    def save_blocking(self, progress: Progress) -> None:
+    def save_blocking(self, progress: PushProgress) -> None:
         """Like `save`, for a callback of a blocking client."""
         self._node.send("save", self._adopt(progress))
         self._node.receive()
 
     def finish(self) -> None:
         """Reports that the file is delivered."""
-        self._node.send("done", self._adopt(replace(self.progress, stage=Stage.DELIVERED)))
+        self._node.send("done", self._adopt(replace(self.progress, stage=PushStage.DELIVERED)))
 
-    def _adopt(self, progress: Progress) -> str:
+    def _adopt(self, progress: PushProgress) -> str:
         self.progress = progress
         return json.dumps([self._scope, asdict(progress)])
 
 
-class Source:
+class PushSource:
     """The content to push. Seeking backwards reads it again from its start."""
 
     def __init__(self, node: Link) -> None:
@@ -267,7 +267,7 @@ class Source:
         self.position += len(data)
         return bytes(data)
 
-    async def begins_with(self, progress: Progress) -> bool:
+    async def begins_with(self, progress: PushProgress) -> bool:
         """Moves to the progress's offset, and returns whether the progress was made with this content."""
         await self.seek(progress.offset)
         return self.digest == progress.digest

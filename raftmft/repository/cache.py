@@ -19,7 +19,7 @@ from pathlib import Path
 
 from raftmft.core.manifest import ID_SIZE
 from raftmft.core.sqlite_errors import InvalidContent
-from raftmft.repository.packs import ENTRY, MAX_BLOB_BYTES, MAX_PACK_BYTES, PACK_HEADER, Pack, Place
+from raftmft.repository.packs import ENTRY, MAX_BLOB_BYTES, MAX_PACK_BYTES, PACK_HEADER, BlobLocation, Pack
 
 APPLICATION_ID = int.from_bytes(b"RMFC")
 VERSION = 2
@@ -187,7 +187,7 @@ class Cache:
             lacking += [ids[start + at // ID_SIZE] for at in sorted(json.loads(positions))]
         return packs - {None}, lacking
 
-    def places(self, ids: Sequence[bytes], *, only_usable: bool = False) -> list[Place]:
+    def places(self, ids: Sequence[bytes], *, only_usable: bool = False) -> list[BlobLocation]:
         """Returns all copies of these blobs in listed packs. Those in retired or truncated packs come last."""
         if not ids:
             return []
@@ -200,7 +200,7 @@ class Cache:
             ORDER BY b.pack NOT IN usable""",
             (b"".join(ids), only_usable),
         )
-        return list(map(Place._make, rows))
+        return list(map(BlobLocation._make, rows))
 
 
 def _checksum(pack: Pack) -> int:

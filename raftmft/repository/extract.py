@@ -26,7 +26,7 @@ from raftmft.repository.errors import ObjectDamaged, RepositoryError
 from raftmft.repository.file_writer import FILE_COST_BYTES, File, FileWriter, Unreadable, failure_line, names_of
 from raftmft.repository.processes import Send, run_forked
 from raftmft.repository.repository import Repository
-from raftmft.repository.trees import DIRECTORY, FILE, Entry, KeptFile, Names, StateTrees, Tree, is_name
+from raftmft.repository.trees import DIRECTORY, FILE, KeptFile, Names, StateTrees, Tree, TreeEntry, is_name
 from raftmft.store.contentkeys import ContentKeys
 
 # No user's name begins with a dot, so these directories cannot collide with a home.
@@ -66,24 +66,24 @@ class ExtractReport:
     total_bytes: int = 0
 
 
-class Selection(NamedTuple):
+class ExtractionPath(NamedTuple):
     """A path in a tree. `entry` is None if only versions, trash or events have this path."""
 
     tree: Tree
     path: Names
-    entry: Entry | None
+    entry: TreeEntry | None
 
 
 def select(
     state: StateTrees, paths: Sequence[Names], *, versions: bool = False, trash: bool = False
-) -> list[Selection]:
+) -> list[ExtractionPath]:
     """Looks up paths that begin with USER or :FOLDER. No path, or an empty one, selects everything.
 
     Raises ConfigError if a path does not exist.
     """
     if not paths or () in paths:
-        return [Selection(tree, (), state.lookup(tree)) for tree in state.trees()]
-    found: list[Selection] = []
+        return [ExtractionPath(tree, (), state.lookup(tree)) for tree in state.trees()]
+    found: list[ExtractionPath] = []
     outer: Names | None = None
     for path in sorted(paths):
         tree = state.tree(path[0].decode(errors="replace"))
@@ -92,7 +92,7 @@ def select(
                 f"this snapshot has no home or shared folder {path_text(path[:1])}; write /USER/path or "
                 "/:FOLDER/path, or choose an earlier snapshot with --as-of"
             )
-        selection = Selection(tree, path[1:], state.lookup(tree, path[1:]))
+        selection = ExtractionPath(tree, path[1:], state.lookup(tree, path[1:]))
         others = chain(_kept_files(state, selection, versions, trash), event_files(state, [path]))
         if selection.entry is None and not any(others):
             raise ConfigError(
@@ -108,7 +108,7 @@ def extract(
     open_repository: Callable[[], AbstractContextManager[Repository]],
     state: StateTrees,
     keys: ContentKeys,
-    selections: Sequence[Selection],
+    selections: Sequence[ExtractionPath],
     to: Path,
     *,
     scratch: Path,
@@ -197,7 +197,7 @@ class _Extraction:
         self._progress = progress
         self.report = ExtractReport()
 
-    def plan(self, selection: Selection, writer: FileWriter) -> None:
+    def plan(self, selection: ExtractionPath, writer: FileWriter) -> None:
         """Creates the selected directories, and queues their files and links."""
         label = selection.tree.label.encode()
         if not is_name(label):
@@ -317,7 +317,7 @@ class _Extraction:
         else:
             self.add_progress(*message)
 
-    def _plan_directory(self, path: bytes, entry: Entry, writer: FileWriter) -> bool:
+    def _plan_directory(self, path: bytes, entry: TreeEntry, writer: FileWriter) -> bool:
         try:
             is_new = self._destination.make_directory(names_of(path), entry.mode)
         except OSError as error:
@@ -334,7 +334,7 @@ class _Extraction:
         self._progress(self.report)
         return True
 
-    def _plan_hard_link(self, path: bytes, entry: Entry, writer: FileWriter) -> None:
+    def _plan_hard_link(self, path: bytes, entry: TreeEntry, writer: FileWriter) -> None:
         """Queues a file that has several names, or that was selected by itself."""
         content = entry.manifest
         file = File(path, entry.mode, entry.atime, entry.mtime, entry.digest, content.size, content.depth, content.ids)
@@ -385,7 +385,7 @@ def _files_in(queue: sqlite3.Connection, ranges: list[range]) -> Iterator[File]:
         )
 
 
-def _kept_files(state: StateTrees, selection: Selection, versions: bool, trash: bool) -> Iterator[File]:
+def _kept_files(state: StateTrees, selection: ExtractionPath, versions: bool, trash: bool) -> Iterator[File]:
     """Yields the versions and trash at and below a selection. Their names end in .~VERSION~."""
     for kept in state.kept(selection.tree):
         if not (trash if kept.is_trash else versions):

@@ -19,7 +19,7 @@ UNKNOWN = "unreadable, and from before the restore or recovery"
 
 
 @dataclass(frozen=True, slots=True)
-class History:
+class ClusterAncestry:
     """A cluster's id, and for each of its ancestors the last Raft index that they share."""
 
     cluster_id: str
@@ -35,9 +35,9 @@ class History:
         return NEWER if info.index > self.ancestors[info.cluster_id] else ""
 
 
-def history_of(snapshot: Snapshot) -> History:
+def history_of(snapshot: Snapshot) -> ClusterAncestry:
     """Returns the history of the cluster that made the snapshot."""
-    return History(snapshot.info.cluster_id, snapshot.ancestors)
+    return ClusterAncestry(snapshot.info.cluster_id, snapshot.ancestors)
 
 
 def continues(later: Snapshot, earlier: Snapshot) -> bool:

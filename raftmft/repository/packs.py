@@ -54,7 +54,7 @@ class Pack(NamedTuple):
     trailer: bytes
 
 
-class Place(NamedTuple):
+class BlobLocation(NamedTuple):
     """Where one copy of a blob is stored. Places sort in the order in which they are best read."""
 
     pack: str
@@ -81,11 +81,11 @@ def list_packs(storage: Storage) -> Iterator[tuple[str, int]]:
             yield match[2], size
 
 
-def places_in(pack: Pack) -> Iterator[Place]:
+def places_in(pack: Pack) -> Iterator[BlobLocation]:
     """Yields the places of a pack's blobs, in order."""
     offset = HEADER.size
     for blob_id, length, encoding in ENTRY.iter_unpack(pack.trailer):
-        yield Place(pack.name, offset, length, encoding, blob_id)
+        yield BlobLocation(pack.name, offset, length, encoding, blob_id)
         offset += length
 
 
@@ -141,7 +141,7 @@ def read_trailer(storage: Storage, keys: RepositoryKeys, name: str, size: int) -
     return pack if is_consistent(pack) else None
 
 
-def open_blob(cipher: AESGCM, place: Place, encrypted: Buffer, *, rehash: bool = True) -> bytes | None:
+def open_blob(cipher: AESGCM, place: BlobLocation, encrypted: Buffer, *, rehash: bool = True) -> bytes | None:
     """Decrypts a blob. Returns None if it is damaged.
 
     Decryption proves that the writer stored this content under this id. `rehash` also checks that the writer was right.

@@ -34,14 +34,14 @@ from raftmft.repository.cache import EACH_ID, Cache, number_of
 from raftmft.repository.damage import retire_suspects
 from raftmft.repository.errors import NoSnapshot, NotOwner, RepositoryError
 from raftmft.repository.generations import Keep, choose
-from raftmft.repository.history import UNKNOWN, History
+from raftmft.repository.history import UNKNOWN, ClusterAncestry
 from raftmft.repository.indexes import Indexes
 from raftmft.repository.parallel import batches
-from raftmft.repository.prune_scope import Scope
+from raftmft.repository.prune_scope import PruneScope
 from raftmft.repository.records import INDEX, RETIRED, SNAPSHOT
 from raftmft.repository.repository import PackBuffer, Repository
 from raftmft.repository.snapshots import Snapshot, matching_id, rank_of, read_snapshots, snapshot_ids, time_of
-from raftmft.repository.usage import Progress, Usage, no_progress, raise_if_request_failed
+from raftmft.repository.usage import BlobUsage, Progress, no_progress, raise_if_request_failed
 from raftmft.text.display import counted
 
 MIN_USED_SHARE = 0.5
@@ -138,7 +138,7 @@ def prune(
     at_ms = time.time_ns() // 1_000_000 if now_ms is None else now_ms
     earlier = PruneReport(dry_run)
     report = PruneReport(dry_run)
-    history = None if cluster_id is None else History(cluster_id, ancestors or {})
+    history = None if cluster_id is None else ClusterAncestry(cluster_id, ancestors or {})
 
     def perform(work: _Prune) -> None:
         work.select(keep, protected, forget, at_ms, history, forget_diverged)
@@ -181,7 +181,7 @@ class _Prune:
         # Snapshots are listed before packs, so that all of their packs are seen.
         self._ids = snapshot_ids(repository)
         self._seen = set(self._ids)
-        self._usage = Usage(repository)
+        self._usage = BlobUsage(repository)
         self._usage.rows("CREATE TABLE work.settled (number INTEGER PRIMARY KEY)")
         self._obsolete_records = [
             name for (name,) in self._usage.rows("SELECT name FROM retired WHERE name NOT IN (SELECT name FROM listed)")
@@ -194,7 +194,7 @@ class _Prune:
         protected: Collection[str],
         forget: Collection[str],
         now_ms: int,
-        history: History | None,
+        history: ClusterAncestry | None,
         forget_diverged: bool,
     ) -> None:
         """Decides which snapshots are kept, and marks what they need."""
@@ -345,11 +345,11 @@ class _Prune:
     def _copy_needed(self, names: list[str]) -> None:
         """Copies the used blobs of these packs. A blob that cannot be read keeps its pack from being deleted."""
 
-        def chosen() -> Iterator[packs.Place]:
+        def chosen() -> Iterator[packs.BlobLocation]:
             for done, name in enumerate(names):
                 self._progress("copying used data", done, len(names))
                 yield from map(
-                    packs.Place._make,
+                    packs.BlobLocation._make,
                     self._usage.rows(
                         "SELECT ?, offset, length, encoding, id FROM chosen WHERE pack = ? ORDER BY offset",
                         name,
@@ -441,7 +441,7 @@ class _Prune:
 class _IncrementalPrune(_Prune):
     """A prune that leaves settled packs alone. It raises RepositoryError at any sign of damage."""
 
-    _scope: Scope
+    _scope: PruneScope
 
     def run(self) -> None:
         """Also records what the next prune may skip."""
@@ -464,7 +464,7 @@ class _IncrementalPrune(_Prune):
             TINY_PACK_BYTES,
             TINY_PACK_BLOBS * packs.ENTRY.size,
         )
-        self._scope = Scope(self._repository, usage)
+        self._scope = PruneScope(self._repository, usage)
         self._scope.mark(snapshots, {number for (number,) in tiny})
         usage.rows("INSERT INTO settled SELECT value FROM json_each(?)", json.dumps(list(self._scope.settled)))
         usage.find_lost()
@@ -482,7 +482,7 @@ def _ids_in(name: str, cache: Cache) -> bytes:
     return b"".join(blob_id for blob_id, _, _ in packs.ENTRY.iter_unpack(cache.pack(number_of(name)).trailer))
 
 
-def _usable_copies(name: str, cache: Cache) -> list[packs.Place]:
+def _usable_copies(name: str, cache: Cache) -> list[packs.BlobLocation]:
     """Returns the places that the blobs of a pack have in usable packs, in the order of reading."""
     if not cache.db.execute("SELECT 1 FROM packs WHERE number = ?", (number_of(name),)).fetchone():
         return []

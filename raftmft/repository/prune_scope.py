@@ -21,16 +21,16 @@ from raftmft.repository.facts import Facts, decode_packs, encode_packs
 from raftmft.repository.idlists import MAX_DEPTH, IdList
 from raftmft.repository.repository import Repository
 from raftmft.repository.snapshots import Snapshot
-from raftmft.repository.usage import Usage
+from raftmft.repository.usage import BlobUsage
 
 _ALL_NODES = b"all nodes"
 """The key of a hash of all other keys. Without it, the loss of a fact could keep unused data forever."""
 
 
-class Scope:
+class PruneScope:
     """Determines the `settled` packs, and marks at least what the snapshots need from all others."""
 
-    def __init__(self, repository: Repository, usage: Usage) -> None:
+    def __init__(self, repository: Repository, usage: BlobUsage) -> None:
         self._repository = repository
         self._usage = usage
         self._facts = Facts(repository.catalog, "prune")

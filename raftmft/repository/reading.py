@@ -13,12 +13,12 @@ from raftmft.repository.configs import check_identity
 from raftmft.repository.errors import BlobUnavailable
 from raftmft.repository.keys import RepositoryKeys
 from raftmft.repository.objects import read_object
-from raftmft.repository.packs import Place, open_blob, path_of
+from raftmft.repository.packs import BlobLocation, open_blob, path_of
 from raftmft.repository.parallel import batches, in_parallel
 from raftmft.repository.storage.base import ObjectMissing, Storage, StorageError
 
 OnError = Callable[[bytes, RaftmftError], None]
-Result = tuple[Place, bytes | RaftmftError]
+Result = tuple[BlobLocation, bytes | RaftmftError]
 
 BATCH_IDS = 16384
 MAX_RANGE_BYTES = 4 << 20
@@ -49,7 +49,7 @@ class BlobReader:
         """See `Repository.read_many`."""
         for batch in batches(ids, BATCH_IDS):
             unread: dict[bytes, RaftmftError | None] = dict.fromkeys(batch)
-            tried: set[Place] = set()
+            tried: set[BlobLocation] = set()
             yield from self._read_copies(unread, tried)
             for _ in range(MAX_REFRESHES):
                 if not unread or not self._may_have_moved(unread):
@@ -78,7 +78,7 @@ class BlobReader:
                 on_error(blob_id, error)
 
     def read_in_order(
-        self, ids: Iterable[bytes], known: dict[bytes, Place] | None = None
+        self, ids: Iterable[bytes], known: dict[bytes, BlobLocation] | None = None
     ) -> Generator[bytes | RaftmftError, None, None]:
         """Yields the content of each blob in the given order, or the reason why it cannot be read.
 
@@ -99,11 +99,11 @@ class BlobReader:
                     for _ in repeats:
                         yield content
 
-    def best_places(self, ids: Sequence[bytes]) -> dict[bytes, Place]:
+    def best_places(self, ids: Sequence[bytes]) -> dict[bytes, BlobLocation]:
         """Returns the preferred copy of each blob that is in a listed pack."""
         return {place.id: place for place in reversed(self._catalog.use(lambda cache: cache.places(ids)))}
 
-    def read_places(self, places: Iterable[Place], *, rehash: bool = True) -> Generator[Result, None, None]:
+    def read_places(self, places: Iterable[BlobLocation], *, rehash: bool = True) -> Generator[Result, None, None]:
         """Yields the content of each place, or the reason why it cannot be read. `places` should be sorted."""
         for results in in_parallel(partial(self._read_range, rehash), _ranges(places), READ_AHEAD):
             failure = results[0][1]
@@ -114,7 +114,7 @@ class BlobReader:
             yield from results
 
     def _other_copy(
-        self, blob_id: bytes, failed: Place | None, error: RaftmftError, gone: set[str]
+        self, blob_id: bytes, failed: BlobLocation | None, error: RaftmftError, gone: set[str]
     ) -> bytes | RaftmftError:
         """Tries the remaining copies. The target is listed again once for each pack that a prune may have moved."""
         pack = "" if failed is None else failed.pack
@@ -127,7 +127,7 @@ class BlobReader:
         return self._unavailable(blob_id) if isinstance(error, ObjectMissing) else error
 
     def _read_copies(
-        self, unread: dict[bytes, RaftmftError | None], tried: set[Place]
+        self, unread: dict[bytes, RaftmftError | None], tried: set[BlobLocation]
     ) -> Iterator[tuple[bytes, bytes]]:
         """Tries each copy that is not in `tried`. Removes blobs from `unread`, or records their errors there."""
         while unread:
@@ -143,7 +143,7 @@ class BlobReader:
                     unread[place.id] = content
                     tried.add(place)
 
-    def _read_range(self, rehash: bool, places: list[Place]) -> list[Result]:
+    def _read_range(self, rehash: bool, places: list[BlobLocation]) -> list[Result]:
         path = path_of(places[0].pack)
         start = places[0].offset
         try:
@@ -173,9 +173,9 @@ class BlobReader:
         )
 
 
-def _ranges(places: Iterable[Place]) -> Iterator[list[Place]]:
+def _ranges(places: Iterable[BlobLocation]) -> Iterator[list[BlobLocation]]:
     """Groups neighboring places that are worth reading with one request."""
-    group: list[Place] = []
+    group: list[BlobLocation] = []
     pack = ""
     start = 0
     end = 0

@@ -25,7 +25,7 @@ _BODY_AT = HEADER.size + NONCE_SIZE
 
 
 @immutable
-class Kind:
+class RecordKind:
     """A kind of record. `pattern` matches the part of its name after `prefix`."""
 
     prefix: str
@@ -34,11 +34,11 @@ class Kind:
     max_bytes: int
 
 
-INDEX = Kind("index/", r"[0-9a-f]{10}-[0-9a-f]{10}-[0-9a-f]{16}", b"RMFTINDX", 8 << 20)
-OWNER = Kind("owners/", r"[0-9]{10}-[0-9a-f]{16}", b"RMFTOWNR", 1 << 12)
-RETIRED = Kind("retired/", rf"[0-9a-f]{{32}}|{INDEX.pattern}", b"RMFTRETD", 1 << 12)
-SUCCESSION = Kind("successions/", r"[0-9a-f]{64}-[0-9a-f]{8}", b"RMFTSUCC", 1 << 16)
-SNAPSHOT = Kind("snapshots/", r"[0-9]{8}T[0-9]{9}Z-[0-9a-f]{8}", b"RMFTBSNP", 1 << 16)
+INDEX = RecordKind("index/", r"[0-9a-f]{10}-[0-9a-f]{10}-[0-9a-f]{16}", b"RMFTINDX", 8 << 20)
+OWNER = RecordKind("owners/", r"[0-9]{10}-[0-9a-f]{16}", b"RMFTOWNR", 1 << 12)
+RETIRED = RecordKind("retired/", rf"[0-9a-f]{{32}}|{INDEX.pattern}", b"RMFTRETD", 1 << 12)
+SUCCESSION = RecordKind("successions/", r"[0-9a-f]{64}-[0-9a-f]{8}", b"RMFTSUCC", 1 << 16)
+SNAPSHOT = RecordKind("snapshots/", r"[0-9]{8}T[0-9]{9}Z-[0-9a-f]{8}", b"RMFTBSNP", 1 << 16)
 
 
 class Records:
@@ -48,14 +48,14 @@ class Records:
         self._storage = storage
         self._keys = keys
 
-    def names(self, kind: Kind) -> Iterator[str]:
+    def names(self, kind: RecordKind) -> Iterator[str]:
         """Lists the records of a kind, in any order. Objects with other names are ignored."""
         matches = re.compile(kind.pattern).fullmatch
         for path, _ in self._storage.list(kind.prefix):
             if matches(name := path.removeprefix(kind.prefix)):
                 yield name
 
-    def write(self, kind: Kind, name: str, value: object) -> None:
+    def write(self, kind: RecordKind, name: str, value: object) -> None:
         """Stores a record durably."""
         header = HEADER.pack(kind.magic, VERSION)
         nonce = os.urandom(NONCE_SIZE)
@@ -63,7 +63,7 @@ class Records:
         assert _BODY_AT + len(body) <= kind.max_bytes
         self._storage.put(kind.prefix + name, header + nonce + body)
 
-    def read(self, kind: Kind, name: str, decode: Callable[[Any], T]) -> T:
+    def read(self, kind: RecordKind, name: str, decode: Callable[[Any], T]) -> T:
         """Returns `decode` of a record's value. Raises ObjectMissing, or ObjectDamaged, also if `decode` fails."""
         path = kind.prefix + name
         try:

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 from raftmft.core.audit.formats import iso
 from raftmft.repository.errors import ObjectDamaged
-from raftmft.repository.history import History, history_of
+from raftmft.repository.history import ClusterAncestry, history_of
 from raftmft.repository.repository import Repository
 from raftmft.repository.snapshots import Snapshot, list_snapshots, snapshot_ids
 from raftmft.text.display import clipped
@@ -27,7 +27,7 @@ def listing(
     repository: Repository,
     newest: int,
     damaged: Collection[str] = (),
-    history: History | None = None,
+    history: ClusterAncestry | None = None,
     check: Callable[[list[Snapshot]], set[str]] | None = None,
 ) -> dict[str, Any]:
     """Describes the `newest` snapshots, oldest first. `damaged` are the ids that a verification has reported.
@@ -72,7 +72,7 @@ def of_verification(report: VerifyReport) -> dict[str, Any]:
     }
 
 
-def _owners_history(repository: Repository, snapshots: list[Snapshot]) -> History | None:
+def _owners_history(repository: Repository, snapshots: list[Snapshot]) -> ClusterAncestry | None:
     try:
         owner = repository.owner()
     except ObjectDamaged:
@@ -82,7 +82,7 @@ def _owners_history(repository: Repository, snapshots: list[Snapshot]) -> Histor
     )
 
 
-def _described(snapshot: Snapshot, damaged: Collection[str], history: History | None) -> dict[str, Any]:
+def _described(snapshot: Snapshot, damaged: Collection[str], history: ClusterAncestry | None) -> dict[str, Any]:
     info = snapshot.info
     state = "damaged" if snapshot.id in damaged else "incomplete" if snapshot.missing else "good"
     return {

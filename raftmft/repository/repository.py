@@ -28,11 +28,11 @@ from raftmft.repository.records import INDEX, OWNER, RETIRED, Records, typed
 from raftmft.repository.storage.base import Storage, StorageError
 from raftmft.text.display import clipped
 
-__all__ = ["MAX_PACK_BLOBS", "PACK_BYTES", "BlobUnavailable", "NotOwner", "Owner", "PackBuffer", "Repository"]
+__all__ = ["MAX_PACK_BLOBS", "PACK_BYTES", "BlobUnavailable", "NotOwner", "PackBuffer", "Repository", "RepositoryOwner"]
 
 
 @immutable
-class Owner:
+class RepositoryOwner:
     """The only cluster that may add snapshots to a repository or prune it."""
 
     cluster: str
@@ -76,7 +76,7 @@ class Repository:
         """Raises NoRepository if the location is empty (not mounted, for example) or has another repository."""
         check_identity(self.storage, self.keys)
 
-    def owner(self) -> Owner | None:
+    def owner(self) -> RepositoryOwner | None:
         """Returns the cluster that claimed the repository last. Raises ObjectDamaged if its record is damaged."""
         name = max(self.records.names(OWNER), default=None)
         try:
@@ -205,6 +205,6 @@ class PackBuffer:
         self._size = 0
 
 
-def decode_owner(value: Any) -> Owner:
+def decode_owner(value: Any) -> RepositoryOwner:
     """Checks the value of an owner record."""
-    return Owner(typed(value["cluster"], str), typed(value["cluster_id"], str))
+    return RepositoryOwner(typed(value["cluster"], str), typed(value["cluster_id"], str))

@@ -19,7 +19,7 @@ from raftmft.repository.parallel import in_parallel
 from raftmft.repository.repository import Repository
 from raftmft.repository.snapshots import Snapshot
 from raftmft.repository.storage.base import ObjectMissing, ObjectUnreadable
-from raftmft.repository.usage import Progress, Usage, no_progress, raise_if_request_failed
+from raftmft.repository.usage import BlobUsage, Progress, no_progress, raise_if_request_failed
 
 PROBES_AT_ONCE = 16
 
@@ -50,8 +50,8 @@ class PackCheck:
         self._progress = progress
         self._quick = quick
         progress("listing packs", 0, 0)
-        repository.catalog.distrust()  # Otherwise, a damaged blob would discard the cache with the tables of Usage.
-        self._usage = Usage(repository)
+        repository.catalog.distrust()  # Otherwise, a damaged blob would discard the cache with the tables of BlobUsage.
+        self._usage = BlobUsage(repository)
         self._probed: set[str] = set()
         self._suspects: dict[str, str] = {}
         self._intact_blocks: set[bytes] = set()

@@ -14,7 +14,7 @@ from functools import partial
 
 from raftmft.repository import damage
 from raftmft.repository.cache import Cache
-from raftmft.repository.packs import Place
+from raftmft.repository.packs import BlobLocation
 from raftmft.repository.parallel import batches
 from raftmft.repository.repository import Repository
 from raftmft.repository.snapshots import Snapshot, read_snapshots, snapshot_ids
@@ -35,14 +35,14 @@ def read_essential(repository: Repository, new: Iterable[bytes], reused: Sequenc
     Returns where the next run starts. Packs that fail become suspects of the repository's reader.
     """
 
-    def copies(ids: list[bytes]) -> list[Place]:
+    def copies(ids: list[bytes]) -> list[BlobLocation]:
         return repository.catalog.use(partial(Cache.places, ids=ids, only_usable=True))
 
     places = {place for ids in batches(new, _LOOKUP_IDS) for place in copies(ids)}
     start %= len(reused) or 1
     count = size = 0
     for ids in batches([*reused[start:], *reused[:start]][:BUDGET_BLOBS], _LOOKUP_IDS):
-        by_id: dict[bytes, list[Place]] = {}
+        by_id: dict[bytes, list[BlobLocation]] = {}
         for place in copies(ids):
             by_id.setdefault(place.id, []).append(place)
         for blob_id in ids:
@@ -57,7 +57,7 @@ def read_essential(repository: Repository, new: Iterable[bytes], reused: Sequenc
 
 
 @dataclass(slots=True)
-class Share:
+class ShareReadResult:
     """What `read_share` has done. All that was due before `until_ms` has been read.
 
     `damaged` maps packs to their damage, and `unreadable` lists snapshots. `error` is the failure that ended it early.
@@ -78,7 +78,7 @@ def read_share(
     *,
     may_continue: Callable[[], bool] = lambda: True,
     progress: Progress = no_progress,
-) -> Share:
+) -> ShareReadResult:
     """Reads the snapshots and usable packs that have become due since `since_ms`, the longest due first, and each once.
 
     It stops early, after at least one pack, if `may_continue` says so or the location fails.
@@ -94,7 +94,7 @@ def read_share(
         lambda cache: cache.db.execute("SELECT name FROM listed WHERE number IN usable").fetchall()
     )
     due = sorted((name for (name,) in names if due_ms(name) < now_ms), key=due_ms)
-    share = Share(since_ms)
+    share = ShareReadResult(since_ms)
     try:
         snapshots = [name for name in snapshot_ids(repository) if due_ms(name.partition("-")[2]) < now_ms]
         share.unreadable = [

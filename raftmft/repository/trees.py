@@ -48,7 +48,7 @@ class Tree(NamedTuple):
         return FOLDER_MARK + self.name if self.is_folder else self.name
 
 
-class Entry(NamedTuple):
+class TreeEntry(NamedTuple):
     """A directory, file or symbolic link. `path` is relative to the root of its tree, and times are in seconds.
 
     `maker` is the uid of the user who created it. `digest` is the BLAKE3 of a file in hexadecimal, or "" if the cluster
@@ -127,7 +127,7 @@ class StateTrees:
         has_column = self._rows("SELECT 1 FROM pragma_table_info('grants') WHERE name = 'subdirectory'")
         return Division(self._rows(GRANTS_QUERY, tree.name) if tree.is_folder and has_column else ())
 
-    def lookup(self, tree: Tree, path: Sequence[bytes] = ()) -> Entry | None:
+    def lookup(self, tree: Tree, path: Sequence[bytes] = ()) -> TreeEntry | None:
         """Returns the entry at a path in a tree, or None. Symbolic links are not followed."""
         inode = tree.root
         for name in path:
@@ -138,16 +138,16 @@ class StateTrees:
         rows = self._rows(f"SELECT {_COLUMNS} FROM inodes i WHERE id = ?", inode)
         return _entry(tuple(path), rows[0]) if rows else None
 
-    def children(self, directory: Entry, *, plain_files: bool = True) -> Iterator[Entry]:
+    def children(self, directory: TreeEntry, *, plain_files: bool = True) -> Iterator[TreeEntry]:
         """Yields the entries of a directory, sorted by name. `plain_files` are the files that have only one name."""
         for row in self._listing(directory, _COLUMNS, "1" if plain_files else f"NOT ({_IS_PLAIN_FILE})"):
             yield _entry((*directory.path, row[-1]), row)
 
-    def plain_files(self, directory: Entry) -> Iterator[Any]:
+    def plain_files(self, directory: TreeEntry) -> Iterator[Any]:
         """Yields (mode, atime, mtime, digest, size, depth, ids, version, name), which is quicker than `children`."""
         return self._listing(directory, "mode, atime, mtime, digest, size, depth, ids, version", _IS_PLAIN_FILE)
 
-    def walk(self, top: Entry, *, plain_files: bool = True) -> Iterator[Entry]:
+    def walk(self, top: TreeEntry, *, plain_files: bool = True) -> Iterator[TreeEntry]:
         """Yields `top` and everything below it, depth first, with each directory before its entries."""
         levels = [iter([top])]
         above: list[int | None] = [None]
@@ -194,7 +194,7 @@ class StateTrees:
         for event, location, version, time, digest, *content in self._rows(query) if selects else ():
             yield KeptFile(f"/{event}{location}", version, False, 0o600, time, digest, Manifest(*content))
 
-    def _listing(self, directory: Entry, columns: str, condition: str) -> Iterator[Any]:
+    def _listing(self, directory: TreeEntry, columns: str, condition: str) -> Iterator[Any]:
         after = b""
         while True:
             rows = self._rows(
@@ -222,5 +222,5 @@ def is_name(name: object) -> bool:
     return isinstance(name, bytes) and name not in (b"", b".", b"..") and b"/" not in name and b"\0" not in name
 
 
-def _entry(path: Names, row: Any) -> Entry:
-    return Entry._make((path, *row[:10], Manifest(*row[10:13])))
+def _entry(path: Names, row: Any) -> TreeEntry:
+    return TreeEntry._make((path, *row[:10], Manifest(*row[10:13])))

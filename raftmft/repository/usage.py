@@ -19,7 +19,7 @@ from raftmft.core.manifest import ID_SIZE, split_ids
 from raftmft.errors import RaftmftError
 from raftmft.repository.cache import EACH_ID, number_of
 from raftmft.repository.idlists import MAX_DEPTH, IdList
-from raftmft.repository.packs import Place
+from raftmft.repository.packs import BlobLocation
 from raftmft.repository.repository import Repository
 from raftmft.repository.snapshots import Snapshot
 from raftmft.repository.storage.base import ObjectMissing, ObjectUnreadable, StorageError
@@ -55,7 +55,7 @@ def progress_text(tell: Callable[[str], None]) -> Progress:
     return lambda phase, done, total: tell(f"{phase}, {done} of {total}" if total else phase)
 
 
-class Usage:
+class BlobUsage:
     """The blobs that the added snapshots need. `repository` must have been opened for this alone."""
 
     def __init__(self, repository: Repository) -> None:
@@ -158,7 +158,7 @@ class Usage:
         self.rows("INSERT OR IGNORE INTO lost SELECT id FROM pieces WHERE content IS NULL")
         return sorted(self.affected())
 
-    def places_of(self, table: str, condition: str = "1") -> Iterator[Place]:
+    def places_of(self, table: str, condition: str = "1") -> Iterator[BlobLocation]:
         """Yields the copies of a table's blobs in the order of reading. `condition` selects rows `l` of `listed`."""
         self.rows("DROP TABLE IF EXISTS sorted")
         self.rows(f"""CREATE TABLE work.sorted AS SELECT l.name, b.offset, b.length, b.encoding, b.id FROM {table}
@@ -167,7 +167,7 @@ class Usage:
         done = 0
         while rows := self.rows(f"SELECT * FROM sorted WHERE rowid > ? ORDER BY rowid LIMIT {STEP_ROWS}", done):
             done += len(rows)
-            yield from map(Place._make, rows)
+            yield from map(BlobLocation._make, rows)
 
     def mark(self, ids: IdList) -> None:
         """Marks these blobs as needed. If they are pieces, the next `add` reads them."""

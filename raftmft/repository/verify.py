@@ -27,8 +27,8 @@ from raftmft.repository.storage.base import ObjectMissing
 from raftmft.repository.usage import (
     MAX_TRACED_PACKS,
     OTHER_PACKS,
+    BlobUsage,
     Progress,
-    Usage,
     no_progress,
     raise_if_request_failed,
 )
@@ -116,7 +116,7 @@ class _Verification:
         self._essential: list[IdList] = []
         # Snapshots and indexes are listed before packs, so that a concurrent run does not appear to lack packs.
         self._ids = snapshot_ids(repository)
-        self._usage = Usage(repository)
+        self._usage = BlobUsage(repository)
         self._indexes = repository.catalog.use(self._load_indexes)
         repository.refresh()
 

@@ -39,7 +39,7 @@ _WORKING_DAY = re.compile(r"[(\uff08]班[)\uff09]|补班|補班")
 _LIST_DAY = re.compile(r"-*[0-9]+[-/.][0-9]|[0-9]{8}|easter[+-]", re.IGNORECASE)
 
 
-class Entry(NamedTuple):
+class HolidayEntry(NamedTuple):
     """An event or a line. `days` are in the stored forms of holidays. `reason` says why it is left out, if it is."""
 
     days: list[str]
@@ -56,8 +56,8 @@ class HolidayFile:
     are listed nowhere. `unused_filters` are those that match no entry.
     """
 
-    taken: dict[str, list[Entry]] = field(default_factory=dict)
-    left_out: list[Entry] = field(default_factory=list)
+    taken: dict[str, list[HolidayEntry]] = field(default_factory=dict)
+    left_out: list[HolidayEntry] = field(default_factory=list)
     past: int = 0
     unused_filters: list[str] = field(default_factory=list)
 
@@ -122,7 +122,7 @@ def read_holiday_file(
     return result
 
 
-def _why_empty(result: HolidayFile, entries: list[Entry]) -> str:
+def _why_empty(result: HolidayFile, entries: list[HolidayEntry]) -> str:
     if result.left_out:
         reasons = " or ".join(sorted({entry.reason for entry in result.left_out}))
         return (
@@ -146,7 +146,7 @@ def _folded(text: str) -> str:
     return " ".join(text.replace("\u2019", "'").casefold().split())
 
 
-def _of_list(text: str, filters: _Filters) -> Iterator[Entry]:
+def _of_list(text: str, filters: _Filters) -> Iterator[HolidayEntry]:
     lines = [
         (number, line, comment)
         for number, whole in enumerate(text.splitlines(), 1)
@@ -172,12 +172,12 @@ def _of_list(text: str, filters: _Filters) -> Iterator[Entry]:
             holidays = holidays_of(days or [line])
         except ValueError as error:
             raise ValueError(f"line {number}: {error}") from None
-        yield Entry(
+        yield HolidayEntry(
             holidays, clipped(name, MAX_NAME_CHARS), "", filters.reason({"summary": name, "description": comment}, "")
         )
 
 
-def _of_calendar(text: str, zone: tzinfo, since: date, filters: _Filters) -> Iterator[Entry]:
+def _of_calendar(text: str, zone: tzinfo, since: date, filters: _Filters) -> Iterator[HolidayEntry]:
     events = icalendar.events_in(text)
     occurrences = icalendar.Occurrences(zone, since)
     marks_days_off = any(event.get("X-APPLE-SPECIAL-DAY", "").upper() == "WORK-HOLIDAY" for event in events)
@@ -198,7 +198,7 @@ def _of_calendar(text: str, zone: tzinfo, since: date, filters: _Filters) -> Ite
                     "dates with --holiday"
                 ) from None
             days = [""]
-        yield Entry(days, name, clipped(texts["kind"], MAX_KIND_CHARS), reason)
+        yield HolidayEntry(days, name, clipped(texts["kind"], MAX_KIND_CHARS), reason)
 
 
 def _heading(description: str) -> str:

@@ -8,7 +8,7 @@ import pytest
 
 from raftmft.as2.errors import As2Error, Modifier
 from raftmft.as2.headers import MdnRequest
-from raftmft.as2.mdn import Outcome, RawMdn, Verdict, build_mdn, is_mdn, judge_mdn, parse_mdn, verify_mdn
+from raftmft.as2.mdn import MdnVerdict, Outcome, RawMdn, build_mdn, is_mdn, judge_mdn, parse_mdn, verify_mdn
 from raftmft.as2.mime import split_entity
 from tests.support.as2.cms import key_pair
 from tests.support.as2.messages import ADDRESS, mic_of, multipart, part, signature_part, signed
@@ -26,7 +26,7 @@ def report(disposition: str = "processed", mic: str = MIC, message_id: str = "1@
     return multipart("report", b"\r\nSome\r\ntext", part(fields.encode(), "7bit", "message/disposition-notification"))
 
 
-def judge(entity: bytes, **options: bool) -> Verdict:
+def judge(entity: bytes, **options: bool) -> MdnVerdict:
     mdn = parse_mdn(RawMdn(*split_entity(entity)))
     return judge_mdn(mdn, ADDRESS.message_id, MIC, [key_pair("receiver").certificate], **options)
 

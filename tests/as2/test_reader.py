@@ -10,7 +10,7 @@ import pytest
 
 from raftmft.as2.errors import As2Error, LimitExceeded, Modifier
 from raftmft.as2.mime import CanonicalLines
-from raftmft.as2.reader import Policy
+from raftmft.as2.reader import InboundPolicy
 from raftmft.as2.signed_parts import RETAINED_BYTES
 from tests.support.as2 import cms
 from tests.support.as2.messages import (
@@ -45,7 +45,7 @@ def test_every_order_of_layers_gives_the_payload_and_the_signed_bytes(sign, enco
             if layer is sign:
                 signed_bytes = message
             message = sign(message) if layer is sign else layer(message, encoding)
-        payload, signed_body, result = reading = read(message, Policy(len(CONTENT)))
+        payload, signed_body, result = reading = read(message, InboundPolicy(len(CONTENT)))
         assert (payload, result.name, result.mic) == (CONTENT, "order.edi", mic_of(signed_bytes))
         assert result.signed.head + (signed_body or payload) == signed_bytes
         assert result.signed.body_is_payload == (not signed_body)
@@ -135,7 +135,7 @@ def test_a_single_attachment_is_unwrapped() -> None:
 )
 def test_required_protections_are_enforced(protect) -> None:
     with pytest.raises(As2Error) as raised:
-        read(protect(PART), Policy(1000))
+        read(protect(PART), InboundPolicy(1000))
     assert raised.value.modifier is Modifier.INSUFFICIENT_SECURITY
     assert read(protect(PART), replace(LENIENT, legacy_algorithms=True)).payload == CONTENT
 

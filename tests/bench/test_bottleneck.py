@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from raftmft.bench.bottleneck import Sample, analyze
+from raftmft.bench.bottleneck import UsageSample, analyze
 from raftmft.server.admin.usage import checked
 
 IDLE = {"node": 0.1, "worker": 0.1, "host": 0.1, "disk": 0.1, "generator": 0.1, "generator_host": 0.1}
@@ -24,10 +24,10 @@ def member(name: str, at_s: float, used: dict[str, float]) -> dict[str, Any]:
     }
 
 
-def sample(at_s: float, **busy: float) -> Sample:
+def sample(at_s: float, **busy: float) -> UsageSample:
     """Returns the counters after `at_s`, with `busy` applied to the member n2 and to the load generator."""
     used = IDLE | busy
-    return Sample(
+    return UsageSample(
         [member("n1", at_s, IDLE), member("n2", at_s, used)],
         at_s,
         used["generator_host"] * at_s,
@@ -74,7 +74,7 @@ def test_latency_is_not_blamed_while_a_member_is_unknown() -> None:
 
 
 def test_a_cluster_without_counters_has_no_busiest_process() -> None:
-    found = analyze(Sample([], 0, None, {}), Sample([], 1, None, {}), 0, 3, "")
+    found = analyze(UsageSample([], 0, None, {}), UsageSample([], 1, None, {}), 0, 3, "")
     assert found["busiest_process"] is None and found["usage"] == [] and found["bottleneck"]["kind"] == "unknown"
 
 

@@ -24,7 +24,7 @@ from raftmft.features.pulls.planning import Action
 from raftmft.features.rules.model import ACTIONS, INSPECTORS
 from raftmft.features.rules.schema import PLACEHOLDER_HELP
 from raftmft.features.transfers.indexing.steps import STEP_KINDS
-from raftmft.outbound.remote.base import Step
+from raftmft.outbound.remote.base import ConnectionStep
 from tests.support.manual.fences import CHECKOUT
 
 pytestmark = pytest.mark.slow
@@ -57,7 +57,7 @@ LISTS: dict[tuple[str, str], Collection[str]] = {
     ("automation/pgp.md", "Options"): options("encrypt", "decrypt"),
     ("automation/receipts.md", "Mail a report"): options("report"),
     ("automation/inspection.md", "Inspectors"): INSPECTORS,
-    ("automation/connections.md", "Test a connection"): set(Step) - {Step.TRANSFER},
+    ("automation/connections.md", "Test a connection"): set(ConnectionStep) - {ConnectionStep.TRANSFER},
     ("automation/connections.md", "Connections in a configuration file"): fields(ConnectionInFile),
     ("automation/pull-jobs.md", "Check a job with a dry run"): list(Action),
     ("automation/pull-jobs.md", "Settings"): fields(PullJob),

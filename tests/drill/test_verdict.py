@@ -8,10 +8,10 @@ from dataclasses import replace
 import pytest
 
 from raftmft.drill import report
-from raftmft.drill.traffic import Record, Traffic
+from raftmft.drill.traffic import Traffic, TrafficRecord
 from raftmft.drill.verdict import judge
 
-WELL = Record(acknowledged=[1, 2, 3], began=0, ended=4)
+WELL = TrafficRecord(acknowledged=[1, 2, 3], began=0, ended=4)
 
 
 @pytest.mark.slow

@@ -20,7 +20,7 @@ from raftmft.node.host.settings import FILE_NAME
 from raftmft.outbound import push_link
 from raftmft.outbound.push_link import PushError
 from raftmft.outbound.remote import directory, mount
-from raftmft.outbound.remote.base import Changed, Entry, Exists, FileError, Remote, RemoteError, Step
+from raftmft.outbound.remote.base import Changed, ConnectionStep, Exists, FileError, Remote, RemoteEntry, RemoteError
 from raftmft.outbound.remote.clients import connect
 from raftmft.outbound.remote.endpoint import DIRECTORY, Endpoint
 from tests.support.partners.pushing import Event, Killed
@@ -64,7 +64,7 @@ def failing(number: int) -> Callable[..., None]:
     return fail
 
 
-def listed(remote: Remote, path: bytes) -> Entry:
+def listed(remote: Remote, path: bytes) -> RemoteEntry:
     assert (entry := remote.stat(path))
     return entry
 
@@ -74,7 +74,7 @@ def test_an_empty_mount_point_is_neither_a_source_nor_a_target(root: Path, endpo
     for use in (lambda: connect(endpoint), Event(endpoint).push):
         with pytest.raises(RemoteError, match=f"probably not mounted.*touch .*{MARKER}") as raised:
             use()
-        assert raised.value.step == Step.MOUNT
+        assert raised.value.step == ConnectionStep.MOUNT
     assert not os.listdir(root)
 
 
@@ -84,7 +84,7 @@ def test_no_path_leads_out_of_the_root(root: Path, endpoint: Endpoint, remote: R
     (root / "in").symlink_to(outside)
     (root / "link").symlink_to(secret)
     (root / "own").write_bytes(b"secret")
-    entry = Entry(b"a.csv", False, 6, None)
+    entry = RemoteEntry(b"a.csv", False, 6, None)
     for path in (b"in/a.csv", b"link", b"../nas2/a.csv", bytes(secret), MARKER.encode()):
         for use in (lambda *arguments: list(remote.read(*arguments)), remote.delete):
             with pytest.raises(FileError):
@@ -120,13 +120,13 @@ def test_a_listing_has_only_regular_files_and_the_directories_of_users(root: Pat
     (root / "link").symlink_to("a")
     os.mkfifo(root / "fifo")
     assert sorted(remote.entries(b"")) == [
-        Entry(b"a", False, 3, 1000, ctime_ns=(root / "a").stat().st_ctime_ns),
-        Entry(b"fifo", False, 0, None, left_out="it is not a regular file"),
-        Entry(b"link", False, 0, None, left_out=directory.LINK),
-        Entry(b"sub", True, 0, None),
+        RemoteEntry(b"a", False, 3, 1000, ctime_ns=(root / "a").stat().st_ctime_ns),
+        RemoteEntry(b"fifo", False, 0, None, left_out="it is not a regular file"),
+        RemoteEntry(b"link", False, 0, None, left_out=directory.LINK),
+        RemoteEntry(b"sub", True, 0, None),
     ]
     with pytest.raises(FileError, match="not a regular file"):
-        list(remote.read(b"fifo", Entry(b"fifo", False, 0, None)))
+        list(remote.read(b"fifo", RemoteEntry(b"fifo", False, 0, None)))
 
 
 def test_a_file_that_is_rewritten_with_its_size_and_mtime_is_not_removed(root: Path, remote: Remote) -> None:

@@ -12,7 +12,16 @@ from dataclasses import replace
 import pytest
 
 from raftmft.outbound.remote import checks
-from raftmft.outbound.remote.base import CannotResume, Entry, FileError, NotFound, Remote, RemoteError, Step, Truncated
+from raftmft.outbound.remote.base import (
+    CannotResume,
+    ConnectionStep,
+    FileError,
+    NotFound,
+    Remote,
+    RemoteEntry,
+    RemoteError,
+    Truncated,
+)
 from raftmft.outbound.remote.clients import connect
 from tests.support.partners.directories import DirectoryPartner
 from tests.support.partners.scripted import HOST, MTIME, ScriptedServer, Session, server_context
@@ -20,7 +29,7 @@ from tests.support.partners.scripted import HOST, MTIME, ScriptedServer, Session
 pytestmark = pytest.mark.slow
 
 CONTENT = b"0123456789"
-A = Entry(b"a", False, len(CONTENT), MTIME)
+A = RemoteEntry(b"a", False, len(CONTENT), MTIME)
 
 
 @pytest.fixture
@@ -47,7 +56,11 @@ def test_every_format_of_listings_gives_the_same_entries(server: ScriptedServer,
     server.directories.add("/empty")
     with closing(connect(server.endpoint)) as remote:
         entries = list(remote.entries(b""))
-        assert entries == [Entry(b"12 Jan 5 2001 b; c", False, 0, MTIME), A, Entry(b"sub dir", True, 0, None)]
+        assert entries == [
+            RemoteEntry(b"12 Jan 5 2001 b; c", False, 0, MTIME),
+            A,
+            RemoteEntry(b"sub dir", True, 0, None),
+        ]
         assert [remote.stat(entry.name) for entry in entries] == entries
         assert list(remote.entries(b"empty")) == [] and remote.stat(b"sub dir/missing") is None
         with pytest.raises(NotFound):
@@ -264,4 +277,4 @@ def test_an_endless_or_dripping_listing_is_cut_off(
         remote._control._endpoint = replace(server.endpoint, stall_limit_s=0.3)  # only for data connections
     with pytest.raises(RemoteError, match=cause) as failure:
         list(remote.entries(b""))
-    assert failure.value.step == Step.LIST if pause_s else isinstance(failure.value, Truncated)
+    assert failure.value.step == ConnectionStep.LIST if pause_s else isinstance(failure.value, Truncated)

@@ -9,9 +9,9 @@ from contextlib import closing
 import pytest
 
 from raftmft.outbound.ftps import formats, parsing
-from raftmft.outbound.ftps.parsing import Kind
+from raftmft.outbound.ftps.parsing import LineKind
 from raftmft.outbound.remote import checks
-from raftmft.outbound.remote.base import Entry, FileError, NotFound, Remote, Truncated
+from raftmft.outbound.remote.base import FileError, NotFound, Remote, RemoteEntry, Truncated
 from raftmft.outbound.remote.clients import connect
 from raftmft.outbound.remote.probe import probe
 from tests.support.partners.scripted import MTIME, Hook, ScriptedServer, Session
@@ -19,12 +19,12 @@ from tests.support.partners.scripted import MTIME, Hook, ScriptedServer, Session
 pytestmark = pytest.mark.slow
 
 CONTENT = b"0123456789"
-A = Entry(b"a", False, len(CONTENT), MTIME)
+A = RemoteEntry(b"a", False, len(CONTENT), MTIME)
 LINE_OF_A = "-rw-r--r-- 1 u g 10 Sep  9  2001 a"
-FILE = Kind.FILE
-DIRECTORY = Kind.DIRECTORY
-LINK = Kind.LINK
-SPECIAL = Kind.SPECIAL
+FILE = LineKind.FILE
+DIRECTORY = LineKind.DIRECTORY
+LINK = LineKind.LINK
+SPECIAL = LineKind.SPECIAL
 DATA_SETS = "Volume Unit    Referred Ext Used Recfm Lrecl BlkSz Dsorg Dsname"
 MEMBERS = " Name     VV.MM   Created       Changed      Size  Init   Mod   Id"
 FORMATS = {
@@ -94,7 +94,7 @@ def by_name(handle: Hook) -> Hook:
     return lambda session, name: "550 Name not found" if "/" in name else handle(session, session.path(name))
 
 
-def take(remote: Remote, path: bytes, entry: Entry) -> bytes:
+def take(remote: Remote, path: bytes, entry: RemoteEntry) -> bytes:
     content = b"".join(remote.read(path, entry))
     remote.delete(path, entry)
     assert remote.stat(path) is None
@@ -135,10 +135,10 @@ def test_links_and_special_files_are_recognized_in_mlsd(server: ScriptedServer) 
     server.script["MLST"] = "250-Begin\r\n type=OS.unix=slink:;size=1;modify=20240101000000; /a\r\n250 End"
     with closing(connect(server.endpoint)) as remote:
         assert list(remote.entries(b"")) == [
-            Entry(b"pipe", False, 0, None, left_out=checks.SPECIAL_FILE),
+            RemoteEntry(b"pipe", False, 0, None, left_out=checks.SPECIAL_FILE),
             A,
-            Entry(b"up", True, 0, None, left_out=checks.LINK_TO_DIRECTORY),
-            Entry(b"dangling", False, 0, None, left_out=checks.BROKEN_LINK),
+            RemoteEntry(b"up", True, 0, None, left_out=checks.LINK_TO_DIRECTORY),
+            RemoteEntry(b"dangling", False, 0, None, left_out=checks.BROKEN_LINK),
         ]
         assert remote.stat(b"a") == A
 
@@ -187,11 +187,11 @@ def test_an_empty_directory_is_distinguished_from_an_unreadable_one(server: Scri
         ("dos", {"SIZE": "550 Permission denied."}, A),
         ("mlsd", {"MLSD": "550 Not for this user", "LIST": "502 No"}, A),
         ("mlsd", {"MLST": "502 No", "MDTM": "502 No"}, A),
-        ("unix", dict.fromkeys(("LIST", "SIZE", "MDTM"), "502 No"), Entry(b"a", False, 0, None)),
+        ("unix", dict.fromkeys(("LIST", "SIZE", "MDTM"), "502 No"), RemoteEntry(b"a", False, 0, None)),
     ],
 )
 def test_a_file_is_taken_whichever_commands_the_server_lacks(
-    server: ScriptedServer, style: str, refusals: dict, entry: Entry
+    server: ScriptedServer, style: str, refusals: dict, entry: RemoteEntry
 ) -> None:
     server.style = style
     server.script = refusals
@@ -237,7 +237,7 @@ def test_data_sets_and_members_are_taken_from_z_os(server: ScriptedServer) -> No
     }
     with closing(connect(server.endpoint)) as remote:
         [data_set], [member] = remote.entries(b""), remote.entries(b"OUT")
-        assert (data_set, member) == (Entry(b"DAY.CSV", False, 0, None), Entry(b"PAY1", False, 0, None))
+        assert (data_set, member) == (RemoteEntry(b"DAY.CSV", False, 0, None), RemoteEntry(b"PAY1", False, 0, None))
         assert take(remote, b"DAY.CSV", data_set) == b"data set" and take(remote, b"OUT/PAY1", member) == b"member"
         with pytest.raises(NotFound):
             remote.delete(b"OUT/PAY1", member)

@@ -16,7 +16,7 @@ import trustme
 
 from raftmft.node.egress.errors import Failed
 from raftmft.outbound.remote import dialing
-from raftmft.outbound.remote.base import RemoteError, Step
+from raftmft.outbound.remote.base import ConnectionStep, RemoteError
 from raftmft.outbound.remote.clients import connect
 from raftmft.outbound.remote.endpoint import Endpoint
 from raftmft.outbound.remote.probe import probe
@@ -39,7 +39,7 @@ def legacy(endpoint: Endpoint) -> Endpoint:
 def handshake_error(endpoint: Endpoint) -> str:
     with pytest.raises(RemoteError) as failure:
         connect(endpoint)
-    assert failure.value.step == Step.HANDSHAKE
+    assert failure.value.step == ConnectionStep.HANDSHAKE
     return str(failure.value)
 
 

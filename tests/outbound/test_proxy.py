@@ -18,7 +18,7 @@ import pytest
 from raftmft.features.rules.actions import push
 from raftmft.node.egress import allowed_addresses, proxies
 from raftmft.outbound import dialer, tls
-from raftmft.outbound.dialer import Route
+from raftmft.outbound.dialer import DialRoute
 from raftmft.outbound.ftps.data import DataConnection
 from raftmft.outbound.proxy import ProxyError, parse
 from raftmft.outbound.remote import clients
@@ -74,7 +74,7 @@ def scripted(reply: bytes, *, hangs: bool = False) -> Iterator[int]:
 
 
 async def blocking(url: str, host: str, port: int, limit_s: float = 60) -> bytes:
-    with dialer.reach(Route([HOST], url), host, port, tunnel_limit_s=limit_s) as sock:
+    with dialer.reach(DialRoute([HOST], url), host, port, tunnel_limit_s=limit_s) as sock:
         return sock.recv(100)
 
 
@@ -132,7 +132,7 @@ async def test_a_silent_proxy_is_given_up(dial: Any) -> None:
 def test_the_url_for_a_child_process_keeps_any_password_and_no_text_shows_it() -> None:
     parsed: Any = parse("socks5://CORP%5Cme:se:sa@me%25/%ff@[::1]:1080")
     assert (parsed.user, parsed.password) == (b"CORP\\me", b"se:sa@me%/\xff") and parse(parsed.secret_url) == parsed
-    assert "sa" not in f"{parsed} {parsed!r} {Route([], parsed.secret_url)}"
+    assert "sa" not in f"{parsed} {parsed!r} {DialRoute([], parsed.secret_url)}"
 
 
 async def test_a_real_proxy_explains_its_refusals(proxy: RealProxy, closed_port: int) -> None:
@@ -194,10 +194,10 @@ def test_a_backup_location_is_reached_through_a_proxy(
 ) -> None:
     location = request.getfixturevalue(server).target().location
     before = proxy.tunnels()
-    with closing(open_storage(location, resolve=lambda *_: Route([HOST], proxy.secret_url))) as storage:
+    with closing(open_storage(location, resolve=lambda *_: DialRoute([HOST], proxy.secret_url))) as storage:
         storage.put("config", b"x")
         assert storage.get("config") == b"x" and proxy.tunnels() > before
-    wrong = Route([HOST], proxy.secret_url.replace(PASSWORD, "wrong"))
+    wrong = DialRoute([HOST], proxy.secret_url.replace(PASSWORD, "wrong"))
     with (
         closing(open_storage(location, resolve=lambda *_: wrong)) as storage,
         pytest.raises(StorageError, match=f"cannot read config: the proxy {proxy.address} .*rejected the user"),
@@ -247,7 +247,7 @@ def test_an_ftps_upload_survives_a_session_ticket_that_arrives_after_its_last_by
     with socket.create_server((HOST, 0)) as server, ThreadPoolExecutor(1) as thread:
         server.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
         receiving = thread.submit(distant_server)
-        sock = dialer.reach(Route([HOST], proxy.secret_url), HOST, server.getsockname()[1])
+        sock = dialer.reach(DialRoute([HOST], proxy.secret_url), HOST, server.getsockname()[1])
         upload = DataConnection(sock, tls.client_context(CA_PEM), HOST, None, 60, is_proxied=True)
         upload.shake_hands()
         upload.send(content)

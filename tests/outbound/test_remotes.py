@@ -13,7 +13,16 @@ from pathlib import Path
 import pytest
 
 from raftmft.outbound.remote import checks, objects
-from raftmft.outbound.remote.base import Changed, Entry, Exists, FileError, NotFound, Remote, RemoteError, Truncated
+from raftmft.outbound.remote.base import (
+    Changed,
+    Exists,
+    FileError,
+    NotFound,
+    Remote,
+    RemoteEntry,
+    RemoteError,
+    Truncated,
+)
 from raftmft.outbound.remote.clients import connect
 from raftmft.outbound.remote.endpoint import BUCKETS
 from tests.support import tiers
@@ -48,11 +57,11 @@ def remote(each_partner: Partner) -> Iterator[Remote]:
         yield opened
 
 
-def listed(remote: Remote, directory: bytes = b"") -> dict[bytes, Entry]:
+def listed(remote: Remote, directory: bytes = b"") -> dict[bytes, RemoteEntry]:
     return {entry.name: entry for entry in remote.entries(directory)}
 
 
-def entry_of(remote: Remote, path: bytes) -> Entry:
+def entry_of(remote: Remote, path: bytes) -> RemoteEntry:
     entry = remote.stat(path)
     assert entry is not None
     return entry
@@ -62,7 +71,7 @@ def test_files_with_any_name_are_listed_read_moved_and_deleted(each_partner: Par
     names = NAMES + [os.fsdecode(b"latin-\xe4\xff")] * (each_partner.endpoint.kind not in BUCKETS)
     for name in names:
         each_partner.put(f"in */{name}", os.fsencode(name))
-    assert list(listed(remote).values()) == [Entry(b"in *", True, 0, None)]
+    assert list(listed(remote).values()) == [RemoteEntry(b"in *", True, 0, None)]
     entries = listed(remote, b"in *")
     assert sorted(entries) == sorted(map(os.fsencode, names))
     for name, entry in entries.items():
@@ -166,15 +175,15 @@ def test_only_links_to_files_are_followed_and_old_times_are_exact(kind: str, req
     os.mkfifo(partner.directory / "pipe")
     with closing(connect(replace(partner.endpoint, directory=partner.directory.name))) as remote:
         assert sorted(remote.entries(b"")) == [
-            Entry(b"dangling", False, 0, None, left_out=checks.BROKEN_LINK),
-            link := Entry(b"link", False, 7, 1_000_000_007),
-            Entry(b"loop", True, 0, None, left_out=checks.LINK_TO_DIRECTORY),
-            Entry(b"old", False, 7, 1_000_000_007),
-            Entry(b"pipe", False, 0, None, left_out=checks.SPECIAL_FILE),
+            RemoteEntry(b"dangling", False, 0, None, left_out=checks.BROKEN_LINK),
+            link := RemoteEntry(b"link", False, 7, 1_000_000_007),
+            RemoteEntry(b"loop", True, 0, None, left_out=checks.LINK_TO_DIRECTORY),
+            RemoteEntry(b"old", False, 7, 1_000_000_007),
+            RemoteEntry(b"pipe", False, 0, None, left_out=checks.SPECIAL_FILE),
         ]
         assert b"".join(remote.read(b"link", link)) == b"content"
         remote.delete(b"link", link)
-        assert remote.stat(bytes(partner.directory / "old")) == Entry(b"old", False, 7, 1_000_000_007)
+        assert remote.stat(bytes(partner.directory / "old")) == RemoteEntry(b"old", False, 7, 1_000_000_007)
 
 
 def test_a_refusal_or_an_outage_of_sshd_is_not_a_missing_file(tmp_path: Path) -> None:

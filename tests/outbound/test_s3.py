@@ -10,7 +10,7 @@ import pytest
 
 from raftmft.outbound import network
 from raftmft.outbound.remote import s3
-from raftmft.outbound.remote.base import Changed, Entry, FileError, NotFound, Remote, RemoteError, Truncated
+from raftmft.outbound.remote.base import Changed, FileError, NotFound, Remote, RemoteEntry, RemoteError, Truncated
 from raftmft.outbound.remote.clients import connect
 from tests.support.partners.directories import BucketPartner, on_minio
 from tests.support.repository.proxy import CUT, Answer, FaultyProxy, s3_error
@@ -32,7 +32,7 @@ def remote(bucket: BucketPartner) -> Iterator[Remote]:
         yield opened
 
 
-def entry_of(remote: Remote, path: bytes = b"a") -> Entry:
+def entry_of(remote: Remote, path: bytes = b"a") -> RemoteEntry:
     entry = remote.stat(path)
     assert entry is not None
     return entry
@@ -75,7 +75,7 @@ def test_unusable_keys_are_left_out_and_a_listing_without_a_token_is_truncated(
     s3_proxy.inject(
         Answer(200, f"<ListBucketResult><IsTruncated>true</IsTruncated>{prefixes}{objects}</ListBucketResult>".encode())
     )
-    entries: list[Entry] = []
+    entries: list[RemoteEntry] = []
     with pytest.raises(Truncated, match="cannot continue"):
         entries.extend(remote.entries(b""))
     assert [(entry.name, entry.is_directory, bool(entry.left_out)) for entry in entries] == [

@@ -12,7 +12,7 @@ import pytest
 from asyncssh import constants as sftp
 from asyncssh.packet import String, UInt32
 
-from raftmft.outbound.remote.base import Entry, LoginRefused, RemoteError, Truncated
+from raftmft.outbound.remote.base import LoginRefused, RemoteEntry, RemoteError, Truncated
 from raftmft.outbound.remote.clients import connect
 from tests.support.partners.directories import on_sshd
 from tests.support.partners.scripted_sftp import MTIME, ScriptedSftp, status
@@ -20,8 +20,8 @@ from tests.support.repository.servers import Sshd
 
 pytestmark = pytest.mark.slow
 
-A = Entry(b"a", False, 7, MTIME)
-DIRECTORY = Entry(b"directory", True, 0, None)
+A = RemoteEntry(b"a", False, 7, MTIME)
+DIRECTORY = RemoteEntry(b"directory", True, 0, None)
 
 
 @pytest.fixture
@@ -31,7 +31,7 @@ def server() -> Iterator[ScriptedSftp]:
         yield scripted
 
 
-def assert_pulled(server: ScriptedSftp, file: Entry = A) -> None:
+def assert_pulled(server: ScriptedSftp, file: RemoteEntry = A) -> None:
     with closing(connect(server.endpoint)) as remote:
         remote.check_directory()
         assert list(remote.entries(b"")) == [file, DIRECTORY]
@@ -88,7 +88,7 @@ def test_attributes_that_a_listing_lacks_are_requested(server: ScriptedSftp, lis
 def test_a_file_is_pulled_from_a_server_without_stat_or_attributes(server: ScriptedSftp, code: int) -> None:
     server.listed_flags = 0
     server.stat_refusal = code
-    assert_pulled(server, Entry(b"a", False, 0, None))
+    assert_pulled(server, RemoteEntry(b"a", False, 0, None))
 
 
 def test_a_listing_that_ends_with_an_error_is_truncated(server: ScriptedSftp) -> None:

@@ -17,12 +17,12 @@ from raftmft.repository import idlists, reports
 from raftmft.repository import prune as pruning
 from raftmft.repository.errors import ContentLacking, NoSnapshot, NotOwner, RepositoryError
 from raftmft.repository.generations import Keep, choose
-from raftmft.repository.history import FOREIGN, NEWER, History
+from raftmft.repository.history import FOREIGN, NEWER, ClusterAncestry
 from raftmft.repository.packs import path_of
 from raftmft.repository.prune import prune
 from raftmft.repository.snapshots import list_snapshots, snapshot_ids
 from raftmft.repository.storage.base import StorageError
-from raftmft.repository.usage import Usage
+from raftmft.repository.usage import BlobUsage
 from raftmft.repository.verify import verify
 from tests.support.repository.memory import (
     HOUR_MS,
@@ -117,11 +117,11 @@ def test_a_clock_that_was_behind_does_not_displace_the_snapshot_of_an_earlier_da
 @pytest.mark.parametrize("incremental", [False, True])
 def test_diverged_snapshots_are_kept_until_they_are_forgotten(tmp_path: Path, incremental: bool) -> None:
     """The second snapshot is restored twice. The later cluster knows nothing of the one before it."""
-    first = History("id2", {"id1": 20})
-    second = History("id3", {"id1": 20})
+    first = ClusterAncestry("id2", {"id1": 20})
+    second = ClusterAncestry("id3", {"id1": 20})
     with closing(repository_in(new_storage(), tmp_path / "cache")) as repository:
 
-        def made(hour: int, index: int, by: History) -> str:
+        def made(hour: int, index: int, by: ClusterAncestry) -> str:
             repository.claim("files", by.cluster_id)
             return back_up(repository, tmp_path, blobs([hour]), hour, index=index, history=by).id
 
@@ -135,8 +135,12 @@ def test_diverged_snapshots_are_kept_until_they_are_forgotten(tmp_path: Path, in
                 **options,
             )
 
-        shared = [made(0, 10, History("id1")), made(1, 20, History("id1"))]
-        diverged = {made(2, 21, History("id1")): NEWER, made(3, 30, History("id1")): NEWER, made(4, 25, first): FOREIGN}
+        shared = [made(0, 10, ClusterAncestry("id1")), made(1, 20, ClusterAncestry("id1"))]
+        diverged = {
+            made(2, 21, ClusterAncestry("id1")): NEWER,
+            made(3, 30, ClusterAncestry("id1")): NEWER,
+            made(4, 25, first): FOREIGN,
+        }
         repository.claim("files", "id3")
         assert pruned().kept == [shared[1], *diverged], "they displace no other snapshot"
         own = made(5, 25, second)
@@ -439,8 +443,8 @@ def test_the_work_of_an_incremental_prune_does_not_grow_with_the_chunks(
 ) -> None:
     marked = []
     costs = []
-    mark = Usage.mark
-    monkeypatch.setattr(Usage, "mark", lambda usage, ids: marked.append(len(ids.ids)) or mark(usage, ids))
+    mark = BlobUsage.mark
+    monkeypatch.setattr(BlobUsage, "mark", lambda usage, ids: marked.append(len(ids.ids)) or mark(usage, ids))
     for count in (300, 3000):
         storage = new_storage()
         cache = tmp_path / str(count)

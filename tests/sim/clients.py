@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 from raftmft.core.commands import Command, CommandId
 from raftmft.core.outcome import Outcome
-from raftmft.drill.linearizable import NEVER, Operation, violation
+from raftmft.drill.linearizable import NEVER, RegisterOperation, violation
 from raftmft.errors import NotApplied, RaftmftError
 from tests.sim.cluster import Cluster
 from tests.sim.machine import KEYS
@@ -32,7 +32,7 @@ class Clients:
     def __init__(self, cluster: Cluster, count: int = 5) -> None:
         self.cluster = cluster
         self.count = count
-        self.history: list[Operation] = []
+        self.history: list[RegisterOperation] = []
         self.writes = self.open = 0
         self.stopped = False
         self.last_written_key = 0
@@ -108,7 +108,7 @@ class Clients:
             if isinstance(result, NotApplied) or (isinstance(result, Outcome) and result.rejection is not None):
                 cluster.refused.add(identity)
             else:
-                self.history.append(Operation(key, True, number, called, returned, f"{who}@{member.name}"))
+                self.history.append(RegisterOperation(key, True, number, called, returned, f"{who}@{member.name}"))
             cluster.note(
                 f"{who}@{member.name} writes {number} to {key}: "
                 f"{result if isinstance(result, Outcome) else type(result).__name__}"
@@ -142,7 +142,7 @@ class Clients:
         def done(value: int | None) -> None:
             self.open -= 1
             if value is not None:
-                self.history.append(Operation(key, False, value, called, cluster.now, f"{who}@{member.name}"))
+                self.history.append(RegisterOperation(key, False, value, called, cluster.now, f"{who}@{member.name}"))
             cluster.note(f"{who}@{member.name} reads {key}: {value}")
             then(value is not None)
 

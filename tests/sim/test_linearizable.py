@@ -8,15 +8,15 @@ from random import Random
 import pytest
 
 from raftmft.drill import linearizable
-from raftmft.drill.linearizable import NEVER, Operation, Undecided, violation
+from raftmft.drill.linearizable import NEVER, RegisterOperation, Undecided, violation
 
 
-def write(value: int, called: float, returned: float, key: int = 0) -> Operation:
-    return Operation(key, True, value, called, returned)
+def write(value: int, called: float, returned: float, key: int = 0) -> RegisterOperation:
+    return RegisterOperation(key, True, value, called, returned)
 
 
-def read(value: int, called: float, returned: float, key: int = 0) -> Operation:
-    return Operation(key, False, value, called, returned)
+def read(value: int, called: float, returned: float, key: int = 0) -> RegisterOperation:
+    return RegisterOperation(key, False, value, called, returned)
 
 
 GOOD = {
@@ -58,7 +58,7 @@ def test_a_non_linearizable_history_is_reported(name: str) -> None:
     assert text is not None and text.startswith("register ") and "reads" in text
 
 
-def _by_trying_all(history: list[Operation]) -> bool:
+def _by_trying_all(history: list[RegisterOperation]) -> bool:
     certain = [op for op in history if op.returned != NEVER]
     doubtful = [op for op in history if op.returned == NEVER and op.writes]
     for chosen in range(1 << len(doubtful)):
@@ -83,12 +83,12 @@ def test_the_checker_agrees_with_a_brute_force_search() -> None:
     rng = Random(1)
     bad = 0
     for _ in range(600):
-        history: list[Operation] = []
+        history: list[RegisterOperation] = []
         for number in range(1, rng.randrange(3, 7)):
             called = rng.uniform(0, 10)
             returned = called + rng.uniform(0, 5) if rng.random() < 0.8 else NEVER
             writes = rng.random() < 0.5
-            history.append(Operation(0, writes, number if writes else rng.randrange(0, 6), called, returned))
+            history.append(RegisterOperation(0, writes, number if writes else rng.randrange(0, 6), called, returned))
         expected = _by_trying_all(history)
         assert (violation(history) is None) == expected, history
         bad += not expected

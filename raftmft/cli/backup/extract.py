@@ -20,7 +20,7 @@ from raftmft.cli.common.output import output_option, progress, say, size_text
 from raftmft.core.names import bytes_of
 from raftmft.errors import RaftmftError
 from raftmft.node.host.cpu_limits import usable_cores
-from raftmft.repository.storage.locations import Location, open_storage
+from raftmft.repository.storage.locations import StorageLocation, open_storage
 from raftmft.text.display import counted
 
 if TYPE_CHECKING:
@@ -74,7 +74,7 @@ STATE = "state.db"
 @output_option
 def extract(
     location: str,
-    locate: Callable[[str], Location],
+    locate: Callable[[str], StorageLocation],
     passphrase_file: str,
     to: str,
     as_of: str | None,
@@ -153,7 +153,7 @@ def extract(
 
 
 def _extract(
-    location: Location,
+    location: StorageLocation,
     keys: RepositoryKeys,
     cluster_key: bytes,
     scratch: Path,

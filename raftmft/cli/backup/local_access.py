@@ -17,8 +17,8 @@ from raftmft.node.egress import credential_programs, proxies, running
 from raftmft.node.egress.errors import Failed
 from raftmft.node.host.settings import Settings, parse, render
 from raftmft.outbound.buckets.credentials import words_of
-from raftmft.outbound.dialer import Route
-from raftmft.repository.storage.locations import Location
+from raftmft.outbound.dialer import DialRoute
+from raftmft.repository.storage.locations import StorageLocation
 
 T = TypeVar("T")
 _ONE_LOOP = threading.Lock()
@@ -32,7 +32,7 @@ def with_settings(settings: Settings, **changes: Any) -> Settings:
     return parse(render(replace(settings, **given)), "these options")
 
 
-def for_this_user(location: Location, proxy: str, password_file: str) -> Location:
+def for_this_user(location: StorageLocation, proxy: str, password_file: str) -> StorageLocation:
     """The proxy is used for any destination. The program runs as the user of this command, and with its environment.
 
     Raises ConfigError.
@@ -43,8 +43,14 @@ def for_this_user(location: Location, proxy: str, password_file: str) -> Locatio
 
 
 def for_restore(
-    location: Location, settings: Settings, *, is_container: bool, proxy: str, password_file: str, command_user: str
-) -> tuple[Location, Settings]:
+    location: StorageLocation,
+    settings: Settings,
+    *,
+    is_container: bool,
+    proxy: str,
+    password_file: str,
+    command_user: str,
+) -> tuple[StorageLocation, Settings]:
     """Returns the settings with which the restored node can go on reading the location. Raises ConfigError.
 
     The location is reached with those settings, so that an error that the node would get appears here.
@@ -77,8 +83,8 @@ def for_restore(
 
 
 def _reached(
-    location: Location, settings: Settings, route: Route | None, run: Callable[..., Awaitable[running.Ran]]
-) -> Location:
+    location: StorageLocation, settings: Settings, route: DialRoute | None, run: Callable[..., Awaitable[running.Ran]]
+) -> StorageLocation:
     if route is not None:
         location = replace(location, resolve=lambda host, port: route)
     if issuer := location.issuer:

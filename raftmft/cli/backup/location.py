@@ -23,7 +23,7 @@ from raftmft.errors import ConfigError
 from raftmft.outbound.buckets.bucket import SSE_METHODS
 from raftmft.outbound.sftp.pins import pins_in
 from raftmft.repository.storage import urls
-from raftmft.repository.storage.locations import Location, open_storage
+from raftmft.repository.storage.locations import StorageLocation, open_storage
 
 if TYPE_CHECKING:
     from raftmft.repository.repository import Repository
@@ -91,7 +91,7 @@ LOCATION_HEADINGS = {
 def target_options(command: Callable[..., Any]) -> Callable[..., Any]:
     """Adds the --s3-*, --azure-* and --sftp-* options to a command, which gets `locate`.
 
-    `locate(text)` returns the checked Location, or raises ConfigError. Files and variables are read only then.
+    `locate(text)` returns the checked StorageLocation, or raises ConfigError. Files and variables are read only then.
     """
     return _with_options(command, _OPTIONS, _locate)
 
@@ -135,7 +135,7 @@ def proxy_of(values: Mapping[str, Any]) -> dict[str, str]:
 def _with_options(
     command: Callable[..., Any],
     options: Mapping[str, dict[str, Any]],
-    locate: Callable[[dict[str, Any], str], Location],
+    locate: Callable[[dict[str, Any], str], StorageLocation],
 ) -> Callable[..., Any]:
     @functools.wraps(command)
     def with_locate(*args: Any, **values: Any) -> Any:
@@ -165,7 +165,7 @@ def warn_of_location_options(why: str, *others: str) -> None:
 
 
 @contextmanager
-def opened(location: Location, passphrase_file: str | Path, cache: Path | None = None) -> Iterator[Repository]:
+def opened(location: StorageLocation, passphrase_file: str | Path, cache: Path | None = None) -> Iterator[Repository]:
     """Opens the repository at a location with its passphrase, for a command that needs no cluster."""
     from raftmft.repository.keys import unlock
     from raftmft.repository.repository import Repository
@@ -183,7 +183,7 @@ def _flag(name: str) -> str:
     return "--" + name.replace("_", "-")
 
 
-def _locate_here(given: dict[str, Any], text: str, defaults: Mapping[str, Any] | None = None) -> Location:
+def _locate_here(given: dict[str, Any], text: str, defaults: Mapping[str, Any] | None = None) -> StorageLocation:
     if NAME.fullmatch(text) and not os.path.exists(text):
         raise ConfigError(
             f"there is no directory {text!r}; for a backup target, give the location that raftmft backup target "
@@ -201,7 +201,7 @@ def _locate_here(given: dict[str, Any], text: str, defaults: Mapping[str, Any] |
     return for_this_user(location, **proxy)
 
 
-def _locate(given: dict[str, Any], text: str) -> Location:
+def _locate(given: dict[str, Any], text: str) -> StorageLocation:
     if not text.strip():
         raise ConfigError(f"the location is empty; {urls.FORMS}")
     url = text if re.match(r"[^/]+:", text) else os.path.abspath(os.path.expanduser(text))
@@ -210,7 +210,7 @@ def _locate(given: dict[str, Any], text: str) -> Location:
         if not name.startswith(kind):
             raise ConfigError(f"{_flag(name)} does not apply to this kind of location; omit it, or {urls.FORMS}")
     options, secrets = _s3(given, url) if kind == "s3" else _azure(given) if kind == "azure" else _sftp(given)
-    location = Location(
+    location = StorageLocation(
         url,
         {name: value for name, value in options.items() if value},
         {name: value for name, value in secrets.items() if value},

@@ -26,7 +26,7 @@ from raftmft.node.host.preflight import check_host
 from raftmft.node.host.settings import Settings
 from raftmft.repository.restorable import Choice
 from raftmft.repository.snapshots import loss_text
-from raftmft.repository.storage.locations import Location
+from raftmft.repository.storage.locations import StorageLocation
 from raftmft.text.display import counted
 
 if TYPE_CHECKING:  # Modules that import the state machine are loaded late (see restore_target.py).
@@ -124,7 +124,7 @@ if TYPE_CHECKING:  # Modules that import the state machine are loaded late (see 
 def restore(
     file: str | None,
     source: str | None,
-    locate: Callable[[str], Location],
+    locate: Callable[[str], StorageLocation],
     data_dir: Path,
     settings: Settings,
     passphrase_file: str | None,

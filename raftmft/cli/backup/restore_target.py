@@ -14,7 +14,7 @@ from raftmft.node.host.settings import Settings
 from raftmft.repository.keys import unlock
 from raftmft.repository.repository import Repository
 from raftmft.repository.restorable import Choice
-from raftmft.repository.storage.locations import Location, open_storage
+from raftmft.repository.storage.locations import StorageLocation, open_storage
 
 if TYPE_CHECKING:
     from raftmft.server.offline.backups import Backup
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
 
 def restore_from(
-    location: Location,
+    location: StorageLocation,
     passphrase: str,
     made: DataDir,
     settings: Settings,

@@ -26,7 +26,7 @@ from raftmft.errors import ConfigError, RaftmftError
 from raftmft.text.display import counted
 
 if TYPE_CHECKING:
-    from raftmft.repository.storage.locations import Location
+    from raftmft.repository.storage.locations import StorageLocation
 
 LIST_LIMIT_S = 200.0
 NO_NODE = "give --data-dir or --admin for the name of a cluster's backup target, or --passphrase-file for a location."
@@ -76,7 +76,7 @@ def list_(
     limit: int,
     quick: bool,
     passphrase_file: str | None,
-    locate: Callable[..., Location],
+    locate: Callable[..., StorageLocation],
 ) -> None:
     """List the snapshots on a backup target, oldest first.
 
@@ -134,7 +134,7 @@ def list_(
 
 
 def _list_location(
-    location: Location, passphrase_file: str, limit: int, quick: bool, tell: Callable[[str], None]
+    location: StorageLocation, passphrase_file: str, limit: int, quick: bool, tell: Callable[[str], None]
 ) -> dict[str, Any]:
     from raftmft.repository import reports
     from raftmft.repository.restorable import PackCheck
@@ -172,7 +172,7 @@ def verify(
     read_data: int | None,
     no_wait: bool,
     passphrase_file: str | None,
-    locate: Callable[..., Location],
+    locate: Callable[..., StorageLocation],
 ) -> None:
     """Verify a backup target, or a backup file.
 
@@ -215,7 +215,9 @@ def verify(
         )
 
 
-def _verify_location(location: Location, passphrase_file: str, percent: int, output: str) -> dict[str, Any] | None:
+def _verify_location(
+    location: StorageLocation, passphrase_file: str, percent: int, output: str
+) -> dict[str, Any] | None:
     from raftmft.repository import reports
     from raftmft.repository.verify import verify as verify_repository
 

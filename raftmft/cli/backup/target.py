@@ -12,14 +12,14 @@ import click
 from raftmft.cli.backup.jobs import TARGETS, job_text, route_of
 from raftmft.cli.backup.location import LOCATION_HEADINGS, target_options
 from raftmft.cli.common.client import Client, NodeGroup
-from raftmft.cli.common.inputs import Period, Size, combined, passphrase
+from raftmft.cli.common.inputs import DurationOrNone, Size, combined, passphrase
 from raftmft.cli.common.output import exit_if_json, print_table, progress, say
 from raftmft.errors import NodeUnreachable, NoQuorum, OutcomeUnknown
 from raftmft.text.amounts import duration_text, size_text
 from raftmft.text.schedules import FORMS
 
 if TYPE_CHECKING:
-    from raftmft.repository.storage.locations import Location
+    from raftmft.repository.storage.locations import StorageLocation
 
 TARGET_LIMIT_S = 400.0
 _PERIODS = {"hourly": "hours", "daily": "days", "weekly": "weeks", "monthly": "months"}
@@ -36,7 +36,7 @@ class Bandwidth(Size):
         return 0 if text.strip().lower() in ("off", "none", "unlimited") else super().read(re.sub(r"/s\s*$", "", text))
 
 
-class VerificationPeriod(Period):
+class VerificationPeriod(DurationOrNone):
     """A duration in seconds. "off" means never."""
 
     def read(self, text: str) -> int:
@@ -80,7 +80,7 @@ settings_options = combined(
 """Adds the options that `add` and `set` share. Their names are the fields of the request."""
 
 
-def _body(settings: dict[str, Any], location: Location | None) -> dict[str, Any]:
+def _body(settings: dict[str, Any], location: StorageLocation | None) -> dict[str, Any]:
     body = {name: value for name, value in settings.items() if value is not None}
     if location is not None:
         body |= {"location": location.url, "options": dict(location.options), "credentials": dict(location.secrets)}
@@ -114,7 +114,7 @@ def add(
     name: str,
     location: str,
     passphrase_file: str,
-    locate: Callable[[str], Location],
+    locate: Callable[[str], StorageLocation],
     **settings: Any,
 ) -> None:
     """Add a backup target.
@@ -165,7 +165,12 @@ def add(
 @settings_options
 @target_options
 def set_(
-    client: Client, output: str, name: str, location: str | None, locate: Callable[[str], Location], **settings: Any
+    client: Client,
+    output: str,
+    name: str,
+    location: str | None,
+    locate: Callable[[str], StorageLocation],
+    **settings: Any,
 ) -> None:
     """Change the backup target NAME. Settings that are not given stay as they are."""
     given = click.get_current_context().params

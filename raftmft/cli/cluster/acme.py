@@ -9,7 +9,7 @@ import click
 
 from raftmft.cli.common.client import Client, NodeGroup
 from raftmft.cli.common.impact import Preview, PreviewedCommand
-from raftmft.cli.common.inputs import Period, read_text
+from raftmft.cli.common.inputs import DurationOrNone, read_text
 from raftmft.cli.common.output import print_json, print_warnings, say, second
 from raftmft.errors import NoQuorum, RaftmftError
 from raftmft.text.display import one_line
@@ -65,7 +65,7 @@ def acme() -> None:
     help="Validate by DNS with this program, which the setting commands must allow, or 'none'.",
 )
 @click.option(
-    "--dns-wait", "dns_wait_s", type=Period(), help="How long DNS records take to spread. The default is 60s."
+    "--dns-wait", "dns_wait_s", type=DurationOrNone(), help="How long DNS records take to spread. The default is 60s."
 )
 @_no_wait
 def enable(

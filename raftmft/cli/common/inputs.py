@@ -29,7 +29,7 @@ LAST_SECOND = timedelta(days=1, seconds=-1)
 WHOLE_DAY = timedelta(days=1)
 
 
-class Read(click.ParamType, ABC):
+class ParsedType(click.ParamType, ABC):
     """A parameter type that parses text with `read`. The text of its ValueError is shown to the user."""
 
     name = "text"
@@ -48,7 +48,7 @@ class Read(click.ParamType, ABC):
             self.fail(str(error), param, ctx)
 
 
-class Size(Read):
+class Size(ParsedType):
     """A size like 50GiB, 500 MB, 1,5T or 1048576, in bytes."""
 
     name = "size"
@@ -61,7 +61,7 @@ class Size(Read):
         return size
 
 
-class Percent(Read):
+class Percent(ParsedType):
     """A share like 10%, 10 or all, in whole percent."""
 
     name = "percent"
@@ -74,7 +74,7 @@ class Percent(Read):
         return int(match[1])
 
 
-class Duration(Read):
+class Duration(ParsedType):
     """A duration like 90s, 30 min, 1h30m, 7d or 2w, between `least` seconds and `days` days."""
 
     name = "duration"
@@ -91,7 +91,7 @@ class Duration(Read):
         return seconds
 
 
-class Period(Read):
+class DurationOrNone(ParsedType):
     """A duration in seconds, or 0 for "none"."""
 
     name = "duration"
@@ -101,7 +101,7 @@ class Period(Read):
         return 0 if text.strip().lower() in ("none", "0") else duration_of(text)
 
 
-class Moment(Read):
+class Moment(ParsedType):
     """A point in time like 2027-03-01, 01.03.2027 18:00 or 30d, converted for the admin API.
 
     `day` is added to a date that has no time of day. With `back`, a duration counts into the past.
@@ -118,7 +118,7 @@ class Moment(Read):
         return moment_of(text, datetime.now(timezone.utc), day=self._day, back=self._back).isoformat()
 
 
-class Networks(Read):
+class Networks(ParsedType):
     """One or more addresses or networks. An empty value is rejected, because it would remove a restriction."""
 
     name = "networks"

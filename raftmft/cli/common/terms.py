@@ -9,7 +9,7 @@ from urllib.parse import quote
 
 import click
 
-from raftmft.cli.common.inputs import Read, Size
+from raftmft.cli.common.inputs import ParsedType, Size
 from raftmft.cli.common.output import print_warnings, size_text, terminal_width
 from raftmft.cli.common.tables import wrapped
 from raftmft.core.identity.access.fields import DEFAULTS, SECTIONS, Fields, told
@@ -33,7 +33,7 @@ class _Rate(Size):
         return super().read(text.removesuffix("/s"))
 
 
-class _Limit(Read):
+class _Limit(ParsedType):
     def __init__(self, read: Callable[[str], str]) -> None:
         self._read = spelling.or_no_limit(read, "")
 
@@ -43,14 +43,14 @@ class _Limit(Read):
         return self._read(text.strip())
 
 
-class _Protocols(Read):
+class _Protocols(ParsedType):
     def read(self, text: str) -> str:
         if not text.strip():
             raise ValueError("the value is empty; write default to remove the setting")
         return spelling.protocols_of(text.strip())
 
 
-class TrashPeriod(Read):
+class TrashPeriod(ParsedType):
     """A duration or "off", in seconds."""
 
     name = "period"

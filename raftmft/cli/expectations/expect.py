@@ -13,7 +13,7 @@ import click
 
 from raftmft.cli.common.client import Client, NodeGroup
 from raftmft.cli.common.impact import Preview, PreviewedCommand
-from raftmft.cli.common.inputs import WHOLE_DAY, Moment, Period, Size, combined, read_bytes
+from raftmft.cli.common.inputs import WHOLE_DAY, DurationOrNone, Moment, Size, combined, read_bytes
 from raftmft.cli.common.output import exit_if_json, print_list, print_table, print_warnings, say, second
 from raftmft.cli.common.terms import given, print_problems, print_terms
 from raftmft.cli.rules.rule import selection_options
@@ -89,7 +89,7 @@ _options = combined(
     click.option(
         "--window",
         "window_s",
-        type=Period(),
+        type=DurationOrNone(),
         metavar="DURATION",
         help="Count only files that arrive within this time before a deadline, such as 6h; 'none' to count "
         "all since the previous deadline.  [default: none]",
@@ -116,7 +116,7 @@ _options = combined(
     click.option(
         "--collect-within",
         "collect_s",
-        type=Period(),
+        type=DurationOrNone(),
         metavar="DURATION",
         help="Instead of deadlines: report each file that nobody has completely downloaded within this time, "
         "such as 4h.",

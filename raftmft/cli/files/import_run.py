@@ -14,7 +14,7 @@ from raftmft.cli.common.exit_codes import FAILED
 from raftmft.cli.common.inputs import as_text, is_interactive
 from raftmft.cli.common.output import print_warnings, progress, size_text
 from raftmft.cli.files.importer import ROUTE, STAYS, Importer, Options
-from raftmft.cli.files.source import Source
+from raftmft.cli.files.source import ImportSource
 from raftmft.cli.files.vanished import Vanished
 from raftmft.errors import RaftmftError
 from raftmft.text.display import counted, one_line
@@ -24,7 +24,7 @@ _TOO_OLD = "this node runs an older version and cannot {}; upgrade it first"
 _PENDING = {"added": "to add", "changed": "to change", "removed": "to remove"}
 
 
-def run_import(client: Client, source: Source, options: Options, output: str) -> int:
+def run_import(client: Client, source: ImportSource, options: Options, output: str) -> int:
     """Runs the command, and returns its exit code."""
     started = _start(client, source, options.path, is_dry=options.is_dry or options.syncs)
     if options.syncs and (refusal := started.get("sync_refusal", _TOO_OLD.format("remove imported files"))):
@@ -60,7 +60,7 @@ def run_import(client: Client, source: Source, options: Options, output: str) ->
     return FAILED if count or shortages else 0
 
 
-def _start(client: Client, source: Source, path: str, *, is_dry: bool) -> Any:
+def _start(client: Client, source: ImportSource, path: str, *, is_dry: bool) -> Any:
     try:
         return client.call(
             "POST", ROUTE, {"path": path, "source": as_text(os.path.abspath(source.directory)), "dry_run": is_dry}

@@ -23,7 +23,7 @@ from urllib.parse import urlencode
 from blake3 import blake3
 
 from raftmft.cli.common.client import Client
-from raftmft.cli.files.source import Found, Source, Unreadable
+from raftmft.cli.files.source import ImportSource, SourceEntry, Unreadable
 from raftmft.cli.files.source_ids import SourceIds
 from raftmft.cli.files.visibility import HiddenFiles
 from raftmft.core.imports.stamps import Stamp
@@ -91,7 +91,7 @@ class Notes:
 class Importer:
     """One run of an import. `counts` has the number of entries with each result, and of `files` and `bytes` copied."""
 
-    def __init__(self, client: Client, source: Source, options: Options, started: dict[str, Any]) -> None:
+    def __init__(self, client: Client, source: ImportSource, options: Options, started: dict[str, Any]) -> None:
         self._client = client
         self.source = source
         self.options = options
@@ -165,8 +165,8 @@ class Importer:
         """Sends a request about the home or folder, and returns the answer."""
         return self._retried(lambda: self._client.call("POST", f"{ROUTE}/{route}", {"tree": self._tree, **body}))
 
-    def _batches(self) -> Iterator[list[Found]]:
-        batch: list[Found] = []
+    def _batches(self) -> Iterator[list[SourceEntry]]:
+        batch: list[SourceEntry] = []
         size = 0
         for found in self.source.walk(self.left_out.add):
             if (length := len(self._key(found))) >= MAX_PATH_BYTES:
@@ -193,7 +193,7 @@ class Importer:
             path = path.rpartition(b"/")[0]
         return bool(path)
 
-    def _import(self, batch: Sequence[Found]) -> None:
+    def _import(self, batch: Sequence[SourceEntry]) -> None:
         compared = self.post(
             "compare",
             restore_deleted=self.options.restores,
@@ -211,11 +211,11 @@ class Importer:
             while some := _take(described):
                 self._send(some, is_foreign=is_foreign)
 
-    def _stamp(self, found: Found) -> str:
+    def _stamp(self, found: SourceEntry) -> str:
         source = self.ids.of(found.path) if self._records_sources else ""
         return Stamp(found.stamp, source, stat.S_IMODE(found.status.st_mode)).text
 
-    def _described(self, pending: Sequence[Found]) -> Iterator[tuple[Found, SentEntry]]:
+    def _described(self, pending: Sequence[SourceEntry]) -> Iterator[tuple[SourceEntry, SentEntry]]:
         for found in pending:
             status = found.status
             size = 0
@@ -246,7 +246,7 @@ class Importer:
                 ),
             )
 
-    def _send(self, entries: Sequence[tuple[Found, SentEntry]], *, is_foreign: bool = False) -> None:
+    def _send(self, entries: Sequence[tuple[SourceEntry, SentEntry]], *, is_foreign: bool = False) -> None:
         """Imports entries. Those that another source has imported are only compared."""
         body = encode([entry for _, entry in entries])
         results = self._put("entries", len(body), lambda: [body], dry_run=json.dumps(self._is_dry or is_foreign))[
@@ -272,7 +272,7 @@ class Importer:
         if with_digests:
             self._send(with_digests, is_foreign=is_foreign)
 
-    def _upload(self, found: Found, entry: SentEntry) -> Any:
+    def _upload(self, found: SourceEntry, entry: SentEntry) -> Any:
         return self._put(
             "content",
             entry.size,
@@ -285,13 +285,13 @@ class Importer:
             mtime=entry.mtime,
         )
 
-    def _pieces(self, found: Found) -> Iterator[bytes]:
+    def _pieces(self, found: SourceEntry) -> Iterator[bytes]:
         for piece in self.source.read(found):
             self._check_running()
             self._count(read_bytes=len(piece))
             yield piece
 
-    def _ended(self, found: Found, result: dict[str, str]) -> None:
+    def _ended(self, found: SourceEntry, result: dict[str, str]) -> None:
         word = result["result"]
         status = found.status
         if word == "left_out":
@@ -322,7 +322,7 @@ class Importer:
         elif is_copied and found.target and _leaves(self._top, found):
             self.noted.add(found.path, f"its target {text_of(found.target)} is outside the home or folder")
 
-    def _key(self, found: Found) -> bytes:
+    def _key(self, found: SourceEntry) -> bytes:
         return self._top + b"/" + found.path if self._top and found.path else self._top or found.path
 
     def _count(self, **amounts: int) -> None:
@@ -356,7 +356,7 @@ class Importer:
             raise RaftmftError("the import was stopped")
 
 
-def _take(entries: Iterator[tuple[Found, SentEntry]]) -> list[tuple[Found, SentEntry]]:
+def _take(entries: Iterator[tuple[SourceEntry, SentEntry]]) -> list[tuple[SourceEntry, SentEntry]]:
     """Returns the entries for one request."""
     taken = []
     size = 0
@@ -372,6 +372,6 @@ def _seconds(time_ns: int) -> int:
     return min(max(time_ns // 10**9, 0), MAX_TIME_S)
 
 
-def _leaves(top: bytes, link: Found) -> bool:
+def _leaves(top: bytes, link: SourceEntry) -> bool:
     destination = posixpath.normpath(posixpath.join(top, posixpath.dirname(link.path), link.target))
     return destination.partition(b"/")[0] == b".."

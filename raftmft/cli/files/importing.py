@@ -80,7 +80,7 @@ def import_files(
     """
     from raftmft.cli.files.import_run import run_import
     from raftmft.cli.files.importer import Options
-    from raftmft.cli.files.source import Source
+    from raftmft.cli.files.source import ImportSource
 
     if (any_source or allow_empty) and not sync:
         raise click.UsageError("--any-source and --allow-empty need --sync.")
@@ -90,7 +90,7 @@ def import_files(
     if "/" in names:
         raise click.UsageError("--names matches no paths; select directories with --path and --exclude.")
     try:
-        source = Source(directory, exclude, below, as_text(names))
+        source = ImportSource(directory, exclude, below, as_text(names))
     except OSError as error:
         selected = os.path.join(directory, *map(os.fsdecode, below))
         raise click.UsageError(f"cannot read the directory {as_text(selected)}: {error.strerror}.") from None

@@ -28,7 +28,7 @@ class Unreadable(Exception):
     """An entry cannot be imported now. The text is the reason. It is no OSError, which would suggest a lost node."""
 
 
-class Found(NamedTuple):
+class SourceEntry(NamedTuple):
     """A file, directory or link. `path` is relative to the imported directory, for which it is empty."""
 
     path: bytes
@@ -41,7 +41,7 @@ class Found(NamedTuple):
         return blake2b(b"%d %d %d %d" % version_of(self.status), digest_size=8).hexdigest()
 
 
-class Source:
+class ImportSource:
     """An open directory. Exclusions are relative to it, even if only its subdirectory `below` is selected.
 
     Raises OSError if the directory or that subdirectory cannot be opened.
@@ -63,9 +63,9 @@ class Source:
         """Closes the directory."""
         os.close(self._root)
 
-    def walk(self, left_out: LeftOut = lambda path, reason: None) -> Iterator[Found]:
+    def walk(self, left_out: LeftOut = lambda path, reason: None) -> Iterator[SourceEntry]:
         """Yields each directory before its entries. It keeps only the directories above the current entry."""
-        yield Found(b"", os.fstat(self._root))
+        yield SourceEntry(b"", os.fstat(self._root))
         levels = [self._list(b"", b".", self._root, left_out)]
         while levels:
             found, parent = next(levels[-1], (None, 0))
@@ -76,7 +76,7 @@ class Source:
             if stat.S_ISDIR(found.status.st_mode):
                 levels.append(self._list(found.path, found.path.rpartition(b"/")[2], parent, left_out))
 
-    def _list(self, path: bytes, name: bytes, parent: int, left_out: LeftOut) -> Iterator[tuple[Found, int]]:
+    def _list(self, path: bytes, name: bytes, parent: int, left_out: LeftOut) -> Iterator[tuple[SourceEntry, int]]:
         """Yields the entries of one directory, each with a descriptor of that directory."""
         prefix = path and path + b"/"
         descriptor = None
@@ -101,12 +101,12 @@ class Source:
             return False
         return not self._files.unmet(names) or item.is_dir(follow_symlinks=False)
 
-    def _look(self, path: bytes, name: bytes, directory: int, left_out: LeftOut) -> Found | None:
+    def _look(self, path: bytes, name: bytes, directory: int, left_out: LeftOut) -> SourceEntry | None:
         try:
             status = os.lstat(name, dir_fd=directory)
             kind = stat.S_IFMT(status.st_mode)
             if kind not in _SPECIAL:
-                return Found(path, status, os.readlink(name, dir_fd=directory) if kind == stat.S_IFLNK else b"")
+                return SourceEntry(path, status, os.readlink(name, dir_fd=directory) if kind == stat.S_IFLNK else b"")
             left_out(path, f"it is {_SPECIAL[kind]}")
         except FileNotFoundError:
             left_out(path, "it was removed or renamed during the import; run the command again")
@@ -145,7 +145,7 @@ class Source:
                 os.close(parent)
         return descriptor
 
-    def read(self, found: Found, most_bytes: int = PIECE_BYTES) -> Iterator[bytes]:
+    def read(self, found: SourceEntry, most_bytes: int = PIECE_BYTES) -> Iterator[bytes]:
         """Yields the content of a file in pieces.
 
         Raises Unreadable instead of a piece if it is no longer as `found`.

@@ -18,17 +18,17 @@ import click
 
 from raftmft import __version__
 from raftmft.bench import summary
-from raftmft.bench.bottleneck import Sample, analyze
+from raftmft.bench.bottleneck import UsageSample, analyze
 from raftmft.bench.cpu import cpu_s
 from raftmft.bench.figures import UNKNOWN_MEMBER
 from raftmft.bench.mix import DEFAULT, Mix
-from raftmft.bench.run import KEPT, Load, Plan, file_name
+from raftmft.bench.run import KEPT, BenchPlan, Load, file_name
 from raftmft.cli.common.client import Client, OptionalNodeCommand
-from raftmft.cli.common.inputs import Duration, Read
+from raftmft.cli.common.inputs import Duration, ParsedType
 from raftmft.cli.common.output import print_json, print_table, print_warnings, progress
 from raftmft.cli.load.drill_run import utc_now
 from raftmft.cli.load.rules import rules_for_benchmark
-from raftmft.cli.load.target import Target, found_or_started
+from raftmft.cli.load.target import LoadTarget, found_or_started
 from raftmft.cli.server.dev import MAX_NODES
 from raftmft.drill import report as reports
 from raftmft.errors import ConfigError, RaftmftError
@@ -38,7 +38,7 @@ BARS = "▁▂▃▄▅▆▇█"
 OBSERVE_LIMIT_S = 4.0
 
 
-class Sizes(Read):
+class Sizes(ParsedType):
     """File sizes with their relative frequencies."""
 
     name = "sizes"
@@ -130,7 +130,7 @@ def bench(
     signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that the temporary user is removed
     with found_or_started(client, dev_nodes, "bench", user, key) as target:
         directory = f"raftmft-bench-{secrets.token_hex(4)}"
-        plan = Plan(target.commands(cipher), directory, sessions, sizes, read_share, float(duration))
+        plan = BenchPlan(target.commands(cipher), directory, sessions, sizes, read_share, float(duration))
         if user is not None:
             _announce_rules(target, plan)
         found = _measure(target, plan)
@@ -150,7 +150,7 @@ def bench(
         click.echo(f"report: {page}")
 
 
-def _announce_rules(target: Target, plan: Plan) -> None:
+def _announce_rules(target: LoadTarget, plan: BenchPlan) -> None:
     """Says on standard error which rules the traffic of an existing user starts."""
     names = [file_name(session, upload) for session in range(plan.sessions) for upload in range(KEPT)]
     try:
@@ -167,7 +167,7 @@ def _announce_rules(target: Target, plan: Plan) -> None:
 class _Observer:
     """Observes a run through the admin API and this host's /proc. A node that does not respond does not end the run."""
 
-    def __init__(self, target: Target) -> None:
+    def __init__(self, target: LoadTarget) -> None:
         self._target = target
         self._known = set[int]()
 
@@ -179,9 +179,9 @@ class _Observer:
         self._known.update(row["id"] for row in rows)
         return str(max(rows, key=lambda row: row["id"])["member"]) if rows else UNKNOWN_MEMBER
 
-    def sample(self, client_pids: Sequence[int]) -> Sample:
+    def sample(self, client_pids: Sequence[int]) -> UsageSample:
         """Returns the usage counters. Members of earlier versions do not report any."""
-        return Sample(
+        return UsageSample(
             self._rows("usage", "members"),
             time.monotonic(),
             host_busy_s(),
@@ -199,7 +199,7 @@ class _Observer:
             return []
 
 
-def _measure(target: Target, plan: Plan) -> dict[str, Any]:
+def _measure(target: LoadTarget, plan: BenchPlan) -> dict[str, Any]:
     status = target.client.get("/api/v1/status")
     head = {
         "cluster": status["cluster"],

@@ -22,7 +22,7 @@ from raftmft.cli.common.inputs import Percent
 from raftmft.cli.common.output import print_json, print_table, progress, say, size_text
 from raftmft.cli.load.drill_run import Drill, DrillSettings, utc_now
 from raftmft.cli.load.drill_target import TargetDrill, summary
-from raftmft.cli.load.target import Target, found_or_started
+from raftmft.cli.load.target import LoadTarget, found_or_started
 from raftmft.cli.server.systemd import schedule_drill
 from raftmft.core.levels import RELEASE_0_5, RELEASE_0_6
 from raftmft.core.sqlite_version import require_sqlite
@@ -33,7 +33,7 @@ from raftmft.drill.verdict import KINDS, LOSE_ZONE
 from raftmft.errors import ConfigError, RaftmftError
 from raftmft.node.host.owner import user_text
 from raftmft.node.members.faults import MAX_SECONDS, PARTITION, SLOW_DISK
-from raftmft.repository.storage.locations import Location
+from raftmft.repository.storage.locations import StorageLocation
 
 RESTORE = "restore-backup"
 KIND = click.Choice([*KINDS, "all"])
@@ -133,7 +133,7 @@ def drill(
     dev_nodes: int | None,
     source: str | None,
     read_data: int | None,
-    locate: Callable[..., Location],
+    locate: Callable[..., StorageLocation],
 ) -> int:
     """Test failover under SFTP load and write a report.
 
@@ -231,7 +231,7 @@ def _target_drill(
     client: Client | None,
     kinds: Sequence[str],
     source: str | None,
-    locate: Callable[..., Location],
+    locate: Callable[..., StorageLocation],
     passphrase_file: str | None,
     read_data: int | None,
     key_export: str | None,
@@ -310,7 +310,7 @@ def _head() -> dict[str, Any]:
     }
 
 
-def _rehearse(target: Target, kinds: dict[str, list[str]], rounds: int, settings: DrillSettings) -> dict[str, Any]:
+def _rehearse(target: LoadTarget, kinds: dict[str, list[str]], rounds: int, settings: DrillSettings) -> dict[str, Any]:
     """Runs the drills and returns their part of the report. Stops after the first drill that fails."""
     client = target.client
     drills = list[dict[str, Any]]()

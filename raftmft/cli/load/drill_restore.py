@@ -8,15 +8,17 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 
-from raftmft.bench.session import Session
+from raftmft.bench.session import BenchSession
 from raftmft.cli.backup.file import CREATE_LIMIT_S, fetch
 from raftmft.cli.load.drill_scratch import run, scratch_node
-from raftmft.cli.load.target import Target, write_known_hosts
+from raftmft.cli.load.target import LoadTarget, write_known_hosts
 from raftmft.errors import RaftmftError
 from raftmft.text.display import counted
 
 
-def try_restore(target: Target, files: Mapping[str, int], options: Sequence[str], note: Callable[[str], None]) -> None:
+def try_restore(
+    target: LoadTarget, files: Mapping[str, int], options: Sequence[str], note: Callable[[str], None]
+) -> None:
     """Creates and restores a backup. Raises RaftmftError unless the result has these files with these sizes."""
     with tempfile.TemporaryDirectory(prefix="raftmft-") as name:
         folder = Path(name)
@@ -38,8 +40,8 @@ def try_restore(target: Target, files: Mapping[str, int], options: Sequence[str]
     note(f"the restored cluster accepts logins and lists the {counted(len(files), 'earlier upload')}")
 
 
-async def _missing(scratch: Target, files: Mapping[str, int]) -> list[str]:
-    session = await Session.open(scratch.commands()[0], lambda *_: None)
+async def _missing(scratch: LoadTarget, files: Mapping[str, int]) -> list[str]:
+    session = await BenchSession.open(scratch.commands()[0], lambda *_: None)
     try:
         return [path for path, size in files.items() if await session.size(path) != size]
     finally:

@@ -15,7 +15,7 @@ from typing import Any
 from raftmft.cli.common.client import Conflict
 from raftmft.cli.common.member_health import condition, is_working
 from raftmft.cli.load.drill_restore import try_restore
-from raftmft.cli.load.target import Target
+from raftmft.cli.load.target import LoadTarget
 from raftmft.drill.outage import Outage
 from raftmft.drill.traffic import SESSION_LIMIT_S, Traffic
 from raftmft.drill.verdict import KINDS, judge
@@ -55,7 +55,7 @@ class Drill:
     """One drill. `turn` counts the drills of this kind, and `tell` reports progress. Only lose-zone has a `zone`."""
 
     def __init__(
-        self, target: Target, kind: str, zone: str, turn: int, settings: DrillSettings, tell: Callable[[str], None]
+        self, target: LoadTarget, kind: str, zone: str, turn: int, settings: DrillSettings, tell: Callable[[str], None]
     ) -> None:
         self._target = target
         self._kind = kind

@@ -19,15 +19,15 @@ from pathlib import Path
 from typing import Any
 
 from raftmft.cli.load.drill_scratch import Scratch, scratch_node
-from raftmft.cli.load.target import Target, require_ssh, write_known_hosts
+from raftmft.cli.load.target import LoadTarget, require_ssh, write_known_hosts
 from raftmft.core.machine.database import open_reader
 from raftmft.core.options import DOWNLOAD_KEY, MAX_RATE
-from raftmft.drill.restored_files import Sample, Tree, read_back
+from raftmft.drill.restored_files import FileSample, Tree, read_back
 from raftmft.errors import RaftmftError
 from raftmft.immutable import immutable
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.keys.sshkeys import make_ssh_key
-from raftmft.repository.storage.locations import Location
+from raftmft.repository.storage.locations import StorageLocation
 from raftmft.text.amounts import duration_text, size_text
 from raftmft.text.display import counted
 
@@ -41,7 +41,7 @@ class TargetDrill:
     the files to read, or None for the default sample.
     """
 
-    location: Location
+    location: StorageLocation
     options: Sequence[str]
     passphrase_file: str
     percent: int | None
@@ -100,7 +100,7 @@ class TargetDrill:
                     f"{restored['snapshot']}; run raftmft backup verify, and then a new backup"
                 )
             with closing(open_reader(str(DataDir(node.data_dir).state))) as state:
-                sample = Sample(state, self.percent)
+                sample = FileSample(state, self.percent)
                 _check_space(node, sample)
                 found = asyncio.run(read_back(sample, _prepare_logins(node, folder), tell))
             report["reasons"] += found.failures
@@ -131,7 +131,7 @@ def summary(report: dict[str, Any]) -> list[str]:
     return [*lines, *report["reasons"]]
 
 
-def _check_space(node: Scratch, sample: Sample) -> None:
+def _check_space(node: Scratch, sample: FileSample) -> None:
     """The scratch node keeps what it has read."""
     free = node.client.get("/api/v1/status")["room_bytes"]
     if sample.size > free:
@@ -144,7 +144,7 @@ def _check_space(node: Scratch, sample: Sample) -> None:
 def _prepare_logins(node: Scratch, folder: Path) -> Callable[[Tree], list[str]]:
     """Returns a function that lets the drill's key read a tree, and returns the ssh command line for that."""
     private, public = make_ssh_key()
-    target = Target(
+    target = LoadTarget(
         node.client, f"drill-{secrets.token_hex(4)}", folder / "key", folder / "known_hosts", [node.address]
     )
     target.key.touch(0o600)
@@ -157,7 +157,7 @@ def _prepare_logins(node: Scratch, folder: Path) -> Callable[[Tree], list[str]]:
     return partial(_admit, target, public)
 
 
-def _admit(target: Target, public_key: str, tree: Tree) -> list[str]:
+def _admit(target: LoadTarget, public_key: str, tree: Tree) -> list[str]:
     """A home can be read only by its user, so the scratch node's copy of that account is replaced by a plain one."""
     user = target.user if tree.is_folder else tree.name
     grants = [{"folder": tree.name, "at": "/", "rights": "list,read"}] if tree.is_folder else []

@@ -37,7 +37,7 @@ NSS_WRAPPER = "libnss_wrapper.so"
 
 
 @immutable
-class Target:
+class LoadTarget:
     """A cluster and one of its users. `pids` are its node processes, if all of them run on this host."""
 
     client: Client
@@ -56,7 +56,7 @@ class Target:
 @contextmanager
 def found_or_started(
     client: Client | None, dev_nodes: int | None, purpose: str, user: str | None = None, key: str | None = None
-) -> Iterator[Target]:
+) -> Iterator[LoadTarget]:
     """Yields the client's cluster, or a temporary one of `dev_nodes`. Without `user`, creates a temporary user."""
     require_ssh()
     with tempfile.TemporaryDirectory(prefix=f"raftmft-{purpose}-") as name:
@@ -100,7 +100,7 @@ def _with_local_user(folder: Path) -> list[str]:
     return ["env", f"LD_PRELOAD={_find_nss_wrapper()}", f"NSS_WRAPPER_PASSWD={users}", "NSS_WRAPPER_GROUP=/etc/group"]
 
 
-def write_known_hosts(target: Target) -> None:
+def write_known_hosts(target: LoadTarget) -> None:
     """Writes the cluster's host keys to the target's known_hosts file."""
     lines = [row["line"] for row in target.client.get("/api/v1/hostkeys")["host_keys"] if row["state"] != PREVIOUS]
     target.known_hosts.write_text(
@@ -108,7 +108,7 @@ def write_known_hosts(target: Target) -> None:
     )
 
 
-def _ssh(target: Target, address: tuple[str, int], cipher: str | None) -> list[str]:
+def _ssh(target: LoadTarget, address: tuple[str, int], cipher: str | None) -> list[str]:
     host, port = address
     options = {
         "BatchMode": "yes",
@@ -139,7 +139,9 @@ def _ssh(target: Target, address: tuple[str, int], cipher: str | None) -> list[s
 
 
 @contextmanager
-def _running(client: Client | None, folder: Path, purpose: str, user: str | None, key: str | None) -> Iterator[Target]:
+def _running(
+    client: Client | None, folder: Path, purpose: str, user: str | None, key: str | None
+) -> Iterator[LoadTarget]:
     """Yields a cluster that is already running."""
     if client is None:
         raise click.UsageError("no cluster specified; give --data-dir or --admin of a running node, or --dev 3.")
@@ -150,7 +152,7 @@ def _running(client: Client | None, folder: Path, purpose: str, user: str | None
     ]
     if not addresses:
         raise RaftmftError("no member accepts sessions; see raftmft status")
-    target = Target(client, user or "", Path(key or folder / "key").absolute(), folder / "known_hosts", addresses)
+    target = LoadTarget(client, user or "", Path(key or folder / "key").absolute(), folder / "known_hosts", addresses)
     write_known_hosts(target)
     if key is not None:
         yield target
@@ -189,7 +191,7 @@ def _add_user(client: Client, purpose: str, public_key: str) -> str:
 
 
 @contextmanager
-def _dev(folder: Path, nodes: int) -> Iterator[Target]:
+def _dev(folder: Path, nodes: int) -> Iterator[LoadTarget]:
     """Runs a local cluster for the duration of the block."""
     about = folder / "cluster" / "cluster.json"
     with open(folder / "dev.log", "wb") as log:
@@ -208,7 +210,7 @@ def _dev(folder: Path, nodes: int) -> Iterator[Target]:
                     raise RaftmftError(f"the cluster did not start: {said[-1] if said else 'it printed no error'}")
                 time.sleep(0.05)
         table = json.loads(about.read_text())
-        yield Target(
+        yield LoadTarget(
             Client(table["nodes"][0]["data_dir"], None),
             table["users"][0]["name"],
             Path(table["users"][0]["key"]),

@@ -8,7 +8,7 @@ import click
 
 from raftmft.cli.common.client import Client, NodeGroup
 from raftmft.cli.common.impact import Preview, PreviewedCommand
-from raftmft.cli.common.inputs import Period, combined
+from raftmft.cli.common.inputs import DurationOrNone, combined
 from raftmft.cli.common.output import exit_if_json, print_table, print_warnings, progress, say, second, size_text
 from raftmft.cli.common.terms import given, print_problems, print_terms
 from raftmft.cli.pulls import job_runs
@@ -61,7 +61,7 @@ _options = combined(
     click.option(
         "--stable-for",
         "stable_for_s",
-        type=Period(),
+        type=DurationOrNone(),
         metavar="DURATION",
         help="Take a file once it has not changed for this time; 0 to take it at once.  [default: 30s]",
     ),
@@ -74,7 +74,7 @@ _options = combined(
     click.option(
         "--max-wait",
         "max_wait_s",
-        type=Period(),
+        type=DurationOrNone(),
         metavar="DURATION",
         help="Report a file that is still not ready after this time; 'none' for no limit.  [default: 6h]",
     ),

@@ -17,7 +17,7 @@ ROUTE = "/api/v1/retention"
 WAITS = "requested, but nothing has changed yet: a second keeper must run the same command within 7 days"
 
 
-class Period(click.ParamType):
+class RetentionPeriod(click.ParamType):
     """A duration, "forever" or "off", in seconds."""
 
     name = "period"
@@ -41,15 +41,19 @@ def retention() -> None:
     "set", cls=PreviewedCommand, epilog="Example: raftmft retention set /:inbox --archive-after 30d --to /:archive"
 )
 @click.argument("path", type=as_text)
-@click.option("--delete-after", type=Period(), help="Delete files this long after they were published.")
+@click.option("--delete-after", type=RetentionPeriod(), help="Delete files this long after they were published.")
 @click.option(
-    "--archive-after", type=Period(), help="Move files to the folder given by --to this long after they were published."
+    "--archive-after",
+    type=RetentionPeriod(),
+    help="Move files to the folder given by --to this long after they were published.",
 )
 @click.option("--to", type=as_text, metavar="/:FOLDER", help="The destination folder for --archive-after.")
 @click.option(
     "--versions", type=click.IntRange(0, MAX_VERSIONS), help="Number of earlier versions to keep of each file."
 )
-@click.option("--trash", "trash_s", type=Period(), help="Keep deleted and replaced files in the trash for this long.")
+@click.option(
+    "--trash", "trash_s", type=RetentionPeriod(), help="Keep deleted and replaced files in the trash for this long."
+)
 @click.option(
     "--max-kept",
     "max_kept_bytes",
@@ -59,7 +63,7 @@ def retention() -> None:
 @click.option(
     "--write-once",
     "write_once_s",
-    type=Period(),
+    type=RetentionPeriod(),
     help="Prevent files from being changed or deleted for this long. Shortening the period requires two keepers.",
 )
 def set_policy(

@@ -18,7 +18,7 @@ from cryptography.hazmat.primitives.asymmetric import rsa
 from cryptography.hazmat.primitives.serialization import Encoding, pkcs12
 
 from raftmft.as2 import ber
-from raftmft.as2.certificates import CONSTRAINTS, KEY_USAGE, Certificate, load_certificate
+from raftmft.as2.certificates import CONSTRAINTS, KEY_USAGE, X509Certificate, load_certificate
 from raftmft.as2.errors import As2Error
 from raftmft.child.link import Link
 from raftmft.core.as2.profiles import BOTH, ENCRYPTION, SIGNING
@@ -124,9 +124,9 @@ def _text(file: str) -> str:
     return "\n".join(line for line in lines if not line.startswith("#"))
 
 
-def _certificates(file: str) -> list[Certificate]:
+def _certificates(file: str) -> list[X509Certificate]:
     text = _text(file)
-    found: list[Certificate] = []
+    found: list[X509Certificate] = []
     for label, encoded in [("", file), ("", text), *_BLOCK.findall(text)]:
         data = _decoded(encoded)
         if ber.content_kind(data) == "signed":
@@ -147,7 +147,7 @@ def _bundled(pkcs7: bytes) -> list[bytes]:
     return []
 
 
-def _private_key(file: str, passphrase: str) -> tuple[object, list[Certificate]]:
+def _private_key(file: str, passphrase: str) -> tuple[object, list[X509Certificate]]:
     pem = _KEY.search(_text(file))
     for password in dict.fromkeys((passphrase.encode() or None, None)):
         with suppress(*_UNREADABLE):
@@ -165,17 +165,17 @@ def _private_key(file: str, passphrase: str) -> tuple[object, list[Certificate]]
     raise ValueError(f"the private key cannot be read as PEM, DER or PKCS #12; {advice}")
 
 
-def _is_ca(certificate: Certificate) -> bool:
+def _is_ca(certificate: X509Certificate) -> bool:
     constraints = certificate.extension(CONSTRAINTS)
     return constraints.startswith(b"\x01\x01") and any(constraints[2:3])  # a BOOLEAN that is true
 
 
-def _key_usage(certificate: Certificate) -> int:
+def _key_usage(certificate: X509Certificate) -> int:
     bits = certificate.extension(KEY_USAGE)
     return bits[1] if len(bits) > 1 else _SIGNS | _ENCRYPTS
 
 
-def _usage(certificate: Certificate) -> str:
+def _usage(certificate: X509Certificate) -> str:
     if facts_of(certificate.der).algorithm != "RSA" or not _key_usage(certificate) & _ENCRYPTS:
         return SIGNING
     return BOTH if _key_usage(certificate) & _SIGNS else ENCRYPTION

@@ -29,9 +29,9 @@ from raftmft.node.host.settings import Settings
 from raftmft.node.keys.vault import Vault
 from raftmft.node.runtime.errors import Rejected
 from raftmft.node.runtime.failover import Failover, Service
-from raftmft.outbound.dialer import Route
+from raftmft.outbound.dialer import DialRoute
 from raftmft.repository.storage import urls
-from raftmft.repository.storage.locations import Location
+from raftmft.repository.storage.locations import StorageLocation
 
 STALL_S = 600.0
 RESOLVE_LIMIT_S = 30.0
@@ -65,7 +65,7 @@ class TargetAccess:
             raise Rejected(Code.NOT_FOUND, no_target(name))
         return target
 
-    def check_outside(self, location: Location) -> None:
+    def check_outside(self, location: StorageLocation) -> None:
         """Raises ConfigError for a directory in this node's data directory, with which it would be lost."""
         if location.kind == "directory" and Path(os.path.normpath(urls.directory_of(location.url))).is_relative_to(
             self._data_dir.path.absolute()
@@ -75,11 +75,11 @@ class TargetAccess:
                 "another disk that is mounted on every host"
             )
 
-    async def seal(self, name: str, location: Location, keys: bytes) -> bytes:
+    async def seal(self, name: str, location: StorageLocation, keys: bytes) -> bytes:
         """Encrypts a target's credentials and the result of `RepositoryKeys.for_cluster` for the replicated state."""
         return await self._vault.seal(f"backup target {name}", msgpack.packb([dict(location.secrets), keys]))
 
-    def unseal(self, target: BackupTarget) -> tuple[Location, bytes]:
+    def unseal(self, target: BackupTarget) -> tuple[StorageLocation, bytes]:
         """Returns the target's location with its credentials, and its keys. Raises RaftmftError."""
         try:
             credentials, keys = msgpack.unpackb(self._vault.open(f"backup target {target.name}", target.sealed))
@@ -88,7 +88,7 @@ class TargetAccess:
                 f"the keys of the backup target {target.name} were lost in a restore without a key "
                 "export; remove the target and add it again"
             ) from None
-        return Location(target.settings.location, target.settings.options, credentials), keys
+        return StorageLocation(target.settings.location, target.settings.options, credentials), keys
 
     def open(self, name: str) -> AbstractAsyncContextManager[Agent]:
         """Starts a backup process for a target, for the duration of a block. Raises Rejected or RaftmftError."""
@@ -100,7 +100,7 @@ class TargetAccess:
     @asynccontextmanager
     async def open_location(
         self,
-        location: Location,
+        location: StorageLocation,
         keys: bytes,
         *,
         append_only: bool = True,
@@ -167,7 +167,7 @@ class TargetAccess:
                         shutil.rmtree, path.rename(self._scratch / secrets.token_hex(8)), True
                     )
 
-    def _cache_of(self, location: Location, keys: bytes) -> Path:
+    def _cache_of(self, location: StorageLocation, keys: bytes) -> Path:
         return cache_of(self._data_dir.path, location, keys)
 
     def _make(self, *folders: Path) -> None:
@@ -181,7 +181,7 @@ class TargetAccess:
         """Returns the answer to a backup process that needs credentials."""
         return credential_programs.answers(self._machine if is_checked else None, self._settings)
 
-    async def route(self, host: str, port: int, *, is_checked: bool = True) -> Route:
+    async def route(self, host: str, port: int, *, is_checked: bool = True) -> DialRoute:
         """Answers the question RESOLVE of a backup process. Raises RaftmftError."""
         with trio.move_on_after(RESOLVE_LIMIT_S):
             try:

@@ -51,7 +51,7 @@ from raftmft.node.runtime import schedules
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.errors import BadRequest, Rejected
 from raftmft.repository.keys import identity_of
-from raftmft.repository.storage.locations import Location
+from raftmft.repository.storage.locations import StorageLocation
 from raftmft.text.schedules import FORMS
 
 TARGETS = f"{V1}/backup-targets"
@@ -413,7 +413,7 @@ class BackupTargetsApi:
                 background=False,
             )
 
-    def _location(self, body: dict[str, Any]) -> Location:
+    def _location(self, body: dict[str, Any]) -> StorageLocation:
         options = body.get("options", {})
         credentials = body.get("credentials", {})
         if any(type(value) is not str for value in (*options.values(), *credentials.values())):
@@ -424,7 +424,7 @@ class BackupTargetsApi:
         for name in ("sse", "sse_kms_key_id", "credential_process"):  # older members refuse them
             if level < levels.RELEASE_0_4 and name in options:
                 raise BadRequest(f"{name}: {levels.not_yet(levels.RELEASE_0_4, level)}")
-        location = Location(body["location"], options, credentials)
+        location = StorageLocation(body["location"], options, credentials)
         try:
             if level < levels.RELEASE_0_6 and location.kind == "azure":
                 raise BadRequest(f"Azure Blob Storage: {levels.not_yet(levels.RELEASE_0_6, level)}")
@@ -438,7 +438,7 @@ class BackupTargetsApi:
         return {"cluster": self._machine.settings.cluster, "cluster_id": self._machine.settings.cluster_id}
 
     @asynccontextmanager
-    async def _opened(self, location: Location, keys: bytes) -> AsyncIterator[Agent]:
+    async def _opened(self, location: StorageLocation, keys: bytes) -> AsyncIterator[Agent]:
         """Opens a location for one request. Its errors are the caller's to fix, so they are not reported as 503."""
         try:
             with trio.fail_after(TARGET_LIMIT_S):

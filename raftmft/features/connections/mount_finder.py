@@ -24,7 +24,7 @@ from raftmft.features.connections.probe import Findings, probe_directory
 from raftmft.node.egress.errors import Failed
 from raftmft.node.runtime.asking import MemberRequest, contained
 from raftmft.node.runtime.jobs import available_members
-from raftmft.outbound.remote.base import Step
+from raftmft.outbound.remote.base import ConnectionStep
 from raftmft.outbound.remote.endpoint import DIRECTORY, Endpoint
 
 CHECK_LIMIT_S = mounts.MAX_CHECK_S + 5
@@ -113,4 +113,4 @@ def _directory(args: dict[str, Any]) -> Endpoint:
 def _findings(answer: Any) -> Findings:
     with suppress(TypeError):
         return Findings(**answer)
-    return Findings(failed=Step.MOUNT.value, error=f"it was not tested: {answer}", is_applicable=False)
+    return Findings(failed=ConnectionStep.MOUNT.value, error=f"it was not tested: {answer}", is_applicable=False)

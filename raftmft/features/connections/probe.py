@@ -12,7 +12,7 @@ from raftmft.node.egress.answers import without_secrets
 from raftmft.node.egress.errors import Failed
 from raftmft.node.host.settings import Settings
 from raftmft.node.runtime import children
-from raftmft.outbound.remote.base import Step
+from raftmft.outbound.remote.base import ConnectionStep
 from raftmft.outbound.remote.endpoint import Endpoint
 from raftmft.text.display import clipped
 
@@ -71,7 +71,9 @@ async def probe_directory(endpoint: Endpoint, settings: Settings) -> Findings:
         return await probe(mounts.impatient(endpoint))
     except Failed as error:
         return Findings(
-            failed=Step.MOUNT.value, error=str(error), is_applicable=bool(mounts.root_of(endpoint.directory, settings))
+            failed=ConnectionStep.MOUNT.value,
+            error=str(error),
+            is_applicable=bool(mounts.root_of(endpoint.directory, settings)),
         )
 
 

@@ -15,12 +15,12 @@ from raftmft.node.egress.errors import Failed
 from raftmft.node.host.clock import now_ms
 from raftmft.node.host.settings import Settings
 from raftmft.node.runtime.failover import Service
-from raftmft.outbound.remote.base import RemoteError, Step
+from raftmft.outbound.remote.base import ConnectionStep, RemoteError
 from raftmft.outbound.remote.endpoint import DIRECTORY, SFTP, Endpoint
 
 KIND = "connection"
 WRITABLE_MOUNT = "writable mount"
-_BEFORE_LOGIN = (Step.RESOLVE, Step.CONNECT, Step.HANDSHAKE, Step.VERIFY)
+_BEFORE_LOGIN = (ConnectionStep.RESOLVE, ConnectionStep.CONNECT, ConnectionStep.HANDSHAKE, ConnectionStep.VERIFY)
 
 
 def service_of(name: str, *, writes: bool = False) -> Service:
@@ -40,7 +40,7 @@ def may_be_local(machine: Machine, name: str, error: Exception | None) -> bool:
     if not isinstance(error, RemoteError) or connection is None or is_mount(machine, name):
         return False
     return error.step in _BEFORE_LOGIN or (
-        error.step == Step.LOGIN
+        error.step == ConnectionStep.LOGIN
         and bool(connection.spec.get("s3_credential_process") or connection.spec.get("azure_client_id"))
     )
 

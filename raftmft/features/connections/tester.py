@@ -18,8 +18,8 @@ from raftmft.features.connections.probe import Findings, probe, probe_directory
 from raftmft.node.egress.errors import Failed
 from raftmft.node.host.settings import Settings
 from raftmft.node.runtime.epoch import Epoch
-from raftmft.outbound.dialer import Route
-from raftmft.outbound.remote.base import NOT_CHECKED, Step
+from raftmft.outbound.dialer import DialRoute
+from raftmft.outbound.remote.base import NOT_CHECKED, ConnectionStep
 from raftmft.outbound.remote.endpoint import DIRECTORY, Endpoint
 
 MAX_RUNNING = 4
@@ -93,7 +93,7 @@ class ConnectionTester:
                 {
                     "member": name,
                     "result": SKIPPED if not one.is_applicable else FAILED if one.failed else PASSED,
-                    "detail": one.error or one.passed[Step.DIRECTORY],
+                    "detail": one.error or one.passed[ConnectionStep.DIRECTORY],
                 }
                 for name, one in sorted(found.items())
             ],
@@ -104,16 +104,16 @@ class ConnectionTester:
             with trio.fail_after(MAX_RESOLVE_S):
                 endpoint = await endpoints.resolved(endpoint, self._machine, self._settings)
         except Failed as error:
-            return Findings(failed=Step.RESOLVE.value, error=str(error))
+            return Findings(failed=ConnectionStep.RESOLVE.value, error=str(error))
         except trio.TooSlowError:
             return Findings(
-                failed=Step.RESOLVE.value,
+                failed=ConnectionStep.RESOLVE.value,
                 error=f"{endpoint.host} was not resolved within {MAX_RESOLVE_S} s; check this member's DNS settings",
             )
         with trio.move_on_after(MAX_PROBE_S):
             findings = await probe(endpoint, self._settings, self._machine, trial=trial)
-            route = Route(endpoint.addresses, endpoint.proxy)
-            return replace(findings, passed={Step.RESOLVE.value: str(route), **findings.passed})
+            route = DialRoute(endpoint.addresses, endpoint.proxy)
+            return replace(findings, passed={ConnectionStep.RESOLVE.value: str(route), **findings.passed})
         raise Failed(f"the test process did not finish within {MAX_PROBE_S} s; check the load of {self._settings.name}")
 
     def _report(self, endpoint: Endpoint, findings: Findings) -> dict[str, Any]:
@@ -123,7 +123,11 @@ class ConnectionTester:
             result = SKIPPED if findings.passed.get(step, NOT_CHECKED).startswith(NOT_CHECKED) else PASSED
             return {"step": step, "result": result, "detail": findings.passed.get(step, "")}
 
-        steps = [step.value for step in Step if step in endpoint.steps or step == findings.failed != Step.TRANSFER]
+        steps = [
+            step.value
+            for step in ConnectionStep
+            if step in endpoint.steps or step == findings.failed != ConnectionStep.TRANSFER
+        ]
         return {
             "ok": not findings.error and not findings.failed,
             "steps": list(map(outcome, steps)),

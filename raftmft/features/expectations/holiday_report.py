@@ -10,7 +10,7 @@ from typing import Any
 from raftmft.features.expectations.schedule import Schedule
 from raftmft.node.config.common.model import Fields
 from raftmft.text.display import clipped, counted
-from raftmft.text.holiday_files import Entry, HolidayFile
+from raftmft.text.holiday_files import HolidayEntry, HolidayFile
 from raftmft.text.holidays import dates_in_year, is_date
 
 MAX_PLAUSIBLE_WEEKS = 4
@@ -117,5 +117,5 @@ def _some(texts: Iterable[str]) -> str:
     return "; ".join(different[:MAX_NAMES_OF_A_DAY]) + f" and {more} more" * (more > 0)
 
 
-def _days_text(entry: Entry) -> str:
+def _days_text(entry: HolidayEntry) -> str:
     return entry.days[0] + f" and {len(entry.days) - 1} more" * (len(entry.days) > 1)

@@ -48,7 +48,7 @@ from raftmft.features.pulls.taking import Taker
 from raftmft.logs.lines import fields
 from raftmft.node.host.clock import now_ms
 from raftmft.node.runtime.epoch import Epoch
-from raftmft.outbound.remote.base import RemoteError, Step
+from raftmft.outbound.remote.base import ConnectionStep, RemoteError
 from raftmft.text.display import clipped
 
 log = logging.getLogger(__name__)
@@ -377,7 +377,7 @@ class Attempt:
             self._broken_files = 0
         except RemoteError as error:
             self._broken_files += 1
-            if error.step != Step.TRANSFER or self._broken_files >= MAX_BROKEN_FILES:
+            if error.step != ConnectionStep.TRANSFER or self._broken_files >= MAX_BROKEN_FILES:
                 raise
             if self._state_of(file) == TAKEN:
                 await self._removal.give_up(file, f"it has been taken, but was not {self._planner.removal}: {error}")
@@ -410,8 +410,8 @@ class Attempt:
                 if self._progress.done >= reached + MIN_ADVANCE_BYTES:
                     failures = 0
                     reached = self._progress.done
-                was_connected = error.step in (Step.LIST, Step.TRANSFER)
-                is_back_soon = bool(failures) and error.step in (Step.CONNECT, Step.HANDSHAKE)
+                was_connected = error.step in (ConnectionStep.LIST, ConnectionStep.TRANSFER)
+                is_back_soon = bool(failures) and error.step in (ConnectionStep.CONNECT, ConnectionStep.HANDSHAKE)
                 if failures == len(RECONNECT_PAUSES_S) or not (was_connected or is_back_soon):
                     raise
                 log.info("job %s: connecting again: %s", self._job.name, error, extra=fields(index=self._run.id))

@@ -24,7 +24,7 @@ from raftmft.features.pulls.fetcher import Fetcher
 from raftmft.features.pulls.listing import MAX_DEPTH, PullListing, sliced
 from raftmft.features.pulls.selection import PullSelection
 from raftmft.outbound.remote import checks
-from raftmft.outbound.remote.base import FileError, RemoteError, Step
+from raftmft.outbound.remote.base import ConnectionStep, FileError, RemoteError
 from raftmft.outbound.remote.endpoint import FTPS, SFTP, Endpoint
 
 MAX_RESOLVED = 32
@@ -139,7 +139,7 @@ class Directories:
         own = await self._located(self._job, self._server)
         if settings.after == MOVE and own.source.startswith(b"/") != own.archives[0].startswith(b"/"):
             raise RemoteError(
-                Step.DIRECTORY,
+                ConnectionStep.DIRECTORY,
                 "the server does not report its login directory, so moved files could be "
                 "taken again; begin both --from and --move-to with a slash, or neither",
             )
@@ -153,7 +153,7 @@ class Directories:
             await self._real(server, settings.source_path) == await self._real(server, settings.move_path)
         ):
             raise RemoteError(
-                Step.DIRECTORY,
+                ConnectionStep.DIRECTORY,
                 "--from and --move-to are the same directory on the server, so moved "
                 "files would be taken again; give another --move-to",
             )

@@ -19,7 +19,7 @@ from raftmft.features.pulls.calls import ERRORS, Fetched, Times
 from raftmft.features.pulls.idle import MAX_ENTRIES, FetchProcess, IdleProcesses
 from raftmft.node.egress.errors import Failed
 from raftmft.node.runtime import children
-from raftmft.outbound.remote.base import Entry, FileError, LoginRefused, RemoteError, Step, Truncated
+from raftmft.outbound.remote.base import ConnectionStep, FileError, LoginRefused, RemoteEntry, RemoteError, Truncated
 from raftmft.outbound.remote.endpoint import Endpoint
 from raftmft.text.addresses import address_text
 from raftmft.wire.pull import Offer
@@ -87,14 +87,14 @@ class Fetcher:
 
     async def entries(
         self, directory: bytes, limit: int, on_truncated: Callable[[str], None] = lambda reason: None
-    ) -> list[Entry]:
+    ) -> list[RemoteEntry]:
         """Returns the entries of a directory. Some may be missing if there are more than `limit`, or if the server has
         truncated the listing, which `on_truncated` then learns.
         """
-        entries: list[Entry] = []
+        entries: list[RemoteEntry] = []
 
         def add(batch: list[list[Any]]) -> bool:
-            entries.extend(map(Entry._make, batch))
+            entries.extend(map(RemoteEntry._make, batch))
             return len(entries) <= limit
 
         try:
@@ -127,7 +127,7 @@ class Fetcher:
     async def spooled(self) -> AsyncGenerator[bytes, None]:
         """Yields the content of the file that the last fetch has spooled."""
         if self._process is None:
-            raise RemoteError(Step.TRANSFER, "the fetch process has ended before the file was rescued")
+            raise RemoteError(ConnectionStep.TRANSFER, "the fetch process has ended before the file was rescued")
         number = 0
         while piece := await self._call("spooled", number):
             number += 1
@@ -181,7 +181,7 @@ class Fetcher:
                 answered = await self._call("connect", asdict(endpoint))
             except FileError as error:
                 await self.close()
-                raise RemoteError(Step.CONNECT, str(error)) from None
+                raise RemoteError(ConnectionStep.CONNECT, str(error)) from None
             first = address_text(endpoint.addresses[0], endpoint.port) if endpoint.addresses else "localhost"
             self._progress.phase = phase
             self._address = answered or first
@@ -193,8 +193,8 @@ class Fetcher:
             try:
                 return await self._endpoint()
             except Failed as error:
-                raise RemoteError(Step.RESOLVE, str(error)) from None
-        raise RemoteError(Step.RESOLVE, "the server's name was not resolved in time; check the DNS servers")
+                raise RemoteError(ConnectionStep.RESOLVE, str(error)) from None
+        raise RemoteError(ConnectionStep.RESOLVE, "the server's name was not resolved in time; check the DNS servers")
 
     async def _call(self, *call: Any, on_entries: Callable[[Any], bool] = lambda batch: True) -> Any:
         """Returns the result of a function, or None if `on_entries` has ended it by returning False."""
@@ -202,7 +202,7 @@ class Fetcher:
         process.is_reusable &= call[0] in ("connect", "real_path", "entries", "close")
         child = process.child
         reached = 0
-        step = Step.CONNECT if call[0] == "connect" else Step.TRANSFER
+        step = ConnectionStep.CONNECT if call[0] == "connect" else ConnectionStep.TRANSFER
         error = RemoteError(
             step, f"the server has made no progress for {MAX_STALL_S:g} s; check it with raftmft connection test"
         )
@@ -225,7 +225,9 @@ class Fetcher:
                 name, failed_step, text = message[1]
                 if name in _FILE_ERRORS:
                     raise _FILE_ERRORS[name](text)
-                error = (LoginRefused if name == LoginRefused.__name__ else RemoteError)(Step(failed_step), text)
+                error = (LoginRefused if name == LoginRefused.__name__ else RemoteError)(
+                    ConnectionStep(failed_step), text
+                )
         except children.ChildFailed as failure:
             error = RemoteError(step, str(failure))
         await self.close()
@@ -241,7 +243,7 @@ async def _start(endpoint: Endpoint) -> FetchProcess:
                 child = await children.fork("fetch", MODULE, endpoint.client_modules, [for_child], mount=endpoint.root)
             on_failure.pop_all()
     except OSError as error:
-        raise RemoteError(Step.CONNECT, f"the fetch process cannot be started: {error.strerror}") from None
+        raise RemoteError(ConnectionStep.CONNECT, f"the fetch process cannot be started: {error.strerror}") from None
     except children.ChildFailed as failure:
-        raise RemoteError(Step.CONNECT, str(failure)) from None
+        raise RemoteError(ConnectionStep.CONNECT, str(failure)) from None
     return FetchProcess(child, for_worker, endpoint)

@@ -16,7 +16,7 @@ from raftmft.core.pulls.files import MAX_MTIME, RemoteFile, name_problem
 from raftmft.core.pulls.jobs import JobSettings, ancestors, joined
 from raftmft.features.pulls.fetcher import Fetcher
 from raftmft.features.pulls.selection import PullSelection
-from raftmft.outbound.remote.base import Entry, FileError, NotFound, RemoteError, Step
+from raftmft.outbound.remote.base import ConnectionStep, FileError, NotFound, RemoteEntry, RemoteError
 from raftmft.outbound.remote.checks import SPECIAL_FILE
 
 MAX_ENTRIES = 100_000
@@ -80,7 +80,7 @@ async def list_source(fetcher: Fetcher, settings: JobSettings, selection: PullSe
                 listing.directories.append(directory)
         except FileError as error:
             if not depth:
-                raise RemoteError(Step.DIRECTORY, str(error)) from None
+                raise RemoteError(ConnectionStep.DIRECTORY, str(error)) from None
             entries = []
             is_wanted = selection.wants(directory.rpartition(b"/")[2], is_directory=True)
             listing.add_unlisted(directory, str(error) if is_wanted and not isinstance(error, NotFound) else "")
@@ -129,7 +129,7 @@ async def sliced(items: Iterable[_T]) -> AsyncIterator[_T]:
         yield item
 
 
-def _problem(entry: Entry, path: bytes, depth: int) -> str:
+def _problem(entry: RemoteEntry, path: bytes, depth: int) -> str:
     if entry.left_out:
         return entry.left_out
     if len(path) > MAX_PATH_BYTES or (entry.is_directory and depth >= MAX_DEPTH):

@@ -30,14 +30,14 @@ from raftmft.outbound.remote.base import (
     CannotResume,
     Changed,
     ChangedDuringRead,
-    Entry,
+    ConnectionStep,
     FileError,
     LoginRefused,
     NotFound,
     Remote,
+    RemoteEntry,
     RemoteError,
     Resolver,
-    Step,
     Touched,
 )
 from raftmft.outbound.remote.clients import connect
@@ -128,9 +128,9 @@ class Calls:
 
     def connect(self, endpoint: dict[str, Any]) -> str | None:
         """Logs in, and returns the address that answered. This is the first call, and the next one after `check`."""
-        passed: dict[Step, str] = {}
+        passed: dict[ConnectionStep, str] = {}
         self._remote = connect(Endpoint(**endpoint), passed.__setitem__)
-        return passed.get(Step.CONNECT)
+        return passed.get(ConnectionStep.CONNECT)
 
     def close(self) -> None:
         """Logs out."""
@@ -145,7 +145,7 @@ class Calls:
 
     def entries(self, directory: bytes) -> None:
         """Sends the entries of a directory in batches, also those before an error."""
-        batch: list[Entry] = []
+        batch: list[RemoteEntry] = []
         try:
             for entry in self._remote.entries(directory):
                 batch.append(entry)
@@ -317,8 +317,8 @@ class Calls:
             reading.is_touched = True
 
 
-def _entry_of(file: RemoteFile) -> Entry:
-    return Entry(file.name, False, file.size, file.mtime, file.etag, ctime_ns=file.ctime_ns)
+def _entry_of(file: RemoteFile) -> RemoteEntry:
+    return RemoteEntry(file.name, False, file.size, file.mtime, file.etag, ctime_ns=file.ctime_ns)
 
 
 def main(node: Link) -> None:
@@ -332,4 +332,4 @@ def main(node: Link) -> None:
             kind = next((one for one in (*ERRORS, LoginRefused) if isinstance(error, one)), RemoteError)
             node.send("error", [kind.__name__, error.step, str(error).encode(errors="replace").decode()])
         except StreamClosed:
-            node.send("error", [RemoteError.__name__, Step.TRANSFER, SESSION_ENDED])
+            node.send("error", [RemoteError.__name__, ConnectionStep.TRANSFER, SESSION_ENDED])

@@ -48,7 +48,7 @@ from raftmft.node.runtime.errors import Rejected
 from raftmft.node.runtime.jobs import Assignment, JobKind, JobRunner
 from raftmft.node.runtime.tasks import Task
 from raftmft.node.services.dispatch import register_session
-from raftmft.outbound.remote.base import LoginRefused, RemoteError, Step
+from raftmft.outbound.remote.base import ConnectionStep, LoginRefused, RemoteError
 from raftmft.wire.worker.handover import NewPull
 
 log = logging.getLogger(__name__)
@@ -62,7 +62,7 @@ MAX_DRY_RUN_S = 120.0
 MAX_INTERRUPTIONS = 10
 MAX_LOGOUT_S = 5.0
 LOGOUT_POLL_S = 0.01
-_LASTING = (Step.VERIFY, Step.LOGIN)
+_LASTING = (ConnectionStep.VERIFY, ConnectionStep.LOGIN)
 """Failures at these steps need an administrator, and repeating a wrong password could lock the account."""
 _COMMANDS = (
     commands.PullBegin,

@@ -19,7 +19,7 @@ from raftmft.features.pulls.recorder import LONG_PAUSE_MS, SHORT_PAUSE_MS, Recor
 from raftmft.features.pulls.removal import Removal
 from raftmft.features.pulls.rescue import Rescuer
 from raftmft.features.pulls.survey import has_same_metadata
-from raftmft.outbound.remote.base import Changed, ChangedDuringRead, FileError, NotFound, RemoteError, Step
+from raftmft.outbound.remote.base import Changed, ChangedDuringRead, ConnectionStep, FileError, NotFound, RemoteError
 from raftmft.wire.pull import Offer
 
 _PASSING = frozenset({"quota", "no space", "limit", "conflict", "scan result", "not found", "exists", "error"})
@@ -175,7 +175,7 @@ class Taker:
             raise NotApplied(fetched.text)
         if fetched.reason == "connection lost":
             await self._fetcher.close()
-            raise RemoteError(Step.TRANSFER, fetched.text)
+            raise RemoteError(ConnectionStep.TRANSFER, fetched.text)
         if fetched.reason == "exists" and self._settings.if_exists == SKIP and not fetched.was_opened:
             await self._recorder.note(file, SKIPPED, EXISTS)
         elif (record := self._recorder.record_of(file)) is None or record.state not in READ:

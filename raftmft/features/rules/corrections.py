@@ -23,7 +23,7 @@ from raftmft.node.egress import allowed_addresses, credential_programs
 from raftmft.node.egress.errors import Failed, TargetTaken
 from raftmft.node.runtime import children
 from raftmft.node.runtime.epoch import Epoch
-from raftmft.outbound.push_link import Progress, Stage, shown
+from raftmft.outbound.push_link import PushProgress, PushStage, shown
 from raftmft.outbound.remote import checks
 from raftmft.outbound.remote.endpoint import BUCKETS, S3, SFTP, Endpoint
 from raftmft.outbound.sftp.pins import pins_in
@@ -85,8 +85,8 @@ def server_of(options: Options, machine: Machine) -> Endpoint:
     )
 
 
-def _parsed(text: str) -> Progress:
-    return Progress(**json.loads(text)[1]) if text else Progress()
+def _parsed(text: str) -> PushProgress:
+    return PushProgress(**json.loads(text)[1]) if text else PushProgress()
 
 
 class _Superseded(Failed):
@@ -110,8 +110,8 @@ async def push_in_order(
     guard = _Guard(epoch, file, result, label, options, job)
     stage = _parsed(job.progress).stage
     try:
-        if stage == Stage.CLOSING or (stage != Stage.DELIVERED and guard.must_claim_first()):
-            await guard.claim(is_sent=stage == Stage.CLOSING)
+        if stage == PushStage.CLOSING or (stage != PushStage.DELIVERED and guard.must_claim_first()):
+            await guard.claim(is_sent=stage == PushStage.CLOSING)
             if not (job.machine.events.get(file.id) or file).progress:  # another push has written there meanwhile
                 job = replace(job, progress="")
         if guard.rival:
@@ -163,7 +163,7 @@ class _Guard:
         """Replaces `ActionJob.save_progress`."""
         progress = _parsed(text)
         self.temporary = progress.temporary or self.temporary
-        if progress.stage != Stage.CLOSING:
+        if progress.stage != PushStage.CLOSING:
             await self._job.save_progress(text)
         elif not self._is_refused:
             await self.claim(f"push {text}", is_sent=True)

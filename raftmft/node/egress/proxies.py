@@ -22,7 +22,7 @@ from raftmft.core.options import HOSTS_KEY
 from raftmft.node.egress import allowed_addresses, lookups
 from raftmft.node.egress.errors import Failed
 from raftmft.node.host.settings import Settings
-from raftmft.outbound.dialer import Route
+from raftmft.outbound.dialer import DialRoute
 from raftmft.outbound.optional_proxy import OptionalProxy
 from raftmft.outbound.proxy import MAX_HANDSHAKE_S, Proxy, ProxyError, parse, read_password
 from raftmft.text import bypass
@@ -36,21 +36,21 @@ _LOCAL_NAME = re.compile(
 )
 
 
-async def route(machine: Machine | None, settings: Settings, host: str, port: int) -> Route:
+async def route(machine: Machine | None, settings: Settings, host: str, port: int) -> DialRoute:
     """Returns how this host reaches a destination. Raises Failed, or allowed_addresses.Refused.
 
     Without a `machine`, any destination is allowed. The host's proxy always is, because no administrator of the cluster
     can choose it.
     """
     if not settings.proxy or bypass.has_name(settings.proxy_bypass, host):
-        return Route(await _resolve(machine, settings, host, port))
+        return DialRoute(await _resolve(machine, settings, host, port))
     addresses = await check_target(machine, settings, host, port)
     if bypass.has_addresses(settings.proxy_bypass, addresses):
-        return Route(addresses)
+        return DialRoute(addresses)
     return await route_of_proxy(settings, addresses)
 
 
-async def route_of_proxy(settings: Settings, addresses: Sequence[str] = ()) -> Route:
+async def route_of_proxy(settings: Settings, addresses: Sequence[str] = ()) -> DialRoute:
     """Returns the route through the host's proxy, unless the destination has `addresses` that it cannot reach."""
     proxy = parse(settings.proxy)
     assert proxy is not None
@@ -59,11 +59,11 @@ async def route_of_proxy(settings: Settings, addresses: Sequence[str] = ()) -> R
     except Failed as failure:
         raise Failed(f"the proxy {failure}") from None
     if allowed_addresses.are_local(addresses) and not allowed_addresses.are_local(of_proxy):
-        return Route(list(addresses))  # the proxy would connect to its own host instead
+        return DialRoute(list(addresses))  # the proxy would connect to its own host instead
     if settings.proxy_password_file:
         password = await trio.to_thread.run_sync(_password, settings, abandon_on_cancel=True)
         proxy = replace(proxy, password=password)
-    return Route(of_proxy, proxy.secret_url)
+    return DialRoute(of_proxy, proxy.secret_url)
 
 
 def optional_proxy(settings: Settings) -> OptionalProxy:
@@ -71,14 +71,14 @@ def optional_proxy(settings: Settings) -> OptionalProxy:
     return OptionalProxy(settings.proxy, settings.proxy_password_file, tuple(settings.proxy_bypass))
 
 
-async def route_through(proxy: Proxy, machine: Machine | None, settings: Settings, host: str, port: int) -> Route:
+async def route_through(proxy: Proxy, machine: Machine | None, settings: Settings, host: str, port: int) -> DialRoute:
     """Like `route`, for the proxy of a webhook, whose address is checked too."""
     await check_target(machine, settings, host, port)
     try:
         of_proxy = await _addresses_of(proxy)
         if machine is not None:
             await allowed_addresses.check(machine, settings, proxy.host, proxy.port, of_proxy, has_proxy=True)
-        return Route(of_proxy, proxy.secret_url)
+        return DialRoute(of_proxy, proxy.secret_url)
     except Failed as failure:
         raise type(failure)(f"the proxy {failure}") from None  # These messages begin with the address.
 

@@ -158,7 +158,7 @@ async def fork(
     """
     if (server := _SERVER.get()) is None:
         _SERVER.set(server := _ForkServer())
-    request = link.encode(fork_server.Request(f"raftmft-{name}", [module, *preload]))
+    request = link.encode(fork_server.ForkRequest(f"raftmft-{name}", [module, *preload]))
     try:
         # A server may exit, because it was idle or was killed, before it has seen the request.
         for _ in range(2):

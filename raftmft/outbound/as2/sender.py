@@ -37,7 +37,7 @@ from raftmft.outbound.buckets.http_client import Response
 from raftmft.outbound.buckets.responses import retry_after_s
 from raftmft.outbound.push_link import Fault
 from raftmft.outbound.remote import as2 as http
-from raftmft.outbound.remote.base import FileError, LoginRefused, RemoteError, Step
+from raftmft.outbound.remote.base import ConnectionStep, FileError, LoginRefused, RemoteError
 from raftmft.outbound.remote.endpoint import Endpoint
 
 TEMPORARY_STATUSES = (408, 429, 502, 503, 504)
@@ -108,7 +108,7 @@ class Sender:
             http.check_status(response)
             if response.is_early:
                 raise RemoteError(
-                    Step.REQUEST,
+                    ConnectionStep.REQUEST,
                     "the server answered before it had the whole message; check the URL, and the partner's size limit",
                 ) from None
             if self.terms.mdn == SYNC:

@@ -31,7 +31,7 @@ from raftmft.core.as2.terms import ASYNC, ENCRYPTION, NONE, SYNC, Terms
 from raftmft.outbound.as2.sender import Sender, mdn_in
 from raftmft.outbound.as2.verdicts import WRONG_IDS
 from raftmft.outbound.remote import as2 as http
-from raftmft.outbound.remote.base import NOT_CHECKED, OnPassed, RemoteError, Step
+from raftmft.outbound.remote.base import NOT_CHECKED, ConnectionStep, OnPassed, RemoteError
 from raftmft.outbound.remote.endpoint import Endpoint
 from raftmft.outbound.remote.probe import probe
 
@@ -63,7 +63,7 @@ def _run(endpoint: Endpoint, sock: socket.socket, on_passed: OnPassed, sends_fil
     try:
         message, body = sender.write(message_id, NAME, lambda: [CONTENT])
     except As2Error as error:
-        raise RemoteError(Step.MESSAGE, str(error)) from None
+        raise RemoteError(ConnectionStep.MESSAGE, str(error)) from None
     headers = message.headers | {"Subject": "Connection test"} | sender.own_headers(NAME, endpoint.password)
     response = http.post(endpoint, sock, headers, body)
     mdn = None
@@ -71,32 +71,37 @@ def _run(endpoint: Endpoint, sock: socket.socket, on_passed: OnPassed, sends_fil
         _, mdn = mdn_in(response)
     if mdn is None:
         http.check_status(response, "check both AS2 IDs, and ask the partner" if sends_file else _INCONCLUSIVE)
-    on_passed(Step.REQUEST, http.summary_of(response))
+    on_passed(ConnectionStep.REQUEST, http.summary_of(response))
     if mdn is not None:
         _check_mdn(mdn, sender.agreement, on_passed)
     if not sends_file:
         _check_refusal(mdn, sender.terms, message_id)
         on_passed(
-            Step.MESSAGE, NOT_CHECKED + "our certificate, the encryption and the algorithms; use --send-test-file"
+            ConnectionStep.MESSAGE,
+            NOT_CHECKED + "our certificate, the encryption and the algorithms; use --send-test-file",
         )
     elif (result := sender.result_of(response, message_id, message.mic)).state == FAILED:
-        raise RemoteError(Step.MESSAGE, result.detail)
+        raise RemoteError(ConnectionStep.MESSAGE, result.detail)
     else:
         remarks = [result.detail, "asynchronous MDNs were not checked" * (terms.mdn == ASYNC)]
-        on_passed(Step.MESSAGE, "; ".join([f"{NAME} was {result.state}: {terms.protection}", *filter(None, remarks)]))
+        on_passed(
+            ConnectionStep.MESSAGE,
+            "; ".join([f"{NAME} was {result.state}: {terms.protection}", *filter(None, remarks)]),
+        )
 
 
 def _check_refusal(mdn: Mdn | None, terms: Terms, message_id: str) -> None:
     """Any other answer to the unreadable message could also come from a wrong server, or be due to a wrong ID."""
     if mdn is None:
-        raise RemoteError(Step.MDN, f"the server returned no MDN; {_INCONCLUSIVE}")
+        raise RemoteError(ConnectionStep.MDN, f"the server returned no MDN; {_INCONCLUSIVE}")
     if not mdn.signature and not terms.unsigned_mdn:
         raise RemoteError(
-            Step.MDN, f"the MDN is not signed, and reports '{mdn.disposition}' ({mdn.text[:200]}); {_INCONCLUSIVE}"
+            ConnectionStep.MDN,
+            f"the MDN is not signed, and reports '{mdn.disposition}' ({mdn.text[:200]}); {_INCONCLUSIVE}",
         )
     if mdn.disposition.lower() == "processed":
         raise RemoteError(
-            Step.MESSAGE,
+            ConnectionStep.MESSAGE,
             f"the partner has accepted a message that it cannot have decrypted; ask it to discard {message_id}",
         )
 
@@ -105,19 +110,19 @@ def _check_mdn(mdn: Mdn, agreement: Agreement, on_passed: OnPassed) -> None:
     ids = f"from '{agreement.our_id}' to '{agreement.their_id}'"
     if any(word in mdn.disposition.lower() for word in WRONG_IDS):
         raise RemoteError(
-            Step.IDS,
+            ConnectionStep.IDS,
             f"the partner does not accept messages {ids} ({mdn.disposition}); compare both AS2 "
             "IDs, including their case, and ask whether it allows this host",
         )
     # Most servers sign only after they have found the partnership.
     on_passed(
-        Step.IDS,
+        ConnectionStep.IDS,
         f"the partner does not object to a message {ids}"
         if mdn.signature
         else f"{NOT_CHECKED}the answer to a message {ids} is '{mdn.disposition}'",
     )
     if not mdn.signature:
-        return on_passed(Step.MDN, NOT_CHECKED + "the MDN is not signed")
+        return on_passed(ConnectionStep.MDN, NOT_CHECKED + "the MDN is not signed")
     try:
         signer, _ = verify_mdn(
             mdn,
@@ -126,9 +131,10 @@ def _check_mdn(mdn: Mdn, agreement: Agreement, on_passed: OnPassed) -> None:
         )
     except As2Error as error:
         raise RemoteError(
-            Step.MDN, f"the partner's MDN cannot be verified: {error}; see raftmft as2 partner show {agreement.partner}"
+            ConnectionStep.MDN,
+            f"the partner's MDN cannot be verified: {error}; see raftmft as2 partner show {agreement.partner}",
         ) from None
-    on_passed(Step.MDN, f"signed with the partner's certificate {hashlib.sha256(signer.der).hexdigest()}")
+    on_passed(ConnectionStep.MDN, f"signed with the partner's certificate {hashlib.sha256(signer.der).hexdigest()}")
 
 
 def _certificate_without_key() -> bytes:

@@ -14,7 +14,7 @@ from xml.etree.ElementTree import Element
 from raftmft.outbound.buckets import azure_login, responses
 from raftmft.outbound.buckets.credentials import Credentials
 from raftmft.outbound.buckets.http_client import Response
-from raftmft.outbound.buckets.responses import Listed, Page
+from raftmft.outbound.buckets.responses import ListedObject, ObjectPage
 from raftmft.outbound.buckets.store import ObjectStore, query_of
 from raftmft.outbound.network import Buffer, PermanentError, TransientError
 from raftmft.text.display import clipped
@@ -151,7 +151,7 @@ class BlobService(ObjectStore):
             "marker": token,
         }
 
-    def _page_of(self, body: bytes, is_one_level: bool) -> Page:
+    def _page_of(self, body: bytes, is_one_level: bool) -> ObjectPage:
         root = responses.document_of(body)
         if root is None and b"<EnumerationResults" in body:
             raise TransientError(responses.MALFORMED)
@@ -159,7 +159,7 @@ class BlobService(ObjectStore):
             raise PermanentError(self.not_this_service)
         token = root.findtext("NextMarker", "")
         blobs = [_listed(blob) for blob in root.iterfind("Blobs/Blob")]
-        return Page(blobs, [_name_in(prefix) for prefix in root.iterfind("Blobs/BlobPrefix")], token, bool(token))
+        return ObjectPage(blobs, [_name_in(prefix) for prefix in root.iterfind("Blobs/BlobPrefix")], token, bool(token))
 
 
 def shared_key(
@@ -190,18 +190,18 @@ def _name_in(element: Element) -> str:
     return name if element.find("Name[@Encoded='true']") is None else unquote(name, errors="surrogateescape")
 
 
-def _listed(blob: Element) -> Listed:
+def _listed(blob: Element) -> ListedObject:
     """A directory is listed like the placeholder of one in S3. A copy is empty or partial until it has succeeded."""
     name = _name_in(blob)
     if blob.findtext("Properties/ResourceType") == "directory" or any(
         (one.tag.lower(), (one.text or "").lower()) == ("hdi_isfolder", "true") for one in blob.iterfind("Metadata/*")
     ):
-        return Listed(name.removesuffix("/") + "/", 0, None, "")
+        return ListedObject(name.removesuffix("/") + "/", 0, None, "")
     mtime = None
     with suppress(ValueError, OverflowError):
         mtime = int(parsedate_to_datetime(blob.findtext("Properties/Last-Modified", "")).timestamp())
     is_unfinished = blob.findtext("Properties/CopyStatus") in ("pending", "aborted", "failed")
-    return Listed(
+    return ListedObject(
         name,
         responses.number_in(blob, "Properties/Content-Length"),
         mtime,

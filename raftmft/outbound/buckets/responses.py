@@ -81,7 +81,7 @@ class Advice:
 
 
 @immutable
-class Listed:
+class ListedObject:
     """An object in a listing. Bytes of its key that are not UTF-8 are surrogates. `etag` has no quotes.
 
     `left_out` says why its content must not be taken, if there is a reason.
@@ -96,13 +96,13 @@ class Listed:
 
 
 @immutable
-class Page:
+class ObjectPage:
     """One page of a listing. `token` requests the next page, and is empty on the last.
 
     A page that `is_truncated` and has no token cannot be continued.
     """
 
-    objects: list[Listed]
+    objects: list[ListedObject]
     prefixes: list[str]
     token: str
     is_truncated: bool
@@ -117,7 +117,7 @@ class Part:
     etag: str
 
 
-def page_of(body: bytes, *, needs_sizes: bool = True) -> Page:
+def page_of(body: bytes, *, needs_sizes: bool = True) -> ObjectPage:
     """Parses the answer to ListObjectsV2. Raises PermanentError or TransientError."""
     root = document_of(body)
     if root is None and b"<ListBucketResult" in body:
@@ -134,7 +134,7 @@ def page_of(body: bytes, *, needs_sizes: bool = True) -> Page:
         return number_in(element, "Size") if needs_sizes or element.findtext("{*}Size") else 0
 
     objects = [
-        Listed(
+        ListedObject(
             key_in(entry, "Key"),
             size_in(entry),
             _time_of(entry.findtext("{*}LastModified", "")),
@@ -148,7 +148,7 @@ def page_of(body: bytes, *, needs_sizes: bool = True) -> Page:
         raise TransientError(MALFORMED)
     token = root.findtext("{*}NextContinuationToken", "") if is_truncated == "true" else ""
     prefixes = [key_in(entry, "Prefix") for entry in root.iterfind("{*}CommonPrefixes")]
-    return Page(objects, prefixes, token, is_truncated == "true")
+    return ObjectPage(objects, prefixes, token, is_truncated == "true")
 
 
 def parts_of(body: bytes) -> tuple[list[Part], bool]:

@@ -61,7 +61,7 @@ class S3Service(ObjectStore):
         }
         return {name: value for name, value in query.items() if value}
 
-    def _page_of(self, body: bytes, is_one_level: bool) -> responses.Page:
+    def _page_of(self, body: bytes, is_one_level: bool) -> responses.ObjectPage:
         return responses.page_of(body, needs_sizes=not is_one_level)
 
     def _outcome(self, response: Response, limits: Limits) -> Response:

@@ -142,7 +142,7 @@ class ObjectStore(ABC):
         page_size: int = 0,
         max_pages: int = MAX_PAGES,
         incomplete: Callable[[str, str], Exception] | None = None,
-    ) -> Iterator[responses.Page]:
+    ) -> Iterator[responses.ObjectPage]:
         """Yields the listing of the keys that begin with `prefix`. Raises `refusal(response)`, or as `request` does.
 
         Any page may be empty, such as one that covers only deleted versions. A listing that `is_one_level` has
@@ -153,14 +153,14 @@ class ObjectStore(ABC):
         token = ""
         seen_tokens: set[int] = set()
 
-        def problem_of(page: responses.Page) -> tuple[str, str] | None:
+        def problem_of(page: responses.ObjectPage) -> tuple[str, str] | None:
             if page.is_truncated and not page.token:
                 return "the service cannot continue a listing", "use one that supports ListObjectsV2"
             if hash(page.token) in seen_tokens or (page.token and len(seen_tokens) >= max_pages):
                 return "the listing does not end", "check the service and any proxy in front of it"
             return None
 
-        def read(response: Response) -> responses.Page:
+        def read(response: Response) -> responses.ObjectPage:
             if response.status != 200:
                 raise refusal(response)
             page = self._page_of(response.body, is_one_level)
@@ -212,7 +212,7 @@ class ObjectStore(ABC):
         """Returns the query of a page without its prefix and delimiter."""
 
     @abstractmethod
-    def _page_of(self, body: bytes, is_one_level: bool) -> responses.Page:
+    def _page_of(self, body: bytes, is_one_level: bool) -> responses.ObjectPage:
         """Raises PermanentError or TransientError."""
 
     def _outcome(self, response: Response, limits: Limits) -> Response:

@@ -9,12 +9,12 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 
-from raftmft.outbound.ftps.parsing import Kind, Listed
+from raftmft.outbound.ftps.parsing import LineKind, ListingLine
 
 MAX_LINE_BYTES = 4096
 """Bounds the time that the patterns need."""
 _UNIX_MODE = re.compile(rb"[-dlbcps][-rwxsStTlL]{9}")
-_UNIX_KINDS = {b"-": Kind.FILE, b"d": Kind.DIRECTORY, b"l": Kind.LINK}
+_UNIX_KINDS = {b"-": LineKind.FILE, b"d": LineKind.DIRECTORY, b"l": LineKind.LINK}
 # The size and the date end the columns, whose number varies. Exactly one space precedes the name.
 _UNIX_END = re.compile(
     rb" (\d{1,18}) +(?:(?:jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec) +\d\d? +"
@@ -39,14 +39,14 @@ _MEMBERS_HEADING = re.compile(rb" *Name +(?:VV\.MM|Size +TTR) ")
 _MEMBER = re.compile(rb"[A-Z@#$][A-Z0-9@#$]{0,7}(?= |$)")
 _IBM_I = re.compile(rb"(?:\S+ +(?:(\d{1,18}) +\d\d[-/.]\d\d[-/.]\d\d +\d\d:\d\d:\d\d +)?| +)\*([A-Z]+) +(.+)")
 _IBM_I_KINDS = {
-    b"STMF": Kind.FILE,
-    b"DOC": Kind.FILE,
-    b"FILE": Kind.FILE,
-    b"MEM": Kind.FILE,
-    b"DIR": Kind.DIRECTORY,
-    b"DDIR": Kind.DIRECTORY,
-    b"FLR": Kind.DIRECTORY,
-    b"LIB": Kind.DIRECTORY,
+    b"STMF": LineKind.FILE,
+    b"DOC": LineKind.FILE,
+    b"FILE": LineKind.FILE,
+    b"MEM": LineKind.FILE,
+    b"DIR": LineKind.DIRECTORY,
+    b"DDIR": LineKind.DIRECTORY,
+    b"FLR": LineKind.DIRECTORY,
+    b"LIB": LineKind.DIRECTORY,
 }
 _VMS = re.compile(
     rb"(\S+;\d{1,5})(?: *$| +(?:\d+(?:/\d+)? +\d\d?-[A-Z]{3}-\d{4} |%|no privilege|insufficient priv))", re.IGNORECASE
@@ -60,15 +60,15 @@ _SUMMARY = re.compile(
 )
 
 
-def long_listing_of(lines: Sequence[bytes]) -> tuple[list[Listed], list[bytes]]:
+def long_listing_of(lines: Sequence[bytes]) -> tuple[list[ListingLine], list[bytes]]:
     """Returns the entries, and the lines that are neither an entry nor a known heading or total."""
     if lines and _MEMBERS_HEADING.match(lines[0]):
         members = [(_MEMBER.match(line), line) for line in lines[1:]]
         return (
-            [Listed(name[0], Kind.FILE) for name, _ in members if name],
+            [ListingLine(name[0], LineKind.FILE) for name, _ in members if name],
             [line for name, line in members if not name],
         )
-    found: list[Listed] = []
+    found: list[ListingLine] = []
     unknown = []
     for line in lines:
         if len(line) > MAX_LINE_BYTES:
@@ -82,48 +82,50 @@ def long_listing_of(lines: Sequence[bytes]) -> tuple[list[Listed], list[bytes]]:
     return found, unknown
 
 
-def name_of(line: bytes) -> Listed:
+def name_of(line: bytes) -> ListingLine:
     """Parses a line of NLST."""
     name = line.removeprefix(b"./")
-    return _vms(name) or Listed(name.removesuffix(b"/"), Kind.DIRECTORY if name.endswith(b"/") else Kind.UNKNOWN)
+    return _vms(name) or ListingLine(
+        name.removesuffix(b"/"), LineKind.DIRECTORY if name.endswith(b"/") else LineKind.UNKNOWN
+    )
 
 
-def _unix(line: bytes) -> Listed | None:
+def _unix(line: bytes) -> ListingLine | None:
     if not _UNIX_MODE.match(line) or not (columns := _UNIX_END.search(line) or _UNIX_TRANSLATED.match(line)):
         return None
-    kind = _UNIX_KINDS.get(line[:1], Kind.SPECIAL)
+    kind = _UNIX_KINDS.get(line[:1], LineKind.SPECIAL)
     name = line[columns.end() :]
-    return Listed(name.partition(b" -> ")[0] if kind == Kind.LINK else name, kind, int(columns[1]))
+    return ListingLine(name.partition(b" -> ")[0] if kind == LineKind.LINK else name, kind, int(columns[1]))
 
 
-def _windows(line: bytes) -> Listed | None:
+def _windows(line: bytes) -> ListingLine | None:
     if not (columns := _WINDOWS.match(line)):
         return None
     name = line[columns.end() :]
     if columns[2]:
-        return Listed(name, Kind.FILE, int(columns[2].translate(None, b",.")))
-    return Listed(name, Kind.DIRECTORY if columns[1] == b"DIR" else Kind.LINK)
+        return ListingLine(name, LineKind.FILE, int(columns[2].translate(None, b",.")))
+    return ListingLine(name, LineKind.DIRECTORY if columns[1] == b"DIR" else LineKind.LINK)
 
 
-def _data_set(line: bytes) -> Listed | None:
+def _data_set(line: bytes) -> ListingLine | None:
     """A partitioned data set is a directory of members. The server recalls a migrated data set when it is read."""
     if not (columns := _DATA_SET.fullmatch(line.rstrip())):
         return None
     if columns["prefix"] or columns["type"] == b"PO":
-        return Listed(columns["name"], Kind.DIRECTORY)
+        return ListingLine(columns["name"], LineKind.DIRECTORY)
     is_sequential = not columns["group"] and columns["type"] in (None, b"PS")
-    return Listed(columns["name"], Kind.FILE if is_sequential else Kind.SPECIAL)
+    return ListingLine(columns["name"], LineKind.FILE if is_sequential else LineKind.SPECIAL)
 
 
-def _vms(line: bytes) -> Listed | None:
+def _vms(line: bytes) -> ListingLine | None:
     """A file's name includes its version, because each version has its own content."""
     if not (columns := _VMS.match(line)):
         return None
     name, is_directory = _VMS_DIRECTORY.subn(b"", columns[1])
-    return Listed(name, Kind.DIRECTORY if is_directory else Kind.FILE)
+    return ListingLine(name, LineKind.DIRECTORY if is_directory else LineKind.FILE)
 
 
-def _add_object(found: list[Listed], size: bytes | None, type_name: bytes, name: bytes) -> None:
+def _add_object(found: list[ListingLine], size: bytes | None, type_name: bytes, name: bytes) -> None:
     """Adds an object of IBM i. A database file has no content itself, and is followed by its members.
 
     They are named FILE.MEMBER, and replace it, or FILE/MEMBER, which makes it a directory.
@@ -132,12 +134,12 @@ def _add_object(found: list[Listed], size: bytes | None, type_name: bytes, name:
         container, slash, _ = name.partition(b"/")
         if found and found[-1].name == (container if slash else name.rpartition(b".")[0]):
             found.pop()
-        found.append(Listed(container, Kind.DIRECTORY if slash else Kind.FILE))
+        found.append(ListingLine(container, LineKind.DIRECTORY if slash else LineKind.FILE))
     else:
         found.append(
-            Listed(
+            ListingLine(
                 name.removesuffix(b"/"),
-                _IBM_I_KINDS.get(type_name, Kind.SPECIAL),
+                _IBM_I_KINDS.get(type_name, LineKind.SPECIAL),
                 int(size) if size and type_name == b"STMF" else None,
             )
         )

@@ -39,7 +39,7 @@ _COUNT = re.compile(r"\b([0-9]{1,18}) (?:matches total|(?:files|entries|items) (
 _LINK_TYPES = ("os.unix=slink", "os.unix=symlink", "link")
 
 
-class Kind(Enum):
+class LineKind(Enum):
     """What a line of a listing is. SELF is the directory or its parent, and UNKNOWN a name without a type."""
 
     FILE = auto()
@@ -51,14 +51,20 @@ class Kind(Enum):
     NOT_UNDERSTOOD = auto()
 
 
-_KINDS = {"file": Kind.FILE, "dir": Kind.DIRECTORY, "cdir": Kind.SELF, "pdir": Kind.SELF, "": Kind.UNKNOWN}
+_KINDS = {
+    "file": LineKind.FILE,
+    "dir": LineKind.DIRECTORY,
+    "cdir": LineKind.SELF,
+    "pdir": LineKind.SELF,
+    "": LineKind.UNKNOWN,
+}
 
 
-class Listed(NamedTuple):
+class ListingLine(NamedTuple):
     """A line of a listing. Only MLSD has an `mtime`: the dates of LIST lose their time of day after six months."""
 
     name: bytes
-    kind: Kind
+    kind: LineKind
     size: int | None = None
     mtime: int | None = None
 
@@ -135,15 +141,15 @@ def lines_of(listing: bytes) -> list[bytes]:
     return [line for line in lines if line]
 
 
-def facts_of(line: bytes) -> Listed | None:
+def facts_of(line: bytes) -> ListingLine | None:
     """Parses a line of MLSD or MLST. Returns None if it is malformed."""
     text, separator, name = line.partition(b"; ")
     if line.startswith(b" "):  # a name without facts
-        return Listed(line[1:], Kind.UNKNOWN)
+        return ListingLine(line[1:], LineKind.UNKNOWN)
     if not separator or not name:
         return None
     pairs = (fact.partition("=") for fact in text.decode("latin-1").lower().split(";"))
     facts = {key: value for key, _, value in pairs}
     type_name = facts.get("type", "")
-    kind = Kind.LINK if type_name.startswith(_LINK_TYPES) else _KINDS.get(type_name, Kind.SPECIAL)
-    return Listed(name, kind, size_of(facts.get("size", "")), time_of(facts.get("modify", "")))
+    kind = LineKind.LINK if type_name.startswith(_LINK_TYPES) else _KINDS.get(type_name, LineKind.SPECIAL)
+    return ListingLine(name, kind, size_of(facts.get("size", "")), time_of(facts.get("modify", "")))

@@ -23,7 +23,7 @@ from raftmft.outbound.buckets import responses
 from raftmft.outbound.buckets.http_client import Response
 from raftmft.outbound.buckets.responses import Part
 from raftmft.outbound.push.comparing import is_prefix
-from raftmft.outbound.push_link import Journal, Progress, PushError, Source, Stage, Task, shown
+from raftmft.outbound.push_link import PushError, PushJournal, PushProgress, PushSource, PushStage, Task, shown
 from raftmft.outbound.remote.base import FileError, RemoteError
 from raftmft.outbound.remote.objects import IF_ABSENT, NoAnswer, Objects, is_condition_false
 
@@ -45,7 +45,7 @@ class _Existing:
 class BucketDelivery:
     """One attempt at a task. It raises PushError or RemoteError."""
 
-    def __init__(self, objects: Objects, task: Task, size: int, source: Source, journal: Journal) -> None:
+    def __init__(self, objects: Objects, task: Task, size: int, source: PushSource, journal: PushJournal) -> None:
         self._objects = objects
         self._task = task
         self._source = source
@@ -55,7 +55,7 @@ class BucketDelivery:
         self._part_bytes = min(max(MIN_PART_BYTES, -(-size // objects.max_parts)), MAX_PART_BYTES)
         self._metadata = {"Content-Type": "application/octet-stream", objects.scope_header: task.scope}
         self._condition = {} if task.overwrite else IF_ABSENT
-        self._closings = int(journal.progress.stage == Stage.CLOSING)
+        self._closings = int(journal.progress.stage == PushStage.CLOSING)
         """The number of requests that may have created the object."""
         objects.may_omit_conditions = True  # an earlier task may have changed it
 
@@ -65,7 +65,7 @@ class BucketDelivery:
             raise PushError(f"{shown(self._target)} {problem}; change to=", final=True)
         progress = self._journal.progress
         is_same_content = await self._source.begins_with(progress)
-        was_closed = is_same_content and progress.stage == Stage.CLOSING and await self._source.at_end()
+        was_closed = is_same_content and progress.stage == PushStage.CLOSING and await self._source.at_end()
         if not is_same_content:
             self._abort()
         parts = self._uploaded_parts()
@@ -92,7 +92,7 @@ class BucketDelivery:
         if not is_unfinished:
             self._abort()
             upload = self._objects.begin_upload(self._key, self._metadata)
-            await self._journal.save(Progress(Stage.WRITING, upload, digest=push_link.EMPTY_DIGEST))
+            await self._journal.save(PushProgress(PushStage.WRITING, upload, digest=push_link.EMPTY_DIGEST))
         self._journal.confirm_session()
         etags = await self._send_parts(first_part, {part.number: part for part in parts or ()})
         await self._complete(etags)
@@ -141,10 +141,10 @@ class BucketDelivery:
             )
         except RemoteError as error:
             if not isinstance(error, NoAnswer):
-                self._journal.note(Progress())
+                self._journal.note(PushProgress())
             raise
         if response.status < 300 and "ETag" not in response.headers:
-            self._journal.note(Progress())
+            self._journal.note(PushProgress())
             raise PushError(self._objects.service_class.not_this_service)
         await self._check_created(response)
 
@@ -170,7 +170,7 @@ class BucketDelivery:
                 etags.append(part.etag)
             else:
                 etags.append(self._send_part(earlier.temporary, number, content))
-                progress = replace(earlier, stage=Stage.WRITING, offset=source.position, digest=source.digest)
+                progress = replace(earlier, stage=PushStage.WRITING, offset=source.position, digest=source.digest)
                 self._journal.checkpoint_if_due(progress, source.position)
                 self._journal.note(progress)
             if not (content := await source.read(self._part_bytes)):
@@ -199,7 +199,10 @@ class BucketDelivery:
         self._closings += 1
         self._journal.save_blocking(
             replace(
-                self._journal.progress, stage=Stage.CLOSING, offset=self._source.position, digest=self._source.digest
+                self._journal.progress,
+                stage=PushStage.CLOSING,
+                offset=self._source.position,
+                digest=self._source.digest,
             )
         )
 
@@ -219,8 +222,8 @@ class BucketDelivery:
         """Forgets the progress, and aborts its upload. A missing upload after CLOSING would mean a completed one."""
         progress = self._journal.progress
         self._closings = 0
-        if progress.stage == Stage.CLOSING:
-            self._journal.save_blocking(replace(progress, stage=Stage.WRITING))
+        if progress.stage == PushStage.CLOSING:
+            self._journal.save_blocking(replace(progress, stage=PushStage.WRITING))
         if progress.temporary:
             self._objects.abort_upload(self._key, progress.temporary)
-        self._journal.note(Progress())
+        self._journal.note(PushProgress())

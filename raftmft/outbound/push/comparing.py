@@ -6,11 +6,11 @@ import time
 from collections.abc import Generator
 from contextlib import closing
 
-from raftmft.outbound.push_link import Source
+from raftmft.outbound.push_link import PushSource
 
 
 async def is_prefix(
-    pieces: Generator[bytes, None, None], source: Source, *, trusted_bytes: int = 0, limit_s: float = 0.0
+    pieces: Generator[bytes, None, None], source: PushSource, *, trusted_bytes: int = 0, limit_s: float = 0.0
 ) -> bool:
     """Whether the content begins with the pieces. Raises what they raise.
 

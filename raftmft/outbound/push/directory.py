@@ -15,9 +15,9 @@ from functools import partial
 from typing import NamedTuple
 
 from raftmft.outbound import push_link
-from raftmft.outbound.push.sequential import Comparison, Found, SequentialDelivery
-from raftmft.outbound.push_link import Progress, PushError
-from raftmft.outbound.remote.base import CannotResume, Entry, Exists, RemoteError
+from raftmft.outbound.push.sequential import Comparison, NameStatus, SequentialDelivery
+from raftmft.outbound.push_link import PushError, PushProgress
+from raftmft.outbound.remote.base import CannotResume, Exists, RemoteEntry, RemoteError
 from raftmft.outbound.remote.directory import DirectoryRemote
 from raftmft.outbound.remote.endpoint import Endpoint
 from raftmft.outbound.remote.mount import BadName, open_regular, rename_exclusively
@@ -133,7 +133,7 @@ class DirectoryDelivery(SequentialDelivery[DirectoryStore]):
             raise PushError(str(error), final=True) from None
         self._remote.sync_name(self._target)
 
-    async def _compare(self, path: bytes, entry: Entry, *, is_ours: bool) -> Comparison:
+    async def _compare(self, path: bytes, entry: RemoteEntry, *, is_ours: bool) -> Comparison:
         """The saved progress is never trusted instead of reading: a host that crashed may have left holes."""
         if (found := await super()._compare(path, entry, is_ours=False)).complete:
             try:
@@ -144,13 +144,13 @@ class DirectoryDelivery(SequentialDelivery[DirectoryStore]):
                 raise
         return found
 
-    async def _write(self, path: bytes, offset: int, progress: Progress) -> None:
+    async def _write(self, path: bytes, offset: int, progress: PushProgress) -> None:
         try:
             if not offset and (path != self._target or self._may_exist) and self._remote.stat(path):
                 self._remote.remove(path)
             await super()._write(path, offset, progress)
         except Exists:
-            self._journal.note(Progress())
+            self._journal.note(PushProgress())
             raise push_link.conflict(path) from None
         except RemoteError:
             await self._discard(path)
@@ -172,8 +172,8 @@ class DirectoryDelivery(SequentialDelivery[DirectoryStore]):
         await self._forget_sent_bytes()
         self._remove(path)
 
-    def _look_up(self, path: bytes) -> Found:
+    def _look_up(self, path: bytes) -> NameStatus:
         entry = self._remote.stat(path)
         if path == self._target:
             self._may_exist = entry is not None
-        return Found(entry, absent=entry is None)
+        return NameStatus(entry, absent=entry is None)

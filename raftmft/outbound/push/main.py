@@ -11,13 +11,13 @@ from dataclasses import asdict, replace
 from typing import Any
 
 from raftmft.child.link import Link
-from raftmft.outbound.push_link import CredentialsRefused, Journal, PushError, ServerError, Source, Task, serve
+from raftmft.outbound.push_link import CredentialsRefused, PushError, PushJournal, PushSource, ServerError, Task, serve
 from raftmft.outbound.remote import checks
 from raftmft.outbound.remote.base import FileError, LoginRefused, RemoteError
 from raftmft.outbound.remote.endpoint import DIRECTORY, FTPS, SFTP, Endpoint
 
 
-class Session(AsyncExitStack):
+class PushSession(AsyncExitStack):
     """Keeps the client of the first task until it is closed, so all tasks must have the same endpoint.
 
     Except for SFTP, the clients block, which is harmless because the process does nothing else. Each is slow to import.
@@ -32,8 +32,8 @@ class Session(AsyncExitStack):
         """Delivers a file. Raises PushError or RemoteError, after which the session must be closed."""
         if endpoint.kind == SFTP:
             return await self._deliver_by_sftp(endpoint, task)
-        source = Source(self._node)
-        journal = Journal(self._node, task)
+        source = PushSource(self._node)
+        journal = PushJournal(self._node, task)
         if await journal.has_delivered(source):
             return journal.finish()
         if endpoint.kind == FTPS:
@@ -81,5 +81,5 @@ def main(node: Link) -> None:
         except RemoteError as error:
             raise (CredentialsRefused if isinstance(error, LoginRefused) else ServerError)(str(error)) from None
 
-    session = Session(node)
+    session = PushSession(node)
     serve(node, session, deliver)

@@ -26,11 +26,11 @@ from raftmft.immutable import immutable
 from raftmft.outbound import push_link
 from raftmft.outbound.network import PIECE_BYTES
 from raftmft.outbound.push.comparing import is_prefix
-from raftmft.outbound.push_link import Journal, Progress, PushError, Source, Stage, Task, shown
-from raftmft.outbound.remote.base import CannotResume, Entry, FileError
+from raftmft.outbound.push_link import PushError, PushJournal, PushProgress, PushSource, PushStage, Task, shown
+from raftmft.outbound.remote.base import CannotResume, FileError, RemoteEntry
 
 
-class Writer(Protocol):
+class RemoteWriter(Protocol):
     """An open file of a Store."""
 
     def send(self, piece: bytes, /) -> None:
@@ -40,16 +40,16 @@ class Writer(Protocol):
 class Store(Protocol):
     """What a delivery needs of a Remote. Methods raise RemoteError."""
 
-    def stat(self, path: bytes) -> Entry | None:
+    def stat(self, path: bytes) -> RemoteEntry | None:
         """See Remote."""
 
-    def read(self, path: bytes, expected: Entry) -> Generator[bytes, None, None]:
+    def read(self, path: bytes, expected: RemoteEntry) -> Generator[bytes, None, None]:
         """See Remote."""
 
     def size_of(self, path: bytes) -> int | None:
         """Returns the size of a file, or None if it is missing or unknown."""
 
-    def storing(self, path: bytes, offset: int) -> AbstractContextManager[Writer]:
+    def storing(self, path: bytes, offset: int) -> AbstractContextManager[RemoteWriter]:
         """Opens a file at `offset`. It is complete if the block ends without an exception. Raises CannotResume."""
 
     def make_directories(self, path: bytes) -> None:
@@ -66,10 +66,10 @@ StoreT = TypeVar("StoreT", bound=Store)
 
 
 @immutable
-class Found:
+class NameStatus:
     """What is known of a name. If the server does not say, there is no `entry` and it is not `absent`."""
 
-    entry: Entry | None = None
+    entry: RemoteEntry | None = None
     absent: bool = False
 
     @property
@@ -90,7 +90,7 @@ class Comparison:
 class SequentialDelivery(Generic[StoreT]):
     """One attempt at a task. It raises PushError or RemoteError."""
 
-    def __init__(self, remote: StoreT, task: Task, source: Source, journal: Journal) -> None:
+    def __init__(self, remote: StoreT, task: Task, source: PushSource, journal: PushJournal) -> None:
         self._remote = remote
         self._task = task
         self._source = source
@@ -106,8 +106,8 @@ class SequentialDelivery(Generic[StoreT]):
         progress = self._journal.progress
         if await self._source.begins_with(progress):
             self._sent_bytes = progress.offset
-            self._was_closed = progress.stage == Stage.CLOSING and await self._source.at_end()
-        if self._task.temporary and self._task.overwrite and progress.stage != Stage.NEW:
+            self._was_closed = progress.stage == PushStage.CLOSING and await self._source.at_end()
+        if self._task.temporary and self._task.overwrite and progress.stage != PushStage.NEW:
             self._recover_backup()
         target = self._look_up_target()
         self._journal.confirm_session()
@@ -115,7 +115,7 @@ class SequentialDelivery(Generic[StoreT]):
         if self._has_backup:
             self._remove(self._backup)
 
-    async def _deliver_by_rename(self, target: Found) -> None:
+    async def _deliver_by_rename(self, target: NameStatus) -> None:
         progress = self._journal.progress
         name = progress.temporary or self._task.temporary
         leftover = self._look_up(self._beside(name))
@@ -129,7 +129,7 @@ class SequentialDelivery(Generic[StoreT]):
         is_written = self._was_closed  # if the server does not show the file, the rename finds out
         if leftover.entry:
             found = await self._compare(self._beside(name), leftover.entry, is_ours=bool(progress.temporary))
-            is_written = await self._resume(self._beside(name), found, Progress(temporary=name))
+            is_written = await self._resume(self._beside(name), found, PushProgress(temporary=name))
         if not is_written:
             # This member's own name: a member that was wrongly declared dead may still be writing to the other.
             await self._prepare()
@@ -137,30 +137,30 @@ class SequentialDelivery(Generic[StoreT]):
                 await self._forget_sent_bytes()
                 self._remove(self._beside(name))
             name = self._task.temporary
-            await self._journal.save(Progress(Stage.WRITING, name))  # so that any member can clean up
-            await self._write(self._beside(name), 0, Progress(temporary=name))
+            await self._journal.save(PushProgress(PushStage.WRITING, name))  # so that any member can clean up
+            await self._write(self._beside(name), 0, PushProgress(temporary=name))
         await self._journal.save(
-            Progress(Stage.CLOSING, name, self._source.position, self._source.digest, replaced=target.version)
+            PushProgress(PushStage.CLOSING, name, self._source.position, self._source.digest, replaced=target.version)
         )
         await self._rename(self._beside(name))
 
-    async def _deliver_in_place(self, target: Found) -> None:
+    async def _deliver_in_place(self, target: NameStatus) -> None:
         """Never removes the file after an error: on servers that publish only complete files, it is the partner's."""
         progress = self._journal.progress
         if target.entry and target.version == progress.replaced:  # the server has discarded our upload
-            progress = Progress()
+            progress = PushProgress()
         elif self._was_closed and not target.entry:
             raise push_link.unconfirmed(self._target)
-        was_opened = progress.stage in (Stage.WRITING, Stage.CLOSING)
+        was_opened = progress.stage in (PushStage.WRITING, PushStage.CLOSING)
         replaced = target.version
         if target.entry and (was_opened or not self._task.overwrite):
             found = await self._compare(self._target, target.entry, is_ours=was_opened)
-            was_created = progress.stage == Stage.CREATING and found.is_readable
+            was_created = progress.stage == PushStage.CREATING and found.is_readable
             if found.complete and not was_opened and not was_created:
                 return
             if (was_opened or was_created) and not found.different:
                 replaced = ""
-                if await self._resume(self._target, found, Progress()):
+                if await self._resume(self._target, found, PushProgress()):
                     return
             elif self._was_closed and was_opened:
                 raise push_link.unconfirmed(self._target)
@@ -168,12 +168,12 @@ class SequentialDelivery(Generic[StoreT]):
                 raise push_link.conflict(self._target, is_unreadable=not found.is_readable)
         await self._prepare()
         if not target.entry:
-            await self._journal.save(Progress(Stage.CREATING))
+            await self._journal.save(PushProgress(PushStage.CREATING))
         else:
             await self._forget_sent_bytes()
-        await self._write(self._target, 0, Progress(replaced=replaced))
+        await self._write(self._target, 0, PushProgress(replaced=replaced))
 
-    async def _compare(self, path: bytes, entry: Entry, *, is_ours: bool) -> Comparison:
+    async def _compare(self, path: bytes, entry: RemoteEntry, *, is_ours: bool) -> Comparison:
         """The saved progress applies only to a file that `is_ours`."""
         source = self._source
         trusted_bytes = min(entry.size, self._sent_bytes) if is_ours else 0
@@ -194,14 +194,14 @@ class SequentialDelivery(Generic[StoreT]):
         is_complete = (is_readable or is_ours) and source.position >= entry.size and await source.at_end()
         return Comparison(source.position, is_complete, is_readable=is_readable)
 
-    async def _accept_if_equal(self, target: Entry, temporary: bytes) -> None:
+    async def _accept_if_equal(self, target: RemoteEntry, temporary: bytes) -> None:
         found = await self._compare(self._target, target, is_ours=False)
         self._remove(temporary)
         if not found.complete:
-            self._journal.note(Progress())
+            self._journal.note(PushProgress())
             raise push_link.conflict(self._target, is_unreadable=not found.is_readable)
 
-    async def _resume(self, path: bytes, found: Comparison, progress: Progress) -> bool:
+    async def _resume(self, path: bytes, found: Comparison, progress: PushProgress) -> bool:
         """Completes a leftover. Returns False if it must be written from its start."""
         # A file with all bytes may still lack the end of its transfer, at which a server publishes or processes it.
         if found.complete and (self._was_closed or (found.is_readable and path != self._target)):
@@ -221,34 +221,34 @@ class SequentialDelivery(Generic[StoreT]):
     async def _forget_sent_bytes(self) -> None:
         """Must precede the removal or truncation of what they were sent to."""
         progress = self._journal.progress
-        if progress.offset or progress.stage == Stage.CLOSING:
-            await self._journal.save(replace(progress, stage=Stage.WRITING, offset=0, digest=""))
+        if progress.offset or progress.stage == PushStage.CLOSING:
+            await self._journal.save(replace(progress, stage=PushStage.WRITING, offset=0, digest=""))
 
-    async def _write(self, path: bytes, offset: int, progress: Progress) -> None:
+    async def _write(self, path: bytes, offset: int, progress: PushProgress) -> None:
         source = self._source
         journal = self._journal
         await source.seek(offset)
 
-        def sent(stage: Stage) -> Progress:
+        def sent(stage: PushStage) -> PushProgress:
             return replace(progress, stage=stage, offset=source.position, digest=source.digest)
 
         try:
             with self._remote.storing(path, offset) as data:
-                journal.note(sent(Stage.WRITING))
+                journal.note(sent(PushStage.WRITING))
                 while piece := await source.read(PIECE_BYTES):
-                    journal.checkpoint_if_due(sent(Stage.WRITING), source.position - offset)
-                    journal.note(sent(Stage.WRITING))
+                    journal.checkpoint_if_due(sent(PushStage.WRITING), source.position - offset)
+                    journal.note(sent(PushStage.WRITING))
                     data.send(piece)
                 if path == self._target:
-                    await journal.save(sent(Stage.CLOSING))
+                    await journal.save(sent(PushStage.CLOSING))
             if (stored := self._remote.size_of(path)) not in (None, source.position):
                 raise (CannotResume if offset else FileError)(
                     f"the server has {stored} of the {source.position} bytes of {shown(path)}; check the network "
                     "and the server's log"
                 )
         except FileError:
-            if journal.progress.stage == Stage.CLOSING and not self._was_closed:
-                journal.note(sent(Stage.WRITING))
+            if journal.progress.stage == PushStage.CLOSING and not self._was_closed:
+                journal.note(sent(PushStage.WRITING))
             raise
 
     async def _rename(self, temporary: bytes) -> None:
@@ -306,13 +306,13 @@ class SequentialDelivery(Generic[StoreT]):
             ) from None
         self._has_backup = False
 
-    def _look_up(self, path: bytes) -> Found:
+    def _look_up(self, path: bytes) -> NameStatus:
         with suppress(FileError):
             entry = self._remote.stat(path)
-            return Found(entry, absent=entry is None)
-        return Found()
+            return NameStatus(entry, absent=entry is None)
+        return NameStatus()
 
-    def _look_up_target(self) -> Found:
+    def _look_up_target(self) -> NameStatus:
         target = self._look_up(self._target)
         if target.entry and target.entry.is_directory:
             raise PushError(f"{shown(self._target)} is a directory; end to= with a slash to push into it")

@@ -11,7 +11,7 @@ from raftmft.outbound import network
 from raftmft.outbound.buckets.http_client import HttpClient, Limits, NotHttp, Response, ResponseTooLarge
 from raftmft.outbound.client_usage import missing_usage
 from raftmft.outbound.remote import dialing
-from raftmft.outbound.remote.base import FileError, LoginRefused, OnPassed, RemoteError, Step
+from raftmft.outbound.remote.base import ConnectionStep, FileError, LoginRefused, OnPassed, RemoteError
 from raftmft.outbound.remote.endpoint import Endpoint
 from raftmft.text.display import clipped
 
@@ -49,11 +49,13 @@ def post(
                 "POST", endpoint.directory, headers, body, Limits(MAX_REPLY_BYTES, stall_s, allows_early_reply=True)
             )
     except NotHttp as error:
-        raise RemoteError(Step.REQUEST, f"{error}; check the port, and whether the URL needs https://") from None
+        raise RemoteError(
+            ConnectionStep.REQUEST, f"{error}; check the port, and whether the URL needs https://"
+        ) from None
     except network.TransientError as error:
         is_alert = "_ALERT_" in str(error)  # with TLS 1.3, a server refuses a client only after the handshake
         advice = missing_usage(endpoint.client_certificate) or "check --client-certificate-file"
-        raise RemoteError(Step.REQUEST, f"{error}; {advice}" if is_alert else str(error)) from None
+        raise RemoteError(ConnectionStep.REQUEST, f"{error}; {advice}" if is_alert else str(error)) from None
     except ResponseTooLarge:
         raise FileError("the reply is too large to be an MDN; check the URL") from None
 
@@ -70,12 +72,16 @@ def check_status(response: Response, advice: str = "ask the partner for the caus
     status = response.status
     answer = f"the server answered {summary_of(response)}"
     if status == 401:
-        raise LoginRefused(Step.REQUEST, f"{answer}; check the user in the URL, and the password")
+        raise LoginRefused(ConnectionStep.REQUEST, f"{answer}; check the user in the URL, and the password")
     if 300 <= status < 400:
-        raise RemoteError(Step.REQUEST, f"{answer}, and redirects are not followed; ask the partner for the exact URL")
+        raise RemoteError(
+            ConnectionStep.REQUEST, f"{answer}, and redirects are not followed; ask the partner for the exact URL"
+        )
     if status in (403, 404, 405, 410, 501):
-        raise RemoteError(Step.REQUEST, f"{answer}; check the URL, both AS2 IDs, and that the partner allows this host")
+        raise RemoteError(
+            ConnectionStep.REQUEST, f"{answer}; check the URL, both AS2 IDs, and that the partner allows this host"
+        )
     if status in (408, 429) or status >= 500:
-        raise RemoteError(Step.REQUEST, f"{answer}; if this lasts, {advice}")
+        raise RemoteError(ConnectionStep.REQUEST, f"{answer}; if this lasts, {advice}")
     if not 200 <= status < 300:
         raise FileError(f"{answer}; {advice}")

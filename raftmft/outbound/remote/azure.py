@@ -22,7 +22,7 @@ from raftmft.outbound.buckets.credentials import Credentials, Issuer
 from raftmft.outbound.buckets.http_client import Response
 from raftmft.outbound.buckets.responses import Part
 from raftmft.outbound.remote import checks
-from raftmft.outbound.remote.base import Entry, FileError
+from raftmft.outbound.remote.base import FileError, RemoteEntry
 from raftmft.outbound.remote.objects import IF_ABSENT, Objects, if_match, path_of
 
 MAX_COPY_S = 540.0
@@ -95,7 +95,7 @@ class AzureObjects(Objects):
     def abort_upload(self, key: str, upload: str) -> None:
         """Does nothing."""
 
-    def copy(self, old: str, new: str, expected: Entry) -> Response | None:
+    def copy(self, old: str, new: str, expected: RemoteEntry) -> Response | None:
         """See Objects. Azure may accept a copy and complete it later, or fail to. Until then, the target is empty."""
         shown = checks.shown(path_of(new))
         if problem := self.name_problem(new):

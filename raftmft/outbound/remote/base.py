@@ -13,7 +13,7 @@ from typing import NamedTuple, Protocol
 from raftmft.errors import RaftmftError
 
 
-class Step(StrEnum):
+class ConnectionStep(StrEnum):
     """The steps of using a connection, in order. `connection test` reports the first one that fails."""
 
     RESOLVE = "resolve"
@@ -37,7 +37,7 @@ NOT_CHECKED = "not checked: "
 """Begins the detail of a step that has neither passed nor failed. Members exchange such details in a fixed format, so
 it cannot be reworded.
 """
-OnPassed = Callable[[Step, str], None]
+OnPassed = Callable[[ConnectionStep, str], None]
 """Is called with each step of connecting that has succeeded, and a detail for the administrator."""
 
 
@@ -47,7 +47,7 @@ class RemoteError(RaftmftError):
     `presented` is the fingerprint of a host key or certificate that was not trusted.
     """
 
-    def __init__(self, step: Step, text: str, presented: str = "") -> None:
+    def __init__(self, step: ConnectionStep, text: str, presented: str = "") -> None:
         super().__init__(text)
         self.step = step
         self.presented = presented
@@ -61,7 +61,7 @@ class FileError(RemoteError):
     """The server refused an operation on one file. The connection remains usable."""
 
     def __init__(self, text: str) -> None:
-        super().__init__(Step.TRANSFER, text)
+        super().__init__(ConnectionStep.TRANSFER, text)
 
 
 class NotFound(FileError):
@@ -92,7 +92,7 @@ class Truncated(FileError):
     """A listing is incomplete. The entries that were yielded before this error are valid."""
 
 
-class Entry(NamedTuple):
+class RemoteEntry(NamedTuple):
     """An entry of a directory. `name` is as the server sent it, and must be checked before it is used.
 
     `mtime` is in seconds since 1970, or None if the server does not report it. `etag` is "" except in a bucket. On
@@ -131,17 +131,17 @@ class Remote(Protocol):
     def check_directory(self) -> str:
         """Checks that the endpoint's directory exists, and returns its name for a message."""
 
-    def entries(self, directory: bytes) -> Iterator[Entry]:
-        """Yields the content of a directory. Only "." and ".." are omitted: see `Entry.left_out`.
+    def entries(self, directory: bytes) -> Iterator[RemoteEntry]:
+        """Yields the content of a directory. Only "." and ".." are omitted: see `RemoteEntry.left_out`.
 
         Raises Truncated after the last entry if the listing is known to be incomplete. Consume it completely before
         the next call.
         """
 
-    def stat(self, path: bytes) -> Entry | None:
+    def stat(self, path: bytes) -> RemoteEntry | None:
         """Returns the entry of a file, or None if it does not exist."""
 
-    def read(self, path: bytes, expected: Entry, offset: int = 0) -> Generator[bytes, None, None]:
+    def read(self, path: bytes, expected: RemoteEntry, offset: int = 0) -> Generator[bytes, None, None]:
         """Yields the content from `offset`.
 
         It ends without an error only if the server has reported the end of the file, before or after `expected.size`,
@@ -150,10 +150,10 @@ class Remote(Protocol):
         connection usable. After CannotResume, discard what it has yielded.
         """
 
-    def delete(self, path: bytes, expected: Entry) -> None:
+    def delete(self, path: bytes, expected: RemoteEntry) -> None:
         """Deletes a file. Raises Changed instead if it does not match `expected`."""
 
-    def move(self, path: bytes, target: bytes, expected: Entry) -> None:
+    def move(self, path: bytes, target: bytes, expected: RemoteEntry) -> None:
         """Like `delete`, but moves the file, and creates missing directories. Raises Exists rather than replace one."""
 
     def close(self) -> None:

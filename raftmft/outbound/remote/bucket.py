@@ -15,7 +15,15 @@ from itertools import zip_longest
 
 from raftmft.outbound.buckets import responses
 from raftmft.outbound.remote import checks
-from raftmft.outbound.remote.base import Changed, Entry, FileError, OnPassed, RemoteError, Step, Truncated
+from raftmft.outbound.remote.base import (
+    Changed,
+    ConnectionStep,
+    FileError,
+    OnPassed,
+    RemoteEntry,
+    RemoteError,
+    Truncated,
+)
 from raftmft.outbound.remote.endpoint import Endpoint
 from raftmft.outbound.remote.objects import Objects, if_match, is_condition_false, path_of
 
@@ -31,24 +39,24 @@ class BucketRemote:
     def __init__(self, objects: Objects, endpoint: Endpoint, on_passed: OnPassed) -> None:
         self._bucket = endpoint.bucket
         self._objects = objects
-        self._objects.step = Step.LOGIN
+        self._objects.step = ConnectionStep.LOGIN
         try:
             with suppress(FileError):  # the key is valid, and may still be allowed to list another prefix
                 next(self._objects.pages(self._prefix(b""), page_size=1))
         except RemoteError as error:
             self.close()
-            if error.step == Step.DIRECTORY:
-                on_passed(Step.LOGIN, f"the service does not refuse the {objects.login_noun}")
+            if error.step == ConnectionStep.DIRECTORY:
+                on_passed(ConnectionStep.LOGIN, f"the service does not refuse the {objects.login_noun}")
             raise
-        on_passed(Step.LOGIN, f"the service accepts the {objects.login_noun}")
+        on_passed(ConnectionStep.LOGIN, f"the service accepts the {objects.login_noun}")
 
     def check_directory(self) -> str:
         """See Remote."""
         return f"the {self._objects.noun} {self._bucket}"
 
-    def entries(self, directory: bytes) -> Iterator[Entry]:
+    def entries(self, directory: bytes) -> Iterator[RemoteEntry]:
         """See Remote."""
-        self._objects.step = Step.LIST
+        self._objects.step = ConnectionStep.LIST
         prefix = self._prefix(directory)
         bounds = checks.ListingBounds(path_of(prefix or self._bucket))
         seen: set[tuple[bytes, bool]] = set()  # a service that ignores the token repeats a page
@@ -63,9 +71,9 @@ class BucketRemote:
                 raise
             raise checks.truncated(path_of(prefix or self._bucket), "a later page was refused", str(error)) from None
 
-    def stat(self, path: bytes) -> Entry | None:
+    def stat(self, path: bytes) -> RemoteEntry | None:
         """See Remote. A key sorts before all others that begin with it."""
-        self._objects.step = Step.TRANSFER
+        self._objects.step = ConnectionStep.TRANSFER
         key = self._objects.key_of(path)
         bounds = checks.ListingBounds(path_of(key))
         for page in self._objects.pages(key, page_size=2):
@@ -75,9 +83,9 @@ class BucketRemote:
             bounds.count(0, 0)
         return None
 
-    def read(self, path: bytes, expected: Entry, offset: int = 0) -> Generator[bytes, None, None]:
+    def read(self, path: bytes, expected: RemoteEntry, offset: int = 0) -> Generator[bytes, None, None]:
         """See Remote."""
-        self._objects.step = Step.TRANSFER
+        self._objects.step = ConnectionStep.TRANSFER
         key = self._objects.key_of(path)
         try:
             yield from self._objects.content(key, expected.etag, expected.size, offset)
@@ -90,7 +98,7 @@ class BucketRemote:
         if found is not None:
             checks.require(path_of(key), found, expected)
 
-    def delete(self, path: bytes, expected: Entry) -> None:
+    def delete(self, path: bytes, expected: RemoteEntry) -> None:
         """See Remote."""
         key = self._objects.key_of(path)
         checks.require(path_of(key), self.stat(path), expected)
@@ -100,7 +108,7 @@ class BucketRemote:
         if response.status >= 300:
             raise self._objects.error_of(response, "DELETE", key)
 
-    def move(self, path: bytes, target: bytes, expected: Entry) -> None:
+    def move(self, path: bytes, target: bytes, expected: RemoteEntry) -> None:
         """See Remote. It copies and then deletes, and accepts the copy that an interrupted move has left."""
         old = self._objects.key_of(path)
         new = self._objects.key_of(target)
@@ -123,7 +131,7 @@ class BucketRemote:
         key = self._objects.key_of(directory)
         return key and key + "/"
 
-    def _is_copy(self, key: str, entry: Entry | None, original_key: str, original: Entry) -> bool:
+    def _is_copy(self, key: str, entry: RemoteEntry | None, original_key: str, original: RemoteEntry) -> bool:
         if entry is None or entry.left_out or entry.size != original.size:
             return False
         if entry.etag and entry.etag == original.etag:
@@ -136,13 +144,13 @@ class BucketRemote:
         return all(first == second for first, second in pairs)
 
 
-def _entries_in(page: responses.Page, prefix: str) -> list[Entry]:
+def _entries_in(page: responses.ObjectPage, prefix: str) -> list[RemoteEntry]:
     """Services and proxies may normalize a path with "//", "." or "..", so a request for it could hit another key."""
     entries = []
     for below in page.prefixes:
         name = path_of(below[len(prefix) :].removesuffix("/"))
         reason = f"the keys that begin with {checks.shown(path_of(below))} {_NO_PATH}" if name in _NO_NAMES else ""
-        entries.append(Entry(name or b"/", True, 0, None, left_out=reason))
+        entries.append(RemoteEntry(name or b"/", True, 0, None, left_out=reason))
     for listed in page.objects:
         entry = _entry_of(listed, prefix)
         if entry.name not in _NO_NAMES and not entry.name.endswith(b"/"):
@@ -153,5 +161,7 @@ def _entries_in(page: responses.Page, prefix: str) -> list[Entry]:
     return entries
 
 
-def _entry_of(listed: responses.Listed, prefix: str) -> Entry:
-    return Entry(path_of(listed.key[len(prefix) :]), False, listed.size, listed.mtime, listed.etag, listed.left_out)
+def _entry_of(listed: responses.ListedObject, prefix: str) -> RemoteEntry:
+    return RemoteEntry(
+        path_of(listed.key[len(prefix) :]), False, listed.size, listed.mtime, listed.etag, listed.left_out
+    )

@@ -6,7 +6,7 @@ import posixpath
 import time
 
 from raftmft.core.names import bytes_of, text_of
-from raftmft.outbound.remote.base import Changed, Entry, Exists, NotFound, Truncated
+from raftmft.outbound.remote.base import Changed, Exists, NotFound, RemoteEntry, Truncated
 from raftmft.outbound.remote.endpoint import Endpoint
 from raftmft.text.display import clipped
 
@@ -14,7 +14,7 @@ MAX_ENTRIES = 500_000
 MAX_LISTING_BYTES = 64 << 20
 MAX_LISTING_S = 1800.0
 MAX_PATH_CHARACTERS = 120
-# The values of `Entry.left_out` that several clients use.
+# The values of `RemoteEntry.left_out` that several clients use.
 LINK_TO_DIRECTORY = "it is a symbolic link to a directory"
 BROKEN_LINK = "it is a symbolic link whose target is missing, inaccessible or not a regular file"
 SPECIAL_FILE = "it is not a regular file"
@@ -65,7 +65,7 @@ def joined(directory: bytes, path: bytes) -> bytes:
     return whole.rstrip(b"/") or whole[:1]
 
 
-def require(path: bytes, found: Entry | None, expected: Entry) -> None:
+def require(path: bytes, found: RemoteEntry | None, expected: RemoteEntry) -> None:
     """Raises NotFound or Changed unless the file is the expected one. The name is not compared, nor a time
     that `expected` lacks.
     """

@@ -12,10 +12,10 @@ from collections import Counter
 from raftmft.outbound.remote import checks
 from raftmft.outbound.remote.base import (
     ChangedDuringRead,
-    Entry,
     FileError,
     NotFound,
     Remote,
+    RemoteEntry,
     RemoteError,
     Touched,
     Truncated,
@@ -32,10 +32,10 @@ class Comparer:
         self._remote = remote
         self._false_differences: Counter[str] = Counter()
         self._confirmed_differences = 0
-        self._touched: tuple[bytes, Entry] | None = None
+        self._touched: tuple[bytes, RemoteEntry] | None = None
         self.has_vanished = False
 
-    def require(self, path: bytes, listed: Entry) -> Entry | None:
+    def require(self, path: bytes, listed: RemoteEntry) -> RemoteEntry | None:
         """Raises NotFound or Changed unless the file is the listed one. Returns its `stat`, if the server has one."""
         refusal = None
         try:
@@ -63,7 +63,7 @@ class Comparer:
         self._false_differences.update(differences & {"size", "mtime"})
         return found
 
-    def require_after_read(self, path: bytes, listed: Entry, before: Entry | None, length: int) -> None:
+    def require_after_read(self, path: bytes, listed: RemoteEntry, before: RemoteEntry | None, length: int) -> None:
         """Raises Changed if the file has changed since `require` returned `before`. `length` is where it has ended.
 
         A mailbox server removes or empties a file once it has been read, or refuses all further requests about it. What
@@ -90,7 +90,7 @@ class Comparer:
             raise ChangedDuringRead(text)
 
 
-def listed_entry(remote: Remote, path: bytes) -> Entry | None:
+def listed_entry(remote: Remote, path: bytes) -> RemoteEntry | None:
     """Returns a file as a new listing of its directory shows it, or None if it is gone. Raises RemoteError."""
     directory, name = posixpath.split(path)
     found = None
@@ -106,8 +106,10 @@ def listed_entry(remote: Remote, path: bytes) -> Entry | None:
     return found
 
 
-def _differences(found: Entry, expected: Entry) -> set[str]:
+def _differences(found: RemoteEntry, expected: RemoteEntry) -> set[str]:
     ignored = ("name", "mtime") if expected.mtime is None else ("name",)
     return {
-        field for field in Entry._fields if field not in ignored and getattr(found, field) != getattr(expected, field)
+        field
+        for field in RemoteEntry._fields
+        if field not in ignored and getattr(found, field) != getattr(expected, field)
     }

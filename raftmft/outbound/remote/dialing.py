@@ -12,7 +12,7 @@ from dataclasses import replace
 from raftmft.memory_file import memory_file
 from raftmft.outbound import dialer, network, tls
 from raftmft.outbound.client_usage import missing_usage
-from raftmft.outbound.remote.base import OnPassed, RemoteError, Step
+from raftmft.outbound.remote.base import ConnectionStep, OnPassed, RemoteError
 from raftmft.outbound.remote.endpoint import AS2, BUCKETS, Endpoint
 from raftmft.text.addresses import address_text
 
@@ -49,15 +49,15 @@ def dial(endpoint: Endpoint, on_passed: OnPassed) -> socket.socket:
     """Connects to the first of the endpoint's addresses that answers. Raises RemoteError."""
 
     def report(sock: socket.socket, address: str) -> socket.socket:
-        on_passed(Step.CONNECT, address_text(address, endpoint.port))
+        on_passed(ConnectionStep.CONNECT, address_text(address, endpoint.port))
         return sock
 
     if not endpoint.addresses:
-        raise RemoteError(Step.RESOLVE, f"{endpoint.host} has no address; check the host name")
+        raise RemoteError(ConnectionStep.RESOLVE, f"{endpoint.host} has no address; check the host name")
     try:
-        return dialer.reach(dialer.Route(endpoint.addresses, endpoint.proxy), endpoint.host, endpoint.port, report)
+        return dialer.reach(dialer.DialRoute(endpoint.addresses, endpoint.proxy), endpoint.host, endpoint.port, report)
     except OSError as error:
-        raise RemoteError(Step.CONNECT, dialer.why_unreachable(server_of(endpoint), error)) from None
+        raise RemoteError(ConnectionStep.CONNECT, dialer.why_unreachable(server_of(endpoint), error)) from None
 
 
 def peek_greeting(endpoint: Endpoint, sock: socket.socket) -> bytes:
@@ -76,7 +76,7 @@ def other_protocol(endpoint: Endpoint, greeting: bytes, otherwise: str) -> Remot
         otherwise = "does not use implicit TLS; use explicit TLS, or the port for implicit TLS (usually 990)"
     elif greeting.startswith(FTP_GREETING):
         otherwise = "is an FTP server; use ftps://, or check the port"
-    return RemoteError(Step.HANDSHAKE, f"{server_of(endpoint)} {otherwise}")
+    return RemoteError(ConnectionStep.HANDSHAKE, f"{server_of(endpoint)} {otherwise}")
 
 
 def greeting_of(endpoint: Endpoint) -> bytes:
@@ -109,7 +109,7 @@ class Trust:
             try:
                 self.context = tls.client_context(endpoint.ca or None)
             except ValueError as error:
-                raise RemoteError(Step.VERIFY, f"the CA is unusable ({error}); give it again") from None
+                raise RemoteError(ConnectionStep.VERIFY, f"the CA is unusable ({error}); give it again") from None
         if endpoint.allows_legacy_algorithms:
             tls.allow_legacy(self.context)
         if endpoint.client_certificate:
@@ -118,7 +118,7 @@ class Trust:
                     self.context.load_cert_chain(path, password=lambda: endpoint.passphrase)
             except (OSError, ValueError):
                 raise RemoteError(
-                    Step.LOGIN,
+                    ConnectionStep.LOGIN,
                     "the client certificate cannot be loaded; check that its key and passphrase belong to it",
                 ) from None
 
@@ -132,19 +132,21 @@ class Trust:
         try:
             secured = self.context.wrap_socket(sock, server_hostname=endpoint.host)
         except ssl.SSLCertVerificationError as error:
-            on_passed(Step.HANDSHAKE, "the server uses TLS")
-            raise RemoteError(Step.VERIFY, self._why_untrusted(error)) from None
+            on_passed(ConnectionStep.HANDSHAKE, "the server uses TLS")
+            raise RemoteError(ConnectionStep.VERIFY, self._why_untrusted(error)) from None
         except OSError as error:
             raise self._handshake_error(error, connect) from None
         try:
-            on_passed(Step.HANDSHAKE, f"{secured.version()}, {(secured.cipher() or [''])[0]}")
+            on_passed(ConnectionStep.HANDSHAKE, f"{secured.version()}, {(secured.cipher() or [''])[0]}")
             fingerprint = self.check_fingerprint(secured.getpeercert(binary_form=True))
         except BaseException:
             secured.close()
             raise
         trusted = "pinned" if endpoint.fingerprints else f"valid for {endpoint.host}"
         until = (secured.getpeercert() or {}).get("notAfter")
-        on_passed(Step.VERIFY, f"the certificate {fingerprint} is {trusted}" + (f" until {until}" if until else ""))
+        on_passed(
+            ConnectionStep.VERIFY, f"the certificate {fingerprint} is {trusted}" + (f" until {until}" if until else "")
+        )
         return secured
 
     def check_fingerprint(self, certificate: bytes | None) -> str:
@@ -152,7 +154,7 @@ class Trust:
         fingerprint = hashlib.sha256(certificate or b"").hexdigest()
         if self._endpoint.fingerprints and fingerprint not in self._endpoint.fingerprints:
             raise RemoteError(
-                Step.VERIFY,
+                ConnectionStep.VERIFY,
                 f"the server's certificate is {fingerprint}, not the pinned one; ask the "
                 "server's operator before you change the fingerprint",
                 fingerprint,
@@ -189,21 +191,23 @@ class Trust:
         may_be_old = not endpoint.allows_legacy_algorithms and not isinstance(error, TimeoutError)
         if may_be_old and (offer := self._legacy_offer(reason, connect)):
             return RemoteError(
-                Step.HANDSHAKE,
+                ConnectionStep.HANDSHAKE,
                 f"{server_of(endpoint)} needs old TLS settings; {ALLOW_LEGACY} to "
                 f"accept them (it offers {offer}; the handshake failed: {cause})",
             )
         advice = "check that the server supports TLS 1.2, and whether it requires a client certificate"
         if not isinstance(error, TimeoutError):
             advice = missing_usage(endpoint.client_certificate) or advice
-        return RemoteError(Step.HANDSHAKE, f"the TLS handshake with {server_of(endpoint)} failed ({cause}); {advice}")
+        return RemoteError(
+            ConnectionStep.HANDSHAKE, f"the TLS handshake with {server_of(endpoint)} failed ({cause}); {advice}"
+        )
 
     def _legacy_offer(self, reason: str, connect: Connect) -> str:
         """Returns what the server chooses with legacy algorithms, or "" unless their lack explains a failed handshake.
 
         A TLS server does not list what it supports, so this takes another handshake, in which no secret is used.
         """
-        passed: dict[Step, str] = {}
+        passed: dict[ConnectionStep, str] = {}
         with suppress(RemoteError):
             connect(
                 replace(
@@ -219,10 +223,10 @@ class Trust:
                 ),
                 passed.__setitem__,
             )
-        if Step.HANDSHAKE not in passed:  # the server may insist on the client certificate
+        if ConnectionStep.HANDSHAKE not in passed:  # the server may insist on the client certificate
             is_old = self._endpoint.client_certificate and reason in _REFUSED_AS_OLD
             return "only outdated versions or parameters" if is_old else ""
-        version, _, cipher = passed[Step.HANDSHAKE].partition(", ")
+        version, _, cipher = passed[ConnectionStep.HANDSHAKE].partition(", ")
         is_current = version in ("TLSv1.2", "TLSv1.3") and any(
             cipher == one["name"] for one in self.context.get_ciphers()
         )

@@ -14,7 +14,7 @@ from itertools import islice
 from raftmft.outbound.file_versions import await_tick, version_of
 from raftmft.outbound.network import PIECE_BYTES
 from raftmft.outbound.remote import checks
-from raftmft.outbound.remote.base import Changed, Entry, NotFound, OnPassed, Step
+from raftmft.outbound.remote.base import Changed, ConnectionStep, NotFound, OnPassed, RemoteEntry
 from raftmft.outbound.remote.endpoint import Endpoint
 from raftmft.outbound.remote.mount import MARKER, Mount, look_up, open_regular, opened, rename_exclusively
 
@@ -38,7 +38,7 @@ class DirectoryRemote:
         self._directory = checks.directory_of(endpoint)
         self._last_read: tuple[bytes, int] = b"", 0
         """A path and its time in nanoseconds, which shows a rewrite on a file system without a real ctime."""
-        on_passed(Step.MOUNT, f"{endpoint.root} is allowed, and has its marker")
+        on_passed(ConnectionStep.MOUNT, f"{endpoint.root} is allowed, and has its marker")
 
     def check_directory(self) -> str:
         """See Remote."""
@@ -50,7 +50,7 @@ class DirectoryRemote:
         access = "writable" if self._mount.run("open", self._directory, is_writable) else "read-only for the node"
         return f"{checks.shown(self._directory)} is {access}"
 
-    def entries(self, directory: bytes) -> Iterator[Entry]:
+    def entries(self, directory: bytes) -> Iterator[RemoteEntry]:
         """See Remote. The marker is omitted, and so are the file server's own entries."""
         path = self._path(directory)
         listing = self._scan(path)
@@ -62,10 +62,10 @@ class DirectoryRemote:
         finally:
             self._mount.release(listing.close)
 
-    def stat(self, path: bytes) -> Entry | None:
+    def stat(self, path: bytes) -> RemoteEntry | None:
         """See Remote."""
 
-        def work() -> Entry | None:
+        def work() -> RemoteEntry | None:
             with self._mount.parent(whole) as (directory, name):
                 return _entry_of(name, look_up(name, directory))
 
@@ -73,7 +73,7 @@ class DirectoryRemote:
             return self._mount.run("check", whole := self._path(path), work)
         return None
 
-    def read(self, path: bytes, expected: Entry, offset: int = 0) -> Generator[bytes, None, None]:
+    def read(self, path: bytes, expected: RemoteEntry, offset: int = 0) -> Generator[bytes, None, None]:
         """See Remote."""
         whole = self._path(path)
         run = partial(self._mount.run, "read", whole)
@@ -89,7 +89,7 @@ class DirectoryRemote:
         if version_of(after) != version_of(before):
             raise _changed(whole)
 
-    def delete(self, path: bytes, expected: Entry) -> None:
+    def delete(self, path: bytes, expected: RemoteEntry) -> None:
         """See Remote."""
 
         def work() -> None:
@@ -99,7 +99,7 @@ class DirectoryRemote:
 
         self._mount.run("delete", whole := self._path(path), work)
 
-    def move(self, path: bytes, target: bytes, expected: Entry) -> None:
+    def move(self, path: bytes, target: bytes, expected: RemoteEntry) -> None:
         """See Remote."""
         old = self._path(path)
         new = self._path(target)
@@ -136,7 +136,7 @@ class DirectoryRemote:
             self._mount.release(partial(os.close, file))
 
     @contextmanager
-    def _unchanged(self, whole: bytes, expected: Entry) -> Iterator[tuple[int, bytes]]:
+    def _unchanged(self, whole: bytes, expected: RemoteEntry) -> Iterator[tuple[int, bytes]]:
         with self._mount.parent(whole) as (directory, name):
             os.close(open_regular(name, os.O_RDONLY, directory))  # NFS refreshes cached attributes at an open
             _require(whole, found := os.stat(name, dir_fd=directory, follow_symlinks=False), expected)
@@ -144,7 +144,7 @@ class DirectoryRemote:
                 raise _changed(whole)
             yield directory, name
 
-    def _scan(self, path: bytes) -> Generator[Entry, None, None]:
+    def _scan(self, path: bytes) -> Generator[RemoteEntry, None, None]:
         missing = set()
         with (
             self._mount.directory(path) as directory,
@@ -157,24 +157,26 @@ class DirectoryRemote:
                 try:
                     entry = _entry_of(name, look_up(name, directory))
                 except PermissionError:
-                    entry = Entry(name, False, 0, None, left_out="the node's user has no access to it")
+                    entry = RemoteEntry(name, False, 0, None, left_out="the node's user has no access to it")
                 if entry is None:
                     missing.add(name)
                 else:
                     yield entry
             if missing:  # most have been removed or renamed meanwhile
                 for name in sorted(missing.intersection(map(os.fsencode, os.listdir(readable)))):
-                    yield _entry_of(name, look_up(name, directory)) or Entry(name, False, 0, None, "", UNUSABLE_NAME)
+                    yield _entry_of(name, look_up(name, directory)) or RemoteEntry(
+                        name, False, 0, None, "", UNUSABLE_NAME
+                    )
 
 
-def _entry_of(name: bytes, found: os.stat_result | None) -> Entry | None:
+def _entry_of(name: bytes, found: os.stat_result | None) -> RemoteEntry | None:
     if found is None:
         return None
     if stat.S_ISREG(found.st_mode):
-        return Entry(name, False, found.st_size, found.st_mtime_ns // 10**9, ctime_ns=_ctime_of(found))
+        return RemoteEntry(name, False, found.st_size, found.st_mtime_ns // 10**9, ctime_ns=_ctime_of(found))
     if stat.S_ISDIR(found.st_mode):
-        return Entry(name, True, 0, None)
-    return Entry(name, False, 0, None, left_out=LINK if stat.S_ISLNK(found.st_mode) else checks.SPECIAL_FILE)
+        return RemoteEntry(name, True, 0, None)
+    return RemoteEntry(name, False, 0, None, left_out=LINK if stat.S_ISLNK(found.st_mode) else checks.SPECIAL_FILE)
 
 
 def _ctime_of(found: os.stat_result) -> int:
@@ -182,7 +184,7 @@ def _ctime_of(found: os.stat_result) -> int:
     return found.st_ctime_ns if 0 < found.st_ctime_ns < 1 << 63 else 0
 
 
-def _require(path: bytes, found: os.stat_result, expected: Entry) -> None:
+def _require(path: bytes, found: os.stat_result, expected: RemoteEntry) -> None:
     if (
         found.st_size != expected.size
         or expected.mtime not in (None, found.st_mtime_ns // 10**9)

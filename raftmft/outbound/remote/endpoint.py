@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from raftmft.outbound.buckets.bucket import DEFAULT_REGION, Bucket
 from raftmft.outbound.buckets.credentials import Issuer, Principal
 from raftmft.outbound.network import STALL_LIMIT_S
-from raftmft.outbound.remote.base import Step
+from raftmft.outbound.remote.base import ConnectionStep
 
 SFTP = "sftp"
 FTPS = "ftps"
@@ -34,7 +34,7 @@ class Endpoint:
     port: int
     addresses: list[str]
     proxy: str = field(default="", repr=False)
-    """See `dialer.Route`. If it is set, `addresses` are those of the proxy."""
+    """See `dialer.DialRoute`. If it is set, `addresses` are those of the proxy."""
     directory: str = ""
     """Where relative paths begin. It is a key prefix in a bucket, and otherwise "" is the directory of the login.
 
@@ -116,14 +116,18 @@ class Endpoint:
         )
 
     @property
-    def steps(self) -> list[Step]:
+    def steps(self) -> list[ConnectionStep]:
         """The steps of a test."""
         if self.kind == DIRECTORY:
-            return [Step.MOUNT, Step.DIRECTORY, Step.LIST]
-        first = [Step.RESOLVE, Step.CONNECT, *((Step.HANDSHAKE, Step.VERIFY) if self.uses_tls else ())]
+            return [ConnectionStep.MOUNT, ConnectionStep.DIRECTORY, ConnectionStep.LIST]
+        first = [
+            ConnectionStep.RESOLVE,
+            ConnectionStep.CONNECT,
+            *((ConnectionStep.HANDSHAKE, ConnectionStep.VERIFY) if self.uses_tls else ()),
+        ]
         if self.kind == AS2:
-            return [*first, Step.REQUEST, Step.IDS, Step.MDN, Step.MESSAGE]
-        return [*first, Step.LOGIN, Step.DIRECTORY, Step.LIST]
+            return [*first, ConnectionStep.REQUEST, ConnectionStep.IDS, ConnectionStep.MDN, ConnectionStep.MESSAGE]
+        return [*first, ConnectionStep.LOGIN, ConnectionStep.DIRECTORY, ConnectionStep.LIST]
 
     @property
     def trusts_system_cas(self) -> bool:

@@ -20,13 +20,28 @@ from contextlib import contextmanager, suppress
 
 from raftmft.outbound.ftps import parsing
 from raftmft.outbound.ftps.data import DataConnection
-from raftmft.outbound.ftps.parsing import Kind, Listed
+from raftmft.outbound.ftps.parsing import LineKind, ListingLine
 from raftmft.outbound.remote import checks, dialing
-from raftmft.outbound.remote.base import CannotResume, Entry, FileError, NotFound, OnPassed, RemoteError, Step
+from raftmft.outbound.remote.base import (
+    CannotResume,
+    ConnectionStep,
+    FileError,
+    NotFound,
+    OnPassed,
+    RemoteEntry,
+    RemoteError,
+)
 from raftmft.outbound.remote.comparer import Comparer
 from raftmft.outbound.remote.endpoint import Endpoint
-from raftmft.outbound.remote.ftps_control import UNKNOWN_COMMAND, Control, Dialect, Refused, Reply, can_send
-from raftmft.outbound.remote.ftps_listing import Lister, Listing
+from raftmft.outbound.remote.ftps_control import (
+    UNKNOWN_COMMAND,
+    Control,
+    ControlReply,
+    Dialect,
+    TransferRefused,
+    can_send,
+)
+from raftmft.outbound.remote.ftps_listing import FtpsListing, Lister
 
 ENTRIES_PER_BATCH = 32
 _BUSY = 450
@@ -35,8 +50,8 @@ _NO_FILE = ("Could not get file size.", "Can't check for file existence")
 _ZOS_PREFIX = "working directory name prefix"
 """z/OS accepts CWD to any name, which it takes for the beginning of the names of data sets."""
 _LEFT_OUT = {
-    Kind.SPECIAL: checks.SPECIAL_FILE,
-    Kind.NOT_UNDERSTOOD: "this line of the server's listing has an unknown format",
+    LineKind.SPECIAL: checks.SPECIAL_FILE,
+    LineKind.NOT_UNDERSTOOD: "this line of the server's listing has an unknown format",
 }
 
 
@@ -68,13 +83,13 @@ class FtpsRemote:
 
     def check_directory(self) -> str:
         """See Remote."""
-        self._begin(Step.DIRECTORY)
+        self._begin(ConnectionStep.DIRECTORY)
         self._enter(self._directory)
         return checks.shown(self._directory)
 
     def real_path(self, directory: bytes) -> bytes:
         """See Resolver."""
-        self._begin(Step.LIST)
+        self._begin(ConnectionStep.LIST)
         if not directory or not self._control.home.startswith(b"/"):
             return self._control.home
         if self._is_directory(checks.joined(self._control.home, directory)):
@@ -82,9 +97,9 @@ class FtpsRemote:
                 return parsing.directory_in(reply.text).encode("latin-1")
         return b""
 
-    def entries(self, directory: bytes) -> Iterator[Entry]:
+    def entries(self, directory: bytes) -> Iterator[RemoteEntry]:
         """See Remote."""
-        path = self._begin(Step.LIST, directory)
+        path = self._begin(ConnectionStep.LIST, directory)
         bounds = checks.ListingBounds(path)
         listing = self._list(path, bounds)
         bounds.restart_counting()
@@ -92,24 +107,24 @@ class FtpsRemote:
         for start in range(0, len(listing.entries), ENTRIES_PER_BATCH):
             if start:
                 bounds.count(0, 0)
-            self._begin(Step.LIST)
+            self._begin(ConnectionStep.LIST)
             yield from self._completed(path, listing.entries[start : start + ENTRIES_PER_BATCH])
         if listing.truncated:
             raise listing.truncated
 
-    def stat(self, path: bytes) -> Entry | None:
+    def stat(self, path: bytes) -> RemoteEntry | None:
         """See Remote."""
-        return self._look_up(self._begin(Step.TRANSFER, path))
+        return self._look_up(self._begin(ConnectionStep.TRANSFER, path))
 
-    def read(self, path: bytes, expected: Entry, offset: int = 0) -> Generator[bytes, None, None]:
+    def read(self, path: bytes, expected: RemoteEntry, offset: int = 0) -> Generator[bytes, None, None]:
         """See Remote."""
         before = self._comparer.require(path, expected)
-        whole = self._begin(Step.TRANSFER, path)
+        whole = self._begin(ConnectionStep.TRANSFER, path)
         position = offset
         is_too_long = False
         try:
             data = self._open_data("RETR", whole, offset)
-        except Refused as refused:
+        except TransferRefused as refused:
             self._comparer.require(path, expected)
             error = self._refusal("read", whole, refused.reply)
             raise (CannotResume(str(error)) if offset and refused.reply.code != _BUSY else error) from None
@@ -146,12 +161,12 @@ class FtpsRemote:
             "end properly; check the network and the server's log"
         )
 
-    def delete(self, path: bytes, expected: Entry) -> None:
+    def delete(self, path: bytes, expected: RemoteEntry) -> None:
         """See Remote."""
         self._comparer.require(path, expected)
         self.remove(path)
 
-    def move(self, path: bytes, target: bytes, expected: Entry) -> None:
+    def move(self, path: bytes, target: bytes, expected: RemoteEntry) -> None:
         """See Remote. FTP's rename usually replaces a file, so one that appears just after the check is not safe."""
         self.make_directories(posixpath.dirname(target))
         is_taken = self.stat(target) is not None
@@ -178,21 +193,21 @@ class FtpsRemote:
 
     def size_of(self, path: bytes) -> int | None:
         """Returns the size of a file, or None if the server does not report one."""
-        path = self._begin(Step.TRANSFER, path)
+        path = self._begin(ConnectionStep.TRANSFER, path)
         with suppress(FileError):
-            if (listed := self._find(path)) and listed.kind != Kind.LINK:
+            if (listed := self._find(path)) and listed.kind != LineKind.LINK:
                 return listed.size
         return None
 
     def remove(self, path: bytes) -> None:
         """Deletes a file without comparing it. Raises FileError."""
-        path = self._begin(Step.TRANSFER, path)
+        path = self._begin(ConnectionStep.TRANSFER, path)
         if not (reply := self._ask("DELE", path)).is_ok:
             raise self._refusal("delete", path, reply) if self._look_up(path) else checks.not_found(path)
 
     def rename(self, path: bytes, target: bytes) -> None:
         """Renames a file. Whether that replaces `target` depends on the server. Raises FileError."""
-        old = self._begin(Step.TRANSFER, path)
+        old = self._begin(ConnectionStep.TRANSFER, path)
         new = self.path_of(target)
         old_name, new_name = self._names_of(old, new)
         if (reply := self._control.ask("RNFR", old_name)).code == 350:
@@ -202,7 +217,7 @@ class FtpsRemote:
 
     def make_directories(self, path: bytes) -> None:
         """Tries to create a directory and its parents. A drop box may refuse that and still take files."""
-        path = self._begin(Step.TRANSFER, path)
+        path = self._begin(ConnectionStep.TRANSFER, path)
         missing = []
         while path.strip(b"/") and path != self._push_directory and not self._change_to(path).is_ok:
             missing.append(path)
@@ -218,10 +233,10 @@ class FtpsRemote:
 
         The server is told that the file is complete only if the block ends without an exception.
         """
-        path = self._begin(Step.TRANSFER, path)
+        path = self._begin(ConnectionStep.TRANSFER, path)
         try:
             data = self._open_data("STOR", path, offset)
-        except Refused as refused:
+        except TransferRefused as refused:
             error = self._refusal("store", path, refused.reply)
             raise (CannotResume(str(error)) if offset else error) from None
         if data is None:
@@ -238,7 +253,7 @@ class FtpsRemote:
         if not (reply := self._control.final_reply()).is_ok:
             raise self._refusal("store", path, reply)
 
-    def _begin(self, step: Step, path: bytes = b"") -> bytes:
+    def _begin(self, step: ConnectionStep, path: bytes = b"") -> bytes:
         """Makes sure that there is a control connection, and returns the whole path."""
         if not self._control.is_alive():
             self._control = Control(self._endpoint, self._trust, lambda step, detail: None, self._dialect)
@@ -246,14 +261,14 @@ class FtpsRemote:
         self._control.step = step
         return self.path_of(path)
 
-    def _refusal(self, verb: str, path: bytes, reply: Reply) -> FileError:
+    def _refusal(self, verb: str, path: bytes, reply: ControlReply) -> FileError:
         is_full = reply.code in (452, 552)
         advice = "check the disk space and the quota there" if is_full else "check the user's rights on the server"
         return FileError(f"the server refuses to {verb} {checks.shown(path)} ({self._control.shown(reply)}); {advice}")
 
-    def _change_to(self, path: bytes) -> Reply:
+    def _change_to(self, path: bytes) -> ControlReply:
         """Returns the reply to the last CWD."""
-        reply = Reply(250, "")
+        reply = ControlReply(250, "")
         if path.startswith(b"/"):
             if (answer := self._control.ask("CWD", path)).is_ok:
                 self._working_directory = None
@@ -287,9 +302,9 @@ class FtpsRemote:
             self._return_home()
         return list(paths)
 
-    def _learn_naming(self, directory: bytes, listing: Listing) -> None:
+    def _learn_naming(self, directory: bytes, listing: FtpsListing) -> None:
         """Asks for one file of the directory that has just been listed."""
-        names = (each.name for each in listing.entries if each.kind == Kind.FILE and each.name[:1].isalnum())
+        names = (each.name for each in listing.entries if each.kind == LineKind.FILE and each.name[:1].isalnum())
         name = next(names, b"") if self._dialect.needs_bare_names is None else b""
         path = posixpath.join(directory, name)
         control = self._control
@@ -297,7 +312,7 @@ class FtpsRemote:
             verb = "MLST" if self._dialect.has_mlst else "SIZE"
             self._dialect.needs_bare_names = control.ask(verb, path).code >= 500 and control.ask(verb, name).is_ok
 
-    def _ask(self, verb: str, path: bytes) -> Reply:
+    def _ask(self, verb: str, path: bytes) -> ControlReply:
         [name] = self._names_of(path)
         return self._control.ask(verb, name)
 
@@ -315,7 +330,7 @@ class FtpsRemote:
         if not (reply := self._change_to(path)).is_ok:
             raise checks.not_found(path) if self._is_missing(path, reply) else self._refusal("open", path, reply)
 
-    def _is_missing(self, path: bytes, reply: Reply) -> bool:
+    def _is_missing(self, path: bytes, reply: ControlReply) -> bool:
         """Whether a refusal means that the name does not exist. Returns False if that cannot be established."""
         text = _reason_in(reply, path)
         if parsing.says_missing(text) or parsing.says_denied(text) or reply.is_temporary:
@@ -324,11 +339,11 @@ class FtpsRemote:
             return self._in_parent(path) is None
         return False
 
-    def _in_parent(self, path: bytes) -> Listed | None:
+    def _in_parent(self, path: bytes) -> ListingLine | None:
         """Finds a name in the listing of its directory. Raises FileError if that cannot be listed completely."""
         parent, name = posixpath.split(path)
         if not name:
-            return Listed(name, Kind.DIRECTORY)
+            return ListingLine(name, LineKind.DIRECTORY)
         try:
             listing = self._list(parent, checks.ListingBounds(parent))
         except NotFound:
@@ -340,24 +355,29 @@ class FtpsRemote:
             raise FileError(
                 f"the server does not show whether {checks.shown(path)} exists, because {listing.truncated}"
             )
-        if any(each.kind == Kind.NOT_UNDERSTOOD and name in each.name for each in listing.entries):
-            return Listed(name, Kind.NOT_UNDERSTOOD)
+        if any(each.kind == LineKind.NOT_UNDERSTOOD and name in each.name for each in listing.entries):
+            return ListingLine(name, LineKind.NOT_UNDERSTOOD)
         return None
 
-    def _look_up(self, path: bytes) -> Entry | None:
+    def _look_up(self, path: bytes) -> RemoteEntry | None:
         if (listed := self._find(path)) is None:
             return None
         parent, name = posixpath.split(path)
-        if not self._dialect.has_mlst and listed.kind == Kind.FILE and listed.size is not None and listed.mtime is None:
+        if (
+            not self._dialect.has_mlst
+            and listed.kind == LineKind.FILE
+            and listed.size is not None
+            and listed.mtime is None
+        ):
             reply = self._ask("MDTM", path)
             if reply.is_temporary:  # it must not change the file's identity
                 raise self._refusal("check", path, reply)
             if reply.is_ok or not self._dialect.has_mlsd:
-                return Entry(name, False, listed.size, _time_in(reply))
+                return RemoteEntry(name, False, listed.size, _time_in(reply))
             listed = self._in_parent(path) or listed  # only MLSD has the time
         return next(self._completed(parent, [listed._replace(name=name)]))
 
-    def _find(self, path: bytes) -> Listed | None:
+    def _find(self, path: bytes) -> ListingLine | None:
         """Returns what MLST, SIZE or the listing shows of a name. Returns None only if it is known to be missing."""
         parent, name = posixpath.split(path)
         has_mlst = self._dialect.has_mlst
@@ -369,15 +389,15 @@ class FtpsRemote:
         if reply.is_ok and has_mlst:
             lines = reply.text.encode("latin-1").split(b"\n")[1:2]
             if listed := parsing.facts_of(b"".join(lines).removeprefix(b"250-").removeprefix(b" ")):
-                return Listed(name, Kind.DIRECTORY) if listed.kind == Kind.SELF else listed
+                return ListingLine(name, LineKind.DIRECTORY) if listed.kind == LineKind.SELF else listed
         elif reply.is_ok and (size := parsing.size_of(reply.text)) is not None:
-            return Listed(name, Kind.FILE, size)
+            return ListingLine(name, LineKind.FILE, size)
         elif parsing.says_missing(reason):
             return None
         elif reply.is_temporary:
             raise self._refusal("check", path, reply)
         elif self._is_directory(path):
-            return Listed(name, Kind.DIRECTORY)
+            return ListingLine(name, LineKind.DIRECTORY)
         elif reply.text in _NO_FILE and (parent == self._push_directory or self._is_directory(parent)):
             return None  # this saves a listing for each missing name
         if reply.is_ok or not parsing.says_denied(reason):
@@ -387,7 +407,7 @@ class FtpsRemote:
                 return listed
         raise self._refusal("check", path, reply)
 
-    def _completed(self, directory: bytes, batch: list[Listed]) -> Iterator[Entry]:
+    def _completed(self, directory: bytes, batch: list[ListingLine]) -> Iterator[RemoteEntry]:
         """Asks for what the listing does not show, or shows differently from `stat`."""
         paths = {listed: posixpath.join(directory, listed.name) for listed in batch}
         lacking = [listed for listed in batch if _lacks_facts(listed) and can_send(paths[listed])]
@@ -397,30 +417,32 @@ class FtpsRemote:
         for listed in batch:
             if listed in answers:
                 yield self._entry_of(paths[listed], listed, *answers[listed])
-            elif listed.kind == Kind.DIRECTORY:
-                yield Entry(listed.name, True, 0, None)
+            elif listed.kind == LineKind.DIRECTORY:
+                yield RemoteEntry(listed.name, True, 0, None)
             else:
                 unusable = "" if can_send(paths[listed]) else "FTP cannot address a name that long or with a line break"
-                yield Entry(
+                yield RemoteEntry(
                     listed.name, False, listed.size or 0, listed.mtime, left_out=_LEFT_OUT.get(listed.kind, unusable)
                 )
 
-    def _entry_of(self, path: bytes, listed: Listed, size_reply: Reply, time_reply: Reply) -> Entry:
+    def _entry_of(
+        self, path: bytes, listed: ListingLine, size_reply: ControlReply, time_reply: ControlReply
+    ) -> RemoteEntry:
         """SIZE and MDTM follow a link, whereas a listing describes the link itself."""
         name = listed.name
         size = parsing.size_of(size_reply.text) if size_reply.is_ok else None
-        if listed.kind == Kind.LINK:
+        if listed.kind == LineKind.LINK:
             if self._is_directory(path):
-                return Entry(name, True, 0, None, left_out=checks.LINK_TO_DIRECTORY)
+                return RemoteEntry(name, True, 0, None, left_out=checks.LINK_TO_DIRECTORY)
             if size is None and size_reply.code not in UNKNOWN_COMMAND:
-                return Entry(name, False, 0, None, left_out=checks.BROKEN_LINK)
-            return Entry(name, False, size or 0, _time_in(time_reply))
+                return RemoteEntry(name, False, 0, None, left_out=checks.BROKEN_LINK)
+            return RemoteEntry(name, False, size or 0, _time_in(time_reply))
         size = listed.size if size is None else size
-        if listed.kind == Kind.UNKNOWN and size is None and self._is_directory(path):
-            return Entry(name, True, 0, None)
-        return Entry(name, False, size or 0, _time_in(time_reply) if listed.mtime is None else listed.mtime)
+        if listed.kind == LineKind.UNKNOWN and size is None and self._is_directory(path):
+            return RemoteEntry(name, True, 0, None)
+        return RemoteEntry(name, False, size or 0, _time_in(time_reply) if listed.mtime is None else listed.mtime)
 
-    def _list(self, path: bytes, bounds: checks.ListingBounds) -> Listing:
+    def _list(self, path: bytes, bounds: checks.ListingBounds) -> FtpsListing:
         def control() -> Control:
             if self._control.is_closed:  # a listing beyond our limits was abandoned
                 self._begin(self._control.step)
@@ -430,22 +452,22 @@ class FtpsRemote:
         self._enter(path)
         try:
             listing = Lister(control, path, bounds).listing()
-        except Refused as refused:
+        except TransferRefused as refused:
             raise self._refusal("list", path, refused.reply) from None
         if listing.entries:
             self._visible_directories.add(path)
         return listing
 
 
-def _lacks_facts(listed: Listed) -> bool:
-    is_incomplete = listed.kind in (Kind.FILE, Kind.UNKNOWN) and (listed.size is None or listed.mtime is None)
-    return (is_incomplete or listed.kind == Kind.LINK) and b"/" not in listed.name
+def _lacks_facts(listed: ListingLine) -> bool:
+    is_incomplete = listed.kind in (LineKind.FILE, LineKind.UNKNOWN) and (listed.size is None or listed.mtime is None)
+    return (is_incomplete or listed.kind == LineKind.LINK) and b"/" not in listed.name
 
 
-def _time_in(reply: Reply) -> int | None:
+def _time_in(reply: ControlReply) -> int | None:
     return parsing.time_of(reply.text) if reply.is_ok else None
 
 
-def _reason_in(reply: Reply, path: bytes) -> str:
+def _reason_in(reply: ControlReply, path: bytes) -> str:
     """Returns what a reply says about a file. "Command not found" says nothing about it."""
     return "" if reply.code in UNKNOWN_COMMAND else parsing.without_path(path, reply.text)

@@ -26,7 +26,7 @@ from raftmft.outbound.ftps import parsing
 from raftmft.outbound.ftps.data import DataConnection
 from raftmft.outbound.proxy import ProxyError
 from raftmft.outbound.remote import checks, dialing
-from raftmft.outbound.remote.base import FileError, LoginRefused, OnPassed, RemoteError, Step
+from raftmft.outbound.remote.base import ConnectionStep, FileError, LoginRefused, OnPassed, RemoteError
 from raftmft.outbound.remote.endpoint import Endpoint
 from raftmft.outbound.timed_socket import TimedSocket
 from raftmft.text.display import clipped
@@ -47,7 +47,7 @@ _FORBIDDEN = re.compile(rb"[\r\n\0]")
 _REPLY = re.compile(r"[1-6][0-9][0-9]")
 
 
-class Reply(NamedTuple):
+class ControlReply(NamedTuple):
     """A reply. `text` follows the code, and has a line for each line of the reply."""
 
     code: int
@@ -64,10 +64,10 @@ class Reply(NamedTuple):
         return 400 <= self.code < 500
 
 
-class Refused(Exception):
+class TransferRefused(Exception):
     """The server refused a transfer. The control connection remains usable."""
 
-    def __init__(self, reply: Reply) -> None:
+    def __init__(self, reply: ControlReply) -> None:
         self.reply = reply
 
 
@@ -121,7 +121,7 @@ class Control:
     def __init__(self, endpoint: Endpoint, trust: dialing.Trust, on_passed: OnPassed, dialect: Dialect) -> None:
         self.dialect = dialect
         self.is_closed = False
-        self.step = Step.HANDSHAKE
+        self.step = ConnectionStep.HANDSHAKE
         """The step that an error is reported for."""
         self.is_vsftpd = False
         self.features: set[str] = set()
@@ -135,31 +135,31 @@ class Control:
             with self._guarded():
                 self._address: str = sock.getpeername()[0]
             self._start_tls(on_passed)
-            self.step = Step.LOGIN
+            self.step = ConnectionStep.LOGIN
             self._log_in()
             self._prepare()
         except BaseException:
             self.close()
             raise
-        on_passed(Step.LOGIN, f"logged in as {endpoint.user}")
+        on_passed(ConnectionStep.LOGIN, f"logged in as {endpoint.user}")
 
-    def ask(self, verb: str, argument: bytes = b"") -> Reply:
+    def ask(self, verb: str, argument: bytes = b"") -> ControlReply:
         """Sends a command and returns its final reply."""
         self._send(_command(verb, argument))
         return self.final_reply()
 
-    def ask_all(self, commands: Sequence[tuple[str, bytes]]) -> list[Reply]:
+    def ask_all(self, commands: Sequence[tuple[str, bytes]]) -> list[ControlReply]:
         """Like `ask` for each command. They are pipelined only for a server that is known to support that."""
         lines = [_command(verb, argument) for verb, argument in commands]
         window = MAX_PIPELINED_COMMANDS if self.is_vsftpd else 1
-        replies: list[Reply] = []
+        replies: list[ControlReply] = []
         for start in range(0, len(lines), window):
             for line in (batch := lines[start : start + window]):
                 self._send(line)
             replies += [self.final_reply() for _ in batch]
         return replies
 
-    def final_reply(self, limit_s: float | None = None) -> Reply:
+    def final_reply(self, limit_s: float | None = None) -> ControlReply:
         """Returns the next reply that is not preliminary."""
         for _ in range(MAX_PRELIMINARY_REPLIES):
             if (reply := self._reply(limit_s)).code >= 200:
@@ -167,7 +167,7 @@ class Control:
         raise self.failure("the server's replies do not end; check the server's log")
 
     def open_data(self, verb: str, argument: bytes = b"", offset: int = 0) -> DataConnection | None:
-        """Starts a transfer. Returns None if the server completed it without any data. Raises Refused.
+        """Starts a transfer. Returns None if the server completed it without any data. Raises TransferRefused.
 
         The caller must either read the final reply, or close this connection.
         """
@@ -175,7 +175,7 @@ class Control:
         data = self._dial_data()
         try:
             if offset and (reply := self.ask("REST", b"%d" % offset)).code != 350:
-                raise Refused(reply)
+                raise TransferRefused(reply)
             self._send(command)
             if (reply := self._reply()).code < 200 and self._secure(data):
                 return data
@@ -188,7 +188,7 @@ class Control:
                 return self.open_data(verb, argument, offset)
             self._check_data_reply(reply)
             if not reply.is_ok:
-                raise Refused(reply)
+                raise TransferRefused(reply)
         except BaseException:
             data.close()
             raise
@@ -224,7 +224,7 @@ class Control:
         self.close()
         return False
 
-    def shown(self, reply: Reply) -> str:
+    def shown(self, reply: ControlReply) -> str:
         """Returns a reply for a message, without the password."""
         text = reply.text.encode("latin-1").decode(errors="replace")
         if self._endpoint.password:
@@ -243,7 +243,7 @@ class Control:
         advice = f"check {'the client certificate' if 'certificate' in reason else path}"
         # With TLS 1.3, a refusal of the certificate arrives after the handshake, and a reset may overtake its alert.
         if "alert unsupported certificate" in reason or (
-            self.step == Step.LOGIN and not isinstance(error, TimeoutError)
+            self.step == ConnectionStep.LOGIN and not isinstance(error, TimeoutError)
         ):
             advice = missing_usage(self._endpoint.client_certificate) or advice
         return self.failure(f"the {what} to {dialing.server_of(self._endpoint)} failed: {reason}; {advice}")
@@ -273,14 +273,14 @@ class Control:
             self._framing.timed.begin(MAX_REPLY_BYTES)
             self._framing.putcmd(line)
 
-    def _reply(self, limit_s: float | None = None) -> Reply:
+    def _reply(self, limit_s: float | None = None) -> ControlReply:
         with self._guarded():
             self._framing.timed.begin(MAX_REPLY_BYTES, limit_s)
             text = self._framing.getmultiline()
         self._used_s = time.monotonic()
         if not _REPLY.match(text):
             raise self.failure(f"{dialing.server_of(self._endpoint)} does not answer in FTP; check the port")
-        reply = Reply(int(text[:3]), text[4:])
+        reply = ControlReply(int(text[:3]), text[4:])
         if reply.code == 421:
             raise self.failure(
                 f"the server ended the session ({self.shown(reply)}); try again later, or ask its operator"
@@ -301,7 +301,7 @@ class Control:
             self._trust.secure(self._framing.timed.socket, on_passed, _connect), self._endpoint.stall_limit_s
         )
         if self._endpoint.is_implicit_tls:
-            self.step = Step.LOGIN
+            self.step = ConnectionStep.LOGIN
             self._read_greeting()
 
     def _read_greeting(self) -> None:
@@ -369,7 +369,7 @@ class Control:
                 was_offered=False,
             )
         try:
-            return dialer.reach(dialer.Route([self._address], self._endpoint.proxy), self._endpoint.host, port)
+            return dialer.reach(dialer.DialRoute([self._address], self._endpoint.proxy), self._endpoint.host, port)
         except ProxyError as error:
             raise _NoPassivePort(f"the passive port {port} cannot be reached: {error}", was_offered=True) from None
         except OSError as error:
@@ -416,7 +416,7 @@ class Control:
             raise
         return True
 
-    def _check_data_reply(self, reply: Reply) -> None:
+    def _check_data_reply(self, reply: ControlReply) -> None:
         if reply.code in (_NO_DATA_CONNECTION, 426, 521, 522):
             raise self.failure(
                 f"the data connection failed ({self.shown(reply)}); check the firewalls for the "

@@ -9,20 +9,20 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 
 from raftmft.outbound.ftps import formats, parsing
-from raftmft.outbound.ftps.parsing import Kind, Listed
+from raftmft.outbound.ftps.parsing import LineKind, ListingLine
 from raftmft.outbound.remote import checks
 from raftmft.outbound.remote.base import Truncated
-from raftmft.outbound.remote.ftps_control import UNKNOWN_COMMAND, Control, Refused
+from raftmft.outbound.remote.ftps_control import UNKNOWN_COMMAND, Control, TransferRefused
 
 _DIGIT = re.compile(rb"[0-9]")
 _BAD_ARGUMENT = 501
 
 
 @dataclass(slots=True)
-class Listing:
+class FtpsListing:
     """The entries of a directory. `truncated` is the error to raise after them if they are not all."""
 
-    entries: list[Listed] = field(default_factory=list)
+    entries: list[ListingLine] = field(default_factory=list)
     truncated: Truncated | None = None
 
 
@@ -35,33 +35,33 @@ class Lister:
         self._bounds = bounds
         self._truncated: Truncated | None = None
 
-    def listing(self) -> Listing:
-        """Raises RemoteError, or the first Refused if no command works.
+    def listing(self) -> FtpsListing:
+        """Raises RemoteError, or the first TransferRefused if no command works.
 
         After a refusal, an empty answer to another command is not believed: it may be how that one refuses.
         """
-        refusals: list[Refused] = []
+        refusals: list[TransferRefused] = []
         entries = None
         for method in (self._by_facts, self._by_columns, self._by_names):
             try:
                 entries = method()
-            except Refused as refused:
+            except TransferRefused as refused:
                 refusals.append(refused)
             if entries is not None:
                 break
         real = [each for each in refusals if each.reply.code not in (*UNKNOWN_COMMAND, _BAD_ARGUMENT)]
         if entries is None or (real and not entries):
             raise (real or refusals)[0]
-        return Listing(
+        return FtpsListing(
             [
                 self._without_directory(listed)
                 for listed in entries
-                if listed.kind != Kind.SELF and listed.name not in (b"", b".", b"..")
+                if listed.kind != LineKind.SELF and listed.name not in (b"", b".", b"..")
             ],
             self._truncated,
         )
 
-    def _by_facts(self) -> list[Listed] | None:
+    def _by_facts(self) -> list[ListingLine] | None:
         dialect = self._control().dialect
         if not dialect.has_mlsd:
             return None
@@ -69,30 +69,32 @@ class Lister:
             entries = [parsing.facts_of(line) for line in self._lines("MLSD")]
             if None not in entries:
                 return [listed for listed in entries if listed]
-        except Refused as refused:
+        except TransferRefused as refused:
             if refused.reply.code not in UNKNOWN_COMMAND:
                 raise
         dialect.has_mlsd = dialect.has_mlst = False
         return None
 
-    def _by_columns(self) -> list[Listed]:
-        entries: list[Listed] = []
-        with suppress(Refused):  # Without -a, names that begin with a dot are hidden. Some servers take it for a name.
+    def _by_columns(self) -> list[ListingLine]:
+        entries: list[ListingLine] = []
+        with suppress(
+            TransferRefused
+        ):  # Without -a, names that begin with a dot are hidden. Some servers take it for a name.
             entries, unknown = formats.long_listing_of(self._lines("LIST", b"-a"))
         if not entries:
             entries, unknown = formats.long_listing_of(self._lines("LIST"))
         return entries + self._explained(unknown, {listed.name for listed in entries}) if unknown else entries
 
-    def _by_names(self) -> list[Listed]:
+    def _by_names(self) -> list[ListingLine]:
         return [self._without_directory(formats.name_of(line)) for line in self._lines("NLST")]
 
-    def _explained(self, lines: list[bytes], known: set[bytes]) -> list[Listed]:
+    def _explained(self, lines: list[bytes], known: set[bytes]) -> list[ListingLine]:
         """Returns the entries for lines in an unknown format. A line without a size or a date is a heading."""
         truncated = self._truncated
         try:
             named = [listed for listed in self._by_names() if listed.name not in known]
             lines = [line for line in lines if _DIGIT.search(line)]
-        except Refused:
+        except TransferRefused:
             named = []
         self._truncated = self._truncated or truncated
         if known:  # NLST may spell a name differently, and its file must not appear twice
@@ -102,12 +104,12 @@ class Lister:
             return named
         words = {word for listed in named for word in listed.name.split()[-1:]}
         return named + [
-            Listed(line, Kind.NOT_UNDERSTOOD)
+            ListingLine(line, LineKind.NOT_UNDERSTOOD)
             for line in lines
             if words.isdisjoint(line.split()[:1] + line.split()[-1:])
         ]
 
-    def _without_directory(self, listed: Listed) -> Listed:
+    def _without_directory(self, listed: ListingLine) -> ListingLine:
         """Some servers list whole paths."""
         directory, name = posixpath.split(listed.name)
         return listed._replace(name=name) if name and directory == self._path else listed
@@ -133,7 +135,7 @@ class Lister:
         self._truncated = None
         try:
             data = control.open_data(verb, argument)
-        except Refused as refused:
+        except TransferRefused as refused:
             if refused.reply.code not in UNKNOWN_COMMAND and parsing.says_empty(refused.reply.text):
                 return b"", True
             raise
@@ -155,7 +157,7 @@ class Lister:
         if not listing and not reply.is_ok and parsing.says_empty(text):
             return b"", True
         if parsing.says_unreadable(text) or (reply.code == 550 and not listing):
-            raise Refused(reply)
+            raise TransferRefused(reply)
         if not reply.is_ok and not listing:
             raise control.failure(
                 f"the listing failed ({control.shown(reply)}); check the firewalls for the server's "

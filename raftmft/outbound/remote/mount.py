@@ -25,7 +25,7 @@ from typing import TypeVar
 
 from raftmft.child.link import Link
 from raftmft.outbound.remote import checks
-from raftmft.outbound.remote.base import Exists, FileError, NotFound, RemoteError, Step
+from raftmft.outbound.remote.base import ConnectionStep, Exists, FileError, NotFound, RemoteError
 from raftmft.outbound.remote.endpoint import Endpoint
 
 MARKER = b".raftmft-mount"
@@ -78,7 +78,7 @@ class Mount:
             self.run("open", self._root, self._open_root)
         except RemoteError as error:
             self.close()
-            raise (Hung if self._is_hung else RemoteError)(Step.MOUNT, str(error)) from None
+            raise (Hung if self._is_hung else RemoteError)(ConnectionStep.MOUNT, str(error)) from None
 
     def run(self, verb: str, path: bytes, work: Callable[[], _T]) -> _T:
         """Returns the result of `work`. Raises RemoteError, for which `verb` and `path` describe the work."""
@@ -87,7 +87,7 @@ class Mount:
             self._is_hung = not futures.wait([future], self._limit_s).done
         if self._is_hung:
             raise Hung(
-                Step.MOUNT,
+                ConnectionStep.MOUNT,
                 f"{checks.shown(self._root)} has not answered for {self._limit_s:g} s; check the "
                 "file server and the mount",
             )
@@ -101,7 +101,9 @@ class Mount:
             text = f"cannot {verb} {checks.shown(path)} ({error.strerror})"
             if error.errno in _ADVICE:
                 raise (BadName if error.errno in _BAD_NAMES else FileError)(f"{text}; {_ADVICE[error.errno]}") from None
-            raise RemoteError(Step.TRANSFER, f"{text}; check the file server and the mount{_hint(path)}") from None
+            raise RemoteError(
+                ConnectionStep.TRANSFER, f"{text}; check the file server and the mount{_hint(path)}"
+            ) from None
 
     def release(self, close: Callable[[], object]) -> None:
         """Closes something whose errors do not matter."""

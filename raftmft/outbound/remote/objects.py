@@ -21,7 +21,7 @@ from raftmft.outbound.buckets.responses import Part
 from raftmft.outbound.buckets.store import USUAL_LIMITS, ObjectStore, Unanswered
 from raftmft.outbound.network import PIECE_BYTES, Buffer, Retrier
 from raftmft.outbound.remote import checks, dialing
-from raftmft.outbound.remote.base import CannotResume, Entry, FileError, OnPassed, RemoteError, Step
+from raftmft.outbound.remote.base import CannotResume, ConnectionStep, FileError, OnPassed, RemoteEntry, RemoteError
 from raftmft.outbound.remote.endpoint import Endpoint
 
 RANGE_BYTES = 8 << 20
@@ -57,7 +57,7 @@ class Objects(ABC):
     """Marks an object with the push that created it."""
 
     def __init__(self, endpoint: Endpoint, on_passed: OnPassed) -> None:
-        self.step = Step.TRANSFER
+        self.step = ConnectionStep.TRANSFER
         """The step that an error is reported for."""
         self.may_omit_conditions = True
         """Set it to False if the condition of a request could not be checked beforehand."""
@@ -122,9 +122,9 @@ class Objects(ABC):
         text = str(self._service.error_of(response, method))
         if self._concerns_one_object(response, key):
             return FileError(f"{_shown(key)}: {text}" if key else text)
-        return RemoteError(Step.DIRECTORY if code in responses.NO_BUCKET else self.step, text)
+        return RemoteError(ConnectionStep.DIRECTORY if code in responses.NO_BUCKET else self.step, text)
 
-    def pages(self, prefix: str, page_size: int = 0) -> Iterator[responses.Page]:
+    def pages(self, prefix: str, page_size: int = 0) -> Iterator[responses.ObjectPage]:
         """Yields the keys and further prefixes that begin with `prefix`. Any page may be empty. Raises Truncated."""
         incomplete = partial(checks.truncated, path_of(prefix or self._endpoint.bucket))
         with self._errors():
@@ -208,7 +208,7 @@ class Objects(ABC):
         """Discards the parts of an upload if the service allows it."""
 
     @abstractmethod
-    def copy(self, old: str, new: str, expected: Entry) -> Response | None:
+    def copy(self, old: str, new: str, expected: RemoteEntry) -> Response | None:
         """Copies an unchanged object to an unused key. Returns None once the copy is complete, or the refusal."""
 
     def close(self) -> None:

@@ -19,7 +19,7 @@ from itertools import islice
 
 from raftmft.child.link import Link
 from raftmft.outbound.remote import as2, clients
-from raftmft.outbound.remote.base import Entry, FileError, OnPassed, RemoteError, Step, Truncated
+from raftmft.outbound.remote.base import ConnectionStep, FileError, OnPassed, RemoteEntry, RemoteError, Truncated
 from raftmft.outbound.remote.dialing import NO_FINGERPRINT
 from raftmft.outbound.remote.endpoint import AS2, DIRECTORY, SFTP, Endpoint
 from raftmft.text.display import clipped, counted
@@ -34,7 +34,7 @@ def probe(
     endpoint: Endpoint, logs_in: bool = True, trial: Trial | None = None, *, max_probe_s: float = MAX_PROBE_S
 ) -> dict[str, object]:
     """Returns the result. After `max_probe_s`, it leaves the attempt behind in its thread."""
-    passed: dict[Step, str] = {}
+    passed: dict[ConnectionStep, str] = {}
     outcomes: list[RemoteError | None] = []
 
     def attempt() -> None:
@@ -43,7 +43,7 @@ def probe(
             outcomes.append(None)
         except RemoteError as error:
             outcomes.append(error)
-            if error.step == Step.VERIFY and not error.presented and endpoint.kind != SFTP:
+            if error.step == ConnectionStep.VERIFY and not error.presented and endpoint.kind != SFTP:
                 error.presented = _fingerprint_of(endpoint)
 
     thread = threading.Thread(target=attempt, daemon=True)
@@ -51,7 +51,7 @@ def probe(
     thread.join(max_probe_s)
     assert outcomes or thread.is_alive(), "the probe has crashed"
     details = dict(passed)
-    steps = [step for step in endpoint.steps if step != Step.RESOLVE]
+    steps = [step for step in endpoint.steps if step != ConnectionStep.RESOLVE]
     next_step = next((step for step in steps if step not in details), steps[-1])
     error = (
         outcomes[0]
@@ -76,21 +76,21 @@ def probe(
     }
 
 
-def _try_steps(endpoint: Endpoint, passed: dict[Step, str], logs_in: bool, trial: Trial | None) -> None:
-    def on_passed(step: Step, detail: str) -> None:
+def _try_steps(endpoint: Endpoint, passed: dict[ConnectionStep, str], logs_in: bool, trial: Trial | None) -> None:
+    def on_passed(step: ConnectionStep, detail: str) -> None:
         passed[step] = detail
-        if step == Step.VERIFY and not logs_in:
-            raise RemoteError(Step.LOGIN, "it was not attempted")
+        if step == ConnectionStep.VERIFY and not logs_in:
+            raise RemoteError(ConnectionStep.LOGIN, "it was not attempted")
 
     if endpoint.kind == AS2:
         with as2.connect(endpoint, on_passed) as sock:
             if trial:
                 trial(endpoint, sock, on_passed)
         return
-    entries: list[Entry] = []
+    entries: list[RemoteEntry] = []
     warning = ""
     with closing(clients.connect(endpoint, on_passed)) as remote:
-        passed[Step.DIRECTORY] = remote.check_directory()
+        passed[ConnectionStep.DIRECTORY] = remote.check_directory()
         try:
             for entry in islice(remote.entries(b""), MAX_COUNTED_ENTRIES + 1):
                 entries.append(entry)
@@ -98,10 +98,10 @@ def _try_steps(endpoint: Endpoint, passed: dict[Step, str], logs_in: bool, trial
             if not entries:
                 raise
             warning = f", but {error}"
-    passed[Step.LIST] = _summary(entries) + warning
+    passed[ConnectionStep.LIST] = _summary(entries) + warning
 
 
-def _summary(entries: list[Entry]) -> str:
+def _summary(entries: list[RemoteEntry]) -> str:
     if len(entries) > MAX_COUNTED_ENTRIES:
         return f"more than {MAX_COUNTED_ENTRIES} entries"
     usable = [entry for entry in entries if not entry.left_out]

@@ -14,7 +14,7 @@ from raftmft.outbound.buckets.responses import Part
 from raftmft.outbound.buckets.s3 import SLOW_LIMITS, S3Service
 from raftmft.outbound.network import TransientError
 from raftmft.outbound.remote import checks
-from raftmft.outbound.remote.base import Entry, FileError, RemoteError, Step
+from raftmft.outbound.remote.base import ConnectionStep, FileError, RemoteEntry, RemoteError
 from raftmft.outbound.remote.objects import IF_ABSENT, Objects, path_of
 
 MAX_COPY_BYTES = 5_000_000_000
@@ -105,7 +105,7 @@ class S3Objects(Objects):
         with suppress(RemoteError):
             self.request("DELETE", key, query={"uploadId": upload})
 
-    def copy(self, old: str, new: str, expected: Entry) -> Response | None:
+    def copy(self, old: str, new: str, expected: RemoteEntry) -> Response | None:
         """See Objects."""
         response = (self._copy if expected.size <= MAX_COPY_BYTES else self._copy_in_parts)(old, new, expected)
         return None if response.status == 200 else response
@@ -113,21 +113,21 @@ class S3Objects(Objects):
     def _login(self) -> Credentials | Issuer:
         endpoint = self._endpoint
         if not (endpoint.user.isascii() and endpoint.user.isprintable()):
-            raise RemoteError(Step.LOGIN, "the access key contains an invalid character; give it again")
+            raise RemoteError(ConnectionStep.LOGIN, "the access key contains an invalid character; give it again")
         return endpoint.issuer or Credentials(endpoint.user, endpoint.password)
 
     def _concerns_one_object(self, response: Response, key: str) -> bool:
         is_about_key = bool(key) and responses.is_about_encryption(response)  # KMS keys differ by object
         return is_about_key or responses.code_of(response) in _REFUSALS_OF_OBJECTS
 
-    def _source_headers(self, key: str, expected: Entry) -> dict[str, str]:
+    def _source_headers(self, key: str, expected: RemoteEntry) -> dict[str, str]:
         condition = {"x-amz-copy-source-if-match": f'"{expected.etag}"'} if expected.etag else {}
         return {"x-amz-copy-source": quote(f"/{self._endpoint.bucket}/{key}", errors="surrogateescape"), **condition}
 
-    def _copy(self, old: str, new: str, expected: Entry) -> Response:
+    def _copy(self, old: str, new: str, expected: RemoteEntry) -> Response:
         return self.request("PUT", new, headers=self._source_headers(old, expected) | IF_ABSENT, limits=SLOW_LIMITS)
 
-    def _copy_in_parts(self, old: str, new: str, expected: Entry) -> Response:
+    def _copy_in_parts(self, old: str, new: str, expected: RemoteEntry) -> Response:
         if next(self.content(old, expected.etag, expected.size, expected.size), b""):
             raise FileError(
                 f"{checks.shown(path_of(old))} is larger than the service lists it, so a copy in parts "

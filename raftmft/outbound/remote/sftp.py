@@ -18,12 +18,12 @@ from raftmft.outbound.push_link import CredentialsRefused, PushError
 from raftmft.outbound.remote import checks, dialing
 from raftmft.outbound.remote.base import (
     CannotResume,
-    Entry,
+    ConnectionStep,
     FileError,
     LoginRefused,
     OnPassed,
+    RemoteEntry,
     RemoteError,
-    Step,
     Truncated,
 )
 from raftmft.outbound.remote.comparer import Comparer
@@ -58,18 +58,18 @@ class SftpRemote:
         self._endpoint = endpoint
         self._directory = checks.directory_of(endpoint)
         self._on_passed = on_passed
-        self._step = Step.CONNECT
+        self._step = ConnectionStep.CONNECT
         self._has_stat = False
         self._comparer = Comparer(self)
         try:
-            self._session = session.Session(dialing.server_of(endpoint), self._log_in, endpoint.stall_limit_s)
+            self._session = session.SftpClientSession(dialing.server_of(endpoint), self._log_in, endpoint.stall_limit_s)
         except (TransientError, asyncssh.SFTPError) as error:
-            advice = "that this is an SFTP server" if self._step == Step.HANDSHAKE else "the server's log"
+            advice = "that this is an SFTP server" if self._step == ConnectionStep.HANDSHAKE else "the server's log"
             raise RemoteError(self._step, f"{network.reason_of(error)}; check {advice}") from None
         except PermanentError as error:
             raise RemoteError(self._step, str(error)) from None
         self._sftp = self._session.sftp
-        on_passed(Step.LOGIN, f"logged in as {endpoint.user}")
+        on_passed(ConnectionStep.LOGIN, f"logged in as {endpoint.user}")
 
     @property
     def has_vanished(self) -> bool:
@@ -79,7 +79,7 @@ class SftpRemote:
     def check_directory(self) -> str:
         """See Remote."""
         path = self._path(b"")
-        with self._errors("open", path, Step.DIRECTORY):
+        with self._errors("open", path, ConnectionStep.DIRECTORY):
             with suppress(*_REFUSED):  # the server may still list it
                 if self._session.call(lambda: self._sftp.stat(path)).type == asyncssh.FILEXFER_TYPE_REGULAR:
                     raise FileError(f"{checks.shown(path)} is a file; give the directory that contains it")
@@ -89,16 +89,16 @@ class SftpRemote:
 
     def real_path(self, directory: bytes) -> bytes:
         """See Resolver."""
-        with self._errors("resolve", directory, Step.LIST):
+        with self._errors("resolve", directory, ConnectionStep.LIST):
             return os.fsencode(self._session.call(lambda: self._sftp.realpath(directory or b".")))
 
-    def entries(self, directory: bytes) -> Iterator[Entry]:
+    def entries(self, directory: bytes) -> Iterator[RemoteEntry]:
         """See Remote."""
         path = self._path(directory)
         listing = self._scan(path)
 
-        async def next_batch() -> tuple[list[Entry], Truncated | None]:
-            batch: list[Entry] = []
+        async def next_batch() -> tuple[list[RemoteEntry], Truncated | None]:
+            batch: list[RemoteEntry] = []
             try:
                 while len(batch) < ENTRIES_PER_BATCH and (entry := await anext(listing, None)):
                     batch.append(entry)
@@ -106,7 +106,7 @@ class SftpRemote:
                 return batch, error
             return batch, None
 
-        with self._errors("list", path, Step.LIST):
+        with self._errors("list", path, ConnectionStep.LIST):
             while True:
                 batch, truncated = self._session.call(next_batch)
                 yield from batch
@@ -115,13 +115,13 @@ class SftpRemote:
                 if not batch:
                     return
 
-    def stat(self, path: bytes) -> Entry | None:
+    def stat(self, path: bytes) -> RemoteEntry | None:
         """See Remote."""
         path = self._path(path)
         with self._errors("check", path):
             return self._session.call(partial(self._look_up, path))
 
-    def read(self, path: bytes, expected: Entry, offset: int = 0) -> Generator[bytes, None, None]:
+    def read(self, path: bytes, expected: RemoteEntry, offset: int = 0) -> Generator[bytes, None, None]:
         """See Remote."""
         whole = self._path(path)
         before = self._comparer.require(path, expected)
@@ -139,14 +139,14 @@ class SftpRemote:
                 raise
         self._comparer.require_after_read(path, expected, before, position)
 
-    def delete(self, path: bytes, expected: Entry) -> None:
+    def delete(self, path: bytes, expected: RemoteEntry) -> None:
         """See Remote."""
         whole = self._path(path)
         self._comparer.require(path, expected)
         with self._errors("delete", whole):
             self._session.call(lambda: self._sftp.remove(whole))
 
-    def move(self, path: bytes, target: bytes, expected: Entry) -> None:
+    def move(self, path: bytes, target: bytes, expected: RemoteEntry) -> None:
         """See Remote."""
         old = self._path(path)
         new = self._path(target)
@@ -174,7 +174,7 @@ class SftpRemote:
         return checks.joined(self._directory, path) or b"."
 
     @contextmanager
-    def _errors(self, verb: str, path: bytes, step: Step = Step.TRANSFER) -> Iterator[None]:
+    def _errors(self, verb: str, path: bytes, step: ConnectionStep = ConnectionStep.TRANSFER) -> Iterator[None]:
         try:
             yield
         except _NOT_FOUND:
@@ -193,7 +193,7 @@ class SftpRemote:
         try:
             return await log_in(login_of(endpoint), NAMES, dial=self._dial, on_verified=self._verified, is_fast=True)
         except UnknownHostKey as error:
-            self._on_passed(Step.HANDSHAKE, "the server uses SSH")
+            self._on_passed(ConnectionStep.HANDSHAKE, "the server uses SSH")
             text = (
                 str(error)
                 if endpoint.host_keys
@@ -202,27 +202,29 @@ class SftpRemote:
                     f"{error.fingerprint}; confirm it with the server's operator"
                 )
             )
-            raise RemoteError(Step.VERIFY, text, error.fingerprint) from None
+            raise RemoteError(ConnectionStep.VERIFY, text, error.fingerprint) from None
         except CredentialsRefused as error:
             raise LoginRefused(self._step, str(error)) from None
         except PushError as error:
-            raise RemoteError(Step.LOGIN if isinstance(error, UnusableKey) else self._step, str(error)) from None
+            raise RemoteError(
+                ConnectionStep.LOGIN if isinstance(error, UnusableKey) else self._step, str(error)
+            ) from None
 
     def _dial(self, login: Login) -> socket.socket:
         sock = dialing.dial(self._endpoint, self._on_passed)
-        self._step = Step.HANDSHAKE
+        self._step = ConnectionStep.HANDSHAKE
         if dialing.peek_greeting(self._endpoint, sock) in (dialing.FTP_GREETING + b" ", dialing.FTP_GREETING + b"-"):
             sock.close()  # SSH allows any lines before the version, so the client would wait for its timeout
             raise dialing.other_protocol(self._endpoint, dialing.FTP_GREETING, "")
         return sock
 
     def _verified(self, connection: asyncssh.SSHClientConnection) -> None:
-        self._step = Step.LOGIN
-        self._on_passed(Step.HANDSHAKE, clipped(connection.get_extra_info("server_version", ""), 80))
+        self._step = ConnectionStep.LOGIN
+        self._on_passed(ConnectionStep.HANDSHAKE, clipped(connection.get_extra_info("server_version", ""), 80))
         if key := connection.get_server_host_key():
-            self._on_passed(Step.VERIFY, f"the host key {key.get_fingerprint()} is pinned")
+            self._on_passed(ConnectionStep.VERIFY, f"the host key {key.get_fingerprint()} is pinned")
 
-    async def _scan(self, path: bytes) -> AsyncIterator[Entry]:
+    async def _scan(self, path: bytes) -> AsyncIterator[RemoteEntry]:
         bounds = checks.ListingBounds(path)
         has_entries = False
         try:
@@ -240,7 +242,7 @@ class SftpRemote:
                 path, f"the server ended it with an error ({clipped(error.reason, 80)})", "check the server's log"
             ) from None
 
-    async def _completed(self, directory: bytes, found: asyncssh.SFTPName) -> Entry:
+    async def _completed(self, directory: bytes, found: asyncssh.SFTPName) -> RemoteEntry:
         """Asks for the attributes that a listing lacks. If the server does not send them, the listed ones apply."""
         name = os.fsencode(found.filename)
         attributes = found.attrs
@@ -256,7 +258,7 @@ class SftpRemote:
                 attributes.type = _TYPES.get(mode[1], asyncssh.FILEXFER_TYPE_SPECIAL)
         return await self._followed(path, attributes)
 
-    async def _look_up(self, path: bytes) -> Entry | None:
+    async def _look_up(self, path: bytes) -> RemoteEntry | None:
         """Some servers refuse STAT, or find no file with it. The listing decides until STAT has shown a file."""
         try:
             entry = await self._followed(path, await self._attributes_of(path))
@@ -270,7 +272,7 @@ class SftpRemote:
         self._has_stat |= not entry.is_directory
         return entry
 
-    async def _in_parent(self, path: bytes) -> Entry | None:
+    async def _in_parent(self, path: bytes) -> RemoteEntry | None:
         parent, name = posixpath.split(path)
         bounds = checks.ListingBounds(parent)
         match = None
@@ -287,7 +289,7 @@ class SftpRemote:
         except _REFUSED:
             return await self._sftp.stat(path)
 
-    async def _followed(self, path: bytes, attributes: asyncssh.SFTPAttrs) -> Entry:
+    async def _followed(self, path: bytes, attributes: asyncssh.SFTPAttrs) -> RemoteEntry:
         """Returns the entry of a name, which for a link to a file has the attributes of that file."""
         name = posixpath.basename(path)
         if attributes.type != asyncssh.FILEXFER_TYPE_SYMLINK:
@@ -296,7 +298,7 @@ class SftpRemote:
             target = _entry_of(name, await self._sftp.stat(path))
             if not target.left_out:
                 return target._replace(left_out=checks.LINK_TO_DIRECTORY) if target.is_directory else target
-        return Entry(name, False, 0, None, left_out=checks.BROKEN_LINK)
+        return RemoteEntry(name, False, 0, None, left_out=checks.BROKEN_LINK)
 
     async def _make_directories(self, path: bytes) -> None:
         if not await self._sftp.isdir(path):
@@ -331,9 +333,9 @@ def _unless_refused() -> Iterator[None]:
         pass
 
 
-def _entry_of(name: bytes, attributes: asyncssh.SFTPAttrs) -> Entry:
+def _entry_of(name: bytes, attributes: asyncssh.SFTPAttrs) -> RemoteEntry:
     if attributes.type == asyncssh.FILEXFER_TYPE_DIRECTORY:
-        return Entry(name, True, 0, None)
+        return RemoteEntry(name, True, 0, None)
     if attributes.type in (asyncssh.FILEXFER_TYPE_REGULAR, asyncssh.FILEXFER_TYPE_UNKNOWN):  # not all report a type
-        return Entry(name, False, attributes.size or 0, attributes.mtime)
-    return Entry(name, False, 0, None, left_out=checks.SPECIAL_FILE)
+        return RemoteEntry(name, False, attributes.size or 0, attributes.mtime)
+    return RemoteEntry(name, False, 0, None, left_out=checks.SPECIAL_FILE)

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Generator
 from contextlib import closing
 
-from raftmft.outbound.remote.base import CannotResume, Entry, FileError, Remote, Touched
+from raftmft.outbound.remote.base import CannotResume, FileError, Remote, RemoteEntry, Touched
 from raftmft.outbound.remote.checks import shown
 
 MAX_UNLISTED_BYTES = 16 << 30
@@ -20,7 +20,7 @@ class WrongLength(FileError):
     """What was read cannot be taken for the file, and must be discarded."""
 
 
-def read(remote: Remote, path: bytes, listed: Entry, offset: int = 0) -> Generator[bytes, None, None]:
+def read(remote: Remote, path: bytes, listed: RemoteEntry, offset: int = 0) -> Generator[bytes, None, None]:
     """Like `Remote.read`, but bounded. Raises CannotResume for a resumed file whose listed size is wrong, because the
     server may produce other bytes for each download.
     """
@@ -43,7 +43,7 @@ def read(remote: Remote, path: bytes, listed: Entry, offset: int = 0) -> Generat
     _check_length(path, listed, offset, length)
 
 
-def _check_length(path: bytes, listed: Entry, offset: int, length: int) -> None:
+def _check_length(path: bytes, listed: RemoteEntry, offset: int, length: int) -> None:
     if offset and length != listed.size:
         raise CannotResume(f"{shown(path)} does not have its listed size, so it must be read from its start")
     if listed.size and not length:

@@ -17,9 +17,17 @@ from dataclasses import replace
 import asyncssh
 
 from raftmft.outbound import push_link
-from raftmft.outbound.push_link import Journal, Progress, PushError, Source, Stage, shown
+from raftmft.outbound.push_link import PushError, PushJournal, PushProgress, PushSource, PushStage, shown
 from raftmft.outbound.sftp.link import Order
-from raftmft.outbound.sftp.transfer import DISCONNECTED, NOT_FOUND, Comparison, Entry, Transfer, look_up, refusal_of
+from raftmft.outbound.sftp.transfer import (
+    DISCONNECTED,
+    NOT_FOUND,
+    Comparison,
+    StatResult,
+    Transfer,
+    look_up,
+    refusal_of,
+)
 from raftmft.text.display import clipped
 
 MIN_KEPT_BYTES = 256 << 10
@@ -34,7 +42,7 @@ def _reason(error: asyncssh.SFTPError) -> str:
 class Delivery:
     """One SFTP session's work on an order. Its methods raise PushError, CannotResume and asyncssh's errors."""
 
-    def __init__(self, sftp: asyncssh.SFTPClient, order: Order, source: Source, journal: Journal) -> None:
+    def __init__(self, sftp: asyncssh.SFTPClient, order: Order, source: PushSource, journal: PushJournal) -> None:
         self._sftp = sftp
         self._order = order
         self._source = source
@@ -78,22 +86,22 @@ class Delivery:
             await self._write_in_place(may_replace=True, replaced="")
         await self._remove_backup()
 
-    async def _look_up_any(self, path: bytes) -> Entry:
-        return await look_up(self._sftp, path) if path else Entry(absent=True)
+    async def _look_up_any(self, path: bytes) -> StatResult:
+        return await look_up(self._sftp, path) if path else StatResult(absent=True)
 
-    async def _deliver_in_place(self, target: Entry, was_closed: bool) -> None:
+    async def _deliver_in_place(self, target: StatResult, was_closed: bool) -> None:
         progress = self._journal.progress
         if target.present and target.version == progress.replaced:  # the server has discarded our upload
-            progress = Progress()
+            progress = PushProgress()
             was_closed = False
-        was_opened = progress.stage in (Stage.WRITING, Stage.CLOSING)
+        was_opened = progress.stage in (PushStage.WRITING, PushStage.CLOSING)
         is_ours = False
         may_replace = self._order.overwrite or (was_opened and not target.absent)
         if target.present and (was_opened or not self._order.overwrite):
             found = await self._transfer.compare(self._target, target.size, written_by_us=was_opened)
             if found.complete and not found.read_error:
                 return
-            was_created = progress.stage == Stage.CREATING and (found.torn or not target.size)
+            was_created = progress.stage == PushStage.CREATING and (found.torn or not target.size)
             is_ours = was_created or (was_opened and found.torn)
             if was_closed and not is_ours and not found.read_error:
                 raise push_link.unconfirmed(self._target)
@@ -115,14 +123,14 @@ class Delivery:
         if may_replace:
             await self._forget_written_bytes()
             file = await self._sftp.open(self._target, "wb")
-            self._journal.note(Progress(replaced=replaced))
+            self._journal.note(PushProgress(replaced=replaced))
         else:
             file = await self._create_target()
         await self._transfer.write(file)
 
     async def _create_target(self) -> asyncssh.SFTPClientFile:
         earlier = self._journal.progress
-        await self._journal.save(Progress(Stage.CREATING))
+        await self._journal.save(PushProgress(PushStage.CREATING))
         try:
             file = await self._sftp.open(self._target, "xb")
         except DISCONNECTED:
@@ -134,14 +142,16 @@ class Delivery:
                 raise self._conflict() from None
             if not target.absent and not isinstance(error, asyncssh.SFTPOpUnsupported):
                 raise
-            self._journal.note(Progress(Stage.CREATING))
+            self._journal.note(PushProgress(PushStage.CREATING))
             return await self._sftp.open(self._target, "wb")  # not every server can create a file exclusively
         if await self._transfer.size_of(file, self._target):  # the server ignored the flag
-            self._journal.note(Progress())
+            self._journal.note(PushProgress())
             raise self._conflict()
         return file
 
-    async def _deliver_by_rename(self, target: Entry, temporary: bytes, leftover: Entry, was_closed: bool) -> None:
+    async def _deliver_by_rename(
+        self, target: StatResult, temporary: bytes, leftover: StatResult, was_closed: bool
+    ) -> None:
         progress = self._journal.progress
         if was_closed and leftover.absent:
             if target.present:
@@ -165,11 +175,14 @@ class Delivery:
                 replace(progress, temporary=posixpath.basename(temporary).decode(), replaced=target.version)
             )
             is_written = await self._transfer.resume(temporary, found)
-            if is_written and self._journal.progress.stage != Stage.CLOSING:
+            if is_written and self._journal.progress.stage != PushStage.CLOSING:
                 await self._source.seek(leftover.size)
                 self._journal.note(
                     replace(
-                        self._journal.progress, stage=Stage.CLOSING, offset=leftover.size, digest=self._source.digest
+                        self._journal.progress,
+                        stage=PushStage.CLOSING,
+                        offset=leftover.size,
+                        digest=self._source.digest,
                     )
                 )
         if is_written:  # even if it is unchanged: the commit shows that this attempt may still publish the file
@@ -183,7 +196,7 @@ class Delivery:
         await self._forget_written_bytes()
         if earlier_name:
             await refusal_of(self._sftp.remove(self._beside(earlier_name)))
-        self._journal.note(Progress(temporary=self._order.temporary, replaced=replaced))
+        self._journal.note(PushProgress(temporary=self._order.temporary, replaced=replaced))
         path = self._beside(self._order.temporary)
         file = await self._sftp.open(path, "wb")
         if error := await refusal_of(self._transfer.write(file)):
@@ -203,8 +216,8 @@ class Delivery:
 
     async def _forget_written_bytes(self) -> None:
         progress = self._journal.progress
-        if progress.offset or progress.stage == Stage.CLOSING:
-            await self._journal.save(replace(progress, stage=Stage.WRITING, offset=0, digest=""))
+        if progress.offset or progress.stage == PushStage.CLOSING:
+            await self._journal.save(replace(progress, stage=PushStage.WRITING, offset=0, digest=""))
 
     async def _rename(self, temporary: bytes) -> None:
         pauses = list(self._order.rename_pauses_s)
@@ -220,7 +233,7 @@ class Delivery:
                 await refusal_of(self._sftp.remove(temporary))
                 if found.complete:
                     return
-                self._journal.note(Progress())
+                self._journal.note(PushProgress())
                 raise self._conflict(found)
             if leftover.absent and target.present:  # a drop box removes the file whose rename it refuses
                 raise PushError(
@@ -265,7 +278,7 @@ class Delivery:
             await self._restore_backup()
         return error
 
-    async def _recover_backup(self) -> Entry:
+    async def _recover_backup(self) -> StatResult:
         """Restores the partner's file after an attempt that ended between its two renames. Returns the target."""
         # If this is refused, the new file may still get the name.
         self._has_backup = bool(await refusal_of(self._sftp.rename(self._backup, self._target)))

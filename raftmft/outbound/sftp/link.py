@@ -21,7 +21,7 @@ class Login:
     ssh_rsa: bool
     legacy_algorithms: bool = field(default=False, kw_only=True)
     proxy: str = field(default="", kw_only=True)
-    """See `dialer.Route`. If it is set, `addresses` are those of the proxy, which is asked for `host`."""
+    """See `dialer.DialRoute`. If it is set, `addresses` are those of the proxy, which is asked for `host`."""
     host: str = field(default="", kw_only=True)
 
 

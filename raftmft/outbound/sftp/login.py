@@ -101,7 +101,7 @@ def prepare_fork() -> None:
 
 
 def _dial(login: Login) -> socket.socket:
-    return dialer.reach(dialer.Route(login.addresses, login.proxy), login.host, login.port)
+    return dialer.reach(dialer.DialRoute(login.addresses, login.proxy), login.host, login.port)
 
 
 def _key_pairs(key: asyncssh.SSHKey | None, ssh_rsa: bool) -> Sequence[asyncssh.SSHKeyPair] | None:

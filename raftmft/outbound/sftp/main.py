@@ -11,7 +11,7 @@ from contextlib import AsyncExitStack
 import asyncssh
 
 from raftmft.child.link import Link
-from raftmft.outbound.push_link import Journal, PushError, ServerError, Source, reason_of, serve, shown
+from raftmft.outbound.push_link import PushError, PushJournal, PushSource, ServerError, reason_of, serve, shown
 from raftmft.outbound.sftp.delivery import Delivery
 from raftmft.outbound.sftp.link import Order
 from raftmft.outbound.sftp.login import PUSH_NAMES, OptionNames, log_in
@@ -30,8 +30,8 @@ class SftpSession(AsyncExitStack):
 
     async def deliver(self, order: Order) -> None:
         """Carries out an order. Raises PushError, after which the session must be closed."""
-        source = Source(self._node)
-        journal = Journal(self._node, order)
+        source = PushSource(self._node)
+        journal = PushJournal(self._node, order)
 
         async def run(work: Callable[[Delivery], Awaitable[None]]) -> None:
             if self._sftp is None:

@@ -17,11 +17,11 @@ from functools import partial
 import asyncssh
 
 from raftmft.outbound import network
-from raftmft.outbound.sftp.session import MAX_PENDING_PIECES, Session, abandon, piece_bytes
+from raftmft.outbound.sftp.session import MAX_PENDING_PIECES, SftpClientSession, abandon, piece_bytes
 
 
 def read_to_end(
-    session: Session,
+    session: SftpClientSession,
     file: asyncssh.SFTPClientFile,
     offset: int,
     reported_size: int,
@@ -29,7 +29,9 @@ def read_to_end(
     end: int = sys.maxsize,
     pace: network.Pace = network.unpaced,
 ) -> Generator[bytes, None, None]:
-    """Yields the content from `offset` to the file's end or to `end`, and closes the file. Raises as Session does."""
+    """Yields the content from `offset` to the file's end or to `end`, and closes the file. Raises as SftpClientSession
+    does.
+    """
     pending: deque[tuple[Future[bytes], int]] = deque()
     step = piece_bytes(file.read_len)
     requested = offset

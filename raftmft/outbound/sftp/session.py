@@ -34,7 +34,7 @@ _THREAD_NAME = "sftp-session"
 logging.getLogger("asyncio").addFilter(lambda record: record.threadName != _THREAD_NAME)
 
 
-class Session:
+class SftpClientSession:
     """Logs in when it is created. Raises TransientError, PermanentError, and whatever `log_in` raises.
 
     After a connection error or a timeout, `is_closed` is true and every request raises TransientError.
@@ -159,7 +159,7 @@ def piece_bytes(request_bytes: int) -> int:
     return network.PIECE_BYTES // request_bytes * request_bytes or network.PIECE_BYTES
 
 
-def abandon(session: Session, file: asyncssh.SFTPClientFile, pending: Iterable[Future[T]]) -> None:
+def abandon(session: SftpClientSession, file: asyncssh.SFTPClientFile, pending: Iterable[Future[T]]) -> None:
     """Closes a file after its pending requests, and ignores errors."""
     for future in pending:
         with suppress(asyncssh.SFTPError, TransientError):

@@ -24,7 +24,7 @@ from dataclasses import replace
 import asyncssh
 
 from raftmft.immutable import immutable
-from raftmft.outbound.push_link import READ_BACK_SHARE, Journal, Source, Stage
+from raftmft.outbound.push_link import READ_BACK_SHARE, PushJournal, PushSource, PushStage
 from raftmft.outbound.sftp.reading import read_range
 
 MAX_WRITE_BYTES = 256 << 10
@@ -42,7 +42,7 @@ class CannotResume(Exception):
 
 
 @immutable
-class Entry:
+class StatResult:
     """The answer to a STAT. If the server refused it, the name is neither `present` nor `absent`."""
 
     present: bool = False
@@ -77,19 +77,19 @@ async def refusal_of(request: Awaitable[object]) -> asyncssh.SFTPError | None:
     return None
 
 
-async def look_up(sftp: asyncssh.SFTPClient, path: bytes, *, strict: bool = False) -> Entry:
+async def look_up(sftp: asyncssh.SFTPClient, path: bytes, *, strict: bool = False) -> StatResult:
     """Sends a STAT. If `strict`, an error that may be temporary is raised."""
     try:
         attributes = await sftp.stat(path)
     except NOT_FOUND:
-        return Entry(absent=True)
+        return StatResult(absent=True)
     except (asyncssh.SFTPPermissionDenied, asyncssh.SFTPOpUnsupported):
-        return Entry()
+        return StatResult()
     except asyncssh.SFTPError as error:
         if strict or isinstance(error, DISCONNECTED):
             raise
-        return Entry()
-    return Entry(
+        return StatResult()
+    return StatResult(
         present=True,
         is_directory=attributes.type == asyncssh.FILEXFER_TYPE_DIRECTORY,
         size=attributes.size or 0,
@@ -100,7 +100,7 @@ async def look_up(sftp: asyncssh.SFTPClient, path: bytes, *, strict: bool = Fals
 class Transfer:
     """Compares and writes remote files in one SFTP session. Call `check_progress` first."""
 
-    def __init__(self, sftp: asyncssh.SFTPClient, source: Source, journal: Journal, timeout_s: float) -> None:
+    def __init__(self, sftp: asyncssh.SFTPClient, source: PushSource, journal: PushJournal, timeout_s: float) -> None:
         self._sftp = sftp
         self._source = source
         self._journal = journal
@@ -113,7 +113,7 @@ class Transfer:
         if not await self._source.begins_with(progress):
             return False
         self._acknowledged_bytes = progress.offset
-        return progress.stage == Stage.CLOSING and await self._source.at_end()
+        return progress.stage == PushStage.CLOSING and await self._source.at_end()
 
     async def compare(self, path: bytes, size: int, *, written_by_us: bool) -> Comparison:
         """Compares a remote file of `size` bytes with the content. The progress applies only if `written_by_us`."""
@@ -222,7 +222,7 @@ class Transfer:
 
         source = self._source
         await source.seek(offset)
-        acknowledged = replace(self._journal.progress, stage=Stage.WRITING, offset=offset, digest=source.digest)
+        acknowledged = replace(self._journal.progress, stage=PushStage.WRITING, offset=offset, digest=source.digest)
         until_next_note_bytes = MAX_PENDING_BYTES + NOTE_EVERY_BYTES  # the process can be killed at any time
         note(until_next_note_bytes)
         block_bytes = min(file.write_len, MAX_WRITE_BYTES)
@@ -254,7 +254,7 @@ class Transfer:
 
         sync = asyncio.create_task(file.fsync())  # during the commit; CLOSE waits for both
         written = self._journal.progress
-        await self._journal.save(replace(written, stage=Stage.CLOSING))
+        await self._journal.save(replace(written, stage=PushStage.CLOSING))
         if error := await refusal_of(sync_and_close()):
             self._journal.note(replace(written, offset=0, digest=""))  # the server may have dropped any of the writes
             raise error

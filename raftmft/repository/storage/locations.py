@@ -40,7 +40,7 @@ _KIND_NAMES = {
 
 
 @dataclass(frozen=True)
-class Location:
+class StorageLocation:
     """A URL with the OPTIONS and SECRETS of its kind. `str()` is the URL, and `repr()` omits the secrets.
 
     `resolve` and `issue` are the defaults of `open_storage` in this process, and are never stored.
@@ -165,7 +165,7 @@ class Location:
 
 
 def open_storage(
-    location: Location, *, resolve: Resolve | None = None, pace: Pace | None = None, issue: Issue | None = None
+    location: StorageLocation, *, resolve: Resolve | None = None, pace: Pace | None = None, issue: Issue | None = None
 ) -> Storage:
     """Returns the backend of a location, which connects on first use. Raises ConfigError.
 
@@ -183,7 +183,7 @@ def open_storage(
     return _open_sftp(location, resolve or location.resolve, pace or unpaced)
 
 
-def _open_bucket(location: Location, resolve: Resolve | None, pace: Pace, issue: Issue | None) -> Storage:
+def _open_bucket(location: StorageLocation, resolve: Resolve | None, pace: Pace, issue: Issue | None) -> Storage:
     from raftmft.outbound.buckets.azure import BlobService
     from raftmft.outbound.buckets.s3 import S3Service
     from raftmft.repository.storage.bucket import BucketStorage
@@ -203,7 +203,7 @@ def _open_bucket(location: Location, resolve: Resolve | None, pace: Pace, issue:
     return BucketStorage(service, location.url, location.bucket(), credentials, ca=ca, resolve=resolve, pace=pace)
 
 
-def _open_sftp(location: Location, resolve: Resolve | None, pace: Pace) -> Storage:
+def _open_sftp(location: StorageLocation, resolve: Resolve | None, pace: Pace) -> Storage:
     with warnings.catch_warnings(action="ignore"):  # asyncssh refers to DSA, which cryptography deprecates
         from raftmft.outbound.sftp.link import Login
         from raftmft.repository.storage.sftp import SftpStorage

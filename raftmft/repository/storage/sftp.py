@@ -30,10 +30,10 @@ from raftmft.outbound.push_link import CredentialsRefused, PushError
 from raftmft.outbound.sftp.link import Login
 from raftmft.outbound.sftp.login import OptionNames, log_in
 from raftmft.outbound.sftp.reading import read_to_end
-from raftmft.outbound.sftp.session import MAX_PENDING_PIECES, Session, abandon, piece_bytes
+from raftmft.outbound.sftp.session import MAX_PENDING_PIECES, SftpClientSession, abandon, piece_bytes
 from raftmft.repository.storage import base
 from raftmft.repository.storage.base import StorageError
-from raftmft.repository.storage.urls import Server
+from raftmft.repository.storage.urls import SftpUrl
 from raftmft.store.files import DIRECTORY_MODE, FILE_MODE
 from raftmft.text.addresses import address_text
 from raftmft.text.display import clipped
@@ -59,7 +59,7 @@ class SftpStorage:
     """A Storage on an SFTP server. `url` names it in errors. The addresses of `login` are replaced for each session."""
 
     def __init__(
-        self, url: str, server: Server, login: Login, *, resolve: Resolve | None = None, pace: Pace = network.unpaced
+        self, url: str, server: SftpUrl, login: Login, *, resolve: Resolve | None = None, pace: Pace = network.unpaced
     ) -> None:
         self._url = url
         self._server = server
@@ -68,7 +68,7 @@ class SftpStorage:
         self._pace = pace
         self._retrier = Retrier(url, StorageError)
         self._lock = threading.Lock()
-        self._session: Session | None = None
+        self._session: SftpClientSession | None = None
         self._folders: set[str] = set()
         self._is_cleaned = False
         self.doubtful: set[str] = set()
@@ -81,7 +81,7 @@ class SftpStorage:
         base.checked_name(self, name)
         temporaries: list[bytes] = []
 
-        def attempt(session: Session) -> None:
+        def attempt(session: SftpClientSession) -> None:
             self._prepare(session, name)
             _discard(session, temporaries)  # of an attempt that lost its connection
             temporaries.append(temporary := self._path(base.temporary_name()))
@@ -97,7 +97,7 @@ class SftpStorage:
     def get(self, name: str, offset: int = 0, length: int | None = None) -> bytes:
         """Downloads a file or a range of it with pipelined reads."""
 
-        def attempt(session: Session) -> bytes:
+        def attempt(session: SftpClientSession) -> bytes:
             try:
                 return self._read(name, offset, length, session)
             except (asyncssh.SFTPPermissionDenied, asyncssh.SFTPFailure) as error:
@@ -130,7 +130,7 @@ class SftpStorage:
         """Deletes a file."""
         path = self._path(base.checked_name(self, name))
 
-        def attempt(session: Session) -> None:
+        def attempt(session: SftpClientSession) -> None:
             try:
                 session.call(lambda: session.sftp.remove(path))
             except _NOT_FOUND:
@@ -147,7 +147,7 @@ class SftpStorage:
     def _path(self, name: str) -> bytes:
         return posixpath.normpath(posixpath.join(self._server.path, name)).encode(errors="surrogateescape")
 
-    def _run(self, action: str, work: Callable[[Session], T]) -> T:
+    def _run(self, action: str, work: Callable[[SftpClientSession], T]) -> T:
         def attempt() -> T:
             try:
                 return work(self._connected())
@@ -156,23 +156,23 @@ class SftpStorage:
 
         return self._retrier.run(action, attempt)
 
-    def _connected(self) -> Session:
+    def _connected(self) -> SftpClientSession:
         with self._lock:
             if self._session is None or self._session.is_closed:
                 host = self._server.host
                 port = self._server.port
                 route = dialer.route_to(host, port, self._resolve)
                 login = replace(self._login, addresses=route.addresses, proxy=route.proxy, host=host)
-                self._session = Session(address_text(host, port), partial(_log_in, login))
+                self._session = SftpClientSession(address_text(host, port), partial(_log_in, login))
                 self._retrier.has_answered = True
             return self._session
 
-    def _check_root(self, session: Session) -> None:
+    def _check_root(self, session: SftpClientSession) -> None:
         if not _is_directory(session, self._path("")):
             hint = ", or start the path with /~/ if it is in the user's home" * self._server.path.startswith("/")
             raise StorageError(f"{self}: the directory does not exist on the server; mount or create it there{hint}")
 
-    def _prepare(self, session: Session, name: str) -> None:
+    def _prepare(self, session: SftpClientSession, name: str) -> None:
         """Creates the directories of an object. The first call also deletes abandoned temporary files.
 
         A directory is created only once, so that an upload fails if the server's file system has been unmounted.
@@ -198,7 +198,7 @@ class SftpStorage:
                 _make_directory(session, self._path(folder))
                 self._folders.add(folder)
 
-    def _write(self, session: Session, path: bytes, data: Buffer) -> None:
+    def _write(self, session: SftpClientSession, path: bytes, data: Buffer) -> None:
         attributes = asyncssh.SFTPAttrs(permissions=FILE_MODE)
         file = session.call(lambda: session.sftp.open(path, _NEW_FILE, attributes, encoding=None))
         view = memoryview(data).cast("B")
@@ -220,7 +220,7 @@ class SftpStorage:
             raise
         session.call(file.close)
 
-    def _rename(self, session: Session, temporary: bytes, name: str, data: Buffer) -> bool:
+    def _rename(self, session: SftpClientSession, temporary: bytes, name: str, data: Buffer) -> bool:
         """Returns False if the temporary file is not needed, because an earlier attempt has stored the object."""
         path = self._path(name)
         with suppress(asyncssh.SFTPOpUnsupported):
@@ -238,7 +238,7 @@ class SftpStorage:
             raise
         return True
 
-    def _read(self, name: str, offset: int, length: int | None, session: Session) -> bytes:
+    def _read(self, name: str, offset: int, length: int | None, session: SftpClientSession) -> bytes:
         try:
             file = session.call(lambda: session.sftp.open(self._path(name), "rb"))
         except _NOT_FOUND:
@@ -259,7 +259,7 @@ class SftpStorage:
             raise base.too_large(self, name)
         return content.getvalue()
 
-    def _scan_all(self, folders: tuple[str, ...], session: Session) -> tuple[tuple[Entry, ...], ...]:
+    def _scan_all(self, folders: tuple[str, ...], session: SftpClientSession) -> tuple[tuple[Entry, ...], ...]:
         """Lists several directories at once. A missing one is empty, unless the root is missing too."""
         listings = []
         for future in [session.submit(partial(_scan, session, self._path(folder))) for folder in folders]:
@@ -282,7 +282,7 @@ async def _log_in(login: Login) -> asyncssh.SSHClientConnection:
         raise (PermanentError if error.is_lasting else TransientError)(str(error)) from None
 
 
-async def _scan(session: Session, path: bytes) -> tuple[Entry, ...]:
+async def _scan(session: SftpClientSession, path: bytes) -> tuple[Entry, ...]:
     entries: list[Entry] = []
     count = 0
     async for found in session.sftp.scandir(path):
@@ -309,14 +309,14 @@ async def _scan(session: Session, path: bytes) -> tuple[Entry, ...]:
     return tuple(entries)
 
 
-def _is_directory(session: Session, path: bytes) -> bool:
+def _is_directory(session: SftpClientSession, path: bytes) -> bool:
     try:
         return session.call(lambda: session.sftp.stat(path)).type == asyncssh.FILEXFER_TYPE_DIRECTORY
     except _NOT_FOUND:
         return False
 
 
-def _make_directory(session: Session, path: bytes) -> None:
+def _make_directory(session: SftpClientSession, path: bytes) -> None:
     try:
         session.call(lambda: session.sftp.mkdir(path, asyncssh.SFTPAttrs(permissions=DIRECTORY_MODE)))
     except asyncssh.SFTPError:  # SFTP version 3 has no status for "exists"
@@ -324,7 +324,7 @@ def _make_directory(session: Session, path: bytes) -> None:
             raise
 
 
-def _discard(session: Session, paths: list[bytes]) -> None:
+def _discard(session: SftpClientSession, paths: list[bytes]) -> None:
     """Deletes temporary files if it can. Those that a lost connection left behind stay in the list."""
     with suppress(network.TransientError):
         while paths:

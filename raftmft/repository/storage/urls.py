@@ -34,7 +34,7 @@ _SCP = re.compile(r"(?:sftp:)?(?P<login>[^/@]+@(?:\[[^\]/]+\]|[^:/\[]+)):(?P<pat
 
 
 @immutable
-class Server:
+class SftpUrl:
     """A directory on an SFTP server. A relative `path` starts at the user's home."""
 
     user: str
@@ -163,7 +163,7 @@ def names_host(url: str) -> bool:
     return not url.startswith("//", 3) and ("." in first or first == "localhost")
 
 
-def server_of(url: str, default_port: int = 22, scheme: str = "sftp") -> Server:
+def server_of(url: str, default_port: int = 22, scheme: str = "sftp") -> SftpUrl:
     """Parses an SFTP location. The path is absolute unless it starts with /~/. Raises ConfigError."""
     if scp := _SCP.fullmatch(url):
         parts = _split(f"sftp://{scp['login']}")
@@ -180,7 +180,7 @@ def server_of(url: str, default_port: int = 22, scheme: str = "sftp") -> Server:
     steps = [step for step in path.split("/") if step not in ("", ".")]
     is_absolute = path.startswith("/") and steps[:1] != ["~"]
     path = "/" * is_absolute + "/".join(steps[1:] if steps[:1] == ["~"] else steps)
-    return Server(_decoded(parts.username), _host(parts), parts.port or default_port, path or ".")
+    return SftpUrl(_decoded(parts.username), _host(parts), parts.port or default_port, path or ".")
 
 
 def _decoded(text: str) -> str:

@@ -34,7 +34,7 @@ from raftmft.repository.repository import Repository
 from raftmft.repository.restorable import Choice, PackCheck
 from raftmft.repository.snapshots import Snapshot, cluster_key_of, load_state, lost_ids, previous_good, select_snapshot
 from raftmft.repository.storage.base import ObjectUnreadable
-from raftmft.repository.storage.locations import Location
+from raftmft.repository.storage.locations import StorageLocation
 from raftmft.repository.usage import progress_text
 from raftmft.server.offline.backups import Backup, Origin, found_cluster, verify_state
 from raftmft.server.offline.comparison import report
@@ -110,7 +110,7 @@ def prepare(
 
 def restore(
     repository: Repository,
-    location: Location,
+    location: StorageLocation,
     prepared: Prepared,
     made: DataDir,
     settings: Settings,

@@ -13,8 +13,8 @@ import pytest
 
 from raftmft.cli.backup.location import location_options, location_words, named_target
 from raftmft.errors import ConfigError
-from raftmft.repository.storage.locations import Location
-from raftmft.repository.storage.urls import Bucket, Server, server_of
+from raftmft.repository.storage.locations import StorageLocation
+from raftmft.repository.storage.urls import Bucket, SftpUrl, server_of
 
 pytestmark = pytest.mark.slow
 
@@ -25,11 +25,11 @@ KEYS = {"access_key": "AKIA1", "secret_key": "s3cret/+=="}
 @click.command()
 @click.argument("text")
 @location_options
-def command(text: str, locate: Callable[[str], Location]) -> Location:
+def command(text: str, locate: Callable[[str], StorageLocation]) -> StorageLocation:
     return locate(text)
 
 
-def located(*words: str) -> Location:
+def located(*words: str) -> StorageLocation:
     return command.main(list(words), standalone_mode=False)
 
 
@@ -77,15 +77,15 @@ def test_bucket_locations_are_parsed_in_each_notation(words: str, bucket: Bucket
 @pytest.mark.parametrize(
     ("url", "server"),
     [
-        ("sftp://anna@host:2222/srv/a%20b/", Server("anna", "host", 2222, "/srv/a b")),
-        ("sftp://anna@host//srv", Server("anna", "host", 22, "/srv")),
-        ("sftp://anna@corp@[2001:db8::1]/~/a", Server("anna@corp", "2001:db8::1", 22, "a")),
-        ("sftp://anna@host", Server("anna", "host", 22, ".")),
-        ("sftp:anna@host:/srv", Server("anna", "host", 22, "/srv")),
-        ("anna@host:a/b", Server("anna", "host", 22, "a/b")),
+        ("sftp://anna@host:2222/srv/a%20b/", SftpUrl("anna", "host", 2222, "/srv/a b")),
+        ("sftp://anna@host//srv", SftpUrl("anna", "host", 22, "/srv")),
+        ("sftp://anna@corp@[2001:db8::1]/~/a", SftpUrl("anna@corp", "2001:db8::1", 22, "a")),
+        ("sftp://anna@host", SftpUrl("anna", "host", 22, ".")),
+        ("sftp:anna@host:/srv", SftpUrl("anna", "host", 22, "/srv")),
+        ("anna@host:a/b", SftpUrl("anna", "host", 22, "a/b")),
     ],
 )
-def test_sftp_locations_are_parsed_in_each_notation(url: str, server: Server) -> None:
+def test_sftp_locations_are_parsed_in_each_notation(url: str, server: SftpUrl) -> None:
     location = located(
         url,
         "--sftp-host-key",
@@ -101,20 +101,20 @@ def test_sftp_locations_are_parsed_in_each_notation(url: str, server: Server) ->
 
 
 def test_a_directory_is_made_absolute_and_gets_no_keys(tmp_path: Path) -> None:
-    assert located("nas/") == Location(str(tmp_path / "nas"))
+    assert located("nas/") == StorageLocation(str(tmp_path / "nas"))
 
 
 def test_variables_apply_unless_the_command_line_says_otherwise(monkeypatch: pytest.MonkeyPatch) -> None:
     for name, value in (("ENDPOINT_URL", "https://usual"), ("REGION", "north"), ("SESSION_TOKEN", "token")):
         monkeypatch.setenv(f"AWS_{name}", value)
-    assert located("s3://bank") == Location(
+    assert located("s3://bank") == StorageLocation(
         "s3://bank",
         {"endpoint": "https://usual", "region": "north"},
         {"access_key": "from-variable", "secret_key": "s3cret", "session_token": "token"},
     )
     assert located(
         "https://other/bank", "--s3-region", "south", "--s3-credentials-file", private("keys", "a:b")
-    ) == Location("https://other/bank", {"region": "south"}, {"access_key": "a", "secret_key": "b"})
+    ) == StorageLocation("https://other/bank", {"region": "south"}, {"access_key": "a", "secret_key": "b"})
 
 
 @pytest.mark.parametrize(
@@ -179,7 +179,7 @@ def test_bad_input_gets_a_one_line_error_without_secrets(words: str, expected: s
 
 def test_keys_are_never_searched_for(monkeypatch: pytest.MonkeyPatch) -> None:
     with pytest.raises(ConfigError, match="needs an access key"):
-        Location("s3://bank").check()
+        StorageLocation("s3://bank").check()
     monkeypatch.delenv("AWS_SECRET_ACCESS_KEY")
     with pytest.raises(ConfigError, match="needs an access key"):
         located("s3://bank")
@@ -202,7 +202,7 @@ def node_with(location: str, options: dict[str, str]) -> Any:
 
 
 def test_the_name_of_a_target_supplies_its_options_but_no_program() -> None:
-    def reached(url: str, options: dict[str, str], *words: str) -> Location:
+    def reached(url: str, options: dict[str, str], *words: str) -> StorageLocation:
         text, stored = named_target(node_with(url, options), "offsite")
         return located(text, *location_words(stored), *words)
 

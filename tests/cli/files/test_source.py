@@ -6,14 +6,14 @@ from contextlib import closing
 import pytest
 
 from raftmft.cli.files import source_ids
-from raftmft.cli.files.source import Source, Unreadable
+from raftmft.cli.files.source import ImportSource, Unreadable
 
 
 @pytest.fixture
 def source(tmp_path):
     (tmp_path / "tree/d").mkdir(parents=True)
     (tmp_path / "tree/d/x").write_bytes(b"old!")
-    with closing(Source(str(tmp_path / "tree"))) as opened:
+    with closing(ImportSource(str(tmp_path / "tree"))) as opened:
         yield opened
 
 
@@ -30,7 +30,7 @@ def test_the_last_piece_is_withheld_if_the_file_was_rewritten_with_its_size_and_
 
 def test_a_pattern_with_a_slash_matches_the_path_and_another_the_name(source, tmp_path):
     for pattern, expected in (("x", [b"", b"d"]), ("/x", [b"", b"d", b"d/x"]), ("d/*", [b"", b"d"]), ("/d/", [b""])):
-        with closing(Source(str(tmp_path / "tree"), [pattern])) as some:
+        with closing(ImportSource(str(tmp_path / "tree"), [pattern])) as some:
             assert [found.path for found in some.walk()] == expected, pattern
             assert some.selects(b"d/gone/y", is_directory=False) == ("d" not in pattern)
 
@@ -49,7 +49,7 @@ def test_a_directory_that_becomes_a_link_is_not_followed(source, tmp_path):
 
 
 def test_an_exclusion_matches_case_commas_and_single_bytes(tmp_path):
-    with closing(Source(str(tmp_path), ["Old", "a,b", "!x", "caf??"])) as some:
+    with closing(ImportSource(str(tmp_path), ["Old", "a,b", "!x", "caf??"])) as some:
         assert [
             name for name in ("Old", "old", "a,b", "a", "!x", "café") if some.selects(name.encode(), is_directory=False)
         ] == ["old", "a"]

@@ -10,13 +10,13 @@ from raftmft.core.pulls.records import FORGET_AFTER_MS, MAX_FILES
 from raftmft.features.pulls import attempt, survey
 from raftmft.features.pulls.health import summary_of
 from raftmft.features.pulls.recorder import JobEdited
-from raftmft.outbound.remote.base import Entry, RemoteError, Step
+from raftmft.outbound.remote.base import ConnectionStep, RemoteEntry, RemoteError
 from tests.support.core.pull_attempts import running
 
 pytestmark = pytest.mark.slow
 
 w = pytest.fixture(running)
-CUT = RemoteError(Step.TRANSFER, "connection reset")
+CUT = RemoteError(ConnectionStep.TRANSFER, "connection reset")
 
 
 def lost(w):
@@ -175,7 +175,7 @@ def test_every_entry_is_counted_and_has_a_reason(w):
     for name in ("a.csv", "b.txt", "sub/c.csv"):
         w.server.put(name)
     w.server.others = [
-        Entry(name, is_directory, 0, None, left_out="it is a link")
+        RemoteEntry(name, is_directory, 0, None, left_out="it is a link")
         for name, is_directory in ((b"d.csv", False), (b"e.txt", False), (b"latest", True), (b"current", True))
     ]
     for recursive, problems in ((False, ["out/d.csv"]), (True, ["out/d.csv", "out/latest"])):

@@ -10,7 +10,7 @@ from raftmft.core.command import Verdict
 from raftmft.core.pulls.records import FORGET_AFTER_MS
 from raftmft.features.pulls import attempt, listing, planning
 from raftmft.features.pulls.health import next_run
-from raftmft.outbound.remote.base import Changed, FileError, NotFound, RemoteError, Step
+from raftmft.outbound.remote.base import Changed, ConnectionStep, FileError, NotFound, RemoteError
 from tests.support.core.pull_attempts import running
 from tests.support.core.pulls_world import SETTINGS
 
@@ -140,7 +140,7 @@ def test_files_that_are_not_stored_stay_on_the_server_and_block_no_others(w, ser
     w.put(w.ann, "f/exists")
     for name in ("a\0b", "a\\b", "breaks", "exists", "good"):
         server.put(name)
-    server.fail(RemoteError(Step.TRANSFER, "connection reset"), "fetch", "breaks")
+    server.fail(RemoteError(ConnectionStep.TRANSFER, "connection reset"), "fetch", "breaks")
     report = w.poll()
     assert (report.failed, report.skipped, server.names()) == (3, 1, ["a\0b", "a\\b", "breaks", "exists"])
     server.heal()
@@ -152,7 +152,7 @@ def test_files_that_are_not_stored_stay_on_the_server_and_block_no_others(w, ser
 def test_a_server_that_breaks_every_transfer_fails_the_run(w, server):
     for number in range(10):
         server.put(str(number))
-    server.fail(RemoteError(Step.TRANSFER, "connection reset"), "fetch")
+    server.fail(RemoteError(ConnectionStep.TRANSFER, "connection reset"), "fetch")
     with pytest.raises(RemoteError):
         w.poll()
     assert server.count("fetch") == attempt.MAX_BROKEN_FILES * (len(attempt.RECONNECT_PAUSES_S) + 1)

@@ -11,7 +11,7 @@ from contextlib import asynccontextmanager
 import asyncssh
 import pytest
 
-from raftmft.drill.linearizable import NEVER, Operation, violation
+from raftmft.drill.linearizable import NEVER, RegisterOperation, violation
 from raftmft.protocols.ssh.sftp import packets as p
 from tests.support.cluster.templates import ForkedCluster
 from tests.support.session_model.pipelined import opening, pipelined, writing
@@ -44,7 +44,7 @@ class Registers:
     """Files whose size is their value. One session overwrites all of them at once, while another one reads them."""
 
     def __init__(self) -> None:
-        self.history: list[Operation] = []
+        self.history: list[RegisterOperation] = []
         self.sent: list[tuple[str, int]] = []
         self.acknowledged: set[tuple[str, int]] = set()
         self._values = itertools.count(1)
@@ -66,7 +66,7 @@ class Registers:
         called = time.monotonic()
         errors = await pipelined(sftp, [(p.CLOSE, s(handle)) for handle in handles])
         for key, (size, error) in enumerate(zip(sizes, errors, strict=True)):
-            self.history.append(Operation(key, True, size, called, NEVER if error else time.monotonic()))
+            self.history.append(RegisterOperation(key, True, size, called, NEVER if error else time.monotonic()))
             self.sent.append((f"/{NAMES[key]}", size))
             if not error:
                 self.acknowledged.add(self.sent[-1])
@@ -79,7 +79,7 @@ class Registers:
                 if isinstance(result, Status):
                     assert is_unavailable(result), result
                 else:
-                    self.history.append(Operation(key, False, result.size, called, time.monotonic()))
+                    self.history.append(RegisterOperation(key, False, result.size, called, time.monotonic()))
 
 
 @pytest.mark.timings({"node.members.quorum.WITHOUT_QUORUM_S": 60.0})

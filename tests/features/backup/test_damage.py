@@ -16,7 +16,7 @@ from raftmft.core.manifest import split_ids
 from raftmft.features.backup.tasks.uploading import upload
 from raftmft.repository import reading, rotation
 from raftmft.repository.idlists import read_list
-from raftmft.repository.packs import Place, path_of
+from raftmft.repository.packs import BlobLocation, path_of
 from raftmft.repository.records import SUCCESSION
 from raftmft.repository.snapshots import read_snapshot, snapshot_ids
 from raftmft.repository.storage.base import ObjectUnreadable, StorageError
@@ -79,7 +79,7 @@ def snapshots(member: Member) -> list[str]:
     return [name.removeprefix("snapshots/") for name in names(member.storage, "snapshots/")]
 
 
-def places(member: Member, kind: str, snapshot: int = -1) -> list[Place]:
+def places(member: Member, kind: str, snapshot: int = -1) -> list[BlobLocation]:
     """Returns where the blobs of one kind of a snapshot are, in the order of its lists."""
     with closing(repository_in(member.storage, member.cache)) as repository:
         found = read_snapshot(repository, snapshot_ids(repository)[snapshot])
@@ -96,7 +96,7 @@ def places(member: Member, kind: str, snapshot: int = -1) -> list[Place]:
         return list(map(repository.reader.best_places(ids).__getitem__, ids))
 
 
-def flip(member: Member, place: Place) -> None:
+def flip(member: Member, place: BlobLocation) -> None:
     member.storage.objects[path_of(place.pack)] = flipped(member.storage.objects[path_of(place.pack)], place.offset)
 
 

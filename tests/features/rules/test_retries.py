@@ -16,7 +16,7 @@ from raftmft.features.rules.events_api import EventsApi
 from raftmft.features.rules.model import KINDS
 from raftmft.features.rules.reuse import ReuseChecks
 from raftmft.node.egress.errors import Failed
-from raftmft.outbound.push_link import UNKNOWN_OUTCOME, Progress, Stage
+from raftmft.outbound.push_link import UNKNOWN_OUTCOME, PushProgress, PushStage
 from tests.support.node.api_world import MEMBERS, Client
 from tests.support.rules.action_node import PUSH, RULES, Node
 from tests.support.rules.archives import archive
@@ -26,7 +26,7 @@ pytestmark = pytest.mark.slow
 RETRY = "/api/v1/events/retry"
 ERP = f"{PUSH} to=erp/"
 COPY = "copy to=/ann/archive/"
-CLOSING = json.dumps(["scope", asdict(Progress(Stage.CLOSING))])
+CLOSING = json.dumps(["scope", asdict(PushProgress(PushStage.CLOSING))])
 
 
 class RetryingNode(Node):

@@ -28,7 +28,7 @@ from raftmft.node.host.settings import Settings
 from raftmft.outbound.buckets import credentials
 from raftmft.outbound.push import bucket as pushing
 from raftmft.repository.storage.base import StorageError
-from raftmft.repository.storage.locations import Location, open_storage
+from raftmft.repository.storage.locations import StorageLocation, open_storage
 from tests.support.partners.directories import on_minio
 from tests.support.partners.pushing import Event
 from tests.support.partners.temporary_keys import KeyProgram, assume_role
@@ -212,7 +212,7 @@ def test_a_backup_continues_with_new_credentials_after_a_refusal(
     s3_proxy: FaultyProxy, tmp_path: Path, clock: Clock
 ) -> None:
     program = KeyProgram(tmp_path)
-    location = Location(s3_proxy.target().location.url, {"credential_process": program.command})
+    location = StorageLocation(s3_proxy.target().location.url, {"credential_process": program.command})
     program.prints(assume_role(s3_proxy.minio) | {"SessionToken": "revoked"})
     with closing(open_storage(for_this_user(location, "", ""))) as storage:
         with pytest.raises(StorageError, match="session token is invalid"):

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from raftmft.errors import RaftmftError
-from raftmft.outbound.dialer import Route
+from raftmft.outbound.dialer import DialRoute
 from raftmft.outbound.network import PIECE_BYTES
 from raftmft.repository.storage import base
 from raftmft.repository.storage.base import ObjectMissing, Storage, StorageError
@@ -137,11 +137,11 @@ def test_only_resolved_addresses_are_dialed(target: Target) -> None:
     location = replace(target.location, url=target.location.url.replace(HOST, "backup.invalid"))
     asked: list[tuple[str, int]] = []
 
-    def resolve(host: str, port: int) -> Route:
+    def resolve(host: str, port: int) -> DialRoute:
         asked.append((host, port))
-        return Route([HOST])
+        return DialRoute([HOST])
 
-    def refuse(host: str, port: int) -> Route:
+    def refuse(host: str, port: int) -> DialRoute:
         raise RaftmftError("refused")
 
     with closing(open_storage(location, resolve=resolve)) as storage:

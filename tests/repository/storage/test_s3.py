@@ -20,11 +20,11 @@ import trustme
 from raftmft.outbound import network
 from raftmft.outbound.buckets.credentials import Credentials
 from raftmft.outbound.buckets.s3 import S3Service
-from raftmft.outbound.dialer import Route
+from raftmft.outbound.dialer import DialRoute
 from raftmft.repository.storage import base
 from raftmft.repository.storage.base import Storage
 from raftmft.repository.storage.bucket import BucketStorage
-from raftmft.repository.storage.locations import Location, open_storage
+from raftmft.repository.storage.locations import StorageLocation, open_storage
 from tests.support.repository import proxy
 from tests.support.repository.proxy import Answer, FaultyProxy, s3_error
 from tests.support.repository.refusals import failure, failures
@@ -33,7 +33,7 @@ from tests.support.repository.servers import ACCESS_KEY, HOST, KMS_KEY, SECRET_K
 pytestmark = pytest.mark.slow
 DATA = random.Random(1).randbytes(700_000)
 KEYS = {"access_key": ACCESS_KEY, "secret_key": SECRET_KEY}
-Open = Callable[[Location], Storage]
+Open = Callable[[StorageLocation], Storage]
 
 
 @pytest.fixture(autouse=True)
@@ -47,7 +47,9 @@ def delays(monkeypatch: pytest.MonkeyPatch) -> list[float]:
 @pytest.fixture
 def opened() -> Iterator[Open]:
     with ExitStack() as stack:
-        yield lambda location: stack.enter_context(closing(open_storage(location, resolve=lambda *_: Route([HOST]))))
+        yield lambda location: stack.enter_context(
+            closing(open_storage(location, resolve=lambda *_: DialRoute([HOST])))
+        )
 
 
 @pytest.fixture
@@ -285,7 +287,7 @@ def test_tls_works_with_virtual_host_addressing_and_an_unusual_prefix(
             "addressing": "virtual",
             "ca": authority.cert_pem.bytes().decode(),
         }
-        location = Location(f"s3://{bucket}/Zürich a+b=c&d%~", options, KEYS)
+        location = StorageLocation(f"s3://{bucket}/Zürich a+b=c&d%~", options, KEYS)
         storage = opened(location)
         front.inject(proxy.CUT, times=1)
         storage.put("packs/1", DATA)

@@ -19,7 +19,7 @@ from raftmft.outbound import network
 from raftmft.repository.configs import write_config
 from raftmft.repository.storage import base
 from raftmft.repository.storage.base import StorageError
-from raftmft.repository.storage.locations import Location, open_storage
+from raftmft.repository.storage.locations import StorageLocation, open_storage
 from tests.support.cluster.harness import Cluster
 from tests.support.repository.refusals import failure, failures
 from tests.support.repository.servers import Sshd
@@ -148,7 +148,7 @@ def test_a_server_without_sftp_extensions_is_usable(tmp_path: Path) -> None:
 
 def test_a_raftmft_node_is_usable_as_storage_and_its_quota_is_reported(lone: Cluster) -> None:
     lone.run("user", "add", "vault", "--password-stdin", "--quota", "6MiB", input=b"a long password 1\n")
-    location = Location(
+    location = StorageLocation(
         f"sftp://vault@{lone.node(lone.names[0])['sftp']}/",
         {"host_key": lone.about["host_key"]},
         {"password": "a long password 1"},

@@ -13,7 +13,7 @@ from cryptography.hazmat.primitives.serialization import Encoding
 
 from raftmft.as2 import ber, compression
 from raftmft.as2.algorithms import CIPHERS, DIGESTS, KeyPair
-from raftmft.as2.certificates import Certificate, load_certificate
+from raftmft.as2.certificates import X509Certificate, load_certificate
 from raftmft.as2.envelopes import Encryptor
 from raftmft.as2.signatures import sign
 from raftmft.text import certificate_lists
@@ -36,7 +36,7 @@ def certified(key, name: str, serial: int | None = None) -> KeyPair:
     return KeyPair(load_certificate(builder.sign(key, hashes.SHA256()).public_bytes(Encoding.DER)), key)
 
 
-def from_pem(pem: str) -> Certificate:
+def from_pem(pem: str) -> X509Certificate:
     return load_certificate(*certificate_lists.parse(pem))
 
 

@@ -9,13 +9,13 @@ from typing import NamedTuple
 
 from raftmft.as2.headers import MdnRequest, MessageHeaders
 from raftmft.as2.mime import format_head, split_entity
-from raftmft.as2.reader import MessageReader, Policy, ReceivedMessage
+from raftmft.as2.reader import InboundPolicy, MessageReader, ReceivedMessage
 from raftmft.as2.writer import MessageWriter, PreparedMessage, Protection
 from tests.support.as2 import cms
 from tests.support.as2.cms import key_pair
 
 ADDRESS = MessageHeaders("SENDER", "RECEIVER", "<1@example.com>", MdnRequest(signed=True))
-LENIENT = Policy(1 << 22, allow_unsigned=True, allow_unencrypted=True)
+LENIENT = InboundPolicy(1 << 22, allow_unsigned=True, allow_unencrypted=True)
 ENCODERS = {"base64": base64.encodebytes, "quoted-printable": lambda data: binascii.b2a_qp(data, istext=False)}
 
 
@@ -68,7 +68,7 @@ class Reading(NamedTuple):
     result: ReceivedMessage
 
 
-def read(message: bytes, policy: Policy = LENIENT, step: int = 1 << 30, certificate=None) -> Reading:
+def read(message: bytes, policy: InboundPolicy = LENIENT, step: int = 1 << 30, certificate=None) -> Reading:
     """Reads a message, whose first header block stands for the HTTP headers."""
     headers, body = split_entity(message)
     reader = MessageReader(headers, [key_pair("receiver")], [certificate or key_pair("sender").certificate], policy)

@@ -19,7 +19,7 @@ from raftmft.features.pulls.skipping import skip_listed
 from raftmft.files.errors import Refused
 from raftmft.files.failures import reason_of
 from raftmft.node.runtime.errors import value_of
-from raftmft.outbound.remote.base import Changed, Entry, NotFound
+from raftmft.outbound.remote.base import Changed, NotFound, RemoteEntry
 from tests.support.core.machine_world import content
 from tests.support.core.pulls_world import Pulling
 
@@ -81,11 +81,11 @@ class Server:
         }
         entries = [
             *(
-                Entry(name, False, self.size_of(data), self.time_of(mtime), ctime_ns=self.ctime_ns)
+                RemoteEntry(name, False, self.size_of(data), self.time_of(mtime), ctime_ns=self.ctime_ns)
                 for name, (data, mtime) in below.items()
                 if b"/" not in name
             ),
-            *{Entry(name.partition(b"/")[0], True, 0, None) for name in below if b"/" in name},
+            *{RemoteEntry(name.partition(b"/")[0], True, 0, None) for name in below if b"/" in name},
         ]
         entries += self.others * (directory == b"out")
         if len(entries) > self.max_entries:

@@ -67,7 +67,7 @@ class Event:
         node: Any = SimpleNamespace(send=send, receive=lambda: [replies.pop()])
 
         async def deliver() -> None:
-            async with main.Session(node) as session:
+            async with main.PushSession(node) as session:
                 await session.deliver(self.endpoint, task, len(self.content))
 
         try:

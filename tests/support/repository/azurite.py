@@ -26,7 +26,7 @@ import trustme
 
 from raftmft.cli.server.dev import free_ports
 from raftmft.outbound.buckets.azure import VERSION, shared_key
-from raftmft.repository.storage.locations import Location
+from raftmft.repository.storage.locations import StorageLocation
 from tests.support.cluster.harness import wait_for
 from tests.support.repository.servers import HOST, Target, private_file
 
@@ -116,7 +116,7 @@ class Azurite:
         assert not locked, "Azurite has no immutability policies"
         url = self.url(f"{self.container()}/backups", port)
         arguments = (url, "--azure-secret-file", str(self.key_file))
-        return Target(Location(url, {}, {"secret": KEY}), arguments, f"{HOST}:{port or self.port}")
+        return Target(StorageLocation(url, {}, {"secret": KEY}), arguments, f"{HOST}:{port or self.port}")
 
     def _is_ready(self) -> bool:
         assert self.process.poll() is None, (self.folder / "log").read_text()

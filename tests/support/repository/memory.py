@@ -15,7 +15,7 @@ from blake3 import blake3
 from raftmft.outbound.network import Buffer
 from raftmft.repository import keys
 from raftmft.repository.drafts import SnapshotDraft
-from raftmft.repository.history import History
+from raftmft.repository.history import ClusterAncestry
 from raftmft.repository.parallel import batches
 from raftmft.repository.repository import Repository
 from raftmft.repository.snapshots import STATE_BLOCK_BYTES, Snapshot, SnapshotInfo, contents_of, load_state
@@ -26,7 +26,7 @@ CLUSTER_KEY = b"k" * 32
 HOUR_MS = 3_600_000
 START_MS = 1_767_225_600_000
 """2026-01-01 00:00 UTC, a Thursday."""
-FIRST_CLUSTER = History("id1")
+FIRST_CLUSTER = ClusterAncestry("id1")
 
 
 class MemoryStorage:
@@ -128,7 +128,7 @@ def back_up(
     piece_ids: int = 1000,
     clock_ms: int = 0,
     index: int = 0,
-    history: History = FIRST_CLUSTER,
+    history: ClusterAncestry = FIRST_CLUSTER,
 ) -> Snapshot:
     """Does what a run does. The state is the chunks' ids unless it is given."""
     repository.refresh()

@@ -25,7 +25,7 @@ from botocore.awsrequest import AWSRequest
 
 from raftmft.cli.server.dev import free_ports
 from raftmft.outbound.buckets.credentials import Credentials
-from raftmft.repository.storage.locations import Location
+from raftmft.repository.storage.locations import StorageLocation
 from tests.support.cluster.harness import wait_for
 from tests.support.process_tree import descendants
 
@@ -48,7 +48,7 @@ class Target:
     A node dials loopback only if the option that allows rules to do so lists `address`.
     """
 
-    location: Location
+    location: StorageLocation
     arguments: tuple[str, ...]
     address: str = ""
     directory: Path | None = None
@@ -149,7 +149,7 @@ class Minio:
         address = f"{HOST}:{port or self.port}"
         url = f"http://{address}/{self.bucket(locked=locked)}/backups"
         return Target(
-            Location(url, {}, {"access_key": ACCESS_KEY, "secret_key": SECRET_KEY}),
+            StorageLocation(url, {}, {"access_key": ACCESS_KEY, "secret_key": SECRET_KEY}),
             (url, "--s3-credentials-file", str(self.credentials_file)),
             address,
         )
@@ -233,7 +233,7 @@ class Sshd:
         directory.mkdir()
         url = f"sftp://{self.user}@{HOST}:{self.port}{directory}"
         return Target(
-            Location(url, {"host_key": self.host_key.read_text()}, {"key": self.key.read_text()}),
+            StorageLocation(url, {"host_key": self.host_key.read_text()}, {"key": self.key.read_text()}),
             (url, "--sftp-host-key", str(self.host_key), "--sftp-key-file", str(self.key)),
             f"{HOST}:{self.port}",
             directory,
@@ -242,4 +242,4 @@ class Sshd:
 
 def directory_target(directory: Path) -> Target:
     directory.mkdir()
-    return Target(Location(str(directory)), (str(directory),), directory=directory)
+    return Target(StorageLocation(str(directory)), (str(directory),), directory=directory)

@@ -20,7 +20,7 @@ from raftmft.features.rules.inspection import InspectionRunner
 from raftmft.node.egress.errors import Failed
 from raftmft.node.host.settings import Settings
 from raftmft.node.keys.vault import Vault
-from raftmft.outbound.push_link import Progress
+from raftmft.outbound.push_link import PushProgress
 from tests.support.node.api_world import MEMBERS, Client, World
 
 RULES = "/api/v1/rules"
@@ -114,5 +114,5 @@ class PushingNode(Node):
             self.refused.remove(path)
             raise Failed("refused", final=self.is_final)
         assert not job.progress
-        await job.save_progress(json.dumps([path, asdict(Progress())]))
+        await job.save_progress(json.dumps([path, asdict(PushProgress())]))
         self.sent.append((path, b"".join([piece async for piece in job.content()])))

@@ -26,7 +26,7 @@ from raftmft.features.backup.restore import sealed_source
 from raftmft.features.backup.tasks.messages import RESOLVE
 from raftmft.node.keys.vault import Vault
 from raftmft.node.runtime.state import ReplicatedState
-from raftmft.outbound.dialer import Route
+from raftmft.outbound.dialer import DialRoute
 from raftmft.store.disk import SegmentStore
 
 log = logging.getLogger(__name__)
@@ -197,7 +197,7 @@ class BackupSource:
                 "raftmft backup abandon-restore"
             ) from None
 
-        async def resolve(host: str, port: int) -> Route:
+        async def resolve(host: str, port: int) -> DialRoute:
             # Whoever ran `restore` on the host chose this address, so the restored options need not allow it.
             if (host, port) != location.endpoint:
                 raise RaftmftError(f"{host} is not the address of {location}")

@@ -26,7 +26,7 @@ from raftmft.features.backup.tasks.task import Task
 from raftmft.features.backup.tasks.upkeep import retire_suspects
 from raftmft.repository.errors import BlobUnavailable, NoSnapshot, ObjectDamaged
 from raftmft.repository.snapshots import Snapshot, load_state, select_snapshot, snapshot_ids
-from raftmft.repository.trees import DIRECTORY, Entry, StateTrees
+from raftmft.repository.trees import DIRECTORY, StateTrees, TreeEntry
 from raftmft.text.display import clipped, counted
 
 MAX_SEARCHED = 1000
@@ -45,8 +45,8 @@ class _Loaded:
     policies: Policies
     path: str
     lineage: Lineage
-    top: Entry
-    entries: Iterator[Entry]
+    top: TreeEntry
+    entries: Iterator[TreeEntry]
     directories: RenamedDirectories
 
 

@@ -10,7 +10,7 @@ from raftmft.repository import reports
 from raftmft.repository.errors import ObjectDamaged
 from raftmft.repository.facts import forget_facts
 from raftmft.repository.generations import Keep
-from raftmft.repository.history import History
+from raftmft.repository.history import ClusterAncestry
 from raftmft.repository.prune import prune
 from raftmft.repository.snapshots import latest_id, matching_id, read_snapshot, snapshot_ids
 from raftmft.repository.verify import verify
@@ -20,7 +20,7 @@ MAX_DAMAGED = 1000
 
 def listing(task: Task, newest: int, damaged: list[str], cluster_id: str, ancestors: dict[str, int]) -> dict[str, Any]:
     """Describes the newest snapshots."""
-    return reports.listing(task.repository, newest, damaged, History(cluster_id, ancestors))
+    return reports.listing(task.repository, newest, damaged, ClusterAncestry(cluster_id, ancestors))
 
 
 def prune_target(

@@ -10,11 +10,11 @@ from typing import Any
 
 from raftmft.features.backup.tasks.messages import RESOLVE
 from raftmft.outbound.buckets.credentials import QUESTION, Credentials
-from raftmft.outbound.dialer import Route
+from raftmft.outbound.dialer import DialRoute
 from raftmft.repository.keys import RepositoryKeys
 from raftmft.repository.repository import Repository
 from raftmft.repository.storage.base import Storage
-from raftmft.repository.storage.locations import Location, open_storage
+from raftmft.repository.storage.locations import StorageLocation, open_storage
 
 Ask = Callable[..., Any]
 """Takes a call's number, a question's name and its values. Blocks until the node answers, or raises RaftmftError."""
@@ -59,9 +59,9 @@ class Workspace:
         with self._lock:
             if self._storage is None:
                 self._storage = open_storage(
-                    Location(*self.setup["location"]),
+                    StorageLocation(*self.setup["location"]),
                     pace=self.pacer,
-                    resolve=lambda host, port: Route(*self.ask(0, RESOLVE, host, port)),
+                    resolve=lambda host, port: DialRoute(*self.ask(0, RESOLVE, host, port)),
                     issue=lambda *values: Credentials(*self.ask(0, QUESTION, *values)),
                 )
             return self._storage

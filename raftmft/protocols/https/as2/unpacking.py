@@ -18,7 +18,7 @@ from typing import TypeVar
 from raftmft.as2.algorithms import KeyPair
 from raftmft.as2.certificates import load_certificate
 from raftmft.as2.errors import As2Error, Modifier
-from raftmft.as2.reader import MessageReader, Piece, Policy
+from raftmft.as2.reader import InboundPolicy, MessageReader, Piece
 from raftmft.core.as2.agreement import Agreement
 from raftmft.errors import RaftmftError
 from raftmft.protocols.host import Host
@@ -68,7 +68,7 @@ class Unpacker:
         self._sender = sender
         self._address = request.client.address
         allowed = (agreement.allow_unsigned, agreement.allow_unencrypted, agreement.legacy_algorithms)
-        policy = Policy(agreement.max_size, *allowed, requested_mic=agreement.requested_mic)
+        policy = InboundPolicy(agreement.max_size, *allowed, requested_mic=agreement.requested_mic)
         certificates = [load_certificate(der) for der in agreement.their_certificates]
         self._expired = {load_certificate(der): notice for der, notice in agreement.expired}
         self.reader = MessageReader(request.headers, keys_of(agreement), [*certificates, *self._expired], policy)
