@@ -102,7 +102,7 @@ class ForkServer:
             lifeline.close()
 
     def _become_child(self, request: ForkRequest, lifeline: socket.socket, descriptors: list[int]) -> NoReturn:
-        def main(node: link.Link) -> None:
+        def main(node: link.ChildLink) -> None:
             os.dup2(os.open(os.devnull, os.O_RDONLY), self._requests.detach())
             for other in (lifeline, *self._children):
                 other.close()

@@ -32,7 +32,7 @@ TETHER_VARIABLE = "RAFTMFT_TETHER_FD"
 ASK = "ask"
 HEARTBEAT = "heartbeat"
 """A message that only shows that the child is not stuck. `Child.receive` skips it."""
-_own: Link | None = None
+_own: ChildLink | None = None
 
 
 def encode(message: Any) -> bytes:
@@ -46,7 +46,7 @@ def decode(body: bytes | bytearray) -> Any:
     return msgpack.unpackb(body, unicode_errors="surrogatepass")
 
 
-class Link:
+class ChildLink:
     """The child's end of the link. Any thread may use it. `sockets` are the others that the node has passed."""
 
     def __init__(self, node: socket.socket, sockets: Sequence[socket.socket] = ()) -> None:
@@ -107,7 +107,7 @@ def _die_with(tether: int) -> None:
         os._exit(0)
 
 
-def run(main: Callable[[Link], object], descriptors: Sequence[int] = ()) -> NoReturn:
+def run(main: Callable[[ChildLink], object], descriptors: Sequence[int] = ()) -> NoReturn:
     """Runs a child and ends its process, even if other threads remain.
 
     The `descriptors` of a fork are its tether, its link and its other sockets.
@@ -119,7 +119,7 @@ def run(main: Callable[[Link], object], descriptors: Sequence[int] = ()) -> NoRe
         tether, *sockets = descriptors or (int(os.environ[TETHER_VARIABLE]), 0)
         _die_with(tether)
         node, *others = (socket.socket(fileno=descriptor) for descriptor in sockets)
-        main(_own := Link(node, others))
+        main(_own := ChildLink(node, others))
         status = 0
     except BaseException:
         traceback.print_exc()

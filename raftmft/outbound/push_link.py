@@ -28,7 +28,7 @@ from typing import Any
 
 from blake3 import blake3
 
-from raftmft.child.link import Link
+from raftmft.child.link import ChildLink
 from raftmft.core.names import text_of
 from raftmft.immutable import immutable
 from raftmft.text.display import clipped
@@ -138,7 +138,7 @@ def reason_of(error: Exception) -> str:
     return clipped(text).encode(errors="backslashreplace").decode()
 
 
-def serve(node: Link, session: AsyncExitStack, deliver: Callable[[dict[str, Any]], Awaitable[None]]) -> None:
+def serve(node: ChildLink, session: AsyncExitStack, deliver: Callable[[dict[str, Any]], Awaitable[None]]) -> None:
     """Delivers the node's orders until one fails or the node has no more, and closes the session."""
 
     async def deliver_all() -> None:
@@ -181,7 +181,7 @@ def vanished(backup: str) -> PushError:
     )
 
 
-async def _ask(node: Link, *request: str) -> bytes:
+async def _ask(node: ChildLink, *request: str) -> bytes:
     node.send(*request)
     return bytes((await asyncio.to_thread(node.receive))[0])
 
@@ -189,7 +189,7 @@ async def _ask(node: Link, *request: str) -> bytes:
 class PushJournal:
     """The progress of this push across attempts and members."""
 
-    def __init__(self, node: Link, task: Task) -> None:
+    def __init__(self, node: ChildLink, task: Task) -> None:
         self._node = node
         self._scope = task.scope
         self._next_checkpoint_s = 0.0
@@ -239,7 +239,7 @@ class PushJournal:
 class PushSource:
     """The content to push. Seeking backwards reads it again from its start."""
 
-    def __init__(self, node: Link) -> None:
+    def __init__(self, node: ChildLink) -> None:
         self._node = node
         self.position = 0
         self._hash = blake3()

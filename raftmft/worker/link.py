@@ -31,7 +31,7 @@ class LinkLost(OutcomeUnknown):
     """The link to the node is lost, and the worker is exiting."""
 
 
-class Link(asyncio.Protocol):
+class LinkToNode(asyncio.Protocol):
     """The link. Pass it to `loop.create_connection(lambda: link, sock=...)`. `on_lost` is called once when it ends."""
 
     def __init__(self, handler: Handler, on_lost: Callable[[], None]) -> None:

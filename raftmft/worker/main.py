@@ -80,7 +80,7 @@ from raftmft.wire.worker.uploads import PingClient, RevokeUpload
 from raftmft.worker.connections import Connections, WorkerTimings
 from raftmft.worker.copy_receiver import CopyReceiver
 from raftmft.worker.copy_sender import CopySender
-from raftmft.worker.link import Link
+from raftmft.worker.link import LinkToNode
 from raftmft.worker.local_reads import LocalReads
 from raftmft.worker.login import NodeAuthenticator
 
@@ -113,7 +113,7 @@ class Worker:
         self._link_socket = link_socket
         self._handover = handover_socket
         self._timings = timings
-        self._link = Link(self._handle_request, lambda: _exit(EXIT_NODE_GONE))
+        self._link = LinkToNode(self._handle_request, lambda: _exit(EXIT_NODE_GONE))
         self._link.on_notification = self._notified
         self._peers = Peers()
         self._connections: Connections | None = None

@@ -30,7 +30,7 @@ from raftmft.node.services.failures import Failures
 from raftmft.node.services.files import Files
 from raftmft.node.services.logouts import Logouts
 from raftmft.node.services.reads import End
-from raftmft.node.workers.link import Link
+from raftmft.node.workers.link import WorkerLink
 from raftmft.node.workers.responder import Responder
 from raftmft.wire import frames
 from raftmft.wire import link as wire
@@ -40,7 +40,7 @@ from raftmft.wire.leases import UP, Amount, Note
 from raftmft.wire.worker import bandwidth, chunks, control, failures, handover, logins, names, reads, uploads
 from raftmft.wire.worker.message import WorkerMessage
 from raftmft.wire.worker.routing import handles
-from raftmft.worker.link import Link as WorkerLink
+from raftmft.worker.link import LinkToNode
 from tests.fuzz.target import Target, chosen, cut, for_choice, refused
 from tests.support.core.machine_world import World
 
@@ -283,7 +283,7 @@ async def _node_hears(messages: list[bytes]) -> None:
     node = _node()
     here, other = socket.socketpair()
     there = trio.SocketStream(trio.socket.from_stdlib_socket(other))
-    link = Link(here)
+    link = WorkerLink(here)
     worker = node.worker()
     lacking = list[str | None]()
 
@@ -336,7 +336,7 @@ async def _worker_hears(frame: bytes) -> None:
         if not isinstance(message, control.Drain | control.Settings):
             raise RaftmftError("not served here")
 
-    link = WorkerLink(handle, lambda: lost.append(True))
+    link = LinkToNode(handle, lambda: lost.append(True))
     transport = _Transport()
     link.connection_made(transport)  # type: ignore[arg-type]
     asked = asyncio.ensure_future(link.request(names.ListDirectory(SESSION, (), None, 500)))

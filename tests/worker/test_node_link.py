@@ -21,7 +21,7 @@ from raftmft.wire.worker.logins import CheckKey, LoginRefused
 from raftmft.wire.worker.message import WorkerMessage
 from raftmft.wire.worker.names import Remove
 from raftmft.wire.worker.uploads import RevokeUpload
-from raftmft.worker.link import Link, LinkLost
+from raftmft.worker.link import LinkLost, LinkToNode
 
 ASK = Remove(1, (b"a",))
 LOAD = Load(1, 0, 0, 0, [])
@@ -47,7 +47,7 @@ class Node:
         await asyncio.get_running_loop().sock_sendall(self.sock, data)
 
 
-def run(test: Callable[[Link, Node, list[str]], Awaitable[None]]) -> None:
+def run(test: Callable[[LinkToNode, Node, list[str]], Awaitable[None]]) -> None:
     async def main() -> None:
         here, there = socket.socketpair()
         there.setblocking(False)
@@ -59,7 +59,7 @@ def run(test: Callable[[Link, Node, list[str]], Awaitable[None]]) -> None:
             if message != Drain(1.5):
                 raise RaftmftError("it cannot")
 
-        link = Link(handler, lambda: lost.append("lost"))
+        link = LinkToNode(handler, lambda: lost.append("lost"))
         await asyncio.get_running_loop().create_connection(lambda: link, sock=here)
         async with asyncio.timeout(60):
             await test(link, Node(there), lost)
@@ -69,7 +69,7 @@ def run(test: Callable[[Link, Node, list[str]], Awaitable[None]]) -> None:
 
 
 def test_replies_find_their_requests_in_any_order() -> None:
-    async def test(link: Link, node: Node, lost: list[str]) -> None:
+    async def test(link: LinkToNode, node: Node, lost: list[str]) -> None:
         asked = [asyncio.create_task(link.request(Remove(n, ()))) for n in range(5)]
         requests = [await node.next() for _ in range(5)]
         for request in reversed(requests):
@@ -84,7 +84,7 @@ def test_replies_find_their_requests_in_any_order() -> None:
     [(wire.REJECTED, Refused), (wire.NO_QUORUM, NoQuorum), (wire.UNKNOWN, OutcomeUnknown), (wire.FAILED, RaftmftError)],
 )
 def test_errors_are_distinguished(status: str, kind: type[Exception]) -> None:
-    async def test(link: Link, node: Node, lost: list[str]) -> None:
+    async def test(link: LinkToNode, node: Node, lost: list[str]) -> None:
         asked = asyncio.create_task(link.request(ASK))
         await node.send(wire.failure((await node.next()).id, status, "full", "quota"))
         with pytest.raises(kind) as caught:
@@ -97,7 +97,7 @@ def test_errors_are_distinguished(status: str, kind: type[Exception]) -> None:
 
 @pytest.mark.parametrize("condition", FailureCondition)
 def test_an_error_keeps_its_condition(condition: FailureCondition) -> None:
-    async def test(link: Link, node: Node, lost: list[str]) -> None:
+    async def test(link: LinkToNode, node: Node, lost: list[str]) -> None:
         asked = asyncio.create_task(link.request(ASK))
         await node.send(wire.failure((await node.next()).id, wire.FAILED, "it cannot", condition=condition))
         with pytest.raises(RaftmftError, match=r"^it cannot$") as caught:
@@ -108,7 +108,7 @@ def test_an_error_keeps_its_condition(condition: FailureCondition) -> None:
 
 
 def test_a_cancelled_request_is_forgotten() -> None:
-    async def test(link: Link, node: Node, lost: list[str]) -> None:
+    async def test(link: LinkToNode, node: Node, lost: list[str]) -> None:
         asked = asyncio.create_task(link.request(ASK))
         first = await node.next()
         asked.cancel()
@@ -122,7 +122,7 @@ def test_a_cancelled_request_is_forgotten() -> None:
 
 
 def test_requests_in_progress_are_bounded() -> None:
-    async def test(link: Link, node: Node, lost: list[str]) -> None:
+    async def test(link: LinkToNode, node: Node, lost: list[str]) -> None:
         asked = [asyncio.create_task(link.request(ASK)) for _ in range(ASK.LANE.slots + 10)]
         requests = [await node.next() for _ in range(ASK.LANE.slots)]
         with pytest.raises(TimeoutError):
@@ -148,7 +148,7 @@ def test_requests_in_progress_are_bounded() -> None:
     ],
 )
 def test_everything_fails_when_the_link_ends(end: bytes) -> None:
-    async def test(link: Link, node: Node, lost: list[str]) -> None:
+    async def test(link: LinkToNode, node: Node, lost: list[str]) -> None:
         asked = asyncio.create_task(link.request(ASK))
         await node.next()
         if end:
@@ -166,7 +166,7 @@ def test_everything_fails_when_the_link_ends(end: bytes) -> None:
 
 
 def test_the_nodes_requests_are_answered() -> None:
-    async def test(link: Link, node: Node, lost: list[str]) -> None:
+    async def test(link: LinkToNode, node: Node, lost: list[str]) -> None:
         await node.send(wire.request(1, Drain(1.5)) + wire.request(2, RevokeUpload(1)))
         assert await node.next() == wire.Success(1, None)
         assert await node.next() == wire.Failure(2, wire.FAILED, "it cannot")
@@ -178,7 +178,7 @@ def test_the_nodes_requests_are_answered() -> None:
 
 
 def test_a_malformed_request_or_reply_fails_alone() -> None:
-    async def test(link: Link, node: Node, lost: list[str]) -> None:
+    async def test(link: LinkToNode, node: Node, lost: list[str]) -> None:
         await node.send(frames.encode([0, 1, "drain", ["soon"], "", {}]))
         assert await node.next() == wire.Failure(1, wire.FAILED, "drain failed inside the worker (Malformed)")
         asked = asyncio.create_task(link.request(LocateChunks([])))
@@ -193,7 +193,7 @@ def test_a_malformed_request_or_reply_fails_alone() -> None:
 def test_requests_wait_in_order_while_the_node_is_not_reading() -> None:
     """One that is cancelled in the meantime is never sent."""
 
-    async def test(link: Link, node: Node, lost: list[str]) -> None:
+    async def test(link: LinkToNode, node: Node, lost: list[str]) -> None:
         link.pause_writing()
         asked = [asyncio.create_task(link.request(Remove(n, ()))) for n in range(3)]
         await asyncio.sleep(0)
@@ -208,7 +208,7 @@ def test_requests_wait_in_order_while_the_node_is_not_reading() -> None:
 
 
 def test_a_cancelled_request_keeps_its_slot_until_the_node_has_answered() -> None:
-    async def test(link: Link, node: Node, lost: list[str]) -> None:
+    async def test(link: LinkToNode, node: Node, lost: list[str]) -> None:
         asked = [asyncio.create_task(link.request(Remove(n, ()))) for n in range(ASK.LANE.slots + 1)]
         sent = [await node.next() for _ in range(ASK.LANE.slots)]
         asked[0].cancel()
@@ -222,7 +222,7 @@ def test_a_cancelled_request_keeps_its_slot_until_the_node_has_answered() -> Non
 
 
 def test_transfers_and_sessions_do_not_wait_behind_logins() -> None:
-    async def test(link: Link, node: Node, lost: list[str]) -> None:
+    async def test(link: LinkToNode, node: Node, lost: list[str]) -> None:
         logins = [CheckKey("ann", b"", "")] * LOGINS.slots
         others = [OfferChunk(1, bytes(32)), ASK]
         asked = [asyncio.create_task(link.request(message)) for message in (*logins, *logins[:100], *others)]
@@ -237,7 +237,7 @@ def test_transfers_and_sessions_do_not_wait_behind_logins() -> None:
 
 
 def test_a_message_that_is_too_large_for_the_node_is_not_sent(caplog) -> None:
-    async def test(link: Link, node: Node, lost: list[str]) -> None:
+    async def test(link: LinkToNode, node: Node, lost: list[str]) -> None:
         link.notify(LoginRefused("a" * wire.MAX_WORKER_FRAME, "", ""))
         assert "could not send auth.refused" in caplog.text
         with pytest.raises(RaftmftError, match="too large"):
@@ -249,7 +249,7 @@ def test_a_message_that_is_too_large_for_the_node_is_not_sent(caplog) -> None:
 
 
 def test_an_excess_request_of_the_node_fails_alone() -> None:
-    async def test(link: Link, node: Node, lost: list[str]) -> None:
+    async def test(link: LinkToNode, node: Node, lost: list[str]) -> None:
         link.data_received(b"".join(wire.request(n, Drain(1.5)) for n in range(MAX_IN_PROGRESS + 1)))
         assert not lost
         assert [type(await node.next()) for _ in range(2)] == [wire.Failure, wire.Success]
@@ -258,7 +258,7 @@ def test_an_excess_request_of_the_node_fails_alone() -> None:
 
 
 def test_a_request_is_answered_whatever_its_handler_raises() -> None:
-    async def test(link: Link, node: Node, lost: list[str]) -> None:
+    async def test(link: LinkToNode, node: Node, lost: list[str]) -> None:
         await node.send(wire.request(1, Drain(0.0)) + wire.request(2, Drain(1.5)))
         assert await node.next() == wire.Failure(1, wire.FAILED, "drain failed inside the worker (OSError)")
 

@@ -27,7 +27,7 @@ MAX_RESENT = 100
 """Limits the additional tokens of one link."""
 
 
-class LinkChanges:
+class ShareLinkChanges:
     """Applies ShareLinkExtend, ShareLinkMail and ShareLinkLimit."""
 
     def __init__(

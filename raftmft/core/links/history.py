@@ -45,7 +45,7 @@ _LEFTOVERS = {"link_counts": "email, renewed, inode", "deleted_links": "link"}
 """The same for the rows that are deleted as soon as a link has ended."""
 
 
-class LinkRecord(NamedTuple):
+class ShareLinkHistoryEntry(NamedTuple):
     """A link that may have ended. `reason` is one of END_REASONS, or "" while it is active.
 
     Without `has_owner`, the name `link.user` may belong to another user by now.
@@ -79,12 +79,12 @@ class ShareLinkHistory:
         """Whether the cluster is at feature level 14 or above."""
         return self._settings.level >= RELEASE_0_5
 
-    def get(self, number: int, now_ms: int = 0) -> LinkRecord | None:
+    def get(self, number: int, now_ms: int = 0) -> ShareLinkHistoryEntry | None:
         """Returns the record of a link. One that has expired by `now_ms` has ended, even before the sweep finds it."""
         if (link := self._records.get(number)) is not None:
             if link.expires_ms > now_ms:
-                return LinkRecord(link, self._location(link))
-            return LinkRecord(link, self._location(link), link.expires_ms, EXPIRED) if self.is_on else None
+                return ShareLinkHistoryEntry(link, self._location(link))
+            return ShareLinkHistoryEntry(link, self._location(link), link.expires_ms, EXPIRED) if self.is_on else None
         if not self.is_on or (link := next(self._records.select("id = ?", number, has_ended=True), None)) is None:
             return None
         expires_ms, location, ended_ms, reason, has_owner = self._state.db.execute(
@@ -92,7 +92,7 @@ class ShareLinkHistory:
             "WHERE id = ?",
             (number,),
         ).fetchone()
-        return LinkRecord(replace(link, expires_ms=expires_ms), location, ended_ms, reason, bool(has_owner))
+        return ShareLinkHistoryEntry(replace(link, expires_ms=expires_ms), location, ended_ms, reason, bool(has_owner))
 
     def numbers(self, user: str | None, before: int, limit: int) -> list[int]:
         """Returns the IDs of active and ended links, newest first. `user` also matches removed users of that name."""

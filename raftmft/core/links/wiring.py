@@ -5,7 +5,7 @@ from __future__ import annotations
 from raftmft.core.fs.wiring import FsDomain
 from raftmft.core.identity.wiring import IdentityDomain
 from raftmft.core.inspection.verdicts import Inspection
-from raftmft.core.links.changes import LinkChanges
+from raftmft.core.links.changes import ShareLinkChanges
 from raftmft.core.links.downloads import DownloadCounter
 from raftmft.core.links.drafts import Drafts
 from raftmft.core.links.history import ShareLinkHistory
@@ -69,7 +69,7 @@ class ShareLinksDomain:
         self.mail_problems = MailProblems(context, self.records, mail.outbox, notices)
         self.unlocking = Unlocking(context, self.records, identity.brute_force, mail)
         self.downloads = DownloadCounter(context, self.records, namespace, self.visitors)
-        changes = LinkChanges(state, self.records, self.registry, sending, mail.outbox)
+        changes = ShareLinkChanges(state, self.records, self.registry, sending, mail.outbox)
         self.handlers = combine(self.registry, sending, self.unlocking, self.downloads, changes, self.drafts)
         fs.opens.downloads.visitor_of = self.identities.of_session
         fs.opens.downloads.on_complete = self.uses.downloaded

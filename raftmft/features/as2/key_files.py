@@ -20,7 +20,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, pkcs12
 from raftmft.as2 import ber
 from raftmft.as2.certificates import CONSTRAINTS, KEY_USAGE, X509Certificate, load_certificate
 from raftmft.as2.errors import As2Error
-from raftmft.child.link import Link
+from raftmft.child.link import ChildLink
 from raftmft.core.as2.profiles import BOTH, ENCRYPTION, SIGNING
 from raftmft.node.keys.as2_certificates import MIN_RSA_BITS, facts_of
 from raftmft.text.encodings import unquoted
@@ -96,7 +96,7 @@ def generated(as2_id: str, bits: int, days: int) -> tuple[bytes, rsa.RSAPrivateK
     return builder.sign(key, hashes.SHA256()).public_bytes(Encoding.DER), key
 
 
-def main(link: Link) -> None:
+def main(link: ChildLink) -> None:
     """Answers one request with a certificate, its key in PKCS #8, and an error."""
     as2_id, given = link.receive()
     try:

@@ -10,7 +10,7 @@ from raftmft.core.gateways.registry import Gateway, fingerprint
 from raftmft.core.gateways.session_reuse import requiring
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.options import FTP_REUSE_KEY, ON
-from raftmft.features.gateways.link import LinkState
+from raftmft.features.gateways.link import GatewayLinkState
 from raftmft.node.api.attention import CLIENTS_FAIL, AttentionEntry, named, only
 from raftmft.node.api.finding import Finding, judged
 from raftmft.node.api.gateway_pools import Pools
@@ -79,7 +79,7 @@ class Condition(NamedTuple):
     gateway: Gateway
     state: str
     detail: str
-    link: LinkState | None
+    link: GatewayLinkState | None
     report: Report
     missing: list[str]
     session_reuse: str
@@ -129,7 +129,9 @@ class Condition(NamedTuple):
 class GatewayHealth:
     """`states` returns this member's links."""
 
-    def __init__(self, machine: Machine, view: ClusterView, states: Callable[[], Mapping[str, LinkState]]) -> None:
+    def __init__(
+        self, machine: Machine, view: ClusterView, states: Callable[[], Mapping[str, GatewayLinkState]]
+    ) -> None:
         self._machine = machine
         self._view = view
         self._states = states

@@ -55,7 +55,7 @@ _FAILURES = (OSError, FrameError, RaftmftError, trio.BrokenResourceError, trio.C
 
 
 @immutable
-class LinkState:
+class GatewayLinkState:
     """The state of a link. `since_ms` is when `is_connected` last changed."""
 
     is_connected: bool
@@ -101,7 +101,7 @@ class GatewayLink:
         self.gateway = gateway
         self._origin = gateway_origin(gateway.name)
         self._policy = ReplicatedPolicy(node.state)
-        self.state = LinkState(False, "", now_ms(), None)
+        self.state = GatewayLinkState(False, "", now_ms(), None)
         self._attempt = trio.CancelScope()
         self._revoked = trio.Event()
         self._channel: Channel | None = None
@@ -147,7 +147,7 @@ class GatewayLink:
             if self.state.is_connected:
                 pause_s = FIRST_PAUSE_S
                 self._lost_at_s = trio.current_time() + wire.LOST_S
-                self.state = LinkState(False, "", now_ms(), None)
+                self.state = GatewayLinkState(False, "", now_ms(), None)
             if error != self.state.error:
                 log.warning(
                     "no link to the gateway %s at %s: %s",
@@ -249,7 +249,7 @@ class GatewayLink:
                     self.gateway.address,
                     extra=fields(address=self.gateway.address),
                 )
-                self.state = LinkState(True, "", now_ms(), None)
+                self.state = GatewayLinkState(True, "", now_ms(), None)
                 self._lost_at_s = math.inf
             if isinstance(message, Report):
                 report = self._node.ports.sftp.origins.gateway_reports[self._origin] = sanitized(message)

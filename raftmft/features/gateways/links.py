@@ -10,7 +10,7 @@ import trio
 from raftmft.core.gateways.commands import GatewayAdd
 from raftmft.core.gateways.registry import Gateway
 from raftmft.features.base import Node
-from raftmft.features.gateways.link import GatewayLink, LinkState
+from raftmft.features.gateways.link import GatewayLink, GatewayLinkState
 from raftmft.node.runtime.tasks import Task, note_run
 from raftmft.wakeups import next_beat
 from raftmft.wire.gateway import HEARTBEAT_S
@@ -30,7 +30,7 @@ class GatewayLinks:
         """Returns the background tasks."""
         return [Task("gateway-links", self._run)]
 
-    def states(self) -> Mapping[str, LinkState]:
+    def states(self) -> Mapping[str, GatewayLinkState]:
         """Returns the state of each link, by the gateway's name."""
         return {name: link.state for name, link in self._links.items()}
 

@@ -20,7 +20,7 @@ from typing import Any, cast
 
 from blake3 import blake3
 
-from raftmft.child.link import Link
+from raftmft.child.link import ChildLink
 from raftmft.core.names import MAX_PATH_BYTES, numbered, text_of
 from raftmft.core.pulls.files import RemoteFile
 from raftmft.features.pulls.calls import ERRORS, SESSION_ENDED, TICK_S, Fetched, Times
@@ -118,7 +118,7 @@ class Calls:
 
     _remote: Remote
 
-    def __init__(self, node: Link, worker: Stream) -> None:
+    def __init__(self, node: ChildLink, worker: Stream) -> None:
         self._node = node
         self._worker = worker
         self._reported_s = 0.0
@@ -321,7 +321,7 @@ def _entry_of(file: RemoteFile) -> RemoteEntry:
     return RemoteEntry(file.name, False, file.size, file.mtime, file.etag, ctime_ns=file.ctime_ns)
 
 
-def main(node: Link) -> None:
+def main(node: ChildLink) -> None:
     """Performs calls until the node closes the link."""
     functions = Calls(node, Stream(*node.sockets))
     while True:

@@ -9,7 +9,7 @@ from raftmft.cluster.walks import QUERY_COST, Walk
 from raftmft.core.audit.formats import iso, iso_or_none
 from raftmft.core.identity.credentials.saslprep import composed
 from raftmft.core.links.commands import ShareLinkRevoke
-from raftmft.core.links.history import LinkRecord
+from raftmft.core.links.history import ShareLinkHistoryEntry
 from raftmft.core.links.records import ShareLink
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.names import path_text, text_of
@@ -76,14 +76,14 @@ def visible_link(machine: Machine, number: int, actor: str) -> ShareLink:
     return record.link
 
 
-def _visible_record(machine: Machine, number: int, actor: str) -> LinkRecord:
+def _visible_record(machine: Machine, number: int, actor: str) -> ShareLinkHistoryEntry:
     record = machine.share_links.history.get(number, now_ms())
     if record is None or not _is_visible(machine, machine.managers.part_of(actor), record):
         raise Rejected(Code.NOT_FOUND, f"there is no link {number}; see raftmft link list")
     return record
 
 
-def _is_visible(machine: Machine, part: set[str] | None, record: LinkRecord) -> bool:
+def _is_visible(machine: Machine, part: set[str] | None, record: ShareLinkHistoryEntry) -> bool:
     """A manager must not get the records of a removed user by adding a user of that name."""
     return part is None or (record.has_owner and machine.managers.has(part, record.link.user))
 
@@ -218,7 +218,7 @@ class ShareLinksApi:
         record = self._machine.share_links.history.get(number, now_ms())
         return self._shown(record, part) if record else None
 
-    def _shown(self, record: LinkRecord, part: set[str] | None) -> dict[str, Any]:
+    def _shown(self, record: ShareLinkHistoryEntry, part: set[str] | None) -> dict[str, Any]:
         link = record.link
         selected, names = self._machine.share_links.history.names(link, MAX_NAMES)
         return {

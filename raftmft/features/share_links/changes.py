@@ -8,7 +8,7 @@ from raftmft.core.links import notices
 from raftmft.core.links.registry import MAX_EMAILS
 from raftmft.core.outcome import Code
 from raftmft.features.mail.mailer import Mailer
-from raftmft.features.share_links.owners import LinkOwners
+from raftmft.features.share_links.owners import ShareLinkOwners
 from raftmft.features.share_links.proofs import email_of
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.errors import Rejected
@@ -19,10 +19,10 @@ from raftmft.wire.worker import link_changes as m
 from raftmft.wire.worker.routing import handles
 
 
-class LinkChangeRequests:
+class ShareLinkChangeRequests:
     """Proposes the commands of core/links/changes.py."""
 
-    def __init__(self, epoch: Epoch, mailer: Mailer, owners: LinkOwners) -> None:
+    def __init__(self, epoch: Epoch, mailer: Mailer, owners: ShareLinkOwners) -> None:
         self._epoch = epoch
         self._mailer = mailer
         self._owners = owners

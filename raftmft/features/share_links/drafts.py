@@ -11,7 +11,7 @@ from raftmft.core.links.sendings.commands import DraftCreate, DraftProtect
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.outcome import Code
 from raftmft.core.state import Refuse
-from raftmft.features.share_links.owners import LinkOwners
+from raftmft.features.share_links.owners import ShareLinkOwners
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.errors import Rejected
 from raftmft.node.services.files import own_session
@@ -27,7 +27,7 @@ class DraftOwners:
     A draft stores only whether they had a password or a code, so that a script cannot drop these by mistake.
     """
 
-    def __init__(self, machine: Machine, epoch: Epoch, owners: LinkOwners) -> None:
+    def __init__(self, machine: Machine, epoch: Epoch, owners: ShareLinkOwners) -> None:
         self._machine = machine
         self._epoch = epoch
         self._owners = owners

@@ -12,16 +12,16 @@ from raftmft.core.pause import Pause
 from raftmft.features.base import Feature, Node
 from raftmft.features.mail.feature import MailFeature
 from raftmft.features.share_links.api import ShareLinksApi
-from raftmft.features.share_links.changes import LinkChangeRequests
+from raftmft.features.share_links.changes import ShareLinkChangeRequests
 from raftmft.features.share_links.drafts import DraftOwners
 from raftmft.features.share_links.expiry import SendingDeletion, add_resumed_deletions
 from raftmft.features.share_links.exposed import ExposedDirectories
-from raftmft.features.share_links.owners import LinkOwners
-from raftmft.features.share_links.previews import LinkPreviews
+from raftmft.features.share_links.owners import ShareLinkOwners
+from raftmft.features.share_links.previews import ShareLinkPreviews
 from raftmft.features.share_links.proofs import Proofs
-from raftmft.features.share_links.readers import LinkReaders
+from raftmft.features.share_links.readers import ShareLinkReaders
 from raftmft.features.share_links.revocations import revocations
-from raftmft.features.share_links.visitors import LinkVisitors
+from raftmft.features.share_links.visitors import ShareLinkVisitors
 from raftmft.node.api.attention import AttentionEntry
 from raftmft.node.api.operations import ApiOperation
 from raftmft.node.config.impact import Impact
@@ -48,12 +48,12 @@ class ShareLinksFeature(Feature):
     def __init__(self, node: Node) -> None:
         super().__init__(node)
         self._exposed = ExposedDirectories(node.state, node.epoch)
-        node.https_services.handlers.append(LinkReaders(self._machine, node.epoch))
+        node.https_services.handlers.append(ShareLinkReaders(self._machine, node.epoch))
         self._deletion = SendingDeletion(self._machine, node.epoch)
         node.https_services.handlers.append(self._deletion)
         hashing = trio.CapacityLimiter(1)  # apart from the threads of logins, which visitors must not delay
         self._mailer = mailer = node.features.get(MailFeature).mailer
-        self._visitors = LinkVisitors(
+        self._visitors = ShareLinkVisitors(
             self._machine,
             node.epoch,
             node.me,
@@ -65,9 +65,9 @@ class ShareLinksFeature(Feature):
             node.logins.failed,
         )
         node.https_services.logins.verifiers[LINK] = self._visitors.verify
-        owners = LinkOwners(self._machine, node.epoch, node.settings, node.vault, mailer, hashing)
+        owners = ShareLinkOwners(self._machine, node.epoch, node.settings, node.vault, mailer, hashing)
         node.https_services.handlers += [self._visitors, owners, DraftOwners(self._machine, node.epoch, owners)]
-        node.https_services.handlers.append(LinkChangeRequests(node.epoch, mailer, owners))
+        node.https_services.handlers.append(ShareLinkChangeRequests(node.epoch, mailer, owners))
 
     def tasks(self) -> list[Task]:
         return [
@@ -87,6 +87,6 @@ class ShareLinksFeature(Feature):
         node = self._node
         return [
             *ShareLinksApi(node.state, node.epoch, node.settings, self._mailer).operations(),
-            *LinkPreviews(node.state, node.epoch).operations(),
+            *ShareLinkPreviews(node.state, node.epoch).operations(),
             *self._exposed.operations(),
         ]

@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 from raftmft.cluster.walks import QUERY_COST, SLICE, Walk
 from raftmft.core.levels import RELEASE_0_5, not_yet
-from raftmft.core.links.history import LinkRecord
+from raftmft.core.links.history import ShareLinkHistoryEntry
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.outcome import Code
 from raftmft.node.host.clock import now_ms
@@ -22,12 +22,12 @@ MAX_TERMS = 500_000
 
 async def search(
     machine: Machine,
-    is_wanted: Callable[[LinkRecord], bool],
+    is_wanted: Callable[[ShareLinkHistoryEntry], bool],
     user: str | None,
     text: str,
     before: int,
     limit: int = PAGE_LINKS,
-) -> tuple[list[LinkRecord], int | None]:
+) -> tuple[list[ShareLinkHistoryEntry], int | None]:
     """Returns a page of records, newest first, and the next value of `before`, or None at the end. Raises Rejected.
 
     Unless `text` is empty, it must match an address, a visitor's name, or the name of a file or folder.
@@ -42,7 +42,7 @@ async def search(
         raise Rejected(Code.INVALID, str(error)) from None
     searched = 0
 
-    async def matches(record: LinkRecord, query: NameQuery) -> bool:
+    async def matches(record: ShareLinkHistoryEntry, query: NameQuery) -> bool:
         nonlocal searched
         for terms in history.search_terms(record.link, SLICE):
             searched += len(terms)
@@ -52,7 +52,7 @@ async def search(
             await walk.charge(len(terms))
         return False
 
-    found: list[LinkRecord] = []
+    found: list[ShareLinkHistoryEntry] = []
     numbers = history.numbers(user, before, MAX_EXAMINED)
     async for number in walk.over(numbers, QUERY_COST):
         if searched >= MAX_TERMS:

@@ -21,7 +21,7 @@ from raftmft.core.links.commands import (
     ShareLinkSendLimited,
     ShareLinkWithdraw,
 )
-from raftmft.core.links.history import LinkRecord
+from raftmft.core.links.history import ShareLinkHistoryEntry
 from raftmft.core.links.records import DAY_MS, ShareLink
 from raftmft.core.links.registry import MAX_EMAILS
 from raftmft.core.links.selection import MAX_SELECTED
@@ -53,7 +53,7 @@ MAX_HASHING_OF_USER = 8
 """Limits the passwords of one user that wait to be hashed."""
 
 
-class LinkOwners:
+class ShareLinkOwners:
     """Creates, sends, lists and revokes links. `threads` limits the threads that hash passwords."""
 
     def __init__(
@@ -172,7 +172,7 @@ class LinkOwners:
 
     @handles
     async def _history(self, worker: Worker, request: m.ListEndedLinks) -> m.EndedLinks:
-        def is_wanted(record: LinkRecord) -> bool:
+        def is_wanted(record: ShareLinkHistoryEntry) -> bool:
             return (
                 bool(record.reason or request.text.strip())
                 and record.has_owner
@@ -246,7 +246,7 @@ class LinkOwners:
         details = link.details
         records = self._records
         selected, names = self._machine.share_links.history.names(link, 1 if is_brief else MAX_SELECTED)
-        record = self._machine.share_links.history.get(link.id, now_ms()) or LinkRecord(link, "")
+        record = self._machine.share_links.history.get(link.id, now_ms()) or ShareLinkHistoryEntry(link, "")
         return m.OwnLink(
             link.id,
             link.kind,

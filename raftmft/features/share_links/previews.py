@@ -13,7 +13,7 @@ from raftmft.node.config.impact import Impact
 from raftmft.node.config.view import ConfigView
 
 
-class LinkPreviews(Previews):
+class ShareLinkPreviews(Previews):
     """The preview of `raftmft link revoke`."""
 
     def operations(self) -> list[ApiOperation]:

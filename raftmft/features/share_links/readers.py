@@ -109,7 +109,7 @@ def readers_warning(machine: Machine, user: str, path: Path, part: set[str] | No
     return readers.text and f"the files in this folder can also be read by {readers.text}"
 
 
-class LinkReaders:
+class ShareLinkReaders:
     """Tells users who may create links who else can read a directory to which they can write."""
 
     def __init__(self, machine: Machine, epoch: Epoch) -> None:

@@ -65,7 +65,7 @@ class _Refusal(NamedTuple):
     times: int
 
 
-class LinkVisitors:
+class ShareLinkVisitors:
     """Finds and unlocks links, and counts their downloads. Keep `run` running."""
 
     def __init__(

@@ -15,7 +15,7 @@ from contextlib import closing
 from functools import partial
 from pathlib import Path
 
-from raftmft.child.link import Link, run
+from raftmft.child.link import ChildLink, run
 from raftmft.errors import RaftmftError
 from raftmft.features.transfers.builder import Builder
 from raftmft.features.transfers.database import FAILURES, is_damage, open_writer, problem_of
@@ -26,14 +26,14 @@ BATCH_RECORDS = 131_072
 CACHE_KIB = 32_768
 
 
-def _fetch(link: Link, chunk_id: bytes) -> bytes:
+def _fetch(link: ChildLink, chunk_id: bytes) -> bytes:
     link.send("chunk", chunk_id)
     if (data := link.receive()[0]) is None:
         raise RaftmftError("no member has returned the pack")
     return bytes(data)
 
 
-def main(link: Link) -> None:
+def main(link: ChildLink) -> None:
     """Serves the node until it closes the link."""
     index, state = link.receive()
     os.nice(NICENESS)

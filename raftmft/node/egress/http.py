@@ -174,7 +174,7 @@ async def request(
                 answer = await _exchange(link, head, body, most_bytes, keeps=True)
         if answer is None:
             plain = await _connect(route.addresses, host, port, proxy)
-            link = keep_alive.Link(key, plain, plain)
+            link = keep_alive.PooledConnection(key, plain, plain)
             with ExitStack() as on_failure:
                 on_failure.enter_context(plain.socket)
                 if proxy and not forwarder:
@@ -202,7 +202,12 @@ async def request(
 
 
 async def _exchange(
-    link: keep_alive.Link, head: h11.Request, body: bytes | AsyncIterable[bytes], most_bytes: int, *, keeps: bool
+    link: keep_alive.PooledConnection,
+    head: h11.Request,
+    body: bytes | AsyncIterable[bytes],
+    most_bytes: int,
+    *,
+    keeps: bool,
 ) -> Answer:
     stream = link.stream
     connection = h11.Connection(h11.CLIENT)
@@ -224,7 +229,7 @@ async def _exchange(
         return answer
 
 
-async def _is_reusable(link: keep_alive.Link, connection: h11.Connection) -> bool:
+async def _is_reusable(link: keep_alive.PooledConnection, connection: h11.Connection) -> bool:
     """Discards the rest of the response, if it is short and arrives promptly."""
     received = 0
     with trio.move_on_after(MAX_DISCARD_S), suppress(trio.BrokenResourceError, h11.RemoteProtocolError, OSError):

@@ -14,7 +14,7 @@ MAX_IDLE = 128
 
 
 @dataclass(slots=True, eq=False)
-class Link:
+class PooledConnection:
     """A connection. `key` has everything that decided where it leads and how it was verified."""
 
     key: Hashable
@@ -23,20 +23,20 @@ class Link:
     idle: trio.CancelScope = field(default_factory=trio.CancelScope)
 
 
-_IDLE = trio.lowlevel.RunVar[list[Link] | None]("idle HTTP connections", None)
+_IDLE = trio.lowlevel.RunVar[list[PooledConnection] | None]("idle HTTP connections", None)
 
 
-def take(key: Hashable) -> Link | None:
+def take(key: Hashable) -> PooledConnection | None:
     """Returns an idle connection on which nothing has arrived. The caller must close it, or `keep` it."""
     for link in reversed(links := _IDLE.get() or []):
         if link.key == key and not link.plain.socket.is_readable():
             links.remove(link)
             link.idle.cancel()
-            return Link(key, link.plain, link.stream)
+            return PooledConnection(key, link.plain, link.stream)
     return None
 
 
-def keep(link: Link, idle_s: float = IDLE_S) -> None:
+def keep(link: PooledConnection, idle_s: float = IDLE_S) -> None:
     """Closes the connection unless it is taken within this time."""
     if (links := _IDLE.get()) is None:
         _IDLE.set(links := [])
@@ -46,7 +46,7 @@ def keep(link: Link, idle_s: float = IDLE_S) -> None:
     trio.lowlevel.spawn_system_task(_expire, link, links, idle_s)
 
 
-async def _expire(link: Link, links: list[Link], idle_s: float) -> None:
+async def _expire(link: PooledConnection, links: list[PooledConnection], idle_s: float) -> None:
     try:
         with link.idle:
             await trio.sleep(idle_s)

@@ -55,7 +55,7 @@ class Raft(Protocol):
         """Returns the Raft status, which includes the voters and the commit index."""
 
 
-class Links(Protocol):
+class PeerMessaging(Protocol):
     """The part of the control links that this module uses."""
 
     def on_message(self, kind: str, callback: Callable[[str, bytes], None]) -> None:
@@ -88,7 +88,7 @@ class _PinnedState(NamedTuple):
 class Divergence:
     """Exchanges and compares digests. `run` must be running, and raises Diverged if this member is the outlier."""
 
-    def __init__(self, me: str, state: ReplicatedState, raft: Raft, links: Links) -> None:
+    def __init__(self, me: str, state: ReplicatedState, raft: Raft, links: PeerMessaging) -> None:
         self._me = me
         self._state = state
         self._raft = raft

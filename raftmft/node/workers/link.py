@@ -48,7 +48,7 @@ Handler = Callable[[Responder[Any]], None]
 _Reply = TypeVar("_Reply")
 
 
-class Link:
+class WorkerLink:
     """The link to one worker. `run` serves the worker's requests, and `request` and `notify` send to it."""
 
     _handler: Handler

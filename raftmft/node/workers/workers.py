@@ -26,7 +26,7 @@ from raftmft.core.protocols import SFTP
 from raftmft.errors import RaftmftError
 from raftmft.interpreter import python_command
 from raftmft.logs.lines import fields
-from raftmft.node.workers.link import Link
+from raftmft.node.workers.link import WorkerLink
 from raftmft.node.workers.responder import Responder
 from raftmft.polling import Poller
 from raftmft.wire.preface import ACCEPTED, WORKER_SIZE
@@ -78,7 +78,7 @@ class Worker:
         number: int,
         name: str,
         process: subprocess.Popen[bytes],
-        link: Link,
+        link: WorkerLink,
         handover_socket: trio.socket.SocketType,
     ) -> None:
         self.number = number
@@ -505,7 +505,7 @@ class Workers:
         finally:
             link_there.close()
             handover_there.close()
-        link = Link(link_here, self._poller)
+        link = WorkerLink(link_here, self._poller)
         worker = Worker(
             number, self._name_of(self._starts), process, link, trio.socket.from_stdlib_socket(handover_here)
         )

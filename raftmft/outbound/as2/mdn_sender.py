@@ -7,7 +7,7 @@ requested delay in seconds, and whether the server was reached. An empty order e
 from __future__ import annotations
 
 from raftmft.as2.mdn import RawMdn
-from raftmft.child.link import Link
+from raftmft.child.link import ChildLink
 from raftmft.outbound.buckets.responses import retry_after_s
 from raftmft.outbound.push_link import Fault
 from raftmft.outbound.remote import as2 as http
@@ -31,7 +31,7 @@ def _post(endpoint: Endpoint, mdn: RawMdn) -> tuple[str, str, float, bool]:
     return f"HTTP {response.status}", "", 0, True
 
 
-def main(node: Link) -> None:
+def main(node: ChildLink) -> None:
     """Carries out the orders that the node sends."""
     while order := node.receive():
         node.send(*_post(Endpoint(**order[0]), RawMdn.from_bytes(bytes(order[1]))))

@@ -26,7 +26,7 @@ from raftmft.as2.headers import MdnRequest, MessageHeaders
 from raftmft.as2.mdn import Mdn, RawMdn, parse_mdn
 from raftmft.as2.mime import header_map
 from raftmft.as2.writer import MessageWriter, PreparedMessage, Protection
-from raftmft.child.link import HEARTBEAT, Link
+from raftmft.child.link import HEARTBEAT, ChildLink
 from raftmft.core.as2.agreement import Agreement
 from raftmft.core.as2.messages import AWAITING, CONFIRMED, FAILED, MADE, NOT_MADE, SENT, UNKNOWN
 from raftmft.core.as2.terms import ASYNC, NONE, PASSWORD, SIGNING, SYNC, Terms
@@ -130,7 +130,7 @@ def mdn_in(response: Response) -> tuple[RawMdn, Mdn]:
     return raw, parse_mdn(raw)
 
 
-def _reported(body: Iterator[Buffer], sock: socket.socket, node: Link) -> Iterator[Buffer]:
+def _reported(body: Iterator[Buffer], sock: socket.socket, node: ChildLink) -> Iterator[Buffer]:
     """Yields small pieces, and reports each. The kernel would otherwise buffer megabytes, and hide slow progress."""
     sock.setsockopt(socket.IPPROTO_TCP, getattr(socket, "TCP_NOTSENT_LOWAT", 25), network.PIECE_BYTES)
     for data in body:
@@ -139,7 +139,7 @@ def _reported(body: Iterator[Buffer], sock: socket.socket, node: Link) -> Iterat
             node.send(HEARTBEAT)
 
 
-def _send(node: Link, order: dict[str, Any]) -> Result:
+def _send(node: ChildLink, order: dict[str, Any]) -> Result:
     def read() -> bytes:
         node.send("read")
         return bytes(node.receive()[0])
@@ -170,7 +170,7 @@ def _send(node: Link, order: dict[str, Any]) -> Result:
         return failure._replace(detail=str(error), fault=fault)
 
 
-def main(node: Link) -> None:
+def main(node: ChildLink) -> None:
     """Carries out the orders that the node sends."""
     while message := node.receive():
         node.send("end", *_send(node, message[0]))

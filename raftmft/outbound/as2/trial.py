@@ -24,7 +24,7 @@ from raftmft.as2.certificates import load_certificate
 from raftmft.as2.errors import As2Error
 from raftmft.as2.headers import new_message_id
 from raftmft.as2.mdn import Mdn, verify_mdn
-from raftmft.child.link import Link
+from raftmft.child.link import ChildLink
 from raftmft.core.as2.agreement import Agreement
 from raftmft.core.as2.messages import FAILED
 from raftmft.core.as2.terms import ASYNC, ENCRYPTION, NONE, SYNC, Terms
@@ -42,7 +42,7 @@ _INCONCLUSIVE = (
 )
 
 
-def main(node: Link) -> None:
+def main(node: ChildLink) -> None:
     """Tests the endpoint that the node sends."""
     fields, logs_in, trial = node.receive()
     node.send(probe(Endpoint(**fields), logs_in, partial(_run, **trial)))

@@ -8,7 +8,7 @@ from __future__ import annotations
 import posixpath
 from contextlib import closing, suppress
 
-from raftmft.child.link import Link
+from raftmft.child.link import ChildLink
 from raftmft.outbound.remote.base import FileError, RemoteError
 from raftmft.outbound.remote.clients import connect, objects_of
 from raftmft.outbound.remote.endpoint import BUCKETS, Endpoint
@@ -28,7 +28,7 @@ def remove(endpoint: Endpoint, target: bytes, names: list[str]) -> None:
                     remote.delete(path, entry)
 
 
-def main(node: Link) -> None:
+def main(node: ChildLink) -> None:
     """Carries out the order that the node sends."""
     endpoint, target, names = node.receive()
     with suppress(RemoteError):

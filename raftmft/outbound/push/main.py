@@ -10,7 +10,7 @@ from contextlib import AsyncExitStack, closing
 from dataclasses import asdict, replace
 from typing import Any
 
-from raftmft.child.link import Link
+from raftmft.child.link import ChildLink
 from raftmft.outbound.push_link import CredentialsRefused, PushError, PushJournal, PushSource, ServerError, Task, serve
 from raftmft.outbound.remote import checks
 from raftmft.outbound.remote.base import FileError, LoginRefused, RemoteError
@@ -23,7 +23,7 @@ class PushSession(AsyncExitStack):
     Except for SFTP, the clients block, which is harmless because the process does nothing else. Each is slow to import.
     """
 
-    def __init__(self, node: Link) -> None:
+    def __init__(self, node: ChildLink) -> None:
         super().__init__()
         self._node = node
         self._client: Any = None
@@ -68,7 +68,7 @@ class PushSession(AsyncExitStack):
         await self._client.deliver(Order(**asdict(login_of(endpoint)), **asdict(replace(task, target=target.hex()))))
 
 
-def main(node: Link) -> None:
+def main(node: ChildLink) -> None:
     """Carries out the orders that the node sends."""
 
     async def deliver(order: dict[str, Any]) -> None:

@@ -23,7 +23,7 @@ from concurrent import futures
 from contextlib import ExitStack, contextmanager, suppress
 from typing import TypeVar
 
-from raftmft.child.link import Link
+from raftmft.child.link import ChildLink
 from raftmft.outbound.remote import checks
 from raftmft.outbound.remote.base import ConnectionStep, Exists, FileError, NotFound, RemoteError
 from raftmft.outbound.remote.endpoint import Endpoint
@@ -246,7 +246,7 @@ def _refuse_data_directory(directory: int, path: bytes) -> None:
         )
 
 
-def main(node: Link) -> None:
+def main(node: ChildLink) -> None:
     """Checks the root of the endpoint that the node sends."""
     try:
         mount = Mount(Endpoint(**node.receive()[0]))

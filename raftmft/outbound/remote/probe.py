@@ -17,7 +17,7 @@ from contextlib import closing
 from dataclasses import replace
 from itertools import islice
 
-from raftmft.child.link import Link
+from raftmft.child.link import ChildLink
 from raftmft.outbound.remote import as2, clients
 from raftmft.outbound.remote.base import ConnectionStep, FileError, OnPassed, RemoteEntry, RemoteError, Truncated
 from raftmft.outbound.remote.dialing import NO_FINGERPRINT
@@ -123,7 +123,7 @@ def _fingerprint_of(endpoint: Endpoint) -> str:
     return ""
 
 
-def main(node: Link) -> None:
+def main(node: ChildLink) -> None:
     """Tests the endpoint that the node sends."""
     fields, *options = node.receive()
     node.send(probe(Endpoint(**fields), *options))

@@ -10,7 +10,7 @@ from contextlib import AsyncExitStack
 
 import asyncssh
 
-from raftmft.child.link import Link
+from raftmft.child.link import ChildLink
 from raftmft.outbound.push_link import PushError, PushJournal, PushSource, ServerError, reason_of, serve, shown
 from raftmft.outbound.sftp.delivery import Delivery
 from raftmft.outbound.sftp.link import Order
@@ -22,7 +22,7 @@ from raftmft.outbound.sftp.transfer import DISCONNECTED, CannotResume
 class SftpSession(AsyncExitStack):
     """Logs in for the first order, and stays logged in until it is closed."""
 
-    def __init__(self, node: Link, names: OptionNames) -> None:
+    def __init__(self, node: ChildLink, names: OptionNames) -> None:
         super().__init__()
         self._node = node
         self._names = names
@@ -59,7 +59,7 @@ class SftpSession(AsyncExitStack):
         journal.finish()
 
 
-def main(node: Link) -> None:
+def main(node: ChildLink) -> None:
     """Carries out the orders that the node sends."""
     session = SftpSession(node, PUSH_NAMES)
     serve(node, session, lambda order: session.deliver(Order(**order)))

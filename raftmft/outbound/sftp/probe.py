@@ -11,7 +11,7 @@ import posixpath
 
 import asyncssh
 
-from raftmft.child.link import Link
+from raftmft.child.link import ChildLink
 from raftmft.outbound.push_link import PushError, reason_of, shown
 from raftmft.outbound.sftp.link import Order
 from raftmft.outbound.sftp.login import UnknownHostKey, log_in
@@ -44,7 +44,7 @@ async def _probe(order: Order) -> str:
     return f"logged in as {order.user}; {state}"
 
 
-def main(node: Link) -> None:
+def main(node: ChildLink) -> None:
     """Tests the order that the node sends."""
     try:
         node.send(True, asyncio.run(_probe(Order(**node.receive()[0]))), "")

@@ -8,7 +8,7 @@ from raftmft.core import commands as c
 from raftmft.core.gateways.registry import TOKEN_LIFETIME_MS
 from raftmft.errors import NoQuorum
 from raftmft.features.gateways.health import SETTLING_MS, SHAPE
-from raftmft.features.gateways.link import LinkState
+from raftmft.features.gateways.link import GatewayLinkState
 from raftmft.node.config.impact import Impact
 from raftmft.wire.gateway import Report
 from tests.support.node.api_world import Client, bearer
@@ -29,7 +29,7 @@ def reported(w, later_ms=SETTLING_MS):
 
 async def test_an_unused_token_needs_attention_once_it_has_expired(w):
     await w.add()
-    w.links["dmz1"] = LinkState(False, "connection refused", w.now_ms, None)
+    w.links["dmz1"] = GatewayLinkState(False, "connection refused", w.now_ms, None)
     assert reported(w) == ("pending", [], "ok")
     assert reported(w, TOKEN_LIFETIME_MS) == ("expired", ["expired-gateways"], "warning")
 
@@ -39,7 +39,7 @@ async def test_a_lost_link_needs_attention_after_a_moment_and_keeps_the_counter(
     w.connect(connections=7)
     assert reported(w) == ("connected", [], "ok")
     assert dict(w.feature.measure_labeled())["dmz1"]["gateway_connections"] == 7
-    w.links["dmz1"] = LinkState(False, "connection refused", w.now_ms, None)
+    w.links["dmz1"] = GatewayLinkState(False, "connection refused", w.now_ms, None)
     assert reported(w, 0)[:2] == ("unreachable", [])
     assert reported(w) == ("unreachable", ["unreachable-gateways"], "warning")
     assert dict(w.feature.measure_labeled()) == {
@@ -99,7 +99,7 @@ async def test_only_an_admin_changes_gateways_and_each_change_is_audited(w):
 async def test_a_missing_or_broken_pool_needs_attention(w):
     def attention(later_ms=SETTLING_MS, **reported):
         report = Report("1.0", ("n1", "n2", "n3"), ports={"ftps": 21}, passive_ports="61000-61999", **reported)
-        w.links.update(dict.fromkeys("ab", LinkState(True, "", w.now_ms, report)))
+        w.links.update(dict.fromkeys("ab", GatewayLinkState(True, "", w.now_ms, report)))
         return "".join(entry.text for entry in w.feature.attention(w.now_ms + later_ms))
 
     for number, name in enumerate("ab", 1):

@@ -13,7 +13,7 @@ import trio.testing
 
 from raftmft.errors import NoQuorum, OutcomeUnknown, Overloaded, RaftmftError
 from raftmft.node.runtime.errors import Rejected
-from raftmft.node.workers.link import Link
+from raftmft.node.workers.link import WorkerLink
 from raftmft.node.workers.responder import Responder
 from raftmft.wire import frames
 from raftmft.wire import link as wire
@@ -29,9 +29,9 @@ from tests.support.steady_clock import GUARD_S, steady_clock  # noqa: F401
 pytestmark = pytest.mark.slow
 
 
-def pair() -> tuple[Link, trio.SocketStream]:
+def pair() -> tuple[WorkerLink, trio.SocketStream]:
     here, there = socket.socketpair()
-    return Link(here), trio.SocketStream(trio.socket.from_stdlib_socket(there))
+    return WorkerLink(here), trio.SocketStream(trio.socket.from_stdlib_socket(there))
 
 
 def in_task(handler: Any) -> Any:

@@ -14,7 +14,7 @@ from tests.support.worker.raw_client import RawSftp
 
 T = TypeVar("T")
 LOG_MESSAGES = """
-from raftmft.worker.link import Link
+from raftmft.worker.link import LinkToNode
 
 def logged(send):
     def send_and_log(self, message, *more):
@@ -23,7 +23,7 @@ def logged(send):
         return send(self, message, *more)
     return send_and_log
 
-Link.request, Link.notify = logged(Link.request), logged(Link.notify)
+LinkToNode.request, LinkToNode.notify = logged(LinkToNode.request), logged(LinkToNode.notify)
 """
 
 

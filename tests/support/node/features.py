@@ -11,7 +11,7 @@ from raftmft.features.base import FeatureSet
 from raftmft.features.connections.impact import ConnectionPreviews
 from raftmft.features.retention.previews import RetentionPreviews
 from raftmft.features.rules.previews import RulePreviews
-from raftmft.features.share_links.previews import LinkPreviews
+from raftmft.features.share_links.previews import ShareLinkPreviews
 from raftmft.node.host.settings import Settings
 from raftmft.server.admin.impact import ClusterPreviews
 from raftmft.server.attention.entries import attention
@@ -40,5 +40,5 @@ def all_previews(state, epoch, facts) -> list:
         AccountPreviews(state, epoch, FEATURES),
         DefaultsApi(state, epoch),
         ProfilePreviews(state, epoch),
-        *(kind(state, epoch) for kind in (RulePreviews, RetentionPreviews, ConnectionPreviews, LinkPreviews)),
+        *(kind(state, epoch) for kind in (RulePreviews, RetentionPreviews, ConnectionPreviews, ShareLinkPreviews)),
     ]

@@ -8,7 +8,7 @@ from raftmft.core import commands as c
 from raftmft.core.gateways.registry import token_hash
 from raftmft.core.levels import CURRENT
 from raftmft.features.gateways.feature import GatewaysFeature
-from raftmft.features.gateways.link import LinkState
+from raftmft.features.gateways.link import GatewayLinkState
 from raftmft.node.host.clock import now_ms
 from raftmft.node.keys.vault import Vault
 from raftmft.wire import gateway_token
@@ -43,4 +43,4 @@ class GatewaysWorld(World):
 
     def connect(self, name="dmz1", members=("n1", "n2", "n3"), connections=0):
         report = Report("1.0", tuple(members), connections, 2, {"sftp": 22})
-        self.links[name] = LinkState(True, "", self.now_ms, report)
+        self.links[name] = GatewayLinkState(True, "", self.now_ms, report)

@@ -19,7 +19,7 @@ import traceback
 from contextlib import suppress
 from typing import Any, NoReturn
 
-from raftmft.child.link import Link, run
+from raftmft.child.link import ChildLink, run
 from raftmft.core.sqlite_errors import describe, log_sql_error
 from raftmft.errors import RaftmftError
 from raftmft.features.backup.tasks import messages
@@ -34,7 +34,7 @@ MIN_WORK_S = 1.0
 class TaskServer:
     """Serves the calls of the node."""
 
-    def __init__(self, link: Link) -> None:
+    def __init__(self, link: ChildLink) -> None:
         self._link = link
         self._numbers = itertools.count(1)
         self._questions: dict[int, queue.SimpleQueue[tuple[int, Any]]] = {}
