@@ -264,6 +264,39 @@ def test_no_source_file_exceeds_the_line_limit() -> None:
     )
 
 
+UNIQUE_NAMES_IN = (
+    "raft",
+    "cluster",
+    "store",
+    "coordination",
+    "transport",
+    "node/chunks",
+    "node/members",
+    "core/machine",
+)
+MAX_NAMESAKES = 3
+"""One operation may have one name as an SFTP packet, a worker's request and a command."""
+
+
+def test_class_names_are_not_ambiguous() -> None:
+    """A class of the cluster's core has no namesake. Never rename a class whose name is stored or sent."""
+    places: dict[str, list[tuple[Path, int]]] = {}
+    for path in modules():
+        for line, text in enumerate(path.read_text().splitlines(), 1):
+            if found := re.match(r"class ([A-Z]\w*)", text):
+                places.setdefault(found[1], []).append((path, line))
+
+    def limit(path: Path) -> int:
+        return 1 if any(path.is_relative_to(ROOT / package) for package in UNIQUE_NAMES_IN) else MAX_NAMESAKES
+
+    assert_no_violations(
+        (path, line, f"{len(namesakes)} classes are called {name}; qualify the name of the new one")
+        for name, namesakes in places.items()
+        for path, line in namesakes
+        if len(namesakes) > limit(path)
+    )
+
+
 def module_of(path: Path) -> str:
     return ".".join(["raftmft", *path.relative_to(ROOT).with_suffix("").parts]).removesuffix(".__init__")
 
