@@ -11,7 +11,7 @@ from raftmft.core.command import Path
 from raftmft.core.fs import preconditions
 from raftmft.core.fs.admission import Space, check_name, check_size, check_space
 from raftmft.core.fs.commands import Precondition
-from raftmft.core.fs.namespace import DIRECTORY, FILE, Entry, Namespace, Resolved, not_found
+from raftmft.core.fs.namespace import DIRECTORY, FILE, Namespace, Resolved, StatEntry, not_found
 from raftmft.core.fs.partials import Partials
 from raftmft.core.fs.reservations import Reservations
 from raftmft.core.identity.access.permissions import Principal, reader, visitor_refused, writer
@@ -26,7 +26,7 @@ class Description(NamedTuple):
     """`path` has its links resolved. `entry` is None if nothing is published there, or if a drop box hides it."""
 
     path: Path
-    entry: Entry | None
+    entry: StatEntry | None
     digest: str
     rights: int
 
@@ -85,7 +85,7 @@ class Descriptions:
             preconditions.check(condition, entry)
         return quota.largest_size(saved=saved, replaced=replaced) if quota.quota_bytes else MAX_FILE_SIZE
 
-    def _look(self, principal: Principal, path: Path, *, follow: bool) -> tuple[Resolved, Entry | None]:
+    def _look(self, principal: Principal, path: Path, *, follow: bool) -> tuple[Resolved, StatEntry | None]:
         looked = (
             self._namespace.visitors.look(principal, path, follow=follow)
             if principal.is_visitor

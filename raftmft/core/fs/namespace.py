@@ -67,8 +67,8 @@ ROW_COLUMNS = (
 )
 
 Rows = list[tuple[Any, ...]]
-Entry = dict[str, Any]
-Entries = list[Entry]
+StatEntry = dict[str, Any]
+Entries = list[StatEntry]
 Look = dict[str, Any]
 Chain = list[int]
 Viewer = str | View
@@ -115,7 +115,7 @@ class EntryLocation(NamedTuple):
     tree: int
 
 
-def entry_of(row: tuple[Any, ...], uid: int) -> Entry:
+def entry_of(row: tuple[Any, ...], uid: int) -> StatEntry:
     """Converts the columns of _ENTRY to the dictionary that `stat` and `list` return.
 
     The mode includes the file type bits, and times are in seconds. The entry of a link also has "target". The viewing
@@ -167,7 +167,7 @@ class Namespace:
         """
 
     # --- queries for the node ------------------------------------------------------------------------------------
-    def stat(self, user: str, path: Path, *, follow: bool = True) -> Entry | Rejection:
+    def stat(self, user: str, path: Path, *, follow: bool = True) -> StatEntry | Rejection:
         """Returns the published entry at `path` in the user's view.
 
         If there is none, it returns the user's partial upload, with "partial": True, ID 0 and the checkpointed size.
@@ -208,7 +208,7 @@ class Namespace:
 
         return self._answer(ask)
 
-    def ruled_entry(self, view: View, path: Path, directory_rights: int) -> Entry | None:
+    def ruled_entry(self, view: View, path: Path, directory_rights: int) -> StatEntry | None:
         """Returns the entry that a listing shows for a path that has its own rule or leads to one, or None."""
         is_shown = path in view.open_ways or (
             view.rules[path].rights if path in view.rules else directory_rights & LIST
@@ -267,7 +267,7 @@ class Namespace:
             return isinstance(refusal, Blocked)
         return False
 
-    def _stat(self, user: Viewer, path: Path, follow: bool) -> tuple[Resolved, Entry | None]:
+    def _stat(self, user: Viewer, path: Path, follow: bool) -> tuple[Resolved, StatEntry | None]:
         view = self.view(user)
         resolved = self.find(view, path, follow=follow)
         uid = view.uid
@@ -320,7 +320,7 @@ class Namespace:
         ]
         return [row for row in rows if row[0] not in ways] if ways else rows, ruled
 
-    def _entry(self, view: View, inode: int) -> Entry:
+    def _entry(self, view: View, inode: int) -> StatEntry:
         if inode == VIRTUAL:
             return {**self._entry(view, view.home), "id": VIRTUAL, "mode": S_IFDIR | DIRECTORY_MODE}
         row = self._state.db.execute(f"SELECT {_ENTRY} FROM inodes i WHERE i.id = ?", (inode,)).fetchone()

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from raftmft.core.command import Handlers, TypedCommand, TypedHandlers, V
 from raftmft.core.fs.commands import ConditionalPublish, ConditionalRemove, Precondition, Publish, Remove
-from raftmft.core.fs.namespace import FILE, Entry, Namespace, Resolved
+from raftmft.core.fs.namespace import FILE, Namespace, Resolved, StatEntry
 from raftmft.core.fs.uploads import Upload, Uploads
 from raftmft.core.identity.access.permissions import writer
 from raftmft.core.inspection.commands import ScreenedPublish
@@ -23,7 +23,7 @@ cannot be reworded.
 """
 
 
-def check(condition: Precondition, entry: Entry | None) -> None:
+def check(condition: Precondition, entry: StatEntry | None) -> None:
     """Raises Refuse(CONFLICT) unless the condition holds for a published entry, or for a free name if that is None."""
     holds = not condition.must_exist if entry is None else condition.holds_for(entry["version"], entry["mtime"])
     if not holds:

@@ -14,7 +14,7 @@ from typing import Any, NamedTuple
 from raftmft.core.command import AUTOMATION, SAFE_TRASH, Attrs, Path
 from raftmft.core.fs.admission import NO_QUOTA, Admission, Space, Version, VersionSource
 from raftmft.core.fs.commands import Publish
-from raftmft.core.fs.namespace import FILE, Entry, Namespace, entry_of
+from raftmft.core.fs.namespace import FILE, Namespace, StatEntry, entry_of
 from raftmft.core.fs.origins import RESCUE, UPLOAD
 from raftmft.core.fs.publish import version_of
 from raftmft.core.fs.uploads import Upload
@@ -87,7 +87,7 @@ class PendingFile(NamedTuple):
         )
 
     @property
-    def entry(self) -> Entry:
+    def entry(self) -> StatEntry:
         """The answer to a STAT by the uploader."""
         return entry_of((self.id, FILE, self.mode, 0, 0, self.atime, self.mtime, self.size, 1, self.id), self.uid)
 

@@ -51,7 +51,7 @@ _NAMES = OptionNames(
 _NOT_FOUND = (asyncssh.SFTPNoSuchFile, asyncssh.SFTPNoSuchPath)
 _NEW_FILE = asyncssh.FXF_WRITE | asyncssh.FXF_CREAT | asyncssh.FXF_TRUNC
 _ANYONE_READS = 0o444
-Entry = tuple[str, bool, int, int | None, int | None]
+ListedName = tuple[str, bool, int, int | None, int | None]
 """The name, whether it is a directory, the size, the modification time and the permissions."""
 
 
@@ -259,7 +259,7 @@ class SftpStorage:
             raise base.too_large(self, name)
         return content.getvalue()
 
-    def _scan_all(self, folders: tuple[str, ...], session: SftpClientSession) -> tuple[tuple[Entry, ...], ...]:
+    def _scan_all(self, folders: tuple[str, ...], session: SftpClientSession) -> tuple[tuple[ListedName, ...], ...]:
         """Lists several directories at once. A missing one is empty, unless the root is missing too."""
         listings = []
         for future in [session.submit(partial(_scan, session, self._path(folder))) for folder in folders]:
@@ -282,8 +282,8 @@ async def _log_in(login: Login) -> asyncssh.SSHClientConnection:
         raise (PermanentError if error.is_lasting else TransientError)(str(error)) from None
 
 
-async def _scan(session: SftpClientSession, path: bytes) -> tuple[Entry, ...]:
-    entries: list[Entry] = []
+async def _scan(session: SftpClientSession, path: bytes) -> tuple[ListedName, ...]:
+    entries: list[ListedName] = []
     count = 0
     async for found in session.sftp.scandir(path):
         session.note_progress()

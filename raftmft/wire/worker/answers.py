@@ -8,7 +8,7 @@ from collections.abc import Callable
 from operator import itemgetter
 
 from raftmft.core.fs.inline_uploads import InlineUploads
-from raftmft.core.fs.namespace import ROW, Entry, Namespace
+from raftmft.core.fs.namespace import ROW, Namespace, StatEntry
 from raftmft.core.fs.uploads import Uploads
 from raftmft.core.identity.access.permissions import Principal
 from raftmft.core.inspection.pending import PendingFiles
@@ -140,7 +140,7 @@ def content_of(value: ContentValue) -> Manifest:
     return Manifest(value["size"], value["depth"], value["ids"])
 
 
-def entry_of(entry: Entry) -> names.Entry:
+def entry_of(entry: StatEntry) -> names.Entry:
     """Converts an entry of the state machine to the form in which workers get it."""
     return names.Entry(
         entry["id"],

@@ -2,7 +2,7 @@
 
 from raftmft.core.command import Path
 from raftmft.core.fs.clients import ENDED, ClientInfo
-from raftmft.core.fs.namespace import S_IFREG, Entry, Namespace
+from raftmft.core.fs.namespace import S_IFREG, Namespace, StatEntry
 from raftmft.core.fs.partials import EXPIRE_AFTER_MS
 from raftmft.core.fs.uploads import Uploads
 from raftmft.core.identity.access.rights import LIST, WRITE
@@ -29,7 +29,7 @@ class SenderFacts:
         self._partials = uploads.partials
         self._clients = uploads.clients
 
-    def of_entry(self, user: str, session: int, path: Path, entry: Entry, now_ms: int) -> Caveat | None:
+    def of_entry(self, user: str, session: int, path: Path, entry: StatEntry, now_ms: int) -> Caveat | None:
         """Returns the caveat of a published file or a partial upload."""
         if entry["kind"] != "file" or (entry["id"] and not self._uploads.overwrites.may_exist()):
             return None

@@ -15,7 +15,7 @@ from typing import Any, NamedTuple
 
 from raftmft.core.command import Handlers, Path
 from raftmft.core.fs.fresh_uploads import FRESH_MS, Fresh
-from raftmft.core.fs.namespace import FILE, Entry, Namespace, Resolved, entry_of
+from raftmft.core.fs.namespace import FILE, Namespace, Resolved, StatEntry, entry_of
 from raftmft.core.identity.access.rights import READ, WRITE
 from raftmft.core.rules.actions.commands import TombstonesExpire
 from raftmft.core.rules.registry import Facts
@@ -53,7 +53,7 @@ class Tombstone(NamedTuple):
     session: int
 
     @property
-    def entry(self) -> Entry:
+    def entry(self) -> StatEntry:
         """The answer to the sender's STAT."""
         inode = (self.file, FILE, self.mode, 0, 0, self.atime, self.mtime, self.size, 1, self.version)
         return entry_of(inode, self.uid)
