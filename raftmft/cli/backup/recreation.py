@@ -7,7 +7,7 @@ from typing import Any
 
 import click
 
-from raftmft.cli.common.client import Client, Conflict, NodeCommand, UnknownPath
+from raftmft.cli.common.client import Client, Conflict, NodeCommand, NoSuchRoute
 from raftmft.cli.common.inputs import Moment
 from raftmft.cli.common.output import print_json, progress, size_text
 from raftmft.cli.retention.file_restore import Restore, print_restore, require_complete, run_restore
@@ -94,7 +94,7 @@ def _start(client: Client, subject: dict[str, Any], as_of: str | None, snapshot:
             found: Report = client.call(
                 "POST", f"{ROUTE}/start", {**subject, **selection, "dry_run": dry_run}, timeout_s=LIMIT_S
             )
-    except UnknownPath:
+    except NoSuchRoute:
         raise RaftmftError(
             "this node runs an older version that cannot restore from a backup; upgrade all members first"
         ) from None

@@ -31,6 +31,7 @@ REMOVAL_TIMEOUT_S = 3600.0
 """A home or folder with millions of files is deleted in many steps."""
 MAX_TOKEN_CHARS = 1024
 _FORMER_NO_ROUTE = "there is no /api/"
+"""NO_ROUTE as the earliest versions word it."""
 _TOKEN = re.compile(r"raftmft-[0-9]{1,18}-[A-Za-z0-9_-]{43}")
 
 
@@ -38,12 +39,8 @@ class NotFound(RaftmftError):
     """The requested resource does not exist."""
 
 
-class UnknownPath(NotFound):
+class NoSuchRoute(NotFound):
     """The node's version does not have the requested route."""
-
-
-class NoSuchRoute(UnknownPath):
-    """The same, from a node that says so with NO_ROUTE. The earliest versions do not."""
 
 
 class Conflict(RaftmftError):
@@ -255,10 +252,8 @@ def _error(status: int, data: bytes) -> RaftmftError:
         return NoQuorum(text)
     if code == "unknown":
         return OutcomeUnknown(text)
-    if status == 404 and text.startswith(NO_ROUTE):
+    if status == 404 and text.startswith((NO_ROUTE, _FORMER_NO_ROUTE)):
         return NoSuchRoute(text)
-    if status == 404 and text.startswith(_FORMER_NO_ROUTE):
-        return UnknownPath(text)
     return {404: NotFound, 409: Conflict}.get(status, RaftmftError)(text)
 
 

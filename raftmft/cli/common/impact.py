@@ -11,7 +11,7 @@ from typing import Any
 
 import click
 
-from raftmft.cli.common.client import Client, NodeCommand, UnknownPath
+from raftmft.cli.common.client import Client, NodeCommand, NoSuchRoute
 from raftmft.cli.common.inputs import is_interactive
 from raftmft.cli.common.output import print_json
 from raftmft.errors import NodeUnreachable, NoQuorum, RaftmftError
@@ -21,7 +21,6 @@ from raftmft.text.display import one_line
 ROUTE = "/api/v1/impact"
 LIMIT_S = 120.0
 TOO_OLD = "this node runs an older version and cannot preview the command"
-"""How a node reports that it lacks a preview. The wording depends on its version."""
 _JUDGED_BY_HEALTH = ("member remove", "member set-mode", "config set")
 """Commands whose refusal can end at any moment. Sending one in spite of it could run it without the question."""
 
@@ -48,7 +47,7 @@ class Preview:
         except (NodeUnreachable, NoQuorum):
             raise
         except RaftmftError as error:
-            is_too_old = isinstance(error, UnknownPath)
+            is_too_old = isinstance(error, NoSuchRoute)
             if is_too_old and self.dry_run:
                 raise RaftmftError(f"{TOO_OLD}, so nothing was changed; run it on an upgraded node") from None
             if not is_too_old and (self.dry_run or may_ask):
@@ -76,7 +75,7 @@ class Preview:
         """
         try:
             impacts = [self._fetch(command, query) for query in queries]
-        except UnknownPath:
+        except NoSuchRoute:
             raise RaftmftError(f"this node runs a version without {command}; upgrade all members first") from None
         if self.dry_run and self.output == "json":
             print_json([{"dry_run": True, **impact} for impact in impacts])

@@ -9,7 +9,7 @@ from typing import Any
 
 import click
 
-from raftmft.cli.common.client import Client, UnknownPath
+from raftmft.cli.common.client import Client, NoSuchRoute
 from raftmft.cli.common.exit_codes import FAILED
 from raftmft.cli.common.inputs import as_text, is_interactive
 from raftmft.cli.common.output import print_warnings, progress, size_text
@@ -65,7 +65,7 @@ def _start(client: Client, source: ImportSource, path: str, *, is_dry: bool) -> 
         return client.call(
             "POST", ROUTE, {"path": path, "source": as_text(os.path.abspath(source.directory)), "dry_run": is_dry}
         )
-    except UnknownPath:
+    except NoSuchRoute:
         raise RaftmftError(_TOO_OLD.format("import files")) from None
 
 

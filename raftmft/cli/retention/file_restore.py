@@ -8,7 +8,7 @@ from typing import Any
 
 import click
 
-from raftmft.cli.common.client import Client, UnknownPath
+from raftmft.cli.common.client import Client, NoSuchRoute
 from raftmft.cli.common.impact import Preview
 from raftmft.cli.common.inputs import is_interactive
 from raftmft.cli.common.output import print_json, progress
@@ -45,7 +45,7 @@ def run_restore(client: Client, body: dict[str, Any], *, dry_run: bool, may_ask:
     """
     try:
         restore: Restore = client.call("POST", ROUTE, body)
-    except UnknownPath:
+    except NoSuchRoute:
         raise RaftmftError(
             "this node runs an older version that cannot restore to a point in time; upgrade all members first"
         ) from None
