@@ -69,7 +69,9 @@ class PasswordReviewer:
             if (await self._epoch.value(command))["postponed"]:
                 return
         if self._next_ms:  # Otherwise, the configuration has changed meanwhile.
-            self._next_ms = int(min(next_ms, time_ms + MAX_PAUSE_MS))
+            # A review uses the cluster's time, so it does nothing while only this member's clock has advanced.
+            pause_ms = RETRY_MS if names else MAX_PAUSE_MS
+            self._next_ms = int(min(next_ms, time_ms + pause_ms))
 
 
 def _ages(view: ConfigView) -> PasswordAges:

@@ -13,7 +13,9 @@ from tests.support.mailbox import Mailbox
 
 pytestmark = [
     pytest.mark.usefixtures("faulty_hosts"),
-    pytest.mark.timings({"features.accounts.password_expiry.LOOK_EVERY_S": 0.2}),
+    pytest.mark.timings(
+        {"features.accounts.password_expiry.LOOK_EVERY_S": 0.2, "features.accounts.password_expiry.RETRY_MS": 200}
+    ),
 ]
 OLD = "the first password"
 NEW = "the second password"

@@ -328,3 +328,14 @@ def test_a_manager_cannot_lift_the_maximum_age() -> None:
         assert (
             "needs the role operator" in world.apply(change("set user cy", "admin token desk", **fields)).rejection.text
         )
+
+
+async def test_a_review_is_repeated_soon_if_the_leaders_clock_was_ahead_of_the_cluster(site: Aging, monkeypatch):
+    site.limit(90)
+    leader_ms = site.start_ms + 76 * DAY_MS
+    monkeypatch.setattr(password_expiry, "now_ms", lambda: leader_ms)
+    await site.reviewer.review()
+    assert not site.waiting()
+    site.now_ms = leader_ms = leader_ms + password_expiry.RETRY_MS
+    await site.reviewer.review()
+    assert len(site.waiting()) == 1
