@@ -122,6 +122,7 @@ nav:
       - reference/links.md
       - reference/imports.md
       - reference/rules.md
+      - reference/actions.md
       - reference/pull-jobs.md
       - reference/tracking.md
       - reference/feature-levels.md

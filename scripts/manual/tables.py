@@ -141,8 +141,7 @@ def file_policies_page() -> str:
             ],
         ),
         paragraph(
-            "For unpacked and decrypted files, see also "
-            "[Limits of the sender](../automation/transform.md#limits-of-the-sender)."
+            "For unpacked and decrypted files, see also [Limits of the sender](actions.md#limits-of-the-sender)."
         ),
     )
 
