@@ -130,6 +130,7 @@ nav:
       - reference/nodes.md
       - reference/network.md
       - reference/file-policies.md
+      - reference/recovery.md
       - reference/backup-format.md
       - reference/clients.md
       - reference/client-guesses.md

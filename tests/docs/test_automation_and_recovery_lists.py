@@ -66,7 +66,7 @@ LISTS: dict[tuple[str, str], Collection[str]] = {
     ("automation/transfers.md", "Follow a file"): {kind.step for kind in STEP_KINDS.values()},
     ("automation/transfers.md", "Find the reason"): REASONS,
     ("recovery/recover-cluster.md", "Missing content"): [kind.name for kind in content_registry.KINDS],
-    ("recovery/restore-files.md", "Restore to a point in time"): CHANGES,
+    ("reference/recovery.md", "Restoring files"): CHANGES,
     ("reference/rules.md", "When a download is complete"): _OUTCOMES.values(),
     ("reference/rules.md", "Attempts in the audit log"): ACTIONS.keys() - {"delete"},
     ("reference/tracking.md", "Audit records of failures"): FAILURE_KINDS,

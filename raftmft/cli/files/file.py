@@ -198,7 +198,7 @@ def drop(client: Client, output: str, preview: Preview, version: int) -> None:
     type=Moment(back=True),
     metavar="TIME",
     help="Put PATH back as it was at this time, like 2027-03-01T08:00:00Z or 2h (ago). Without an offset, "
-    "the time is in UTC.",
+    "the time is in UTC. A date alone means the start of that day.",
 )
 @click.option(
     "--from",

@@ -237,7 +237,7 @@ def test_uploads_work_in_a_bucket_with_object_lock(s3_proxy: FaultyProxy, opened
 
 def test_the_documented_policy_suffices_with_a_session_token(minio: Minio, opened: Open) -> None:
     location = minio.target().location
-    page = (Path(__file__).parents[3] / "docs/recovery/backups.md").read_text()
+    page = (Path(__file__).parents[3] / "docs/reference/recovery.md").read_text()
     policy = re.findall(r"```json\n(.*?)```", page, re.DOTALL)[0]
     policy = policy.replace("example-backups", location.bucket().name).replace("/files/", "/backups/")
 
