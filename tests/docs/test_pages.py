@@ -29,7 +29,7 @@ from tests.support import tiers
 from tests.support.as2.peers import PYAS2LIB, running_peer
 from tests.support.cluster import settling
 from tests.support.cluster.harness import kill_node, wait_for
-from tests.support.manual.fences import CHECKOUT, Block, Terminal, labelled_blocks, shell_blocks
+from tests.support.manual.fences import CHECKOUT, Block, Terminal, blocks, labelled_blocks, shell_blocks
 from tests.support.manual.forking import FORK_CLIENT, command_server
 from tests.support.manual.pages import ABSENT, LASTING, ROUTINE_OPERATIONS
 from tests.support.partners.directories import Partner
@@ -37,7 +37,7 @@ from tests.support.suite import forked
 
 pytestmark = pytest.mark.slow
 
-HOSTS = {"a": "127.0.0.1", "b": "127.0.0.2", "c": "127.0.0.3", "d": "127.0.0.4"}
+HOSTS = {"a": "127.0.0.1", "b": "127.0.0.2", "c": "127.0.0.3", "d": "127.0.0.4", "e": "127.0.0.5"}
 SFTP = "sftp -P $SFTP_PORT -i acme.key -o StrictHostKeyChecking=no -o UserKnownHostsFile=known acme@$LISTEN"
 """Opens a session as acme on the terminal's host, for the tests' own setup and checks."""
 PROGRAMS = ("lftp", "rclone", "curl", "psftp", "sshfs", "restic")
@@ -199,8 +199,9 @@ def run_all(terminal: Terminal, page: str) -> None:
     """Runs the page's blocks in order. Marks the test as skipped if a block needs a program that is missing.
 
     A block with the label `example` names a server or mount that does not exist here, and is not run.
+    One with the label `host D` needs an empty host, and has its own test.
     """
-    blocks_here = [block for block in shell_blocks(page) if block.label != "example"]
+    blocks_here = [block for block in shell_blocks(page) if block.label not in ("example", "host D")]
     try:
         for block in blocks_here:
             if not lacks(block.label):
@@ -399,6 +400,33 @@ def test_operate(members: Members) -> None:
             assert not sessions(hosts)
         finally:
             client.kill()
+
+
+def test_add_a_member(members: Members) -> None:
+    hosts = members("a")
+    hosts.names += "d"
+    steps = {block.label: block for block in shell_blocks("docs/operations/members.md")}
+    hosts.terminal("a").run(steps["token"])
+    hosts.terminal("d").run(steps["host D"])
+    assert hosts.run("a", "raftmft member list").count("active") == 2
+
+
+def test_two_data_centers(tmp_path: Path) -> None:
+    page = "docs/operations/two-data-centers.md"
+    steps = labelled_blocks(page)
+    assert list(steps) == ["every host", "first host", "other hosts"], "terminals are already set up for the first"
+    (promised,) = [block.text for block in blocks(page) if block.text.startswith("tolerates")]
+    others = {"b": ("e2", "east"), "c": ("w1", "west"), "d": ("w2", "west"), "e": ("t1", "third")}
+    with command_server() as fork_socket:
+        hosts = Hosts(tmp_path, "abcde", tiers.scaled(fork_socket, ""))
+        try:
+            hosts.terminal("a", **{"10.1.0.1": HOSTS["a"]}).run(steps["first host"])
+            for host, (name, zone) in others.items():
+                values = {"NAME=e2 ZONE=east": f"NAME={name} ZONE={zone}", "10.1.0.2": HOSTS[host]}
+                hosts.terminal(host, **values).run(steps["other hosts"])
+            wait_for("the zones", lambda: promised in hosts.run("a", "raftmft status || true"))
+        finally:
+            hosts.destroy()
 
 
 def sessions(hosts: Hosts) -> list[str]:

@@ -35,6 +35,7 @@ HERE = (
     "docs/accounts/users.md",
     "docs/accounts/web-accounts.md",
     "docs/operations/availability.md",
+    "docs/operations/two-data-centers.md",
     "docs/recovery/recover-cluster.md",
     "docs/operations/upgrade.md",
     *ROUTINE_OPERATIONS,
