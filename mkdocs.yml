@@ -128,6 +128,7 @@ nav:
       - reference/feature-levels.md
       - reference/status.md
       - reference/nodes.md
+      - reference/drills.md
       - reference/network.md
       - reference/file-policies.md
       - reference/recovery.md

@@ -201,7 +201,7 @@ def test_the_counters_that_must_not_be_summed_are_listed() -> None:
         for feature in FEATURES
         for item in {**feature.counters, **(feature.labeled.counters if feature.labeled else {})}.items()
     ]
-    listed = section("operations/monitoring.md", "Prometheus and Grafana").split("Do not sum")[1].split("\n- ")[0]
+    listed = section("reference/status.md", "Counters").split("Do not sum")[1]
     shared = {f"raftmft_{name}_total" for name, text in counters if "this node" not in text}
     assert spans(listed) == shared, 'the help of a counter that belongs to one node must say "this node"'
 
