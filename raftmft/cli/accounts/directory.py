@@ -37,14 +37,19 @@ _with_fields = combined(
     ),
     click.option("--base", metavar="DN", help="The base DN under which to search for users."),
     click.option("--filter", metavar="FILTER", help="An additional LDAP filter that a user's entry must match."),
-    click.option("--bind-dn", metavar="DN", help="The service account that searches for users."),
+    click.option(
+        "--bind-dn",
+        metavar="DN",
+        help="The service account that searches for users. Without it or --bind-pattern, searches are anonymous.",
+    ),
     click.option(
         "--bind-password-stdin", is_flag=True, help="Read the service account's password from standard input."
     ),
     click.option(
         "--bind-pattern",
         metavar="TEXT",
-        help="Bind directly as the user, with a DN such as uid={user},dc=example,dc=com.",
+        help="Bind directly as the user, with a DN such as uid={user},dc=example,dc=com. With --base, it can also "
+        "be {user}@example.com or EXAMPLE\\{user}.",
     ),
     click.option(
         "--name-attribute",
@@ -66,7 +71,11 @@ _with_fields = combined(
     ),
     click.option("--group-base", metavar="DN", help="Search for groups under this DN instead of reading memberOf."),
     click.option(
-        "--group-filter", metavar="FILTER", help="The filter that finds a user's groups, such as (member={dn})."
+        "--group-filter",
+        metavar="FILTER",
+        help="The filter that finds a user's groups, such as (member={dn}) or (memberUid={user}). By default, member, "
+        "uniqueMember and memberUid are tried, and nested groups for ad. The service account must be allowed to search "
+        "the attribute that names the groups, usually cn.",
     ),
     click.option(
         "--group-map",
@@ -81,7 +90,8 @@ _with_fields = combined(
         "--template",
         multiple=True,
         metavar="FIELD=VALUE",
-        help="A setting for newly created accounts, such as quota_bytes=10GiB. Can be repeated.",
+        help="A setting for newly created accounts, such as quota_bytes=10GiB. Write grants, or several groups, as a "
+        "JSON list. Can be repeated.",
     ),
     click.option(
         "--cache",

@@ -35,6 +35,8 @@ def refusals(client: Client, output: str, name: str | None, limit: int) -> None:
 
     Shows the last 7 days of the user NAME, or of all users whom you may see. Attempts with names that resemble no
     account are only in the audit log.
+
+    The cluster keeps 20 different refusals of each user, including attempts with a former name or the email address.
     """
     try:
         value = client.get("/api/v1/refused-logins", user=name, limit=limit)

@@ -109,7 +109,11 @@ def add(client: Client, output: str, name: str, password_stdin: bool, keys: tupl
     "Accounts that were created in the period are omitted.",
 )
 def list_users(client: Client, output: str, contains: str | None, unused: int | None) -> None:
-    """List the users."""
+    """List the users.
+
+    Files and space count only the home, not shared folders. An enabled user who cannot log in by any protocol is
+    marked, but login hours, bans, session limits and the answers of LDAP directories are not checked for that.
+    """
     users = client.get("/api/v1/users", contains=contains, unused_s=unused)["users"]
     used = [field for field in ("display_name", "email") if any(u.get(field) for u in users)]
     print_list(
@@ -229,6 +233,9 @@ def add_key(client: Client, output: str, name: str, file: str, source: str | Non
 
     Adds each key in FILE that the user NAME does not have yet. As in authorized_keys, a key can be preceded by the
     options from="..." and expiry-time="...", which work like --from and --expires.
+
+    Networks must be IP addresses, and an expiry-time without a time of day means the start of that day. Options that
+    apply to every user anyway, such as restrict and no-pty, are accepted. Other options and private keys are refused.
     """
     path = f"/api/v1/users/{quote(name, safe='')}/keys"
     limits = {"from": source, "expires": expires}

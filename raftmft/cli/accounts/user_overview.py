@@ -23,6 +23,9 @@ def overview(client: Client, output: str, name: str) -> None:
 
     This lists the problems, folders, rules, pull jobs and expected files of the user NAME, as far as your role can see
     them. For the account and its logins, use 'raftmft user show'.
+
+    It shows ten items of each kind; 'raftmft rule list --user NAME' and the like show all. A rule that only writes to
+    the user's directories is not recognized if its target begins with a placeholder.
     """
     value = client.get(f"{route(USER, name)}/overview")
     exit_if_json(output, value)

@@ -167,6 +167,9 @@ def exposed(client: Client, output: str) -> None:
 
     Before release 0.5.0, the web client stored sent and requested files in these directories, even in a shared folder.
     At most 1,000 are listed.
+
+    The cluster never moves or deletes them. Have the owners do that, or change the grants; deleted files may remain in
+    the folder's trash. If the files are meant to be shared, rename the directory once its links are no longer needed.
     """
     directories = client.get("/api/v1/exposed-sendings")["directories"]
     exit_if_json(output, directories)
