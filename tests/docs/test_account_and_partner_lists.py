@@ -37,7 +37,7 @@ LISTS: dict[tuple[str, str], Collection[str]] = {
     ("getting-started/containers.md", "Environment variables"): found_in_source(r'"(RAFTMFT_\w*[A-Z])"', "server/auto"),
     ("accounts/users.md", "Protocols"): ALLOWABLE_PROTOCOLS,
     ("accounts/sharing.md", "Rights"): [*WORDS, *SETS],
-    ("accounts/import.md", "Restrictions that disable a user"): found_in_source(
+    ("reference/imports.md", "Restrictions that disable a user"): found_in_source(
         r'\.(?:hold\(|restrictions\[|restrictions\.setdefault\()"([\w-]+)"',
         "features/accounts/importing",
         "cli/accounts/importing",

@@ -192,7 +192,7 @@ def test_the_earliest_expiry_limits_how_long_an_entry_is_cached(slapd: Slapd) ->
 
 
 def test_the_manual_lists_every_attribute_of_the_table() -> None:
-    page = (Path(__file__).parents[4] / "docs/accounts/directories.md").read_text()
+    page = (Path(__file__).parents[4] / "docs/reference/accounts.md").read_text()
     rows = "".join(line for line in page.splitlines() if line.startswith("|"))
     assert [name for name in states.ATTRIBUTES if f"`{name}`" not in rows] == []
 
