@@ -17,6 +17,7 @@ storage:
   size: 100Gi
   className: ""
   # Gives existing data to a new runAsUser, with an init container that runs as root. Turn it off again afterward.
+  # Meanwhile, the namespace must allow the Pod Security level "baseline".
   changeOwner: false
 
 resources:
@@ -39,6 +40,7 @@ settings:
 
 # How long a stopping pod keeps running while the cluster depends on it, and how long a pod that is scaled in may take
 # to copy its content to the others and to finish its transfers. After this time, the pod stops regardless.
+# The termination grace period is this time plus stop_notice_s, drain_timeout_s and 40 seconds.
 leaveTimeoutSeconds: 3600
 
 # The Service to which clients connect. `port` is for SFTP.
@@ -75,7 +77,9 @@ ftp:
   annotations: {}
 
 # The number of machines that the pods must be spread over; null means 3. If there are fewer machines, each runs at
-# most one pod and the other pods stay Pending. Set this to 1 for a single-machine test cluster.
+# most one pod and the other pods stay Pending. Set this to 1 for a single-machine test cluster. Cordoned machines
+# and those with a taint that the pods do not tolerate do not count. Additional pods may share a machine, and with it
+# copies of the same file. To keep them apart, set this to the largest number of pods. A change restarts the pods.
 # With more than six pods, allow at most two per machine: three could be a majority of the voters (raft.max_voters).
 minHosts: null
 # ScheduleAnyway makes spreading a preference and ignores minHosts. One machine failure may then break the quorum.
@@ -86,6 +90,7 @@ affinity: {}
 priorityClassName: ""
 
 # Sets each member's zone from a label of its machine, at every start. Changing zones makes the cluster move content.
+# This overrides `raftmft member set-zone`. If the label cannot be read, the node logs a warning and keeps its zone.
 zones:
   enabled: false
   # With kubernetes.io/hostname, each machine is a zone.
@@ -129,8 +134,10 @@ autoscaling:
   sessionsPerMember: 200
   # builtin needs nothing else. hpa creates a HorizontalPodAutoscaler, which needs raftmft_sessions in the custom
   # metrics API. auto keeps the HorizontalPodAutoscaler of a release that has one, and otherwise selects builtin.
+  # Without access to the Kubernetes cluster, auto selects hpa only if --api-versions lists the custom metrics API.
   controller: auto
   # For builtin: how long the load must stay high before pods are added, and low before each pod is removed.
+  # Changing these or the limits above restarts no pod.
   scaleUpSeconds: 30
   scaleDownSeconds: 900
   # Omits spec.replicas, for tools that render the chart without access to the Kubernetes cluster. Removing the field

@@ -61,7 +61,7 @@ def _print_schema(context: click.Context, _: click.Parameter, is_wanted: bool) -
 def apply(client: Client, output: str, file: IO[bytes], dry_run: bool, prune: bool, yes: bool) -> None:
     """Configure the cluster from a YAML or JSON file.
 
-    Either all changes are applied or none. Use 'raftmft export' to get a file to start from.
+    If the file has an error, nothing is changed. Use 'raftmft export' to get a file to start from.
 
     An omitted field is reset to its default, except for passwords, secrets and second factors, which are kept. Secrets
     are given as references to a file or an environment variable. On a terminal, the command asks for confirmation

@@ -72,7 +72,7 @@ class DocumentsApi:
             ApiOperation(
                 "POST",
                 f"{V1}/apply",
-                "Apply a configuration document, either completely or not at all; some sections need the role admin",
+                "Apply a configuration document, or nothing if it has an error; some sections need the role admin",
                 self._apply,
                 applied,
                 OPERATOR,

@@ -1,4 +1,4 @@
-"""Reads the configuration of a container from its environment variables (docs/getting-started/containers.md)."""
+"""Reads the configuration of a container from its environment variables (docs/reference/configuration.md)."""
 
 from __future__ import annotations
 
