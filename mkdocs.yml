@@ -115,6 +115,7 @@ nav:
       - reference/commands.md
       - reference/options.md
       - reference/settings.md
+      - reference/configuration.md
       - reference/api.md
       - reference/metrics.md
       - reference/exit-codes.md

@@ -34,7 +34,7 @@ def found_in_source(pattern: str, *packages: str) -> set[str]:
 
 
 LISTS: dict[tuple[str, str], Collection[str]] = {
-    ("getting-started/containers.md", "Environment variables"): found_in_source(r'"(RAFTMFT_\w*[A-Z])"', "server/auto"),
+    ("reference/configuration.md", "Environment variables"): found_in_source(r'"(RAFTMFT_\w*[A-Z])"', "server/auto"),
     ("accounts/users.md", "Protocols"): ALLOWABLE_PROTOCOLS,
     ("accounts/sharing.md", "Rights"): [*WORDS, *SETS],
     ("reference/imports.md", "Restrictions that disable a user"): found_in_source(

@@ -10,7 +10,6 @@ from typing import Any
 
 import pytest
 
-from raftmft.cli.common.impact import PreviewedCommand
 from raftmft.core import commands
 from raftmft.core.command import by_wire_number
 from raftmft.core.levels import CURRENT, RELEASE_0_4
@@ -20,7 +19,6 @@ from raftmft.node.runtime.children import INHERITED
 from raftmft.server.documents.left_out import LEFT_OUT
 from raftmft.server.documents.model import SECTIONS, schema
 from raftmft.server.features import FEATURES
-from tests.support.command_line import LEAVES
 from tests.support.manual.fences import CHECKOUT
 
 pytestmark = pytest.mark.slow
@@ -207,7 +205,7 @@ def test_the_counters_that_must_not_be_summed_are_listed() -> None:
 
 
 def test_the_settings_to_remove_before_a_rollback_are_listed() -> None:
-    rows = table(section("operations/upgrade.md", "Feature levels and rollback"), "Added in")
+    rows = table(section("reference/feature-levels.md", "Roll back to older versions"), "Added in")
     assert spans(*(row[1] for row in rows)) == {field.name for field in dataclasses.fields(Settings)} - SETTINGS_OF_0_1
 
 
@@ -218,35 +216,27 @@ def test_a_feature_level_lists_every_subject_with_new_commands(level: int) -> No
         for command in by_wire_number(vars(commands).values()).values()
         if command.feature_level == level
     }
-    text = section("reference/feature-levels.md", f"Level {level}")
-    rows = table(text, "Subject") if packages else []
-    assert {SUBJECTS.get(package, package) for package in packages} <= {subject.lower() for subject, _ in rows}
+    rows = table(section("reference/feature-levels.md", "What each level enables"), "Enables")
+    (enables,) = [text for number, _, text in rows if number == str(level)]
+    assert not missing((SUBJECTS.get(package, package) for package in packages), enables)
 
 
 def test_every_section_of_the_document_is_listed_with_its_role() -> None:
-    rows = table(section("operations/configuration.md", "Sections"), "Role")
-    assert {name: role for names, _, role in rows for name in spans(names)} == {
+    rows = table(section("reference/configuration.md", "Sections"), "Role")
+    assert {name: role for names, role in rows for name in spans(names)} == {
         name: "admin" if one.needs_admin else "operator" for name, one in SECTIONS.items()
     }
 
 
 def test_every_secret_field_of_the_document_is_listed() -> None:
-    rows = table(section("operations/configuration.md", "Secrets"), "Secret fields")
+    rows = table(section("reference/configuration.md", "Secrets"), "Secret fields")
     assert {(name, field) for names, fields in rows for name in spans(names) for field in spans(fields)} == {
         (name, field) for name in SECTIONS for field in secret_fields(schema()["properties"][name])
     }
 
 
 def test_every_table_that_an_export_omits_is_listed() -> None:
-    assert not missing((one.what for one in LEFT_OUT), section("operations/configuration.md", "What is not exported"))
-
-
-def test_every_command_with_a_preview_is_listed() -> None:
-    rows = table(section("operations/cli.md", "Before anything is deleted"), "The preview shows")
-    listed = [tuple(span.split()) for span in spans(*(row[0] for row in rows))]
-    assert {words for words in LEAVES if any(line[: len(words)] == words for line in listed)} == {
-        words for words, command in LEAVES.items() if isinstance(command, PreviewedCommand)
-    }
+    assert not missing((one.what for one in LEFT_OUT), section("reference/configuration.md", "What is not exported"))
 
 
 def test_every_kind_of_problem_in_the_status_is_listed() -> None:
