@@ -82,7 +82,7 @@ connection_options = combined(
         "--azure-ca-file",
         "ca",
         metavar="FILE",
-        help="TLS: file with the only CAs to trust, as PEM or DER.  [default: the system's CAs]",
+        help="TLS: file with the only CAs to trust, as PEM, DER or PKCS #7.  [default: the system's CAs]",
     ),
     click.option(
         "--fingerprint",
@@ -197,13 +197,13 @@ connection_options = combined(
     click.option(
         "--as2-unsigned-mdn/--as2-signed-mdn",
         default=None,
-        help="AS2: whether the MDN may lack a signature.  [default: signed]",
+        help="AS2: whether the MDN may lack a signature, and then also the MIC.  [default: signed]",
     ),
     click.option(
         "--as2-mdn-timeout",
         "as2_mdn_timeout_s",
         type=Duration(days=7),
-        help="AS2: how long to wait for the MDN.  [default: 5m for sync, 1h for async]",
+        help="AS2: how long to wait for the MDN, at most 7d.  [default: 5m for sync, 1h for async]",
     ),
     click.option(
         "--as2-trust-duplicates/--no-as2-trust-duplicates",

@@ -63,7 +63,7 @@ _options = combined(
         "stable_for_s",
         type=DurationOrNone(),
         metavar="DURATION",
-        help="Take a file once it has not changed for this time; 0 to take it at once.  [default: 30s]",
+        help="Take a file once it has not changed for this time, at most 1h; 0 to take it at once.  [default: 30s]",
     ),
     click.option(
         "--marker",
