@@ -55,16 +55,16 @@ LISTS: dict[tuple[str, str], Collection[str]] = {
     ("reference/actions.md", "amqp and kafka"): options("amqp", "kafka"),
     **{("reference/actions.md", name): options(name) for name in ("unzip", "zip", "convert")},
     ("reference/actions.md", "encrypt and decrypt"): options("encrypt", "decrypt"),
-    ("automation/receipts.md", "Mail a report"): options("report"),
+    ("reference/tracking.md", "Reports"): options("report"),
     ("reference/actions.md", "Inspectors"): INSPECTORS,
-    ("automation/connections.md", "Test a connection"): set(ConnectionStep) - {ConnectionStep.TRANSFER},
-    ("automation/connections.md", "Connections in a configuration file"): fields(ConnectionInFile),
-    ("automation/pull-jobs.md", "Check a job with a dry run"): list(Action),
-    ("automation/pull-jobs.md", "Settings"): fields(PullJob),
-    ("automation/pull-jobs.md", "Each file is taken once"): files.STATES,
-    ("automation/expected-files.md", "Expect a file"): fields(Expectation),
-    ("automation/transfers.md", "Follow a file"): {kind.step for kind in STEP_KINDS.values()},
-    ("automation/transfers.md", "Find the reason"): REASONS,
+    ("reference/partner-servers.md", "Steps of a test"): set(ConnectionStep) - {ConnectionStep.TRANSFER},
+    ("reference/api/connections.md", "POST /api/v1/connections"): fields(ConnectionInFile),
+    ("reference/pull-jobs.md", "Actions of a dry run"): list(Action),
+    ("reference/api/jobs.md", "POST /api/v1/jobs"): fields(PullJob),
+    ("reference/pull-jobs.md", "Each file is taken once"): files.STATES,
+    ("reference/api/expectations.md", "POST /api/v1/expectations"): fields(Expectation),
+    ("reference/tracking.md", "Steps of a timeline"): {kind.step for kind in STEP_KINDS.values()},
+    ("reference/tracking.md", "Reasons for failures"): REASONS,
     ("recovery/recover-cluster.md", "Missing content"): [kind.name for kind in content_registry.KINDS],
     ("reference/recovery.md", "Restoring files"): CHANGES,
     ("reference/rules.md", "When a download is complete"): _OUTCOMES.values(),
@@ -72,7 +72,7 @@ LISTS: dict[tuple[str, str], Collection[str]] = {
     ("reference/tracking.md", "Audit records of failures"): FAILURE_KINDS,
     ("reference/tracking.md", "The protocol of a record"): set(SESSION_PROTOCOLS) - {SFTP},
     ("reference/as2.md", "Algorithms"): {*terms.SIGNING, *terms.ENCRYPTION} - {"none"},
-    ("reference/as2.md", "Options of a connection"): [
+    ("reference/commands/automation-and-audit.md", "raftmft connection add"): [
         "--" + name.removesuffix("_s").replace("_", "-").replace("headers", "header")
         for name in terms.FIELDS
         if name != "as2_partner"
@@ -93,5 +93,5 @@ def test_a_section_lists_every_declared_name(page: str, title: str) -> None:
 
 
 def test_the_description_of_a_receipt_lists_every_protocol() -> None:
-    (line,) = re.findall(r"- the protocol: .*", section("automation/receipts.md", "Give a partner a receipt"))
+    (line,) = re.findall(r"- the protocol: .*", section("reference/tracking.md", "Contents of a receipt"))
     assert not [name for name in SESSION_PROTOCOLS if name.upper() not in line]
