@@ -168,6 +168,7 @@ DELETE = operation(
     "Delete a file, a link or a directory",
     {204: "It was deleted.", 409: "The directory is not empty, or has to stay.", 412: _UNMET},
     parameters=[_PATH, _flag("recursive", "Deletes a directory with everything in it."), *_PRECONDITIONS],
+    description="A recursive delete is not atomic. After about 100,000 names it returns 409, and must be sent again.",
     tags=["files"],
 )
 POST = operation(

@@ -65,7 +65,9 @@ def routes(site: Site) -> list[HttpRoute]:
                     "Takes the body of POST /api/links without path, href and names, and makes the same checks. "
                     "size and files are the bytes and the number of the files that are still to be uploaded. "
                     "With draft, it only checks again. "
-                    "The terms are not stored: upload below href, and then repeat them in POST /api/links, with draft."
+                    "The terms are not stored: upload below href, and then repeat them in POST /api/links, with draft. "
+                    "SFTP and FTPS can upload below path. Files can be copied into a draft, but not moved. "
+                    "A user can have 100 drafts."
                 ),
                 responses={
                     201: openapi.answer("The draft.", _DRAFT),

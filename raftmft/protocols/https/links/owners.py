@@ -96,6 +96,22 @@ class NewLink:
     max_bytes: int | None = None
 
 
+NEW_LINK_DESCRIPTION = (
+    "Give `path`, or the `href` of a listing. `kind` is share (the default) or request. `expires` is a time or a "
+    "duration like 12h; the default is 7 days, or the server's maximum if that is less. `password` must meet the "
+    "password policy. `names` limits a shared folder to up to 500 entries.\n\n"
+    "Each of up to 20 `recipients` is mailed a link of their own, and with `require_code` also needs a code. With up "
+    "to 20 `emails`, a visitor needs a code that is sent to one of them, but the link is not mailed. `message` has up "
+    "to 2,000 characters. `show_sender` shows your name and address, as recipients or a message do. `notify` mails "
+    "you about downloads and uploads, at most every five minutes.\n\n"
+    "For a share link, `max_downloads` limits all visitors together, and `max_downloads_per_recipient` limits each "
+    "of the recipients or emails for each file. For a request link, `ask_name` makes visitors give a name, and "
+    "`max_bytes` limits all uploads together.\n\n"
+    "Instead of a path, `draft` sends everything in a draft, up to 10,000 files and folders, and `private` gives a "
+    "request link a directory that only you can read. A draft needs recipients, which may be empty."
+)
+
+
 @immutable
 class Withdrawal:
     """The body that locks a recipient out."""
@@ -161,11 +177,7 @@ def routes(site: Site) -> list[HttpRoute]:
             operation(
                 "Create a share link or a request link",
                 body=NewLink,
-                description="Give path, or the href of a listing. kind is share or request. expires is a time or a "
-                "duration like 7d. With emails, a visitor needs a code that is sent to one of them. Each of "
-                "the recipients is mailed a link of their own. names selects entries of a shared folder. "
-                "Instead of a path, draft sends everything in a draft, and private gives a request link a "
-                "directory that only you can read. A draft needs recipients, which may be empty.",
+                description=NEW_LINK_DESCRIPTION,
                 responses={
                     201: openapi.answer(
                         "The link. Its url and token cannot be shown again.", object_of(**_LINK, url=TEXT, token=TEXT)

@@ -179,8 +179,11 @@ def _operations() -> dict[tuple[str, str], openapi.Json]:
                     "Upload-Metadata",
                     is_required=True,
                     schema={**openapi.TEXT, "examples": ["path L2EudHh0"]},
-                    description="Keys with values in Base64: path or filename, and optionally overwrite, mtime, "
-                    "checksum, numbered and idempotency_key.",
+                    description="Keys with values in Base64. Give `path`, in an existing directory, or a `filename` in "
+                    "the top directory. `overwrite` may be false. `mtime` is in seconds since 1970. `checksum` is an "
+                    "algorithm, a space, and the digest of the whole file. `numbered` is true if you have added a "
+                    "number, as in `a (2).csv`, so that rules also match the name without it. A repeated request "
+                    "with the same `idempotency_key` (16 or more random characters) gets the same upload.",
                 ),
             ],
         ),
@@ -199,7 +202,9 @@ def _operations() -> dict[tuple[str, str], openapi.Json]:
             body=body,
             responses={
                 204: "The bytes up to Upload-Offset are durable. The last byte has published the file.",
-                409: "The upload is at another offset, another request has taken it over, or its name exists.",
+                409: "The upload is at another offset, another request has taken it over, or its name exists. "
+                "After the code `wrong_offset`, send HEAD and continue.",
+                500: "With the code `content_missing`, the earlier bytes are unavailable. Retry later, or start again.",
                 **of_content,
             },
             parameters=[
