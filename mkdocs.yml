@@ -134,6 +134,8 @@ nav:
       - reference/file-policies.md
       - reference/recovery.md
       - reference/backup-format.md
+      - reference/protocols.md
+      - reference/security.md
       - reference/clients.md
       - reference/client-guesses.md
       - reference/partner-servers.md

@@ -14,9 +14,8 @@ from raftmft.core.protocols import ALLOWABLE_PROTOCOLS
 from raftmft.features.accounts.login_check.reasons import LABELS
 from raftmft.files.failures import LOST
 from raftmft.protocols.ftp.commands import COMMANDS
-from raftmft.protocols.https.account.self_service import _ME
 from raftmft.protocols.https.common.errors import _STATUSES
-from raftmft.protocols.https.links.owners import NewLink
+from raftmft.protocols.https.links.owners import NEW_LINK_DESCRIPTION, NewLink
 from tests.support.manual.fences import CHECKOUT
 
 
@@ -43,8 +42,6 @@ LISTS: dict[tuple[str, str], Collection[str]] = {
         "cli/accounts/importing",
     ),
     ("reference/accounts.md", "Blocked symbolic links"): REASONS,
-    ("partners/file-api.md", "Your account"): _ME["properties"],
-    ("partners/links.md", "Create a link from a script"): [field.name for field in fields(NewLink)],
 }
 
 
@@ -54,6 +51,10 @@ def test_a_section_lists_every_declared_name(page: str, title: str) -> None:
     names = LISTS[page, title]
     assert names
     assert not [name for name in names if f"`{name}`" not in text]
+
+
+def test_the_openapi_document_explains_every_field_of_a_link() -> None:
+    assert not [field.name for field in fields(NewLink) if f"`{field.name}`" not in NEW_LINK_DESCRIPTION]
 
 
 def test_the_file_api_lists_every_file_error_with_its_status() -> None:
@@ -68,7 +69,7 @@ def test_the_file_api_lists_every_file_error_with_its_status() -> None:
 
 
 def test_every_ftp_command_is_listed() -> None:
-    assert not COMMANDS.keys() - set(re.findall(r"\w+", section("partners/ftps.md", "Commands")))
+    assert not COMMANDS.keys() - set(re.findall(r"\w+", section("reference/protocols.md", "FTP commands")))
 
 
 def test_every_service_of_the_login_check_is_listed() -> None:

@@ -172,19 +172,21 @@ def secret_fields(part: Any, field: str = "") -> Iterator[str]:
 
 def test_every_outbound_connection_is_listed() -> None:
     assert packages_with(*CONNECTS) - NO_OUTSIDE_DESTINATION == set(DESTINATIONS), "update security.md and this test"
-    rows = table(section("operations/security.md", "Outbound connections and programs"), "Purpose")
+    rows = table(section("reference/security.md", "Outbound connections and programs"), "Purpose")
     assert not missing((word for words in DESTINATIONS.values() for word in words), " ".join(row[1] for row in rows))
 
 
 def test_the_variables_that_child_processes_inherit_are_listed() -> None:
-    text = section("operations/security.md", "Outbound connections and programs")
+    text = section("reference/security.md", "Outbound connections and programs")
     assert spans(text.split("inherit only")[1]) == set(INHERITED)
 
 
-@pytest.mark.parametrize(("page", "title"), [("security.md", "Secrets and keys"), ("keys.md", "A stolen host")])
+@pytest.mark.parametrize(
+    ("page", "title"), [("reference/security.md", "Secrets and keys"), ("operations/keys.md", "A stolen host")]
+)
 def test_every_stored_secret_is_listed(page: str, title: str) -> None:
     assert packages_with("vault.seal(", "keyring.seal(", "plan.sealed(") == set(STORED_SECRETS), f"update {page}"
-    text = section(f"operations/{page}", title)
+    text = section(page, title)
     assert not missing((word for words in STORED_SECRETS.values() for word in words), text)
 
 

@@ -15,6 +15,7 @@ import pytest
 from raftmft import __version__
 from raftmft.cli.main import cli
 from raftmft.core.options import OPTIONS
+from raftmft.protocols.ftp.commands import COMMANDS as FTP_COMMANDS
 from tests.support.manual.fences import CHECKOUT, PAGES, blocks, shell_blocks
 from tests.support.manual.pages import ABSENT, ELSEWHERE, HERE, LASTING
 
@@ -109,7 +110,32 @@ def test_scripts_exist(page: str) -> None:
     assert not missing, missing
 
 
-@pytest.mark.parametrize("page", [page for page in PAGES if page.startswith("docs/partners/")])
+PARTNER_PAGES = [page for page in PAGES if page.startswith("docs/partners/")]
+_SFTP_REQUESTS = "OPEN|CLOSE|READ|WRITE|[LF]?STAT|F?SETSTAT|OPENDIR|READDIR|REMOVE|RENAME|MKDIR|RMDIR|SYMLINK|REALPATH"
+_PROTOCOL_VERB = re.compile(rf"\b(?:{'|'.join(FTP_COMMANDS)}|{_SFTP_REQUESTS})\b|\b[Rr]epl(?:y|ies)\s+\d{{3}}\b")
+_HTTP_METHOD = re.compile(r"\b(?:GET|HEAD|PUT|POST|PATCH|DELETE|OPTIONS)\b")
+_INTERNAL_TERM = re.compile(
+    r"\b(?:node|member|cluster|chunk|(?:un)?publish|partial|checkpoint|raft|quorum)(?:s|es|ed|ing)?\b", re.IGNORECASE
+)
+
+
+def jargon(text: str) -> list[str]:
+    """Returns the words that a partner would not know. Code spans may quote HTTP requests, names and error messages."""
+    prose = _SPAN.sub("", re.sub(r"\]\([^)]*\)", "]", text))
+    return _PROTOCOL_VERB.findall(text) + _HTTP_METHOD.findall(prose) + _INTERNAL_TERM.findall(prose)
+
+
+def test_jargon_is_recognized() -> None:
+    text = "After `STOR` or CLOSE and the reply 226, a Node publishes a PUT. Remember `no quorum` and `GET /files`."
+    assert jargon(text) == ["STOR", "CLOSE", "reply 226", "PUT", "Node", "publishes"]
+
+
+@pytest.mark.parametrize("page", PARTNER_PAGES)
+def test_a_page_for_partners_has_no_protocol_verbs_and_no_internal_terms(page: str) -> None:
+    assert not jargon(outside_blocks(page))
+
+
+@pytest.mark.parametrize("page", PARTNER_PAGES)
 def test_a_page_for_partners_needs_no_other_section_and_no_access_to_the_cluster(page: str) -> None:
     assert not [target for target, _ in links(page) if target.parent != CHECKOUT / "docs/partners"]
     text = (CHECKOUT / page).read_text()

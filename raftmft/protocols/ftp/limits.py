@@ -1,4 +1,4 @@
-"""The limits that protect the FTP ports. docs/partners/ftps.md lists them."""
+"""The limits that protect the FTP ports. docs/reference/protocols.md lists those that clients meet."""
 
 MAX_LINE_BYTES = 4096 + 256
 """A command with the longest path."""

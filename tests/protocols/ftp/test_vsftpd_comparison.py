@@ -21,7 +21,7 @@ SIZE ~/alike/b|MDTM 20010101000000 b|NLST -t|RNFR ~/alike/b|CWD ~|RNTO alike/e|C
 RMD d|DELE b|DELE b|DELE
 PASV|EPSV|EPSV 3|PORT 127,0,0,1,0,25|PORT nonsense|EPSV ALL|PASV|QUIT
 """
-INTENDED = [  # the command, vsftpd's code, and ours; docs/partners/ftps.md describes those that matter
+INTENDED = [  # the command, vsftpd's code, and ours; docs/reference/protocols.md describes those that matter
     ("NOOP", 530, 200),
     ("SYST", 530, 215),  # harmless before the login
     ("ACCT a", 502, 202),  # mainframes send it by default
