@@ -207,7 +207,8 @@ def pause(client: Client, output: str, name: str, duration_s: int | None) -> Non
     """Hold the pushes and jobs that use a connection.
 
     NAME is the connection. Its events wait without using up their attempts, and its jobs do not start. Transfers and
-    runs that have already begun are completed.
+    runs that have already begun are completed. A batch stops after its current file. 'raftmft job run' is refused, but
+    'raftmft connection test' still works.
     """
     one = client.call("POST", f"{_route(name)}/pause", {} if duration_s is None else {"duration_s": duration_s})
     say(output, one, f"connection {name} is paused {_pause_text(one)}")
@@ -218,7 +219,13 @@ def pause(client: Client, output: str, name: str, duration_s: int | None) -> Non
 def resume(client: Client, output: str, name: str) -> None:
     """End the pause of a connection.
 
-    NAME is the connection. If it is down, it is tried again immediately.
+    NAME is the connection. If it is down, it is tried again immediately. During an outage, members, rules and events
+    take turns at probing it, and the member that succeeds makes all deliveries for at least ten minutes. A probing
+    event keeps its own retry delay, so a short queue is probed less often. Probes of a refused key do not count as
+    attempts.
+
+    Jobs of an SFTP or FTPS connection that are due together wait up to 10 seconds for the first, so that only one tries
+    a stale password. A failed scheduled run is repeated after a successful test, or as a probe of a refused key.
     """
     say(output, client.call("POST", f"{_route(name)}/resume"), f"connection {name} resumed")
 

@@ -45,7 +45,8 @@ def event() -> None:
 def list_events(client: Client, output: str, **query: Any) -> None:
     """List events, newest first.
 
-    If an event is blocked, the list shows what it is waiting for. The last 10,000 completed events are kept.
+    If an event is blocked, the list shows what it is waiting for. The last 10,000 completed events are kept. For an
+    event that blocks others, it counts up to 1,000 of them.
     """
     value = client.get("/api/v1/events", **{name: one or None for name, one in query.items()})
     print_list(
@@ -67,7 +68,8 @@ def list_events(client: Client, output: str, **query: Any) -> None:
 def show(client: Client, output: str, number: int) -> None:
     """Show an event's details, member, progress and attempts.
 
-    ID is a number from 'raftmft event list'.
+    ID is a number from 'raftmft event list'. Up to 200 attempts are listed. A busy cluster may show only the first and
+    the recent ones.
     """
     value = client.get(f"/api/v1/events/{number}")
     while value.get("next_file"):
@@ -111,7 +113,10 @@ def retry(client: Client, output: str, preview: Preview, delivered: bool, **whic
     """Retry events now.
 
     Select one event by its ID, or the failed events of a rule with --rule. They run with the rule's current actions,
-    and do not repeat a delivery that is finished and unchanged.
+    and do not repeat a delivery that is finished and unchanged. Unfinished failure actions on the file are canceled,
+    and all run again after another failure. A mail goes to its deferred recipients, or else to the refused ones.
+    Private results are rebuilt, and delivery continues with the file that failed, or with the first if the destination
+    has changed.
     """
     _check(which)
     if not delivered:
@@ -137,7 +142,8 @@ def close(client: Client, output: str, number: int) -> None:
 def drop(client: Client, output: str, preview: Preview, **which: Any) -> None:
     """Delete events without running their remaining actions.
 
-    Select one event by its ID, or the failed events of a rule with --rule. This cannot be undone.
+    Select one event by its ID, or the failed events of a rule with --rule. This cannot be undone. Dropping a batch also
+    stops the failure actions on its remaining files. The audit log names the administrator.
     """
     _check(which)
     preview.confirm("event drop", "Drop these events?", **which)

@@ -17,6 +17,10 @@ def inspection() -> None:
 
     An inspection rule can keep an upload from being published until a scanner has accepted it. The files that pull
     jobs have rescued are listed and dropped here too, and 'raftmft job run' delivers them.
+
+    A pending file is replicated, counts toward quotas, and is deleted with its home or folder. It is not listed, but
+    its name is reserved, and an open waits up to 10 seconds for the verdict. Its uploader can check it, set its times
+    and mode, remove it, and rename it unless it replaces a file. Removing the uploader does not skip the inspection.
     """
 
 

@@ -50,7 +50,8 @@ selection_options = combined(
         multiple=True,
         metavar="PATTERN",
         help="Leave out matching files and whole directories, such as tmp, '.*' or /eu/old. Repeat it to give "
-        "the whole list; 'none' removes the condition.",
+        "the whole list; 'none' removes the condition. The selected directory and its parents are never excluded. "
+        "Without --path, patterns begin at the top of the home or folder.",
     ),
 )
 _rule_options = combined(
@@ -78,7 +79,8 @@ _rule_options = combined(
         multiple=True,
         metavar="ACTION",
         help="An action that runs when an event has failed and is no longer retried, such as 'move "
-        "to=/:errors/' or 'mail to=ops@example.org'. Can be repeated; 'none' removes them all.",
+        "to=/:errors/' or 'mail to=ops@example.org'. Can be repeated; 'none' removes them all. They run as "
+        "further events, listed as action-failed, and 'rule show' numbers them after the other actions.",
     ),
     click.option("--schedule", metavar="WHEN", help=f"When to run: {FORMS}."),
     *(
@@ -113,7 +115,8 @@ _rule_options = combined(
         "--batch-marker",
         metavar="PATTERN",
         help="Collect each directory's files into one event until a file with such a name arrives, such as "
-        "'*.done'; 'none' turns this off.",
+        "'*.done'; 'none' turns this off. A marker in a moved directory or an unpacked archive waits for all of "
+        "its files.",
     ),
     click.option(
         "--batch-schedule",
@@ -125,7 +128,7 @@ _rule_options = combined(
         "--order",
         type=click.Choice(["session", "sender"]),
         help="Whose events run one at a time, in the order of their arrival: those of one session, or all of "
-        "one sender, across sessions and members.  [default: sender]",
+        "one sender, across sessions and members. A change also applies to blocked events.  [default: sender]",
     ),
     click.option(
         "--results",
@@ -143,14 +146,16 @@ _rule_options = combined(
         "--parallel",
         type=click.IntRange(1, 64),
         metavar="N",
-        help="Number of events that each member processes concurrently. Those of one queue run one at a time; "
-        "see --order.  [default: 8]",
+        help="Number of events or inspections that each member processes concurrently. Events of one queue run one "
+        "at a time; see --order.  [default: 8]",
     ),
     click.option(
         "--restorable",
         metavar="PERIOD",
         help="How long a file that the rule deletes or replaces after a download stays in the trash, even "
-        "without a retention policy; 'off' leaves that to the policy.  [default: 7d]",
+        "without a retention policy; 'off' leaves that to the policy. A change applies to future downloads, and "
+        "each rule of a chain has its own period. Removing the rule or policy does not shorten it, and removing "
+        "a folder with such files needs --force.  [default: 7d]",
     ),
     click.option(
         "--hold/--wait",
@@ -195,7 +200,9 @@ def rule() -> None:
 def add(client: Client, output: str, name: str, **fields: Any) -> None:
     """Add a rule.
 
-    NAME is the name of the new rule. Give its triggers with --on or --schedule, and its actions with --do.
+    NAME is the name of the new rule. Give its triggers with --on or --schedule, and its actions with --do. A --path in
+    an unknown folder or outside --folder is rejected. The command warns if an absolute --path is not a directory yet,
+    or if another rule moves or deletes the same uploads.
     """
     _report(output, client.call("POST", "/api/v1/rules", {"name": name, **_body(fields)}), f"rule {name} added")
 
@@ -203,7 +210,11 @@ def add(client: Client, output: str, name: str, **fields: Any) -> None:
 @rule.command("list", epilog="Example: raftmft rule list")
 @click.option("--user", metavar="NAME", help="Only rules that this user can trigger, or that deliver to the user.")
 def list_rules(client: Client, output: str, user: str | None) -> None:
-    """List the rules, their event counts and any problems."""
+    """List the rules, their event counts and any problems.
+
+    Problems include a missing folder, secret or mail server, a refused address, and a faulty connection. Target names
+    with placeholders, and host names other than localhost, are not checked in advance.
+    """
     rules = client.get("/api/v1/rules", user=user)["rules"]
     exit_if_json(output, rules)
     counts = ("waiting", "failed", "done", "missed")
@@ -249,7 +260,8 @@ def set_rule(client: Client, output: str, name: str, **fields: Any) -> None:
     """Change a rule.
 
     NAME is the rule. Settings that you omit are kept. Events that are already waiting keep their old actions until you
-    run 'raftmft event retry'.
+    run 'raftmft event retry'. If you turn batches off, an open one waits for 'raftmft event close'. A disabled rule
+    collects no files, but its schedule still closes open batches.
     """
     _report(output, client.call("PATCH", _route(name), _body(fields)), f"rule {name} changed")
 
@@ -292,7 +304,9 @@ def test(
     """Show what a rule would do, or test its receivers.
 
     Evaluates the rule NAME against an audit record (--index) or an event (--event), without running it. With --contact,
-    the node contacts the receiver of each action instead, and the exit status is 1 if a test fails.
+    the node contacts the receiver of each action instead, and the exit status is 1 if a test fails. A member runs 4
+    such tests at a time, as the user raftmft-test with the file raftmft-test.txt. Quotas are not checked. A test needs
+    the role admin, is audited, and takes at most 60 seconds. A witness and a paused cluster run none.
     """
     if contact:
         if index or event:
@@ -328,7 +342,12 @@ def run(client: Client, output: str, name: str, path: str, dry_run: bool, resume
 
     The rule NAME gets each file at or below PATH (/:FOLDER/path or /USER/path) that meets its conditions, even if it
     has handled that file before. Files run in the order of their arrival, and markers last. The command returns when
-    all are queued.
+    all are queued. It fills at most half of the rule's queue, and stops after five minutes without space.
+
+    It skips symbolic links, unfinished files and their directory's markers, files written after the start, and what the
+    rule wrote in the last 10,000 events. It never replaces a correction, but a restored file counts as new. {{user}} is
+    the file's creator, or else the home's owner. Quarantine folders and rules with --networks or --protocols are
+    refused.
     """
     files = list(_run_pages(client, name, {"path": path, "dry_run": dry_run, "resume": resume}))
     queued = sum(not one["skipped"] for one in files)
@@ -371,7 +390,8 @@ def _run_pages(client: Client, name: str, body: dict[str, Any]) -> Iterator[dict
 def secret(output: str) -> None:
     """Generate a secret for signing webhooks.
 
-    The secret has the whsec_ format of Standard Webhooks. This command does not need a cluster.
+    The secret has the whsec_ format of Standard Webhooks. This command does not need a cluster. The key has 32 bytes.
+    Any other text, without surrounding white space, works as a key but causes a warning.
     """
     from raftmft.features.rules.actions.webhook import new_secret
 

@@ -173,14 +173,32 @@ def show(client: Client, output: str, id_: str, name: str | None) -> None:
 
 @transfer.command(cls=PreviewedCommand, epilog="Example: raftmft transfer resend 1234 --rule to-bank")
 @click.argument("id_", metavar="ID")
-@click.option("--rule", metavar="NAME", help="The rule to run. This is needed if several rules have handled the file.")
-@click.option("--force", is_flag=True, help="Send the file as the newest version, even if a correction has followed.")
+@click.option(
+    "--rule",
+    metavar="NAME",
+    help="The rule to run, which can be a later one of a chain. This is needed if several rules have handled the "
+    "file, unless only one of them pushes.",
+)
+@click.option(
+    "--force",
+    is_flag=True,
+    help="Send the file as the newest version, even if a correction has followed. This does not override "
+    "overwrite=no. To undo it, resend the correction with --force.",
+)
 def resend(client: Client, output: str, preview: Preview, id_: str, rule: str | None, force: bool) -> None:
     """Send a file again.
 
     For the ID of an upload, the rule that has handled it runs again on the same content, or on its whole batch. For a
     download, the file is put back so that it can be fetched again. The content must still exist in a file, a version or
-    the trash.
+    the trash. It may have been moved, renamed or copied. A file that is put back needs a free name, and triggers no
+    rules.
+
+    The resend is refused if the upload failed, the rule is disabled, the file has a waiting or failed event, or a new
+    user has the name of its removed sender. A resent file never joins another batch.
+
+    The event has a new idempotency key. Its move makes a copy, and its delete removes only what the resend has made. If
+    a target has the same content, the action succeeds. Other content that may not be replaced fails the event at once.
+    PGP gives other content each time, so the partner must have removed the first file.
     """
     _check_id(id_)
     _complete(client, "/api/v1/transfers", limit=1)
