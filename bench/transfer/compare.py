@@ -54,7 +54,7 @@ from bench.common.processes import total_cpu_s
 from bench.common.ratios import Ratio, order_of, paired_ratio
 from bench.common.servers import Server
 from bench.raft.members import Handle, stop, three_members
-from bench.transfer import workloads
+from bench.transfer import compare_plot, workloads
 from bench.transfer.workloads import Figure, Round, Workload, large_files, small_files
 from tests.support.cluster.released import LATEST, VERSIONS
 
@@ -326,6 +326,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
         metavar="FILE",
         help="append each result to this file as a line of JSON, as soon as it is complete",
     )
+    parser.add_argument("--plot", type=Path, metavar="FILE", help="draw the headline rows in this SVG file")
 
 
 def run_row(table: Table, row: Row, options: argparse.Namespace) -> Iterator[dict[str, Any]]:
@@ -364,5 +365,7 @@ def run(options: argparse.Namespace) -> None:
                 results.append(result)
                 print_result(result)
                 print(json.dumps(result), file=log, flush=True)
+    if options.plot:
+        options.plot.write_text(compare_plot.svg(results))
     rounds = max(result["rounds"] for result in results)
     print(json.dumps({"rounds": rounds, "scale": options.scale, "release": options.release, "rows": results}))

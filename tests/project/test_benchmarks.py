@@ -377,8 +377,11 @@ def test_compare(tmp_path: Path) -> None:
         str(tmp_path),
         "--log",
         str(tmp_path / "log"),
+        "--plot",
+        str(tmp_path / "plot.svg"),
     )
     rows = json.loads(line)["rows"]
+    assert (tmp_path / "plot.svg").read_text().count("/s</text>") == 8, "two bars for each of four headline operations"
     assert len(rows) == 7 and all(row["ours"]["per_s"] > 0 < row["theirs"]["per_s"] for row in rows)
     assert all(row["release"]["per_s"] > 0 for row in rows if row["peer"] == "sshd")
     assert 0 < rows[0]["ours"]["node_cpu_ms"]
