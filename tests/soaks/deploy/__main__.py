@@ -1,4 +1,10 @@
-"""Runs the manual's commands under real systemd, Compose and Kubernetes, inside private namespaces (as root)."""
+"""Runs the manual's commands under real systemd, Compose and Kubernetes, inside private namespaces (as root).
+
+The soak builds the packages and the image, and follows the manual with SFTP clients running. After each scenario, it
+compares every acknowledged file. Everything runs in the lab, a set of namespaces without a route out. Podman stands in
+for Docker, dnsmasq for CoreDNS, and a debootstrap root for the base image. Podman and containerd are installed if they
+are missing. With a filled cache, a complete run takes about 40 minutes on two idle cores.
+"""
 
 from __future__ import annotations
 

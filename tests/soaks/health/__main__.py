@@ -4,7 +4,13 @@ Each round starts a new cluster with clients, applies its events, and asks every
 the highest number that any member has promised, and expects uploads to work and every acknowledged file to be served.
 After the faults have ended, every member must say "ok" and serve every file.
 
-As root, as many rounds with several sites follow (zones.py). --layout and --fault select only such rounds.
+Six rounds, starting at a multiple of six, contain all events. With --old-members, only the current members get faults,
+and the three events that stop the whole cluster run only if --events names them. A failed round keeps its files, and
+prints the command that repeats its events; their timing may differ.
+
+As root, as many rounds with several sites follow (zones.py), in network namespaces with a round trip of 10 ms and
+1 Gbit/s between them. Each has one layout and one fault. Uploads must return within 15 seconds, so use an idle machine.
+--layout and --fault select only such rounds, and --members, --events and --old-members omit them.
 """
 
 from __future__ import annotations

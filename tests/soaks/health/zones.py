@@ -1,4 +1,14 @@
-"""Rounds with several sites: each starts a cluster with one layout, and applies one fault. They need root."""
+"""Rounds with several sites: each starts a cluster with one layout, and applies one fault. They need root.
+
+After the fault and after its repair, a round uploads 4 KiB, 500 KiB and 20 MiB through every member that accepts
+clients, and compares every acknowledged file at each site. The faults are:
+
+  kill-zone, kill-members  Each zone that `status` allows dies in turn, or as many members, right after an upload.
+  cut, one-way, firewall   Packets between two sites vanish: all, those in one direction, or those of the connections
+                           that one site opens. `status` must name both sides, and nothing may flap.
+  congested                A site has 20 Mbit/s, and then 2 Mbit/s. It dies right after it has acknowledged a file.
+  thin-witness             The witness has 2 Mbit/s, and no clients. A site dies after 12 MB of small files.
+"""
 
 from __future__ import annotations
 

@@ -1,7 +1,17 @@
 """Runs the example site with real partners for many short days, and compares it with an independent ledger.
 
-The site starts on the latest release, and is upgraded under load. Seeded events then interrupt its days. After further
-days without events, the cluster is destroyed and restored from its backup.
+Three members behind a gateway serve deploy/example/site.yaml. A day takes at least 10 seconds, and reuses the file
+names of the day before. The ledger has only what the clients and the partners' servers saw. Each run:
+
+1. Applies the example on the latest release, and upgrades the members and the gateway under load.
+2. Performs each of its seeded events once, and repeats events until 70% of the time is over. The administrator only
+   follows the advice of `status` and of errors, which must end each failure.
+3. Measures growth for the remaining time, and at least 18 days, without events. It then runs the checks.
+4. Destroys all members, restores the backup, and runs the checks again, before and after a further day.
+
+Most host faults coincide with another event. Wrong clocks come just before step 4, because they stop the cluster's
+recorded time. A file may arrive twice only if its timeline says "the outcome is unknown". Several runs can share a
+machine. A failed run keeps its files, and prints the command that repeats it; the timing may differ.
 """
 
 from __future__ import annotations
