@@ -2,10 +2,10 @@
 
 Both run in front of the same node. HAProxy is in TCP mode with `send-proxy`, one thread and its default buffers. In
 each round, OpenSSH's sftp and curl upload and download one large file through each, in alternating order.
-The CPU time is that of the gateway or HAProxy alone, in user and kernel mode. The aim is at most 1.5 times HAProxy's.
+The CPU time is that of the gateway or HAProxy alone, in user and kernel mode.
 
 Then it opens HTTPS connections through the gateway, sends an authenticated request on each, and keeps them open. The
-aim is a peak resident memory (VmHWM) under 100 MiB with 2,000 of them. The kernel's socket buffers are not included.
+result is the peak resident memory (VmHWM) with 2,000 of them. The kernel's socket buffers are not included.
 """
 
 from __future__ import annotations
