@@ -142,6 +142,9 @@ nav:
       - reference/as2.md
       - reference/glossary.md
       - contract.md
+      - reference/uploads.md
+      - reference/guarantees.md
+      - reference/promise-tests.md
       - surface.md
       - performance.md
       - reference/changelog.md

@@ -29,6 +29,7 @@ IN_CI = bool(os.environ.get("RAFTMFT_CI"))
 MARKERS = (
     "slow: takes over a third of a second, or needs more than Python and the OpenSSH client; not in the quick tier",
     "promise(*numbers): shows these promises of docs/contract.md with real processes; in the quick tier",
+    "contract(*subjects): lists the file under these promises or pages in docs/reference/promise-tests.md",
     "soak: a further round, seed or combination of something that the suite tests; only in soaks",
     "timed: calls tiers.assert_within; the timing soak runs it",
     "timings(*tables): the timings of the nodes that it forks (tests/support/cluster/injection.py)",

@@ -2,8 +2,8 @@
 leaves the upload open.
 
 If another session publishes a file while it is open for appending, the upload is *rebased*: its appended bytes are
-written again after the end of the newer version (docs/contract.md, "What each session sees of a name"). The upload
-keeps its id, so that the node publishes it exactly once.
+written again after the end of the newer version (docs/reference/uploads.md, "What each session sees of a name"). The
+upload keeps its id, so that the node publishes it exactly once.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """Resolves a client's paths, and reports what this session sees there.
 
-A session sees its own unpublished upload if there is one, and otherwise the node's answer (docs/contract.md, "What each
-session sees of a name"). Only the node knows where a name leads, because of links and renames by other sessions. While
-the session has uploads open, each lookup therefore asks whether the path leads to one of them.
+A session sees its own unpublished upload if there is one, and otherwise the node's answer (docs/reference/uploads.md,
+"What each session sees of a name"). Only the node knows where a name leads, because of links and renames by other
+sessions. While the session has uploads open, each lookup therefore asks whether the path leads to one of them.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""What a sender is told about a name, on every protocol (docs/contract.md, "What a sender sees").
+"""What a sender is told about a name, on every protocol (docs/reference/uploads.md, "What a sender sees").
 
 A client resumes by asking for the size of a name, skipping that many bytes of its own file, and sending the rest. If
 the size is that of its whole file, it reports success and sends nothing. Such a *size query* (STAT in SFTP, SIZE in

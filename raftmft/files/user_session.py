@@ -1,8 +1,8 @@
 """One login, and the uploads that it has open.
 
 A login may have several channels, each with its own FileSession and handles. Uploads belong to the login, because all
-its channels see its unpublished bytes (docs/contract.md, "What each session sees of a name"). Only the node knows which
-name leads to which upload, since other sessions may rename it.
+its channels see its unpublished bytes (docs/reference/uploads.md, "What each session sees of a name"). Only the node
+knows which name leads to which upload, since other sessions may rename it.
 
 A protocol whose requests are independent of each other gives each one an `IsolatedSession`.
 """

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from pathlib import Path
 
-from scripts.manual import api, commands, contents, tables
+from scripts.manual import api, commands, contents, promises, tables
 
 
 def pages() -> dict[str, str]:
@@ -19,6 +19,7 @@ def pages() -> dict[str, str]:
         "client-guesses.md": tables.client_guesses_page(),
         "file-policies.md": tables.file_policies_page(),
         "exit-codes.md": tables.exit_codes_page(),
+        "promise-tests.md": promises.promise_tests_page(),
     }
     reference = {f"reference/{name}": text for name, text in by_name.items()}
     return {**reference, "index.md": contents.index_page(reference), "internals/index.md": contents.internals_page()}

@@ -57,7 +57,7 @@ def client_guesses_page() -> str:
         "`raftmft/wire/client_guesses.py`",
         paragraph(
             "Where a protocol does not say what a client intends, the server infers it from the client's name "
-            "or requests. See also [what a sender sees](../contract.md#what-a-sender-sees)."
+            "or requests. See also [what a sender sees](uploads.md#what-a-sender-sees)."
         ),
         table(("Client or request", "Result", "Reason"), [(guess.sign, guess.effect, guess.reason) for guess in Guess]),
     )

@@ -18,6 +18,8 @@ from raftmft.errors import FailureCondition
 from raftmft.store.disk import SegmentStore
 from raftmft.store.errors import StoreFull
 
+pytestmark = pytest.mark.contract("guarantees")
+
 DATA = os.urandom(3000)
 ID = blake3(DATA).digest()
 ALL = ("n1", "n2", "n3", "n4", "n5")

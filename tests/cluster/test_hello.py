@@ -20,7 +20,7 @@ from raftmft.wire.frames import FrameReader
 from tests.support.peers.peer_nodes import CLUSTER, until
 from tests.support.steady_clock import GUARD_S, steady_clock  # noqa: F401
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.contract(9)]
 
 AUTHORITY = certificates.make_authority("test")
 BOTH_WAYS = pytest.mark.parametrize("dialler", ["old", "new"])

@@ -20,7 +20,7 @@ from raftmft.coordination.lines import Line, LineMap, map_lines
 from raftmft.coordination.swim import CopyLag
 from tests.support.peers.peer_nodes import cluster_of, until
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.contract("guarantees")]
 
 MIB = 1 << 20
 NEAR = Line(0.0005, 1e9)

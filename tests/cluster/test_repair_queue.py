@@ -18,7 +18,7 @@ from tests.support.peers.repair_world import World
 from tests.support.steady_clock import steady_clock  # noqa: F401
 from tests.support.task_steps import StepMeter
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.contract("guarantees")]
 
 
 @pytest.fixture

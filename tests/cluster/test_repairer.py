@@ -14,7 +14,7 @@ from tests.support.peers.peer_nodes import until
 from tests.support.peers.repair_world import World
 from tests.support.steady_clock import steady_clock  # noqa: F401
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.contract("guarantees")]
 
 
 @pytest.fixture

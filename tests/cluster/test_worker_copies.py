@@ -29,7 +29,7 @@ from raftmft.worker.copy_sender import CopySender
 from tests.support.peers.data_peers import Member, run, until
 from tests.support.steady_clock import GUARD_S
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.contract("guarantees")]
 
 DATA = os.urandom(100_000)
 ID = blake3(DATA).digest()

@@ -14,7 +14,7 @@ from raftmft.coordination.routing import LOW_DISK_BYTES, RANKS, SETTLE_S, Routed
 from raftmft.coordination.scores import scores
 from raftmft.coordination.swim import ActivityReport, DiskStatus, LoadReport
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.contract(8)]
 
 
 @dataclass

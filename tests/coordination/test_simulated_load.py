@@ -4,7 +4,7 @@ import pytest
 
 from bench.cluster import gossip_simulation, routing_simulation
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.contract(8)]
 
 
 def test_peak_load_is_within_five_percent_of_the_optimum_when_clients_use_one_address():

@@ -25,7 +25,7 @@ from raftmft.transport.connection import RequestRefused
 from raftmft.wire.worker.chunks import BadChunk, FetchChunk, LocateChunks
 from tests.support.peers.data_peers import Member, run, until
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.contract("guarantees")]
 
 KEYS = ContentKeys()
 KEYS.go_by([bytes(32)], encrypts=True)

@@ -19,7 +19,7 @@ from raftmft.protocols.ssh.sftp.packets import FXF_READ, FXF_WRITE
 from tests.support.files import sender_world as s
 from tests.support.worker.raw_client import Status
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.contract("uploads")]
 
 SEEDS = range(*map(int, os.environ.get("RAFTMFT_SENDER_SEEDS", "0:50").split(":")))
 STARTERS = [(s.put, "sftp", ""), (s.ftp_store, "ftps", ""), (s.https_put, "https", ""), (s.put, "sftp", "OpenSSH")]

@@ -16,7 +16,7 @@ from tests.support.cluster.harness import wait_for
 from tests.support.core.machine_world import key_line
 from tests.support.one_time_codes import code
 
-pytestmark = pytest.mark.timings(FAST_STATUS, {"node.auth.logins.REFUSALS_DELAY_S": 0.1})
+pytestmark = [pytest.mark.timings(FAST_STATUS, {"node.auth.logins.REFUSALS_DELAY_S": 0.1}), pytest.mark.contract(9)]
 MARKUP = "<img src=x onerror=alert(1)>"
 
 

@@ -14,7 +14,7 @@ import pytest
 
 from tests.support.source_checks import ROOT, assert_no_violations, modules
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.contract(9)]
 
 MAX_LINES = 750
 STDLIB = set(sys.stdlib_module_names)

@@ -4,22 +4,20 @@ from __future__ import annotations
 
 import json
 import os
-import re
 import subprocess
 import sys
 from pathlib import Path
 
 import pytest
 
+from scripts.manual import promises
 from tests.support import tiers
 from tests.support.suite.collection import Collection, is_whole_part, of_session
 
 pytestmark = pytest.mark.slow
 
 CHECKOUT = Path(__file__).parents[2]
-PROMISES = re.findall(
-    r"^### (\d+)\. .*?\*Tests:\*(.*?)(?=^##)", (CHECKOUT / "docs/contract.md").read_text(), re.DOTALL | re.MULTILINE
-)
+PROMISES = list(promises.promises())
 COLLECTOR = """
 import json, os, pathlib, sys, pytest
 from tests.support.suite import collection
@@ -85,10 +83,15 @@ def test_the_quick_tier_has_tests_of_every_top_level_package(quick) -> None:
 
 
 def test_the_contract_has_fourteen_promises() -> None:
-    assert [number for number, _ in PROMISES] == [str(number) for number in range(1, 15)]
+    assert list(range(1, 15)) == PROMISES
 
 
-@pytest.mark.parametrize(("number", "text"), PROMISES, ids=[number for number, _ in PROMISES])
-def test_the_quick_tier_shows_a_promise_with_real_processes(quick, number: str, text: str) -> None:
-    named = {CHECKOUT / path for path in re.findall(r"tests/e2e/[\w/]+\.py", text)}
-    assert named & {file_of(test) for test, promises in quick.selected.items() if int(number) in promises}
+@pytest.fixture(scope="module")
+def listed() -> dict[promises.ContractPart, list[str]]:
+    return promises.marked_files()
+
+
+@pytest.mark.parametrize("number", PROMISES)
+def test_the_quick_tier_shows_a_promise_with_real_processes(quick, listed, number: int) -> None:
+    named = {CHECKOUT / path for path in listed[number] if path.startswith("tests/e2e/")}
+    assert named & {file_of(test) for test, shown in quick.selected.items() if number in shown}

@@ -22,7 +22,7 @@ from tests.sim.disk import SimDisk, SimFile
 from tests.sim.log_damage import promises
 from tests.support.raft.single_replica import Bench
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.contract("guarantees")]
 COVERED = 10
 
 

@@ -15,6 +15,8 @@ from raftmft.raft import proposer
 from raftmft.raft.proposer import EpochOver, Proposer
 from tests.support.raft.callback_driver import CallbackDriver
 
+pytestmark = pytest.mark.contract(4)
+
 
 class FakeDriver(CallbackDriver):
     """Answers by script: an Outcome, an error, or None to let the attempt time out as unknown."""

@@ -12,6 +12,8 @@ from raftmft.raft.configuration import Configuration, next_step
 from raftmft.raft.replica import RaftStatus
 from raftmft.raft.voters import PROBATION_S, REPLACE_AFTER_S, VoterCandidate, VoterPolicy
 
+pytestmark = pytest.mark.contract(6)
+
 
 class Group:
     """Members a, b, c... with one letter of `zones` each ("." for none).

@@ -17,6 +17,8 @@ from raftmft.repository.storage.base import ObjectExists, StorageError
 from raftmft.repository.verify import verify
 from tests.support.repository.memory import CLUSTER_KEY, MemoryStorage, back_up, blobs, flipped, names, restored
 
+pytestmark = pytest.mark.contract(11)
+
 OLD = "the old passphrase"
 NEW = "the new passphrase"
 THIRD = "a third passphrase"

@@ -29,7 +29,7 @@ from raftmft.store.contentkeys import ContentKeys
 from raftmft.store.vaultkeys import VAULT, content_keys, with_new_key
 from tests.support.repository.memory import CLUSTER_KEY, PASSPHRASE, back_up, flipped, new_storage, repository_in
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.contract(11)]
 
 MTIME = 1_600_000_000
 LARGE = random.Random(1).randbytes(2 * CHUNK_SIZE + 5)

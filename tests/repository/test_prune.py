@@ -37,7 +37,7 @@ from tests.support.repository.memory import (
     restored,
 )
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.contract(11)]
 
 DAY = 24
 EVERYTHING = blobs(range(60))

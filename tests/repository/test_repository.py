@@ -54,7 +54,7 @@ from tests.support.repository.memory import (
     restored,
 )
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.contract(11)]
 
 
 def test_the_location_and_the_passphrase_suffice_to_read_everything(tmp_path: Path) -> None:

@@ -14,7 +14,7 @@ from raftmft.repository.verify import verify
 from tests.support.repository.damage import DAMAGE, damage, pack_with
 from tests.support.repository.memory import back_up, blobs, flipped, names, new_storage, repository_in, restored
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.contract(11)]
 
 
 @pytest.mark.parametrize("how", DAMAGE)

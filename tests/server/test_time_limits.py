@@ -42,7 +42,7 @@ from tests.support.suite.first_raise import share_raises
 from tests.support.tiers import scaled
 from tests.support.virtual_time import virtual_time  # noqa: F401
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.contract(6, 7)]
 
 IDS = [member.id for member in MEMBERS]
 SEEDS = range(scaled(3, 20))

@@ -9,6 +9,8 @@ import pytest
 
 from tests.sim import mutate
 
+pytestmark = pytest.mark.contract(1, 4)
+
 needs_git = pytest.mark.skipif(shutil.which("git") is None, reason="git is missing: apt-get install git")
 MUST_BE_THERE = {
     "commit_by_minority",

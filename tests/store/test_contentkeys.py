@@ -12,6 +12,8 @@ from raftmft.errors import RaftmftError
 from raftmft.node.keys import vault
 from raftmft.store.contentkeys import WITH_GMAC_NONCES, ContentKeys, KeyUnknown
 
+pytestmark = pytest.mark.contract("guarantees")
+
 OLD = b"o" * 32
 NEW = b"n" * 32
 

@@ -16,7 +16,7 @@ from raftmft.store.errors import ChunkCorrupt, StoreBroken, StoreFull
 from raftmft.store.format import MAX_CHUNK
 from tests.support.store.chunks import chunk
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.contract(7)]
 
 
 class TestStore:

@@ -29,7 +29,7 @@ from tests.support.store.chunks import check_held, chunk, filled, opened, reclai
 from tests.support.store.power_cuts import PowerCuts
 from tests.support.store.waiting import until
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.contract("guarantees")]
 
 BUFFERED = 32
 

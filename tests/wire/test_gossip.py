@@ -28,7 +28,7 @@ from raftmft.coordination.swim import (
 from raftmft.wire import gossip
 from raftmft.wire.gossip import MAX_DATAGRAM, GossipCodec
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.contract(9)]
 
 KEY = b"the cluster's secret"
 MEMBERS = {"a", "b", "c"}

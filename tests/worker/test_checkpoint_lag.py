@@ -17,7 +17,7 @@ from raftmft.wire.worker.message import WorkerRequest
 from raftmft.wire.worker.uploads import Checkpoint
 from tests.support.worker.chunk_writer import Account, make
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.contract(3)]
 
 MIB = 1 << 20
 PROMISED_BYTES = 16 * MIB

@@ -20,7 +20,7 @@ from raftmft.files.write.chunk_writer import ChunkWriter
 from tests.support.tiers import scaled
 from tests.support.worker.chunk_writer import Account, make
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.contract(1)]
 
 MIB = CHUNK_SIZE
 

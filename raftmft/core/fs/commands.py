@@ -122,7 +122,7 @@ class OpenJournalEnd(TypedCommand[NoValue]):
 
 @command(32, BASELINE)
 class BeginUpload(TypedCommand[BeginValue]):
-    """Opens a name for writing; see "What each session sees of a name" in docs/contract.md.
+    """Opens a name for writing; see "What each session sees of a name" in docs/reference/uploads.md.
 
     From feature level 13, `truncate` and `exclusive` without `create` resume the partial upload of an overwrite.
     """

@@ -9,7 +9,7 @@ From feature level 14, a larger file of one chunk is *staged*: it is opened in t
 is closed, and PublishStaged takes the place of PutFile.
 
 Until one of these is applied, other sessions cannot know of the upload. That is why an exclusive create does not notice
-it (docs/contract.md). Wherever else a live upload has an effect, the open is not inline:
+it (docs/reference/uploads.md). Wherever else a live upload has an effect, the open is not inline:
 
 - A partial upload at the name would have to be dropped or resumed.
 - Rules and retention treat a file that is being overwritten differently, for example by not expiring it. The

@@ -5,9 +5,9 @@ answer. Its ID is the Raft index of that entry. If `audit.opens` is relaxed or j
 member answers from its own state after a read barrier, and records its opens in batches within a second (RecordReads,
 or RecordOpens below feature level 13). The ID of such an open is the negated sequence number that the member gave it.
 
-Which content may be deleted depends on the oldest state that is still being read; see "Copies and deletion" in
-docs/contract.md. A recorded open stores the Raft index of that state in `at`. For opens that are not recorded yet, each
-member has a watermark, `reads_from`: none of its current or future unrecorded opens reads an older state.
+Which content may be deleted depends on the oldest state that is still being read (node/chunks/sweep.py). A recorded
+open stores the Raft index of that state in `at`. For opens that are not recorded yet, each member has a watermark,
+`reads_from`: none of its current or future unrecorded opens reads an older state.
 
 - The watermark is set by the entry that defers opens, which a member has applied before it answers such an open. It is
   also set when a member boots while opens are deferred.

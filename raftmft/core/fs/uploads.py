@@ -1,4 +1,4 @@
-"""Tracks uploads from OPEN until CLOSE; see "What each session sees of a name" in docs/contract.md.
+"""Tracks uploads from OPEN until CLOSE; see "What each session sees of a name" in docs/reference/uploads.md.
 
 An upload that overwrites a file is bound to the file's ID (`file` > 0), and follows the file through renames. Any other
 upload is bound to the ID of its parent directory and a name. An upload is *live* until it is published (publish.py),

@@ -1,4 +1,4 @@
-"""Exactly-once handling: stores the outcomes of commands that a member may still retry (see docs/contract.md).
+"""Exactly-once handling: stores the outcomes of commands that may be retried (docs/contract.md, promise 4).
 
 Each member numbers its commands within its boot epoch, and reports a *mark* below which it has received all outcomes.
 Outcomes from the mark on are stored, and a repeated sequence number gets the stored outcome, byte for byte. The mark

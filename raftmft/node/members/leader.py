@@ -8,7 +8,7 @@ Each step is derived from the current state, so if the leader dies between two s
 feature level is raised in the same way.
 
 A member's sessions expire if gossip reports it as dead *and* it has sent no Raft acknowledgment for 3 s, or if it is
-alive but has failed (docs/contract.md, "Identity, time, epochs").
+alive but has failed (cluster/DESIGN.md, "Member health").
 """
 
 from __future__ import annotations

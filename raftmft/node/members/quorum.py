@@ -1,7 +1,6 @@
 """Ends this node's sessions when it has had no quorum for 5 s, or when the leader has declared it dead.
 
-A node that was declared dead also starts a new boot epoch. See docs/contract.md, promise 7 and "Identity, time,
-epochs".
+A node that was declared dead also starts a new boot epoch (node/runtime/epoch.py). See docs/contract.md, promise 7.
 """
 
 from __future__ import annotations

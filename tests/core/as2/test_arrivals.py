@@ -17,7 +17,7 @@ from tests.support.core.inspections import BAD, DOUBT, NONE
 from tests.support.core.machine_world import content, path
 from tests.support.core.tenant_world import change
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.contract(14)]
 
 SIGNED = Proof(b"head", b"theirs", b"signature")
 MDN = Proof(b"mdn", b"ours")

@@ -12,7 +12,7 @@ from raftmft.core.rules.destinations.health import REFUSED, UNREACHABLE
 from raftmft.core.rules.events import KEEP_FAILED_MS
 from raftmft.core.state import Refuse
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.contract(14)]
 
 HOUR_MS = 3_600_000
 

@@ -13,7 +13,7 @@ from raftmft.node.config.view import ConfigView
 from tests.support.core.machine_world import content
 from tests.support.core.reference_world import Scenes, referenced
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.contract(14)]
 
 DAY_MS = 86_400_000
 

@@ -9,7 +9,7 @@ from raftmft.core.outcome import Code
 from tests.support.core.replay import AtLevel
 from tests.support.core.rules_world import Ruled
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.contract(14)]
 
 REFUSAL = Proof(b"refusal", b"theirs")
 ANSWERS = {

@@ -13,7 +13,7 @@ from raftmft.core.audit.log import FIELDS, AuditLog
 from raftmft.core.machine.state_machine import open_reader
 from tests.support.core.machine_world import World, key_line, path
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.contract(5)]
 
 
 @pytest.fixture

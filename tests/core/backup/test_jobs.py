@@ -13,7 +13,7 @@ from raftmft.core.levels import PULL_JOBS, SMALL_FILES
 from raftmft.core.outcome import Code
 from tests.support.core.machine_world import World
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.contract(11)]
 
 SETTINGS = TargetSettings("/mnt/backup", schedule="* * * * *", keep={"daily": 7})
 

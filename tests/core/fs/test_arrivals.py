@@ -14,7 +14,7 @@ from raftmft.core.rules.actions.tombstones import GRACE_MS, SHORT_GRACE_MS
 from raftmft.core.rules.uploads import PROVISIONAL_MS
 from tests.support.core.machine_world import content, path
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.contract(4)]
 
 UUID = "0f8fad5b-d9cb-469f-a165-70867728950e"
 TEMPORARY = (

@@ -10,7 +10,7 @@ from raftmft.core.outcome import Code
 from tests.support.core.ftp_sessions import RESTART, login
 from tests.support.core.machine_world import content, path
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.contract("uploads")]
 
 
 def send(r, ftp, name="f/a"):

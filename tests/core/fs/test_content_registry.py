@@ -11,7 +11,7 @@ from raftmft.node.chunks.health import content_totals
 from tests.support.core.machine_world import World, content
 from tests.support.core.reference_world import Scenes, referenced, tables_with_manifests
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.contract("guarantees")]
 
 
 @pytest.fixture

@@ -11,7 +11,7 @@ from raftmft.core.fs.ranges import MAX_RANGES, Ranges
 from raftmft.core.outcome import Code
 from tests.support.core.machine_world import path
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.contract(4)]
 
 SIZE = 100
 

@@ -12,7 +12,7 @@ from tests.support.core.expectations_world import Expecting, moment
 from tests.support.core.ftp_sessions import RESTART, login
 from tests.support.core.machine_world import content, path
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.contract("uploads")]
 
 HOUR_MS = 3_600_000
 

@@ -10,7 +10,7 @@ from raftmft.core.retention.commands import HoldAdd
 from tests.support.core.machine_world import World, content, path
 from tests.support.core.rules_world import Ruled
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.contract("uploads")]
 
 
 @pytest.fixture(autouse=True)

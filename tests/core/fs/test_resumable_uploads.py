@@ -11,7 +11,7 @@ from tests.support.core.inspections import DOUBT, UNSCANNABLE
 from tests.support.core.machine_world import HOUR_MS, content, path
 from tests.support.core.resumable_world import Resuming, key, spec
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.contract("uploads")]
 
 
 @pytest.fixture

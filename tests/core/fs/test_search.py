@@ -16,7 +16,7 @@ from tests.support.core.links_world import Linking
 from tests.support.core.machine_world import content, path
 from tests.support.core.tenant_world import change
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.contract(9)]
 
 RIGHTS = ("all", "none", "drop-box", "read-only", "list", "read", "drop-box,read")
 

@@ -10,7 +10,7 @@ from raftmft.core.outcome import Code
 from tests.support.core.machine_world import World, path
 from tests.support.core.tenant_world import change
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.contract(9)]
 
 DENIED = Code.PERMISSION
 # File sizes.

@@ -23,6 +23,8 @@ from raftmft.core.outcome import Code
 from tests.support.core.machine_world import World
 from tests.support.tiers import scaled
 
+pytestmark = pytest.mark.contract(9)
+
 OPENAT2 = 437
 RESOLVE_IN_ROOT = 0x10
 O_PATH = 0o10000000

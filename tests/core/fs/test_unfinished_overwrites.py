@@ -11,7 +11,7 @@ from raftmft.wire.worker.sender_facts import SenderFacts
 from tests.support.core.machine_world import World, path
 from tests.support.core.tenant_world import change
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.contract("uploads")]
 
 
 @pytest.fixture

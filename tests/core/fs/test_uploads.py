@@ -1,4 +1,4 @@
-"""Uploads and partials, as the table "What each session sees of a name" of docs/contract.md has them."""
+"""Uploads and partials, as the table "What each session sees of a name" of docs/reference/uploads.md has them."""
 
 from __future__ import annotations
 

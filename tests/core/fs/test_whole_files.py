@@ -12,7 +12,7 @@ from raftmft.core.retention.kept_items import RetentionTerms
 from raftmft.core.state import Refuse
 from tests.support.core.machine_world import content, path
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.contract("uploads")]
 
 ABSENT = c.Precondition(must_be_absent=True)
 

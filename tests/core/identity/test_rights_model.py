@@ -14,7 +14,7 @@ from tests.support.core.machine_world import content, path
 from tests.support.core.tenant_world import Tenants, change
 from tests.support.tiers import scaled
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.contract(9)]
 
 HOLDERS = ("user ann", "user bob", "group all", "group some")
 PLACES = ("/", "/a", "/b", "/a/b")

@@ -11,7 +11,7 @@ from raftmft.core.manifest import EMPTY
 from raftmft.core.outcome import Code
 from tests.support.core.machine_world import World, path
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.contract(8)]
 
 
 def login(user: str = "ann", member: str = "id-n1", epoch: int = 1, credential: int = 1) -> c.Login:

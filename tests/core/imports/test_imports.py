@@ -12,7 +12,7 @@ from raftmft.core.state import Refuse
 from tests.support.core.expectations_world import Expecting
 from tests.support.core.machine_world import content, path
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.contract("guarantees")]
 
 OLD = 1_000_000_000
 

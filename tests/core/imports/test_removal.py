@@ -9,7 +9,7 @@ from raftmft.core.outcome import Code
 from tests.support.core.machine_world import content, path
 from tests.support.core.reference_world import KEY_BYTES
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.contract("guarantees")]
 
 
 def tree(w):

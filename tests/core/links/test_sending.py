@@ -19,7 +19,7 @@ from tests.support.core import inspections
 from tests.support.core.links_world import BIG, HERE, Linking
 from tests.support.core.machine_world import content, path
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.contract(9)]
 
 EVE = "eve@example.org"
 JOE = "joe@example.org"

@@ -14,7 +14,7 @@ from tests.support.core.links_world import BIG, ELSEWHERE, HERE, Linking
 from tests.support.core.machine_world import HOUR_MS, content, path
 from tests.support.core.tenant_world import change
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.contract(9)]
 
 
 @pytest.fixture(scope="module")

@@ -16,7 +16,7 @@ from tests.support.core.machine_world import World, open_machine
 from tests.support.core.random_commands import STEPS, Author
 from tests.support.tiers import scaled
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.contract(4)]
 
 
 def author(folder: Path, steps: list[tuple[str, int, int, bool]]) -> Author:

@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 from raftmft.coordination.survival import write_quorum
 from raftmft.core.members.placement import StorageMember, owners, ownership, ranking
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.contract("guarantees")]
 
 chunk_ids = st.binary(min_size=32, max_size=32)
 names = st.text("abcdefnm0123456789", min_size=1, max_size=8)

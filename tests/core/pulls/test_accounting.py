@@ -13,7 +13,7 @@ from raftmft.features.pulls.recorder import JobEdited
 from raftmft.outbound.remote.base import ConnectionStep, RemoteEntry, RemoteError
 from tests.support.core.pull_attempts import running
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.contract(12)]
 
 w = pytest.fixture(running)
 CUT = RemoteError(ConnectionStep.TRANSFER, "connection reset")

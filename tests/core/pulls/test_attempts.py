@@ -14,7 +14,7 @@ from raftmft.outbound.remote.base import Changed, ConnectionStep, FileError, Not
 from tests.support.core.pull_attempts import running
 from tests.support.core.pulls_world import SETTINGS
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.contract(12)]
 
 w = pytest.fixture(running)
 

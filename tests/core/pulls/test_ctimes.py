@@ -8,7 +8,7 @@ from tests.support.core.machine_world import content
 from tests.support.core.pull_attempts import running
 from tests.support.core.pulls_world import remote
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.contract(12)]
 w = pytest.fixture(running)
 
 

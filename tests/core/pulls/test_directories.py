@@ -14,7 +14,7 @@ from raftmft.features.pulls.model import changed
 from raftmft.outbound.remote.base import RemoteError
 from tests.support.core.pull_attempts import running
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.contract(12)]
 
 w = pytest.fixture(running)
 

@@ -11,7 +11,7 @@ from raftmft.errors import RaftmftError
 from raftmft.features.rules.facts import placeholder_values
 from tests.support.core.pull_attempts import running
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.contract(12)]
 
 w = pytest.fixture(running)
 

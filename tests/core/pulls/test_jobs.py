@@ -17,7 +17,7 @@ from tests.support.core.machine_world import HOUR_MS, path
 from tests.support.core.pulls_world import SETTINGS, Pulling, remote
 from tests.support.core.tenant_world import change
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.contract(12)]
 
 A = remote("a.csv")
 B = remote("b.csv", 20)

@@ -13,7 +13,7 @@ from tests.support.core.retention_world import HOUR
 from tests.support.core.rules_world import Ruled
 from tests.support.core.tenant_world import change
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.contract(10)]
 
 
 def collect(r, size=10, name="f/a", verb="delete", **fields):

@@ -14,7 +14,7 @@ from tests.support.core.machine_world import path
 from tests.support.core.retention_world import HOUR
 from tests.support.core.tenant_world import change
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.contract(10)]
 
 DAY = 24 * HOUR
 

@@ -11,7 +11,7 @@ from raftmft.node.config.view import ConfigView
 from tests.support.core.ftp_sessions import login
 from tests.support.core.machine_world import content, path
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.contract(4)]
 
 HOUR_MS = 3_600_000
 BAD = Verdict((), "scan", "bad")

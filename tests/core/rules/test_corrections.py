@@ -14,7 +14,7 @@ from raftmft.core.rules.corrections.skips import KEPT_AT_ONCE
 from tests.support.core.machine_world import World, content, path
 from tests.support.core.rules_world import Ruled
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.contract(4)]
 
 PLACE = bytes(16)
 

@@ -10,7 +10,7 @@ from raftmft.core.outcome import Code
 from raftmft.core.rules.commands import EventProgress, EventRetry, EventStep
 from tests.support.core.machine_world import content, path
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.contract(4)]
 
 HOUR_MS = 3_600_000
 

@@ -6,7 +6,7 @@ from raftmft.core import commands as c
 from raftmft.core.outcome import Code
 from tests.support.core.machine_world import content, path
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.contract(4)]
 
 PLACE = bytes(16)
 PUSH = "push overwrite=yes"

@@ -10,7 +10,7 @@ from raftmft.core.web_accounts.sign_ins import LONGEST_MS, MAX_SIGN_INS
 from tests.support.core.machine_world import key_line
 from tests.support.core.tenant_world import Tenants, change
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.contract(9)]
 
 ADDRESS = "192.0.2.1:5000"
 ISSUER = "https://id.example"

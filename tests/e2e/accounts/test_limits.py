@@ -12,7 +12,7 @@ import pytest
 from tests.support.cluster.harness import wait_for
 from tests.support.cluster.partner_accounts import PASSWORD, Partners
 
-pytestmark = pytest.mark.timings({"node.auth.session_policy.LOOK_EVERY_S": 0.2})
+pytestmark = [pytest.mark.timings({"node.auth.session_policy.LOOK_EVERY_S": 0.2}), pytest.mark.contract(8)]
 NUMBERS = itertools.count(1)
 
 

@@ -9,6 +9,8 @@ import pytest
 from tests.support.cluster.harness import wait_for
 from tests.support.cluster.partner_accounts import Partners
 
+pytestmark = pytest.mark.contract(8)
+
 PATIENT_LOGIN = {"node.auth.session_limits.WAIT_LIMIT_S": 25.0}
 """A busy machine needs longer to declare a node dead. The timing soak checks that the production value is enough."""
 

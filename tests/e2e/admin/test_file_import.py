@@ -11,6 +11,8 @@ import pytest
 
 from tests.support.cluster.harness import wait_for
 
+pytestmark = pytest.mark.contract("guarantees")
+
 NAMES = [b".env.prod", b"x.part", b"latin-\xe9\\", "\u00e9".encode(), "e\u0301".encode(), b"n" * 255, b"a\nb"]
 
 

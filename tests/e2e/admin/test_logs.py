@@ -20,6 +20,8 @@ from tests.support.cluster.templates import ForkedCluster
 from tests.support.process_tree import command_line, workers_of
 from tests.support.suite.forked import WORKER_MODULE
 
+pytestmark = pytest.mark.contract(9)
+
 
 def replace_setting(data_dir: Path, old: str, new: str) -> None:
     settings = data_dir / "raftmft.toml"

@@ -10,7 +10,7 @@ from tests.support.as2.peers import PYAS2LIB, Entity, Terms, post, running_peer
 from tests.support.as2.setup import as2_url, enable_as2, introduce
 from tests.support.cluster.harness import wait_for
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.contract(14)]
 
 
 @pytest.fixture(scope="module")

@@ -22,7 +22,7 @@ from tests.support.as2.peers import Entity, post
 from tests.support.as2.setup import OUR_ID, add_partner, as2_url, enable_as2
 from tests.support.cluster.harness import wait_for
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.contract(14)]
 
 NUMBERS = itertools.count()
 UNKNOWN = "the outcome is unknown"

@@ -13,6 +13,8 @@ from tests.support.as2.messages import write
 from tests.support.as2.peers import Entity, post
 from tests.support.as2.setup import OUR_ID, add_partner, as2_url, enable_as2
 
+pytestmark = pytest.mark.contract(14)
+
 
 @pytest.mark.promise(14)
 def test_a_confirmed_file_survives_a_member_failure_and_its_duplicate_is_recognized(cluster, tmp_path):

@@ -26,7 +26,7 @@ from tests.support.cluster.metrics import metric
 from tests.support.https.raw_requests import answer, request
 from tests.support.readiness import readable
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.contract(14)]
 SYNC = MdnRequest(True, ("sha256",))
 LARGE = os.urandom(3_000_000)
 

@@ -16,6 +16,8 @@ from tests.support.as2.peers import PYAS2LIB, Peer, Terms, running_peer
 from tests.support.as2.setup import IDENTITY, OUR_ID, add_partner, as2_url, enable_as2, introduce, our_certificate
 from tests.support.cluster.harness import Cluster, wait_for
 
+pytestmark = pytest.mark.contract(14)
+
 NUMBERS = itertools.count()
 
 

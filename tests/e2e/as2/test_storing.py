@@ -18,7 +18,7 @@ from tests.support.cluster.stored_files import json_of
 from tests.support.process_tree import workers_of
 from tests.support.rules.icap_scanner import Scanner
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.contract(14)]
 DUPLICATE = b"processed/warning: duplicate-document"
 
 

@@ -14,6 +14,8 @@ from tests.support.cluster.harness import Cluster, wait_for
 from tests.support.cluster.small_files import connect
 from tests.support.worker.raw_client import PUT
 
+pytestmark = pytest.mark.contract(5)
+
 
 def test_failures_clients_and_last_logins_are_recorded(lone: Cluster, tmp_path: Path) -> None:
     (node,), source = lone.names, tmp_path / "source"

@@ -11,6 +11,8 @@ from tests.support.cluster.harness import wait_for
 from tests.support.cluster.host_steps import add_user, put
 from tests.support.cluster.hosts import Host, Hosts, port_options, refused
 
+pytestmark = pytest.mark.contract(5)
+
 OPTION = "audit.delete_after_s"
 
 

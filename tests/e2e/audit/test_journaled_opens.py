@@ -20,6 +20,7 @@ from tests.support.process_tree import workers_of
 pytestmark = [
     pytest.mark.skipif(bool(why_not()), reason=why_not()),
     pytest.mark.timings({"node.services.reads.RECORD_DELAY_S": 1e6, "node.services.reads.READ_END_DELAY_S": 1e6}),
+    pytest.mark.contract(5),
 ]
 
 

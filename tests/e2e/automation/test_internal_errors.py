@@ -8,6 +8,8 @@ import pytest
 from tests.support.cluster import injection
 from tests.support.cluster.harness import wait_for
 
+pytestmark = pytest.mark.contract(6)
+
 BUGS = """
 import os
 from raftmft.features.pulls.attempt import Attempt

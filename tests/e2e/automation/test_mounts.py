@@ -7,10 +7,14 @@ import re
 import subprocess
 from pathlib import Path
 
+import pytest
+
 from tests.support.cluster.haproxy import add_settings
 from tests.support.cluster.harness import RAFTMFT, Cluster, wait_for
 from tests.support.cluster.pull_jobs import Jobs, digests
 from tests.support.partners.mounts import marked
+
+pytestmark = pytest.mark.contract("guarantees")
 
 
 def test_work_moves_to_the_member_that_has_the_mount(cluster: Cluster, tmp_path: Path) -> None:

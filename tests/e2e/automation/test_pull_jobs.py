@@ -18,13 +18,16 @@ from tests.support.process_tree import descendants
 from tests.support.repository.servers import Sshd
 from tests.support.tiers import scaled
 
-pytestmark = pytest.mark.timings(
-    {
-        "features.pulls.scheduler.LOOK_EVERY_S": 0.2,
-        "node.runtime.jobs.TAKEOVER_EVERY_S": 0.2,
-        "node.runtime.jobs.DEAD_AFTER_S": 1.0,
-    }
-)
+pytestmark = [
+    pytest.mark.timings(
+        {
+            "features.pulls.scheduler.LOOK_EVERY_S": 0.2,
+            "node.runtime.jobs.TAKEOVER_EVERY_S": 0.2,
+            "node.runtime.jobs.DEAD_AFTER_S": 1.0,
+        }
+    ),
+    pytest.mark.contract(12),
+]
 MIB = 1 << 20
 
 

@@ -19,13 +19,16 @@ from tests.support.cluster.rule_events import events, push_to_itself
 from tests.support.rules.archives import seven_zip
 from tests.support.worker.raw_client import RESUME, Status, s
 
-pytestmark = pytest.mark.timings(
-    {
-        "features.rules.delivery.LOOK_EVERY_S": 0.1,
-        "core.rules.uploads.PROVISIONAL_MS": 100,
-        "core.rules.actions.tombstones.GRACE_MS": 600_000,
-    }
-)
+pytestmark = [
+    pytest.mark.timings(
+        {
+            "features.rules.delivery.LOOK_EVERY_S": 0.1,
+            "core.rules.uploads.PROVISIONAL_MS": 100,
+            "core.rules.actions.tombstones.GRACE_MS": 600_000,
+        }
+    ),
+    pytest.mark.contract("guarantees"),
+]
 
 
 def folder(cluster, name, rights="all"):

@@ -34,9 +34,12 @@ from tests.support.repository.proxy import SLOW_DOWN, STALL, FaultyProxy
 from tests.support.repository.servers import private_file
 
 PACK_BYTES = tiers.scaled(2 << 20, 16 << 20)
-pytestmark = pytest.mark.timings(
-    FAST_REPAIR, {"node.runtime.jobs.DEAD_AFTER_S": 0.5, "features.backup.batches.BATCH_BYTES": PACK_BYTES}
-)
+pytestmark = [
+    pytest.mark.timings(
+        FAST_REPAIR, {"node.runtime.jobs.DEAD_AFTER_S": 0.5, "features.backup.batches.BATCH_BYTES": PACK_BYTES}
+    ),
+    pytest.mark.contract(11),
+]
 LARGE_BYTES = (65 << 20) + 1
 """Needs an index chunk."""
 WRITTEN_BYTES = 4 * PACK_BYTES + (1 << 20)

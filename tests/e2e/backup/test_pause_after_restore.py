@@ -18,6 +18,8 @@ from tests.support.cluster.hosts import Host, Hosts, port_options, refused
 from tests.support.cluster.injection import FAST_REPAIR, FAST_SWEEP
 from tests.support.readiness import readable
 
+pytestmark = pytest.mark.contract(11)
+
 SWEPT = "nobody needs any more were deleted"
 FAST_TASKS = {
     "node.chunks.sweep.SETTLE_S": 0.05,

@@ -17,7 +17,7 @@ from tests.support.partners.temporary_keys import KeyProgram, assume_role
 from tests.support.repository.servers import private_file
 from tests.support.secret_search import where
 
-pytestmark = pytest.mark.timings({})
+pytestmark = [pytest.mark.timings({}), pytest.mark.contract("guarantees")]
 
 
 def test_all_s3_traffic_uses_the_proxy_and_no_secret_is_stored(

@@ -17,14 +17,17 @@ from tests.support.repository.proxy import FULL, SLOW_DOWN, STALL
 from tests.support.repository.servers import private_file
 
 MIB = 1 << 20
-pytestmark = pytest.mark.timings(
-    {
-        **FAST_SWEEP,
-        "features.backup.batches.BATCH_BYTES": MIB,
-        "features.backup.run.ROUND_PAUSE_S": 0.05,
-        "features.backup.run.LONGEST_REST_S": 0.1,
-    }
-)
+pytestmark = [
+    pytest.mark.timings(
+        {
+            **FAST_SWEEP,
+            "features.backup.batches.BATCH_BYTES": MIB,
+            "features.backup.run.ROUND_PAUSE_S": 0.05,
+            "features.backup.run.LONGEST_REST_S": 0.1,
+        }
+    ),
+    pytest.mark.contract(11),
+]
 
 
 def pack_puts(proxy) -> int:

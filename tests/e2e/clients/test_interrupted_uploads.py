@@ -25,6 +25,8 @@ from tests.support.cluster.harness import Cluster, wait_for
 from tests.support.cluster.stored_files import partial_size
 from tests.support.worker.raw_client import PUT, RawSftp, Status
 
+pytestmark = pytest.mark.contract(3)
+
 MIB = 1 << 20
 NO_SUCH_FILE = 2
 SCALE = tiers.scaled(1, 2)

@@ -10,6 +10,8 @@ import pytest
 from tests.support.cluster.fixtures import Clusters
 from tests.support.cluster.harness import wait_for
 
+pytestmark = pytest.mark.contract(13)
+
 
 @pytest.mark.promise(13)
 @pytest.mark.parametrize("tolerance", [1, pytest.param(2, marks=pytest.mark.slow)])

@@ -20,7 +20,11 @@ from tests.support.cluster.harness import wait_for
 from tests.support.cluster.injection import FAST_REPAIR, FAST_SWEEP
 from tests.support.cluster.power import ForkedPoweredCluster, PowerDisk, PoweredCluster, why_not
 
-pytestmark = [pytest.mark.skipif(bool(why_not()), reason=why_not()), pytest.mark.timings(FAST_REPAIR)]
+pytestmark = [
+    pytest.mark.skipif(bool(why_not()), reason=why_not()),
+    pytest.mark.timings(FAST_REPAIR),
+    pytest.mark.contract("guarantees"),
+]
 MIB = 1 << 20
 DISK_MIB = tiers.scaled(150, 300)
 FILE_MIB = tiers.scaled(8, 16)

@@ -12,7 +12,7 @@ import pytest
 from tests.soaks.kill_rounds import KINDS, run_round
 from tests.support.cluster.templates import ForkedCluster
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.contract(1)]
 
 MARKS = {"all": pytest.mark.promise(1), "leader": pytest.mark.soak}
 """The demo and the drill in tests/e2e/members/test_graceful_stop.py also kill the leader during uploads, and check the

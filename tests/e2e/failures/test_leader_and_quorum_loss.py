@@ -27,7 +27,7 @@ from tests.support.cluster.harness import Cluster, process_is_alive, wait_for
 from tests.support.cluster.injection import FAST_REPAIR
 from tests.support.cluster.stored_files import partial_size
 
-pytestmark = pytest.mark.timings(FAST_REPAIR)
+pytestmark = [pytest.mark.timings(FAST_REPAIR), pytest.mark.contract(6, 7)]
 LASTING_SESSIONS = {"node.members.quorum.WITHOUT_QUORUM_S": 60.0}
 """With these timings, a late request still finds its session."""
 

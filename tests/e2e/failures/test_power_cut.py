@@ -24,7 +24,11 @@ from tests.support.cluster.fixtures import Clusters
 from tests.support.cluster.injection import FAST_REPAIR
 from tests.support.cluster.power import SMALL_SNAPSHOTS, SWEEPING, ForkedPoweredCluster, PowerDisk, forgetting, why_not
 
-pytestmark = [pytest.mark.skipif(bool(why_not()), reason=why_not()), pytest.mark.timings(FAST_REPAIR)]
+pytestmark = [
+    pytest.mark.skipif(bool(why_not()), reason=why_not()),
+    pytest.mark.timings(FAST_REPAIR),
+    pytest.mark.contract(1, 6),
+]
 Begin = Callable[[str], Rounds]
 
 

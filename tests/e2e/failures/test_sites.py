@@ -14,6 +14,8 @@ from tests.support.cluster.site_network import SiteNetwork, why_not
 from tests.support.cluster.sites import LIMIT_S, SMALL_FILE_BYTES, THIN_RATE, WITNESS, sites
 from tests.support.cluster.upload_load import compare
 
+pytestmark = pytest.mark.contract(13)
+
 SIZES = (4 << 10, 500 << 10, 8 << 20)
 
 

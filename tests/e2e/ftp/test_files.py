@@ -25,6 +25,7 @@ from tests.support.rules.icap_scanner import Scanner
 pytestmark = [
     pytest.mark.timings({"features.rules.scheduler.LOOK_EVERY_S": 0.2, "features.rules.inspection.LOOK_EVERY_S": 0.2}),
     pytest.mark.skipif(not all(map(shutil.which, ("curl", "lftp", "rclone"))), reason="needs curl, lftp and rclone"),
+    pytest.mark.contract("uploads"),
 ]
 BIG = os.urandom(2_500_000)
 TREE = {"big": BIG, "empty": b"", "sub/größe 1.csv": b"a,b\r\n1,2\n", "sub/.hidden": b"\0"}

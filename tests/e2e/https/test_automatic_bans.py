@@ -17,6 +17,8 @@ from tests.support.cluster.gateways import gateway
 from tests.support.cluster.harness import wait_for
 from tests.support.cluster.share_links import create
 
+pytestmark = pytest.mark.contract("guarantees")
+
 OFFICE = "127.0.0.1"
 REVERSE_PROXY = "127.0.0.2"
 BALANCER = "127.0.0.3"

@@ -21,9 +21,10 @@ from tests.support.clients.https_fuzz import fuzz
 from tests.support.cluster.harness import wait_for
 from tests.support.rules.icap_scanner import Scanner
 
-pytestmark = pytest.mark.timings(
-    {"features.rules.scheduler.LOOK_EVERY_S": 0.2, "features.rules.inspection.LOOK_EVERY_S": 0.2}
-)
+pytestmark = [
+    pytest.mark.timings({"features.rules.scheduler.LOOK_EVERY_S": 0.2, "features.rules.inspection.LOOK_EVERY_S": 0.2}),
+    pytest.mark.contract("uploads"),
+]
 BIG = os.urandom(2_500_000)
 
 

@@ -14,6 +14,8 @@ from tests.support.clients.https import Session, connect, curl
 from tests.support.cluster.harness import wait_for
 from tests.support.https.raw_requests import answer, request
 
+pytestmark = pytest.mark.contract(9)
+
 KEYS = "/api/api-keys"
 PASSWORD = "pässwort-eins"
 

@@ -17,6 +17,8 @@ from tests.support.cluster.harness import wait_for
 from tests.support.cluster.share_links import create, listed
 from tests.support.mailbox import Mailbox
 
+pytestmark = pytest.mark.contract(9)
+
 CONTENT = os.urandom(300_000)
 
 

@@ -24,7 +24,7 @@ from tests.support.clients.node import PACKAGES
 from tests.support.cluster.harness import wait_for
 from tests.support.rules.icap_scanner import Scanner
 
-pytestmark = pytest.mark.timings({"files.write.checkpoint.EVERY_S": 0.1})
+pytestmark = [pytest.mark.timings({"files.write.checkpoint.EVERY_S": 0.1}), pytest.mark.contract("uploads")]
 MIB = 1 << 20
 CONTENT = {"Content-Type": "application/offset+octet-stream"}
 KEY = b"0123456789abcdef"

@@ -47,6 +47,8 @@ from tests.support.file_formats import unknown_files
 from tests.support.live_files import read_existing
 from tests.support.secret_search import where
 
+pytestmark = pytest.mark.contract(9)
+
 SILENCE_S = 2.0
 ANSWER_S = 60.0
 """How long it must stay silent to be taken for silent, and how long a busy machine may take to answer."""

@@ -34,7 +34,7 @@ from tests.support.cluster.host_steps import add_user, get, put, put_everywhere,
 from tests.support.cluster.hosts import Host, Hosts, port_options, refused, snapshot
 from tests.support.secret_search import where
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.contract("guarantees")]
 
 CONTENT = secrets.token_bytes(100_000)
 

@@ -22,13 +22,16 @@ from tests.support.cluster.harness import wait_for
 from tests.support.ftp.client import connect
 
 FAST = {"wire.gateway.HEARTBEAT_S": 0.2, "gateway.main.CLOSE_AFTER_S": 0.5}
-pytestmark = pytest.mark.timings(
-    {
-        "features.rules.scheduler.LOOK_EVERY_S": 0.2,
-        "wire.gateway.HEARTBEAT_S": 0.2,
-        "features.gateways.link.LONGEST_PAUSE_S": 0.2,
-    }
-)
+pytestmark = [
+    pytest.mark.timings(
+        {
+            "features.rules.scheduler.LOOK_EVERY_S": 0.2,
+            "wire.gateway.HEARTBEAT_S": 0.2,
+            "features.gateways.link.LONGEST_PAUSE_S": 0.2,
+        }
+    ),
+    pytest.mark.contract("guarantees"),
+]
 BIG = os.urandom(2_500_000)
 
 

@@ -16,6 +16,8 @@ from tests.support.cluster.harness import wait_for
 from tests.support.ftp.client import connect
 from tests.support.ftp.transfers import without_handshake
 
+pytestmark = pytest.mark.contract("guarantees")
+
 ESTABLISHED = "01"
 
 

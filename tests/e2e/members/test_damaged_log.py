@@ -16,6 +16,8 @@ from tests.support.cluster.harness import wait_for
 from tests.support.cluster.host_steps import add_user, get, put, recover
 from tests.support.cluster.hosts import Host, Hosts
 
+pytestmark = pytest.mark.contract("guarantees")
+
 __all__ = ["members"]
 
 

@@ -15,6 +15,8 @@ from tests.support import tiers
 from tests.support.cluster.harness import process_is_alive, wait_for
 from tests.support.cluster.hosts import refused
 
+pytestmark = pytest.mark.contract(6)
+
 
 def address(cluster, name):
     host, port = cluster.node(name)["sftp"].split(":")

@@ -27,6 +27,8 @@ from tests.support.cluster.host_steps import get, names, put, recover
 from tests.support.cluster.hosts import Host, Hosts
 from tests.support.cluster.timeouts import run_with
 
+pytestmark = pytest.mark.contract(6)
+
 __all__ = ["members"]
 
 FLIPS = 20

@@ -13,6 +13,8 @@ from tests.support.cluster.harness import Cluster, wait_for
 from tests.support.cluster.host_steps import get, put, recover, three
 from tests.support.cluster.hosts import Hosts
 
+pytestmark = pytest.mark.contract(6)
+
 
 def non_voters(cluster: Cluster, node: str) -> list[str]:
     return [member["name"] for member in cluster.status(node).get("members", []) if member["role"] == "non-voter"]

@@ -7,6 +7,8 @@ import pytest
 
 from tests.support.cluster.harness import wait_for
 
+pytestmark = pytest.mark.contract(10)
+
 
 @pytest.fixture(scope="module")
 def node(module_clusters):

@@ -21,6 +21,8 @@ from tests.support.cluster.harness import Cluster, wait_for
 from tests.support.cluster.templates import ForkedCluster
 from tests.support.worker.raw_client import PUT, RawSftp, Status, s
 
+pytestmark = pytest.mark.contract(1, 2, 4, 5, 8)
+
 MIB = 1 << 20
 
 

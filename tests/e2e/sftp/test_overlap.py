@@ -17,6 +17,8 @@ from tests.support.cluster.templates import ForkedCluster
 from tests.support.session_model.pipelined import opening, pipelined, writing
 from tests.support.worker.raw_client import RawSftp, Status, s
 
+pytestmark = pytest.mark.contract("uploads")
+
 NAMES = [f"file{number}" for number in range(12)]
 
 

@@ -18,7 +18,7 @@ from tests.support.cluster.harness import Cluster, wait_for
 from tests.support.cluster.injection import FAST_REPAIR
 from tests.support.worker.raw_client import PUT, RESUME, RawSftp, Status, s
 
-pytestmark = pytest.mark.timings(FAST_REPAIR)
+pytestmark = [pytest.mark.timings(FAST_REPAIR), pytest.mark.contract(3)]
 MIB = 1 << 20
 LOST = (asyncssh.Error, asyncio.IncompleteReadError, OSError)
 

@@ -15,7 +15,7 @@ from tests.support import tiers
 from tests.support.cluster.harness import Cluster
 from tests.support.cluster.injection import FAST_REPAIR
 
-pytestmark = pytest.mark.timings(FAST_REPAIR)
+pytestmark = [pytest.mark.timings(FAST_REPAIR), pytest.mark.contract(3, "uploads")]
 SIZE = 32 * MIB
 
 

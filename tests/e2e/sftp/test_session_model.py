@@ -1,4 +1,4 @@
-"""The table of docs/contract.md under random operations, over SSH, through the members of a real cluster.
+"""The table of docs/reference/uploads.md under random operations, over SSH, through the members of a real cluster.
 
 `./scripts/table --cluster --seeds 20 --steps 500` starts a cluster and runs more of them.
 """
@@ -10,6 +10,8 @@ import pytest
 from tests.support import tiers
 from tests.support.cluster.templates import ForkedCluster
 from tests.support.session_model.real_cluster import run_seed_on
+
+pytestmark = pytest.mark.contract(2)
 
 STEPS = 150
 

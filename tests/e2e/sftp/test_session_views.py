@@ -1,4 +1,4 @@
-"""The table "What each session sees of a name" of docs/contract.md, cell by cell, through two nodes.
+"""The table "What each session sees of a name" of docs/reference/uploads.md, cell by cell, through two nodes.
 
 Two sessions of one user, `w` (the writing one) and `o` (any other), served by different members; `u` is another user's.
 A cell is a row of the table and a column: each is an async function here, and its docstring says what the cell does.
@@ -22,6 +22,8 @@ from raftmft.files.attrs import FileAttrs
 from raftmft.protocols.ssh.sftp import packets as p
 from tests.support.cluster.harness import Cluster
 from tests.support.worker.raw_client import PUT, RESUME, RW_CREAT, RawSftp, Status, s
+
+pytestmark = pytest.mark.contract(2)
 
 MIB = 1 << 20
 NO_SUCH_FILE = 2

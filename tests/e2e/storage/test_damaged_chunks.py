@@ -22,7 +22,10 @@ from tests.support.cluster.harness import Cluster, wait_for
 from tests.support.cluster.injection import FAST_REPAIR
 from tests.support.cluster.stored_files import flip, json_of, places
 
-pytestmark = pytest.mark.timings(FAST_REPAIR, {"coordination.swim.SwimTiming.suspicion_s": 10.0})
+pytestmark = [
+    pytest.mark.timings(FAST_REPAIR, {"coordination.swim.SwimTiming.suspicion_s": 10.0}),
+    pytest.mark.contract("guarantees"),
+]
 MIB = 1 << 20
 CHUNKS = tiers.scaled(10, 24)
 FLIPS = tiers.scaled(8, 20)

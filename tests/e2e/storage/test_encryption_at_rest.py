@@ -5,9 +5,12 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
+import pytest
 from blake3 import blake3
 
 from tests.support.cluster.harness import Cluster
+
+pytestmark = pytest.mark.contract("guarantees")
 
 MIB = 1 << 20
 

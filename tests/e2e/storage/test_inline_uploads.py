@@ -29,6 +29,7 @@ pytestmark = [
         FAST_REPAIR,
         {"files.inline.MAX_AGE_S": 60.0, "files.inline.MAX_STAGING_S": 60.0, "node.chunks.confirmation.ROUND_S": 0.5},
     ),
+    pytest.mark.contract(1, "uploads"),
 ]
 """On a busy machine, a client can take longer than the real age limit."""
 DATA = os.urandom(40_000)

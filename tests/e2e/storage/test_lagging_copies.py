@@ -11,6 +11,8 @@ from tests.support.cluster.lines import Lines
 from tests.support.cluster.metrics import metric
 from tests.support.cluster.timeouts import STEADY_GOSSIP, STEADY_LEADER
 
+pytestmark = pytest.mark.contract("guarantees")
+
 MIB = 1 << 20
 
 

@@ -13,7 +13,10 @@ from tests.support.cluster.harness import Cluster, wait_for
 from tests.support.cluster.injection import FAST_REPAIR
 from tests.support.cluster.stored_files import flip, json_of, places
 
-pytestmark = pytest.mark.timings(FAST_REPAIR, {"node.chunks.survey.PATIENCE_S": 0.2})
+pytestmark = [
+    pytest.mark.timings(FAST_REPAIR, {"node.chunks.survey.PATIENCE_S": 0.2}),
+    pytest.mark.contract("guarantees"),
+]
 
 
 @pytest.fixture

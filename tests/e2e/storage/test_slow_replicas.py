@@ -21,7 +21,7 @@ from tests.support.cluster.injection import FAST_REPAIR
 from tests.support.cluster.memory import forget_peaks, peak_mib
 from tests.support.process_tree import workers_of
 
-pytestmark = pytest.mark.timings(FAST_REPAIR)
+pytestmark = [pytest.mark.timings(FAST_REPAIR), pytest.mark.contract(6)]
 MIB = 1 << 20
 MAX_GROWTH_MIB = 110
 """Of a node with its workers: what replication may hold (16 MiB a member, 32 MiB of its links' budget and 32 MiB that

@@ -22,6 +22,8 @@ from tests.support.cluster.harness import Cluster, wait_for
 from tests.support.cluster.small_files import connect, opens_of
 from tests.support.worker.raw_client import PUT, RawSftp
 
+pytestmark = pytest.mark.contract(5)
+
 FILES = 20
 QUIET_S = 0.7
 """Longer than ends of reads wait to be recorded together."""

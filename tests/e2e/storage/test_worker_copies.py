@@ -7,11 +7,15 @@ import signal
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+import pytest
+
 from raftmft.core.manifest import CHUNK_SIZE
 from raftmft.store import format, scan
 from tests.support.cluster.fixtures import Clusters
 from tests.support.cluster.harness import Cluster, wait_for
 from tests.support.process_tree import workers_of
+
+pytestmark = pytest.mark.contract("guarantees")
 
 CHUNKS = 24
 

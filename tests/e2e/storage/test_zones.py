@@ -13,7 +13,7 @@ from tests.support.cluster.host_steps import add_user, get, put
 from tests.support.cluster.hosts import Hosts
 from tests.support.cluster.injection import FAST_REPAIR
 
-pytestmark = pytest.mark.timings(FAST_REPAIR)
+pytestmark = [pytest.mark.timings(FAST_REPAIR), pytest.mark.contract("guarantees")]
 MIB = 1 << 20
 ZONES = {"n1": "a", "n2": "a", "n3": "b", "n4": "b", "n5": "c"}
 

@@ -18,7 +18,7 @@ from tests.support.core.machine_world import content, key_line, path
 from tests.support.node.api_world import Client
 from tests.support.node.document_world import Cluster
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.contract(9)]
 
 OPERATOR = Caller("root", "admin")
 MANAGER = Caller("admin token desk", "manager")

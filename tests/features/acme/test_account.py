@@ -12,7 +12,7 @@ from tests.support.https.acme_member import Member, decoded, refusal
 from tests.support.https.pebble import EAB_KID, NAME, OTHER_EAB_KID
 from tests.support.node.api_world import MEMBERS
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.contract("guarantees")]
 
 
 def bindings(member):

@@ -18,7 +18,7 @@ from raftmft.node.egress.http import Answer
 from tests.support.https.acme_member import refusal
 from tests.support.https.certificates import issue
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.contract("guarantees")]
 
 
 async def test_attempts_that_die_after_each_step_get_one_certificate_from_one_order(member, ca):

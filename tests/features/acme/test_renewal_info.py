@@ -21,7 +21,7 @@ from raftmft.features.acme.poller import RenewalPoller
 from raftmft.node.egress.http import Answer
 from tests.support.node.document_world import Cluster
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.contract("guarantees")]
 
 DIRECTORY = "https://ca.example/dir"
 

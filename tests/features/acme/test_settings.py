@@ -15,7 +15,7 @@ from raftmft.node.listener.https_certificate import CertificateSource
 from tests.support.https.certificates import issue
 from tests.support.node.document_world import Cluster
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.contract("guarantees")]
 
 FILE = "acme: {names: [Files.Example., b.example], directory: 'https://ca.example/dir'%s}"
 

@@ -36,7 +36,7 @@ from raftmft.server.admin.documents import DocumentsApi
 from tests.support.node.api_world import NOW_MS, Client
 from tests.support.node.indexed_node import LIST, Node
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.contract(5)]
 
 KEEPERS = ("admin token one", "admin token two")
 DAY_S = 86_400

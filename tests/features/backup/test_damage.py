@@ -25,7 +25,7 @@ from tests.support import tiers
 from tests.support.repository.member import Member
 from tests.support.repository.memory import flipped, names, repository_in
 
-pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("autojump_clock")]
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("autojump_clock"), pytest.mark.contract(11)]
 KINDS = (
     "state",
     "content",

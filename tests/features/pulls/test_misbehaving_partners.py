@@ -22,6 +22,7 @@ pytestmark = [
     pytest.mark.timings(
         {"features.pulls.attempt.RECONNECT_PAUSES_S": (0.01, 0.01), "features.pulls.calls.TICK_S": 0.01}
     ),
+    pytest.mark.contract(12),
 ]
 SEEDS = range(*map(int, os.environ.get("RAFTMFT_PULL_SEEDS", scaled("0:7", "0:340")).split(":")))
 CONCURRENT_SEEDS = 8

@@ -20,7 +20,7 @@ from tests.support.core.recalls_world import Recalling
 from tests.support.core.tenant_world import change
 from tests.support.core.transfers_world import digest
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.contract(10)]
 
 
 async def test_a_moved_file_keeps_its_timeline_but_no_versions_and_triggers_no_rule(w):

@@ -6,7 +6,7 @@ from raftmft.core import commands as c
 from raftmft.core.outcome import Code
 from tests.support.core.machine_world import content, path
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.contract(10)]
 
 
 @pytest.mark.parametrize("terms", [{}, {"versions": 1, "trash_s": 60, "max_kept_bytes": 1}])

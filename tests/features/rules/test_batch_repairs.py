@@ -16,7 +16,7 @@ from raftmft.node.egress.errors import Failed
 from raftmft.node.runtime.errors import Rejected
 from tests.support.rules.action_node import PUSH, PushingNode
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.contract(4)]
 
 BAD = "für"
 FIRST = f"1=a 2={BAD} 3=c x.done=3"

@@ -17,7 +17,7 @@ from raftmft.outbound.remote.endpoint import SFTP, Endpoint
 from tests.support.core.rules_world import Ruled
 from tests.support.rules.action_world import checked, job
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.contract(4)]
 
 
 @pytest.fixture

@@ -21,7 +21,7 @@ from raftmft.features.rules.private_results import entry_progress
 from tests.support.rules.action_node import PUSH, RULES, Node, PushingNode
 from tests.support.rules.archives import Item, archive
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.contract("guarantees")]
 
 FILES = {"a": b"one", "d/b": b"two", "d/c": b"three"}
 GUNZIP = "command run='/bin/gzip -d' name={{stem}}"

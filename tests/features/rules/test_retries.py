@@ -21,7 +21,7 @@ from tests.support.node.api_world import MEMBERS, Client
 from tests.support.rules.action_node import PUSH, RULES, Node
 from tests.support.rules.archives import archive
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.contract(4)]
 
 RETRY = "/api/v1/events/retry"
 ERP = f"{PUSH} to=erp/"

@@ -19,7 +19,7 @@ from tests.support.session_model.world import Client, TwoNodes
 from tests.support.worker.raw_client import Status, s
 from tests.support.worker.worker_changes import HANG_LIMIT_S
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.contract("uploads")]
 NAMES = [f"file{number}" for number in range(16)]
 
 

@@ -1,4 +1,4 @@
-"""The table of docs/contract.md under random operations: two users, three sessions, two nodes, all answers the model's.
+"""The table of docs/reference/uploads.md under random operations, with two users, three sessions and two nodes.
 
 `./scripts/table --seeds 500` runs more of them, `--seed N` the one that failed; `--storm` has sessions at odds at once.
 """
@@ -27,7 +27,7 @@ from tests.support import tiers
 from tests.support.session_model.concurrent_sessions import run_storm
 from tests.support.session_model.seeds import run_seed
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.contract(2, "uploads")]
 
 ROOT = Path(__file__).parents[3]
 SEEDS = tiers.scaled(4, 12)

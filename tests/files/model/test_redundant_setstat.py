@@ -16,6 +16,8 @@ from tests.support.files.sender_world import Senders, put
 from tests.support.session_model.pipelined import pipelined
 from tests.support.worker.raw_client import s
 
+pytestmark = pytest.mark.contract(5)
+
 SAME = FileAttrs(mode=0o644)
 OTHER = FileAttrs(mode=0o600)
 

@@ -25,7 +25,7 @@ from raftmft.wire.worker.whole_files import CheckUpload
 from tests.support.session_model.expecting import until
 from tests.support.session_model.world import TwoNodes
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.contract("uploads")]
 
 DATA = random.Random(1).randbytes(100_000)
 BLOCK_BYTES = 32 << 10

@@ -21,7 +21,7 @@ from raftmft.node.chunks.write_policy import PATIENCE_S, Shortfall, WritePolicy
 from raftmft.node.members.view import ClusterView
 from tests.support.node.layouts import NEAR_S, Host, Layout, hosts
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.contract(13)]
 
 CONGESTED_S = PATIENCE_S + 1
 SETTLED_CHUNKS = [bytes([number]) * 32 for number in range(32)]

@@ -35,7 +35,7 @@ from raftmft.store.format import Location
 from tests.support.core.machine_world import BOOTSTRAP, MEMBERS
 from tests.support.raft.cluster import QUICK, data_dir_in, quick_disk  # noqa: F401
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.contract("uploads")]
 
 ME = "id-n1"
 OTHERS = [StorageMember(name, 100) for name in "abcd"]

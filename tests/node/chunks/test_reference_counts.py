@@ -39,7 +39,7 @@ from tests.support.node.chunk_cluster import Disk
 from tests.support.suite import first_raise
 from tests.support.tiers import scaled
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.contract("guarantees")]
 
 
 @pytest.fixture(autouse=True)

@@ -20,7 +20,7 @@ from raftmft.store.walk import WalkStep
 from tests.support.steady_clock import GUARD_S, steady_clock  # noqa: F401
 from tests.support.task_steps import StepMeter
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.contract("guarantees")]
 
 MIB = 1 << 20
 BEGIN_MS = 1_700_000_000_000

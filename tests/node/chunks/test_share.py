@@ -10,6 +10,8 @@ from raftmft.core.members.placement import StorageMember
 from raftmft.node.chunks.share import ShareTracker
 from tests.support.peers.repair_world import World
 
+pytestmark = pytest.mark.contract(13)
+
 
 def storing(names: str) -> list[StorageMember]:
     return [StorageMember(name, 100, "") for name in names]

@@ -43,7 +43,7 @@ from tests.support.node.reference_workload import ReferenceStorm
 from tests.support.node.sweeping import SETTLED_S, without_threads
 from tests.support.tiers import scaled
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.contract("uploads", "guarantees")]
 
 __all__ = ["without_threads"]
 

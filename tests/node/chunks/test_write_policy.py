@@ -13,6 +13,8 @@ from raftmft.node.chunks.write_policy import PATIENCE_S, REPORTED_S, WARN_S
 from raftmft.node.members.status import describe
 from tests.support.node.layouts import Layout, hosts
 
+pytestmark = pytest.mark.contract(13)
+
 TWO_SITES = "a1 a2 b1 b2 w1"
 
 

@@ -37,6 +37,8 @@ from tests.support.secret_search import where
 from tests.support.store.power_cuts import PowerCuts
 from tests.support.suite.host_keys import shared_rsa_key  # noqa: F401
 
+pytestmark = pytest.mark.contract("guarantees")
+
 PLAIN = Settings("a", "127.0.0.1")
 SECRET = "0123456789abcdef" * 4
 KEY_FILES = (

@@ -23,7 +23,7 @@ from tests.support.node.listeners import FakeRules
 from tests.support.steady_clock import GUARD_S, steady_clock  # noqa: F401
 from tests.support.store.scarce_descriptors import leave_only_the_reserve
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.contract(7)]
 
 
 class FakeWorkers:

@@ -17,7 +17,7 @@ from raftmft.raft import stamped
 from raftmft.wire.link import Call
 from tests.support.core.machine_world import World, path
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.contract("uploads")]
 
 
 class Node:

@@ -23,7 +23,7 @@ from raftmft.wire.commands import encode_envelope
 from raftmft.wire.worker.failures import OperationFailed
 from tests.support.core.machine_world import World, path
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.contract(5)]
 
 
 def failed(name: object, session: int = 1, user: str = "ann") -> Failed:

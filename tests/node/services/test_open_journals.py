@@ -25,7 +25,7 @@ from tests.support.core.machine_world import World, path
 from tests.support.node.reads_world import ME, Log, open_file, until
 from tests.support.store.open_journals import damage
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.contract(5)]
 
 LIMIT_S = 60
 

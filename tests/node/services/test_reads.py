@@ -18,7 +18,7 @@ from raftmft.node.services.reads import End, Reads
 from tests.support.core.machine_world import World, path
 from tests.support.node.reads_world import ME, Log, open_file, until
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.contract(5)]
 
 
 @pytest.fixture

@@ -16,7 +16,7 @@ from tests.support.ftp.transfers import wait_for_bytes
 from tests.support.sockets import tcp_pair
 from tests.support.worker.fake_node import wait_for
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.contract("uploads")]
 
 
 @pytest.fixture(scope="module")

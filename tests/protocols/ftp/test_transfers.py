@@ -14,7 +14,7 @@ from tests.support.ftp.client import connect
 from tests.support.ftp.transfers import BIG, failures, wait_for_bytes
 from tests.support.worker.fake_node import File, wait_for
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.contract("uploads")]
 
 
 @pytest.mark.parametrize("content", [b"", b"a\r\nb\n\0", BIG], ids=len)

@@ -20,6 +20,8 @@ from raftmft.repository.storage.base import ObjectMissing, Storage, StorageError
 from raftmft.repository.storage.locations import open_storage
 from tests.support.repository.servers import HOST, Sshd, Target, directory_target
 
+pytestmark = pytest.mark.contract(11)
+
 S3 = pytest.param("s3", marks=pytest.mark.slow)
 AZURE = pytest.param("azure", marks=pytest.mark.slow)
 SFTP = pytest.param("sftp", marks=pytest.mark.slow)

@@ -14,6 +14,8 @@ from raftmft.repository.storage import base
 from raftmft.repository.storage.directory import DirectoryStorage
 from tests.support.repository.refusals import failure, failures
 
+pytestmark = pytest.mark.contract(11)
+
 
 def test_a_file_is_synced_before_it_gets_its_name_and_every_directory_is_synced(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch

@@ -30,7 +30,7 @@ from tests.support.repository.proxy import Answer, FaultyProxy, s3_error
 from tests.support.repository.refusals import failure, failures
 from tests.support.repository.servers import ACCESS_KEY, HOST, KMS_KEY, SECRET_KEY, Minio
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.contract(11)]
 DATA = random.Random(1).randbytes(700_000)
 KEYS = {"access_key": ACCESS_KEY, "secret_key": SECRET_KEY}
 Open = Callable[[StorageLocation], Storage]

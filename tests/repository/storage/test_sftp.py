@@ -26,7 +26,7 @@ from tests.support.repository.servers import Sshd
 
 DATA = random.Random(1).randbytes(4 << 20)
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.contract(11)]
 
 
 @pytest.fixture(autouse=True)

@@ -19,6 +19,8 @@ from raftmft.node.members.status import describe
 from raftmft.server.attention.copy_lag import copy_lag_attention
 from raftmft.server.autoscaling.policy import Pods, why_not_fewer
 
+pytestmark = pytest.mark.contract(13)
+
 
 def facts(members: str, **changes: Any) -> StatusFacts:
     """Each word describes one voter in a zone of its own: "ok", "full", "cut", a mode, a condition or a share."""

@@ -31,7 +31,7 @@ from tests.support.core.machine_world import key_line
 from tests.support.node.document_world import Cluster
 from tests.support.rules.action_world import CA_PEM
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.contract(10)]
 
 # Names and texts that YAML, JSON or a shell's quoting would misread.
 NAMES = st.sampled_from(["a", "no", "007", "null", "müller", "two words", "it's", "<<", "@x", "1e3", "#1"])

@@ -23,7 +23,7 @@ from tests.support.node.api_world import Client
 from tests.support.node.change_guard import facts_of
 from tests.support.node.features import all_previews
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.contract(10)]
 
 
 class Previewing(Keeps):

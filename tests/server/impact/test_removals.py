@@ -15,7 +15,7 @@ from tests.support.core.retention_world import HOUR, Keeps
 from tests.support.core.rules_world import Ruled
 from tests.support.core.tenant_world import change
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.contract(10)]
 
 SIZES = {"file": 1, "version": 2, "trash": 3, "held file": 4, "event": 5, "partial": 6}
 ALL = set(SIZES)

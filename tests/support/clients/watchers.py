@@ -1,9 +1,10 @@
 """Sessions of one account that look at a name again and again, through every node, while others upload to it.
 
-What a look may give is what the table of docs/contract.md says: another session sees the published version and nothing
-else, but LSTAT of the exact name, which tells the same user how large the partial is while nothing is published. A
-`Truth` is told by the test what may and what must be seen; a look that gives anything else is *torn* and is told with
-all that is known of it. Looks that fail because a node is down, or has no quorum for a moment, are no sights.
+What a look may give is what the table of docs/reference/uploads.md says: another session sees the published version and
+nothing else, but LSTAT of the exact name, which tells the same user how large the partial is while nothing is
+published. A `Truth` is told by the test what may and what must be seen; a look that gives anything else is *torn* and
+is told with all that is known of it. Looks that fail because a node is down, or has no quorum for a moment, are no
+sights.
 """
 
 from __future__ import annotations

@@ -1,1 +1,1 @@
-"""A model of what each session sees of a name (docs/contract.md), and random operations that check it."""
+"""A model of what each session sees of a name (docs/reference/uploads.md), and random operations that check it."""

@@ -1,4 +1,4 @@
-"""The table "What each session sees of a name" of docs/contract.md, as a program that is small enough to be read.
+"""The table "What each session sees of a name" of docs/reference/uploads.md, as a small, readable program.
 
 No chunks, no log, no processes: files are byte strings, a directory is a dict (entities.py, names.py). What a request
 must be answered is returned; a status other than OK is raised as `Denied`. Where the contract leaves a choice, the

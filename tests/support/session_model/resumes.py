@@ -1,4 +1,4 @@
-"""The model's part for "What a sender sees" in docs/contract.md: unfinished overwrites, and which writes they refuse.
+"""The model of "Interrupted overwrites" in docs/reference/uploads.md, including the writes that they refuse.
 
 The cluster remembers one overwrite for each name and sender, and records it partly on timers. If uploads of one file
 overlap, timing therefore decides which one it remembers. Then, and if another file has taken the name, the model

@@ -13,7 +13,7 @@ from raftmft.features.rules.actions.inspectors import INSPECTORS, Objection
 from raftmft.node.egress.errors import Failed
 from tests.support.rules.action_world import NAMES, job, serve
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.contract(10)]
 
 BACK = b"ICAP/1.0 200 OK\r\nEncapsulated: res-hdr=0, res-body=19\r\n\r\nHTTP/1.1 200 OK\r\n\r\n"
 CLEAN = (None, None)

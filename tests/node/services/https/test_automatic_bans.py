@@ -17,7 +17,7 @@ from raftmft.node.runtime.errors import Rejected
 from raftmft.wire.worker.https_clients import BANNED
 from tests.support.https.login_node import ADDRESS, Node
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.contract("guarantees")]
 
 
 @pytest.fixture

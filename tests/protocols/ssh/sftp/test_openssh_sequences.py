@@ -1,7 +1,7 @@
 """Random short sequences of whole steps, to both servers: the same answers, and the same homes afterwards.
 
-A step leaves nothing open, since what is open is where the two differ on purpose (the table of docs/contract.md on what
-sessions see, compared with a model in tests/files/model).
+A step leaves nothing open, since what is open is where the two differ on purpose (the table of
+docs/reference/uploads.md on what sessions see, compared with a model in tests/files/model).
 """
 
 from __future__ import annotations

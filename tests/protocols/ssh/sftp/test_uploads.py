@@ -1,5 +1,5 @@
-"""What is published, what is kept, and what each session sees meanwhile (docs/contract.md, promises 1 to 3 and the
-table).
+"""What is published, what is kept, and what each session sees meanwhile (docs/contract.md, promises 1 to 3, and
+docs/reference/uploads.md).
 """
 
 from __future__ import annotations
