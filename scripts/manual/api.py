@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from typing import Any
 
 from raftmft.node.api.fields import Field
-from raftmft.node.api.openapi import ERRORS
+from raftmft.node.api.openapi import ERRORS, shape
 from raftmft.node.api.operations import V1, ApiOperation
 from raftmft.node.config.common.model import MAX_WHOLE
 from raftmft.server.admin.app import admin_api
@@ -35,7 +36,7 @@ def api_pages() -> dict[str, str]:
         paragraph(
             "[This guide](../operations/cli.md#the-admin-api) shows how to create a token and connect, and "
             "[Stable interfaces](../surface.md#admin-api) describes the conventions. The OpenAPI document at "
-            f"`{V1}/openapi.json` also has the schema of each response."
+            f"`{V1}/openapi.json` describes the same requests and responses."
         ),
         paragraph(
             "Each operation names the lowest role that may call it: `viewer`, `operator` or `admin`. These "
@@ -65,6 +66,29 @@ def _section(operation: ApiOperation) -> Iterator[str]:
         ("Parameter", "In", "Type", "Description"),
         [_row(field, place, field.required or place == "path") for place, fields in places for field in fields],
     )
+    yield table(("Key of the response", "Type"), list(response_keys(shape(operation.answer))))
+
+
+def response_keys(schema: dict[str, Any], prefix: str = "") -> Iterator[tuple[str, str]]:
+    """Yields the path and the type of each key in a JSON Schema, such as `members[].name`."""
+    if "anyOf" in schema:
+        yield from response_keys(schema["anyOf"][0], prefix)
+    elif "items" in schema:
+        yield from response_keys(schema["items"], f"{prefix}[]")
+    for name, nested in schema.get("properties", {}).items():
+        path = f"{prefix}.{name}" if prefix else name
+        presence = "" if name in schema["required"] else ", optional"
+        yield f"`{path}`", _type_of(nested) + presence
+        yield from response_keys(nested, path)
+
+
+def _type_of(schema: dict[str, Any]) -> str:
+    if "anyOf" in schema:
+        return " or ".join(map(_type_of, schema["anyOf"]))
+    if "items" in schema:
+        item_type = schema["items"].get("type")
+        return f"list of {item_type}s" if item_type else "list"
+    return schema.get("type", "any")
 
 
 def _row(field: Field, place: str, is_required: bool) -> tuple[str, str, str, str]:

@@ -8,7 +8,9 @@ from pathlib import Path
 import pytest
 
 from raftmft.cli.common import exit_codes
-from scripts.manual import contents, markup, reference
+from raftmft.node.api.openapi import shape
+from raftmft.server.admin.cluster import STATUS
+from scripts.manual import api, contents, markup, promises, reference
 from tests.support.command_line import LEAVES
 
 pytestmark = pytest.mark.slow
@@ -56,6 +58,32 @@ def test_every_command_is_listed_with_every_option(pages: dict[str, str]) -> Non
             if name.startswith("-")
         }
         assert set(re.findall(r"`(--?[a-z][a-z0-9-]*)", first_cells)) == accepted, words
+
+
+def test_the_status_is_listed_with_every_key(pages: dict[str, str]) -> None:
+    listed = set(re.findall(r"^\| `(\S+)` \|", pages["reference/api/status.md"], re.MULTILINE))
+    assert listed >= {*STATUS, *(f"members[].{key}" for key in STATUS["members"][0])}
+
+
+def test_nested_nullable_and_optional_keys_of_a_response_are_listed() -> None:
+    answer = {"jobs": [{"run": ({"id": int}, None), "result": None}], "warnings?": [str]}
+    assert list(api.response_keys(shape(answer))) == [
+        ("`jobs`", "list of objects"),
+        ("`jobs[].run`", "object or null"),
+        ("`jobs[].run.id`", "integer"),
+        ("`jobs[].result`", "any"),
+        ("`warnings`", "list of strings, optional"),
+    ]
+
+
+def test_both_marks_list_a_test_file_but_a_string_does_not(tmp_path: Path) -> None:
+    (tmp_path / "tests").mkdir()
+    (tmp_path / "tests/test_a.py").write_text('pytestmark = [pytest.mark.slow, pytest.mark.contract(1, "uploads")]')
+    (tmp_path / "tests/test_b.py").write_text("@pytest.mark.promise(1)\ndef test(): 'pytest.mark.promise(2)'")
+    assert promises.marked_files(tmp_path) == {
+        1: ["tests/test_a.py", "tests/test_b.py"],
+        "uploads": ["tests/test_a.py"],
+    }
 
 
 def test_the_lists_of_pages_are_complete(pages: dict[str, str]) -> None:

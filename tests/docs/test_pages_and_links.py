@@ -185,8 +185,6 @@ def test_guides_do_not_mention_feature_levels() -> None:
     """The guides describe the current version. What differs during an upgrade belongs on the upgrade page."""
     allowed = (
         "docs/operations/upgrade.md",
-        "docs/contract.md",
-        "docs/surface.md",
         "docs/reference/",
         "docs/develop.md",
         "docs/internals/",

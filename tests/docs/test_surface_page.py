@@ -1,4 +1,4 @@
-"""The JSON keys and audit kinds in docs/surface.md match the code."""
+"""The keys and kinds of audit records in docs/surface.md match the code."""
 
 from __future__ import annotations
 
@@ -9,7 +9,6 @@ from typing import Any
 
 from raftmft.core.audit.kinds import KINDS
 from raftmft.core.audit.log import FIELDS
-from raftmft.server.admin.cluster import STATUS
 
 PAGE = (Path(__file__).parents[2] / "docs" / "surface.md").read_text()
 
@@ -22,17 +21,6 @@ def example(title: str) -> Any:
     """Returns the value of the only JSON block in a section."""
     (block,) = re.findall(r"```json\n(.*?)```", section(title), re.DOTALL)
     return json.loads(block)
-
-
-def keys(value: Any) -> Any:
-    """Returns the keys of an object and of all nested objects, without the values."""
-    if isinstance(value, list):
-        return [keys(item) for item in value]
-    return {name: keys(item) for name, item in value.items()} if isinstance(value, dict) else None
-
-
-def test_status_has_the_documented_keys() -> None:
-    assert keys(example("Status")) == keys(STATUS)
 
 
 def test_audit_records_have_the_documented_keys() -> None:
