@@ -97,7 +97,12 @@ def enable(
 
 @acme.command(epilog="Example: raftmft https acme show")
 def show(client: Client, output: str) -> None:
-    """Show the certificate, its next renewal, and any problem."""
+    """Show the certificate, its next renewal, and any problem.
+
+    It includes the CA's renewal window. The cluster asks for that as often as the CA says, between every minute and
+    every day. Several orders within a week delay an early replacement by up to a day. While the CA works on an order,
+    the cluster follows a Retry-After of up to an hour, and asks every 30 seconds if it is longer.
+    """
     about = client.get(_PATH)
     _print(output, about)
     if about["problem"] and output != "json":
@@ -112,7 +117,8 @@ def renew(client: Client, output: str, new_account: bool, keep_account: bool, no
     """Order a new certificate with a new key now.
 
     This is refused while it would exceed a rate limit of the CA. The current certificate is used until the new one
-    arrives.
+    arrives. If the member that runs an order fails, another continues it. After a failure, the longer waits between
+    automatic retries shrink to a sixteenth of the remaining time, but not below an hour.
     """
     body = {"new_account": new_account} | ({"keep_account": True} if keep_account else {})
     _follow(client, output, client.call("POST", f"{_PATH}/renew", body), no_wait)

@@ -31,7 +31,10 @@ _ttl = click.option(
 
 @click.group(cls=NodeGroup, epilog="Example: raftmft admin invite ann --role admin")
 def admin() -> None:
-    """Manage administrator accounts for the control panel."""
+    """Manage administrator accounts for the control panel.
+
+    The audit log records their sign-ins and changes under the user admin:NAME, and failed sign-ins as login_refused.
+    """
 
 
 @admin.command(epilog="Example: raftmft admin add ann --role operator")
@@ -186,7 +189,9 @@ def oidc() -> None:
 def set_provider(client: Client, output: str, secret_file: str | None, **provider: Any) -> None:
     """Set the OpenID Connect provider.
 
-    ISSUER is the provider's issuer URL. Administrators who signed in through the previous provider are signed out.
+    ISSUER is the provider's issuer URL. Administrators who signed in through the previous provider are signed out. A
+    userinfo response must be for the same subject, at most 1 MiB, and neither a redirect nor encrypted, and a signed
+    one is verified. Otherwise the sign-in fails, the role is unchanged, and the node logs the reason.
     """
     secret = read_text(secret_file, "the secret file").strip() if secret_file else ""
     _tell_provider(output, client.call("PUT", "/api/v1/oidc", {**provider, "client_secret": secret}))

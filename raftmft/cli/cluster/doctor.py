@@ -25,6 +25,10 @@ def doctor(client: Client, output: str) -> int:
 
     Each problem is printed with advice on how to fix it. With --data-dir, this also works while the node is stopped.
     The exit code is 1 if there are problems, and 3 if there are only warnings.
+
+    It checks this host's sync latency, free space, limit on open files, SQLite, certificates, DNS and SELinux, and the
+    cluster's versions, copies, recorded time, wrapped keys and backups. For each other member, it checks TCP, UDP, the
+    round trip, the clock difference, and whether that member can reach this host.
     """
     with progress("checking"):
         try:

@@ -18,8 +18,13 @@ MAX_DAYS = 36_500
 def expiring(client: Client, output: str, within: int, user: str | None) -> None:
     """List what expires soon, and how to renew it.
 
-    The list has accounts, SSH keys, API keys, invitations, certificates, PGP keys and holiday calendars, including
-    those that have expired in the last 30 days.
+    The kinds are account, ssh-key, api-key and password (of enabled users), invitation, certificate, pgp-key (of
+    enabled rules; it expires with its last usable subkey), sas (Azure, unless a stored access policy sets the expiry),
+    calendar (of holidays) and token (of gateways, whose certificates never expire). Certificates include those of the
+    cluster's CA, members, ports, connections, syslog and AS2, accepted ones of FTPS clients, and trusted CAs.
+
+    Items stay listed for 30 days after they expire. A member that does not answer, or a key that gpg cannot read, is
+    reported as not checked. Only the admin role sees the invitations of administrators.
     """
     try:
         found = client.get("/api/v1/expiring", within=f"{within}s", user=user)

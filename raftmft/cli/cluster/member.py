@@ -96,7 +96,7 @@ def drain(client: Client, output: str, name: str, wait: bool, timeout: float) ->
     """Send new sessions to other members.
 
     Use this before maintenance. The member NAME keeps its open sessions and its chunks. A non-voter may take over its
-    vote. Run 'raftmft member undrain' afterward.
+    vote. Run 'raftmft member undrain' afterward. --wait ignores relayed connections that are less than 5 seconds old.
     """
     if not wait:
         say(output, _set(client, name, mode="draining"), f"new sessions go to members other than {name}")
@@ -128,8 +128,9 @@ def undrain(client: Client, output: str, name: str) -> None:
 def set_mode(client: Client, output: str, preview: Preview, name: str, mode: str) -> None:
     """Make a member active, a standby or a witness.
 
-    NAME is the member. An active member serves sessions. A standby serves sessions only when no active member can. A
-    witness votes but stores no content.
+    NAME is the member. An active member serves sessions. A standby gets sessions only while every active member is
+    dead, stopping, drained, cut off or stalled, and keeps them when one returns. A witness votes but stores no content.
+    It remains a witness until you run this command, even if it is drained or replaced.
 
     Making a member a witness requires the admin role, and first prints how many copies of each file will remain.
     """
@@ -165,7 +166,8 @@ def set_zone(client: Client, output: str, name: str, zone: str) -> None:
 def transfer_leader(client: Client, output: str, name: str) -> None:
     """Transfer Raft leadership to a member.
 
-    NAME is the member that becomes the leader. It stays the leader even if it is distant.
+    NAME is the member that becomes the leader, and gets a vote if it has none. Even if it is distant, it stays the
+    leader until the next election.
     """
     say(output, client.call("POST", f"{_path(name)}/lead"), f"{name} is the leader")
 

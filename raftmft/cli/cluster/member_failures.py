@@ -23,7 +23,13 @@ def failures() -> None:
     """Show work that fails on some members.
 
     If a member cannot use a partner's server, a mount, a program or another outside service, other members do that
-    work. The member checks the service every 1 to 15 minutes, and is listed until that succeeds.
+    work. A destination's other events move too, and new ones follow for at least ten minutes. A failed S3 credential
+    process or Azure token request counts as a server that was not reached. An upload that has used up a scanner's
+    timeout is refused, and later ones are scanned elsewhere.
+
+    The member checks the service at its start and about once a minute. To avoid a ban, it contacts the server of a
+    connection, action or backup target after 1 and 5 minutes, and then every 15. It is listed until a check succeeds,
+    the rule, connection or target is removed, or the connection is paused.
     """
 
 
@@ -58,7 +64,8 @@ def list_failures(client: Client, output: str) -> None:
 def ignore(client: Client, output: str, name: str, service: str | None) -> None:
     """Omit intended failures from the status.
 
-    Use this if the member NAME is not meant to reach a service. Failures of further services are still reported.
+    Use this if the member NAME is not meant to reach a service. Failures of further services are still reported. A rule
+    whose program the member does not allow is still reported as broken.
     """
     answer = _change(client, name, "ignore", service)
     say(output, answer, f"the status omits {counted(answer['failures'], 'failure')} of {name}")

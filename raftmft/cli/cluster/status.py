@@ -44,7 +44,9 @@ def status(client: Client, output: str, wait: str | None, timeout: float | None,
 
     Begins with the verdict, how many members and disks the cluster can currently lose, and what needs attention. Some
     problems, such as failed events and missed files, do not affect the verdict or the exit code. The members, their
-    disks, the last good backup on each target and the state of Raft follow.
+    disks, the last good backup on each target and the state of Raft follow. In JSON, warnings about copies, inspection
+    rules and backups are in reasons and configuration_warnings, with details in copies, broken_rules, backups and
+    key_export.
 
     The exit code is 0 if the cluster is healthy, 3 if it is degraded, 4 if it has no quorum, and 5 if the node is
     unreachable.

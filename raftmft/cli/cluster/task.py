@@ -35,7 +35,10 @@ def list_tasks(client: Client, output: str, member: str | None) -> int:
 
     The table has one row for each task, with the latest run and the latest error on any member. A task is running,
     failing (it is being restarted after an internal error), on standby (only the leader runs it), or finished. It has
-    no last run if it serves requests continuously, or has had nothing to do since the node started.
+    no last run if it serves requests continuously, or has had nothing to do since the node started. A failing task is
+    restarted at intervals that double from a second to a minute, and recovers after a complete round or 5 minutes. An
+    internal error in a pull run, backup job, file restore, event or inspection fails only that item. A node stops only
+    if an essential part fails, such as Raft, the state, the chunk store or a listener.
 
     The exit code is 1 if a task is failing.
     """

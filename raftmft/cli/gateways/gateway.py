@@ -54,7 +54,8 @@ def gateway() -> None:
     """Run and manage gateways in a DMZ.
 
     A gateway accepts the connections of clients, and stores no files, accounts or cluster keys. The members dial out to
-    it, so the firewall admits nothing from the DMZ.
+    it, so the firewall admits nothing from the DMZ. Each connection goes to the least-loaded member. If 64 are waiting
+    for a member to dial, further ones are queued.
     """
 
 
@@ -84,7 +85,9 @@ def add(client: Client, output: str, name: str, **settings: Any) -> None:
 def list_gateways(client: Client, output: str) -> None:
     """List the gateways, as the member that answers sees them.
 
-    REUSE says whether the gateway, its pool or the cluster requires TLS session reuse for FTPS.
+    REUSE says whether the gateway, its pool or the cluster requires TLS session reuse for FTPS. Each gateway's
+    addresses and passive ports are those that it reports. 'raftmft doctor' warns if a fifth of its last 20 data
+    connections in the past hour have failed.
     """
     print_list(output, client.get(_PATH)["gateways"], _COLUMNS, _row)
 

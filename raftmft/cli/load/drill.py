@@ -149,10 +149,12 @@ def drill(
     With --from, restore-backup restores a backup target into a paused scratch node under TMPDIR, downloads files from
     it, and compares them with their recorded digests. It reports the recovery point and the time until serving. It only
     reads the target, and needs no --yes. A location needs no running cluster. For a name, a node supplies the location,
-    but you still give the passphrase, the credentials and any CA file.
+    but you still give the passphrase, the credentials and any CA file. A local directory of the same name takes
+    precedence. The default sample also has the smallest non-empty file and the largest up to 1 GiB. Files that were not
+    written sequentially have no digest, so only their chunks are verified.
 
-    The OpenSSH client must be installed on this host. The report is written to drill-TIME.html and drill-TIME.json. The
-    exit code is 1 if any drill fails.
+    The OpenSSH client must be installed on this host. The report, with the measurements, the method and the audit log's
+    latest hash, is written to drill-TIME.html and drill-TIME.json. The exit code is 1 if any drill fails.
     """
     kinds, zone = _parse(arguments)
     from_target = _target_drill(client, kinds, source, locate, passphrase_file, read_data, key_export)

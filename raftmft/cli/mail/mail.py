@@ -24,6 +24,11 @@ def mail() -> None:
     """Set and test the cluster's mail server.
 
     It sends invitations, password resets and links, and the mail of rules that name no server of their own.
+
+    A 4xx reply to AUTH counts as an outage, and a 5xx as a refused login. A refusal of MAIL, codes such as 4.3.2,
+    5.1.8, 5.1.90, 5.2.0 and 5.4.5, and 5.2.2 after DATA count against the sender. A policy's 5.7.x to RCPT is retried.
+    A message fails with codes such as 5.1.1, 5.1.2 and 5.1.10, with 5.2.1, 5.2.2 or a plain 550, 551 or 553 to RCPT,
+    and with any other 5xx after DATA.
     """
 
 
