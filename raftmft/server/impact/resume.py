@@ -66,6 +66,9 @@ def _add_content(impact: Impact, machine: Machine, counts: Counts) -> None:
             f"The index of a large file cannot be read on {some_of(names)}, so less may be deleted "
             "than is shown; see raftmft file list --damaged."
         )
-    impact.lines.append("A host that joins later with its old disk loses all content that is newer than the backup.")
+    impact.lines.append(
+        "A host that joins later keeps content that is newer than the backup only as long as it has its old state "
+        "in former-TIME/ (docs/recovery/old-site.md)."
+    )
     if may_delete_former_content(counts) and machine.pause.protects_files():
         impact.lines.append("Two keepers must run this command, because legal holds or write-once periods exist.")

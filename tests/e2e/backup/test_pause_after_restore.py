@@ -120,6 +120,7 @@ def test_nothing_is_deleted_or_sent_until_the_cluster_is_resumed(hosts: Hosts, t
 
         unconfirmed = hosts.run("resume", "--data-dir", str(restored.data_dir), input=b"")
         assert unconfirmed.returncode and b"Deletes about" in unconfirmed.stderr
+        assert b"only as long as it has its old state in former-TIME/" in unconfirmed.stderr
         assert b"requires two keepers" in hosts.run("resume", "--yes", "--data-dir", str(restored.data_dir)).stderr
         assert [resume_as(keeper)["done"] for keeper in ("one", "two")] == [False, True]
         wait_for("the sweep", lambda: SWEPT in old.log.read_text())
