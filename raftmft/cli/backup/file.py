@@ -36,7 +36,8 @@ def create(client: Client, output: str, out: str | None, incomplete_audit: bool)
     """Write the cluster's metadata to a file.
 
     The file contains the replicated state at this moment: users, file names, settings and the audit log. It contains no
-    file content; for that, see 'raftmft backup target add'. An existing file is never overwritten.
+    file content; for that, see 'raftmft backup target add'. An existing file is never overwritten. The command needs a
+    quorum, and its own audit record appears only in the following backup.
 
     Its secrets are encrypted with the cluster key, which is not included. Also keep an export of the current key; see
     'raftmft key export'.

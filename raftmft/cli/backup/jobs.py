@@ -102,7 +102,12 @@ def run(client: Client, output: str, name: str, no_wait: bool) -> None:
     """Back up the state and all content to the target NAME.
 
     The snapshot contains everything that was acknowledged before this command. Only chunks that the target lacks are
-    sent. The run continues if a node fails or this command is interrupted.
+    sent. The run continues if a node fails or this command is interrupted. If a member cannot reach the target, the
+    others send its share, and the run prints a warning. A job fails after 100 interruptions by elections or outages.
+
+    A request gets up to 6 attempts after a lost connection, a stall (60 s, or below 4 KiB/s with S3), or the status
+    408, 429, 500, 502, 503 or 504. Other errors fail at once, such as a full target, or clocks that differ by over 15
+    minutes with S3. An interrupted upload leaves no partial object, and day-old .raftmft-tmp-* files are deleted.
     """
     if (made := perform(client, output, name, "run", {}, no_wait)) is not None:
         click.echo(
@@ -129,8 +134,8 @@ def prune(
     """Delete old snapshots from the target NAME.
 
     Data that no other snapshot needs is deleted too. The target's --keep options decide which snapshots remain; see
-    'raftmft backup target set'. The newest good snapshot is always kept. A target with a schedule is pruned
-    automatically, at most once an hour.
+    'raftmft backup target set'. The newest good snapshot is always kept, and so are the damaged ones while none is
+    good. A prune is safe to interrupt. A target with a schedule is pruned automatically, at most once an hour.
 
     A snapshot is diverged if it is newer than the state that this cluster was restored or recovered from, or if another
     cluster made it. It may have the only copy of some files, so only --forget and --forget-diverged delete it.

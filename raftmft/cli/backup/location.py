@@ -33,7 +33,8 @@ _OPTIONS: dict[str, dict[str, Any]] = {
     "s3_region": {"metavar": "NAME", "help": "The bucket's region.  [default: AWS_REGION, or us-east-1]"},
     "s3_addressing": {
         "type": click.Choice(["path", "virtual"]),
-        "help": "Send the bucket's name in the path or in the host name.  [default: virtual at AWS, otherwise path]",
+        "help": "Send the bucket's name in the path or in the host name.  [default: virtual at AWS for a name without "
+        "a dot, otherwise path]",
     },
     "s3_sse": {
         "type": click.Choice(SSE_METHODS),
@@ -47,7 +48,7 @@ _OPTIONS: dict[str, dict[str, Any]] = {
     },
     "s3_credentials_file": {
         "metavar": "FILE",
-        "help": "File (mode 0600) with the access key and the secret key.  [default: "
+        "help": "File (mode 0600) with the access key and the secret key. AWS_PROFILE selects a profile.  [default: "
         "AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY]",
     },
     "s3_credential_process": {
@@ -64,7 +65,8 @@ _OPTIONS: dict[str, dict[str, Any]] = {
     "azure_ca_file": {"metavar": "FILE", "help": "PEM file with the only CAs to trust.  [default: the system's CAs]"},
     "sftp_host_key": {
         "metavar": "KEY",
-        "help": "The SFTP server's SHA256: fingerprint or public key, or a file that contains it.",
+        "help": "The SFTP server's SHA256: fingerprint or public key, or a file that contains it. A file may list "
+        "several.",
     },
     "sftp_key_file": {"metavar": "FILE", "help": "File (mode 0600) with the private key to log in with."},
     "sftp_key_passphrase_file": {"metavar": "FILE", "help": "File (mode 0600) with the passphrase of that key."},

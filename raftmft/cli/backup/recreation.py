@@ -49,9 +49,13 @@ def restore_user(
     """Restore a removed user and its home from a backup.
 
     The user NAME gets the password, keys, one-time codes, limits, groups, grants and retention policy that it had in
-    the snapshot. Anything that cannot be restored is reported. If the command is interrupted, run it again.
+    the snapshot. Anything that cannot be restored is reported. An interrupted command leaves a disabled user without
+    credentials; run it again to continue.
 
     To restore files of a user that still exists, use 'raftmft file restore --from'.
+
+    --enable is ignored if the cluster cannot decrypt the seed of the one-time codes. If missing groups or grants would
+    let a manager manage the user for the first time, it is also ignored, and no group is restored.
     """
     if target == "" or snapshot == "":
         raise click.UsageError("--from and --snapshot cannot be empty.")

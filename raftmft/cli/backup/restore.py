@@ -148,16 +148,18 @@ def restore(
     With --from, a snapshot of a backup target is restored, including the content of files. The target's passphrase is
     the only key that you need. The node serves clients as soon as it has started, reads content from LOCATION when a
     client needs it, and copies the rest in the background. 'raftmft status' shows the progress. Hosts that join in the
-    meantime must be able to read LOCATION too. The command first checks that all packs of the snapshot can be read.
+    meantime must be able to read LOCATION too. The command first checks that all packs of the snapshot can be read. If
+    it fails, the data directory stays empty.
 
     The command reports what differs from the lost cluster for clients. If a newer snapshot shows that access was
     revoked, it lists those revocations and can apply them before any client logs in. That deletes no files and copies
     no credentials: a removed user is disabled, and a changed password is removed.
 
     FILE is the result of 'raftmft backup create', or a member's raft/checkpoint directory or raft/snapshot.NUMBER file.
-    Give either --key-export with --passphrase-file, or --new-host-key. FILE contains no file content. Content that no
-    member stores is reported as missing by 'raftmft status' and 'raftmft file show', and cannot be read until it is
-    uploaded again.
+    Give either --key-export with --passphrase-file, or --new-host-key. The latter loses one-time codes, identity
+    providers, backup targets, gateways' enrollments, the keys for PGP, AS2, ACME and the audit log, and the secrets of
+    rules, connections, mail, LDAP and syslog. FILE contains no file content. Content that no member stores is reported
+    as missing by 'raftmft status' and 'raftmft file show', and cannot be read until it is uploaded again.
 
     Users, file names, options, bans, admin tokens and the audit log are restored. Members, sessions and uploads in
     progress are not. Other hosts can join as usual. The new cluster is paused until you run 'raftmft resume'.

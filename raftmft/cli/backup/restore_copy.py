@@ -94,6 +94,9 @@ def retry_restore(client: Client, output: str, target: str | None) -> None:
     Use this after 'raftmft restore --from' has ended as incomplete or was abandoned, once the backup has been repaired.
     With --from, it also switches a restore in progress to another copy of the backup, or to new credentials.
     After 'raftmft restore --on-demand', it starts the copy without resuming the cluster.
+
+    The copy yields to clients, skips deleted files, and continues after a restart, or within 15 seconds once its source
+    is readable again. It does not wait for a dead or full member if a majority of each chunk's copies exists.
     """
     with progress("checking the backup"):
         value = client.call("POST", ROUTE, {} if target is None else {"target": target}, timeout_s=RETRY_LIMIT_S)

@@ -23,11 +23,14 @@ def resume(client: Client, output: str, preview: Preview, drop_events: bool) -> 
 
     After 'raftmft restore', a cluster serves clients, but frees no disk space, and runs no rules, schedules, retention,
     backups or syslog forwarding. This command shows what will be deleted and sent, asks for confirmation, and then
-    starts all of these. It cannot be undone. Scripts must give --yes.
+    starts all of these. The sizes shown can be about 2% too low. Resuming needs the role admin, is audited, and cannot
+    be undone. Scripts must give --yes.
 
     Resume only a cluster that replaces the old one, and only after the old one has been stopped for good. If legal
-    holds or write-once periods exist, and a member's disk has content from before the restore that no file refers to,
-    two keepers must each run the command.
+    holds or write-once periods exist, and a member does not answer or has content from before the restore that no file
+    refers to, two keepers must each run the command.
+
+    Connections that were paused in the backup stay paused. Sent files and drafts that are due are deleted within a day.
     """
     is_paused = client.get("/api/v1/status").get("paused") is not None
     preview.confirm("resume", "Resume the cluster?", always_ask=is_paused, drop_events=drop_events)

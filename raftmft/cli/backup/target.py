@@ -61,14 +61,16 @@ settings_options = combined(
         "--append-only",
         is_flag=True,
         default=None,
-        help="Never delete anything there, as a bucket with Object Lock requires. It cannot be turned off.",
+        help="Never delete anything there, as a bucket with Object Lock requires. To turn it off, remove the target "
+        "and add it again.",
     ),
     click.option("--bandwidth", type=Bandwidth(), help="A limit for the whole cluster, such as 20MiB/s, or 'off'."),
     click.option(
         "--verify-every",
         "verify_every_s",
         type=VerificationPeriod(),
-        help="Have runs read all stored content once in this period, or 'off'. New targets: 30d.",
+        help="Have runs read all stored content once in this period, or 'off'. Reading pauses when the next run "
+        "is due. New targets: 30d.",
     ),
     click.option(
         "--take-over",
@@ -127,6 +129,10 @@ def add(
     backup cannot be read without it.
 
     Without any --keep option, every snapshot is kept.
+
+    In a directory, files get mode 0600 and subdirectories 0700. The command warns if the directory is temporary or
+    seems unmounted. A hanging mount blocks requests for as long as its mount options say. For SFTP, the host's SSH
+    configuration, known hosts and agent are not used.
     """
     body = _body(settings, locate(location)) | {"name": name, "passphrase": passphrase(passphrase_file, new=True)}
     with progress("opening the location"):

@@ -20,7 +20,8 @@ def ca() -> None:
     """Show and rotate the cluster's certificate authority.
 
     The certificate authority (CA) issues the members' certificates, and those of the admin, HTTPS and FTPS ports unless
-    you have configured your own. It is rotated automatically a year before it expires.
+    you have configured your own. It is rotated automatically a year before it expires. If a clock that was years ahead
+    caused that, clients see the previous CA again once the clock is corrected.
     """
 
 
@@ -67,7 +68,8 @@ def rotate(client: Client, output: str, preview: Preview, overlap: int | None, a
 def finish(client: Client, output: str, preview: Preview) -> None:
     """End the overlap of a rotation now.
 
-    Run this when all clients have the new bundle. It also ends the warning in 'raftmft status'.
+    Run this when all clients have the new bundle. The ports switch within five seconds. It also ends the warning in
+    'raftmft status', which otherwise lasts until a week after the overlap.
     """
     preview.confirm("ca finish", "End the overlap now?")
     _show(client.call("DELETE", "/api/v1/ca/rotation"), output)

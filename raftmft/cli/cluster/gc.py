@@ -25,7 +25,8 @@ def gc() -> None:
     """Show and check the deletion of unneeded content.
 
     Each member counts the references to every chunk, and deletes its copies of those that have none. This garbage
-    collection is automatic.
+    collection is automatic. The deletion queue has the chunks that lost a reference, and those of abandoned and running
+    uploads. Damaged counts are rebuilt automatically.
     """
 
 
@@ -44,8 +45,8 @@ def status(client: Client, output: str) -> int:
 def audit(client: Client, output: str, member: str | None, no_wait: bool) -> int:
     """Compare the reference counts with all files.
 
-    An audit also runs automatically, at the interval of the option gc.audit_days. It continues if this command is
-    interrupted. The exit code is 1 if it finds a disagreement or does not complete.
+    An audit also runs automatically, at the interval of the option gc.audit_days, and uses about a fifth of a core. It
+    continues if this command is interrupted. The exit code is 1 if it finds a disagreement or does not complete.
     """
     before = {row["name"]: row["audited"] for row in client.get("/api/v1/gc")["members"]}
     value = _perform(client, "audit", member, waits=not no_wait)

@@ -26,7 +26,8 @@ OpenSSH clients learn the new keys if they connect during the overlap. With -o U
 def hostkey() -> None:
     """Manage the SSH host keys.
 
-    Clients identify the server by these keys. All nodes use the same keys.
+    Clients identify the server by these keys. All nodes use the same Ed25519, ECDSA and RSA keys, and a change applies
+    to new connections immediately.
     """
 
 

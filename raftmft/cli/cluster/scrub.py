@@ -25,7 +25,7 @@ def scrub(client: Client, output: str, now: bool, member: str | None) -> int:
 
     Shows each member's progress, and what it found and repaired. A scrub reads every stored copy and compares it with
     its hash, once in the number of days set by the option scrub.days. Damaged copies are replaced from other members.
-    Each member also reads and repairs its Raft log, in every scrub and once an hour.
+    Each member also reads and repairs its Raft log, in every scrub and, unless scrub.days is 0, once an hour.
 
     The exit code is 1 if damage remains because no reachable member has a good copy.
     """

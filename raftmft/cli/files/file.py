@@ -253,10 +253,12 @@ def restore(
 
     With --as-of or --from, overwritten, renamed and deleted files come back, unchanged files are left alone, and newer
     files go to the trash. --dry-run lists every step. The exit code is 1 if any entry cannot be restored. It is safe to
-    run the command again.
+    run the command again. Symbolic links are restored, but never followed. A file fails if its content is unavailable,
+    a quota, hold or write-once period prevents it, or a client is changing it. The start and end are audited.
 
     With --from and --all, a shared folder that has been removed is recreated with its settings and grants. For a
-    removed user, see 'raftmft user restore'.
+    removed user, see 'raftmft user restore'. If a new folder or user has taken the name, give --to. Only chunks that
+    no member has are downloaded.
     """
     if backup == "" or snapshot == "":
         raise click.UsageError("--from and --snapshot cannot be empty.")

@@ -42,10 +42,13 @@ def remove(
     """Remove files that went to the wrong place.
 
     PATH is /USER/path or /:FOLDER/path. The preview says who has already downloaded a file, and what rules have done
-    with it. Sessions that have it open are disconnected, and its unfinished events are dropped.
+    with it. Sessions that have it open are disconnected, and its unfinished events are dropped. The command is refused
+    if a file was added or replaced after the preview. Unless audit.opens is strict, the preview lacks the last second's
+    downloads.
 
     The file stays in the trash for at least 30 days, even without a retention policy. Users cannot see it there; an
     administrator gets it back with 'raftmft file restore'. Legal holds and write-once periods refuse the command.
+    'raftmft transfer resend' does not put it back. Each file gets an audit record of the kind 'retention'.
     """
     if version and len(paths) > 1:
         raise click.UsageError("--version needs exactly one path.")
@@ -65,7 +68,8 @@ def move(
     directory to move them into. Missing directories are created, and no file is ever replaced.
 
     At the old path, the effect is that of 'raftmft file remove'. At the new one, quotas and inspection apply, but no
-    other rule runs; see 'raftmft rule run'.
+    other rule runs; see 'raftmft rule run'. A period for collecting an expected file ends at the old path, and starts
+    at the new one.
     """
     if len({path.rstrip("/").rpartition("/")[2] for path in paths}) < len(set(paths)):
         raise click.UsageError("two of the paths have the same name; move them separately.")

@@ -58,7 +58,7 @@ def retention() -> None:
     "--max-kept",
     "max_kept_bytes",
     type=Size(),
-    help="Delete the oldest trash early if more than this is kept; 0 for no limit.",
+    help="Delete the oldest trash early, within a minute, if more than this is kept; 0 for no limit.",
 )
 @click.option(
     "--write-once",
@@ -81,7 +81,12 @@ def set_policy(
     PATH is /:FOLDER or /USER. Settings that you omit are kept. The policy also applies to existing files, and the
     command first prints how many would expire immediately.
 
-    A PERIOD is a duration such as 30d, 6mo or 7y, or forever, or off. Note that 6m is six minutes.
+    A PERIOD is a duration such as 30d, 6mo or 7y, or forever, or off. Note that 6m is six minutes, and 6M is rejected.
+    Months count as the longest run of that many calendar months, and years as 365.25 days, rounded up. Renames and
+    clients' timestamps do not affect a file's age.
+
+    Existing files that a new or shortened policy deletes in its first day are kept for 24 hours, before any trash
+    period starts. Meanwhile, they do not count toward --max-kept, and removing their folder requires --force.
     """
     if bool(archive_after) != bool(to) or None not in (delete_after, archive_after):
         raise click.UsageError("give either --delete-after, or --archive-after with --to.")
@@ -146,7 +151,8 @@ def keepers(client: Client, output: str, names: tuple[str, ...]) -> None:
     account or token:NAME for an admin token. Without NAMES, the current keepers are listed.
 
     While anything is protected, changing the list also requires two keepers. Name at least three, because a keeper who
-    is reset, removed or revoked no longer counts.
+    is reset, removed or revoked no longer counts. New accounts and tokens, and a host's local socket or token, are not
+    keepers.
     """
     if names:
         _tell(output, client.call("PUT", f"{ROUTE}/keepers", {"keepers": names}), f"the keepers are {', '.join(names)}")

@@ -63,10 +63,13 @@ def recover(
     """Recover from one member after a permanent loss of quorum.
 
     This member becomes the only member of its cluster, which gets a new cluster ID. Acknowledged changes that did not
-    reach this member's log are lost, and so is content that only the lost members stored.
+    reach this member's log are lost, and so is content that only the lost members stored. The recovery is audited,
+    keeps the SSH host keys, and does not pause the cluster.
 
     All other members are removed permanently. If they start again, they stop serving as soon as they reach this member
-    at its old address. Use 'raftmft join --replace' to add such a host again; this keeps its files.
+    at its old address: they close their client ports and run no rules or jobs, even after a restart. While such a node
+    runs, 'raftmft status' exits with 4 there and with 3 here. Use 'raftmft join --replace' to add such a host again;
+    this keeps its files.
 
     If several members survive, compare them with --dry-run. Recover the one whose last log entry has the highest term,
     and among those the highest index.

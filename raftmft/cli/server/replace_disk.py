@@ -29,9 +29,10 @@ from raftmft.server.offline.disk_replacement import accept_disks, check_replacem
 def replace_disk(data_dir: str, accept_foreign_content: bool, output: str) -> None:
     """Accept a new disk for this member's content.
 
-    A node refuses to start if 'chunks' in its data directory is missing, empty or not its own. If the disk was
-    replaced, mount the new one there and run this command. At its next start, the member copies its share of the
-    content from the other members.
+    A node refuses to start if 'chunks' in its data directory is missing, empty, outdated or not its own, and stops if
+    that disk is unmounted. 'raftmft doctor' gives the reason, and systemd retries until the disk is mounted. If the
+    disk was replaced, mount the new one there and run this command. At its next start, the member copies its share of
+    the content from the other members.
 
     The command deletes no content. To return to the old disk, mount it and run the command again.
     """
