@@ -38,7 +38,9 @@ _key_options = combined(
 def identity() -> None:
     """Manage your own AS2 IDs and their keys.
 
-    One identity can serve all partners. Private keys are stored encrypted, and are never shown or exported.
+    One identity can serve all partners. Private keys are stored encrypted, and are never shown or exported. After
+    'raftmft apply' in another cluster, an identity is therefore unusable until you provide its keys or activate a new
+    certificate.
     """
 
 

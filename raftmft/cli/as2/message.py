@@ -36,7 +36,8 @@ def message() -> None:
 def list_messages(client: Client, output: str, before: int | None, limit: int, **filters: str | None) -> None:
     """List received and sent messages, newest first.
 
-    Messages that this cluster has refused are not listed; see 'raftmft as2 partner show'.
+    Messages that this cluster has refused are not listed; see 'raftmft as2 partner show'. A file that a partner has
+    sent again is marked as a repeat. Each change of a message's state has an audit record of the kind as2.
     """
     found: list[Any] = []
     while len(found) < limit:
@@ -131,6 +132,9 @@ def export(client: Client, output: str, id_: str, target: str | None, no_content
 
     The archive's README.txt has the openssl commands that check them. ID is from 'raftmft as2 message list', or is a
     Message-ID. This needs the role admin, and is recorded in the audit log.
+
+    The signed bytes are in message.mime and mdn.mime, the signatures in .p7s files, and the signers' certificates in
+    .pem files. mdn.eml is the receipt as it was transferred. Without the content, message.head replaces message.mime.
     """
     one = _find(client, id_)
     path = Path(target or f"as2-message-{one['id']}.zip")

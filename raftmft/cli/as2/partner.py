@@ -59,7 +59,7 @@ _settings = combined(
     click.option(
         "--legacy-algorithms/--no-legacy-algorithms",
         default=None,
-        help="Also accept SHA-1, MD5, 3DES and short RSA keys.",
+        help="Also accept SHA-1, MD5, 3DES and RSA keys below 2048 bits.",
     ),
     click.option(
         "--requested-mic/--no-requested-mic",
@@ -101,7 +101,8 @@ def add(client: Client, output: str, certificate_file: str | None, **values: Any
     """Add a partner.
 
     NAME identifies it in this cluster. Confirm the printed fingerprint with the partner, and send it the output of
-    'raftmft as2 partner sheet'.
+    'raftmft as2 partner sheet'. The directory is created if the user has that right. --max-size applies after
+    decompression.
     """
     save(
         client,
@@ -149,7 +150,7 @@ def list_partners(client: Client, output: str) -> None:
 def show(client: Client, output: str, name: str) -> None:
     """Show a partner, its certificates and its problems.
 
-    NAME is the partner.
+    NAME is the partner. Its latest 20 refusals are shown for a week. The audit log has all as login_refused.
     """
     one = client.get(route(KIND, name))
     exit_if_json(output, one)
@@ -217,7 +218,7 @@ def add_certificate(client: Client, output: str, name: str, certificate_file: st
     """Add a further certificate of a partner.
 
     The partner NAME can sign with it immediately. Messages are encrypted to it once you activate it, or as soon as no
-    valid certificate is active.
+    valid certificate is active. Add a renewed certificate even if its key is unchanged.
     """
     body = {"certificate": encoded(certificate_file), "usage": usage}
     save(

@@ -210,7 +210,8 @@ def export(
 
     The jsonl format has the records exactly as they are hashed, with times in milliseconds and members by ID. It can be
     checked without a cluster by 'raftmft audit verify --file FILE'. The file appears only once it is complete. With
-    --user, --kind or --path, the export has gaps, so it cannot be checked.
+    --user, --kind or --path, the export has gaps, so it cannot be checked. csv is UTF-8 with a byte order mark, and
+    puts an apostrophe before values that look like formulas.
     """
     done = export_to(
         client,
@@ -237,7 +238,8 @@ def access(client: Client, output: str, folder: str, since: str | None, until: s
     """Show who can read a shared folder, and who did.
 
     Lists the users who currently have read access to the shared folder FOLDER, and those who opened files in it for
-    reading.
+    reading. Each row has the account's state, the paths that it may read, the groups that give that right, and the
+    times of its first and last open.
     """
     with progress("searching the audit log"):
         report = ask(client, "/access", folder=folder.strip("/:"), since=since, until=until)
@@ -265,7 +267,8 @@ def retention(client: Client, output: str) -> None:
     """Show how long audit records are kept.
 
     Also shows which records were removed, and why a removal is delayed. To set the period, two keepers run 'raftmft
-    config set audit.delete_after_s PERIOD'.
+    config set audit.delete_after_s PERIOD'. Until they have, 'raftmft apply' refuses a new or shorter period. Records
+    from before the period was set count from their recorded times. Write-once periods do not delay a removal.
     """
     state = ask(client, "/retention")
     period = f"for {duration_text(state['delete_after_s'])}" if state["delete_after_s"] else "forever"

@@ -32,7 +32,10 @@ MAX_PROOF_BYTES = 128 << 20
     "--renew", is_flag=True, help="Sign with a new key from now on. Keep the old public key to verify what it signed."
 )
 def key(client: Client, output: str, renew: bool) -> None:
-    """Print the public key that verifies checkpoints and proofs."""
+    """Print the public key that verifies checkpoints and proofs.
+
+    The cluster generates this Ed25519 key on first use, and stores it encrypted in the replicated state.
+    """
     told = client.call("POST" if renew else "GET", "/api/v1/audit/key")
     say(output, told, told["key"])
 
@@ -52,7 +55,8 @@ def checkpoint(client: Client, output: str) -> None:
 def prove(client: Client, output: str, index: int) -> None:
     """Print a signed proof that records are in the audit log.
 
-    The proof is a JSON document that covers the records with the index INDEX. It discloses no other records.
+    The proof is a JSON document that covers the records with the index INDEX. It discloses no other records. It shows
+    only how many came before and after, and takes about 2 KB per record.
     """
     click.echo(json_line(ask(client, "/proof", index=index)))
 

@@ -43,7 +43,10 @@ def set_receiver(
 ) -> None:
     """Set the syslog receiver.
 
-    Each audit record is sent to ADDRESS (HOST:PORT) over TLS, at least once. This replaces any previous receiver.
+    Each audit record is sent to ADDRESS (HOST:PORT) over TLS, at least once. This replaces any previous receiver. The
+    leader sends the records, or another member if only the leader cannot connect. It ends each connection after about 2
+    seconds, and retries at least every 30 seconds. Most receivers require the usage clientAuth in the certificate of
+    --identity.
     """
     from raftmft.outbound.client_usage import missing_usage
 

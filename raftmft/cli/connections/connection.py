@@ -43,6 +43,9 @@ def connection() -> None:
     A connection is an SFTP, FTPS or AS2 server, an S3 bucket or an Azure container, with its login and the keys or CAs
     that identify it. It can also be a mounted directory, such as an NFS or SMB share.
     Jobs fetch files through it, and the action 'push' of a rule sends files through it.
+
+    The secrets survive a rotation of the cluster key, and a restore with that key. The audit log records each change
+    and test, without the secrets. An AS2 connection cannot be used by a job.
     """
 
 
@@ -59,7 +62,7 @@ def add(client: Client, output: str, name: str, url: str, dry_run: bool, **value
 
     NAME identifies it in rules and jobs. URL is sftp://USER@HOST[:PORT]/PATH, ftps://USER@HOST[:PORT]/PATH,
     s3://BUCKET/PREFIX or azure://ACCOUNT/CONTAINER/PREFIX. A PATH that begins with /~/ is relative to the login
-    directory, which is also the default.
+    directory, which is also the default. A bucket can also be given as https://HOST/BUCKET/PREFIX.
 
     For AS2, give --as2-partner and a URL like https://HOST/PATH, or https://USER@HOST/PATH for a Basic login.
 
@@ -67,7 +70,11 @@ def add(client: Client, output: str, name: str, url: str, dry_run: bool, **value
     point, which must contain a file .raftmft-mount.
 
     An SFTP connection needs the server's host key. Without --host-key, the command shows the fingerprint that the
-    server presents, so that you can confirm it with the server's operator.
+    server presents, so that you can confirm it with the server's operator. It sends no secrets before that. Secrets
+    cannot be part of the URL. On a terminal, the command asks for a missing password.
+
+    If a client certificate lacks the usage clientAuth, the command warns. Then use one from a private CA, or ask the
+    partner to accept yours.
     """
     from raftmft.features.connections.urls import kind_of
 
@@ -101,9 +108,9 @@ def add(client: Client, output: str, name: str, url: str, dry_run: bool, **value
 def set_connection(client: Client, output: str, name: str, dry_run: bool, **values: Any) -> None:
     """Change a connection.
 
-    NAME is the connection. Settings that you omit are kept, and 'none' removes one. If you change the server, the user
-    or the trusted keys, CAs or algorithms, give the secrets again. The change applies to the next attempt of each push
-    and job.
+    NAME is the connection. Settings that you omit are kept, and 'none' removes one. If you change the server, the port,
+    the user or the trusted keys, CAs or algorithms, give the secrets again. The change applies to the next attempt of
+    each push and job. After a change of the URL, a job's run in progress starts again, including a partly fetched file.
     """
     if not (body := body_of(values)):
         raise click.UsageError("nothing to set: give at least one option.")
@@ -192,6 +199,7 @@ def test(client: Client, output: str, name: str, send_test_file: bool) -> None:
 
     An AS2 partner gets a message that nobody can decrypt, so no file is delivered. Its refusal shows whether the AS2
     IDs and the partner's signing certificate are right. --send-test-file also checks our certificate and encryption.
+    Neither test uses asynchronous receipts. A step that cannot be checked is shown as skipped.
     """
     with progress(f"testing {name}"):
         report = client.call(

@@ -56,7 +56,7 @@ connection_options = combined(
         multiple=True,
         metavar="KEY",
         help="SFTP: the server's SHA256: fingerprint or public key, or a file that contains it, such as "
-        "known_hosts. Repeat it to trust several keys.",
+        "known_hosts, of which only this server's lines count. Repeat it to trust several keys.",
     ),
     click.option(
         "--ssh-rsa/--no-ssh-rsa",
@@ -68,7 +68,8 @@ connection_options = combined(
     click.option(
         "--legacy-algorithms/--no-legacy-algorithms",
         default=None,
-        help="Also accept old ciphers, key exchanges, host keys and TLS versions, for an old server.",
+        help="Also accept old ciphers, key exchanges, host keys and TLS versions, for an old server. "
+        "This includes diffie-hellman-group1-sha1, diffie-hellman-group-exchange-sha1, hmac-sha1-96 and hmac-md5.",
     ),
     click.option(
         "--implicit-tls/--explicit-tls",
@@ -89,7 +90,7 @@ connection_options = combined(
         multiple=True,
         metavar="SHA256",
         help="TLS: instead of a CA, the fingerprint of the server's certificate. Repeat it to trust "
-        "several certificates.",
+        "several certificates. Colons are optional.",
     ),
     click.option(
         "--client-certificate-file",
@@ -151,7 +152,8 @@ connection_options = combined(
     click.option(
         "--file-mode",
         metavar="MODE",
-        help="Mounted directory: the mode of new files, which new directories follow.  [default: 644]",
+        help="Mounted directory: the mode of new files, which new directories follow. The umask does not "
+        "apply.  [default: 644]",
     ),
     click.option("--as2-partner", metavar="NAME", help="Send AS2 messages to this partner (see raftmft as2 partner)."),
     click.option(
@@ -165,7 +167,7 @@ connection_options = combined(
         metavar="CIPHER",
         help=f"AS2: one of {', '.join(terms.ENCRYPTION)}.  [default: aes256-cbc]",
     ),
-    click.option("--as2-compress/--no-as2-compress", default=None, help="AS2: compress messages."),
+    click.option("--as2-compress/--no-as2-compress", default=None, help="AS2: compress messages after signing them."),
     click.option(
         "--as2-oaep/--no-as2-oaep",
         default=None,
@@ -181,13 +183,16 @@ connection_options = combined(
         metavar="TYPE",
         help="AS2: the media type of the files.  [default: application/octet-stream]",
     ),
-    click.option("--as2-subject", metavar="TEXT", help="AS2: the subject. {{name}} is the file's name."),
+    click.option(
+        "--as2-subject", metavar="TEXT", help="AS2: the subject. {{name}} is the file's name.  [default: AS2 message]"
+    ),
     click.option(
         "--as2-header",
         "as2_headers",
         multiple=True,
         metavar="'NAME: VALUE'",
-        help="AS2: an HTTP header, which may use {{name}} and {{password}}. Repeat it to list all headers.",
+        help="AS2: an HTTP header, which may use {{name}} and {{password}}. Repeat it to list all headers. "
+        "Headers that AS2 or HTTP sets are refused. Values that are not ASCII are encoded by RFC 2047.",
     ),
     click.option(
         "--as2-mdn",
@@ -203,7 +208,8 @@ connection_options = combined(
         "--as2-mdn-timeout",
         "as2_mdn_timeout_s",
         type=Duration(days=7),
-        help="AS2: how long to wait for the MDN, at most 7d.  [default: 5m for sync, 1h for async]",
+        help="AS2: how long to wait for the MDN, at most 7d. No wait times out while a restored cluster is "
+        "paused.  [default: 5m for sync, 1h for async]",
     ),
     click.option(
         "--as2-trust-duplicates/--no-as2-trust-duplicates",

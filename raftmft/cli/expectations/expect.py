@@ -98,7 +98,7 @@ _options = combined(
         "--min-count",
         type=click.IntRange(1, MAX_COUNT),
         metavar="N",
-        help="The number of files that must arrive for each deadline.  [default: 1]",
+        help="The number of different paths that must arrive for each deadline.  [default: 1]",
     ),
     click.option("--min-size", "min_bytes", type=Size(), metavar="SIZE", help="Do not count smaller files."),
     click.option(
@@ -145,6 +145,9 @@ def expect() -> None:
     An expectation says which files must arrive by a deadline, or must be downloaded within a time. A miss appears in
     'raftmft status', is mailed to the addresses of --notify, and triggers the rules on file-missed. A late file
     resolves it.
+
+    Misses that occur together, or while the previous mail is waiting, share one mail, even across expectations. Beyond
+    mail.per_address mails an hour, the next one is delayed.
     """
 
 
@@ -159,7 +162,8 @@ def add(client: Client, output: str, name: str, **fields: Any) -> None:
     """Add an expectation.
 
     NAME is the name of the new expectation. Give at least one of --path, --folder and --user, and one of --by,
-    --schedule and --collect-within.
+    --schedule and --collect-within. The command warns if nobody would be told of a miss, or if one year's holidays
+    exceed four working weeks.
     """
     _report(output, client.call("POST", ROUTE, {"name": name, **_body(fields)}), name, "added", fields["dry_run"])
 
@@ -183,7 +187,11 @@ def set_expectation(client: Client, output: str, name: str, **fields: Any) -> No
 @expect.command("list", epilog="Example: raftmft expect list")
 @click.option("--user", metavar="NAME", help="Only expectations of this user, and of the user's directories.")
 def list_expectations(client: Client, output: str, user: str | None) -> None:
-    """List the expectations, their states and their next deadlines."""
+    """List the expectations, their states and their next deadlines.
+
+    An expectation is shown as broken while its user or folder does not exist. The command warns if more files were
+    waiting for collection than an expectation can track.
+    """
     found = client.get(ROUTE, user=user)["expectations"]
     exit_if_json(output, found)
     print_table(
@@ -271,7 +279,8 @@ def remove(client: Client, output: str, preview: Preview, name: str) -> None:
 def misses(client: Client, output: str, only_open: bool, **query: Any) -> None:
     """List misses, newest first.
 
-    With NAME, only those of that expectation. The last 500 misses of each expectation are kept.
+    With NAME, only those of that expectation. The last 500 misses of each expectation are kept. Closed ones are deleted
+    first, and the audit log keeps all as records of the kind expectation.
     """
     value = client.get("/api/v1/misses", **query | ({"state": "open"} if only_open else {}))
     print_list(

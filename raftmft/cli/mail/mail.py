@@ -63,7 +63,7 @@ def set_server(client: Client, output: str, sender: str | None, no_login: bool, 
     """Set the mail server, or change some of its settings.
 
     If you change the server, its encryption or the login, give the secrets again. Messages that are waiting after an
-    error are retried immediately.
+    error are retried immediately. Giving the original refresh token again does not replace a rotated one.
     """
     body = dict.fromkeys(("user", *_OAUTH), "") if no_login else {}
     for name in _FILES:

@@ -39,7 +39,8 @@ _options = combined(
         multiple=True,
         metavar="PATTERN",
         help="Leave out the files and whole directories with this name or path, such as archive, '.*' or "
-        "/eu/old. Repeat it for several. It replaces the list; 'none' clears it.",
+        "/eu/old. Repeat it for several. It replaces the list; 'none' clears it. Nothing excluded is deleted or "
+        "moved, even if it was taken earlier. An excluded marker still works.",
     ),
     click.option(
         "--recursive/--no-recursive",
@@ -83,7 +84,7 @@ _options = combined(
         type=click.Choice(["keep", "delete", "move"], case_sensitive=False),
         help="What to do with the remote file once it is stored here.  [default: keep]",
     ),
-    click.option("--move-to", metavar="DIRECTORY", help="With --after move: the directory on the partner's server."),
+    click.option("--move-to", metavar="DIRECTORY", help="With --after move: a remote directory, written like --from."),
     click.option(
         "--former-archive",
         "former_archives",
@@ -120,6 +121,10 @@ def job() -> None:
     A pull job takes each remote file exactly once, or reports why it could not. It stores the file as an upload of a
     user, and only then deletes or moves the remote file, if you ask for that. Add the server first, with
     'raftmft connection add'.
+
+    The job checks the user's rights and quota before it opens a file. A download counts only if it reaches the end of
+    the file, and the server then reports no other size, time or ETag. A mailbox server may remove or empty the file at
+    that point.
     """
 
 
@@ -136,6 +141,7 @@ def add(client: Client, output: str, name: str, skip_existing: bool, **fields: A
 
     NAME is the name of the new job. It needs --connection and --user. Without --every or --schedule, it runs only with
     'raftmft job run'. To check it before it takes anything, add it with --disabled and use 'raftmft job run --dry-run'.
+    On a mount, the job omits directories such as #recycle, .snapshot, @eaDir and lost+found.
     """
     body = {"name": name, **_body(fields)}
     if not skip_existing:
@@ -165,7 +171,7 @@ def set_job(client: Client, output: str, name: str, **fields: Any) -> None:
     """Change a pull job.
 
     NAME is the job. Settings that you omit are kept, and so are its runs and the records of the files that it has
-    taken.
+    taken. The change also applies to a run in progress.
     """
     _report(output, client.call("PATCH", route_of(name), _body(fields, needed=True)), name, "changed")
 
@@ -216,7 +222,11 @@ def list_jobs(client: Client, output: str, user: str | None) -> None:
 @job.command(epilog="Example: raftmft job show statements")
 @click.argument("name")
 def show(client: Client, output: str, name: str) -> None:
-    """Show the settings and the last run of the pull job NAME."""
+    """Show the settings and the last run of the pull job NAME.
+
+    The command warns if a recursive job enters another job's archive, a directory that a ! pattern matches, or trash or
+    snapshots in which it would delete or move files.
+    """
     one = client.get(route_of(name))
     exit_if_json(output, one)
     last = one["last_run"]

@@ -283,8 +283,9 @@ def acknowledge(client: Client, output: str, name: str, path: str | None) -> Non
     """Acknowledge the lost files of a pull job.
 
     NAME is the job. A file is lost if it has left the partner's server before it was stored, and 'raftmft status'
-    reports it until it is acknowledged. With PATH, only that remote file is acknowledged. List them first with
-    'raftmft job files NAME --state lost'.
+    reports it until it is acknowledged. With PATH, only that remote file is acknowledged. List them first with 'raftmft
+    job files NAME --state lost'. A file that the partner replaces after it was ready is lost too. A lost file that
+    appears again is fetched.
     """
     value = client.call("POST", f"{route_of(name)}/acknowledge", {} if path is None else {"path": path})
     say(

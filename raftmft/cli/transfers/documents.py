@@ -28,7 +28,8 @@ def receipt(client: Client, output: str, transfer_id: str, target: str | None) -
     """Write a signed receipt for a transfer.
 
     ID is a successful upload or download from 'raftmft transfer list'. The receipt is an HTML page that a partner can
-    keep, print, and check with 'raftmft transfer verify'. With -o json, it is a JSON document instead.
+    keep, print, and check with 'raftmft transfer verify'. With -o json, it is a JSON document instead. The page has no
+    scripts or external resources, and shows the fingerprint of the audit key.
     """
     with progress("signing the receipt"):
         issued = client.call("GET", f"/api/v1/transfers/{quote(transfer_id, safe='')}/receipt", timeout_s=READ_LIMIT_S)
@@ -58,7 +59,8 @@ def verify(source: str, key_file: str, content: IO[bytes] | None, output: str) -
     """Verify a receipt, without contacting a node.
 
     RECEIPT is the page or the JSON document that 'raftmft transfer receipt' wrote. The exit code is 1 if its text or
-    its proof was changed, if another key has signed it, or if it does not prove the content of --file.
+    its proof was changed, if another key has signed it, or if it does not prove the content of --file. Changed line
+    endings and a byte order mark are tolerated.
     """
     from raftmft.features.transfers.reports import receipts
 
@@ -122,7 +124,9 @@ def report(client: Client, output: str, form: str | None, target: str | None, **
     """Report each partner's volumes, failures and misses.
 
     Without --user or --group, the report has every user who had a transfer or a miss in the period. To mail a report
-    regularly, add a rule with a schedule and the action 'report'.
+    regularly, add a rule with a schedule and the action 'report', which waits while a member is indexing. Failures are
+    counted by reason. Misses that concern no particular user are omitted, and so are the names of visitors of a removed
+    user's links. The current period is marked as incomplete.
     """
     from raftmft.features.transfers.reports import formats
 

@@ -76,7 +76,9 @@ def _check_id(text: str | None) -> None:
 def list_transfers(client: Client, output: str, failed: bool, **filters: Any) -> None:
     """List uploads and downloads with their results, newest first.
 
-    A transfer is listed when it has ended. DELIVERY is the worst state of the rule actions that it has caused.
+    A transfer is listed when it has ended. DELIVERY is the worst state of the rule actions that it has caused. That
+    includes those caused through other rules, and a dropped action counts as failed. Every node gives the same rows and
+    IDs, and a pending upload keeps its ID.
     """
     _check_id(filters["before"])
     page = _complete(
@@ -124,8 +126,8 @@ def list_transfers(client: Client, output: str, failed: bool, **filters: Any) ->
 def show(client: Client, output: str, id_: str, name: str | None) -> None:
     """Show a transfer and everything that happened to its file.
 
-    ID is from 'raftmft transfer list'. The timeline follows the file across renames and rules. For a download, it is
-    the timeline of the upload that was downloaded.
+    ID is from 'raftmft transfer list'. The timeline follows the file across renames, links and rules. For a download,
+    it is the timeline of the upload that was downloaded.
     """
     _check_id(id_)
     _complete(client, "/api/v1/transfers", warns=False, limit=1)
