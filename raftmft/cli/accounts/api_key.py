@@ -17,6 +17,7 @@ def api_key() -> None:
     """Manage a user's API keys.
 
     A program logs in to the HTTPS port with an API key, and has all rights of the user. The key needs no second factor.
+    Revoking a key interrupts its transfers, but its expiry lets running requests finish.
     """
 
 
@@ -33,7 +34,7 @@ def create(client: Client, output: str, name: str, key_name: str, expires: str |
     """Create an API key and print it.
 
     NAME is the user. KEY_NAME identifies the key in listings and in the audit log. The key is printed on a line of its
-    own, and cannot be shown again.
+    own, and cannot be shown again. It has the form raftmft-key-ID-SECRET. Expired keys count toward the limit of 64.
     """
     value = client.call("POST", f"{route(USER, name)}/api-keys", {"name": key_name, **given({"expires": expires})})
     say(output, value, value["key"])

@@ -18,7 +18,8 @@ from raftmft.text.display import counted
 def ban() -> None:
     """Block client addresses and networks.
 
-    A ban applies on all nodes immediately.
+    A ban applies on all nodes immediately. Banned addresses together may use half of the concurrent HTTPS
+    handshakes that login.max_startups allows, and one of them a fifth. Up to 256 more connections wait.
     """
 
 
@@ -29,7 +30,8 @@ def ban() -> None:
 def attempts(client: Client, output: str, repeated: bool) -> None:
     """List the failed logins that count toward a ban.
 
-    The entries with the most attempts come first.
+    The entries with the most attempts come first. Delays begin at 0.25 seconds and double. Repeats count once more
+    after the cluster key changes, and those of administrators are only in the audit log.
     """
     found = client.get("/api/v1/attempts")
     if repeated:

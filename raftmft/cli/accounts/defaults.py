@@ -19,7 +19,9 @@ _ROUTE = "/api/v1/defaults"
 def defaults() -> None:
     """Set a second factor and a trash for all users.
 
-    The defaults of the cluster and of groups also apply to users who are added later.
+    The defaults of the cluster and of groups also apply to users who are added later. A change warns about users who
+    must enroll a second factor, except those who join through LDAP, and about users whom it takes away from their
+    managers.
     """
 
 
@@ -67,6 +69,9 @@ def set_defaults(client: Client, output: str, preview: Preview, group: str | Non
 
     The preview names the users who could no longer log in. Exempt automated accounts first, with
     'raftmft user set NAME --totp-exempt'. Files that are already in a trash keep their period.
+
+    A new trash period applies to 200 homes and folders at once, and to the others in the background. For the cluster's
+    default, the command waits for that.
     """
     body = given(terms, needed=True)
     path, holder = (_ROUTE, "the cluster") if group is None else (route(GROUP, group), f"group {group}")

@@ -22,7 +22,7 @@ _with_fields = combined(
         "servers",
         multiple=True,
         metavar="URL",
-        help="An LDAP server: ldaps://HOST, or ldap://HOST for StartTLS. Can be repeated.",
+        help="An LDAP server: ldaps://HOST, or ldap://HOST for StartTLS. Can be given up to 8 times.",
     ),
     click.option(
         "--kind", type=click.Choice(["ldap", "ad"]), help="The type of server; ad is Active Directory.  [default: ldap]"
@@ -36,7 +36,11 @@ _with_fields = combined(
         "--ca-file", metavar="FILE", help="PEM file with the servers' CA certificate.  [default: the system's CAs]"
     ),
     click.option("--base", metavar="DN", help="The base DN under which to search for users."),
-    click.option("--filter", metavar="FILTER", help="An additional LDAP filter that a user's entry must match."),
+    click.option(
+        "--filter",
+        metavar="FILTER",
+        help="An additional LDAP filter that a user's entry must match. For ad, the default excludes computers.",
+    ),
     click.option(
         "--bind-dn",
         metavar="DN",
@@ -54,12 +58,12 @@ _with_fields = combined(
     click.option(
         "--name-attribute",
         metavar="NAME",
-        help="The attribute that contains the user name.  [default: uid, or sAMAccountName for ad]",
+        help="The attribute that contains the user name, such as mail.  [default: uid, or sAMAccountName for ad]",
     ),
     click.option(
         "--key-attribute",
         metavar="NAME",
-        help="The attribute that contains the user's public keys.  [default: sshPublicKey]",
+        help="The attribute that contains the user's keys, as authorized_keys lines.  [default: sshPublicKey]",
     ),
     click.option(
         "--display-name-attribute",
@@ -105,7 +109,8 @@ _with_fields = combined(
         "timeout_seconds",
         type=Duration(1),
         metavar="TIME",
-        help="How long to wait for each server.  [default: 5s]",
+        help="How long to wait for each server. The addresses of one name share this time, and one that has failed "
+        "is tried last. If DNS does not answer, the previous addresses are used.  [default: 5s]",
     ),
     click.option("--note", metavar="TEXT", help="A note for other administrators."),
 )
@@ -118,7 +123,9 @@ _HEADINGS = {"Attributes": "--*-attribute", "Groups": "--group-* --require-group
 def directory() -> None:
     """Authenticate users with LDAP or Active Directory.
 
-    A user's account in the cluster is created automatically at the first login.
+    A user's account in the cluster is created automatically at the first login. A refused name is cached for at most 2
+    seconds, and changing a directory's settings clears its cache. While all servers are failing, one login at a time
+    waits for them, and the others are disconnected after half a second. That does not count toward a ban.
     """
 
 
@@ -204,7 +211,7 @@ def try_directory(client: Client, output: str, name: str, user: str | None, pass
     """Test the servers of an LDAP directory.
 
     The node queries each server of the LDAP directory NAME, bypassing the cache. No account is created. The exit code
-    is 1 if any check fails.
+    is 1 if any check fails. It reports if a global catalog or FreeIPA hides the attributes of disabled accounts.
     """
     if not user:
         warn_of_unused("without --user", "password_stdin")

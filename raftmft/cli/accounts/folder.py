@@ -128,6 +128,7 @@ def grant(client: Client, output: str, name: str, **which: Any) -> None:
     """Give a user or group access to a shared folder.
 
     Mounts the folder NAME for --user or --group. The rights replace any that were granted earlier for the same path.
+    Grants, memberships, imports and 'raftmft apply' warn if a user gains access to the {user} directories of others.
     """
     who = _who(which)
     value = client.call("POST", f"{route(FOLDER, name)}/grants", given(which))

@@ -19,7 +19,9 @@ def group() -> None:
     """Manage groups of users and their limits.
 
     A group's limits on sessions and transfer rates are shared by all its users. Its other limits apply to each user
-    separately.
+    separately. Bandwidth that one user leaves unused goes to the others. With both --password-age-exempt and
+    --password-max-age-days, a group can have a longer maximum age than the cluster. Setting a maximum names the users
+    who cannot be warned.
     """
 
 

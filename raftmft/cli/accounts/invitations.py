@@ -63,7 +63,12 @@ def invite(
     output. An existing password remains valid until the link is used.
 
     Otherwise, users who have credentials or a pending invitation are skipped, so the command can be repeated. The exit
-    code is 1 if a row has failed.
+    code is 1 if a row has failed. A row fails, for example, if its name belongs to a user with another address.
+    Existing users are never changed, and an unreadable line stops the whole run. A repeat replaces expired and
+    undeliverable invitations.
+
+    In a list without user names, the addresses become the names. If a message has to wait, its link is valid that much
+    longer.
     """
     if bool(names) == bool(file or choices["group"]):
         raise click.UsageError("Give either the names of users, or --file or --group.")

@@ -37,6 +37,7 @@ def refusals(client: Client, output: str, name: str | None, limit: int) -> None:
     account are only in the audit log.
 
     The cluster keeps 20 different refusals of each user, including attempts with a former name or the email address.
+    Beyond that, it drops the oldest with the most frequent cause. The count of repeats can lag by a minute.
     """
     try:
         value = client.get("/api/v1/refused-logins", user=name, limit=limit)

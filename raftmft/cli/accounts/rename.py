@@ -24,7 +24,9 @@ def rename(client: Client, output: str, preview: Preview, name: str, new_name: s
 
     The user keeps all files, credentials, groups, grants, links and history. Rules, pull jobs, expected files, holds
     and the user's {user} directories in shared folders follow. Sessions end, and clients must then log in as NEW_NAME.
-    Anyone who gets the old name later inherits nothing.
+    Anyone who gets the old name later inherits nothing. API keys, web sign-ins and invitations stay valid, and a
+    running pull job reconnects. Invitations to a former email address end. FTPS certificates that are matched by name
+    must be replaced.
     """
     body = {"new_name": new_name} | ({} if email is None else {"email": email})
     preview.confirm("user rename", f"Rename {name} to {new_name}?", name=name, new_name=new_name, email=email)

@@ -32,7 +32,8 @@ def enable(client: Client, output: str, name: str, seed_file: str | None) -> Non
     """Require one-time codes from a user.
 
     The seed for the user NAME is printed only once: as the URI for an authenticator app's QR code, and in base32 alone
-    on the last line. Any earlier seed stops working.
+    on the last line. Any earlier seed stops working. Run it again for every user with codes after a host was stolen, or
+    after 'raftmft restore --new-host-key'.
     """
     body: dict[str, Any] = {}
     if seed_file is not None:

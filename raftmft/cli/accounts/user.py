@@ -82,7 +82,7 @@ def add(client: Client, output: str, name: str, password_stdin: bool, keys: tupl
     """Add a user with its own home directory.
 
     NAME is the login name. A user without a password or key is created, but can only log in with a certificate until
-    you add one.
+    you add one. Passwords can contain any character.
     """
     body = {"name": name, "keys": [line for file in keys for line in public_keys(file)], **given(terms)}
     if password_stdin:
@@ -133,7 +133,8 @@ def sheet(client: Client, output: str, name: str, address: str | None) -> None:
     """Print a connection sheet to send to a partner.
 
     The sheet of the user NAME has the host, port, host key fingerprints, folders, limits and an example command. It
-    never contains a password.
+    never contains a password. Nor does it have notes or group names. During a rotation, it includes the next host keys,
+    and for an AS2 partner the URL, both IDs and your certificates.
     """
     value = client.get(f"{route(USER, name)}/sheet", address=address)
     exit_if_json(output, value)
@@ -156,7 +157,8 @@ def set_user(client: Client, output: str, name: str, password_stdin: bool, **ter
     """Change the settings of a user.
 
     NAME is the user. Settings that you omit are kept. A new password leaves keys, links and most sessions valid, so the
-    command lists them. To end them, use 'raftmft user revoke'.
+    command lists them. To end them, use 'raftmft user revoke'. --email does not change the name, so a former address
+    that is also the name still signs in.
     """
     body = given(terms)
     if password_stdin:
@@ -199,7 +201,8 @@ def _change(client: Client, output: str, name: str, body: dict[str, Any], done: 
 def remove(client: Client, output: str, preview: Preview, name: str) -> None:
     """Remove a user, its home and all files in it.
 
-    NAME is the user. The command always asks for confirmation unless --yes is given.
+    NAME is the user. The command always asks for confirmation unless --yes is given. Its preview lists what will still
+    refer to the name, and warns of privately received files.
     """
     preview.confirm("user remove", f"Remove user {name} and all its files?", always_ask=True, name=name)
     with progress("removing"):
@@ -235,7 +238,8 @@ def add_key(client: Client, output: str, name: str, file: str, source: str | Non
     options from="..." and expiry-time="...", which work like --from and --expires.
 
     Networks must be IP addresses, and an expiry-time without a time of day means the start of that day. Options that
-    apply to every user anyway, such as restrict and no-pty, are accepted. Other options and private keys are refused.
+    apply to every user anyway, such as restrict and no-pty, are accepted. Other options and private keys are refused. A
+    key that a mail program has wrapped or quoted is accepted.
     """
     path = f"/api/v1/users/{quote(name, safe='')}/keys"
     limits = {"from": source, "expires": expires}

@@ -57,7 +57,8 @@ def oidc() -> None:
 def set_provider(client: Client, output: str, secret_file: str | None, **provider: Any) -> None:
     """Set the users' OpenID Connect provider.
 
-    ISSUER is the provider's issuer URL. Users who signed in through the previous provider are signed out.
+    ISSUER is the provider's issuer URL. Users who signed in through the previous provider are signed out. If
+    https.public_url is empty, the redirect URI is /api/oidc/callback at the address that the browser used.
     """
     secret = read_text(secret_file, "the secret file").strip() if secret_file else ""
     for field in ("group_map", "groups_claim"):
@@ -85,7 +86,10 @@ def remove(client: Client, output: str) -> None:
 
 @oidc.command(epilog="Example: raftmft user oidc bindings")
 def bindings(client: Client, output: str) -> None:
-    """List the identities that are bound to users."""
+    """List the identities that are bound to users.
+
+    An identity is an issuer and a subject. It stays bound to one user, even if either of them is renamed.
+    """
     found = client.get(f"{_PATH}/bindings")["bindings"]
     print_list(
         output,

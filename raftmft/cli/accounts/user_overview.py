@@ -25,7 +25,9 @@ def overview(client: Client, output: str, name: str) -> None:
     them. For the account and its logins, use 'raftmft user show'.
 
     It shows ten items of each kind; 'raftmft rule list --user NAME' and the like show all. A rule that only writes to
-    the user's directories is not recognized if its target begins with a placeholder.
+    the user's directories is not recognized if its target begins with a placeholder. Rules need the role operator, and
+    a manager sees only the home's quota. Problems include a quota that is 90% full, failing events, uploads that await
+    inspection, missed files, and those of the first 50 rules and jobs.
     """
     value = client.get(f"{route(USER, name)}/overview")
     exit_if_json(output, value)

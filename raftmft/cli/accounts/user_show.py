@@ -55,7 +55,8 @@ def show(client: Client, output: str, name: str, path: str | None, effective: bo
 
     NAME is the user. PATH is a path as the user sees it; if it is given, the effective rights at that path are shown.
     Otherwise, the settings are followed by whether each protocol admits the user, the reasons with their fixes, and
-    recent refused logins.
+    recent refused logins. The check covers the account's status, limits, credentials, second factor, LDAP, ports, a
+    pause after a restore, and bans of the user's recent addresses.
     """
     if effective or path is not None:
         if address:

@@ -107,7 +107,8 @@ _OPTIONS: dict[str, tuple[str, str, click.ParamType, str]] = {
         "--max-sessions",
         "N",
         _COUNT,
-        "Maximum number of concurrent sessions in the whole cluster; 0 for no limit.",
+        "Maximum number of concurrent sessions in the whole cluster; 0 for no limit. A further login is refused, or "
+        "waits a few seconds for the sessions of a failed node to expire.",
     ),
     "max_upload_bytes": ("--max-upload", "SIZE", Size(), "Maximum size of an uploaded file; 0 for no limit."),
     "upload_rate": (
@@ -126,7 +127,8 @@ _OPTIONS: dict[str, tuple[str, str, click.ParamType, str]] = {
         "--names",
         "PATTERNS",
         _Limit(spelling.patterns_of),
-        "Allowed file names, such as *.csv,!tmp* (! excludes); 'none' for no limit.",
+        "Allowed file names, such as *.csv,!tmp* (! excludes); 'none' for no limit. If there are only "
+        "exclusions, all other names are allowed.",
     ),
     "networks": (
         "--networks",

@@ -125,7 +125,9 @@ def unfinished(client: Client, output: str, path: str) -> None:
     """List the unfinished uploads that count toward a quota.
 
     PATH is a home (/USER) or a shared folder (/:FOLDER). The state is uploading, interrupted or pending (awaiting
-    inspection). The size is what an upload has stored or reserved.
+    inspection). The size is what an upload has stored or reserved. An upload reserves ahead by up to 8 MiB, or 0.4% of
+    the free space if that is more, until it or its session ends. Its first 64 KiB count only after a second. If a user
+    sends a file again and the quota is too small for both attempts, the earlier one fails.
     """
     rows = _all(client, "unfinished", "id", path=as_text(path))
     print_list(
@@ -142,7 +144,8 @@ def discard(client: Client, output: str, number: int) -> None:
     """Discard an unfinished upload, and free its quota.
 
     ID is a number from 'raftmft file unfinished'. An upload in progress fails, and its sender has to start again. No
-    published file is changed. The sender of an interrupted overwrite gets the size of the published file again.
+    published file is changed. The sender of an interrupted overwrite gets the size of the published file again. Users
+    discard their own in the web client, including those of links and pull jobs.
     """
     say(output, client.call("DELETE", f"/api/v1/unfinished/{number}"), f"upload {number} discarded")
 

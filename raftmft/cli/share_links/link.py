@@ -21,6 +21,12 @@ def link() -> None:
     """List and revoke share links and request links.
 
     Users create links in the web client. To allow that, use 'raftmft group set GROUP --links share,request'.
+
+    A link gets a warning if its owner has allowed networks or login hours or expires before it, if its URL has a
+    private address or internal name, if the port has the cluster's own certificate and no reverse proxy, or if it needs
+    codes and there is no mail server. A request link also gets one if its quota is used up, if others can read its
+    folder, or if it is private and an upload rule has the path Received. The warnings that a manager sees name no other
+    user.
     """
 
 
@@ -41,7 +47,8 @@ def list_links(
 ) -> None:
     """List the active links, oldest first.
 
-    With --all, --search, --before or --limit, the list includes ended links, and begins with the newest.
+    With --all, --search, --before or --limit, the list includes ended links, and begins with the newest. --search also
+    finds the names that uploaders have entered.
     """
     if has_ended or search or before or limit:
         _list_history(client, output, before, limit or DEFAULT_LIMIT, user=user, search=search)
@@ -113,6 +120,7 @@ def show(client: Client, output: str, number: int, page: int | None) -> None:
     """Show an active or ended link, with its files and uses.
 
     ID is a number from 'raftmft link list'. The link's URL cannot be shown, because only a hash of it is stored.
+    Managers cannot see the links of removed users, and neither can a later user of the same name.
     """
     one = client.get(f"/api/v1/links/{number}", page=page)
     facts = {
@@ -154,7 +162,8 @@ def show(client: Client, output: str, number: int, page: int | None) -> None:
 def revoke(client: Client, output: str, preview: Preview, number: int) -> None:
     """Revoke a link.
 
-    ID is a number from 'raftmft link list'. The link stops working on all nodes, and its transfers are cut.
+    ID is a number from 'raftmft link list'. The link stops working on all nodes, and its transfers are cut. Its
+    unfinished uploads are discarded.
     """
     preview.confirm("link revoke", f"Revoke link {number}?", id=number)
     done = client.call("DELETE", f"/api/v1/links/{number}")

@@ -78,8 +78,8 @@ _FILE = click.Path(exists=True, dir_okay=False)
     "--authorized-keys",
     multiple=True,
     metavar="PATTERN",
-    help="For a passwd file: the old server's AuthorizedKeysFile, such as /etc/ssh/keys/%u. Can be repeated. "
-    " [default: .ssh/authorized_keys and .ssh/authorized_keys2]",
+    help="For a passwd file: the old server's AuthorizedKeysFile, such as /etc/ssh/keys/%u, with %u, %U or %h. "
+    "Can be repeated.  [default: .ssh/authorized_keys and .ssh/authorized_keys2]",
 )
 @click.option(
     "--min-uid",
@@ -113,7 +113,9 @@ def import_users(
     changed in the cluster since the import is kept, and reported as a conflict.
 
     A user with a restriction that cannot be carried over is imported as disabled, with a remark that explains why. Run
-    with --dry-run first to read the remarks.
+    with --dry-run first to read the remarks. They go to standard error, and never contain a password. Up to 20 errors
+    are listed with their lines. A name that differs from an existing one only in case gets a remark. After an
+    interruption, run the command again.
     """
     if choices["overwrite"] and not choices["sync"]:
         raise click.UsageError("--overwrite changes existing users; give --sync too.")
