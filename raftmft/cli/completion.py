@@ -38,6 +38,7 @@ def completion(shell: str) -> None:
 
     The script completes raftmft's commands and options in the given shell: bash, zsh or fish. It also completes the
     keys of 'raftmft config' and, if the node answers within a second, the names of users, rules, members and so on.
+    A last candidate that ends with '...' means that there are more. The packages install the script themselves.
     """
     if shell == "bash":
         click.echo(BASH_SCRIPT)

@@ -61,11 +61,13 @@ def _print_schema(context: click.Context, _: click.Parameter, is_wanted: bool) -
 def apply(client: Client, output: str, file: IO[bytes], dry_run: bool, prune: bool, yes: bool) -> None:
     """Configure the cluster from a YAML or JSON file.
 
-    If the file has an error, nothing is changed. Use 'raftmft export' to get a file to start from.
+    If the file has an error, nothing is changed. A conflicting change by someone else can stop the command partway.
+    Use 'raftmft export' to get a file to start from.
 
-    An omitted field is reset to its default, except for passwords, secrets and second factors, which are kept. Secrets
-    are given as references to a file or an environment variable. On a terminal, the command asks for confirmation
-    before it removes anything.
+    An omitted field is reset to its default, except for passwords, secrets and second factors, which are kept. The
+    command warns if that enables a user or removes SSH keys. Secrets are given as references to a file or an
+    environment variable. With --prune or a retention section, the command first lists what it would delete or break,
+    and asks for confirmation on a terminal.
     """
     with progress("reading"):
         document = read_document(file.read(yaml_file.MAX_FILE_BYTES + 1), file.name)

@@ -51,7 +51,7 @@ from raftmft.cli.common.inputs import as_text
 )
 @click.option("--allow-empty", is_flag=True, help="With --sync, continue even if the source is empty.")
 @click.option(
-    "--dry-run", is_flag=True, help="Show what would be copied, removed and left out, without changing anything."
+    "--dry-run", is_flag=True, help="Only show what would be copied, removed and left out, and check the quota."
 )
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 def import_files(
@@ -72,7 +72,12 @@ def import_files(
     """Copy a directory of this host into the cluster.
 
     The entries of DIRECTORY are copied into PATH, which is /USER/path or /:FOLDER/path, with their times, modes and
-    symbolic links. No rules are triggered, but quotas, retention and inspection apply.
+    symbolic links. No rules are triggered, but quotas, retention and inspection apply. Transfers and reports ignore an
+    import, and the audit log has a record of the kind 'import' for each entry. Devices, unreadable or rejected files,
+    links with inspected names, and files that change while they are read are left out.
+
+    The command warns about files that their owner will not see: those below a mount point, outside the granted
+    subdirectories, in a folder without the rights list and read, or of a disabled or expired user.
 
     Run the command again to resume, or to copy what has changed. A repeat lists every difference, but removes entries
     only with --sync. It never replaces or removes what was changed in the cluster. It lists what it left out, and the

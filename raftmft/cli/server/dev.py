@@ -83,7 +83,8 @@ CA_FILE = "https-ca.crt"
     "--example",
     is_flag=True,
     help="Fill a new cluster with an example site whose partners keep transferring files, and print a link to "
-    "the control panel.",
+    "the control panel. Parts that need another server are omitted. To stop the transfers, disable the users carrier, "
+    "customs and agency.",
 )
 def dev(nodes: int, folder: str, workers: int, replicas: int, example: bool) -> int:
     """Run a local test cluster in the foreground.

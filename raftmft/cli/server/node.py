@@ -38,6 +38,9 @@ def node(data_dir: str, drain_timeout: int | None, auto: bool) -> int:
 
     SIGTERM or SIGINT stops the node gracefully, and a second signal stops it immediately. SIGHUP reopens the log file.
     The exit code is 6 if the member has been removed from its cluster.
+
+    With --auto, pod 0 creates the cluster once the founders (the pods with the lowest numbers) and all other pods have
+    confirmed that their volumes never belonged to a cluster, and only if no cluster is recorded.
     """
     require_sqlite()
     # Until the node runs there is nothing to drain. The first process of a container would ignore the signal.

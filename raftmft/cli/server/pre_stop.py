@@ -66,6 +66,11 @@ def pre_stop(data_dir: str, account: Path, timeout: float, output: str) -> None:
 
     If the pod's StatefulSet was scaled in, the member leaves the cluster once its content is copied and its
     transfers have ended. Otherwise, the command waits until the cluster can tolerate the member being stopped.
+    Meanwhile, the pod gets no new connections, but still votes and stores content.
+
+    The command does not wait if the node is not running, or Kubernetes rejects the pod's service account. After the
+    timeout, Kubernetes records FailedPreStopHook, and the node drains and stops. The chart's termination grace period
+    is leaveTimeoutSeconds plus stop_notice_s, drain_timeout_s and 40 seconds.
     """
     settings = load(Path(data_dir))
     deadline = time.monotonic() + timeout

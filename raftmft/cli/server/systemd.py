@@ -69,6 +69,7 @@ def install(data_dir: Path, only_print: bool, output: str) -> None:
     the service. From its next start, the service runs the same version as this command.
 
     An existing unit that differs is saved as raftmft.service.old. To customize the unit, use 'systemctl edit raftmft'.
+    Keep /usr/bin/env in ExecStart, because it makes SELinux run the node in unconfined_service_t.
     """
     before = _installed_data_dir(may_be_unknown=_is_chosen(data_dir))
     if before is not None and not _is_chosen(data_dir):

@@ -175,7 +175,7 @@ class ExpectationsApi:
             ApiOperation(
                 "GET",
                 f"{V1}/impact/expect-remove",
-                "Preview the effects of `raftmft expect remove`, without changing anything",
+                "Preview `raftmft expect remove`: the records of missed files that it would delete",
                 self._preview,
                 SHAPE,
                 OPERATOR,

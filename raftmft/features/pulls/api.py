@@ -133,7 +133,7 @@ class PullJobsApi:
             ApiOperation(
                 "GET",
                 f"{V1}/impact/job-remove",
-                "Preview the effects of `raftmft job remove`, without changing anything",
+                "Preview `raftmft job remove`: the run that it would cancel, and the records that it would delete",
                 self._preview,
                 SHAPE,
                 ADMIN,

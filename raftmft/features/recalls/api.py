@@ -78,7 +78,7 @@ class RecallsApi:
                 ApiOperation(
                     "GET",
                     f"{V1}/impact/file-{verb}",
-                    f"Preview the effects of `raftmft file {verb}`, without changing anything",
+                    f"Preview `raftmft file {verb}`: who has downloaded the file, and what rules have done with it",
                     self._preview,
                     PREVIEW,
                     OPERATOR,

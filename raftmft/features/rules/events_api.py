@@ -131,7 +131,7 @@ class EventsApi:
             ApiOperation(
                 "GET",
                 f"{V1}/impact/event-retry",
-                "Preview the effects of `raftmft event retry`, without changing anything",
+                "Preview `raftmft event retry`: what each action would send, and which ones are not repeated",
                 self._preview,
                 SHAPE,
                 OPERATOR,

@@ -24,6 +24,30 @@ FINGERPRINT = Field("fingerprint", "text", "the key's fingerprint, SHA256:...", 
 
 Preview = Callable[[Call], Awaitable[Impact]]
 
+_SHOWN = {
+    ("user remove", "folder remove"): "deleted files, versions, trash and uploads, and affected users and rules",
+    ("group remove", "group member remove", "folder revoke"): "who loses access, and the affected limits and rules",
+    ("retention set", "retention remove", "hold release"): "the period, and what expires or is purged immediately",
+    ("file restore",): "what is created, replaced or removed, and whether a replaced file is kept",
+    ("rule remove", "event drop", "inspection drop"): "the inspections that stop, and deleted events or files",
+    ("member remove", "cert revoke", "member set-mode"): "remaining copies, sessions that end, and files at risk",
+    ("user key remove", "user-ca remove", "directory remove", "defaults set"): "who may be unable to log in",
+    ("ftp client-ca remove", "ftp client-cert remove"): "who may be unable to log in",
+    ("user disable", "ban add"): "the sessions and uploads that end",
+    ("user rename",): "the sessions that end, what follows the new name, and the patterns and certificates that do not",
+    ("user revoke",): "the sessions, keys and links that end, and what still gives access",
+    ("ca rotate", "ca finish"): "when clients that trust only the old CA stop connecting",
+    ("hostkey remove", "hostkey import", "hostkey rotate"): "the keys in use that are deleted",
+    ("user api-key revoke", "link revoke"): "the last use, and the sessions that end",
+    ("transfer resend",): "the actions that run again, and whether a newer file exists",
+    ("connection remove", "mail remove", "as2 identity remove", "as2 identity certificate remove"): "deleted secrets",
+    ("as2 partner remove", "as2 partner certificate remove"): "the messages and receipts that will be refused",
+    ("gateway remove", "gateway token"): "the client connections that end, and whether another gateway is connected",
+    ("https acme disable",): "the certificate that clients will see instead",
+    ("admin remove", "admin-token revoke"): "whether the cluster loses a keeper",
+}
+"""What the previews of these commands report, for the description of their routes."""
+
 
 def name_field(kind: str) -> Field:
     """Returns the field that names the subject of a command."""
@@ -38,10 +62,11 @@ class Previews:
         self._epoch = epoch
 
     def _route(self, command: str, role: str, preview: Preview, *query: Field, managers: bool = False) -> ApiOperation:
+        shown = "".join(f"; shows {text}" for commands, text in _SHOWN.items() if command in commands)
         return ApiOperation(
             "GET",
             f"{V1}/impact/{command.replace(' ', '-')}",
-            f"Preview the effects of `raftmft {command}`, without changing anything",
+            f"Preview the effects of `raftmft {command}`, without changing anything{shown}",
             partial(self._answer, preview),
             SHAPE,
             role,

@@ -127,7 +127,9 @@ class Settings:
     listen: str = _setting(
         "The local address to which the ports for clients and members are bound. If the key is absent, it is "
         "`127.0.0.1`. Unless `--listen` is given, `raftmft init` and `raftmft join` write `0.0.0.0`, or `::` if "
-        "the host or `advertise` has only IPv6.",
+        "the host or `advertise` has only IPv6. Loopback, link-local and 464XLAT addresses, and the default bridges of "
+        "Docker, Podman, libvirt and LXC, do not count as IPv4. An IPv4 address in `advertise` always selects "
+        "`0.0.0.0`. `::` also accepts IPv4, even with `net.ipv6.bindv6only`.",
         "127.0.0.1",
     )
     sftp_port: int = _integer("The TCP port for SFTP and scp clients.", 2222, 1, MAX_PORT)

@@ -37,7 +37,7 @@ class ResumeApi:
             ApiOperation(
                 "GET",
                 f"{V1}/impact/resume",
-                "Preview the effects of `raftmft resume`, without changing anything",
+                "Preview `raftmft resume`: what a restored cluster would delete and send",
                 self._preview,
                 SHAPE,
                 ADMIN,
