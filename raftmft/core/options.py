@@ -170,7 +170,7 @@ OPTIONS: dict[str, Option] = {
             "networks",
             "",
             f"networks like 10.0.0.0/8,fd00::/8 (at most {MAX_NETWORKS}), or nothing",
-            "networks of the load balancers whose PROXY protocol headers are trusted",
+            "networks of the load balancers whose PROXY protocol headers (version 1 or 2) are trusted",
             parse_networks,
             lambda networks: ",".join(map(str, networks)),
         ),

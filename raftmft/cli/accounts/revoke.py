@@ -31,6 +31,7 @@ def revoke(
     Use this if the account NAME may be compromised. It ends all sessions and web sign-ins, and deletes all SSH keys,
     API keys, links, pending invitations and resets, and recovery codes. It then prints the removed SSH keys, and what
     still gives access. Files and the second factor are kept, and so is the password unless you give an option.
+    Pull jobs continue. Revoke certificates with 'raftmft user-ca revoke' or 'raftmft as2 partner certificate remove'.
     """
     if password_stdin and remove_password:
         raise click.UsageError("give either --password-stdin or --remove-password.")

@@ -25,7 +25,8 @@ def acme() -> None:
     """Get and renew the certificate automatically.
 
     A certificate authority (CA) that speaks ACME, such as Let's Encrypt, issues one certificate for HTTPS and FTPS on
-    all members. A host with the setting https_certificate keeps its own.
+    all members. A host with the setting https_certificate keeps its own, until you remove that and restart its node.
+    One member orders, through the host's proxy if it has one, and every member answers the TLS-ALPN-01 challenge.
     """
 
 
@@ -82,6 +83,11 @@ def enable(
 
     The CA connects to port 443 of each NAME, unless you give --dns-program. Clients that trust only the cluster's CA
     will reject the new certificate. Run the command again to change the names or options; omitted options are kept.
+
+    Another --directory or --eab-kid registers a new account and orders a certificate, whereas --contact only updates
+    the account. With a new directory, give --agree-terms, --ca-file, the binding and the profile again. A binding is
+    sent only to register, so it may be valid for one use. Some profiles omit the common name, which old clients
+    may need.
     """
     body: dict[str, Any] = {
         name: "" if value == "none" else value for name, value in options.items() if value is not None
@@ -119,6 +125,8 @@ def renew(client: Client, output: str, new_account: bool, keep_account: bool, no
     This is refused while it would exceed a rate limit of the CA. The current certificate is used until the new one
     arrives. If the member that runs an order fails, another continues it. After a failure, the longer waits between
     automatic retries shrink to a sixteenth of the remaining time, but not below an hour.
+
+    A deactivated account needs --new-account, but one that the CA has lost is registered again automatically.
     """
     body = {"new_account": new_account} | ({"keep_account": True} if keep_account else {})
     _follow(client, output, client.call("POST", f"{_PATH}/renew", body), no_wait)

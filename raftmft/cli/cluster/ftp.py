@@ -28,13 +28,23 @@ def ftp() -> None:
     """Show the FTPS ports, and manage client certificates.
 
     To turn FTPS on, set ftp_port in each host's raftmft.toml and restart the node. FTPS uses the same certificate as
-    HTTPS; 'raftmft https ca' prints the CA that clients must trust.
+    HTTPS; 'raftmft https ca' prints the CA that clients must trust. Changes of the ftp options and of the certificate
+    apply to new sessions. Active mode bypasses load balancers, and many clients refuse a connection from an address
+    that they have not dialed.
+
+    Logins have the same limits and bans as SFTP, but login.max_startups and login.rate_per_address are counted
+    separately. A user who must change the password is refused, with a reply that says so.
     """
 
 
 @ftp.command(epilog="Example: raftmft ftp show -o json")
 def show(client: Client, output: str) -> None:
-    """Show the FTP ports, options and certificate."""
+    """Show the FTP ports, options and certificate.
+
+    To see how a client has logged in, run 'raftmft sessions list' or read its audit record. The method is password,
+    password+totp, password+certificate or 'password without TLS', and the protocol is always ftps. Failed data
+    connections are logged by the node that the client has dialed.
+    """
     about = client.get("/api/v1/ftp")
     exit_if_json(output, about)
     columns = ("explicit TLS", "implicit TLS", "passive ports", "advertised")
@@ -69,7 +79,7 @@ def client_ca() -> None:
     """Manage the CAs that may issue FTPS client certificates.
 
     A certificate is accepted only for the user whose name is its common name, or who lists it in --ftp-certificates.
-    The password is always needed too.
+    The password is always needed too. Unlike a one-time code, a certificate suits unattended transfers.
     """
 
 
@@ -116,7 +126,9 @@ def client_cert() -> None:
     """Accept certificates that lack the clientAuth usage.
 
     Certificates from public CAs are often not issued for client authentication. FTPS counts such a certificate only
-    if it is accepted for the user. The password is always needed too.
+    if it is accepted for the user. The password is always needed too. If the user needs no certificate, one without
+    that usage is ignored. Such certificates fail in the handshake on a host whose Python hides OpenSSL's functions or
+    forbids the callbacks of ctypes, which 'raftmft doctor' reports.
     """
 
 
@@ -125,6 +137,7 @@ def list_certificates(client: Client, output: str) -> None:
     """List the accepted certificates.
 
     They are inactive while 'raftmft ftp client-ca list' is empty, because no client is then asked for a certificate.
+    In that case, add the partner's certificate to that list, without its issuers. Do not add the public CA.
     """
     print_list(
         output,
@@ -142,7 +155,7 @@ def accept(client: Client, output: str, user: str, certificate: str) -> None:
 
     CERTIFICATE is a file in PEM or DER format, or the id that 'raftmft user show' prints after a refused login. Its
     issuer is not checked, so confirm the fingerprint with the partner first. If USER has --ftp-certificates, the
-    fingerprint is added to those.
+    fingerprint is added to those, and omitting it there later revokes the certificate. Its dates still apply.
     """
     if not certificate.upper().startswith("SHA256:"):
         certificate = _text_of(click.File("rb").convert(certificate, None, click.get_current_context()), "partner")
@@ -164,7 +177,7 @@ def accept(client: Client, output: str, user: str, certificate: str) -> None:
 def remove_certificate(client: Client, output: str, preview: Preview, user: str, fingerprint: str) -> None:
     """Stop accepting a certificate.
 
-    USER and FINGERPRINT are from 'raftmft ftp client-cert list'.
+    USER and FINGERPRINT are from 'raftmft ftp client-cert list'. Removing its CA does not have this effect.
     """
     if not fingerprint or "/" in fingerprint:
         raise click.UsageError("give a fingerprint from raftmft ftp client-cert list.")

@@ -24,6 +24,9 @@ def https() -> None:
 
     The port serves the web client, links and the file API. To turn it on, set https_port in each host's raftmft.toml
     and restart the node.
+
+    The log omits TLS handshakes that look like health checks: those that send nothing, are reset without an alert, or
+    close right afterward, as some clients also do if the certificate has the wrong name.
     """
 
 
@@ -35,6 +38,9 @@ def show(client: Client, output: str) -> None:
     """Show the members' HTTPS addresses and this node's certificate.
 
     Members share connections only within a certificate group, whose certificates have the same names and root CA.
+
+    Clients that need RSA get a second, 2048-bit certificate of the cluster, which is created on first use. That needs
+    a quorum: without one, they get the previous RSA certificate, or their handshake fails.
     """
     about = client.get("/api/v1/https")
     exit_if_json(output, about)
@@ -62,6 +68,13 @@ def ca(client: Client, output: str) -> None:
     This CA issues the port's certificate unless you use ACME or the setting https_certificate. It is the same on all
     members, and contains no secret. Give it to clients, as in 'curl --cacert https-ca.crt'. While the CA is
     being rotated (see 'raftmft ca status'), the output is a bundle of the new and the previous CA.
+
+    The certificate names the hosts of https.public_url and ftp.public_address, all members' advertise addresses,
+    certificate_names and localhost, which any client can read. It is replaced when these change and every 30 days, so
+    clients should trust the CA instead of pinning the certificate.
+
+    This CA is not the one in keys/ca.crt, so the port's key cannot impersonate a member. Removing a member and
+    'raftmft recover' keep it, but a cluster that is restored from a backup has a new CA, which the clients need.
     """
     certificate = client.get("/api/v1/https")["ca"]
     say(output, {"ca": certificate}, certificate.rstrip("\n"))

@@ -19,7 +19,8 @@ ROUTE = "/api/v1/logo"
 def logo() -> None:
     """Set the logo that the web client shows.
 
-    The name beside the logo is the option https.site_name.
+    The name beside the logo is the option https.site_name, or "File transfer" if that is empty. A backup contains the
+    name and the logo, but 'raftmft export' only the name.
     """
 
 
@@ -28,7 +29,8 @@ def logo() -> None:
 def set_logo(client: Client, output: str, file: BinaryIO) -> None:
     """Set or replace the logo.
 
-    FILE is a PNG, JPEG, WebP or SVG image of at most 256 KiB. It is shown on light and on dark backgrounds.
+    FILE is a PNG, JPEG, WebP or SVG image of at most 256 KiB. It is shown 32 to 40 pixels high, on light and on dark
+    backgrounds. An SVG file cannot run scripts or load other files, so embed its fonts and images.
     """
     image = file.read(MAX_LOGO_BYTES + 1)  # one byte more, so that the node refuses a larger file
     _print(client.call("PUT", ROUTE, {"image": base64.b64encode(image).decode()}), output)

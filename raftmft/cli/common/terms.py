@@ -246,7 +246,8 @@ _OPTIONS: dict[str, tuple[str, str, click.ParamType, str]] = {
         "",
         click.BOOL,
         "Whether an FTPS upload may end without a TLS close_notify, as those of .NET and Mono "
-        "do. Some interrupted uploads are then published.",
+        "do. Some interrupted uploads are then published, and each such upload waits 0.25 s, or twice that if relayed. "
+        "A change also applies to open sessions.",
     ),
     "ftp_session_reuse_exempt": (
         "--ftp-session-reuse-exempt/--no-ftp-session-reuse-exempt",

@@ -27,6 +27,10 @@ def link() -> None:
     codes and there is no mail server. A request link also gets one if its quota is used up, if others can read its
     folder, or if it is private and an upload rule has the path Received. The warnings that a manager sees name no other
     user.
+
+    A link lasts 7 days by default, or links.max_days if that is less, and can be extended up to that many days after
+    its creation. Its message has at most 2,000 characters. Its owner is notified at most every five minutes, and of
+    an inspected file only after the verdict. A user can have 100 unsent drafts.
     """
 
 
