@@ -10,6 +10,7 @@ from raftmft.node.api.openapi import ERRORS, shape
 from raftmft.node.api.operations import V1, ApiOperation
 from raftmft.node.config.common.model import MAX_WHOLE
 from raftmft.server.admin.app import admin_api
+from scripts.manual.key_meanings import MEANINGS
 from scripts.manual.markup import bounds, codes, page, paragraph, sentence, table
 from scripts.manual.stand_in import stand_in_node
 
@@ -50,14 +51,14 @@ def api_pages() -> dict[str, str]:
     ]
     pages = {"api.md": page("Admin API", _SOURCE, *blocks)}
     for resource, its_operations in by_resource.items():
-        sections = [block for operation in its_operations for block in _section(operation)]
+        sections = [block for operation in its_operations for block in _section(resource, operation)]
         pages[f"api/{resource}.md"] = page(
             f"Admin API: /{resource}", _SOURCE, "See also [all resources and the errors](../api.md).", *sections
         )
     return pages
 
 
-def _section(operation: ApiOperation) -> Iterator[str]:
+def _section(resource: str, operation: ApiOperation) -> Iterator[str]:
     yield f"## {operation.method} {operation.path}"
     managers = ", or `manager` for its own groups" if operation.managers else ""
     yield paragraph(f"{sentence(operation.summary)} Role: `{operation.needs}`{managers}.")
@@ -66,7 +67,13 @@ def _section(operation: ApiOperation) -> Iterator[str]:
         ("Parameter", "In", "Type", "Description"),
         [_row(field, place, field.required or place == "path") for place, fields in places for field in fields],
     )
-    yield table(("Key of the response", "Type"), list(response_keys(shape(operation.answer))))
+    keys = [(key, kind, _meaning(resource, key)) for key, kind in response_keys(shape(operation.answer))]
+    yield table(("Key of the response", "Type", "Notes"), keys)
+
+
+def _meaning(resource: str, key: str) -> str:
+    path = "." + key.strip("`")
+    return " ".join(text for (name, end), text in MEANINGS.items() if name == resource and path.endswith(f".{end}"))
 
 
 def response_keys(schema: dict[str, Any], prefix: str = "") -> Iterator[tuple[str, str]]:

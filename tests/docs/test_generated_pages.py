@@ -11,6 +11,7 @@ from raftmft.cli.common import exit_codes
 from raftmft.node.api.openapi import shape
 from raftmft.server.admin.cluster import STATUS
 from scripts.manual import api, contents, markup, promises, reference
+from scripts.manual.key_meanings import MEANINGS
 from tests.support.command_line import LEAVES
 
 pytestmark = pytest.mark.slow
@@ -63,6 +64,10 @@ def test_every_command_is_listed_with_every_option(pages: dict[str, str]) -> Non
 def test_the_status_is_listed_with_every_key(pages: dict[str, str]) -> None:
     listed = set(re.findall(r"^\| `(\S+)` \|", pages["reference/api/status.md"], re.MULTILINE))
     assert listed >= {*STATUS, *(f"members[].{key}" for key in STATUS["members"][0])}
+
+
+def test_every_explained_key_is_in_a_response(pages: dict[str, str]) -> None:
+    assert not [key for (name, key), text in MEANINGS.items() if text not in pages[f"reference/api/{name}.md"]]
 
 
 def test_nested_nullable_and_optional_keys_of_a_response_are_listed() -> None:
