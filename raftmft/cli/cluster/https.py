@@ -40,7 +40,8 @@ def show(client: Client, output: str) -> None:
     Members share connections only within a certificate group, whose certificates have the same names and root CA.
 
     Clients that need RSA get a second, 2048-bit certificate of the cluster, which is created on first use. That needs
-    a quorum: without one, they get the previous RSA certificate, or their handshake fails.
+    a quorum: without one, they get the previous RSA certificate, or their handshake fails. All members share its key,
+    which changes every 30 days and with the CA, but not with an upgrade or a rotation of the cluster key.
     """
     about = client.get("/api/v1/https")
     exit_if_json(output, about)
