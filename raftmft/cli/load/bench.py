@@ -113,10 +113,13 @@ def bench(
 
     The OpenSSH client must be installed on this host. Sessions connect to each member in turn and are load-balanced
     like any other session. The clients run on this host, so its CPU can limit the results. The result names the
-    busiest process of the cluster and the bottleneck.
+    busiest process of the cluster and the bottleneck, which is a resource that is at least 85% busy. In JSON,
+    bottleneck.kind is node, worker, host, disk, generator, generator-host, latency or unknown. The network, a
+    container's CPU quota, and file systems without their own block device, such as ZFS, are not measured.
 
     The temporary user starts no rules or inspections, and is left out of transfer lists and reports. All uploaded
-    files are removed at the end.
+    files are removed at the end. Transfers that are aborted then count toward MB/s, but not toward files or latencies.
+    An interrupted run writes no report.
     """
     if compare is not None:
         if report_dir is not None:
