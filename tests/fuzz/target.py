@@ -2,6 +2,7 @@
 
 A target takes any bytes and returns; whatever it raises is a finding. Which exceptions a decoder may raise is written
 down where it is called (`refused`), since a decoder that raises another one ends whatever runs it.
+A decoded value must also survive encoding and decoding again, and a stream must mean the same however it is split.
 """
 
 from __future__ import annotations
