@@ -127,7 +127,7 @@ export const labels = {
 };
 
 export const hints = {
-  addressing: "path or virtual. Default: virtual at AWS, otherwise path.",
+  addressing: "path or virtual. Default: virtual at AWS for a name without dots, otherwise path.",
   append_only: "Nothing is ever deleted there, as Object Lock requires. This cannot be turned off.",
   azure_client_id: "Only for a service principal: its application (client) ID.",
   azure_secret: "An account key, a SAS, a connection string, or the client secret of a service principal.",

@@ -125,7 +125,8 @@ connection_options = combined(
     click.option(
         "--s3-addressing",
         type=click.Choice(["path", "virtual", NONE]),
-        help="S3: send the bucket's name in the path or in the host name.  [default: virtual at AWS, otherwise path]",
+        help="S3: send the bucket's name in the path or in the host name.  [default: virtual at AWS for a name without "
+        "dots, otherwise path]",
     ),
     click.option(
         "--s3-sse",

@@ -175,7 +175,7 @@ class Connection(Resource):
     s3_addressing: Annotated[Literal["", "path", "virtual"], _unless_none(str)] = Field(
         "",
         description="S3: whether the bucket's name is sent in the path or in the host name; default: virtual at "
-        "AWS, otherwise path",
+        "AWS for a name without dots, otherwise path",
     )
     s3_credential_process: _Command = Field(
         "", description="S3: instead of keys, an allowed program that prints them like AWS's credential_process"

@@ -112,7 +112,7 @@ def _columns(titles: list[str], ignored: frozenset[str], with_passwords: bool, n
     ]
     if unknown := [column.title for column in columns if column.title and not column.field]:
         raise ValueError(
-            "an unknown column could be a restriction; rename it (docs/accounts/import.md), or give "
+            "an unknown column could be a restriction; rename it (docs/reference/imports.md), or give "
             + " ".join(f"--ignore {shlex.quote(title)}" for title in unknown)
         )
     fields = ["enabled" if column.field == "disabled" else column.field for column in columns]
