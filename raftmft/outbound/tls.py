@@ -107,6 +107,7 @@ def certificates_in(text: str) -> str:
     Comments, byte-order marks, indentation and the kind of line ending are ignored, also where several files were
     concatenated. A certificate that is commented out is not returned.
     """
+    # Files from Windows may have byte order marks and CRLF, and concatenated files may lack a line break.
     text = text.replace("\ufeff", "").replace("\r", "\n").replace("----------BEGIN", "-----\n-----BEGIN")
     try:
         found = [base64.b64decode("".join(body.split())) for body in _CERTIFICATE.findall(text)]

@@ -29,8 +29,14 @@ if TYPE_CHECKING:
     from raftmft.repository.repository import Repository
 
 _OPTIONS: dict[str, dict[str, Any]] = {
-    "s3_endpoint": {"metavar": "URL", "help": "The service of an s3:// location.  [default: AWS_ENDPOINT_URL, or AWS]"},
-    "s3_region": {"metavar": "NAME", "help": "The bucket's region.  [default: AWS_REGION, or us-east-1]"},
+    "s3_endpoint": {
+        "metavar": "URL",
+        "help": "The service of an s3:// location.  [default: AWS_ENDPOINT_URL_S3, AWS_ENDPOINT_URL, or AWS]",
+    },
+    "s3_region": {
+        "metavar": "NAME",
+        "help": "The bucket's region.  [default: AWS_REGION, AWS_DEFAULT_REGION, or us-east-1]",
+    },
     "s3_addressing": {
         "type": click.Choice(["path", "virtual"]),
         "help": "Send the bucket's name in the path or in the host name.  [default: virtual at AWS for a name without "

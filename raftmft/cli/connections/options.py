@@ -115,12 +115,12 @@ connection_options = combined(
     click.option(
         "--s3-endpoint",
         metavar="URL",
-        help="S3: the service.  [default for a new connection: AWS_ENDPOINT_URL, or AWS]",
+        help="S3: the service.  [default for a new connection: AWS_ENDPOINT_URL_S3, AWS_ENDPOINT_URL, or AWS]",
     ),
     click.option(
         "--s3-region",
         metavar="NAME",
-        help="S3: the bucket's region.  [default for a new connection: AWS_REGION, or us-east-1]",
+        help="S3: the bucket's region.  [default for a new connection: AWS_REGION, AWS_DEFAULT_REGION, or us-east-1]",
     ),
     click.option(
         "--s3-addressing",

@@ -146,12 +146,13 @@ def drill(
     earlier uploads must be readable. The members restart by themselves, so this host may be one of them. With --dev,
     the zones are a, b and c.
 
-    With --from, restore-backup restores a backup target into a paused scratch node under TMPDIR, downloads files from
-    it, and compares them with their recorded digests. It reports the recovery point and the time until serving. It only
-    reads the target, and needs no --yes. A location needs no running cluster. For a name, a node supplies the location,
-    but you still give the passphrase, the credentials and any CA file. A local directory of the same name takes
-    precedence. The default sample also has the smallest non-empty file and the largest up to 1 GiB. Files that were not
-    written sequentially have no digest, so only their chunks are verified.
+    With --from, restore-backup restores a backup target into a paused scratch node under TMPDIR. It downloads a random
+    sample of files from it with OpenSSH, and compares their sizes and BLAKE3 digests with the recorded ones. It reports
+    the recovery point and the time until serving. It only reads the target, and needs no --yes. A location needs no
+    running cluster. For a name, a node supplies the location, but you still give the passphrase, the credentials and
+    any CA file. A local directory of the same name takes precedence. The default sample also has the smallest non-empty
+    file and the largest up to 1 GiB. Files that were not written sequentially have no digest, so only their chunks are
+    verified.
 
     The OpenSSH client must be installed on this host. The report, with the measurements, the method and the audit log's
     latest hash, is written to drill-TIME.html and drill-TIME.json. The exit code is 1 if any drill fails.

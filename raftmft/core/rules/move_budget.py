@@ -26,6 +26,7 @@ from raftmft.core.state import Refuse, State
 from raftmft.core.values import InspectedValue
 
 MAX_WORK_NS = 450_000_000
+"""A move is refused if its estimated work would pause the members for about half a second or longer."""
 RULE_NS = 15_000
 """The cost per file of applying one rule, excluding its name patterns."""
 KEEP_NS = 30_000

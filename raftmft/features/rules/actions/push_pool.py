@@ -17,6 +17,7 @@ import trio
 from raftmft.node.runtime import children
 
 MAX_IDLE_PROCESSES = 32
+"""The most sessions that a member keeps open for further pushes. Each has its own process."""
 MAX_IDLE_S = 2.0
 MAX_AGE_S = 15 * 60.0
 MAX_FIRST_ANSWER_S = 3.0
