@@ -22,6 +22,7 @@ class ProtocolTimings:
     """The time limits that a worker hands to its protocol servers. Only tests use other values."""
 
     ssh_offer_wait_s: float = 0.1
+    """The longest wait for an OpenSSH client's list of ciphers (ssh/cipher_offer.py)."""
     ssh_nearby_round_trip_s: float = 0.03
     https_idle_s: float = 30.0
     ftp_idle_commands_period_s: float = 10.0

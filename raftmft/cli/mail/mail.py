@@ -64,6 +64,8 @@ def set_server(client: Client, output: str, sender: str | None, no_login: bool, 
 
     If you change the server, its encryption or the login, give the secrets again. Messages that are waiting after an
     error are retried immediately. Giving the original refresh token again does not replace a rotated one.
+
+    A password is sent with AUTH PLAIN, LOGIN or CRAM-MD5, and an OAuth token with XOAUTH2.
     """
     body = dict.fromkeys(("user", *_OAUTH), "") if no_login else {}
     for name in _FILES:
