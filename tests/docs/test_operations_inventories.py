@@ -219,7 +219,7 @@ def test_a_feature_level_lists_every_subject_with_new_commands(level: int) -> No
         if command.feature_level == level
     }
     rows = table(section("reference/feature-levels.md", "What each level enables"), "Enables")
-    (enables,) = [text for number, _, text in rows if number == str(level)]
+    enables = " ".join(text for number, _, text in rows if number == str(level))
     assert not missing((SUBJECTS.get(package, package) for package in packages), enables)
 
 
