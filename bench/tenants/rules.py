@@ -158,6 +158,7 @@ async def measure(cluster: Cluster, uploads: int, kills: int) -> None:
             "rules",
             name="r",
             on=["upload"],
+            order="session",  # the sessions of one user stand for different senders
             parallel=32,
             actions=[f"webhook url=http://{where}/ secret={os.urandom(16).hex()}"],
         )
