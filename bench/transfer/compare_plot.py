@@ -24,10 +24,10 @@ DIRECTIONS = {"put": "Upload", "get": "Download"}
 ROWS = {
     "4 KiB x1": "4 KiB files, 1 session",
     "4 KiB x8": "4 KiB files, 8 sessions",
-    "journaled x8": "the same with faster reads",
+    "journaled x8": "4 KiB files, 8 sessions, faster reads",
     "large x1": "large files, 1 session",
     "large x8": "large files, 8 sessions",
-    "GCM x1": "the same, both with AES-GCM",
+    "GCM x1": "large files, 1 session, AES-GCM",
 }
 """The labels of the rows that are drawn, which are the headline rows."""
 
