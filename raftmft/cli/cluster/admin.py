@@ -230,7 +230,7 @@ def _link(client: Client, output: str, name: str, body: dict[str, Any]) -> None:
     if output != "json":
         if (tunnel := os.environ.get(TUNNEL)) and is_loopback_url(value["link"]):
             click.echo(f"The link works while this command runs on the browser's machine: {tunnel}", err=True)
-        click.echo(f"Send this link to {name}. It can be opened once, until {value['expires']}:", err=True)
+        click.echo(f"Send this link to {name}. It can be used once, until {value['expires']}:", err=True)
     say(output, value, value["link"])
 
 
