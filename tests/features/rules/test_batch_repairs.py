@@ -8,7 +8,7 @@ import pytest
 from raftmft.core import commands as c
 from raftmft.core.levels import RELEASE_0_6
 from raftmft.core.rules.batches import repairs
-from raftmft.core.rules.corrections.commands import PushClaim
+from raftmft.core.rules.corrections.commands import PushClaim, PushConfirm
 from raftmft.features.rules.model import KINDS
 from raftmft.features.rules.previews import event_drop
 from raftmft.node.config.view import read_view
@@ -195,9 +195,23 @@ async def test_a_batch_that_replaces_all_files_leaves_the_failed_one_to_the_admi
     assert await site.do(f"{later} x.done=9") == f"{later.rpartition('-3 ')[2]} x.done=9"
     site.sent.clear()
     site.ok(c.EventRetry((1,)))
-    assert await site.do() == "" and "batch 2 has replaced its files" in site.errors()[1]
+    assert await site.do() == "" and "batch 2 has replaced its files; if the sender meant" in site.errors()[1]
     site.ok(c.BatchClose(1))
     assert await site.do() == "1=a 2=b 3=c x.done=3"
+
+
+async def test_a_replaced_batch_whose_first_file_is_then_confirmed_blocks_no_later_batch(site):
+    site.refused = {"1"}
+    await site.begin((PUSH, "delete"), first="1=a 2=b x.done=1")
+    await site.do("1=c 2=d x.done=2")
+    site.ok(PushConfirm(1, site.machine.events.get(1).turn, 0, "admin"))
+    await site.do()
+    site.sent.clear()
+    assert await site.do("1=e 2=f x.done=3") == "1=e 2=f x.done=3"
+    assert "otherwise deliver it too with raftmft event close 1" in site.errors()[1]
+    site.sent.clear()
+    site.ok(c.BatchClose(1))
+    assert await site.do() == "2=b x.done=1"
 
 
 @pytest.mark.parametrize(

@@ -56,6 +56,7 @@ UNANNOUNCED = "unannounced"  # until it has finished this many steps, files that
 AHEAD_MS = 600_000
 """A time that is this far in the future was recorded before the clock was set back."""
 UNCONFIRMED = "the outcome is unknown for a file of that batch"
+DROP_OR_CLOSE = "if the sender meant that as a correction, drop it; otherwise deliver it too with raftmft event close"
 """It is part of the stored format, and cannot be reworded."""
 NOT_UPLOADED = "was not uploaded completely"
 _GAPS = """SELECT name, reason, EXISTS (SELECT 1 FROM uploads WHERE parent = ?2 AND name = g.name AND base >= 0
@@ -236,6 +237,8 @@ class Starter:
         if event.file or (batch := store.get(event.id)) is None:
             return
         is_partial = batch.marker and state == FAILED and awaits_marker(self._registry.spec_of(event.version), event)
+        if REPLACED in event.facts and batch.state != STARTED:
+            is_partial = False  # a later batch has already passed it, and no repair could end the wait
         if state == FAILED and not is_partial and event.step >= event.facts.get(UNANNOUNCED, 0):
             store.update(batch, standing=SET_ASIDE)
             store.rows("UPDATE events SET blocked = 1, lane = '' WHERE id = ?", event.id)
@@ -391,10 +394,7 @@ class Starter:
                 self._note(old, {REPLACED: True})
                 store.update(old, state=CLOSED)
                 store.add_gap(old, b"", reason=(reason := f"batch {batch.event} has replaced its files"))
-                error = (
-                    f"{reason}; if the sender meant that as a correction, drop it; otherwise deliver it too with "
-                    f"raftmft event close {old.event}"
-                )
+                error = f"{reason}; {DROP_OR_CLOSE} {old.event}"
                 if DOUBTFUL not in event.facts:
                     error += f"; {event.error}"
                 store.rows("UPDATE events SET error = ? WHERE id = ?", clipped(error, 500), old.event)
@@ -458,6 +458,8 @@ class Starter:
             f"deliver it as it is with raftmft event close {batch.event}"
         )
         event = self.store.event_of(batch)
+        if REPLACED in event.facts:  # a repetition would not take it over
+            error = f"{cause}; {DROP_OR_CLOSE} {batch.event}"
         self._attempts.record(event, "", ActionResult(GAVE_UP, error))
         self._events.step(EventStep(event.id, event.turn, error))
 
