@@ -259,6 +259,8 @@ async def test_a_batch_with_an_unconfirmed_push_is_not_taken_over(site):
     site.ok(PushClaim(1, event.turn, event.member, b"place", False, is_sent=True))
     site.ok(c.EventAttempt(1, event.turn, "no answer"))
     assert await site.do("-2 x.done=1") == "" and "the outcome is unknown" in site.errors()[2]
+    assert "drop this one if it only repeats that one, and otherwise ask the sender" in site.errors()[2]
+    assert site.errors()[2].endswith("raftmft event close 2")
 
 
 async def test_a_whole_repeat_does_not_follow_a_partly_delivered_batch_by_itself(site):

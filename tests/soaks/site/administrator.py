@@ -32,6 +32,8 @@ def commands_for(error: str, *, has_arrived: bool, is_complete: bool) -> tuple[s
     """What an error advises, or nothing if that is unclear. The flags are the answers of partner and sender."""
     if "otherwise deliver it too with raftmft event close" in error:
         return (DROP,) if has_arrived else (CLOSE,)
+    if "drop this one if it only repeats that one" in error and has_arrived:
+        return (DROP,)
     if "ask the sender whether it is complete" in error:
         return (CLOSE,) if is_complete else (REPEAT,)
     if "have the sender repeat the whole batch" in error:

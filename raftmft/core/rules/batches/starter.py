@@ -449,10 +449,12 @@ class Starter:
         first = min(lost)
         cause = f"{clipped(text_of(first))} {lost[first] or NOT_UPLOADED}".strip()
         remedy = "have the sender repeat the whole batch" if self.store.has_repairs else "drop it"
-        if cause.endswith(UNCONFIRMED):
-            remedy = "settle and retry that batch first, and then drop this one"
-        elif DOUBTFUL in self.store.event_of(batch).facts:
+        if DOUBTFUL in self.store.event_of(batch).facts:
             remedy = "ask the sender whether it is complete; if not, have the whole batch repeated"
+        if cause.endswith(UNCONFIRMED):  # it may also be the next day's batch
+            remedy = (
+                f"settle and retry that batch first; drop this one if it only repeats that one, and otherwise {remedy}"
+            )
         error = (
             f"the batch is incomplete: {cause}{f' (and {len(lost) - 1} more)' * (len(lost) > 1)}; {remedy}, or "
             f"deliver it as it is with raftmft event close {batch.event}"
