@@ -97,6 +97,8 @@ def _recover(site: Site, survivor: str) -> None:
         site.join(name, survivor, "--replace")
         site.switch_on(name)
     site.wait_until_ok()
+    for former in site.folder.glob("*/former-*"):  # as `status` advises; the other history has no files to extract
+        shutil.rmtree(former)
 
 
 def _add_host(site: Site) -> str:
