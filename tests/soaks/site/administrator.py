@@ -11,7 +11,7 @@ from typing import Any
 
 from raftmft.errors import RaftmftError
 from tests.soaks.site.hosts import Hosts
-from tests.soaks.site.ledger import Arrival, Ledger
+from tests.soaks.site.ledger import Arrival, Ledger, Upload
 from tests.soaks.site.roles import Finance
 from tests.soaks.site.servers import Servers
 
@@ -28,10 +28,10 @@ REPEAT = "the sender repeats the batch"
 ADD_CERTIFICATE = "as2 partner certificate add retailer --certificate-file {certificate}"
 
 
-def commands_for(error: str, *, has_arrived: bool, is_complete: bool) -> tuple[str, ...]:
+def commands_for(error: str, *, has_arrived: bool, is_complete: bool, is_repeated: bool) -> tuple[str, ...]:
     """What an error advises, or nothing if that is unclear. The flags are the answers of partner and sender."""
     if "otherwise deliver it too with raftmft event close" in error:
-        return (DROP,) if has_arrived else (CLOSE,)
+        return (DROP,) if has_arrived and is_repeated else (CLOSE,)
     if "drop this one if it only repeats that one" in error and has_arrived:
         return (DROP,)
     if "ask the sender whether it is complete" in error:
@@ -101,7 +101,8 @@ class Administrator:
         asked = {batch[name]} if (name := error.partition(":")[0]) in batch else set(batch.values()) or {digest}
         has_arrived = asked <= {one.digest for one in self._ledger.all(Arrival)}
         is_complete = not batch or event["facts"]["count"] == len(batch) - 1  # without the marker
-        commands = commands_for(error, has_arrived=has_arrived, is_complete=is_complete)
+        is_repeated = sum(one.digest == digest for one in self._ledger.all(Upload)) > 1
+        commands = commands_for(error, has_arrived=has_arrived, is_complete=is_complete, is_repeated=is_repeated)
         if REPEAT in commands and (self._finance.unsent or self.events("waiting", event["rule"])):
             return  # the repetition may be in progress
         self._hosts.report(f"event {event['id']} of {event['rule']} has failed: {error}")
