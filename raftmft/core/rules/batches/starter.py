@@ -56,8 +56,8 @@ UNANNOUNCED = "unannounced"  # until it has finished this many steps, files that
 AHEAD_MS = 600_000
 """A time that is this far in the future was recorded before the clock was set back."""
 UNCONFIRMED = "the outcome is unknown for a file of that batch"
-DROP_OR_CLOSE = "if the sender meant that as a correction, drop it; otherwise deliver it too with raftmft event close"
 """It is part of the stored format, and cannot be reworded."""
+DROP_OR_CLOSE = "if the sender meant that as a correction, drop it; otherwise deliver it too with raftmft event close"
 NOT_UPLOADED = "was not uploaded completely"
 _GAPS = """SELECT name, reason, EXISTS (SELECT 1 FROM uploads WHERE parent = ?2 AND name = g.name AND base >= 0
     UNION ALL SELECT 1 FROM held WHERE parent = ?2 AND name = g.name
