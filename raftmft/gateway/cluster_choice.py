@@ -17,6 +17,7 @@ REFUSAL = (
     "it serves another cluster, which is the original or a restored copy of this one; to move it here, run "
     "raftmft gateway token"
 )
+POSTPONEMENT = "it is waiting a few seconds for the cluster that it has served, whose members have just disconnected"
 
 
 class ClusterChoice:
@@ -26,9 +27,13 @@ class ClusterChoice:
         self._known = list(known)
         self._save = save
 
+    def is_new(self, cluster_id: str) -> bool:
+        """Returns whether this cluster has been neither served nor refused."""
+        return cluster_id not in self._known
+
     def accepts(self, cluster_id: str, *, is_in_use: bool) -> bool:
         """Returns whether to serve this cluster. `is_in_use` says whether the served one still has members here."""
-        if cluster_id not in self._known:
+        if self.is_new(cluster_id):
             if self._known:
                 log.warning(
                     "%s the cluster %s, which has the same key as %s",

@@ -10,7 +10,7 @@ from collections.abc import Callable, Collection
 from dataclasses import replace
 from typing import NamedTuple, cast
 
-from raftmft.gateway.cluster_choice import REFUSAL, ClusterChoice
+from raftmft.gateway.cluster_choice import POSTPONEMENT, REFUSAL, ClusterChoice
 from raftmft.gateway.tickets import Tickets
 from raftmft.logs.lines import fields
 from raftmft.protocols.pump import Pump
@@ -177,9 +177,16 @@ class Members:
                 link.offer = replace(link.offer, ranks={})
                 self.tickets.resolve(ticket, Declined("it declined the connection"))
 
+    def _objection(self, cluster_id: str) -> str | None:
+        """The choice of a cluster is final, so it waits until the disconnected members have returned or expired."""
+        is_in_use = bool(self._members)
+        if is_in_use and not self.connected() and self._clusters.is_new(cluster_id):
+            return POSTPONEMENT
+        return None if self._clusters.accepts(cluster_id, is_in_use=is_in_use) else REFUSAL
+
     def _welcome(self, link: ControlLink, welcome: Welcome) -> None:
-        if not self._clusters.accepts(welcome.cluster_id, is_in_use=bool(self._members)):
-            link.send(Goodbye(REFUSAL))
+        if objection := self._objection(welcome.cluster_id):
+            link.send(Goodbye(objection))
             link.transport.close()
             return
         self._last_reason = ""

@@ -4,6 +4,7 @@ import asyncio
 import socket
 from collections import Counter
 from dataclasses import replace
+from unittest.mock import Mock
 
 import pytest
 
@@ -138,6 +139,25 @@ async def test_a_restored_cluster_is_refused_while_its_original_is_connected(mem
     restored = FakeMember(members, "b", "restored")
     assert isinstance(restored.received[-1], Goodbye) and restored.is_closed
     assert [member.name for member in members.candidates("sftp", ())] == ["a"]
+
+
+@pytest.mark.parametrize("served", ["original", "recovered"])
+def test_a_cluster_that_arrives_just_after_the_original_disconnected_is_served_unless_that_returns(served):
+    @with_members
+    async def run(members):
+        original = FakeMember(members, "original")
+        given_up = asyncio.Event()
+        original.link.member.pumps[Mock(close=given_up.set)] = None
+        original.abort()
+        assert FakeMember(members, "recovered", "recovered").is_closed
+        if served == "original":
+            FakeMember(members, "original")
+        else:
+            await given_up.wait()
+        FakeMember(members, "recovered", "recovered")
+        assert [member.name for member in members.candidates("sftp", ())] == [served]
+
+    run()
 
 
 def test_a_refused_or_replaced_cluster_stays_refused_across_restarts(tmp_path):
