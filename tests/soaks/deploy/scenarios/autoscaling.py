@@ -36,6 +36,7 @@ UPLOAD_RATE_KBIT = 2400
 def autoscaling(cluster: Kubernetes) -> None:
     """A spike scales from 3 to 5 and back, with an upgrade and a rollback in between. No transfer fails."""
     installed = cluster.helm("history", RELEASE, "--max=1").splitlines()[-1].split()[0]
+    earlier_hooks = _failed_hooks(cluster)  # other scenarios delete pods whose containers they have killed
     with cluster.clients.no_failures():
         cluster.replaced["helm upgrade files deploy/helm/raftmft --reuse-values --set autoscaling.enabled=true"] = (
             f"helm upgrade files {CHART} --reuse-values --set autoscaling.enabled=true,{VALUES}"
@@ -47,7 +48,7 @@ def autoscaling(cluster: Kubernetes) -> None:
             _upgrade_and_roll_back(cluster)
             cluster.manual(PAGE, "autoscaling-check")
             _scale_in(cluster, spike)
-        assert not cluster.get("events", "--field-selector=reason=FailedPreStopHook")
+        assert not (failed := _failed_hooks(cluster) - earlier_hooks), f"preStop hooks have failed: {failed}"
         print("rolling back to the revision without autoscaling")
         cluster.helm("rollback", RELEASE, installed)
         cluster.kubectl("rollout", "status", f"statefulset/{RELEASE}")
@@ -159,6 +160,12 @@ def _has_read(pid: int, source: Path) -> bool:
             if descriptor.samefile(source):
                 return Path(f"/proc/{pid}/fdinfo/{descriptor.name}").read_text().split()[1] != "0"
     return False
+
+
+def _failed_hooks(cluster: Kubernetes) -> set[tuple[str, int]]:
+    """Returns the name and count of each event, because Kubernetes may merge repeats."""
+    events = cluster.get("events", "--field-selector=reason=FailedPreStopHook") or {"items": []}
+    return {(event["metadata"]["name"], event.get("count", 1)) for event in events["items"]}
 
 
 def _replicas(cluster: Kubernetes) -> int:
