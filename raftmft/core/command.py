@@ -31,6 +31,7 @@ PULL_JOBS = 12
 RELEASE_0_4 = 13
 RELEASE_0_5 = 14
 RELEASE_0_6 = 15
+RELEASE_0_7 = 16
 """Feature levels. From 13 on, each release has one, which is named for it. The earlier ones are named for one of the
 things that they bring. levels.py lists the others.
 """

@@ -35,6 +35,7 @@ from raftmft.core.command import PULL_JOBS as PULL_JOBS
 from raftmft.core.command import RELEASE_0_4 as RELEASE_0_4
 from raftmft.core.command import RELEASE_0_5 as RELEASE_0_5
 from raftmft.core.command import RELEASE_0_6 as RELEASE_0_6
+from raftmft.core.command import RELEASE_0_7 as RELEASE_0_7
 from raftmft.core.command import SAFE_TRASH as SAFE_TRASH
 from raftmft.core.command import SHARING as SHARING
 from raftmft.core.command import SMALL_FILES as SMALL_FILES
@@ -171,9 +172,12 @@ LEVELS: tuple[Level, ...] = (
         "a maximum age of passwords, users from single sign-on, a legal notice, Azure Blob Storage, "
         "replaced intermediate results, retries by record, repaired batches, AS2 outcomes, mail about misses",
     ),
+    _collect(RELEASE_0_7, "digests that do not depend on the wording of rejections"),
 )
 CURRENT = Features(LEVELS)
 """The levels that this program supports."""
+PREVIOUS_RELEASE = RELEASE_0_6
+"""The level of the previous release. A node serves from this level on, so only `core` knows the lower ones."""
 
 
 def not_yet(level: int, present: int) -> str:

@@ -14,6 +14,7 @@ import trio
 
 from raftmft import __version__
 from raftmft.coordination.swim import LoadReport
+from raftmft.core.levels import PREVIOUS_RELEASE
 from raftmft.errors import ConfigError, MemberRemoved
 from raftmft.node.auth.directory.revocations import end_revoked_sessions
 from raftmft.node.auth.session_policy import enforce_session_policy
@@ -94,6 +95,8 @@ class Node(Components):
             )
             await self.recovery_guard.may_serve.wait()
             await self.epoch.begin()
+            while self.epoch.level < PREVIOUS_RELEASE:
+                await trio.sleep(0.02)
             # Again, because the settings may have changed while this member was down.
             await self.worker_settings.settled()
             self.tasks.start(nursery, [essential("reference-counts", self.reference_counts.run)])

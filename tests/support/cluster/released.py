@@ -26,12 +26,15 @@ RELEASED_0_4 = "70aa57cd"
 """Version 0.4.0."""
 RELEASED_0_5 = "06e1e478"
 """Version 0.5.0."""
+RELEASED_0_6 = "9b9cd65b5"
+"""Version 0.6.0."""
 VERSIONS = {
     RELEASED: "0.1.0",
     RELEASED_0_2: "0.2.0",
     RELEASED_0_3: "0.3.0",
     RELEASED_0_4: "0.4.0",
     RELEASED_0_5: "0.5.0",
+    RELEASED_0_6: "0.6.0",
 }
 """Oldest first."""
 LATEST = list(VERSIONS)[-1]
