@@ -11,7 +11,6 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metri
 
 from raftmft.cli.common.exit_codes import MEANINGS
 from raftmft.core.fs.origins import ORIGINS, POLICIES
-from raftmft.core.levels import BASELINE
 from raftmft.core.option_types import Option
 from raftmft.core.options import ENCRYPTION_KEY, OPTIONS
 from raftmft.node.host.settings import Settings
@@ -33,9 +32,7 @@ def options_page() -> str:
         "`raftmft/core/options.py`",
         paragraph(
             "Options apply to the whole cluster. Change one with `raftmft config set KEY VALUE`, as described "
-            "in [Configure a cluster](../operations/configuration.md). An empty value restores the default. "
-            "An option that names a [feature level](../operations/upgrade.md) can be set only after the "
-            "cluster has reached that level."
+            "in [Configure a cluster](../operations/configuration.md). An empty value restores the default."
         ),
         *(block for option in OPTIONS.values() for block in _option(option)),
     )
@@ -45,8 +42,6 @@ def _option(option: Option) -> tuple[str, ...]:
     default = _DEFAULTS_FROM_STATE.get(option.key) or (f"`{option.default}`" if option.default else "Empty")
     allowed = codes(option.allowed.replace(" or ", ", ").split(", ")) if option.kind == "word" else ""
     facts = [f"- Default: {default}", f"- Values: {allowed or sentence(option.allowed).removesuffix('.')}"]
-    if option.level > BASELINE:
-        facts.append(f"- Feature level: {option.level}")
     return f"## {option.key}", paragraph(sentence(option.help)), "\n".join(facts)
 
 
