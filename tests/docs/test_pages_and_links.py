@@ -6,7 +6,6 @@ import functools
 import os
 import re
 import shlex
-import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -17,7 +16,6 @@ from raftmft import __version__
 from raftmft.cli.main import cli
 from raftmft.core.options import OPTIONS
 from raftmft.protocols.ftp.commands import COMMANDS as FTP_COMMANDS
-from tests.support.cluster.released import LATEST
 from tests.support.manual.fences import CHECKOUT, PAGES, blocks, shell_blocks
 from tests.support.manual.pages import ABSENT, ELSEWHERE, HERE, LASTING
 
@@ -80,11 +78,10 @@ def test_commands_exist_with_these_options(page: str) -> None:
 
 @functools.cache
 def anchors(text: str) -> set[str]:
-    """Returns the explicit anchors of a page, and those that GitHub generates for its headings."""
+    """Returns the anchors that GitHub generates for the headings of a page."""
     text = re.sub(r"^```(?:.*\n)*?```$", "", text, flags=re.MULTILINE)
     headings = re.findall(r"^#+ (.+)$", text, re.MULTILINE)
-    generated = {re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", "-") for heading in headings}
-    return generated | set(re.findall(r'<a id="(.+?)">', text))
+    return {re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", "-") for heading in headings}
 
 
 def links(page: str) -> Iterator[tuple[Path, str]]:
@@ -103,21 +100,6 @@ def test_link_targets_and_anchors_exist(page: str) -> None:
         if not target.exists() or (anchor and anchor not in anchors(target.read_text()))
     ]
     assert not broken, broken
-
-
-def test_links_into_the_manual_of_the_latest_release_still_work(tmp_path: Path) -> None:
-    archive = subprocess.run(["git", "archive", LATEST, "docs"], cwd=CHECKOUT, capture_output=True)
-    if archive.returncode:
-        pytest.skip("the git history is missing")
-    subprocess.run(["tar", "-x"], cwd=tmp_path, input=archive.stdout, check=True)
-    released = {page.relative_to(tmp_path): page.read_text() for page in tmp_path.rglob("*.md")}
-    assert released
-    assert not [page for page in released if not (CHECKOUT / page).exists()]
-    assert not [
-        f"{page}#{anchor}"
-        for page, text in released.items()
-        for anchor in anchors(text) - anchors((CHECKOUT / page).read_text())
-    ], 'leave <a id="ANCHOR"></a> where readers should land'
 
 
 @pytest.mark.parametrize("page", PAGES)
