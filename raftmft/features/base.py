@@ -214,7 +214,7 @@ class Feature:
     def revocations(old: SavedState, new: SavedState, now_ms: int) -> Iterable[Revocation]:
         """Returns the access that the restored state `old` allows and that the newer backup `new` has withdrawn.
 
-        Either may be at an old feature level. `new` may be an attacker's, so the commands must never grant access.
+        `new` may be an attacker's, so the commands must never grant access.
         """
         return ()
 

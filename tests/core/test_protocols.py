@@ -12,14 +12,11 @@ from raftmft.core.audit.log import AuditLog
 from raftmft.core.audit.proofs import draft
 from raftmft.core.command import EXPECTED_FILES
 from raftmft.core.identity import session_protocols
-from raftmft.core.identity.access.fields import Change
 from raftmft.core.identity.commands import ProtocolLogin, ProtocolLoginRefused
 from raftmft.core.manifest import Manifest
 from raftmft.core.outcome import Code
 from raftmft.errors import RaftmftError
 from raftmft.features.accounts.api.effective import effective
-from raftmft.node.config.proposing import for_level
-from raftmft.node.runtime.errors import Rejected
 from tests.support.core.machine_world import World, path
 from tests.support.core.tenant_world import change
 from tests.support.core.transfers_world import Indexed
@@ -85,17 +82,13 @@ def test_the_user_and_all_groups_must_allow_a_protocol_and_otherwise_the_option_
         )
 
 
-def test_below_level_11_the_field_is_rejected_as_by_the_released_program_and_is_never_proposed():
+def test_below_level_11_the_field_is_rejected_as_by_the_released_program():
     w = World(":memory:")
     w.rise(EXPECTED_FILES)
     assert w.apply(change("add group g", protocols="all")).rejection.text == (
         "a group has no 'protocols'; known are note, managers, max_sessions, max_upload_bytes, upload_rate, "
         "download_rate, names, networks, hours, grants"
     )
-    for fields in ({"protocols": "all"}, {"template": {"protocols": "sftp"}}):
-        with pytest.raises(Rejected, match="needs feature level 11"):
-            for_level(Change("add", "directory", "d", fields), EXPECTED_FILES)
-    assert for_level(Change("set", "user", "u", {"protocols": "", "note": "x"}), EXPECTED_FILES).fields == {"note": "x"}
 
 
 def test_every_record_of_a_session_has_its_protocol_regardless_of_pack_boundaries(w):

@@ -81,7 +81,6 @@ def limit_change(view: ConfigView, limit_bytes: int) -> Impact:
         "SELECT tree, path, clock_ms FROM policies, retention WHERE default_trash_s AND NOT (trash_s OR "
         "max_kept_bytes OR holds) AND ?1 AND kept_bytes > ?1",
         limit_bytes,
-        level=RELEASE_0_5,
     ):
         if chosen := eviction.choose(view.db, tree, limit_bytes, clock_ms):
             sizes += [size for _, size in chosen]
@@ -125,7 +124,7 @@ def _add_factor(view: ConfigView, impact: Impact, group: str, is_required: bool)
             f"Must enroll: {', '.join(locked_out[at : at + NAMES_PER_LINE])}."
             for at in range(0, len(locked_out), NAMES_PER_LINE)
         ]
-    has_provider = bool(view.rows("SELECT 1 FROM user_provider", level=RELEASE_0_5))
+    has_provider = bool(view.rows("SELECT 1 FROM user_provider"))
     impact.warnings += [
         f"{line}."
         for line in of_logins(locked_out, afterwards, view.context.options.get(PROTOCOLS_KEY), has_provider, view.level)

@@ -22,7 +22,6 @@ from raftmft.core.identity.access.fields import (
     Fields,
 )
 from raftmft.core.identity.config_changes import not_empty
-from raftmft.core.levels import AUTOMATION
 from raftmft.features.accounts import removals
 from raftmft.features.accounts.export import DEFAULTS, PASSWORD_FIELDS
 from raftmft.features.accounts.grant_checks import check_plan
@@ -264,8 +263,8 @@ def _folder_losses(view: ConfigView, name: str) -> list[str]:
     """For a folder without files. Unlike `removals.folder_removal`, this does not visit every user."""
     ((tree,),) = view.rows("SELECT id FROM folders WHERE name = ?", name)
     impact = Impact()
-    impact.lose("versions", view.total("kept WHERE tree = ? AND file > 0", tree, size="size", level=AUTOMATION))
-    impact.lose("trash", view.total("kept WHERE tree = ? AND file = 0", tree, size="size", level=AUTOMATION))
+    impact.lose("versions", view.total("kept WHERE tree = ? AND file > 0", tree, size="size"))
+    impact.lose("trash", view.total("kept WHERE tree = ? AND file = 0", tree, size="size"))
     impact.lose(
         "partials",
         view.total(

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any
 
-from raftmft.core.command import ADMIN_PANEL, BASELINE, RELEASE_0_4, RELEASE_0_5, SHARING, WEB_ACCESS
+from raftmft.core.command import RELEASE_0_4
 from raftmft.core.identity.access.fields import DIRECTORY, USER, moment_ms
 from raftmft.features.accounts import password_expiry
 from raftmft.node.api.attention import command_for
@@ -25,7 +25,6 @@ _KINDS = (
     (
         "ssh-key",
         "SSH key",
-        BASELINE,
         "user key add",
         "FILE",
         _CREDENTIALS.format(table="user_keys", label="fingerprint", added="added_ms"),
@@ -33,7 +32,6 @@ _KINDS = (
     (
         "api-key",
         "API key",
-        WEB_ACCESS,
         "user api-key create",
         "NAME",
         _CREDENTIALS.format(table="api_keys", label="name", added="created_ms"),
@@ -51,7 +49,6 @@ async def find_all(search: ExpirySearch) -> None:
         "directory set",
         "SELECT name, json_extract(fields, '$.ca_certificate') FROM terms WHERE kind = ?",
         DIRECTORY,
-        level=SHARING,
     )
 
 
@@ -61,13 +58,13 @@ async def find_of_users(search: ExpirySearch, user: str = "") -> None:
 
 
 def _of_users(view: ConfigView, search: ExpirySearch, user: str) -> Iterator[Expiry]:
-    def rows(query: str, level: int, *values: object) -> list[Any]:
+    def rows(query: str, *values: object) -> list[Any]:
         if user:
             query = f"{query} AND u.name = ?"
             values = (*values, user)
-        return view.rows(f"{query} AND enabled", *values, level=level)
+        return view.rows(f"{query} AND enabled", *values)
 
-    for name, until in rows(_ACCOUNTS, SHARING):
+    for name, until in rows(_ACCOUNTS):
         yield Expiry(
             "account",
             USER,
@@ -77,14 +74,14 @@ def _of_users(view: ConfigView, search: ExpirySearch, user: str) -> Iterator[Exp
             "Extend it, if it is still needed.",
             f"{command_for('user set', name)} --expires DATE",
         )
-    for kind, noun, level, words, argument, query in _KINDS:
-        for name, label, end_ms, added_ms, has_newer in rows(query, level, search.since_ms, search.until_ms):
+    for kind, noun, words, argument, query in _KINDS:
+        for name, label, end_ms, added_ms, has_newer in rows(query, search.since_ms, search.until_ms):
             fix = "Check that the user has moved to the newer key." if has_newer else "Add a new key."
             yield Expiry(
                 kind, USER, name, f"{noun} {label}", end_ms, fix, f"{command_for(words, name)} {argument}", added_ms
             )
     yield from password_expiry.expiries(view, search, user)
-    for name, ids in rows(_CERTIFICATES, RELEASE_0_5):
+    for name, ids in rows(_CERTIFICATES):
         ends = dict(map(parts_of_id, ids.split(",")))
         for fingerprint, until in ends.items():
             fix = "Accept its renewal."
@@ -109,7 +106,7 @@ def _of_users(view: ConfigView, search: ExpirySearch, user: str) -> Iterator[Exp
 
 
 def _of_administrators(view: ConfigView) -> Iterator[Expiry]:
-    for name, end_ms in view.rows("SELECT name, invited_until_ms FROM admins WHERE enabled", level=ADMIN_PANEL):
+    for name, end_ms in view.rows("SELECT name, invited_until_ms FROM admins WHERE enabled"):
         yield Expiry(
             "invitation",
             ADMINISTRATOR,

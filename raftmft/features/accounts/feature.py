@@ -6,7 +6,6 @@ from collections.abc import Iterator, Mapping
 from functools import partial
 from typing import Any
 
-from raftmft.core.command import RELEASE_0_4, WEB_ACCESS
 from raftmft.core.identity.access.fields import DIRECTORY, FOLDER, GROUP, USER
 from raftmft.core.identity.commands import Arrange
 from raftmft.features.accounts import (
@@ -89,14 +88,12 @@ class AccountsFeature(Feature):
             "API keys of users",
             "SELECT DISTINCT users.name FROM api_keys JOIN users USING (uid)",
             "create new ones with raftmft user api-key create",
-            WEB_ACCESS,
         ),
         Omission(
             "recovery_codes",
             "recovery codes of users",
             "SELECT DISTINCT name FROM recovery_codes JOIN users USING (uid)",
             "on another cluster, the users create new ones on their Account page",
-            RELEASE_0_4,
         ),
     )
     forms = {**MODELS, "grant": Grant, "directory": DirectoryModel}
@@ -178,7 +175,6 @@ class SignInFeature(Feature):
             export.export_user_provider,
             needs_admin=True,
             is_named=False,
-            level=WEB_ACCESS,
         ),
     }
     exported_tables = ("user_cas", "revoked_proofs", "bans", "provider", "user_provider")
@@ -200,7 +196,6 @@ class SignInFeature(Feature):
             "identities that are bound to users",
             "SELECT name FROM user_subjects JOIN users USING (uid)",
             "another cluster binds each user at the first single sign-on",
-            WEB_ACCESS,
         ),
     )
     omitted_secrets = staticmethod(export.secrets_of_providers)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 
-from raftmft.core.command import SAFE_TRASH
 from raftmft.core.identity.access.catalog import Catalog
 from raftmft.core.identity.access.divisions import USER_PLACEHOLDER
 from raftmft.core.identity.access.fields import DIRECTORY, GROUP, START_DIRECTORY, SUBDIRECTORY, USER, Change, Fields
@@ -99,7 +98,7 @@ def stored_placeholders(view: ConfigView) -> Iterator[tuple[str, str, str]]:
         "SELECT kind, name FROM grants WHERE at || path || replace(subdirectory, ?1, '') GLOB '*[[%$<{]*' "
         "UNION SELECT kind, name FROM terms WHERE kind = ?2 OR instr(fields, ?3)"
     )
-    for kind, name in view.rows(query, USER_PLACEHOLDER, DIRECTORY, START_DIRECTORY, level=SAFE_TRASH):
+    for kind, name in view.rows(query, USER_PLACEHOLDER, DIRECTORY, START_DIRECTORY):
         yield from ((kind, name, line) for line in literal_placeholders(view.catalog.show(kind, name) or {}))
 
 

@@ -185,7 +185,7 @@ def _unprotected_links(view: ConfigView, users: Iterable[str], lookup: Lookup, t
     )
     found = set()
     for user in users:
-        if links := view.rows(query, user, time_ms, level=RELEASE_0_4):
+        if links := view.rows(query, user, time_ms):
             required = [group[LINK_PROTECTION] for group in _groups(lookup, user) if group[LINK_PROTECTION]]
             found |= {(user, link) for link, *has in links if lacking_protection(required, *has)}
     return found

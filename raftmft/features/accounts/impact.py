@@ -9,7 +9,6 @@ from typing import NamedTuple
 
 from raftmft.core.as2.profiles import ProfileStore
 from raftmft.core.audit.formats import iso
-from raftmft.core.command import RELEASE_0_6, SHARING
 from raftmft.core.identity.access.fields import (
     DIRECTORY,
     FOLDER,
@@ -83,7 +82,7 @@ def add_lost_access(
 ) -> None:
     """Adds the folders that these users lose when some grants stop applying to them."""
     held: dict[tuple[str, str], list[Grant]] = defaultdict(list)
-    for row in view.rows("SELECT kind, name, folder, at, path, rights FROM grants", level=SHARING):
+    for row in view.rows("SELECT kind, name, folder, at, path, rights FROM grants"):
         held[row[0], row[1]].append(Grant(*row))
     locked_out: dict[str, set[str]] = defaultdict(set)
     changed: dict[str, set[str]] = defaultdict(set)
@@ -121,7 +120,7 @@ def group_removal(view: ConfigView, name: str) -> Impact:
         terms = view.catalog.terms(DIRECTORY, directory)
         if _maps_to(name, terms.get("group_map", ())) or name in terms.get("template", {}).get("groups", ()):
             impact.warnings.append(f"LDAP directory {directory} adds its users to group {name}; update its settings.")
-    for (group_map,) in view.rows("SELECT group_map FROM user_provider", level=RELEASE_0_6):
+    for (group_map,) in view.rows("SELECT group_map FROM user_provider"):
         if _maps_to(name, json.loads(group_map)):
             impact.warnings.append(
                 f"Single sign-on adds users to group {name}, and will refuse those who have no other mapped group; "

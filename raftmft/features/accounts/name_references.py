@@ -17,7 +17,7 @@ from collections.abc import Collection, Iterable, Iterator
 from itertools import accumulate
 from typing import Any, NamedTuple
 
-from raftmft.core.command import AUTOMATION, EXPECTED_FILES, PULL_JOBS, RELEASE_0_5, RELEASE_0_6, SAFE_TRASH
+from raftmft.core.command import RELEASE_0_6
 from raftmft.core.fs.namespace import DIRECTORY
 from raftmft.core.identity.access.divisions import USER_PLACEHOLDER
 from raftmft.core.identity.access.fields import EMAIL, FOLDER, SUBDIRECTORY, USER, Change, Fields
@@ -48,14 +48,12 @@ _DEFINITIONS = (
     (
         f"SELECT coalesce('rule ' || name, '{_WAITING}'), spec FROM rule_specs LEFT JOIN rules USING (version) "
         "WHERE instr(spec, ?) AND (name NOT NULL OR version IN "
-        "(SELECT version FROM events WHERE state IN ('waiting', 'failed')))",
-        AUTOMATION,
+        "(SELECT version FROM events WHERE state IN ('waiting', 'failed')))"
     ),
-    ("SELECT 'expectation ' || name, spec FROM expectations WHERE instr(spec, ?)", EXPECTED_FILES),
+    "SELECT 'expectation ' || name, spec FROM expectations WHERE instr(spec, ?)",
     (
         "SELECT 'pull job ' || name, json_object('path', location) FROM pull_jobs "
-        "WHERE instr(location, ?) AND location GLOB '/:*'",
-        PULL_JOBS,
+        "WHERE instr(location, ?) AND location GLOB '/:*'"
     ),
 )
 
@@ -169,13 +167,13 @@ def warnings_for_steps(view: ConfigView, steps: Iterable[object]) -> list[str]:
 def _was_held(view: ConfigView, name: str) -> bool:
     """Returns whether a user has the name, or has given it up at feature level 14 or above."""
     query = "SELECT 1 FROM account_names WHERE name = ? LIMIT 1"
-    return view.catalog.has(USER, name) or bool(view.rows(query, name, level=RELEASE_0_5))
+    return view.catalog.has(USER, name) or bool(view.rows(query, name))
 
 
 def _templates(view: ConfigView, grants: Iterable[Fields]) -> list[tuple[str, str]]:
     """Returns the folder and the subdirectory of each present or former grant with the placeholder."""
-    stored = view.rows("SELECT DISTINCT folder, subdirectory FROM grants WHERE subdirectory != ''", level=SAFE_TRASH)
-    stored += view.rows("SELECT folder, subdirectory FROM former_subdirectories", level=RELEASE_0_6)
+    stored = view.rows("SELECT DISTINCT folder, subdirectory FROM grants WHERE subdirectory != ''")
+    stored += view.rows("SELECT folder, subdirectory FROM former_subdirectories")
     new = {(grant[FOLDER], grant.get(SUBDIRECTORY, "")) for grant in grants}
     return sorted(
         (folder, subdirectory)
@@ -205,7 +203,7 @@ def _of_directory(view: ConfigView, name: str, directory: OwnDirectory) -> Itera
 
 
 def _of_certificates(view: ConfigView, name: str) -> Iterator[NameReference]:
-    released = view.rows("SELECT max(ended_ms) FROM account_names WHERE name = ?", name, level=RELEASE_0_5)
+    released = view.rows("SELECT max(ended_ms) FROM account_names WHERE name = ?", name)
     released_ms = (released[0][0] or 0) if released else 0
     authorities = [
         authority
@@ -232,8 +230,8 @@ def _signing_in_with(profiles: Profiles, text: str) -> set[str]:
 def _definitions(view: ConfigView, owners: dict[str, str], text: str) -> dict[str, set[str]]:
     """Returns the rules, expectations and jobs by the name that they use. `owners` has the name of each location."""
     found: dict[str, set[str]] = defaultdict(set)
-    for query, level in _DEFINITIONS:
-        for label, spec in view.rows(query, text, level=level):
+    for query in _DEFINITIONS:
+        for label, spec in view.rows(query, text):
             for location in _locations(json.loads(spec)):
                 for above in accumulate(location.split("/"), lambda path, name: f"{path}/{name}"):
                     if above in owners:
@@ -260,6 +258,5 @@ def _senders_of_unfinished_work(view: ConfigView, names: list[str]) -> list[str]
         "UNION SELECT user FROM held WHERE user IN (SELECT value FROM json_each(?1))",
         json.dumps(names),
         *BUILT_IN,
-        level=AUTOMATION,
     )
     return [name for (name,) in rows]

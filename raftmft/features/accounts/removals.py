@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from raftmft.core.as2.messages import MessageStore
-from raftmft.core.command import AUTOMATION, RELEASE_0_5, SAFE_TRASH
+from raftmft.core.command import SAFE_TRASH
 from raftmft.core.fs.resumable_store import unfinished_sql
 from raftmft.core.identity.access.fields import FOLDER, REQUEST, USER
 from raftmft.core.identity.access.private_storage import STORAGE
@@ -26,7 +26,7 @@ def user_removal(view: ConfigView, name: str) -> Impact:
     view.catalog.require(USER, name)
     ((uid, files, size),) = view.rows("SELECT uid, files, file_bytes FROM users WHERE name = ?", name)
     # Below level 7, the user's pending uploads to shared folders are deleted too.
-    elsewhere = view.total(f"{_PENDING} WHERE gid = ?1 AND uid <> ?1", uid, size="size", level=AUTOMATION)
+    elsewhere = view.total(f"{_PENDING} WHERE gid = ?1 AND uid <> ?1", uid, size="size")
     is_kept = view.level >= SAFE_TRASH
     impact = _tree_removal(view, uid, Amount(files, size), Amount(0) if is_kept else elsewhere)
     impact.lose("partials", view.total(f"{_partials(view)} WHERE ?1 IN (p.uid, directory.uid)", uid, size="p.size"))
@@ -36,7 +36,6 @@ def user_removal(view: ConfigView, name: str) -> Impact:
         uid,
         REQUEST,
         size="size",
-        level=RELEASE_0_5,
     )
     if received.number:
         impact.warnings.append(
@@ -68,7 +67,7 @@ def folder_removal(view: ConfigView, name: str, force: bool, restorable: int) ->
     add_lost_access(view, impact, view.catalog.names(USER), lambda grant: grant.folder == name)
     _add_surviving_events(view, impact, tree)
     impact.lines += MessageStore(view.context).remaining_in(f"/:{name}")
-    for (source,) in view.rows("SELECT path FROM policies WHERE archive = ? LIMIT 1", f"/:{name}", level=AUTOMATION):
+    for (source,) in view.rows("SELECT path FROM policies WHERE archive = ? LIMIT 1", f"/:{name}"):
         impact.refusal = f"the folder is the archive of {source}; first change that with raftmft retention set"
     if not force and (files or restorable):
         impact.refusal = f"the folder {name} is not empty; add --force to delete its files"
@@ -77,11 +76,11 @@ def folder_removal(view: ConfigView, name: str, force: bool, restorable: int) ->
 
 def _tree_removal(view: ConfigView, tree: int, stored: Amount, pending_elsewhere: Amount) -> Impact:
     """Previews deleting a home or folder. `stored` is what its quota counts, which includes pending files."""
-    held = view.total(f"{_PENDING} WHERE uid = ?", tree, size="size", level=AUTOMATION)
+    held = view.total(f"{_PENDING} WHERE uid = ?", tree, size="size")
     impact = Impact()
     impact.lose("files", Amount(stored.number - held.number, stored.size - held.size))
-    impact.lose("versions", view.total("kept WHERE tree = ? AND file > 0", tree, size="size", level=AUTOMATION))
-    impact.lose("trash", view.total("kept WHERE tree = ? AND file = 0", tree, size="size", level=AUTOMATION))
+    impact.lose("versions", view.total("kept WHERE tree = ? AND file > 0", tree, size="size"))
+    impact.lose("trash", view.total("kept WHERE tree = ? AND file = 0", tree, size="size"))
     impact.lose("held_files", Amount(held.number + pending_elsewhere.number, held.size + pending_elsewhere.size))
     policy = view.policies.get(tree)
     if policy is not None and policy.holds:
@@ -92,6 +91,6 @@ def _tree_removal(view: ConfigView, tree: int, stored: Amount, pending_elsewhere
 
 
 def _add_surviving_events(view: ConfigView, impact: Impact, tree: int) -> None:
-    events = view.total("events WHERE tree = ? AND state <> ?", tree, DONE, size="size", level=AUTOMATION)
+    events = view.total("events WHERE tree = ? AND state <> ?", tree, DONE, size="size")
     if events.number:
         impact.lines.append(f"Keeps {events.text('events')}; each has its own copy of the content.")

@@ -6,7 +6,6 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 from raftmft.core.acme.state import AcmeState
-from raftmft.core.levels import RELEASE_0_4
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.pause import Pause
 from raftmft.features.acme import document
@@ -41,7 +40,6 @@ class AcmeFeature(Feature):
             document.export_settings,
             needs_admin=True,
             is_named=False,
-            level=RELEASE_0_4,
         )
     }
     panel = "acme"

@@ -52,11 +52,10 @@ _FILES = {
     ),
 }
 _LISTS = {
-    IDENTITY: PagedList("identities", TABLES[IDENTITY], RELEASE_0_5, searched={"AS2 ID": "as2_id"}),
+    IDENTITY: PagedList("identities", TABLES[IDENTITY], searched={"AS2 ID": "as2_id"}),
     PARTNER: PagedList(
         "partners",
         TABLES[PARTNER],
-        RELEASE_0_5,
         searched={"AS2 ID": "as2_id"},
         of_user=lambda view, user: store_of(view).partners_of(user),
     ),

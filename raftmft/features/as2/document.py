@@ -43,9 +43,7 @@ from raftmft.text.display import clipped
 def plan_all(plan: ConfigPlan) -> None:
     """Needs the users in `plan.names`."""
     if plan.prunes("users"):
-        for name, user in plan.stored.view.rows(
-            "SELECT p.name, users.name FROM as2_partners p JOIN users USING (uid)", level=RELEASE_0_5
-        ):
+        for name, user in plan.stored.view.rows("SELECT p.name, users.name FROM as2_partners p JOIN users USING (uid)"):
             if not plan.exists(USER, user) and not plan.prunes(TABLES[PARTNER]):
                 plan.warn(f"AS2 partner {name} loses its user {user}, so its messages will be refused")
     if plan.document.keys().isdisjoint(TABLES.values()):

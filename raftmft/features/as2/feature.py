@@ -7,7 +7,6 @@ from functools import partial
 from typing import Any
 
 from raftmft.core.as2.profiles import IDENTITY, PARTNER, TABLES
-from raftmft.core.command import RELEASE_0_5
 from raftmft.features.as2 import document, model, problems
 from raftmft.features.as2.api import ProfilesApi
 from raftmft.features.as2.archive import Archive
@@ -34,11 +33,7 @@ class As2Feature(Feature):
 
     sections = {
         TABLES[kind]: Section(
-            fields,
-            f"AS2 {things}, by name",
-            partial(document.export_profiles, kind),
-            needs_admin=True,
-            level=RELEASE_0_5,
+            fields, f"AS2 {things}, by name", partial(document.export_profiles, kind), needs_admin=True
         )
         for kind, things, fields in (
             (IDENTITY, "identities", model.IdentityInFile),

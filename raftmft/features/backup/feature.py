@@ -11,7 +11,6 @@ from raftmft.cluster.local_chunks import LocalChunks
 from raftmft.cluster.repair_marker import Marker
 from raftmft.cluster.repairer import Repairer
 from raftmft.core.backup.jobs import BackupJob
-from raftmft.core.command import FULL_BACKUPS
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.pause import Pause
 from raftmft.features.audit.feature import AuditFeature
@@ -89,7 +88,6 @@ class BackupFeature(Feature):
             "backup targets",
             "SELECT name FROM backup_targets",
             "add them with raftmft backup target add, which needs their passphrases",
-            FULL_BACKUPS,
         ),
     )
     gauges = metrics.GAUGES

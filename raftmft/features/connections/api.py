@@ -72,7 +72,6 @@ _SET = {**_CONNECTION, "test": (REPORT, None), "warnings": [str]}
 _LIST = PagedList(
     "connections",
     "connections LEFT JOIN connection_uses USING (name)",
-    PULL_JOBS,
     orders={"state": "coalesce(error, '') = '' AND sealed != x''", "last_use": "time_ms"},
     searched={"URL": "json_extract(spec, '$.url')"},
 )

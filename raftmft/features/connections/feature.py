@@ -8,7 +8,6 @@ from functools import partial
 
 import trio
 
-from raftmft.core.command import PULL_JOBS
 from raftmft.core.connections.commands import ConnectionSet, ConnectionUsed
 from raftmft.core.machine.state_machine import CommittedEntry
 from raftmft.errors import RaftmftError
@@ -32,11 +31,7 @@ class ConnectionsFeature(Feature):
 
     sections = {
         "connections": Section(
-            ConnectionInFile,
-            "connections to partners' servers, by name",
-            document.export_connections,
-            needs_admin=True,
-            level=PULL_JOBS,
+            ConnectionInFile, "connections to partners' servers, by name", document.export_connections, needs_admin=True
         )
     }
     exported_tables = ("connections",)
@@ -62,10 +57,9 @@ class ConnectionsFeature(Feature):
             "connection set",
             "SELECT name, value FROM connections, json_each(spec) WHERE "
             "instr(spec, 'BEGIN CERTIFICATE') AND key IN ('ca', 'client_certificate')",
-            level=PULL_JOBS,
         )
         query = """SELECT name FROM connections WHERE instr(spec, '"azure_secret"')"""
-        for (name,) in await read_view(search.path, lambda view: list(view.rows(query, level=PULL_JOBS))):
+        for (name,) in await read_view(search.path, lambda view: list(view.rows(query))):
             await trio.lowlevel.checkpoint()
             with suppress(RaftmftError):  # this member does not have the cluster key yet
                 connection = self._machine.connections.get(name)
@@ -87,7 +81,7 @@ class ConnectionsFeature(Feature):
         if names := [
             name
             for (name,) in export.stored.view.rows(
-                "SELECT name FROM connections WHERE json_array_length(spec, '$.secrets')", level=PULL_JOBS
+                "SELECT name FROM connections WHERE json_array_length(spec, '$.secrets')"
             )
         ]:
             yield (

@@ -108,7 +108,6 @@ _SET = {
 _LIST = PagedList(
     "expectations",
     "expectation_progress",
-    EXPECTED_FILES,
     of_user=expectations_of,
     orders={"state": f"NOT (name IN (SELECT name FROM misses WHERE state = 'open') OR {IS_TROUBLED})"},
 )

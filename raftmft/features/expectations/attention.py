@@ -8,7 +8,6 @@ from datetime import UTC, date, datetime
 from functools import partial
 from typing import NamedTuple
 
-from raftmft.core.command import EXPECTED_FILES
 from raftmft.core.expectations.commands import ExpectationSet
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.validity import DAY_MS
@@ -58,8 +57,7 @@ def calendar_expiries(view: ConfigView, until_ms: int) -> Iterator[Expiry]:
     until = datetime.fromtimestamp(until_ms // 1000, UTC).date()
     for holidays, names in view.rows(
         "SELECT json_extract(spec, '$.holidays') AS days, json_group_array(name) FROM expectations WHERE "
-        "days != '[]' AND json_extract(spec, '$.enabled') IS NOT 0 GROUP BY days",
-        level=EXPECTED_FILES,
+        "days != '[]' AND json_extract(spec, '$.enabled') IS NOT 0 GROUP BY days"
     ):
         if last := ending(json.loads(holidays), until):
             end_ms = 1000 * int(datetime.fromisoformat(last).replace(tzinfo=UTC).timestamp()) + DAY_MS

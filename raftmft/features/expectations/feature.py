@@ -6,7 +6,6 @@ from collections.abc import Mapping
 from typing import Any
 
 from raftmft.cluster.walks import Walk
-from raftmft.core.command import EXPECTED_FILES
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.pause import Pause
 from raftmft.features.base import Feature, Node
@@ -35,11 +34,7 @@ COUNTERS = {
 class ExpectationsFeature(Feature):
     """The state machine follows the arrivals. The leader proposes the deadlines."""
 
-    sections = {
-        "expectations": Section(
-            Expectation, "expected files, by name", document.export_expectations, level=EXPECTED_FILES
-        )
-    }
+    sections = {"expectations": Section(Expectation, "expected files, by name", document.export_expectations)}
     exported_tables = ("expectations",)
     panel = "expectations"
     gauges = GAUGES

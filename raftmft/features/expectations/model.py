@@ -207,7 +207,6 @@ def changed(before: Fields, given: Fields) -> Fields:
 def check_level(spec: Fields, level: int) -> None:
     """Raises ValueError if a member that supports only this feature level would not follow the spec."""
     schedules.check_level(spec["schedule"], level)
-    selection.check_level(spec, level)
     if "offset_days" in spec and level < RELEASE_0_4:
         raise ValueError(f"offset_days: {not_yet(RELEASE_0_4, level)}")
     if "notify" in spec and level < RELEASE_0_6:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from raftmft.core.command import EXPECTED_FILES
 from raftmft.core.expectations.tables import PLACE, SENDER
 from raftmft.node.config import user_places as why
 from raftmft.node.config.user_places import UserPlaces
@@ -16,10 +15,7 @@ def expectations_of(view: ConfigView, user: str) -> dict[str, str]:
     """
 
     def names(condition: str, *values: str) -> list[str]:
-        return [
-            name
-            for (name,) in view.rows(f"SELECT name FROM expectations WHERE {condition}", *values, level=EXPECTED_FILES)
-        ]
+        return [name for (name,) in view.rows(f"SELECT name FROM expectations WHERE {condition}", *values)]
 
     places = UserPlaces(view, user)
     reasons = {}

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 
-from raftmft.core.command import EXPECTED_FILES
 from raftmft.core.expectations.records import StoredExpectation, Terms
 from raftmft.core.expectations.store import expectation_of
 from raftmft.core.identity.access.fields import USER, owner_of
@@ -52,9 +51,7 @@ def naming(expectations: Iterable[StoredExpectation], kind: str, name: str) -> l
 
 def dependents(view: ConfigView, kind: str, name: str, is_manager: bool) -> list[str]:
     """Returns a sentence for each expectation that names a user or folder, or only their number for a manager."""
-    rows = view.rows(
-        "SELECT * FROM expectations WHERE instr(spec, ?) ORDER BY name", plain_part(name), level=EXPECTED_FILES
-    )
+    rows = view.rows("SELECT * FROM expectations WHERE instr(spec, ?) ORDER BY name", plain_part(name))
     sentences = naming(map(expectation_of, rows), kind, name)
     if sentences and is_manager:
         return [f"This {kind} is named by {counted(len(sentences), 'expectation')}; ask an operator to check them."]

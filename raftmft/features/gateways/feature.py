@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 
-from raftmft.core.command import RELEASE_0_4
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.pause import Pause
 from raftmft.features.base import Feature, Labeled, Node
@@ -32,7 +31,6 @@ class GatewaysFeature(Feature):
             "gateways",
             "SELECT name FROM gateways",
             "add them with raftmft gateway add, and enroll their hosts again",
-            RELEASE_0_4,
         ),
     )
     panel = "gateways"
@@ -63,7 +61,7 @@ class GatewaysFeature(Feature):
                     command_for("gateway token", name),
                     is_quiet=True,
                 )
-                for name, end_ms in view.rows("SELECT name, token_expires_ms FROM gateways", level=RELEASE_0_4)
+                for name, end_ms in view.rows("SELECT name, token_expires_ms FROM gateways")
             ]
         )
 

@@ -5,21 +5,17 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from raftmft.core import commands as c
-from raftmft.core.command import RELEASE_0_4, RELEASE_0_5
 from raftmft.node.config.saved_state import ACTOR, Revocation, SavedState
 
 
 def revocations(old: SavedState, new: SavedState, now_ms: int) -> Iterator[Revocation]:
     """Each new token comes with a new certificate of the members, which therefore identifies an enrollment."""
-    required, requires = (
-        state.by_key("SELECT name, requires_session_reuse FROM gateways", level=RELEASE_0_5) for state in (old, new)
-    )
-    later = new.by_key("SELECT member_certificate, certificate FROM gateways", level=RELEASE_0_4)
+    required, requires = (state.by_key("SELECT name, requires_session_reuse FROM gateways") for state in (old, new))
+    later = new.by_key("SELECT member_certificate, certificate FROM gateways")
     for name, enrollment, certificate in old.rows(
         "SELECT name, member_certificate, certificate FROM gateways WHERE certificate <> x'' OR "
         "token_expires_ms > ? ORDER BY name",
         now_ms,
-        level=RELEASE_0_4,
     ):
         if later.get(enrollment) != certificate:
             yield Revocation(

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from raftmft.core.levels import RELEASE_0_4
 from raftmft.core.mail.server import stored_server
 from raftmft.core.rules.events import DONE, FAILED, WAITING
 from raftmft.core.rules.store import MAIL
@@ -36,12 +35,7 @@ class MailFeature(Feature):
 
     sections = {
         "mail": Section(
-            MailServerInFile,
-            "the cluster's mail server",
-            document.export_server,
-            needs_admin=True,
-            is_named=False,
-            level=RELEASE_0_4,
+            MailServerInFile, "the cluster's mail server", document.export_server, needs_admin=True, is_named=False
         )
     }
     panel = "mail"

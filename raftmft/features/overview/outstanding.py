@@ -6,7 +6,6 @@ from collections import Counter
 from typing import Any
 
 from raftmft.core.audit.formats import iso
-from raftmft.core.command import AUTOMATION, EXPECTED_FILES
 from raftmft.core.rules.backlog import HAS_STARTED
 from raftmft.core.rules.store import MAIL
 from raftmft.node.config.view import ConfigView
@@ -36,7 +35,7 @@ def due_between(view: ConfigView, since_ms: int, until_ms: int) -> dict[str, Any
     Each has its most urgent state, with the last deadline that is in this state.
     """
     urgent: dict[str, tuple[int, int]] = {}
-    for name, deadline_ms, state in view.rows(_DEADLINES, since_ms, until_ms, level=EXPECTED_FILES):
+    for name, deadline_ms, state in view.rows(_DEADLINES, since_ms, until_ms):
         rank = STATES.index(state)
         if name not in urgent or rank <= urgent[name][0]:
             urgent[name] = (rank, deadline_ms)
@@ -57,7 +56,6 @@ def waiting_events(view: ConfigView) -> dict[str, Any]:
         "SELECT min(id), rule, count(*), json_extract(facts, '$.time') FROM events INDEXED BY events_by_state "
         f"WHERE state = 'waiting' AND rule != ? AND {HAS_STARTED} GROUP BY rule ORDER BY 1",
         MAIL,
-        level=AUTOMATION,
     )
     return {
         "events": sum(events for _, _, events, _ in rows),

@@ -59,7 +59,6 @@ _CONNECTION = {"connection": "json_extract(settings, '$.connection')"}
 _LIST = PagedList(
     "jobs",
     "pull_jobs",
-    PULL_JOBS,
     searched=_CONNECTION,
     of_user=jobs_of,
     orders={

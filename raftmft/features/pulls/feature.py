@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 
-from raftmft.core.command import PULL_JOBS
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.pause import Pause
 from raftmft.features.base import Feature, Labeled, Node
@@ -32,7 +31,7 @@ from raftmft.node.runtime.tasks import Task
 class PullsFeature(Feature):
     """Fetches files from partners' servers."""
 
-    sections = {"jobs": Section(PullJob, "pull jobs, by name", document.export_jobs, needs_admin=True, level=PULL_JOBS)}
+    sections = {"jobs": Section(PullJob, "pull jobs, by name", document.export_jobs, needs_admin=True)}
     exported_tables = ("pull_jobs",)
     omissions = (
         Omission(
@@ -40,14 +39,12 @@ class PullsFeature(Feature):
             "the records of the files that pull jobs have taken",
             "SELECT name FROM pull_jobs WHERE records",
             "another cluster takes all files that are still on the partners' servers, so do not enable a job in both",
-            PULL_JOBS,
         ),
         Omission(
             "pull_runs",
             "the runs of pull jobs",
             "SELECT name FROM pull_jobs WHERE id IN (SELECT job FROM pull_runs)",
             "see raftmft job runs",
-            PULL_JOBS,
         ),
     )
     panel = "pull-jobs"

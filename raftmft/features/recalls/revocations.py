@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from raftmft.core.audit.log import AuditWriter
-from raftmft.core.command import RELEASE_0_5
 from raftmft.core.names import path_text
 from raftmft.core.retention.enforcement.gate import RetentionGate
 from raftmft.core.retention.enforcement.policies import Policies
@@ -17,10 +16,10 @@ def revocations(old: SavedState, new: SavedState, now_ms: int) -> Iterator[Revoc
     """Yields a manual step for each home and folder, because a revocation never deletes anything."""
     policies = Policies(old.state, old.settings)
     gate = RetentionGate(old.state, policies, AuditWriter(old.state))
-    known = old.by_key("SELECT version, 1 FROM recalled", level=RELEASE_0_5)
+    known = old.by_key("SELECT version, 1 FROM recalled")
     found: dict[int, set[str]] = {}
     for version, tree, path, ids in new.rows(
-        "SELECT version, tree, path, ids FROM recalled CROSS JOIN kept USING (version)", level=RELEASE_0_5
+        "SELECT version, tree, path, ids FROM recalled CROSS JOIN kept USING (version)"
     ):
         if version in known:
             continue

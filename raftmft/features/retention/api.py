@@ -7,7 +7,6 @@ from functools import partial
 from typing import Any
 
 from raftmft.core.audit.formats import iso
-from raftmft.core.command import AUTOMATION
 from raftmft.core.manifest import Manifest
 from raftmft.core.outcome import Code, Rejection
 from raftmft.core.retention import commands as c
@@ -61,7 +60,6 @@ _HAS_TERMS = " OR ".join(f"{term} != {value!r}" for term, value in OFF.items())
 _POLICIES = PagedList(
     "policies",
     f"(SELECT * FROM policies WHERE holds OR {_HAS_TERMS})",
-    AUTOMATION,
     {"kept_bytes": "kept_bytes"},
     key="path",
 )

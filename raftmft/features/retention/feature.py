@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from raftmft.core.command import AUTOMATION
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.pause import Pause
 from raftmft.features.base import Feature, Node
@@ -37,9 +36,8 @@ class RetentionFeature(Feature):
             "keepers",
             "SELECT name FROM keepers",
             "name them with raftmft retention keepers before you apply a write-once policy",
-            AUTOMATION,
         ),
-        Omission("holds", "legal holds", "SELECT name FROM holds", "place them with raftmft hold add", AUTOMATION),
+        Omission("holds", "legal holds", "SELECT name FROM holds", "place them with raftmft hold add"),
     )
     forms = {"retention": RetentionPolicy}
 

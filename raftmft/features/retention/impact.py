@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from raftmft.core.as2.evidence import cutoffs_ms
 from raftmft.core.as2.messages import MessageStore
-from raftmft.core.command import AUTOMATION, RELEASE_0_5
+from raftmft.core.command import RELEASE_0_5
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.outcome import Code
 from raftmft.core.retention.commands import RetentionSet
@@ -47,7 +47,6 @@ def policy_change(view: ConfigView, command: RetentionSet, now_ms: int) -> Impac
                 "SELECT default_trash_s FROM policies WHERE path = ? AND default_trash_s AND NOT coalesce(?, trash_s)",
                 f"/{command.path.strip('/')}",
                 command.trash_s,
-                level=RELEASE_0_5,
             )
         ]
     impact.lines += [f"{line}." for line in expected.lines()]
@@ -58,7 +57,7 @@ def policy_change(view: ConfigView, command: RetentionSet, now_ms: int) -> Impac
 
 def hold_release(view: ConfigView, name: str, now_ms: int, audit_period_s: int = 0) -> Impact:
     """Previews what expires once a legal hold is released. Raises Refuse if it does not exist."""
-    found = view.rows("SELECT id, tree, path FROM holds WHERE name = ?", name, level=AUTOMATION)
+    found = view.rows("SELECT id, tree, path FROM holds WHERE name = ?", name)
     if not found:
         raise Refuse(Code.NOT_FOUND, f"there is no hold {clipped(name, 64)}; see raftmft hold list")
     hold, tree, path = found[0]
@@ -86,7 +85,7 @@ def hold_release(view: ConfigView, name: str, now_ms: int, audit_period_s: int =
                 f"The policy then immediately deletes {due.text('files')}."
                 + (f" {_what_is_kept(policy)}" if due.number else "")
             )
-    deferred = view.total("sendings WHERE uid = ? AND deleting != ''", tree, level=RELEASE_0_5)
+    deferred = view.total("sendings WHERE uid = ? AND deleting != ''", tree)
     impact.lose("sendings", deferred, "Unless they are still protected, deletes the files of")
     if policy.holds == 1:  # any hold stops all purging in its tree
         impact.lose("trash", _purged(view, policy, clock_ms), "The policy then purges")

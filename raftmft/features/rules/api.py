@@ -9,7 +9,6 @@ from typing import Any
 
 from raftmft.core.audit.formats import iso_or_none
 from raftmft.core.audit.query import AuditQuery
-from raftmft.core.command import AUTOMATION
 from raftmft.core.connections import store as connections
 from raftmft.core.identity.access.catalog import missing
 from raftmft.core.identity.access.fields import FOLDER, GROUP, SECTIONS, owner_of
@@ -80,7 +79,6 @@ _TESTED = {"ok": bool, "text": str, "host_key": str, "member": str}
 _LIST = PagedList(
     "rules",
     "rules",
-    AUTOMATION,
     of_user=rules_of,
     orders={"state": f"NOT (failed OR {IS_TROUBLED})", **{count: count for count in COUNTS}},
 )

@@ -8,7 +8,6 @@ from functools import partial
 
 import trio
 
-from raftmft.core.command import AUTOMATION
 from raftmft.core.identity.access.fields import Fields
 from raftmft.core.rules.commands import RuleSet
 from raftmft.core.rules.store import RuleStore, all_actions
@@ -164,9 +163,7 @@ def _exported(name: str, spec: specs.Spec, level: int) -> Fields:
 def secrets_of_rules(export: Export) -> Iterator[str]:
     """Yields a line if any rule has a secret, which the export lacks."""
     rows = export.stored.view.rows(
-        "SELECT name, spec FROM rules JOIN rule_specs USING (version) WHERE instr(spec, ?)",
-        specs.HIDDEN,
-        level=AUTOMATION,
+        "SELECT name, spec FROM rules JOIN rule_specs USING (version) WHERE instr(spec, ?)", specs.HIDDEN
     )
     # Parsing a line is slow, so a sealed secret is checked first.
     rules = [

@@ -12,7 +12,6 @@ from collections.abc import Iterator
 import trio
 
 from raftmft.cluster.walks import QUERY_COST, Walk
-from raftmft.core.command import AUTOMATION
 from raftmft.core.machine.state_machine import Machine
 from raftmft.errors import RaftmftError
 from raftmft.features.rules.actions.gpg import temporary_gpg
@@ -43,7 +42,7 @@ class RuleExpiries:
 
     async def find(self, search: ExpirySearch) -> None:
         """Adds the items of all rules."""
-        rules = await read_view(search.path, lambda view: view.rows(_CANDIDATES, level=AUTOMATION))
+        rules = await read_view(search.path, lambda view: view.rows(_CANDIDATES))
         self._known = {rule: self._known[rule] for rule in rules if rule in self._known}
         keys: dict[bytes, list[Key]] = {}
         unchecked: dict[str, list[str]] = {}

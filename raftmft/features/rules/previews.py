@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import trio
 
-from raftmft.core.command import AUTOMATION, RELEASE_0_5
+from raftmft.core.command import RELEASE_0_5
 from raftmft.core.identity.access.catalog import missing
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.outcome import Code
@@ -79,15 +79,10 @@ def event_drop(view: ConfigView, number: int | None, rule: str | None, waiting: 
     """Previews dropping one event, or a rule's failed events and, with `waiting`, its waiting ones."""
     size = "size" + " + (SELECT coalesce(sum(size), 0) FROM batches WHERE event = id)" * (view.level >= RELEASE_0_5)
     if number is not None:
-        events = view.total("events WHERE id = ? AND state <> ?", number, DONE, size=size, level=AUTOMATION)
+        events = view.total("events WHERE id = ? AND state <> ?", number, DONE, size=size)
     else:
         events = view.total(
-            "events WHERE rule = ? AND state IN (?, ?)",
-            rule,
-            FAILED,
-            WAITING if waiting else FAILED,
-            size=size,
-            level=AUTOMATION,
+            "events WHERE rule = ? AND state IN (?, ?)", rule, FAILED, WAITING if waiting else FAILED, size=size
         )
     impact = Impact()
     impact.lose("events", events)
@@ -103,7 +98,7 @@ def event_drop(view: ConfigView, number: int | None, rule: str | None, waiting: 
             "event's copy of it is lost."
         )
     batches = "batches WHERE event = ? OR (rule = ? AND ?)"
-    if events.number and view.total(batches, number, rule, number is None, level=RELEASE_0_5).number:
+    if events.number and view.total(batches, number, rule, number is None).number:
         impact.warnings.append(
             "A dropped batch cannot be repaired. If its sender then corrects one file, the next marker is sent "
             "without the others."

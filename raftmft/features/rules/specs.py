@@ -37,7 +37,6 @@ from raftmft.features.rules.actions.base import DERIVED_PLACEHOLDER, ActionKind,
 from raftmft.features.rules.actions.command import OUTPUT_OPTIONS
 from raftmft.features.rules.actions.formats import dates
 from raftmft.features.rules.model import MAX_ACTIONS, MAX_RULE_BYTES, Action, Rule, check_rule, has_senders
-from raftmft.node.config import selection
 from raftmft.node.config.common import references
 from raftmft.node.config.common.references import SecretReference, Values
 from raftmft.node.keys.vault import Sealer
@@ -145,7 +144,6 @@ async def assembled(
     for name in _LEVEL_14_FIELDS:
         if level < RELEASE_0_5 and spec[name] != OPTIONAL[name]:
             raise Invalid(f"the setting {name}: {not_yet(RELEASE_0_5, level)}", name)
-    selection.check_level(spec, level)
     try:
         schedules.check_level(spec["schedule"], level)
     except ValueError as error:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import trio
 
-from raftmft.core.command import RELEASE_0_5
 from raftmft.core.identity.access.fields import SHARE
 from raftmft.core.links.sendings.commands import SendingDelete, SendingsExpire
 from raftmft.core.machine.state_machine import Machine
@@ -47,5 +46,5 @@ class SendingDeletion:
 
 def add_resumed_deletions(impact: Impact, view: ConfigView, time_ms: int) -> None:
     """Adds the sendings that have become due during the pause after a restore."""
-    due = view.total("sendings WHERE delete_ms <= ? AND kind = ?", time_ms, SHARE, level=RELEASE_0_5)
+    due = view.total("sendings WHERE delete_ms <= ? AND kind = ?", time_ms, SHARE)
     impact.lose("sendings", due, "Unless they are protected, deletes the files of")

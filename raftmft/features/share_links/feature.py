@@ -6,7 +6,6 @@ from collections.abc import Iterable
 
 import trio
 
-from raftmft.core.command import WEB_ACCESS
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.pause import Pause
 from raftmft.features.base import Feature, Node
@@ -40,7 +39,6 @@ class ShareLinksFeature(Feature):
             "share and request links of users",
             "SELECT DISTINCT name FROM share_links JOIN users USING (uid)",
             "their owners must create new ones",
-            WEB_ACCESS,
         ),
     )
     revocations = staticmethod(revocations)

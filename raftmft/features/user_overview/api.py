@@ -7,7 +7,6 @@ from itertools import islice
 from typing import Any, NamedTuple
 
 from raftmft.cluster.walks import QUERY_COST, Walk
-from raftmft.core.command import AUTOMATION, EXPECTED_FILES, RELEASE_0_5
 from raftmft.core.identity.access.catalog import missing
 from raftmft.core.identity.access.fields import FOLDER, USER
 from raftmft.core.machine.state_machine import Machine
@@ -220,7 +219,7 @@ def _quota(view: ConfigView, kind: str, name: str) -> Iterator[AttentionEntry]:
 def _undelivered(view: ConfigView, user: str, expectations: Reasons) -> Iterator[AttentionEntry]:
     # Events and pending files outlive their sender, whose name may have been reused.
     removed_at = max(
-        (at for (at,) in view.rows("SELECT at FROM removed_senders WHERE name = ?", user, level=RELEASE_0_5)),
+        (at for (at,) in view.rows("SELECT at FROM removed_senders WHERE name = ?", user)),
         default=-1,
     )
     failing = view.rows(
@@ -228,7 +227,6 @@ def _undelivered(view: ConfigView, user: str, expectations: Reasons) -> Iterator
         f"AND {_CAUSED_AT} > ? GROUP BY +state, rule",
         user,
         removed_at,
-        level=AUTOMATION,
     )
     for state, kind, outcome in (
         ("failed", "failed-events", "failed"),
@@ -243,14 +241,14 @@ def _undelivered(view: ConfigView, user: str, expectations: Reasons) -> Iterator
                 command_for(f"event list --{state} --rule", min(rules)),
                 only(rules),
             )
-    if count := view.total("held WHERE user = ? AND id > ?", user, removed_at, level=AUTOMATION).number:
+    if count := view.total("held WHERE user = ? AND id > ?", user, removed_at).number:
         yield AttentionEntry(
             "pending-files",
             count,
             f"Inspection has not yet released {counted(count, 'upload')}.",
             "raftmft inspection list",
         )
-    misses = view.rows("SELECT name, count(*) FROM misses WHERE state = 'open' GROUP BY name", level=EXPECTED_FILES)
+    misses = view.rows("SELECT name, count(*) FROM misses WHERE state = 'open' GROUP BY name")
     if missed := {name: count for name, count in misses if name in expectations}:
         count = sum(missed.values())
         yield AttentionEntry(

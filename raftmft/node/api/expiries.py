@@ -12,7 +12,6 @@ from typing import Any, NamedTuple
 
 from cryptography import x509
 
-from raftmft.core.command import BASELINE
 from raftmft.core.validity import DAY_MS, Validity
 from raftmft.node.api.attention import command_for
 from raftmft.node.config.view import ConfigView, read_view
@@ -74,12 +73,12 @@ class ExpirySearch:
         """Adds the items that `find` yields in a thread."""
         await read_view(self.path, lambda view: self.add(find(view)))
 
-    async def read_certificates(self, owner: str, words: str, query: str, *values: Any, level: int = BASELINE) -> None:
+    async def read_certificates(self, owner: str, words: str, query: str, *values: Any) -> None:
         """Adds certificates from the rows (name, PEM text) of a query. `raftmft WORDS NAME` replaces them."""
         await self.read(
             lambda view: (
                 item
-                for name, pem in view.rows(query, *values, level=level)
+                for name, pem in view.rows(query, *values)
                 if pem
                 for item in certificates_of(owner, name, pem, command_for(words, name))
             )

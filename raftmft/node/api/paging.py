@@ -25,7 +25,7 @@ IS_TROUBLED = "name IN (SELECT value FROM json_each(:troubled))"
 
 @dataclass(frozen=True)
 class PagedList:
-    """A list of `things`, which are the rows of the SQL `source` from feature level `level` on.
+    """A list of `things`, which are the rows of the SQL `source`.
 
     `key` is the unique column. `orders` and `searched` have the SQL of further keys to sort by, and of further texts to
     search. `of_user` returns the names of the items that concern a user.
@@ -33,7 +33,6 @@ class PagedList:
 
     things: str
     source: str
-    level: int
     orders: Mapping[str, str] = field(default_factory=dict)
     searched: Mapping[str, str] = field(default_factory=dict)
     of_user: Callable[[ConfigView, str], Iterable[str]] | None = None
@@ -95,7 +94,7 @@ class PagedList:
                 )
             ]
 
-        return await read_view(path, lambda view: select(view) if view.level >= self.level else [])
+        return await read_view(path, select)
 
 
 def stored_user(view: ConfigView, name: str) -> str:

@@ -10,19 +10,18 @@ from contextlib import closing, suppress
 import trio
 
 from raftmft.cluster.walks import Walk
-from raftmft.core.command import RELEASE_0_4, Command
+from raftmft.core.command import Command
 from raftmft.core.commands import Envelope
 from raftmft.core.identity import plans
 from raftmft.core.identity.access.fields import Change
 from raftmft.core.identity.commands import PlanStart, PlanStartStaged, PlanStep, Stage
 from raftmft.core.identity.staging import PART_BYTES
-from raftmft.core.levels import SAFE_TRASH, not_yet
 from raftmft.core.machine.database import open_reader
 from raftmft.core.machine.state_machine import CommittedEntry, Machine
 from raftmft.core.outcome import Code, Outcome
 from raftmft.errors import NotApplied, OutcomeUnknown, RaftmftError
 from raftmft.node.config import excerpt
-from raftmft.node.config.proposing import arrange, for_level
+from raftmft.node.config.proposing import arrange
 from raftmft.node.host.allocator import trim_heap
 from raftmft.node.host.clock import now_ms
 from raftmft.node.runtime.epoch import Epoch
@@ -54,21 +53,14 @@ async def run_plan(
     """Applies all of `steps` in order, or none, and returns the sessions that ended. With `dry_run` it only raises what
     applying them would. `on_encoded` is called once the steps of a long plan are no longer kept as objects.
 
-    Raises as `Epoch.value`. If this is cancelled after the plan has started, the leader finishes it. Below feature
-    level 7, all steps must be Change objects; they are one entry then, and a dry run checks nothing.
+    Raises as `Epoch.value`. If this is cancelled after the plan has started, the leader finishes it.
     """
     walk = Walk()
     steps = [step async for step in walk.over(steps)]
     changes = [step async for step in walk.over(steps) if isinstance(step, Change)]
     if not steps:
         return []
-    if (level := state.machine.settings.level) < SAFE_TRASH:
-        if len(changes) < len(steps):
-            raise Rejected(Code.CONFLICT, not_yet(SAFE_TRASH, level))
-        return [] if dry_run else list((await arrange(epoch, changes, actor))["sessions"])
     await epoch.barrier()
-    level = state.machine.settings.level
-    steps = [for_level(step, level) if isinstance(step, Change) else step async for step in walk.over(steps)]
     sizes = {
         change[:3]: state.machine.config_changes.names_removed(change)
         async for change in walk.over(changes, 2)
@@ -77,7 +69,7 @@ async def run_plan(
     lines = await trio.to_thread.run_sync(plans.encode, steps, lambda change: sizes.get(change[:3], 0))
     if len(lines) == 1 and changes and not dry_run:
         return list((await arrange(epoch, changes, actor))["sessions"])
-    names = await trio.to_thread.run_sync(excerpt.named_by, steps) if level >= RELEASE_0_4 else None
+    names = await trio.to_thread.run_sync(excerpt.named_by, steps)
     count = len(lines)
     *parts, rest = await trio.to_thread.run_sync(_parts, lines)
     for items in (changes, steps):  # the rehearsal needs their memory
@@ -95,7 +87,7 @@ async def run_plan(
         plan = secrets.token_hex(16)
         staging = [Stage(plan, number, part) for number, part in enumerate(parts)]
         start: Start = PlanStart(plan, len(parts), rest, actor)
-        if parts and level >= RELEASE_0_4:
+        if parts:
             staging.append(Stage(plan, len(parts), rest + b"\n"))
             start = PlanStartStaged(plan, len(staging), count, actor)
         await trio.to_thread.run_sync(_rehearse, state.machine.path, staging, start, names)

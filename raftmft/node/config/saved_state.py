@@ -8,7 +8,7 @@ from functools import cached_property
 from typing import Any
 
 from raftmft.core.audit.log import AuditWriter
-from raftmft.core.command import BASELINE, FULL_BACKUPS, Command
+from raftmft.core.command import Command
 from raftmft.core.identity.access.catalog import Catalog
 from raftmft.core.identity.access.fields import GROUP, USER, Fields
 from raftmft.core.option_store import Options
@@ -49,13 +49,13 @@ class SavedState:
         self.catalog = Catalog(self.state, self.settings)
         self.options = Options(self.state, self.settings, AuditWriter(self.state))
 
-    def rows(self, query: str, *values: object, level: int = BASELINE) -> list[Any]:
-        """Runs a query whose tables exist from `level`. Below that, returns no rows."""
-        return self._db.execute(query, values).fetchall() if self.settings.level >= level else []
+    def rows(self, query: str, *values: object) -> list[Any]:
+        """Runs a query."""
+        return self._db.execute(query, values).fetchall()
 
-    def by_key(self, query: str, *, level: int = BASELINE) -> dict[Any, Any]:
+    def by_key(self, query: str) -> dict[Any, Any]:
         """Maps the first column of a query with two columns to the second."""
-        return dict(self.rows(query, level=level))
+        return dict(self.rows(query))
 
     @cached_property
     def users(self) -> dict[str, Fields]:
@@ -70,7 +70,7 @@ class SavedState:
     @cached_property
     def origins(self) -> dict[str, int]:
         """The number that distinguishes each user from others that have had the same name (restored_trees.py)."""
-        origins = self.by_key("SELECT tree, origin FROM restored_trees", level=FULL_BACKUPS)
+        origins = self.by_key("SELECT tree, origin FROM restored_trees")
         return {name: origins.get(uid, uid) for name, uid in self.rows("SELECT name, uid FROM users")}
 
     def protocols_of(self, user: str) -> list[str]:

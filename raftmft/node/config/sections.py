@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import NamedTuple
 
-from raftmft.core.command import BASELINE
 from raftmft.core.identity.access.fields import Fields
 from raftmft.node.config.common.model import Resource
 from raftmft.node.config.common.references import FILE
@@ -27,8 +26,7 @@ class Export(NamedTuple):
 class Section(NamedTuple):
     """A section maps names to resources of its `model`, or, unless `is_named`, is one resource itself.
 
-    `export` returns its content, without defaults and with references in place of secrets. An export omits the section
-    below its feature `level`, because an older member would refuse the document.
+    `export` returns its content, without defaults and with references in place of secrets.
     """
 
     model: type[Resource]
@@ -36,17 +34,15 @@ class Section(NamedTuple):
     export: Callable[[Export], Fields]
     needs_admin: bool = False
     is_named: bool = True
-    level: int = BASELINE
 
 
 class Omission(NamedTuple):
-    """Rows that are not exported. `query` selects their names from feature level `level` on; `remedy` is advice."""
+    """Rows that are not exported. `query` selects their names; `remedy` is advice."""
 
     table: str
     what: str
     query: str
     remedy: str
-    level: int = BASELINE
 
 
 def reference(path: str) -> Fields:

@@ -9,7 +9,6 @@ from raftmft.core.fs.namespace import DIRECTORY, Namespace
 from raftmft.core.identity.access.fields import FOLDER, USER, owner_of
 from raftmft.core.identity.access.selector import EXCLUDE, PATH, checked_exclusions
 from raftmft.core.identity.credentials.saslprep import composed
-from raftmft.core.levels import RELEASE_0_5, not_yet
 from raftmft.core.names import bytes_of, check_path, text_of
 from raftmft.core.state import Refuse
 from raftmft.node.config.common import spelling, values
@@ -44,13 +43,6 @@ Exclusions = Annotated[
     Form(emptied="none"),
     values.from_texts(lambda texts: [] if texts == ["none"] else checked_exclusions(texts)),
 ]
-
-
-def check_level(spec: Fields, level: int) -> None:
-    """Raises ValueError if a member that supports only this feature level would ignore the path or the exclusions."""
-    for field in (PATH, EXCLUDE):
-        if spec.get(field) and level < RELEASE_0_5:
-            raise ValueError(f"the condition {field}: {not_yet(RELEASE_0_5, level)}")
 
 
 def contradictions(spec: Fields, folders: Sequence[str]) -> Iterator[tuple[str, str]]:

@@ -13,7 +13,6 @@ from raftmft.core.connections.store import ConnectionStore, StoredConnection
 from raftmft.core.identity.access.fields import USER, owner_of
 from raftmft.core.identity.admins.accounts import StoredProvider
 from raftmft.core.identity.credentials.user_cas import UserCaRow, UserCas
-from raftmft.core.levels import ADMIN_PANEL, AUTOMATION, WEB_ACCESS
 from raftmft.core.option_store import OptionRow, Options
 from raftmft.core.options import INLINE_KEY, OPTIONS
 from raftmft.core.retention.enforcement.policies import OFF, TreePolicy
@@ -56,7 +55,7 @@ class OnDemand(Mapping[str, T]):
 
 
 class StoredConfig:
-    """Each part is read when it is first needed. Parts above the cluster's feature level are empty.
+    """Each part is read when it is first needed.
 
     A feature reads its own tables through `state` and `settings`.
     """
@@ -117,8 +116,7 @@ class StoredConfig:
 
     def _all_rules(self) -> dict[str, StoredRule]:
         rows = self.view.rows(
-            "SELECT name, version, since_ms, spec FROM rules JOIN rule_specs USING (version) ORDER BY name",
-            level=AUTOMATION,
+            "SELECT name, version, since_ms, spec FROM rules JOIN rule_specs USING (version) ORDER BY name"
         )
         return {name: StoredRule(name, version, since_ms, json.loads(spec)) for name, version, since_ms, spec in rows}
 
@@ -139,9 +137,7 @@ class StoredConfig:
 
     def _policy(self, path: str) -> TreePolicy | None:
         kind, name = owner_of(path)
-        trees = self.view.rows(
-            f"SELECT {'uid FROM users' if kind == USER else 'id FROM folders'} WHERE name = ?", name, level=AUTOMATION
-        )
+        trees = self.view.rows(f"SELECT {'uid FROM users' if kind == USER else 'id FROM folders'} WHERE name = ?", name)
         policy = self.view.policies.get(trees[0][0]) if trees else None
         return policy if policy and policy.path == path and policy.terms != OFF else None
 
@@ -167,7 +163,7 @@ class StoredConfig:
     @cached_property
     def provider(self) -> StoredProvider | None:
         """The OpenID Connect provider."""
-        rows = self.view.rows("SELECT * FROM provider", level=ADMIN_PANEL)
+        rows = self.view.rows("SELECT * FROM provider")
         if not rows:
             return None
         since, issuer, client_id, sealed_secret, scope, claim, grants = rows[0]
@@ -181,12 +177,10 @@ class StoredConfig:
     @cached_property
     def own_seeds(self) -> set[str]:
         """The users who have turned on their second factor themselves, and may turn it off."""
-        return {
-            name for (name,) in self.view.rows("SELECT name FROM own_totp JOIN users USING (uid)", level=WEB_ACCESS)
-        }
+        return {name for (name,) in self.view.rows("SELECT name FROM own_totp JOIN users USING (uid)")}
 
     @cached_property
     def receiver(self) -> Receiver | None:
         """The syslog receiver."""
-        rows = self.view.rows("SELECT * FROM syslog", level=AUTOMATION)
+        rows = self.view.rows("SELECT * FROM syslog")
         return Receiver(*rows[0]) if rows else None

@@ -12,7 +12,6 @@ from typing import Any, TypeVar
 import trio
 
 from raftmft.core.audit.log import AuditWriter
-from raftmft.core.command import BASELINE
 from raftmft.core.fs.wiring import FsDomain
 from raftmft.core.identity.access.catalog import Catalog
 from raftmft.core.identity.access.profiles import Profiles
@@ -63,14 +62,14 @@ class ConfigView:
         fs = self.fs
         return Retention(self.context.state, fs.namespace, fs.browser, fs.partials, fs.uploads, self.context.audit)
 
-    def rows(self, query: str, *values: Any, level: int = BASELINE) -> list[Any]:
-        """Runs a query. Returns no rows if the cluster is below `level`, which has the query's tables."""
-        return self.db.execute(query, values).fetchall() if self.level >= level else []
+    def rows(self, query: str, *values: Any) -> list[Any]:
+        """Runs a query."""
+        return self.db.execute(query, values).fetchall()
 
-    def total(self, source: str, *values: Any, size: str = "0", level: int = BASELINE) -> Amount:
+    def total(self, source: str, *values: Any, size: str = "0") -> Amount:
         """Counts the rows of `source`, the part of a query after FROM, and sums their column `size`."""
-        rows = self.rows(f"SELECT count(*), coalesce(sum({size}), 0) FROM {source}", *values, level=level)
-        return Amount(*rows[0]) if rows else Amount(0)
+        rows = self.rows(f"SELECT count(*), coalesce(sum({size}), 0) FROM {source}", *values)
+        return Amount(*rows[0])
 
 
 @contextmanager

@@ -7,7 +7,6 @@ that no configuration is forgotten.
 from __future__ import annotations
 
 from raftmft.core.branding.logo import HASH_KEY
-from raftmft.core.levels import ADMIN_PANEL
 from raftmft.core.options import ENCRYPTION_KEY, ON, OPTIONS
 from raftmft.node.config.impact import some_of
 from raftmft.node.config.sections import Export, Omission
@@ -16,7 +15,7 @@ from raftmft.text.display import one_line
 
 EXPORTED = ("settings", *(table for feature in FEATURES for table in feature.exported_tables))
 LEFT_OUT = (
-    Omission("admins", "administrators", "SELECT name FROM admins", "add them with raftmft admin add", ADMIN_PANEL),
+    Omission("admins", "administrators", "SELECT name FROM admins", "add them with raftmft admin add"),
     Omission(
         "admin_tokens",
         "admin tokens",
@@ -37,7 +36,7 @@ def left_out(export: Export) -> list[str]:
     stored = export.stored
     lines = [line for feature in FEATURES for line in feature.omitted_secrets(export)]
     for omission in LEFT_OUT:
-        if names := [name for (name,) in stored.view.rows(omission.query, level=omission.level)]:
+        if names := [name for (name,) in stored.view.rows(omission.query)]:
             lines.append(f"{omission.what} ({some_of(names)}): {omission.remedy}")
     if own := [
         f"{row.key}={row.value}"

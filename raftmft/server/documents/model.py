@@ -28,7 +28,7 @@ SECTIONS = {"options": _OPTIONS} | {name: one for feature in FEATURES for name, 
 
 def export(request: Export) -> Fields:
     """Returns all sections, also empty ones, so that `apply --prune` makes another cluster equal."""
-    return {name: one.export(request) for name, one in SECTIONS.items() if request.stored.level >= one.level}
+    return {name: one.export(request) for name, one in SECTIONS.items()}
 
 
 @cache

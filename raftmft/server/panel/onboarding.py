@@ -252,7 +252,6 @@ def _proposal(view: ConfigView, folder: str) -> Fields:
         "GROUP BY pattern ORDER BY count(*) DESC, pattern LIMIT 1",
         folder,
         USER_PLACEHOLDER,
-        level=SAFE_TRASH,
     )
     is_whole = view.level < SAFE_TRASH or (exists and view.catalog.stored(FOLDER, folder)[0])
     return {"exists": exists, SUBDIRECTORY: rows[0][0] if rows else "" if is_whole else f"/{USER_PLACEHOLDER}"}
@@ -267,6 +266,6 @@ def _readers(view: ConfigView, user: Change) -> list[str]:
     found = []
     for grant in user.fields.get("grants", ()):
         directory = grant.get(SUBDIRECTORY, "").replace(USER_PLACEHOLDER, user.name) + grant["path"].rstrip("/")
-        rows = view.rows(query, grant["folder"], f"{directory}/", level=SAFE_TRASH)
+        rows = view.rows(query, grant["folder"], f"{directory}/")
         found.append(some_of({f"{kind} {name}" for kind, name, rights in rows if rights_of(rights) & READ}))
     return found

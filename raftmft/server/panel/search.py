@@ -12,7 +12,6 @@ from collections.abc import Iterable, Iterator
 from itertools import islice
 from typing import Any, NamedTuple
 
-from raftmft.core.command import AUTOMATION, EXPECTED_FILES, PULL_JOBS, RELEASE_0_5
 from raftmft.core.fs.namespace import DIRECTORY, FILE
 from raftmft.core.identity.access.fields import EMAIL, FOLDER, GROUP, USER
 from raftmft.core.identity.account_names import AccountNames
@@ -35,14 +34,14 @@ MAX_LOCATED_ENTRIES = 100
 """The number of matching entries whose paths are looked up."""
 MAX_TEXT_CHARS = 1024
 _TABLES = {
-    "rule": ("rules", AUTOMATION, OPERATOR),
-    "job": ("pull_jobs", PULL_JOBS, VIEWER),
-    "connection": ("connections", PULL_JOBS, OPERATOR),
-    "expectation": ("expectations", EXPECTED_FILES, VIEWER),
-    "as2-partner": ("as2_partners", RELEASE_0_5, OPERATOR),
-    "as2-identity": ("as2_identities", RELEASE_0_5, OPERATOR),
+    "rule": ("rules", OPERATOR),
+    "job": ("pull_jobs", VIEWER),
+    "connection": ("connections", OPERATOR),
+    "expectation": ("expectations", VIEWER),
+    "as2-partner": ("as2_partners", OPERATOR),
+    "as2-identity": ("as2_identities", OPERATOR),
 }
-"""For each kind: its table, the feature level of the table, and the role that may list it."""
+"""For each kind: its table and the role that may list it."""
 _ENTRY_KINDS = {FILE: "file", DIRECTORY: "dir"}
 
 
@@ -92,15 +91,13 @@ def _search(view: ConfigView, text: str, role: str, part: set[str] | None) -> di
     skips_files = False
     if part is None:
         names["folder"] = view.catalog.names(FOLDER)
-        for kind, (table, level, needed) in _TABLES.items():
+        for kind, (table, needed) in _TABLES.items():
             if ROLES.index(role) >= ROLES.index(needed):
                 # The names of built-in rules begin with a colon.
                 names[kind] = [
                     one
                     for (one,) in view.rows(
-                        f"SELECT name FROM {table} WHERE name NOT LIKE ':%' AND instr(lower(name), lower(?))",
-                        name,
-                        level=level,
+                        f"SELECT name FROM {table} WHERE name NOT LIKE ':%' AND instr(lower(name), lower(?))", name
                     )
                 ]
         files, skips_files = _by_path(view, text) if "/" in text else _by_name(view, text)

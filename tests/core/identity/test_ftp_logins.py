@@ -5,11 +5,8 @@ import trustme
 
 from raftmft.core import commands as c
 from raftmft.core.command import WEB_ACCESS
-from raftmft.core.identity.access.fields import Change
 from raftmft.core.identity.ftp_logins import NO_USAGE
 from raftmft.core.outcome import Code
-from raftmft.node.config.proposing import for_level
-from raftmft.node.runtime.errors import Rejected
 from raftmft.text import certificate_lists
 from tests.support.core.machine_world import World
 from tests.support.core.tenant_world import change
@@ -99,14 +96,11 @@ def test_a_pull_is_not_subject_to_the_allowed_protocols_and_cannot_be_listed_the
     assert w.refused(change("set user ann", protocols="pull")) == Code.INVALID
 
 
-def test_below_level_12_ftps_is_not_proposed_or_listed():
+def test_below_level_12_ftps_is_not_listed():
     w = World(":memory:")
     w.rise(WEB_ACCESS)
     w.ok(change("add user u", protocols="all"))
     assert w.machine.profiles.protocols("u") == ["sftp", "https"]
-    for fields in ({"protocols": "sftp,ftps"}, {"template": {"protocols": "ftps"}}, {"ftp_certificate_required": True}):
-        with pytest.raises(Rejected, match="needs feature level 12"):
-            for_level(Change("set", "user", "u", fields), WEB_ACCESS)
 
 
 def test_client_cas_are_stored_on_one_line_whatever_surrounds_them(w):

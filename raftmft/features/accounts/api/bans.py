@@ -5,7 +5,6 @@ from __future__ import annotations
 from typing import Any
 
 from raftmft.core.audit.formats import iso, iso_or_none
-from raftmft.core.command import BASELINE
 from raftmft.core.commands import BanAdd, BanRemove
 from raftmft.core.identity.credentials.bans import BanRow, danger_of, parse_network
 from raftmft.features.accounts.model import Ban
@@ -23,7 +22,6 @@ MAX_TTL_S = 10 * 366 * 24 * 3600
 _LIST = PagedList(
     "bans",
     "(SELECT * FROM bans WHERE until_ms = 0 OR until_ms > :now_ms)",
-    BASELINE,
     key="network",
     orders={"since": "since_ms"},
     searched={"reason": "reason"},

@@ -7,7 +7,7 @@ from functools import partial
 from typing import Any
 
 from raftmft.cluster.walks import Walk
-from raftmft.core.command import RELEASE_0_5, SHARING
+from raftmft.core.command import RELEASE_0_5
 from raftmft.core.identity.access.catalog import missing
 from raftmft.core.identity.access.fields import (
     FOLDER,
@@ -57,8 +57,8 @@ _HOLDER = (
 _GRANT = (*_HOLDER, *fields_of(Grant, without=(FOLDER,)))
 _WHICH = (*_HOLDER, *fields_of(Grant, without=(FOLDER, "rights", SUBDIRECTORY)))
 _LISTS = {
-    GROUP: PagedList("groups", f"(SELECT name FROM terms WHERE kind = '{GROUP}')", SHARING),
-    FOLDER: PagedList("folders", "folders", SHARING, {"files": "files", "used_bytes": "file_bytes + partial_bytes"}),
+    GROUP: PagedList("groups", f"(SELECT name FROM terms WHERE kind = '{GROUP}')"),
+    FOLDER: PagedList("folders", "folders", {"files": "files", "used_bytes": "file_bytes + partial_bytes"}),
 }
 
 

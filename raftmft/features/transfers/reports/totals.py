@@ -15,7 +15,6 @@ from typing import Any, NamedTuple
 
 import trio
 
-from raftmft.core.command import EXPECTED_FILES
 from raftmft.core.expectations.records import Miss
 from raftmft.core.identity.access.catalog import missing
 from raftmft.core.identity.access.fields import GROUP, USER
@@ -103,7 +102,6 @@ def _misses(accounts: Accounts, period: ReportPeriod, user: str | None) -> dict[
             period.since_ms,
             period.until_ms,
             *values,
-            level=EXPECTED_FILES,
         )
     except sqlite3.Error as error:
         raise read_failure(error, "the state") from None

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from raftmft.core.command import RELEASE_0_4, WEB_ACCESS, Command
+from raftmft.core.command import Command
 from raftmft.core.commands import ApiKeyRevoke, Arrange, ConfigSet, RecoveryCodesDelete, UserKeyAdd, UserKeyRemove
 from raftmft.core.identity.access.fields import (
     ACCEPTED_CERTIFICATES,
@@ -122,9 +122,7 @@ class AccountComparison:
             for state in (old, new)
         ]
         self._identities = [
-            state.by_key(
-                "SELECT name, issuer || ' ' || subject FROM user_subjects JOIN users USING (uid)", level=WEB_ACCESS
-            )
+            state.by_key("SELECT name, issuer || ' ' || subject FROM user_subjects JOIN users USING (uid)")
             for state in (old, new)
         ]
 
@@ -320,15 +318,11 @@ def _fewer_protocols(old: tuple[str, ...], new: tuple[str, ...]) -> tuple[str, .
 
 
 def _recovery_codes(state: SavedState, user: str) -> set[tuple[str]]:
-    return set(
-        state.rows("SELECT hash FROM recovery_codes JOIN users USING (uid) WHERE name = ?", user, level=RELEASE_0_4)
-    )
+    return set(state.rows("SELECT hash FROM recovery_codes JOIN users USING (uid) WHERE name = ?", user))
 
 
 def _api_keys(state: SavedState, user: str) -> dict[tuple[int, str], str]:
     rows = state.rows(
-        "SELECT id, secret_hash, k.name FROM api_keys k JOIN users u USING (uid) WHERE u.name = ? ORDER BY id",
-        user,
-        level=WEB_ACCESS,
+        "SELECT id, secret_hash, k.name FROM api_keys k JOIN users u USING (uid) WHERE u.name = ? ORDER BY id", user
     )
     return {(key_id, secret_hash): name for key_id, secret_hash, name in rows}

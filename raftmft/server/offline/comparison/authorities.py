@@ -10,7 +10,6 @@ import json
 from collections.abc import Iterator
 
 from raftmft.core import commands as c
-from raftmft.core.command import ADMIN_PANEL, AUTOMATION, RELEASE_0_6, WEB_ACCESS
 from raftmft.core.identity import brute_force
 from raftmft.core.identity.access.fields import DIRECTORY, OPTION
 from raftmft.core.options import FTP_CAS_KEY
@@ -42,18 +41,17 @@ def _keepers(state: SavedState) -> set[str]:
     return {
         name
         for (name,) in state.rows(
-            "SELECT name FROM keepers WHERE EXISTS (SELECT 1 FROM policies WHERE holds OR write_once_s)",
-            level=AUTOMATION,
+            "SELECT name FROM keepers WHERE EXISTS (SELECT 1 FROM policies WHERE holds OR write_once_s)"
         )
     }
 
 
 def _admins(old: SavedState, new: SavedState, now_ms: int) -> Iterator[Revocation]:
     columns = "name, role, enabled, subject, password_hash, invitation"
-    later = {row[0]: row[1:] for row in new.rows(f"SELECT {columns} FROM admins", level=ADMIN_PANEL)}
+    later = {row[0]: row[1:] for row in new.rows(f"SELECT {columns} FROM admins")}
     keepers = _keepers(old)
     for name, role, _, subject, password_hash, invitation, invited_until_ms in old.rows(
-        f"SELECT {columns}, invited_until_ms FROM admins WHERE enabled ORDER BY name", level=ADMIN_PANEL
+        f"SELECT {columns}, invited_until_ms FROM admins WHERE enabled ORDER BY name"
     ):
         new_role, is_enabled, new_subject, new_hash, new_invitation = later.get(name, (role, False, None, "", None))
         disable = c.AdminSet(name, enabled=False, actor=ACTOR)
@@ -96,13 +94,13 @@ def _tokens(old: SavedState, new: SavedState) -> Iterator[Revocation]:
 
 
 def _sign_ins(old: SavedState, new: SavedState, now_ms: int) -> Iterator[Revocation]:
-    for kind, level, tables, end, sign_out in (
-        ("admin", ADMIN_PANEL, "sign_ins", "until_ms", c.AdminSignOut),
-        ("user", WEB_ACCESS, "user_sign_ins JOIN users USING (uid)", "idle_until_ms", c.UserSignOut),
+    for kind, tables, end, sign_out in (
+        ("admin", "sign_ins", "until_ms", c.AdminSignOut),
+        ("user", "user_sign_ins JOIN users USING (uid)", "idle_until_ms", c.UserSignOut),
     ):
         query = f"SELECT ticket, name FROM {tables}"
-        later = new.by_key(query, level=level)
-        for ticket, name in old.rows(f"{query} WHERE {end} > ? ORDER BY name", now_ms, level=level):
+        later = new.by_key(query)
+        for ticket, name in old.rows(f"{query} WHERE {end} > ? ORDER BY name", now_ms):
             if ticket not in later:
                 yield Revocation(kind, name, "signed out of a browser", "end the sign-in", (sign_out(ticket),))
 
@@ -110,8 +108,8 @@ def _sign_ins(old: SavedState, new: SavedState, now_ms: int) -> Iterator[Revocat
 def _providers(old: SavedState, new: SavedState) -> Iterator[Revocation]:
     columns = "issuer, client_id, sealed_secret, scope, claim"
     query = f"SELECT {columns}, grants FROM provider"
-    later = {(row[0], row[4]): json.loads(row[5]) for row in new.rows(query, level=ADMIN_PANEL)}
-    for issuer, client_id, secret, scope, claim, text in old.rows(query, level=ADMIN_PANEL):
+    later = {(row[0], row[4]): json.loads(row[5]) for row in new.rows(query)}
+    for issuer, client_id, secret, scope, claim, text in old.rows(query):
         had = json.loads(text)
         left = tuple(
             (value, role)
@@ -135,7 +133,7 @@ def _providers(old: SavedState, new: SavedState) -> Iterator[Revocation]:
                 (c.ProviderSet(issuer, client_id, secret, scope, claim, left, ACTOR),),
             )
     query = "SELECT issuer, claim FROM user_provider"
-    for issuer, _ in set(old.rows(query, level=WEB_ACCESS)) - set(new.rows(query, level=WEB_ACCESS)):
+    for issuer, _ in set(old.rows(query)) - set(new.rows(query)):
         yield Revocation("user provider", issuer, "removed or replaced", "remove it", (c.UserProviderSet(actor=ACTOR),))
     yield from _group_maps(old, new)
     for name in old.catalog.names(DIRECTORY):
@@ -189,8 +187,8 @@ def _bans(old: SavedState, new: SavedState, now_ms: int) -> Iterator[Revocation]
 
 def _group_maps(old: SavedState, new: SavedState) -> Iterator[Revocation]:
     query = "SELECT issuer, client_id, sealed_secret, scope, claim, groups_claim, group_map FROM user_provider"
-    later = {(row[0], row[4]): row[5:] for row in new.rows(query, level=RELEASE_0_6)}
-    for issuer, client_id, secret, scope, claim, groups_claim, text in old.rows(query, level=RELEASE_0_6):
+    later = {(row[0], row[4]): row[5:] for row in new.rows(query)}
+    for issuer, client_id, secret, scope, claim, groups_claim, text in old.rows(query):
         new_claim, new_text = later.get((issuer, claim), (groups_claim, text))  # its removal is a revocation already
         had = set(json.loads(text))
         left = had.intersection(json.loads(new_text) if new_claim == groups_claim else ())

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from raftmft.core import levels
 from raftmft.core.acme.state import AcmeState
 from raftmft.core.mail.server import stored_server
 from raftmft.node.config.impact import some_of
@@ -16,68 +15,59 @@ from raftmft.node.config.saved_state import SavedState
 _AGAIN = "provide them again with raftmft"
 IN_TABLES = (
     (
-        levels.ADMIN_PANEL,
         "SELECT name FROM admins WHERE sealed <> x''",
         "The one-time codes of administrators",
         "run raftmft admin reset for each, which also ends their status as keepers",
     ),
     (
-        levels.ADMIN_PANEL,
         "SELECT issuer FROM provider",
         "The credentials of the panel's single sign-on",
         f"{_AGAIN} admin oidc set",
     ),
     (
-        levels.WEB_ACCESS,
         "SELECT issuer FROM user_provider",
         "The credentials of the users' single sign-on",
         f"{_AGAIN} user oidc set",
     ),
     (
-        levels.SHARING,
         "SELECT name FROM terms WHERE kind = 'directory' AND json_extract(fields, '$.sealed_secret') > ''",
         "The bind passwords of LDAP directories",
         f"{_AGAIN} directory set",
     ),
     (
-        levels.RELEASE_0_5,
         "SELECT name FROM as2_identities",
         "The private keys of AS2 identities",
         f"{_AGAIN} as2 identity certificate add, or add new certificates and send those to the partners",
     ),
     (
-        levels.PULL_JOBS,
         "SELECT name FROM connections WHERE json_array_length(spec, '$.secrets')",
         "The secrets of connections",
         f"{_AGAIN} connection set",
     ),
     (
-        levels.AUTOMATION,
         "SELECT DISTINCT name FROM rules CROSS JOIN rule_specs USING (version), json_tree(spec) "
         "WHERE key = 'sealed' AND atom <> ''",
         "The secrets and PGP keys of rules",
         f"{_AGAIN} rule set",
     ),
     (
-        levels.FULL_BACKUPS,
         "SELECT name FROM backup_targets",
         "The keys of backup targets",
         "no backup is made until you remove each target and add it again",
     ),
     (
-        levels.AUTOMATION,
         "SELECT address FROM syslog WHERE sealed_identity <> x''",
         "The client certificate and key for syslog",
         f"{_AGAIN} audit syslog set",
     ),
 )
-"""For each kind: the feature level of its table, the query for its owners' names, its description and the remedy."""
+"""For each kind: the query for its owners' names, its description and the remedy."""
 
 
 def describe(state: SavedState) -> Iterator[str]:
     """Yields a sentence for each kind of secret that the state contains."""
-    for level, query, what, remedy in IN_TABLES:
-        if names := [name for (name,) in state.rows(query, level=level)]:
+    for query, what, remedy in IN_TABLES:
+        if names := [name for (name,) in state.rows(query)]:
             yield f"{what} ({some_of(names)}) are lost; {remedy}."
     if (server := stored_server(state.settings)) is not None and server.spec["secrets"]:
         yield f"The secrets of the mail server are lost, so no mail is sent; {_AGAIN} mail set."

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
-from raftmft.core.command import RELEASE_0_4
 from raftmft.core.identity.credentials import host_keys
 from raftmft.core.options import FTP_ADDRESS_KEY, PUBLIC_ADDRESS_KEY, PUBLIC_URL_KEY
 from raftmft.core.protocols import FTPS, HTTPS
@@ -70,7 +69,7 @@ def _addresses(lost: SavedState, settings: Settings) -> Iterator[str]:
             if (row := lost.options.row(key)) and row.value
         ]
         advice = f"Update DNS and load balancers{' for ' * bool(public)}{', '.join(public)}, and partners' firewalls."
-        if lost.rows("SELECT name FROM gateways", level=RELEASE_0_4):
+        if lost.rows("SELECT name FROM gateways"):
             advice = "Let it connect to the gateways, and update DNS for the clients that dial members directly."
         yield f"The only member is at {settings.advertise}, and none is at {some_of(others)}. {advice}"
     if settings.sftp_port not in (ports := {port for _, port in members}):
@@ -79,8 +78,7 @@ def _addresses(lost: SavedState, settings: Settings) -> Iterator[str]:
 
 def _gateways(restored: SavedState, lost: SavedState, has_lost_secrets: bool) -> Iterator[str]:
     had, has = (
-        state.by_key("SELECT name, certificate FROM gateways WHERE certificate <> x''", level=RELEASE_0_4)
-        for state in (restored, lost)
+        state.by_key("SELECT name, certificate FROM gateways WHERE certificate <> x''") for state in (restored, lost)
     )
     kept = {name for name in has if had.get(name) == has[name] and not has_lost_secrets}
     if kept:

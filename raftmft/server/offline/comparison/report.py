@@ -171,7 +171,7 @@ def _compared(
 def _locked_out(restored: SavedState, lost: SavedState, accounts: AccountComparison) -> Iterator[str]:
     def admins(state: SavedState) -> set[str]:
         return {
-            *state.by_key("SELECT name, 1 FROM admins", level=levels.ADMIN_PANEL),
+            *state.by_key("SELECT name, 1 FROM admins"),
             *state.by_key("SELECT 'token:' || name, 1 FROM admin_tokens"),
         }
 
@@ -191,7 +191,6 @@ def _ended_invitations(restored: SavedState) -> Iterator[str]:
         "SELECT name FROM password_tokens CROSS JOIN users USING (uid) WHERE kind = ? AND expires_ms > ?",
         INVITATION,
         restored.state.now_ms,
-        level=levels.RELEASE_0_4,
     )
     if rows:
         yield (
