@@ -61,7 +61,7 @@ class Report:
     refused: int = 0
     ports: dict[str, int] = field(default_factory=dict)
     listen: str = ""
-    """The IP address of those ports. Version 0.4.0 sends neither this nor the following fields."""
+    """The IP address of those ports."""
     addresses: tuple[str, ...] = ()
     """The host's addresses at which they accept connections."""
     passive_ports: str = ""

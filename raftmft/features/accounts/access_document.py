@@ -10,7 +10,6 @@ from raftmft.core.identity.access.fields import GROUP, Change, Fields, told
 from raftmft.core.identity.admins.commands import ProviderSet
 from raftmft.core.identity.credentials.bans import MAX_REASON_CHARS
 from raftmft.core.identity.credentials.public_keys import parse_key
-from raftmft.core.levels import WEB_ACCESS, not_yet
 from raftmft.core.web_accounts.commands import UserProviderSet
 from raftmft.features.accounts import model
 from raftmft.features.accounts.export import provider_fields, user_provider_fields
@@ -136,8 +135,6 @@ def _plan_user_provider(plan: ConfigPlan, given: Fields) -> None:
         plan.lose("remove user_oidc", ["users can no longer sign in through the provider"])
     if not given or plan.skips("user_oidc", "provider", present is not None):
         return
-    if plan.stored.level < WEB_ACCESS:
-        raise ValueError(not_yet(WEB_ACCESS, plan.stored.level))
     wanted = model.UserProviderInFile.complete(filled(given))
     reference = wanted.pop("client_secret")
     before = user_provider_fields(present) if present else {}
@@ -149,7 +146,7 @@ def _plan_user_provider(plan: ConfigPlan, given: Fields) -> None:
             f"{reference} and apply again"
         )
     elif wanted != before or sealed != stored:
-        plan.add(Phase.PROVIDER, model.user_provider_command(wanted, sealed, plan.actor, plan.stored.level))
+        plan.add(Phase.PROVIDER, model.user_provider_command(wanted, sealed, plan.actor))
         added = [step for step in plan.steps if isinstance(step, Change) and (step.verb, step.kind) == ("add", GROUP)]
         for line in mapping_warnings(plan.stored.catalog, wanted["group_map"], added) if wanted["group_map"] else ():
             plan.warn(line)

@@ -15,7 +15,7 @@ from raftmft.core.identity.access.fields import (
     Fields,
 )
 from raftmft.core.identity.managers import is_common, only_restricts
-from raftmft.core.levels import RELEASE_0_5, not_yet
+from raftmft.core.levels import RELEASE_0_5
 from raftmft.core.options import ON, OPTIONS, PROTOCOLS_KEY, TOTP_KEY, TRASH_KEY, TRASH_LIMIT_KEY
 from raftmft.core.retention import eviction
 from raftmft.features.accounts.group_policies import needs_factor, of_logins, of_managers
@@ -56,8 +56,6 @@ def overview(view: ConfigView) -> Fields:
 
 def change(view: ConfigView, group: str, fields: Fields) -> Impact:
     """Previews setting the defaults of a group, or of the cluster if `group` is "". Raises Refuse."""
-    if view.level < RELEASE_0_5 and (not group or fields.get(TRASH)):
-        return Impact(refusal=not_yet(RELEASE_0_5, view.level))
     if group:
         view.catalog.require(GROUP, group)
     before = DEFAULTS[GROUP] | view.catalog.terms(GROUP, group) if group else _of_cluster(view)
@@ -126,8 +124,7 @@ def _add_factor(view: ConfigView, impact: Impact, group: str, is_required: bool)
         ]
     has_provider = bool(view.rows("SELECT 1 FROM user_provider"))
     impact.warnings += [
-        f"{line}."
-        for line in of_logins(locked_out, afterwards, view.context.options.get(PROTOCOLS_KEY), has_provider, view.level)
+        f"{line}." for line in of_logins(locked_out, afterwards, view.context.options.get(PROTOCOLS_KEY), has_provider)
     ]
 
 
@@ -168,7 +165,7 @@ def _add_trash(view: ConfigView, impact: Impact, group: str, before_s: int, afte
 
 def _lost_managers(view: ConfigView, group: str) -> list[str]:
     """Says so if a group that only restricts takes users from the managers of their other groups."""
-    if view.level < RELEASE_0_5 or is_common(view.catalog, group) or not only_restricts(view.catalog, group):
+    if is_common(view.catalog, group) or not only_restricts(view.catalog, group):
         return []
     lines = of_managers((group, name) for (name,) in view.rows(_MANAGED_MEMBERS, group))
     return [f"{line[0].upper()}{line[1:]}." for line in lines]

@@ -7,7 +7,7 @@ from functools import cache
 from itertools import groupby
 from operator import itemgetter
 
-from raftmft.core.command import RELEASE_0_4, RELEASE_0_5
+from raftmft.core.command import RELEASE_0_4
 from raftmft.core.identity.access.fields import (
     DEFAULTS,
     GROUP,
@@ -58,9 +58,9 @@ async def warnings_for(machine: Machine, *, users: Collection[str] = (), group: 
         lookup = cache(view.catalog.show)
         default = view.context.options.get(PROTOCOLS_KEY)
         return [
-            *of_logins(filter(view.totp.is_outstanding, names), lookup, default, has_provider, view.level),
+            *of_logins(filter(view.totp.is_outstanding, names), lookup, default, has_provider),
             *_of_links(_unprotected_links(view, names, lookup, now_ms())),
-            *of_managers(_taken_from_managers(names, lookup, view.level)),
+            *of_managers(_taken_from_managers(names, lookup)),
         ]
 
     if (
@@ -77,8 +77,6 @@ async def warnings_for(machine: Machine, *, users: Collection[str] = (), group: 
 
 def warn_in_plan(plan: ConfigPlan) -> None:
     """Warns about the logins and links that work before a plan, and not after it."""
-    if plan.stored.level < RELEASE_0_4:
-        return
     catalog = plan.stored.catalog
     context = plan.stored.view.context
     changed: dict[tuple[str, str], Fields] = {}
@@ -126,12 +124,12 @@ def warn_in_plan(plan: ConfigPlan) -> None:
         and not totp.is_outstanding(name)
     ]
     before = cache(catalog.show)
-    taken = _taken_from_managers(candidates, afterwards, plan.stored.level)
-    taken -= _taken_from_managers({user for _, user in taken}, before, plan.stored.level)
+    taken = _taken_from_managers(candidates, afterwards)
+    taken -= _taken_from_managers({user for _, user in taken}, before)
     links, links_before = (
         _unprotected_links(plan.stored.view, candidates, lookup, plan.now_ms) for lookup in (afterwards, before)
     )
-    logins = of_logins(names, afterwards, default, has_provider, plan.stored.level)
+    logins = of_logins(names, afterwards, default, has_provider)
     for line in (*logins, *_of_links(links - links_before), *of_managers(taken)):
         plan.warn(line)
 
@@ -148,7 +146,7 @@ def _groups(lookup: Lookup, user: str) -> list[Fields]:
     return [fields for name in names if (fields := lookup(GROUP, name)) is not None]
 
 
-def _taken_from_managers(users: Iterable[str], lookup: Lookup, level: int) -> set[tuple[str, str]]:
+def _taken_from_managers(users: Iterable[str], lookup: Lookup) -> set[tuple[str, str]]:
     """Returns the pairs (group, user) in which a group that only has requirements hides the user from a manager."""
 
     def excludes(group: Fields) -> bool:
@@ -156,8 +154,6 @@ def _taken_from_managers(users: Iterable[str], lookup: Lookup, level: int) -> se
             map(group.get, (KEEPS_MANAGERS, "grants", "links", "managers"))
         )
 
-    if level < RELEASE_0_5:
-        return set()
     managed = (user for user in users if any(group["managers"] for group in _groups(lookup, user)))
     return {
         (name, user)
@@ -204,7 +200,7 @@ def _of_links(links: Collection[tuple[str, int]]) -> list[str]:
 
 
 def of_logins(
-    names: Iterable[str], lookup: Lookup, default_protocols: tuple[str, ...], has_provider: bool, level: int
+    names: Iterable[str], lookup: Lookup, default_protocols: tuple[str, ...], has_provider: bool
 ) -> list[str]:
     """Returns warnings about `names`, the users who must enroll. Disabled ones are omitted."""
     users = {name: fields for name in names if (fields := lookup(USER, name)) is not None and fields["enabled"]}
@@ -214,13 +210,13 @@ def of_logins(
         return not is_allowed(HTTPS, lists or [default_protocols])
 
     def needs_invitation(name: str) -> bool:
-        return level >= RELEASE_0_5 and lacks_https(name) and not users[name]["directory"]
+        return lacks_https(name) and not users[name]["directory"]
 
     def lacks_password(name: str) -> bool:
         return not users[name]["password_hash"] and not users[name]["directory"]
 
     def may_be_automated(name: str) -> bool:
-        return level >= RELEASE_0_5 and bool(users[name]["keys"] or lacks_https(name))
+        return bool(users[name]["keys"] or lacks_https(name))
 
     cases: list[tuple[Callable[[str], bool], str]] = [
         (

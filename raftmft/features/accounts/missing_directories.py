@@ -1,6 +1,6 @@
 """Creates the granted directories that the entry of their grant has not created, and reports those that are blocked.
 
-That concerns large groups, grants from before feature level 15, and directories whose obstacle has been removed.
+That concerns large groups, grants from before release 0.6.0, and directories whose obstacle has been removed.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from typing import NamedTuple
 import trio
 
 from raftmft.core import commands as c
-from raftmft.core.command import RELEASE_0_6, Path
+from raftmft.core.command import Path
 from raftmft.core.fs.granted_directories import obstacle
 from raftmft.core.identity.subdirectories import MAX_CREATED_AT_ONCE, Granted, granted_to, not_created
 from raftmft.core.machine.state_machine import Machine
@@ -50,7 +50,7 @@ def survey(view: ConfigView, select: Callable[[ConfigView], Iterable[Granted]]) 
     began_s = time.thread_time()
     missing = defaultdict(list)
     blocked = {}
-    for one in sorted(set(select(view))) if view.level >= RELEASE_0_6 else ():
+    for one in sorted(set(select(view))):
         if cause := obstacle(view.fs.namespace, *one):
             blocked[one] = not_created(one, cause)
         elif cause is not None:

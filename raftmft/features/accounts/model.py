@@ -6,7 +6,6 @@ from typing import Annotated, ClassVar
 
 from pydantic import AfterValidator, Field
 
-from raftmft.core.command import RELEASE_0_6
 from raftmft.core.identity.access.fields import Fields
 from raftmft.core.identity.admins.accounts import GROUPS_CLAIM
 from raftmft.core.identity.admins.tokens import ADMIN_ROLES
@@ -14,7 +13,6 @@ from raftmft.core.identity.credentials.bans import MAX_REASON_CHARS, danger_of, 
 from raftmft.core.identity.credentials.public_keys import parse_key
 from raftmft.core.identity.credentials.saslprep import composed
 from raftmft.core.identity.credentials.user_cas import MAX_REVOKED_CHARS
-from raftmft.core.levels import not_yet
 from raftmft.core.names import user_name_problem
 from raftmft.core.state import Refuse
 from raftmft.core.web_accounts.commands import UserProviderSet, UserProviderSetWithGroups
@@ -157,11 +155,9 @@ class UserProviderInFile(UserProvider):
     client_secret: values.Secret = Field(None, description="a reference to the client secret; a public client has none")
 
 
-def user_provider_command(fields: Fields, sealed_secret: bytes, actor: str, level: int) -> UserProviderSet:
-    """Returns the command that sets all fields of `UserProvider`. Raises ValueError if they need a higher level."""
+def user_provider_command(fields: Fields, sealed_secret: bytes, actor: str) -> UserProviderSet:
+    """Returns the command that sets all fields of `UserProvider`."""
     client = (fields["issuer"], fields["client_id"], sealed_secret, fields["scope"], fields["claim"], actor)
     if not fields["group_map"] and fields["groups_claim"] == GROUPS_CLAIM:
         return UserProviderSet(*client)
-    if level < RELEASE_0_6:
-        raise ValueError(f"group_map: {not_yet(RELEASE_0_6, level)}")
     return UserProviderSetWithGroups(*client, fields["groups_claim"], tuple(fields["group_map"]))

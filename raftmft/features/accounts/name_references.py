@@ -165,7 +165,7 @@ def warnings_for_steps(view: ConfigView, steps: Iterable[object]) -> list[str]:
 
 
 def _was_held(view: ConfigView, name: str) -> bool:
-    """Returns whether a user has the name, or has given it up at feature level 14 or above."""
+    """Returns whether a user has the name, or has given it up. Releases before 0.5.0 did not record that."""
     query = "SELECT 1 FROM account_names WHERE name = ? LIMIT 1"
     return view.catalog.has(USER, name) or bool(view.rows(query, name))
 
@@ -196,10 +196,7 @@ def _of_directory(view: ConfigView, name: str, directory: OwnDirectory) -> Itera
     path = "/" + location.split("/", 2)[2]
     below = "tree = ? AND path >= ? AND path < ? AND +file = 0"  # "0" follows "/"
     if view.rows(f"SELECT 1 FROM kept WHERE {below} LIMIT 1", directory.tree, f"{path}/", f"{path}0"):
-        if view.level >= RELEASE_0_6:
-            yield NameReference(f"The trash has files from {location}. No later user named {name} can restore them.")
-        else:
-            yield NameReference(f"{access}, with its trash, until all members are upgraded.")
+        yield NameReference(f"The trash has files from {location}. No later user named {name} can restore them.")
 
 
 def _of_certificates(view: ConfigView, name: str) -> Iterator[NameReference]:

@@ -16,7 +16,7 @@ from dataclasses import dataclass, field
 from functools import cache
 from typing import NamedTuple
 
-from raftmft.core.command import SAFE_TRASH, Path
+from raftmft.core.command import Path
 from raftmft.core.identity.access.catalog import Catalog
 from raftmft.core.identity.access.divisions import GRANTS_QUERY, USER_PLACEHOLDER, subdirectory_of
 from raftmft.core.identity.access.fields import DIRECTORY, GROUP, SUBDIRECTORY, USER, Change, Fields, path_of
@@ -110,8 +110,6 @@ def exposure_warnings(catalog: Catalog, changes: Iterable[Change], *, is_manager
 
     A manager learns only how many these are. Run this in a thread, since a group may have all partners as members.
     """
-    if catalog.level < SAFE_TRASH:
-        return []
     before = Accounts(catalog)
     after = Accounts(catalog)
     for change in changes:

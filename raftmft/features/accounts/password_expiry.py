@@ -7,11 +7,9 @@ from collections.abc import Collection, Iterable, Iterator
 from functools import cache
 from typing import NamedTuple
 
-from raftmft.core.command import RELEASE_0_6
 from raftmft.core.identity.access.fields import EMAIL, GROUP, SELF_SERVICE_OFF, USER, Fields
 from raftmft.core.identity.commands import Arrange, PasswordsReview, UserSet
 from raftmft.core.identity.password_ages import EXPIRED, UNANNOUNCED, PasswordAges, max_age_days
-from raftmft.core.levels import not_yet
 from raftmft.core.machine.commands import ConfigSet
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.mail.server import stored_server
@@ -188,8 +186,6 @@ async def warnings_for_group(
 
 def preview(view: ConfigView, days: int, has_https_port: bool) -> Impact:
     """Previews a new maximum age for the cluster."""
-    if view.level < RELEASE_0_6:
-        return Impact(refusal=not_yet(RELEASE_0_6, view.level))
     if not days or days == view.context.options.get(PASSWORD_AGE_KEY):
         return Impact()
     lines = warnings(view, view.catalog.names(USER), cache(view.catalog.show), days, has_https_port)

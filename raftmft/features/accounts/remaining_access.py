@@ -7,7 +7,6 @@ from collections.abc import Iterator
 from dataclasses import replace
 from typing import Any
 
-from raftmft.core import levels
 from raftmft.core.identity.credentials.public_keys import described
 from raftmft.core.identity.users import UserRow
 from raftmft.core.machine.state_machine import Machine
@@ -33,7 +32,7 @@ _REVOCABLE = {
 def after_reset(machine: Machine, name: str) -> dict[str, Any]:
     """Returns the keys "remaining_access" and "warnings" for the answer to a request that has changed a password."""
     access = machine.access.of(name, now_ms())
-    warnings = [*_revocable(machine, name, access), *_lasting(name, access)]
+    warnings = [*_revocable(name, access), *_lasting(name, access)]
     return _answer(machine, name, replace(access, has_password=False), warnings)
 
 
@@ -41,14 +40,14 @@ def after_invitation(machine: Machine, name: str) -> list[str]:
     """Returns the warnings for an invitation that resets a password: what its link will not end."""
     access = machine.access.of(name, now_ms())
     lasting = replace(access, sessions=0, sign_ins=0, password_tokens=0)
-    return list(_revocable(machine, name, lasting)) if access.has_password else []
+    return list(_revocable(name, lasting)) if access.has_password else []
 
 
 def after_revocation(machine: Machine, command: UserRevoke, had_keys: bool) -> dict[str, Any]:
     """Like `after_reset`, once the command is applied. Whatever it could have ended is newer than the command."""
     name = command.name
     access = machine.access.of(name, now_ms())
-    warnings = list(_revocable(machine, name, access))
+    warnings = list(_revocable(name, access))
     if access.has_password and command.password_hash is None:
         warnings.append(
             "The password is unchanged, so anyone who knows it can log in again. To prevent that, run "
@@ -71,13 +70,10 @@ def after_revocation(machine: Machine, command: UserRevoke, had_keys: bool) -> d
 def revocation_impact(machine: Machine, user: UserRow, *, sets_password: bool, removes_password: bool) -> Impact:
     """Previews `raftmft user revoke`."""
     name = user.name
-    level = machine.settings.level
     impact = Impact()
     access = machine.access.of(name, now_ms())
     keys = machine.users.keys(name)
-    if level < UserRevoke.feature_level:
-        impact.refusal = levels.not_yet(UserRevoke.feature_level, level)
-    elif sets_password and access.directory:
+    if sets_password and access.directory:
         impact.refusal = PASSWORD_IN_DIRECTORY
     api_keys = [key.name for key in machine.api_keys.of_user(name)]
 
@@ -133,19 +129,13 @@ def _answer(machine: Machine, name: str, access: Access, warnings: list[str]) ->
     }
 
 
-def _revocable(machine: Machine, name: str, access: Access) -> Iterator[str]:
+def _revocable(name: str, access: Access) -> Iterator[str]:
     if found := [counted(count, noun) for kind, noun in _REVOCABLE.items() if (count := getattr(access, kind))]:
         yield f"Access to the account is still possible through {', '.join(found)}."
-        if machine.settings.level >= UserRevoke.feature_level:
-            yield (
-                f"If the account may be compromised, run raftmft user revoke {shlex.quote(name)}, or use Revoke "
-                "access in the panel."
-            )
-        else:
-            yield (
-                f"If the account may be compromised, run raftmft user disable {shlex.quote(name)}, because raftmft "
-                f"user revoke needs feature level {UserRevoke.feature_level}."
-            )
+        yield (
+            f"If the account may be compromised, run raftmft user revoke {shlex.quote(name)}, or use Revoke "
+            "access in the panel."
+        )
 
 
 def _lasting(name: str, access: Access) -> Iterator[str]:

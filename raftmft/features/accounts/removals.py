@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from raftmft.core.as2.messages import MessageStore
-from raftmft.core.command import SAFE_TRASH
 from raftmft.core.fs.resumable_store import unfinished_sql
 from raftmft.core.identity.access.fields import FOLDER, REQUEST, USER
 from raftmft.core.identity.access.private_storage import STORAGE
@@ -25,10 +24,8 @@ def user_removal(view: ConfigView, name: str) -> Impact:
     """Previews the removal of a user and its home. Raises Refuse if the user does not exist."""
     view.catalog.require(USER, name)
     ((uid, files, size),) = view.rows("SELECT uid, files, file_bytes FROM users WHERE name = ?", name)
-    # Below level 7, the user's pending uploads to shared folders are deleted too.
     elsewhere = view.total(f"{_PENDING} WHERE gid = ?1 AND uid <> ?1", uid, size="size")
-    is_kept = view.level >= SAFE_TRASH
-    impact = _tree_removal(view, uid, Amount(files, size), Amount(0) if is_kept else elsewhere)
+    impact = _tree_removal(view, uid, Amount(files, size))
     impact.lose("partials", view.total(f"{_partials(view)} WHERE ?1 IN (p.uid, directory.uid)", uid, size="p.size"))
     received = view.total(
         "sendings s CROSS JOIN dentries d ON parent = s.inode CROSS JOIN inodes i ON i.id = d.inode "
@@ -43,7 +40,7 @@ def user_removal(view: ConfigView, name: str) -> Impact:
             f"moved out of /{name}{path_text(STORAGE)}."
         )
     add_ended_sessions(view, impact, "uid = ?", uid)
-    if is_kept and elsewhere.number:
+    if elsewhere.number:
         impact.lines.append(f"Keeps {elsewhere.text('held_files')} in shared folders.")
     _add_surviving_events(view, impact, uid)
     impact.lines += MessageStore(view.context).remaining_in(f"/{name}")
@@ -57,7 +54,7 @@ def folder_removal(view: ConfigView, name: str, force: bool, restorable: int) ->
     """
     view.catalog.require(FOLDER, name)
     ((tree, files, size),) = view.rows("SELECT id, files, file_bytes FROM folders WHERE name = ?", name)
-    impact = _tree_removal(view, tree, Amount(files, size), Amount(0))
+    impact = _tree_removal(view, tree, Amount(files, size))
     impact.lose("partials", view.total(f"{_partials(view)} WHERE directory.uid = ?", tree, size="p.size"))
     impact.lose(
         "uploads",
@@ -74,14 +71,14 @@ def folder_removal(view: ConfigView, name: str, force: bool, restorable: int) ->
     return impact
 
 
-def _tree_removal(view: ConfigView, tree: int, stored: Amount, pending_elsewhere: Amount) -> Impact:
+def _tree_removal(view: ConfigView, tree: int, stored: Amount) -> Impact:
     """Previews deleting a home or folder. `stored` is what its quota counts, which includes pending files."""
     held = view.total(f"{_PENDING} WHERE uid = ?", tree, size="size")
     impact = Impact()
     impact.lose("files", Amount(stored.number - held.number, stored.size - held.size))
     impact.lose("versions", view.total("kept WHERE tree = ? AND file > 0", tree, size="size"))
     impact.lose("trash", view.total("kept WHERE tree = ? AND file = 0", tree, size="size"))
-    impact.lose("held_files", Amount(held.number + pending_elsewhere.number, held.size + pending_elsewhere.size))
+    impact.lose("held_files", held)
     policy = view.policies.get(tree)
     if policy is not None and policy.holds:
         impact.refusal = f"{policy.path} has a legal hold; see raftmft hold list"

@@ -6,7 +6,6 @@ import json
 import re
 from collections.abc import Iterator
 
-from raftmft.core.command import RELEASE_0_6
 from raftmft.core.identity.access.divisions import USER_PLACEHOLDER
 from raftmft.core.identity.access.fields import CERTIFICATES, EMAIL, GROUP, USER
 from raftmft.core.options import FTP_CAS_KEY
@@ -51,7 +50,7 @@ def rename_impact(view: ConfigView, old: str, new: str, email: str | None) -> Im
         _add_address(view, plan, email, impact)
     impact.warnings += _login_warnings(view, plan, email)
     impact.warnings += [one.text for one in references_to(view, [new], renamed_user=old)[new]]
-    if plan.directories and view.level >= RELEASE_0_6 and view.account_names.had_other_holder(new, old):
+    if plan.directories and view.account_names.had_other_holder(new, old):
         impact.warnings.append(
             f"Another user had the name {new}, so only administrators can restore earlier files from the trash of "
             "the renamed directories."

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from raftmft.core.identity.access.fields import OPTION, Change
-from raftmft.core.levels import RELEASE_0_5
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.options import CHOSEN_LENGTH_KEY, DEFAULT_CHOSEN_LENGTH, LENGTH_KEY
 from raftmft.node.api.attention import AttentionEntry
@@ -15,9 +14,9 @@ from raftmft.text.display import counted
 
 
 def attention(machine: Machine) -> Iterator[AttentionEntry]:
-    """Yields the warning, from the feature level at which the option can be set until it is set to any value."""
+    """Yields the warning until the option is set to any value."""
     length = min_chosen_length(machine.options)
-    if machine.settings.level < RELEASE_0_5 or length >= DEFAULT_CHOSEN_LENGTH:
+    if length >= DEFAULT_CHOSEN_LENGTH:
         return
     if (row := machine.options.row(CHOSEN_LENGTH_KEY)) and not row.is_set:
         yield AttentionEntry(

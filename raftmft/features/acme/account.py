@@ -90,11 +90,7 @@ class AcmeAccount:
         key = stored_key or make_key()
         if stored_key is None:
             sealed = (await state.seal(ACCOUNT_KEY, key)).hex()
-            await (
-                state.commit(AcmeNextKey(*state.attempt, bytes.fromhex(sealed)))
-                if state.is_upgraded
-                else state.save(sealed_account_key=bytes.fromhex(sealed))
-            )
+            await state.commit(AcmeNextKey(*state.attempt, bytes.fromhex(sealed)))
         client = AcmeClient(self._send, self._directory, key)
         await self._register(client, may_exist=stored_key is not None)
         await self._save(client, sealed)
@@ -131,11 +127,7 @@ class AcmeAccount:
 
     async def _save(self, client: AcmeClient, sealed_key: str) -> None:
         state = self._state
-        await (
-            state.commit(AcmeAccountSave(*state.attempt, bytes.fromhex(sealed_key), client.account_url))
-            if state.is_upgraded
-            else state.save(account_url=client.account_url)
-        )
+        await state.commit(AcmeAccountSave(*state.attempt, bytes.fromhex(sealed_key), client.account_url))
 
 
 def _undoing(acme: AcmeState) -> str:

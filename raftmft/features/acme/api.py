@@ -10,7 +10,6 @@ from raftmft.core.acme.commands import AcmeKeepAccount, AcmeRenew, AcmeSet
 from raftmft.core.acme.orders import IS_OFF
 from raftmft.core.acme.state import EAB_KEY, AcmeState
 from raftmft.core.audit.formats import iso
-from raftmft.core.levels import RELEASE_0_5, not_yet
 from raftmft.core.outcome import Code
 from raftmft.errors import RaftmftError
 from raftmft.features.acme import model
@@ -28,10 +27,6 @@ from raftmft.node.runtime.errors import BadRequest, Rejected
 DISABLING = (
     "HTTPS and FTPS return to the cluster's certificate, which browsers and partners do not trust, on each "
     "host without the setting https_certificate"
-)
-OLD_BINDING = (
-    "the cluster's upgrade is not finished, so the account keeps its previous binding; run raftmft https "
-    "acme renew --new-account"
 )
 SAME_BINDING = (
     "the key ID is unchanged, so the account is kept; if the ID was changed with version 0.4.0, which "
@@ -53,12 +48,6 @@ _ACME = {
 _BODY = (*fields_of(model.Acme), Field("eab_key", "text", f"{model.EAB_KEY_HELP}; it is never shown"))
 _NEW_ACCOUNT = Field("new_account", "flag", "replace the account key, and register the new one")
 _KEEP_ACCOUNT = Field("keep_account", "flag", "withdraw a new_account that the CA has not accepted")
-
-
-def ignores_binding(before: AcmeState, spec: dict[str, Any]) -> bool:
-    """Whether a cluster below level 14 would keep an account that lacks the binding of `spec`."""
-    is_same_ca = before.spec.get("directory") == spec["directory"]
-    return bool(before.account_url and is_same_ca and spec["eab_kid"]) and not before.is_bound_as(spec)
 
 
 class AcmeApi(Previews):
@@ -142,8 +131,6 @@ class AcmeApi(Previews):
         with validating():
             spec = model.changed(before.spec, read_resource(model.Acme, call.body))
             key = model.read_eab_key(call.body["eab_key"], spec) if call.body.get("eab_key") else b""
-        if (level := self._machine.settings.level) < model.level_of(spec):
-            raise Rejected(Code.CONFLICT, not_yet(model.level_of(spec), level))
         sealed = bytes.fromhex(before.sealed_eab_key) if model.has_same_binding(before.spec, spec) else b""
         if key:
             sealed = await self._node.vault.seal(EAB_KEY, key)
@@ -151,9 +138,7 @@ class AcmeApi(Previews):
             raise BadRequest("the external account needs its key (--eab-key-file)")
         await self._epoch.value(AcmeSet(json.dumps(spec), sealed, call.actor))
         about = await self._start(call)
-        if level < RELEASE_0_5 and ignores_binding(before, spec):
-            about["warnings"].append(OLD_BINDING)
-        elif key and model.has_same_binding(before.spec, spec) and self._keeps_account(before):
+        if key and model.has_same_binding(before.spec, spec) and self._keeps_account(before):
             about["warnings"].append(SAME_BINDING)
         return about
 

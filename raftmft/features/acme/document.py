@@ -9,9 +9,8 @@ from typing import Any
 from raftmft.core.acme.commands import AcmeSet
 from raftmft.core.acme.state import EAB_KEY, AcmeState
 from raftmft.core.identity.access.fields import Fields, told
-from raftmft.core.levels import RELEASE_0_5, not_yet
 from raftmft.features.acme import model
-from raftmft.features.acme.api import DISABLING, OLD_BINDING, ignores_binding
+from raftmft.features.acme.api import DISABLING
 from raftmft.node.config.common.references import SecretReference
 from raftmft.node.config.plan import ConfigPlan, Phase, about, differences, filled
 from raftmft.node.config.sections import SECRETS, Export, reference, without_defaults
@@ -53,10 +52,6 @@ def _plan_settings(plan: ConfigPlan, before: AcmeState, given: Fields) -> None:
     fields = model.AcmeInFile.read(given)
     secret = fields.pop("eab_key", None)
     spec = model.changed({}, fields)
-    if plan.stored.level < model.level_of(spec):
-        raise ValueError(not_yet(model.level_of(spec), plan.stored.level))
-    if plan.stored.level < RELEASE_0_5 and ignores_binding(before, spec):
-        plan.warn(OLD_BINDING)
     sealed = _sealed(plan, before, spec, secret)
     if (spec, sealed.hex()) != (before.spec, before.sealed_eab_key):
         plan.add(Phase.CONNECTIONS, AcmeSet(json.dumps(spec), sealed, plan.actor))

@@ -7,7 +7,7 @@ from typing import Any
 from raftmft.cluster.certificates import SealBroken
 from raftmft.core.acme.commands import AcmeSave
 from raftmft.core.acme.state import AcmeState
-from raftmft.core.command import RELEASE_0_5, Command
+from raftmft.core.command import Command
 from raftmft.features.base import Node
 from raftmft.node.runtime.jobs import Assignment
 
@@ -21,11 +21,6 @@ class JobState:
         self.attempt = assignment.job, assignment.attempt
         self.seal = node.vault.seal
         self.now_ms = node.driver.cluster_time_ms
-
-    @property
-    def is_upgraded(self) -> bool:
-        """Whether the cluster accepts the commands of level 14."""
-        return self._settings.level >= RELEASE_0_5
 
     def read(self) -> AcmeState:
         """Returns a copy of the current state."""

@@ -10,7 +10,6 @@ from typing import Annotated, ClassVar, Literal
 from pydantic import AfterValidator, Field
 
 from raftmft.core.acme.state import LETS_ENCRYPT
-from raftmft.core.levels import RELEASE_0_4, RELEASE_0_5
 from raftmft.node.config.common import values
 from raftmft.node.config.common.model import Fields, Resource
 from raftmft.node.config.common.values import Flag, Line, Secret, Text
@@ -125,13 +124,8 @@ def changed(before: Fields, fields: Fields) -> Fields:
     if not spec["dns_program"] and any(name.startswith("*") for name in spec["names"]):
         raise ValueError("a CA validates a wildcard only by DNS; give a program that sets the records (--dns-program)")
     if not spec["profile"]:
-        del spec["profile"]  # so that the spec equals that of 0.4.0
+        del spec["profile"]  # stored specs omit an empty profile
     return spec
-
-
-def level_of(spec: Fields) -> int:
-    """Returns the feature level that these settings need."""
-    return RELEASE_0_5 if "profile" in spec else RELEASE_0_4
 
 
 def has_same_binding(before: Fields, spec: Fields) -> bool:

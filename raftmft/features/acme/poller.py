@@ -53,7 +53,7 @@ class RenewalPoller:
         """Raises RaftmftError."""
         acme = AcmeState.read(self._settings)
         settings = self._settings
-        if (certificate := acme.certificate) is None or settings.level < AcmeRenewalInfo.feature_level:
+        if (certificate := acme.certificate) is None:
             return
         now_ms = self._node.driver.cluster_time_ms()
         if settings.is_paused or certificate.end_ms <= now_ms or certificate.directory != acme.spec["directory"]:

@@ -6,9 +6,7 @@ from typing import Any
 
 from raftmft.core.audit.archive import Receiver
 from raftmft.core.audit.commands import SyslogSet
-from raftmft.core.command import AUTOMATION
 from raftmft.core.identity.access.fields import Fields, told
-from raftmft.core.levels import not_yet
 from raftmft.errors import ConfigError
 from raftmft.features.audit.model import SyslogInFile
 from raftmft.features.audit.syslog import IDENTITY, tls_context
@@ -43,8 +41,6 @@ def _plan_syslog(plan: ConfigPlan, given: Fields) -> None:
         plan.lose("remove syslog", ["the audit log is no longer sent there"])
     if not given or plan.skips("syslog", "receiver", present is not None):
         return
-    if plan.stored.level < AUTOMATION:
-        raise ValueError(not_yet(AUTOMATION, plan.stored.level))
     wanted = SyslogInFile.complete(filled(given))
     identity = wanted.pop("identity")
     before = receiver_fields(present) if present else {}

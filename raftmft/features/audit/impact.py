@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from raftmft.core.audit.log import AuditLog
 from raftmft.core.audit.query import END
-from raftmft.core.command import RELEASE_0_4
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.pause import Pause
 from raftmft.core.retention.audit_expiry import is_shorter
@@ -28,7 +27,7 @@ def period_change(view: ConfigView, period_s: int, before_s: int, now_ms: int) -
 
 def add_due(impact: Impact, view: ConfigView, period_s: int, now_ms: int) -> None:
     """Adds the records that are older than a period. It goes by their dates, so the number is an estimate."""
-    if not period_s or view.level < RELEASE_0_4:
+    if not period_s:
         return
     through_ms = now_ms - 1000 * period_s
     ((packed,),) = view.rows("SELECT coalesce(sum(records), 0) FROM audit_packs WHERE last_ms <= ?", through_ms)

@@ -12,7 +12,6 @@ from raftmft.core.audit.commands import AuditPack
 from raftmft.core.audit.log import AuditLog
 from raftmft.core.audit.packs import fitting
 from raftmft.core.audit.proofs import PackDraft, draft
-from raftmft.core.command import AUTOMATION
 from raftmft.core.commands import ConfigSet, FeatureRaise, Refound
 from raftmft.core.options import KEEP_RECORDS_KEY
 from raftmft.errors import RaftmftError
@@ -76,8 +75,7 @@ class Packer:
             self._due = trio.Event()
             keep = self._machine.options.get(KEEP_RECORDS_KEY)
             keep = min(keep, self._most_kept or keep)
-            is_possible = self._machine.settings.level >= AUTOMATION
-            self._due_at = _due_at(self._machine.audit.packed()[0], keep) if is_possible else math.inf
+            self._due_at = _due_at(self._machine.audit.packed()[0], keep)
             if not self._is_due():
                 await self._due.wait()
                 continue

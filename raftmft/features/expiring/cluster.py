@@ -24,9 +24,7 @@ class ClusterCertificates:
     def __init__(self, node: Node) -> None:
         self._node = node
         self._machine = node.state.machine
-        self._request = MemberRequest(
-            node.me, node.links, "expiring.ports", contained(self._own_ports), "it runs an older version"
-        )
+        self._request = MemberRequest(node.me, node.links, "expiring.ports", contained(self._own_ports))
 
     async def find(self, search: ExpirySearch) -> None:
         """Adds them all."""

@@ -8,7 +8,6 @@ from functools import partial
 from typing import Any
 
 from raftmft.core.audit.formats import iso
-from raftmft.core.levels import RELEASE_0_5, not_yet
 from raftmft.core.members.commands import LocalFailuresIgnore
 from raftmft.core.members.local_failures import CONFIRMED, IGNORED, MAX_CHANGED, LocalFailure
 from raftmft.core.outcome import Code
@@ -125,8 +124,6 @@ class FailoverFeature(Feature):
 
     async def _ignore(self, is_ignored: bool, call: Call) -> Any:
         await self._node.epoch.barrier()
-        if (level := self._machine.settings.level) < RELEASE_0_5:
-            raise Rejected(Code.CONFLICT, not_yet(RELEASE_0_5, level))
         name = call.path["name"]
         wanted = call.body.get("service")
         count = 0

@@ -12,7 +12,6 @@ import trio
 
 from raftmft.core.gateways.commands import GatewayAdd, GatewayConfigure, GatewayRemove, GatewayReset, GatewaySet
 from raftmft.core.gateways.registry import check_name
-from raftmft.core.levels import RELEASE_0_4, RELEASE_0_5, not_yet
 from raftmft.core.outcome import Code
 from raftmft.core.state import Refuse
 from raftmft.errors import RaftmftError
@@ -126,10 +125,6 @@ class GatewaysApi(Previews):
         """Returns the command for the request's settings, if any. It is checked here, before anything has changed."""
         requires_reuse = call.body.get("require_session_reuse")
         pool = call.body.get("pool")
-        if (level := self._machine.settings.level) < RELEASE_0_5:
-            if requires_reuse or pool or call.body.get("address") is None:
-                raise Rejected(Code.CONFLICT, not_yet(RELEASE_0_5, level))
-            return None
         if pool:
             try:
                 check_name(pool, "pool")
@@ -163,8 +158,6 @@ class GatewaysApi(Previews):
 
     async def _credentials(self, name: str) -> credentials.Credentials:
         await self._epoch.barrier()
-        if (level := self._machine.settings.level) < RELEASE_0_4:
-            raise Rejected(Code.CONFLICT, not_yet(RELEASE_0_4, level))
         return await credentials.create(name, self._vault)
 
     def _shown(self, name: str) -> dict[str, Any]:

@@ -7,7 +7,6 @@ from collections.abc import Iterator, Sequence
 from raftmft.core.gateways.registry import Gateway
 from raftmft.core.gateways.session_reuse import requiring
 from raftmft.core.identity.access.fields import GROUP, REUSE_EXEMPT, UNCLEAN_CLOSE, USER
-from raftmft.core.levels import RELEASE_0_5
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.options import FTP_REUSE_KEY, ON
 from raftmft.core.protocols import FTPS
@@ -75,9 +74,6 @@ def _of_gateway(machine: Machine, gateway: Gateway) -> Finding:
         "FTPS transfers and listings of logins without a client certificate: the first of each login, and later "
         "ones if the client does not or cannot reuse its session, or seems to have parallel logins"
     )
-    if machine.settings.level < RELEASE_0_5:
-        exposed = "FTPS transfers and listings"
-        advice = f"Finish the upgrade of all members. {advice}"
     return Finding(
         CHECK,
         WARNING,

@@ -18,7 +18,7 @@ MAX_KEYS = 16
 
 
 def sanitized(report: Report) -> Report:
-    """Returns the report with bounded fields. Invalid ones are empty, like those that an old gateway omits."""
+    """Returns the report with bounded fields. Invalid ones are empty."""
     has_ftps = _parses(port_range_of, report.passive_ports) and _parses(advertised_of, report.advertise)
     return Report(
         version=_name(report.version),

@@ -6,7 +6,6 @@ import json
 from typing import Any
 
 from raftmft.core.identity.admins.commands import AdminDid
-from raftmft.core.levels import RELEASE_0_4, not_yet
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.mail.commands import MailServerSet
 from raftmft.core.mail.server import stored_server
@@ -105,8 +104,6 @@ class MailApi:
 
     async def _set(self, call: Call) -> Any:
         await self._epoch.barrier()
-        if (level := self._machine.settings.level) < RELEASE_0_4:
-            raise Rejected(Code.CONFLICT, not_yet(RELEASE_0_4, level))
         for name in model.SECRETS:
             refuse_file_reference(call, name, "raftmft mail set")
         before = stored_server(self._machine.settings)
@@ -114,7 +111,6 @@ class MailApi:
         with validating():
             given = {name: model.read_secret(name, call.body[name]) for name in model.SECRETS if name in call.body}
             spec = model.changed(before.spec if before else {}, fields, given)
-            model.check_level(spec, level)
         if before is not None and not given.keys() >= set(spec["secrets"]):
             given = model.secrets_of(before, self._vault) | given
         secrets = {name: given[name] for name in spec["secrets"]}

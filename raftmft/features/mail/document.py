@@ -7,7 +7,6 @@ from collections.abc import Iterator
 from typing import Any
 
 from raftmft.core.identity.access.fields import Fields, told
-from raftmft.core.levels import RELEASE_0_4, not_yet
 from raftmft.core.mail.commands import MailServerSet
 from raftmft.core.mail.server import StoredServer, stored_server
 from raftmft.features.mail import model
@@ -50,13 +49,10 @@ def plan_all(plan: ConfigPlan) -> None:
 
 def _plan_server(plan: ConfigPlan, before: StoredServer | None, given: Fields) -> None:
     """A section without any secret keeps the stored ones. Otherwise it lists all that the server is to have."""
-    if plan.stored.level < RELEASE_0_4:
-        raise ValueError(not_yet(RELEASE_0_4, plan.stored.level))
     fields = model.MailServer.defaults() | model.MailServerInFile.read(given)
     references = {name: fields.pop(name) for name in model.SECRETS if name in fields}
     values = {name: (text := plan.secret(one)) and model.read_secret(name, text) for name, one in references.items()}
     spec = model.changed(before.spec if before and not references else {}, fields, values)
-    model.check_level(spec, plan.stored.level)
     sealed = _sealed(plan, before, spec, {name: value for name, value in values.items() if value}, references)
     if before is None or (spec, sealed) != before:
         plan.add(Phase.CONNECTIONS, MailServerSet(json.dumps(spec), sealed, plan.actor))

@@ -14,7 +14,6 @@ from typing import Annotated, ClassVar, Literal
 from pydantic import AfterValidator, Field
 
 from raftmft.cluster.certificates import SealBroken
-from raftmft.core.levels import RELEASE_0_5, not_yet
 from raftmft.core.mail.server import StoredServer
 from raftmft.features.mail.oauth import token_url_of
 from raftmft.features.mail.smtp import SmtpServer
@@ -119,12 +118,6 @@ def changed(before: Fields, fields: Fields, secrets: Mapping[str, str | None]) -
     if allowed and allowed[0] not in (*given, *reused):
         raise ValueError(f"the login needs {_words(allowed[0])} (--{allowed[0].replace('_', '-')}-file)")
     return spec | {"secrets": sorted([*given, *reused])}
-
-
-def check_level(spec: Fields, level: int) -> None:
-    """Raises ValueError if some members could not send with these settings."""
-    if level < RELEASE_0_5 and not spec["from"].isascii():
-        raise ValueError(f"a sender that is not ASCII: {not_yet(RELEASE_0_5, level)}")
 
 
 def has_same_receiver(before: Fields, spec: Fields) -> bool:

@@ -14,7 +14,6 @@ from contextlib import suppress
 import trio
 
 from raftmft.cluster.certificates import SealBroken
-from raftmft.core.command import RELEASE_0_5
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.mail.commands import MailTokenLease, MailTokenRelease
 from raftmft.core.mail.server import rotated_token, stored_server
@@ -47,7 +46,7 @@ class RefreshTokens:
 
         Cancellation waits for a request that has begun, because its answer may have the only valid token.
         """
-        if not options.get("refresh_token") or self._machine.settings.level < RELEASE_0_5:
+        if not options.get("refresh_token"):
             return await request(options)
         await self._release()
         await self._lease()

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from raftmft.core.levels import RELEASE_0_5, not_yet
 from raftmft.core.links import commands as c
 from raftmft.core.links import notices
 from raftmft.core.links.registry import MAX_EMAILS
@@ -52,8 +51,6 @@ class ShareLinkChangeRequests:
 
     async def _addressees(self, addresses: list[str]) -> tuple[c.Addressee, ...]:
         await self._epoch.barrier()
-        if self._epoch.level < RELEASE_0_5:
-            raise Rejected(Code.CONFLICT, not_yet(RELEASE_0_5, self._epoch.level))
         if problem := self._mailer.obstacle(notices.TEMPLATE):
             raise Rejected(Code.CONFLICT, problem)
         emails = list(dict.fromkeys(map(email_of, addresses)))[: MAX_EMAILS + 1]  # enough to be refused

@@ -1,7 +1,7 @@
 """Issues the one-time codes of share links.
 
 A request is answered before its code is committed, so the time of the reply does not show whether the address is
-listed. The commit queues the message. Below feature level 13, the message is instead sent from here, and is tried once.
+listed. The commit queues the message.
 """
 
 from __future__ import annotations
@@ -12,17 +12,14 @@ from typing import NamedTuple
 
 import trio
 
-from raftmft.core.command import RELEASE_0_4
-from raftmft.core.links.commands import ShareLinkCodeIssue, ShareLinkCodeSend
+from raftmft.core.links.commands import ShareLinkCodeSend
 from raftmft.core.links.unlocking import TEMPLATE
 from raftmft.core.mail.outbox import SEALED_AS
 from raftmft.core.outcome import Code
 from raftmft.errors import RaftmftError
 from raftmft.features.mail.mailer import Mailer
-from raftmft.features.mail.templates.links import code_letter
 from raftmft.features.share_links.proofs import code_hash, new_code
 from raftmft.logs.lines import fields
-from raftmft.node.egress.errors import Failed
 from raftmft.node.keys.vault import Vault
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.errors import Rejected
@@ -88,7 +85,7 @@ class CodeIssuer:
         async for request in self._requests:
             try:
                 await self._issue(request)
-            except (Failed, RaftmftError) as error:
+            except RaftmftError as error:
                 self._refused(request.link, request.address, f"no code was sent to {request.email}: {error}")
                 if not (isinstance(error, Rejected) and error.code == Code.LIMIT):
                     log.warning(
@@ -102,17 +99,10 @@ class CodeIssuer:
             note_run()
 
     async def _issue(self, request: CodeRequest) -> None:
-        """A paused cluster refuses both commands, as it refuses every use of a link."""
+        """A paused cluster refuses the command, as it refuses every use of a link."""
         code = new_code()
-        issue = (
-            request.link,
-            self._member,
-            request.address,
-            request.email,
-            code_hash(request.token, request.email, code),
+        hashed = code_hash(request.token, request.email, code)
+        sealed = await self._vault.seal(SEALED_AS, code.encode())
+        await self._epoch.value(
+            ShareLinkCodeSend(request.link, self._member, request.address, request.email, hashed, sealed)
         )
-        if self._epoch.level >= RELEASE_0_4:
-            await self._epoch.value(ShareLinkCodeSend(*issue, await self._vault.seal(SEALED_AS, code.encode())))
-        else:
-            await self._epoch.value(ShareLinkCodeIssue(*issue))
-            await self._mailer.send(TEMPLATE, code_letter(code), request.email)

@@ -5,11 +5,9 @@ from __future__ import annotations
 from dataclasses import replace
 
 from raftmft.core.identity.access.private_storage import sending_path
-from raftmft.core.levels import RELEASE_0_5, not_yet
 from raftmft.core.links.commands import ShareLinkSend
 from raftmft.core.links.sendings.commands import DraftCreate, DraftProtect
 from raftmft.core.machine.state_machine import Machine
-from raftmft.core.outcome import Code
 from raftmft.core.state import Refuse
 from raftmft.features.share_links.owners import ShareLinkOwners
 from raftmft.node.runtime.epoch import Epoch
@@ -58,8 +56,6 @@ class DraftOwners:
     async def _checked(self, worker: Worker, request: m.PrepareDraft) -> tuple[m.OwnDraft, ShareLinkSend, str]:
         """Returns the existing or new draft, and the command and token of its link. Raises Rejected."""
         command, token = await self._owners.command_of(worker, request.link, is_private=True)
-        if self._epoch.level < RELEASE_0_5:
-            raise Rejected(Code.CONFLICT, not_yet(RELEASE_0_5, self._epoch.level))
         assert isinstance(command, ShareLinkSend)
         try:
             uid = self._links.visitors.principal_of(command.session).uid

@@ -14,7 +14,7 @@ from typing import Any
 import trio
 
 from raftmft.core import commands as c
-from raftmft.core.command import RELEASE_0_4, Path
+from raftmft.core.command import Path
 from raftmft.core.fs.namespace import DIRECTORY
 from raftmft.core.identity.access.divisions import GRANTS_QUERY, Division
 from raftmft.core.identity.access.views import Mount
@@ -42,7 +42,7 @@ _DIRECTORY = {"location": str, "owners": [str], "readers": str}
 
 def find_exposed(state: ConfigView) -> list[dict[str, Any]]:
     """Returns the first MAX_LISTED directories. The cost depends on the grants and links, and not on the files."""
-    return list(islice(_exposed(state), MAX_LISTED)) if state.level >= RELEASE_0_4 else []
+    return list(islice(_exposed(state), MAX_LISTED))
 
 
 def _timed(state: ConfigView) -> tuple[list[dict[str, Any]], float]:

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from raftmft.cluster.walks import QUERY_COST, SLICE, Walk
-from raftmft.core.levels import RELEASE_0_5, not_yet
 from raftmft.core.links.history import ShareLinkHistoryEntry
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.outcome import Code
@@ -34,8 +33,6 @@ async def search(
     """
     history = machine.share_links.history
     walk = Walk()
-    if not history.is_on:
-        raise Rejected(Code.CONFLICT, not_yet(RELEASE_0_5, machine.settings.level))
     try:
         query = NameQuery(text.encode("utf-8", "replace")) if text.strip() else None
     except ValueError as error:

@@ -11,7 +11,6 @@ import trio
 
 from raftmft.cluster.walks import QUERY_COST, Walk
 from raftmft.core.identity.access.fields import EMAIL, USER
-from raftmft.core.levels import RELEASE_0_4, RELEASE_0_5, not_yet
 from raftmft.core.links import notices
 from raftmft.core.links.commands import (
     Addressee,
@@ -92,10 +91,6 @@ class ShareLinkOwners:
         emails = tuple(dict.fromkeys([*map(email_of, request.emails), *(recipients if request.needs_code else ())]))
         details = replace(request.details, message=_tidied(request.details.message))
         has_details = bool(is_private or recipients or request.names or any(astuple(details)))
-        if has_details and self._epoch.level < RELEASE_0_4:
-            raise Rejected(Code.CONFLICT, not_yet(RELEASE_0_4, self._epoch.level))
-        if self._epoch.level < RELEASE_0_5 and not all(map(str.isascii, (*recipients, *emails))):
-            raise Rejected(Code.CONFLICT, f"an address that is not ASCII: {not_yet(RELEASE_0_5, self._epoch.level)}")
         if is_allowed:
             self._check_mail(user, has_codes=bool(emails), has_recipients=bool(recipients), notifies=details.notifies)
         expires_ms = self.expiry_ms(request.expires)
@@ -145,8 +140,7 @@ class ShareLinkOwners:
             self._shown(link, request.origin, is_brief=True)
             async for link in Walk().over(records.active(now_ms(), user), QUERY_COST)
         ]
-        has_details = self._epoch.level >= RELEASE_0_4
-        can_mail = has_details and not self._mailer.obstacle(notices.TEMPLATE)
+        can_mail = not self._mailer.obstacle(notices.TEMPLATE)
         return m.OwnLinks(
             links,
             records.kinds_of(user),
@@ -154,10 +148,8 @@ class ShareLinkOwners:
             not code_obstacle(self._mailer),
             can_mail,
             can_mail and self._has_address(user),
-            has_details,
             records.protections_of(user),
             password_requirements(self._machine.options, ""),
-            self._epoch.level >= RELEASE_0_5,
         )
 
     @handles

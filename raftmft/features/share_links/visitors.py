@@ -133,11 +133,10 @@ class ShareLinkVisitors:
             if self._links.records.is_withdrawn(link.id, email):
                 self._refused(link.id, request.address, _withdrawn_from(email))
                 raise Rejected(Code.NOT_FOUND, UNAVAILABLE)
-            if self._links.identities.is_on:
-                cookie = request.cookie or self._proofs.cookie_for(link, request.address, request.software)
-                identity = identity_of(link, cookie, email)
-                if link.kind == SHARE and not link.version:
-                    await self._update_time()
+            cookie = request.cookie or self._proofs.cookie_for(link, request.address, request.software)
+            identity = identity_of(link, cookie, email)
+            if link.kind == SHARE and not link.version:
+                await self._update_time()
             unfinished = self._links.downloads.unfinished(link.id, keys_of(identity, request.address, email))
             if link.is_used_up and not unfinished:
                 self._refused(link.id, request.address, NO_DOWNLOADS_LEFT)

@@ -20,9 +20,8 @@ from typing import NamedTuple
 import trio
 from argon2 import PasswordHasher, Type
 
-from raftmft.core.command import RELEASE_0_5
 from raftmft.core.identity.brute_force import FREE_ATTEMPTS, delay_after_ms
-from raftmft.core.identity.commands import Guessed, SecretsRefused
+from raftmft.core.identity.commands import SecretsRefused
 from raftmft.core.identity.credentials.bans import parse_host
 from raftmft.core.identity.credentials.key_authorization import UNKNOWN_KEY
 from raftmft.core.identity.credentials.totp import NO_TRIES_LEFT
@@ -105,10 +104,9 @@ class FailedLogins:
             nursery.start_soon(self._seen.run)
 
     def salt(self, account: str, address: str) -> bytes:
-        """Returns the salt of fingerprints, or b"" below their feature level or without the cluster key."""
-        if self._epoch.level >= RELEASE_0_5:
-            with suppress(RaftmftError):
-                return keyed_hash(self._cluster_key(), "wrong secret", self._brute_force.network_of(address), account)
+        """Returns the salt of fingerprints, or b"" without the cluster key."""
+        with suppress(RaftmftError):
+            return keyed_hash(self._cluster_key(), "wrong secret", self._brute_force.network_of(address), account)
         return b""
 
     async def prepare(self, user: str, address: str, secret: Secret, hashing: Callable[..., Awaitable[bytes]]) -> None:
@@ -158,8 +156,4 @@ class FailedLogins:
 
     async def _report(self, attempts: list[tuple[str, str, bytes, int]]) -> None:
         with suppress(RaftmftError):  # without a quorum, no password is checked either
-            await self._epoch.execute(
-                SecretsRefused(tuple(attempts))
-                if self._epoch.level >= RELEASE_0_5
-                else Guessed(tuple(attempt[:2] for attempt in attempts))
-            )
+            await self._epoch.execute(SecretsRefused(tuple(attempts)))

@@ -34,7 +34,6 @@ from raftmft.core.identity.credentials.saslprep import decomposed, password_form
 from raftmft.core.identity.credentials.user_certificates import is_certificate
 from raftmft.core.identity.refusals import UNKNOWN_USER, WRONG_PASSWORD
 from raftmft.core.identity.sessions import MAX_CLIENT_CHARS
-from raftmft.core.levels import EXPECTED_FILES, WEB_ACCESS
 from raftmft.core.options import PASSWORD_CACHE_KEY
 from raftmft.core.outcome import Code
 from raftmft.core.protocols import HTTPS, SFTP
@@ -408,7 +407,7 @@ class Logins:
                 if is_password:
                     credential = await self._renewed(user, address, credential, new, can_ask=protocol in (SFTP, HTTPS))
                 login = (self._member, self._epoch.number, user, address, method, credential, key, step)
-                if client and self._epoch.level >= EXPECTED_FILES:
+                if client:
                     command: Login = ClientLogin(*login, clipped(client, MAX_CLIENT_CHARS))
                 else:
                     command = Login(*login)
@@ -530,7 +529,7 @@ class Logins:
         try:
             await self._epoch.execute(
                 LoginRefused(self._member, refusals)
-                if protocol == SFTP or self._epoch.level < WEB_ACCESS
+                if protocol == SFTP
                 else ProtocolLoginRefused(self._member, refusals, protocol)
             )
         except OutcomeUnknown:

@@ -16,7 +16,7 @@ from typing import Any
 
 import trio
 
-from raftmft.cluster.links import PeerLinks, RequestFailed
+from raftmft.cluster.links import PeerLinks
 from raftmft.core.identity.commands import Login
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.protocols import POOLED_PROTOCOLS
@@ -84,8 +84,8 @@ class SessionLimitWaiter:
         args = {"relays": relays, "pooled": list(pooled)} if pooled else {"relays": relays}
         try:
             return bool(await self._links.request(member, OPERATION, args, timeout_s=ASK_LIMIT_S))
-        except RaftmftError as error:
-            return isinstance(error, RequestFailed)  # An older version does not know this request, but is alive.
+        except RaftmftError:
+            return False
 
     async def _answer(self, _: str, args: dict[str, Any]) -> bool:
         """Whether this node's sessions are alive. After a restart, its old sessions count until it has a new epoch."""

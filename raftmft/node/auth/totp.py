@@ -76,7 +76,7 @@ class Codes:
         """
         code = "".join(code.split())
         recovery = self._state.machine.totp.recovery
-        recovery_hash = recovery_codes.hash_of(code) if protocol == HTTPS and recovery.is_available else ""
+        recovery_hash = recovery_codes.hash_of(code) if protocol == HTTPS else ""
         if not recovery_hash and (len(code) != DIGITS or not code.isascii() or not code.isdigit()):
             raise Rejected(Code.INVALID, MALFORMED_CODE)  # for any first factor; it does not use up an attempt
         tried = await self._epoch.value(TotpTry(self._member, self._epoch.number, user, address, credential))

@@ -15,7 +15,6 @@ from raftmft.core.identity.access.fields import RAW_NAMES, REUSE_EXEMPT, UNCLEAN
 from raftmft.core.identity.commands import FtpLogin, FtpTransport, Login, SessionClient
 from raftmft.core.identity.credentials.password_policy import MUST_CHANGE
 from raftmft.core.identity.ftp_logins import FOREIGN_CERTIFICATE, NO_USAGE, effective_transport, transport_problem
-from raftmft.core.levels import RELEASE_0_4
 from raftmft.core.outcome import Code
 from raftmft.core.protocols import FTPS
 from raftmft.logs.lines import fields
@@ -130,8 +129,7 @@ class FtpLogins:
 
     @handles
     async def _wants_raw_names(self, _: Worker, request: WantsRawNames) -> bool:
-        """Members of an older version would not understand an escaped name."""
-        return self._state.machine.settings.level < RELEASE_0_4 or self._has_setting(request.user, RAW_NAMES)
+        return self._has_setting(request.user, RAW_NAMES)
 
     @handles
     async def _waives_session_reuse(self, worker: Worker, request: WaivesSessionReuse) -> str:

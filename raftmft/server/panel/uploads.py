@@ -103,9 +103,8 @@ class Uploads:
         await self._epoch.barrier()
         machine = self._state.machine
         names = await read_view(machine.path, lambda view: {kind: set(view.catalog.names(kind)) for kind in SECTIONS})
-        level = machine.settings.level
         rules = (machine.options.get(LENGTH_KEY), machine.options.get(KINDS_KEY))
-        return Cluster(names.__getitem__, lambda: level, lambda: rules)
+        return Cluster(names.__getitem__, lambda: rules)
 
 
 def _read(body: dict[str, Any]) -> Findings:

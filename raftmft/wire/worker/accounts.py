@@ -103,8 +103,8 @@ class Account:
     has_trash: bool
     links: list[str]
     password_requirements: str
-    recovery_codes: int | None = None
-    """How many are left, or None if the cluster's feature level has none."""
+    recovery_codes: int = 0
+    """How many are left."""
     start_directory: str = "/"
     password_expires: str | None = None
 

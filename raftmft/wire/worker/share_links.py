@@ -112,10 +112,8 @@ class OwnLinks:
     can_send_codes: bool
     can_mail: bool
     can_notify: bool
-    can_have_details: bool
     protections: list[str]
     password_requirements: str
-    can_send_privately: bool
 
 
 @unchanging
@@ -133,8 +131,8 @@ class OpenedLink:
 
     `secret` logs the visitor in as a credential of the kind LINK. It is "" while the link is locked, and the worker
     must then reveal only whether a password or a code is needed. `cookie` is the visitor's new or existing one, and
-    `identity` is derived from it. Both are "" below feature level 13. `sender` is the owner's name and address, if
-    the link shows them. `is_personal` says that the token is that of one recipient.
+    `identity` is derived from it. `sender` is the owner's name and address, if the link shows them. `is_personal`
+    says that the token is that of one recipient.
     """
 
     kind: str

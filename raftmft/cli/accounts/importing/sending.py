@@ -79,9 +79,7 @@ def _cluster(client: Client) -> Cluster:
     def option(key: str) -> int:
         return int(client.get(f"/api/v1/config/{key}")["value"])
 
-    return Cluster(
-        names, lambda: client.get("/api/v1/status")["feature_level"], lambda: (option(LENGTH_KEY), option(KINDS_KEY))
-    )
+    return Cluster(names, lambda: (option(LENGTH_KEY), option(KINDS_KEY)))
 
 
 def _hash_passwords(accounts: list[Account]) -> None:

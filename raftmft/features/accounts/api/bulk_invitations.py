@@ -20,7 +20,6 @@ from raftmft.core.audit.formats import csv_text, iso
 from raftmft.core.identity.access.catalog import missing
 from raftmft.core.identity.access.fields import EMAIL, GROUP, USER, Change, Fields, moment_ms
 from raftmft.core.identity.credentials.saslprep import composed
-from raftmft.core.levels import RELEASE_0_5, not_yet
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.options import MAIL_ADDRESS_KEY, MAIL_USER_KEY
 from raftmft.core.outcome import Code
@@ -129,8 +128,6 @@ class BulkInvitationsApi:
 
     async def _invite(self, call: Call) -> Any:
         await self._epoch.barrier()
-        if self._epoch.level < RELEASE_0_5:
-            raise Rejected(Code.CONFLICT, not_yet(RELEASE_0_5, self._epoch.level))
         origin = self._invitations.origin()
         is_dry_run = call.body.get("dry_run", False)
         try:

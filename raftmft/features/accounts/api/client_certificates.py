@@ -10,10 +10,8 @@ from raftmft.core.identity.accepted_certificates import ACCEPT, WITHDRAW, ids_of
 from raftmft.core.identity.access.fields import ACCEPTED_CERTIFICATES, CERTIFICATES, USER, Change, Fields, moment_ms
 from raftmft.core.identity.credentials.saslprep import composed
 from raftmft.core.identity.ftp_logins import needs_certificate
-from raftmft.core.levels import RELEASE_0_5, not_yet
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.options import FTP_CAS_KEY, MAX_CERTIFICATES_CHARS
-from raftmft.core.outcome import Code
 from raftmft.core.state import Refuse
 from raftmft.node.api.attention import command_for
 from raftmft.node.api.fields import Field, validating
@@ -23,7 +21,7 @@ from raftmft.node.config.view import ConfigView, read_view
 from raftmft.node.host.clock import now_ms
 from raftmft.node.listener.client_cas import describe
 from raftmft.node.runtime.epoch import Epoch
-from raftmft.node.runtime.errors import BadRequest, Rejected
+from raftmft.node.runtime.errors import BadRequest
 from raftmft.text import certificate_lists
 from raftmft.text.certificate_lists import fingerprints_of, id_of, parts_of_id
 
@@ -112,8 +110,6 @@ class ClientCertificatesApi:
     async def _change(self, call: Call, verb: str, certificate: str) -> str:
         """Commits the change, and returns the user's stored name."""
         await self._epoch.barrier()
-        if self._epoch.level < RELEASE_0_5:
-            raise Rejected(Code.CONFLICT, not_yet(RELEASE_0_5, self._epoch.level))
         name: str = call.path["user"]
         user = name if self._machine.catalog.has(USER, name) else composed(name)
         await arrange(self._epoch, [Change(verb, USER, user, {"certificate": certificate})], call.actor)

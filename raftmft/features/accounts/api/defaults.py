@@ -6,9 +6,7 @@ from typing import Any
 
 from raftmft.core.identity.access.fields import DEFAULTS, GROUP, OPTION, TOTP_REQUIRED, TRASH, Change
 from raftmft.core.identity.credentials.saslprep import composed
-from raftmft.core.levels import RELEASE_0_5, not_yet
 from raftmft.core.options import ON
-from raftmft.core.outcome import Code
 from raftmft.core.retention.commands import DefaultTrashStep
 from raftmft.features.accounts import defaults
 from raftmft.features.accounts.api.terms import tidied
@@ -18,7 +16,7 @@ from raftmft.node.api.previews import Previews
 from raftmft.node.config.impact import Impact
 from raftmft.node.config.proposing import arrange
 from raftmft.node.config.view import read_view
-from raftmft.node.runtime.errors import BadRequest, Rejected
+from raftmft.node.runtime.errors import BadRequest
 
 _SHAPE = {
     TOTP_REQUIRED: bool,
@@ -65,8 +63,6 @@ class DefaultsApi(Previews):
     async def _set(self, call: Call) -> Any:
         if not call.body:
             raise BadRequest(f"nothing to set; give {TOTP_REQUIRED} or {TRASH}")
-        if self._epoch.level < RELEASE_0_5:
-            raise Rejected(Code.CONFLICT, not_yet(RELEASE_0_5, self._epoch.level))
         changes = [
             Change("set", OPTION, defaults.OPTION_OF[field], {"value": ON if new is True else str(new or "")})
             for field, new in tidied(GROUP, call.body).items()

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from raftmft.core import levels
 from raftmft.core.audit.formats import iso
 from raftmft.core.identity.access.catalog import missing
 from raftmft.core.identity.access.fields import USER
@@ -120,8 +119,6 @@ class InvitationsApi:
     async def _user(self, call: Call) -> str:
         """Returns the stored name of the requested user, after a barrier. Raises Rejected."""
         await self._epoch.barrier()
-        if self._epoch.level < levels.RELEASE_0_4:
-            raise Rejected(Code.CONFLICT, levels.not_yet(levels.RELEASE_0_4, self._epoch.level))
         given = str(call.path["name"])
         for name in (given, composed(given)):
             if self._machine.users.get(name) is not None:

@@ -11,7 +11,6 @@ from raftmft.cluster.certificates import SealBroken
 from raftmft.core.identity.access.catalog import missing
 from raftmft.core.identity.access.fields import EMAIL, USER
 from raftmft.core.identity.credentials.saslprep import composed, login_name
-from raftmft.core.levels import not_yet
 from raftmft.core.names import user_name_problem
 from raftmft.core.outcome import Code
 from raftmft.core.renaming.commands import UserRename, UserRenameStep
@@ -78,8 +77,6 @@ class RenamingApi(Previews):
         return value | {"name": command.new_name, "warnings": impact.document()["warnings"]}
 
     async def _impact(self, command: UserRename) -> Impact:
-        if (level := self._machine.settings.level) < UserRename.feature_level:
-            return Impact(refusal=not_yet(UserRename.feature_level, level))
         return await self._scan(rename_impact, command.name, command.new_name, command.email)
 
     def _command(self, name: str, given: Mapping[str, Any], actor: str) -> UserRename:

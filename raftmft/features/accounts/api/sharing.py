@@ -7,7 +7,6 @@ from functools import partial
 from typing import Any
 
 from raftmft.cluster.walks import Walk
-from raftmft.core.command import RELEASE_0_5
 from raftmft.core.identity.access.catalog import missing
 from raftmft.core.identity.access.fields import (
     FOLDER,
@@ -187,7 +186,7 @@ class SharingApi:
         if verb == "set" and not call.body:
             raise BadRequest("nothing to set; give at least one field")
         fields = tidied(kind, call.body) | call.query
-        if (verb, kind) == ("add", GROUP) and self._catalog.level >= RELEASE_0_5 and any(map(fields.get, REQUIREMENTS)):
+        if (verb, kind) == ("add", GROUP) and any(map(fields.get, REQUIREMENTS)):
             # A stored field, so that neither an upgrade nor an older document widens what managers can reach.
             fields.setdefault(KEEPS_MANAGERS, not fields.get("managers") and not fields.get("links"))
         await self._make(call, Change(verb, kind, _name(call), fields))

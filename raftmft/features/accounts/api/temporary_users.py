@@ -9,9 +9,7 @@ from typing import Any
 from raftmft.core.identity.access.fields import USER, Change
 from raftmft.core.identity.commands import TemporaryUserAdd
 from raftmft.core.identity.sessions import LastLogin
-from raftmft.core.levels import RELEASE_0_6, not_yet
 from raftmft.core.names import TEMPORARY_NAMES_SQL
-from raftmft.core.outcome import Code
 from raftmft.features.accounts.api.users import key_line
 from raftmft.node.api.fields import Field
 from raftmft.node.api.operations import OPERATOR, V1, ApiOperation, Call
@@ -67,7 +65,5 @@ class TemporaryUsersService:
 
     async def _add(self, call: Call) -> Any:
         await self._epoch.barrier()
-        if self._epoch.level < RELEASE_0_6:
-            raise Rejected(Code.CONFLICT, not_yet(RELEASE_0_6, self._epoch.level))
         label = f"{call.body['purpose']}-{secrets.token_hex(4)}"
         return await self._epoch.value(TemporaryUserAdd(label, key_line(call.body["key"]), call.actor))

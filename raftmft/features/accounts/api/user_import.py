@@ -8,10 +8,8 @@ from typing import Any
 from pydantic import TypeAdapter, ValidationError
 
 from raftmft.core.identity.access.fields import FOLDER, GROUP, USER, Change, Fields
-from raftmft.core.identity.staging import MAX_CHANGES, MAX_PLANNED_CHANGES
-from raftmft.core.levels import RELEASE_0_4, RELEASE_0_5, not_yet
+from raftmft.core.identity.staging import MAX_PLANNED_CHANGES
 from raftmft.core.options import PROTOCOLS_KEY
-from raftmft.core.outcome import Code
 from raftmft.features.accounts.grant_checks import check_changes
 from raftmft.features.accounts.importing.findings import MAX_FILE_BYTES, Findings
 from raftmft.features.accounts.importing.preparing import salt_of
@@ -25,7 +23,6 @@ from raftmft.node.config.plans import run_plan
 from raftmft.node.config.tenants import MODELS
 from raftmft.node.config.view import ConfigView, read_view
 from raftmft.node.runtime.epoch import Epoch
-from raftmft.node.runtime.errors import Rejected
 from raftmft.node.runtime.state import ReplicatedState
 
 CHOICES = (
@@ -96,14 +93,12 @@ class UserImportApi:
         choices = Choices(**{one.name: value for one in CHOICES if (value := call.body.get(one.name))})
 
         def plan(view: ConfigView) -> tuple[list[Change], Fields]:
-            if view.level < RELEASE_0_5 and choices != Choices():
-                raise Rejected(Code.CONFLICT, not_yet(RELEASE_0_5, view.level))
             if choices.overwrite and not choices.sync:
                 raise ValueError("--overwrite changes existing users; give --sync too")
             work = Reconciliation(view.catalog, found or _findings(call.body.pop("findings")), choices, dry_run=dry_run)
             done = work.plan(view.context.options.get(PROTOCOLS_KEY))
-            if len(work.steps) > (limit := MAX_PLANNED_CHANGES if view.level >= RELEASE_0_4 else MAX_CHANGES):
-                raise ValueError(f"one import makes at most {limit} changes; split the file")
+            if len(work.steps) > MAX_PLANNED_CHANGES:
+                raise ValueError(f"one import makes at most {MAX_PLANNED_CHANGES} changes; split the file")
             done["warnings"] += check_changes(view.catalog, work.steps)
             done["warnings"] += warnings_for_steps(view, work.steps)
             return work.steps, done

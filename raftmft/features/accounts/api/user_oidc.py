@@ -11,7 +11,7 @@ from raftmft.core.web_accounts.commands import UserProviderSet, UserUnbind
 from raftmft.features.accounts.export import user_provider_fields
 from raftmft.features.accounts.grant_checks import mapping_warnings
 from raftmft.features.accounts.model import USER_CLIENT_SECRET, UserProvider, user_provider_command
-from raftmft.node.api.fields import Field, fields_of, limit_field, read_resource, validating
+from raftmft.node.api.fields import Field, fields_of, limit_field, read_resource
 from raftmft.node.api.operations import ADMIN, OPERATOR, V1, ApiOperation, Call
 from raftmft.node.api.pasted import refuse_file_reference
 from raftmft.node.config.view import read_view
@@ -84,13 +84,11 @@ class UserOidcApi:
         fields = UserProvider.defaults() | read_resource(UserProvider, call.body)
         sealed = await self._vault.seal(USER_CLIENT_SECRET, call.body.get("client_secret", "").encode())
         await self._epoch.barrier()
-        with validating():
-            command = user_provider_command(fields, sealed, call.actor, self._epoch.level)
         before = self._machine.user_sign_ins.provider.get()
         warnings = await read_view(self._machine.path, lambda view: mapping_warnings(view.catalog, fields["group_map"]))
         if before is not None and before.group_map and not fields["group_map"]:
             warnings.append("the group map was removed, so single sign-on no longer creates users or sets their groups")
-        await self._epoch.value(command)
+        await self._epoch.value(user_provider_command(fields, sealed, call.actor))
         return await self._show(call) | {"warnings": warnings}
 
     async def _remove(self, call: Call) -> Any:

@@ -19,7 +19,6 @@ from raftmft.core.identity.credentials.saslprep import composed, login_name
 from raftmft.core.identity.last_use import unused_since
 from raftmft.core.identity.managers import Managers
 from raftmft.core.identity.users import MAX_SESSIONS, ORDERS, KeyRow, UserRow, search_users
-from raftmft.core.levels import EXPECTED_FILES, SAFE_TRASH, not_yet
 from raftmft.core.names import user_name_problem
 from raftmft.core.outcome import Code
 from raftmft.features.accounts import group_policies, name_references
@@ -93,14 +92,14 @@ REVOKED = {
 }
 _NAME = Field("name", "text", "the user's name")
 _FIELDS = {field.name: field for field in body_of(terms.USER)}
-_NEWER = body_of(terms.USER, (*COLUMNS, "keys", "directory"))
-"""A request without any of these fields becomes a command that every feature level supports."""
+_EXTENDED = body_of(terms.USER, (*COLUMNS, "keys", "directory"))
+"""The fields that UserAdd and UserSet lack. A request with one of them becomes a configuration change."""
 _LIMITS = (
     Field("password", "text", "the password; an empty string means no password", most=MAX_PASSWORD_BYTES),
     _FIELDS["quota_bytes"],
     _FIELDS["read_only"],
     replace(_FIELDS["max_sessions"], high=MAX_SESSIONS),  # the bound of UserAdd and UserSet
-    *_NEWER,
+    *_EXTENDED,
 )
 
 
@@ -253,8 +252,7 @@ class UsersApi:
         await self._epoch.barrier()
         machine = self._state.machine
         part = machine.managers.part_of(call.actor)
-        if (unused_s := call.query.pop("unused_s", 0)) and machine.settings.level < EXPECTED_FILES:
-            raise Rejected(Code.CONFLICT, not_yet(EXPECTED_FILES, machine.settings.level))
+        unused_s = call.query.pop("unused_s", 0)
         is_filtered = part is not None or unused_s
         first, most = (call.query.pop("offset", 0), call.query.pop("limit", None)) if is_filtered else (0, None)
 
@@ -310,7 +308,7 @@ class UsersApi:
         return {"uid": uid, "warnings": warnings} if warnings else {"uid": uid}
 
     async def _add_with_columns(self, name: str, call: Call) -> int:
-        """Adds a user with the command that every feature level supports, and returns the uid."""
+        """Adds a user who has none of _EXTENDED, and returns the uid."""
         body = call.body
         added = await self._epoch.value(
             c.UserAdd(
@@ -377,8 +375,8 @@ class UsersApi:
         return await check_request(self._state.machine, self._epoch, [change], call.actor)
 
     async def _arranged(self, verb: str, name: str, call: Call) -> bool:
-        """Applies the request as a configuration change if it has a field in _NEWER. Returns whether it did."""
-        if not any(field.name in call.body for field in _NEWER):
+        """Applies the request as a configuration change if it has a field in _EXTENDED. Returns whether it did."""
+        if not any(field.name in call.body for field in _EXTENDED):
             return False
         fields = tidied(terms.USER, call.body)
         if "password" in call.body:
@@ -390,13 +388,10 @@ class UsersApi:
         name = await self._known_as(call)
         machine = self._state.machine
         remaining = await name_references.remaining_after_removal(machine, call.actor, name)
-        if self._epoch.level >= SAFE_TRASH:  # a large home is emptied in steps
-            removal = terms.Change("remove", terms.USER, name, {"force": True})
-            removed = {"sessions": await run_plan(self._epoch, self._state, [removal], call.actor)}
-        else:
-            removed = await self._epoch.value(c.UserRemove(name, call.actor))
+        removal = terms.Change("remove", terms.USER, name, {"force": True})
+        sessions = await run_plan(self._epoch, self._state, [removal], call.actor)  # a large home is emptied in steps
         dependents = await dependents_of(machine, self._features, terms.USER, name, call.actor)
-        return {**removed, "warnings": dependents + remaining}
+        return {"sessions": sessions, "warnings": dependents + remaining}
 
     async def _list_keys(self, call: Call) -> Any:
         return {"keys": (await self._show(call))["keys"]}

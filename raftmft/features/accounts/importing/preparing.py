@@ -6,12 +6,9 @@ import base64
 from collections.abc import Callable
 from typing import NamedTuple
 
-from raftmft.core.identity.access.fields import DISPLAY_NAME, EMAIL, FOLDER, GROUP, TERMS, USER
+from raftmft.core.identity.access.fields import FOLDER, GROUP, USER
 from raftmft.core.identity.credentials.password_policy import problem_of
 from raftmft.core.identity.credentials.saslprep import password_of
-from raftmft.core.levels import RELEASE_0_4, RELEASE_0_5, SAFE_TRASH
-from raftmft.core.protocols import SFTP, level_of_protocols
-from raftmft.errors import ConfigError
 from raftmft.features.accounts.importing.findings import Account, Fields, Findings
 from raftmft.features.accounts.importing.similar_names import match_groups, report_similar
 from raftmft.node.auth.failed_logins import HASHER
@@ -20,10 +17,9 @@ from raftmft.node.config.impact import some_of
 
 
 class Cluster(NamedTuple):
-    """Looks up the names of a kind, the feature level, and a password's minimum length and character classes."""
+    """Looks up the names of a kind, and a password's minimum length and character classes."""
 
     names: Callable[[str], set[str]]
-    level: Callable[[], int]
     password_rules: Callable[[], tuple[int, int]]
 
 
@@ -36,9 +32,6 @@ def prepare(found: Findings, cluster: Cluster, salts: dict[str, str], *, dry_run
     accounts = list(found.users.values())
     new = [account for account in accounts if account.name not in known]
     _check_existing_names(cluster, found, new, known)
-    _check_level(cluster, new)
-    _keep_people_in_notes(cluster, found, accounts)
-    _omit_newer_fields(cluster.level(), found)
     if plain := [account for account in accounts if account.password]:
         _check_passwords(cluster, found, plain, known)
     found.check()
@@ -105,51 +98,6 @@ def _check_existing_names(cluster: Cluster, found: Findings, new: list[Account],
     report_similar(found, "folder", found.folders, folders)
     for name in sorted(groups & {name for account in new for name in account.fields.get("groups", ())}):
         found.remarks.append(f"the group {name} already exists; its new members get its grants")
-
-
-def _omit_newer_fields(level: int, found: Findings) -> None:
-    """Leaves out the start directories and protocols that the cluster cannot store yet."""
-    for account in found.users.values():
-        fields = account.fields
-        if "start_directory" in fields and level < (needed := TERMS["start_directory"].level):
-            account.remark(f"sessions begin in /, because {fields.pop('start_directory')} needs feature level {needed}")
-        if "protocols" in fields and not found.is_table:
-            usable = [one for one in account.protocols if level_of_protocols(one) <= level]
-            fields["protocols"] = ",".join(usable) or fields["protocols"]
-            if fields["protocols"] == SFTP and level < TERMS["protocols"].level:
-                del fields["protocols"]
-
-
-def _check_level(cluster: Cluster, accounts: list[Account]) -> None:
-    """Raises ConfigError if the cluster cannot mount a subdirectory yet, and one of the accounts needs that."""
-    needing = [
-        account
-        for account in accounts
-        if any(grant.get("subdirectory", "/") not in ("", "/") for grant in account.fields.get("grants", ()))
-    ]
-    if needing and cluster.level() < SAFE_TRASH:
-        raise ConfigError(
-            f"{needing[0].where}: a mount with a subpath needs feature level {SAFE_TRASH}; upgrade all "
-            "members of the cluster, then import again"
-        )
-
-
-def _keep_people_in_notes(cluster: Cluster, found: Findings, accounts: list[Account]) -> None:
-    """Moves display names and addresses into the notes if the cluster has no fields for them yet."""
-    people = [account for account in accounts if account.fields.keys() & {DISPLAY_NAME, EMAIL}]
-    if people and cluster.level() < RELEASE_0_4:
-        for account in people:
-            account.add_note(account.fields.pop(DISPLAY_NAME, ""), account.fields.pop(EMAIL, ""))
-        found.remarks.append(
-            f"display names and email addresses need feature level {RELEASE_0_4}, and are kept only in the notes"
-        )
-    international = [account for account in people if not account.fields.get(EMAIL, "").isascii()]
-    if international and cluster.level() < RELEASE_0_5:
-        for account in international:
-            account.add_note(account.fields.pop(EMAIL))
-        found.remarks.append(
-            f"email addresses that are not ASCII need feature level {RELEASE_0_5}, and are kept only in the notes"
-        )
 
 
 def _check_passwords(cluster: Cluster, found: Findings, accounts: list[Account], known: set[str]) -> None:

@@ -10,7 +10,6 @@ from dataclasses import replace
 from raftmft.core.identity.access.catalog import Catalog
 from raftmft.core.identity.access.fields import DEFAULTS, FOLDER, GROUP, USER, Change, Fields
 from raftmft.core.identity.import_records import IMPORT, digest_of, origin_of
-from raftmft.core.levels import RELEASE_0_5
 from raftmft.core.protocols import is_allowed, parse_protocols
 from raftmft.features.accounts.importing import merging
 from raftmft.features.accounts.importing.findings import AS_DISABLED, PASSWORD_FIELDS, Account, Findings
@@ -55,7 +54,7 @@ class Choices:
 def records_of(catalog: Catalog, kind: str) -> dict[str, ImportedObjectRecord]:
     """Returns the records of a kind by imported name, except those of removed objects whose name is in use again."""
     query = "SELECT name, origin, record FROM imported_accounts WHERE kind = ? ORDER BY name"
-    rows = catalog.rows(query, kind) if catalog.level >= RELEASE_0_5 else []
+    rows = catalog.rows(query, kind)
     renamed = renamed_imports(catalog) if kind == USER else {}
     return {
         name: ImportedObjectRecord(**json.loads(record))
@@ -310,11 +309,8 @@ class Reconciliation:
         return {"set": fields, "expected": digest_of([origin_of(self._catalog, kind, name), replaced])}
 
     def _write(self, kind: str, name: str, record: ImportedObjectRecord, parts: Fields) -> None:
-        if self._catalog.level < RELEASE_0_5:
-            self.steps.append(Change("add", kind, name, parts["add"]))
-        else:
-            stored = {key: value for key in ImportedObjectRecord.__slots__ if (value := getattr(record, key))}
-            self.steps.append(Change(IMPORT, kind, name, parts | {"record": stored}))
+        stored = {key: value for key in ImportedObjectRecord.__slots__ if (value := getattr(record, key))}
+        self.steps.append(Change(IMPORT, kind, name, parts | {"record": stored}))
 
     def _describe(self, verb: str, kind: str, name: str, before: Fields, fields: Fields) -> None:
         ordered = dict(sorted(fields.items(), key=lambda pair: pair[0] in PASSWORD_FIELDS))  # as in `raftmft apply`
@@ -382,8 +378,6 @@ class Reconciliation:
                 f"({some_of(others)}), name that with --source"
             )
         unrecorded = set(self._catalog.names(USER)) - records.keys()
-        if self._catalog.level < RELEASE_0_5:
-            remarks.append(f"imports are recorded from feature level {RELEASE_0_5} on, which --sync needs")
         if listed := unrecorded & found.users.keys() - set(self._choices.overwrite):
             if self._choices.adopt:
                 remarks.append(

@@ -5,21 +5,16 @@ from __future__ import annotations
 from collections.abc import Collection
 
 from raftmft.core.identity.access.catalog import Catalog
-from raftmft.core.levels import RELEASE_0_5
 from raftmft.features.accounts.importing.findings import Findings
 from raftmft.features.accounts.importing.merging import ImportedObjectRecord
 
 
 def renamed_imports(catalog: Catalog) -> dict[str, str]:
     """Maps the names under which users were imported to their current names, where those differ."""
-    return (
-        {}
-        if catalog.level < RELEASE_0_5
-        else dict(
-            catalog.rows(
-                "SELECT i.name, a.name FROM imported_accounts i CROSS JOIN account_names a ON account = origin "
-                "WHERE kind = 'user' AND NOT ended AND a.name != i.name"
-            )
+    return dict(
+        catalog.rows(
+            "SELECT i.name, a.name FROM imported_accounts i CROSS JOIN account_names a ON account = origin "
+            "WHERE kind = 'user' AND NOT ended AND a.name != i.name"
         )
     )
 
@@ -42,14 +37,10 @@ def follow_renames(
     listed: dict[str, list[str]] = {}
     for name in found.users:
         listed.setdefault(aliases.get(name, name), []).append(name)
-    vacated = (
-        {}
-        if catalog.level < RELEASE_0_5
-        else dict(
-            catalog.rows(
-                "SELECT a.name, b.name FROM account_names a CROSS JOIN account_names b USING (account) "
-                "WHERE a.ended AND NOT b.ended AND a.name NOT IN (SELECT name FROM users)"
-            )
+    vacated = dict(
+        catalog.rows(
+            "SELECT a.name, b.name FROM account_names a CROSS JOIN account_names b USING (account) "
+            "WHERE a.ended AND NOT b.ended AND a.name NOT IN (SELECT name FROM users)"
         )
     )
     accounts = found.users

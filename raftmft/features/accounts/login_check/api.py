@@ -10,7 +10,6 @@ from typing import Any
 import trio
 
 from raftmft.cluster.walks import Walk
-from raftmft.core import levels
 from raftmft.core.audit.formats import iso_or_none
 from raftmft.core.identity.credentials.bans import AUTOMATIC_ACTOR, parse_host
 from raftmft.core.identity.credentials.saslprep import composed
@@ -99,15 +98,13 @@ class LoginCheckApi:
             **check(machine, user, now_ms(), address, closed, entry),
             "refusals": self._described(call, refusals),
             "bans": self._bans(user, refusals),
-            "refusals_recorded": machine.sessions.refusals.is_recorded,
+            "refusals_recorded": True,  # the CLI and the panel of 0.6.0 read it
         }
 
     async def _refusals(self, call: Call) -> Any:
         await self._epoch.barrier()
         machine = self._machine
         limit = call.query.get("limit", DEFAULT_REFUSALS)
-        if not machine.sessions.refusals.is_recorded:
-            raise Rejected(Code.CONFLICT, levels.not_yet(levels.RELEASE_0_5, machine.settings.level))
         if call.query.get("user"):
             rows = machine.sessions.refusals.of_user(self._user(call, call.query["user"]).name)
         elif (part := machine.managers.part_of(call.actor)) is None:

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from raftmft.core.audit.formats import iso
-from raftmft.core.command import RELEASE_0_5
 from raftmft.core.identity.accepted_certificates import ids_of, is_accepted
 from raftmft.core.identity.access.fields import CERTIFICATES, DIRECTORY, TOTP_EXEMPT, USER
 from raftmft.core.identity.credentials.bans import parse_host
@@ -241,14 +240,13 @@ def _second_factor(machine: Machine, user: UserRow, now_ms: int) -> Iterator[Rea
             f"The {machine.totp.requirement(name)} requires a second factor, and the user has not set one up.",
             Fix("user totp enable", name),
         )
-        if machine.settings.level >= RELEASE_0_5:
-            yield Reason(
-                "may-be-exempted",
-                ADMITTED,
-                r.SSH_AND_FTP,
-                "If the account is for an unattended program, it needs an exemption from the second factor instead.",
-                Fix("user set", name, "--totp-exempt", OPERATOR, TOTP_EXEMPT, False),
-            )
+        yield Reason(
+            "may-be-exempted",
+            ADMITTED,
+            r.SSH_AND_FTP,
+            "If the account is for an unattended program, it needs an exemption from the second factor instead.",
+            Fix("user set", name, "--totp-exempt", OPERATOR, TOTP_EXEMPT, False),
+        )
         yield Reason("must-enroll", ADMITTED, r.WEB, "The web client asks the user to set up a second factor.")
     elif machine.totp.get(name) is None:
         return

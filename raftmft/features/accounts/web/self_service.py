@@ -70,7 +70,7 @@ class SelfService:
             has_second_factor=machine.totp.get(user.name) is not None,
             is_second_factor_required=rules.is_totp_required(user),
             has_self_service=is_permitted,
-            recovery_codes=machine.totp.recovery.count(user.uid) if machine.totp.recovery.is_available else None,
+            recovery_codes=machine.totp.recovery.count(user.uid),
             can_change_password=is_permitted and is_local and bool(user.password_hash),
             password_requirements=password_requirements(machine.options, user.name),
             password_expires=iso_or_none(password.expires_ms(now_ms()) if password else 0),

@@ -14,8 +14,7 @@ from functools import partial
 
 import trio
 
-from raftmft.core import levels
-from raftmft.core.command import WEB_ACCESS, Command
+from raftmft.core.command import Command
 from raftmft.core.identity.access.fields import USER
 from raftmft.core.identity.commands import Login
 from raftmft.core.identity.credentials.password_policy import CANNOT_CHANGE, MUST_CHANGE
@@ -69,9 +68,7 @@ class SignIns:
         self._qr_threads = trio.CapacityLimiter(1)
 
     def check_open(self, user: str, address: str) -> None:
-        """Raises Rejected below the feature level, or for a banned address."""
-        if self._epoch.level < WEB_ACCESS:
-            raise Rejected(UNAVAILABLE, levels.not_yet(WEB_ACCESS, self._epoch.level))
+        """Raises Rejected for a banned address."""
         self._logins.check_not_banned(user, address, HTTPS)
 
     async def account(self, typed: str, address: str, *, by_email: bool = True) -> str:

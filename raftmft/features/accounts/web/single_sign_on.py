@@ -13,7 +13,6 @@ from contextlib import contextmanager, suppress
 from functools import partial
 
 from raftmft.cluster.limited_log import TrioLimitedLog
-from raftmft.core.command import RELEASE_0_4, RELEASE_0_5
 from raftmft.core.identity.access.fields import EMAIL, USER, Change, Fields
 from raftmft.core.identity.admins.accounts import StoredProvider
 from raftmft.core.identity.credentials.saslprep import composed
@@ -191,14 +190,11 @@ class SingleSignOn:
         """
         catalog = self._state.machine.catalog
         user = confirmed["user"]
-        if self._epoch.level < RELEASE_0_4 or self._uid(user) != confirmed["uid"]:
+        if self._uid(user) != confirmed["uid"]:
             return
         terms = catalog.terms(USER, user)
         fields = {field: value for field, value in confirmed.get("person", {}).items() if not terms.get(field)}
-        if EMAIL in fields and (
-            catalog.user_for_sign_in(fields[EMAIL]) not in (None, user)
-            or (catalog.level < RELEASE_0_5 and not fields[EMAIL].isascii())
-        ):
+        if EMAIL in fields and catalog.user_for_sign_in(fields[EMAIL]) not in (None, user):
             del fields[EMAIL]
         if fields:
             with suppress(RaftmftError):  # the next sign-in tries again

@@ -19,7 +19,6 @@ from typing import Any
 import trio
 
 from raftmft.cluster.certificates import SealBroken
-from raftmft.core.command import RELEASE_0_4, RELEASE_0_5
 from raftmft.core.identity.access.fields import DIRECTORY, DISPLAY_NAME, EMAIL, GROUP, USER, Change, Fields
 from raftmft.core.identity.credentials.bans import parse_host
 from raftmft.core.identity.credentials.key_restrictions import admits, parse_key_line
@@ -235,9 +234,8 @@ class Directories:
             changes["groups"] = sorted(groups)
         if account is None or set(map(parse_key_line, account["keys"])) != set(map(parse_key_line, entry.keys)):
             changes["keys"] = list(entry.keys)
-        email = entry.email if entry.email.isascii() or catalog.level >= RELEASE_0_5 else ""
-        for term, value in ((DISPLAY_NAME, entry.display_name), (EMAIL, email)):
-            if value and catalog.level >= RELEASE_0_4 and (account is None or account[term] != value):
+        for term, value in ((DISPLAY_NAME, entry.display_name), (EMAIL, entry.email)):
+            if value and (account is None or account[term] != value):
                 changes[term] = value
         return changes
 

@@ -46,7 +46,7 @@ class Challenges:
         answers = [self._take_own(request.key)]
 
         async def ask(member: str) -> None:
-            with suppress(RaftmftError, *NONSENSE):  # it has failed, or runs an older version
+            with suppress(RaftmftError, *NONSENSE):
                 age_s, had_content = await self._links.request(
                     member, OPERATION, {"key": request.key}, timeout_s=ASK_LIMIT_S
                 )

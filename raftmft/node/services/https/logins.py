@@ -12,8 +12,6 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any, NamedTuple
 
-from raftmft.core import levels
-from raftmft.core.command import WEB_ACCESS
 from raftmft.core.identity.commands import ProtocolLogin, VisitorLogin
 from raftmft.core.identity.credentials.bans import AUTOMATIC_ACTOR, parse_host
 from raftmft.core.identity.credentials.password_policy import EXPIRED_PASSWORD, MUST_CHANGE
@@ -144,8 +142,6 @@ class HttpsLogins:
 
     def _check_open(self, request: LogInByCredential) -> None:
         """Refuses a login before any work."""
-        if self._epoch.level < WEB_ACCESS:
-            raise Rejected(UNAVAILABLE, levels.not_yet(WEB_ACCESS, self._epoch.level))
         if request.kind == PASSWORD or self._state.machine.bans.blocks(parse_host(request.address), now_ms()):
             self._logins.check_not_banned(request.user, request.address, _protocol_of(request))
 

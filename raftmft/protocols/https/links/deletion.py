@@ -17,7 +17,7 @@ _DELETED = "The files are deleted permanently, or will be when their legal hold 
 def routes(site: Site) -> list[HttpRoute]:
     """Returns the routes."""
 
-    def route(path: str, noun: str, summary: str, conflict: str) -> HttpRoute:
+    def route(path: str, noun: str, summary: str, errors: dict[int, str]) -> HttpRoute:
         async def delete(request: HttpRequest) -> Response:
             return await site.access.serve(request, partial(_delete, site, noun, request.params["id"]))
 
@@ -27,19 +27,19 @@ def routes(site: Site) -> list[HttpRoute]:
             delete,
             openapi.operation(
                 summary,
-                {204: _DELETED, 409: conflict},
+                {204: _DELETED, **errors},
                 tags=["Links"],
                 parameters=[openapi.parameter("id", "path", f"The {noun}'s id.", openapi.INTEGER)],
             ),
         )
 
     return [
-        route("/api/drafts/{id}", "draft", "Delete a draft", "The draft was already sent."),
+        route("/api/drafts/{id}", "draft", "Delete a draft", {409: "The draft was already sent."}),
         route(
             "/api/links/{id}/files",
             "link",
             "Revoke a private link, and delete its files",
-            "The cluster is still being upgraded.",
+            {},
         ),
     ]
 

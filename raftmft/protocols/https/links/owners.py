@@ -223,7 +223,6 @@ def routes(site: Site) -> list[HttpRoute]:
                         "Up to 50 links, newest first. Continue until next is null, even after an empty page.",
                         object_of(links=array_of(object_of(**_LINK)), next=nullable(INTEGER)),
                     ),
-                    409: "The cluster is not fully upgraded.",
                 },
                 parameters=[
                     openapi.parameter(
@@ -358,10 +357,11 @@ async def _list(site: Site, request: HttpRequest, files: FileSession) -> Respons
             "can_send_codes": own.can_send_codes,
             "can_mail": own.can_mail,
             "can_notify": own.can_notify,
-            "can_have_details": own.can_have_details,
             "required_protection": own.protections,
             "password_requirements": own.password_requirements,
-            "can_send_privately": own.can_send_privately,
+            # The web client of 0.6.0 hides functions without these two.
+            "can_have_details": True,
+            "can_send_privately": True,
         }
     )
 
