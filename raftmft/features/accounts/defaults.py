@@ -15,7 +15,6 @@ from raftmft.core.identity.access.fields import (
     Fields,
 )
 from raftmft.core.identity.managers import is_common, only_restricts
-from raftmft.core.levels import RELEASE_0_5
 from raftmft.core.options import ON, OPTIONS, PROTOCOLS_KEY, TOTP_KEY, TRASH_KEY, TRASH_LIMIT_KEY
 from raftmft.core.retention import eviction
 from raftmft.features.accounts.group_policies import needs_factor, of_logins, of_managers

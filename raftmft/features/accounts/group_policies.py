@@ -7,7 +7,6 @@ from functools import cache
 from itertools import groupby
 from operator import itemgetter
 
-from raftmft.core.command import RELEASE_0_4
 from raftmft.core.identity.access.fields import (
     DEFAULTS,
     GROUP,

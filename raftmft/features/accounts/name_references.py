@@ -17,7 +17,6 @@ from collections.abc import Collection, Iterable, Iterator
 from itertools import accumulate
 from typing import Any, NamedTuple
 
-from raftmft.core.command import RELEASE_0_6
 from raftmft.core.fs.namespace import DIRECTORY
 from raftmft.core.identity.access.divisions import USER_PLACEHOLDER
 from raftmft.core.identity.access.fields import EMAIL, FOLDER, SUBDIRECTORY, USER, Change, Fields

@@ -8,7 +8,6 @@ from typing import Any
 import pytest
 
 from raftmft.core import commands as c
-from raftmft.core.command import RELEASE_0_5
 from raftmft.core.web_accounts.password_tokens import INVITATION_MS
 from raftmft.errors import NoQuorum
 from raftmft.features.accounts.api import bulk_invitations
@@ -24,7 +23,7 @@ DAY_MS = 86_400_000
 
 @pytest.fixture
 def site(tmp_path: Path) -> Site:
-    site = Site(tmp_path, RELEASE_0_5)
+    site = Site(tmp_path)
     site.ok(c.AdminTokenAdd("desk", "manager", "0" * 64))
     site.change("add", "group", "partners", managers=["token:desk"])
     return site
@@ -136,7 +135,3 @@ async def test_a_bad_request_changes_nothing(site: Site) -> None:
     ):
         assert error in (await site.api.refused("POST", PATH, body))[1]
     assert site.machine.applied == applied
-
-
-async def test_an_older_cluster_asks_for_an_upgrade(tmp_path: Path) -> None:
-    assert "needs feature level 14" in (await Site(tmp_path).api.refused("POST", PATH, {"names": ["ann"]}))[1]

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from raftmft.core import commands as c
-from raftmft.core.levels import RELEASE_0_4, RELEASE_0_5
+from raftmft.core.levels import CURRENT, RELEASE_0_4
 from raftmft.core.options import CHOSEN_LENGTH_KEY, KINDS_KEY, LENGTH_KEY
 from raftmft.features.accounts.short_passwords import attention
 from raftmft.node.api.operations import V1
@@ -25,8 +25,8 @@ ADDRESS = "192.0.2.7:1"
 
 def upgraded(cluster: Cluster) -> Cluster:
     for member in MEMBERS:
-        cluster.ok(c.MemberBoot(member.id, b"upgraded", "2", RELEASE_0_5))
-    cluster.ok(c.FeatureRaise(RELEASE_0_5))
+        cluster.ok(c.MemberBoot(member.id, b"upgraded", "2", CURRENT.newest))
+    cluster.ok(c.FeatureRaise(CURRENT.newest))
     return cluster
 
 
@@ -36,7 +36,7 @@ def minimum_and_warning(cluster: Cluster) -> tuple[int, bool]:
 
 @pytest.mark.parametrize("character", ["a", "\u00fc", "u\u0308", "\u0958", "\U0001f511"])
 async def test_a_link_needs_twelve_characters_and_survives_a_refusal(tmp_path: Path, character: str) -> None:
-    site = Site(tmp_path, RELEASE_0_5)
+    site = Site(tmp_path)
     await site.invite("newcomer")
     token = site.mailed_token()
     assert (await site.ask(m.ShowPasswordLink(token, ADDRESS))).min_length == 12
@@ -45,7 +45,7 @@ async def test_a_link_needs_twelve_characters_and_survives_a_refusal(tmp_path: P
 
 
 async def test_a_short_password_signs_in_but_cannot_be_chosen_in_a_required_change(tmp_path: Path) -> None:
-    site = Site(tmp_path, RELEASE_0_5)
+    site = Site(tmp_path)
     assert (await site.ask(SignInByPassword("ann", ADDRESS, "old", "", None))).startswith("raftmft-")
     site.change("set", "user", "ann", must_change_password=True)
     assert await site.ask(SignInByPassword("ann", ADDRESS, "old", "", "x" * 11)) == "must_change_password"
@@ -66,9 +66,8 @@ async def test_only_the_general_policy_restricts_administrators(tmp_path: Path) 
     )
 
 
-async def test_an_upgraded_cluster_warns_from_level_14_until_an_administrator_decides(tmp_path: Path) -> None:
+async def test_an_upgraded_cluster_warns_until_an_administrator_decides(tmp_path: Path) -> None:
     cluster = Cluster(tmp_path, RELEASE_0_4)
-    assert minimum_and_warning(cluster) == (1, False) and not cluster.apply(c.ConfigSet(CHOSEN_LENGTH_KEY, "12")).ok
     (entry,) = attention(upgraded(cluster).machine)
     assert entry.command == f"raftmft config set {CHOSEN_LENGTH_KEY} 12"
     for key, value, expected in (
@@ -82,11 +81,12 @@ async def test_an_upgraded_cluster_warns_from_level_14_until_an_administrator_de
         assert minimum_and_warning(cluster) == expected
 
 
-async def test_an_export_of_an_older_cluster_keeps_the_minimum_of_a_new_one(tmp_path: Path) -> None:
+async def test_an_export_of_an_upgraded_cluster_keeps_the_minimum_of_a_new_one(tmp_path: Path) -> None:
     old = Cluster(tmp_path / "old", RELEASE_0_4)
     new = Cluster(tmp_path / "new")
     old.ok(c.ConfigSet(LENGTH_KEY, "1"))
-    for exported in (await old.export(), await upgraded(old).export()):
+    exported_by_0_4 = f"options: {{{LENGTH_KEY}: 1}}"
+    for exported in (exported_by_0_4, await upgraded(old).export()):
         new.ok(c.ConfigSet(CHOSEN_LENGTH_KEY, "20"))
         assert not (await new.apply_file(exported, prune=True))["losses"]
         assert minimum_and_warning(new) == (12, False)

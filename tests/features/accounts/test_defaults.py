@@ -4,7 +4,6 @@ from pathlib import Path
 
 import pytest
 
-from raftmft.core.command import RELEASE_0_4, RELEASE_0_5
 from raftmft.core.identity.access.fields import DEFAULTS, USER
 from raftmft.features.accounts.group_policies import of_logins
 from tests.support.node.document_world import Cluster
@@ -60,14 +59,6 @@ async def test_keeps_managers_is_set_automatically_only_for_a_group_created_with
     assert warning.startswith("Group staff takes ann from the managers")
 
 
-async def test_new_settings_are_refused_until_the_upgrade_is_finished(tmp_path: Path) -> None:
-    cluster = Cluster(tmp_path, RELEASE_0_4)
-    await cluster.do("POST", "/groups", name="staff", totp_required=True)
-    for route in ("defaults", "groups/staff"):
-        assert "feature level 14" in (await cluster.api.refused("PATCH", f"/api/v1/{route}", {"trash_s": 60}))[1]
-    assert not (await cluster.do("GET", "/groups/staff"))["keeps_managers"]
-
-
 async def test_each_change_that_takes_users_from_their_managers_says_so(tmp_path: Path) -> None:
     def warns(answer: dict) -> bool:
         return any("group set staff --keeps-managers" in line for line in answer.get("warnings", ()))
@@ -84,11 +75,5 @@ async def test_each_change_that_takes_users_from_their_managers_says_so(tmp_path
 
 def test_no_invitation_is_suggested_for_an_ldap_user() -> None:
     user = DEFAULTS[USER] | {"directory": "corp"}
-    said = " ".join(of_logins(["ann"], lambda *_: user, ("sftp",), False, RELEASE_0_5))
+    said = " ".join(of_logins(["ann"], lambda *_: user, ("sftp",), False))
     assert "user totp enable" in said and "invit" not in said
-
-
-async def test_policies_are_listed_before_the_upgrade_has_added_the_columns_of_the_default(tmp_path: Path) -> None:
-    cluster = Cluster(tmp_path, RELEASE_0_4)
-    await cluster.apply_file("users: {ann: {}}\nretention: {/ann: {trash_s: 1d}}")
-    assert [one["path"] for one in (await cluster.do("GET", "/retention"))["policies"]] == ["/ann"]

@@ -6,7 +6,7 @@ import yaml
 
 from raftmft.cli.cluster.apply import read_document
 from raftmft.core import commands as c
-from raftmft.core.levels import SHARING
+from raftmft.core.levels import CURRENT
 from raftmft.features.accounts.api.sessions import SessionsApi
 from raftmft.features.accounts.api.sharing import SharingApi
 from raftmft.features.accounts.api.users import UsersApi
@@ -47,8 +47,8 @@ def cluster(folder):
     value = world.value
     world.value = lambda command, **_: value(command)
     for member in MEMBERS:
-        world.ok(c.MemberBoot(member.id, b"nonce", "1", SHARING))
-    world.ok(c.FeatureRaise(SHARING))
+        world.ok(c.MemberBoot(member.id, b"nonce", "1", CURRENT.newest))
+    world.ok(c.FeatureRaise(CURRENT.newest))
     return world, client_of(world)
 
 

@@ -8,7 +8,6 @@ from unittest.mock import ANY
 import pytest
 
 from raftmft.core import commands as c
-from raftmft.core.levels import PULL_JOBS
 from raftmft.core.web_accounts.password_tokens import INVITATION_MS
 from raftmft.features.accounts.api.invitations import pending_invitation
 from tests.support.accounts.password_links import OWN_URL, PUBLIC_URL, Site
@@ -80,14 +79,6 @@ async def test_a_user_who_could_not_sign_in_afterwards_is_refused_with_the_next_
     site.https_urls = {}
     assert "https_port" in (await site.api.refused("POST", "/api/v1/users/newcomer/invitation", {}))[1]
     assert not site.tokens()
-
-
-async def test_an_older_cluster_asks_for_an_upgrade_and_still_changes_users(tmp_path: Path) -> None:
-    site = Site(tmp_path, PULL_JOBS)
-    assert "needs feature level 13" in (await site.api.refused("POST", PATH, {}))[1]
-    assert pending_invitation(site.machine, site.machine.users.get("ann").uid) is None
-    site.change("set", "user", "ann", enabled=False)
-    site.ok(c.UserRemove("ann"))
 
 
 async def test_tokens_and_their_messages_end_with_changes_of_the_account(site: Site) -> None:

@@ -3,7 +3,6 @@
 import pytest
 
 from raftmft.core import commands as c
-from raftmft.core.command import RELEASE_0_4, RELEASE_0_5
 from raftmft.core.identity.refusals import KEPT_MS, MAX_OF_USER
 from raftmft.core.members.commands import ClusterPause
 from raftmft.core.renaming.commands import UserRename
@@ -20,14 +19,14 @@ REFUSED = "/api/v1/refused-logins"
 
 
 @pytest.fixture
-def node(tmp_path, request):
+def node(tmp_path):
     async def is_served(protocol):
         return protocol == "sftp"
 
     async def as_manager(_):
         return Caller("admin token desk", "manager")
 
-    node = Node(tmp_path, getattr(request, "param", RELEASE_0_5))
+    node = Node(tmp_path)
     operations = LoginCheckApi(node.machine, node, node.logins.directories, is_served).operations()
     node.api, node.desk = Client(operations), Client(operations, as_manager)
     node.desk.token = "desk"
@@ -140,11 +139,3 @@ async def test_the_check_gives_every_reason_and_the_user_list_gives_the_main_one
         "protocol",
     ]
     assert (await node.api.refused("GET", f"{CHECK}?address=office"))[0] == 400
-
-
-@pytest.mark.parametrize("node", [RELEASE_0_4], indirect=True)
-async def test_during_an_upgrade_the_check_works_without_refusals(node):
-    refuse(node, "ann")
-    check = await node.api.get(CHECK)
-    assert check["verdict"] == "admitted" and not check["refusals_recorded"]
-    assert "upgrade the members" in (await node.api.refused("GET", REFUSED))[1]

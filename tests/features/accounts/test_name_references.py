@@ -6,7 +6,6 @@ from datetime import UTC, datetime
 import pytest
 
 from raftmft.core import commands as c
-from raftmft.core.command import RELEASE_0_5
 from raftmft.features.accounts.api.bulk_invitations import Forecast
 from raftmft.features.accounts.api.user_import import UserImportApi
 from raftmft.features.accounts.importing.findings import Account, Findings
@@ -36,8 +35,8 @@ class Office(Cluster):
     """north has a directory of its own, and the helpdesk manages another group."""
 
     @classmethod
-    async def create(cls, folder, **options):
-        office = cls(folder, **options)
+    async def create(cls, folder):
+        office = cls(folder)
         office.ok(c.AdminTokenAdd("desk", "manager", "0" * 64))
         await office.apply_file(SITE)
         return office
@@ -170,14 +169,6 @@ async def test_a_name_is_free_once_nothing_remains(w):
     w.remove_directory()
     w.caller = MANAGER
     assert "warnings" not in await w.do("POST", "/users", name="north")
-
-
-async def test_the_check_needs_no_feature_level(tmp_path):
-    w = await Office.create(tmp_path, level=RELEASE_0_5)
-    await trash(w)
-    assert "with its trash, until all members are upgraded" in str(await w.do("DELETE", "/users/north"))
-    w.remove_directory()
-    await w.refused_for_manager("north")
 
 
 async def test_an_import_reports_a_reused_name(w):

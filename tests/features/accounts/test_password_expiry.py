@@ -8,7 +8,7 @@ import pytest
 
 from raftmft.core import commands as c
 from raftmft.core.identity.password_ages import max_age_days
-from raftmft.core.levels import RELEASE_0_5, RELEASE_0_6
+from raftmft.core.levels import CURRENT, RELEASE_0_5
 from raftmft.core.options import PASSWORD_AGE_KEY
 from raftmft.core.validity import DAY_MS
 from raftmft.core.web_accounts import password_reviews
@@ -36,7 +36,7 @@ EXEMPT = "password_age_exempt"
 class Aging(Site):
     """ann's password was set on day 0."""
 
-    def __init__(self, folder: Path, monkeypatch: pytest.MonkeyPatch, level: int = RELEASE_0_6) -> None:
+    def __init__(self, folder: Path, monkeypatch: pytest.MonkeyPatch, level: int = CURRENT.newest) -> None:
         super().__init__(folder, level)
         self.start_ms = self.now_ms
         self.reviewer = password_expiry.PasswordReviewer(self.state, self, "id-n1")
@@ -186,10 +186,9 @@ async def test_a_password_from_before_the_upgrade_ages_from_when_a_maximum_appli
     site = Aging(tmp_path, monkeypatch, RELEASE_0_5)
     assert not site.apply(c.ConfigSet(PASSWORD_AGE_KEY, "90")).ok
     assert not site.apply(change("add group staff", **{AGE: 90})).ok
-    await site.on(1)
     for member in MEMBERS:
-        site.ok(c.MemberBoot(member.id, b"upgraded", "2", RELEASE_0_6))
-    site.ok(c.FeatureRaise(RELEASE_0_6))
+        site.ok(c.MemberBoot(member.id, b"upgraded", "2", CURRENT.newest))
+    site.ok(c.FeatureRaise(CURRENT.newest))
     await site.on(500)
     site.limit(90)
     await site.on(500, 510)

@@ -3,7 +3,7 @@
 import pytest
 
 from raftmft.core import commands as c
-from raftmft.core.levels import LEVELS
+from raftmft.core.levels import CURRENT
 from raftmft.features.accounts.api.previews import AccountPreviews
 from raftmft.features.accounts.api.users import UsersApi
 from raftmft.node.api.operations import V1
@@ -23,13 +23,12 @@ def quick_hashes(monkeypatch):
     monkeypatch.setattr("raftmft.features.accounts.api.users.hash_password", lambda password: f"hash of {password}")
 
 
-def site(folder, level=LEVELS[-1].number):
+def site(folder):
     """ann has a password, a key and a session."""
     world = World(folder)
     for member in MEMBERS:
-        world.ok(c.MemberBoot(member.id, b"boot", "1", level))
-    for number in range(2, level + 1):
-        world.ok(c.FeatureRaise(number))
+        world.ok(c.MemberBoot(member.id, b"boot", "1", CURRENT.newest))
+    world.ok(c.FeatureRaise(CURRENT.newest))
     world.ok(c.UserAdd("ann", "old", (KEY,)))
     world.login("ann")
     return world, Client(
@@ -63,13 +62,6 @@ async def test_a_reset_together_with_a_group_that_requires_a_second_factor_warns
     answer = await client.do("PATCH", ANN, {"password": "new", "groups": ["staff"]})
     assert "1 SSH key" in said(answer) and "must enroll" in said(answer) and (await client.get(ANN))["must_enroll"]
     assert "must enroll" in said(await client.do("POST", f"{V1}/users", {"name": "bob", "groups": ["staff"]}))
-
-
-async def test_an_older_cluster_lists_remaining_access_and_suggests_disabling_the_user(tmp_path):
-    _, client = site(tmp_path, level=1)
-    assert "raftmft user disable ann" in said(await client.do("PATCH", ANN, {"password": "new"}))
-    assert "feature level 13" in (await client.get(PREVIEW, name="ann"))["refusal"]
-    assert "feature level 13" in (await client.refused("POST", f"{ANN}/revoke"))[1]
 
 
 async def test_a_revocation_returns_the_keys_and_says_what_became_of_the_password(tmp_path):

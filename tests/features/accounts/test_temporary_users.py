@@ -3,7 +3,7 @@
 import pytest
 
 from raftmft.core import commands as c
-from raftmft.core.levels import RELEASE_0_6
+from raftmft.core.levels import CURRENT
 from raftmft.features.accounts.api.temporary_users import TemporaryUsersService
 from raftmft.node.api.operations import V1
 from tests.support.core.machine_world import key_line
@@ -15,26 +15,20 @@ REQUEST = "POST", f"{V1}/temporary-users", {"purpose": "drill", "key": key_line(
 @pytest.fixture
 def w(tmp_path):
     world = World(tmp_path)
+    for member in MEMBERS:
+        world.ok(c.MemberBoot(member.id, b"boot", "1", CURRENT.newest))
+    world.ok(c.FeatureRaise(CURRENT.newest))
     world.service = TemporaryUsersService(world.state, world)
     world.api = Client([world.service.operation()])
     return world
 
 
-def upgrade(w):
-    for member in MEMBERS:
-        w.ok(c.MemberBoot(member.id, b"boot", "1", RELEASE_0_6))
-    w.ok(c.FeatureRaise(RELEASE_0_6))
-
-
-async def test_a_temporary_user_needs_level_15_and_is_not_configuration(w):
-    assert "needs feature level 15" in (await w.api.refused(*REQUEST))[1]
-    upgrade(w)
+async def test_a_temporary_user_is_not_configuration(w):
     assert (await w.api.do(*REQUEST))["name"].startswith("test:drill-")
     assert w.machine.catalog.names("user") == [], "so export omits it, and apply --prune keeps it"
 
 
 async def test_only_a_temporary_user_without_any_session_between_two_rounds_is_removed(w):
-    upgrade(w)
     w.ok(c.UserAdd("drill-1234abcd"))
     abandoned, connected, returning = [(await w.api.do(*REQUEST))["name"] for _ in range(3)]
     w.login(connected)

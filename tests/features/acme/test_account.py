@@ -5,8 +5,9 @@ from __future__ import annotations
 import pytest
 
 from raftmft.core import commands as c
-from raftmft.core.levels import RELEASE_0_4, RELEASE_0_5
+from raftmft.core.levels import CURRENT, RELEASE_0_4
 from raftmft.features.acme.health import VALID, health_of
+from raftmft.features.acme.job_state import JobState
 from raftmft.node.egress.http import Answer
 from tests.support.https.acme_member import Member, decoded, refusal
 from tests.support.https.pebble import EAB_KID, NAME, OTHER_EAB_KID
@@ -30,12 +31,23 @@ async def ordered(member, **fields):
     return member.acme
 
 
-async def test_an_account_is_registered_once_and_kept_through_an_upgrade_until_its_binding_changes(tmp_path, ca, port):
+async def commit_as_0_4(state, command, commit=JobState.commit):
+    """Stores an account as 0.4.0 did, without a record of its binding."""
+    if isinstance(command, c.AcmeNextKey):
+        command = c.AcmeSave(*state.attempt, sealed_account_key=command.sealed_key)
+    elif isinstance(command, c.AcmeAccountSave):
+        command = c.AcmeSave(*state.attempt, account_url=command.url)
+    await commit(state, command)
+
+
+async def test_an_account_of_0_4_is_kept_until_its_binding_changes(tmp_path, ca, port, monkeypatch):
     member = Member(tmp_path, ca, port, RELEASE_0_4)
-    first = await ordered(member, contact="ops@example.org")
+    with monkeypatch.context() as patch:
+        patch.setattr(JobState, "commit", commit_as_0_4)
+        first = await ordered(member, contact="ops@example.org")
     for one in MEMBERS:
-        member.ok(c.MemberBoot(one.id, b"again", "2", RELEASE_0_5))
-    member.ok(c.FeatureRaise(RELEASE_0_5))
+        member.ok(c.MemberBoot(one.id, b"again", "2", CURRENT.newest))
+    member.ok(c.FeatureRaise(CURRENT.newest))
     member.ok(c.AcmeRenew())
     assert await member.order() == "" and member.acme.account_url == first.account_url
     assert (await ordered(member, eab_kid=OTHER_EAB_KID)).account_url != first.account_url

@@ -7,7 +7,6 @@ import pytest
 from raftmft.cluster.certificates import make_authority
 from raftmft.core import commands as c
 from raftmft.core.acme.state import CERTIFICATE_KEY, AcmeState
-from raftmft.core.levels import PULL_JOBS, RELEASE_0_4
 from raftmft.features.acme import model
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.settings import Settings
@@ -37,12 +36,7 @@ async def test_the_section_survives_an_export_without_its_secret_and_is_pruned(c
     assert AcmeState.read(cluster.machine.settings) == AcmeState()
 
 
-async def test_an_older_cluster_refuses_the_section(tmp_path):
-    assert "needs feature level 13" in await Cluster(tmp_path, PULL_JOBS).refusal(FILE % "")
-
-
-async def test_a_profile_is_exported_and_removed_and_needs_the_upgrade(cluster, tmp_path):
-    assert "needs feature level 14" in await Cluster(tmp_path / "old", RELEASE_0_4).refusal(FILE % ", profile: short")
+async def test_a_profile_is_exported_and_removed(cluster):
     await cluster.apply_file(FILE % ", profile: short")
     assert (await cluster.apply_file(await cluster.export()))["changes"] == []
     assert "profile from short to none" in str(await cluster.apply_file(FILE % ""))

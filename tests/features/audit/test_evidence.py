@@ -18,7 +18,7 @@ from raftmft.cli.common import client
 from raftmft.cluster.certificates import issue_member, make_authority, sign_server
 from raftmft.core import commands as c
 from raftmft.core.audit.formats import cef_line
-from raftmft.core.levels import AUTOMATION
+from raftmft.core.levels import CURRENT
 from raftmft.core.manifest import EMPTY
 from raftmft.errors import RaftmftError
 from raftmft.features.audit import syslog
@@ -44,8 +44,8 @@ def world(tmp_path, monkeypatch):
     value = world.value
     world.value = lambda command, **_: value(command)
     for member in MEMBERS:
-        world.ok(c.MemberBoot(member.id, b"nonce", "1", AUTOMATION))
-    world.ok(c.FeatureRaise(AUTOMATION))
+        world.ok(c.MemberBoot(member.id, b"nonce", "1", CURRENT.newest))
+    world.ok(c.FeatureRaise(CURRENT.newest))
     world.ok(c.UserAdd("=ann"))
     read(world, "=ann", b"a")
     world.parts = (

@@ -16,9 +16,9 @@ from raftmft.cli.transfers.transfer import transfer
 from raftmft.core import commands as c
 from raftmft.core.audit.formats import iso
 from raftmft.core.audit.removed import SETTING
-from raftmft.core.command import RELEASE_0_4
 from raftmft.core.fs.downloads import CLOSED
 from raftmft.core.identity.access.fields import OPTION, Change
+from raftmft.core.levels import CURRENT
 from raftmft.core.machine.state_machine import CommittedEntry
 from raftmft.core.manifest import Manifest
 from raftmft.core.options import DELETE_AFTER_KEY, TEMPORARY_KEY
@@ -49,7 +49,7 @@ class Site(Node):
     now_ms = NOW_MS
 
     def __init__(self, folder):
-        super().__init__(folder, RELEASE_0_4)
+        super().__init__(folder, CURRENT.newest)
         for number, name in enumerate(("one", "two")):
             self.ok(c.AdminTokenAdd(name=name, token_hash=f"{number:064x}", role="admin"))
         self.ok(c.KeepersSet(("token:one", "token:two")))

@@ -8,7 +8,6 @@ import pytest
 
 from raftmft.core import commands as c
 from raftmft.core.backup.targets import TargetSettings
-from raftmft.core.command import RELEASE_0_5
 from raftmft.core.validity import DAY_MS
 from raftmft.features.accounts.expiries import find_of_users
 from raftmft.features.backup import expiries as backup_expiries
@@ -49,7 +48,7 @@ def test_a_pgp_key_ends_with_its_primary_key_or_last_subkey(primary: int, subkey
 
 
 async def test_an_expired_invitation_stays_listed_for_a_month(tmp_path: Path) -> None:
-    site = Site(tmp_path, RELEASE_0_5)
+    site = Site(tmp_path)
     await site.invite("newcomer", ttl="1d", link=True)
     for days, names in ((2, ["newcomer"]), (30, [])):
         site.now_ms += days * DAY_MS
@@ -59,7 +58,7 @@ async def test_an_expired_invitation_stays_listed_for_a_month(tmp_path: Path) ->
 
 
 def test_the_ca_of_a_backup_target_is_listed(tmp_path: Path) -> None:
-    site = Site(tmp_path, RELEASE_0_5)
+    site = Site(tmp_path)
     settings = TargetSettings("s3://backups", {"ca": issue(None, "storage", days=5).certificate.decode()})
     site.ok(c.BackupTargetSet("far", 0, settings.encode(), b"sealed"))
     search = ExpirySearch(site.machine.path, now_ms(), now_ms() + 9 * DAY_MS)

@@ -9,10 +9,9 @@ from dataclasses import replace
 import pytest
 
 from raftmft.core.gateways.registry import MAX_GATEWAYS, SEALED_AS, TOKEN_LIFETIME_MS
-from raftmft.core.levels import PULL_JOBS
 from raftmft.errors import ConfigError
 from raftmft.wire import gateway_token
-from tests.support.node.gateways_world import GATEWAYS, GatewaysWorld
+from tests.support.node.gateways_world import GATEWAYS
 
 pytestmark = pytest.mark.slow
 
@@ -84,12 +83,6 @@ async def test_bad_names_and_addresses_and_too_many_gateways_are_refused(w):
     for number in range(1, MAX_GATEWAYS):
         await w.add(f"g{number}", f"[2001:db8::1]:{number}")
     assert f"already {MAX_GATEWAYS} gateways" in await refusal("dmz2", "192.0.2.11")
-
-
-async def test_below_level_13_there_are_no_gateways(tmp_path):
-    w = GatewaysWorld(tmp_path, PULL_JOBS)
-    assert await w.api.get(GATEWAYS) == {"gateways": []}
-    assert "needs feature level 13" in (await w.api.refused("POST", GATEWAYS, {"name": "a", "address": "a"}))[1]
 
 
 def test_a_token_survives_wrapping_and_quotes_but_no_other_change():

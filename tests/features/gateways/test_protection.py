@@ -2,11 +2,10 @@
 
 import pytest
 
-from raftmft.core.levels import RELEASE_0_4
 from raftmft.features.gateways import protection
 from raftmft.node.host.settings import Settings
 from raftmft.node.listener.ftp_config import ftp_config
-from tests.support.node.gateways_world import GATEWAYS, GatewaysWorld
+from tests.support.node.gateways_world import GATEWAYS
 
 pytestmark = pytest.mark.slow
 
@@ -32,14 +31,6 @@ async def test_the_requirement_outlasts_a_new_token_and_applies_to_the_whole_poo
     assert [one["session_reuse"] for one in (await w.api.get(GATEWAYS))["gateways"]] == ["required"] * 2
     assert (await w.api.do("PATCH", f"{GATEWAYS}/a", {"require_session_reuse": False}))["pool"] == "public"
     assert lenient(w) == ["a", "b"]
-
-
-async def test_requiring_session_reuse_needs_feature_level_14(tmp_path):
-    w = GatewaysWorld(tmp_path, RELEASE_0_4)
-    await w.add()
-    _, text = await w.api.refused("POST", GATEWAYS, {"name": "a", "address": "192.0.2.1", **REQUIRE})
-    assert "feature level 14" in text and w.machine.gateways.get("a") is None
-    assert lenient(w) is None and "Finish the upgrade" in findings(w)[0].advice
 
 
 async def test_a_bad_request_changes_nothing(w):

@@ -28,7 +28,7 @@ HASH = hash_password("right")
 class FakeEpoch:
     """Remembers commands; answers Login by script."""
 
-    number = level = 1
+    number = 1
 
     def __init__(self) -> None:
         self.commands: list[Any] = []

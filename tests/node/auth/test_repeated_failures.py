@@ -6,7 +6,6 @@ import pytest
 import trio
 
 from raftmft.core import commands as c
-from raftmft.core.command import RELEASE_0_4, RELEASE_0_5
 from raftmft.core.identity.brute_force import FIRST_DELAY_MS, MAX_SECRETS, SECRET_KEPT_MS
 from raftmft.core.identity.credentials.api_key_format import render_api_key
 from raftmft.core.machine.state_machine import CommittedEntry
@@ -22,8 +21,8 @@ pytestmark = pytest.mark.slow
 class Site(Node):
     ahead_ms = 0
 
-    def __init__(self, folder, level=RELEASE_0_5):
-        super().__init__(folder, level)
+    def __init__(self, folder):
+        super().__init__(folder)
         self.ok(c.ConfigSet("guess.ban_after", "20"))
         self.ok(c.ConfigSet("login.protocols", "all"))
 
@@ -118,13 +117,6 @@ async def test_guesses_that_arrive_together_are_counted_while_the_rest_still_wai
     await site.counted()
     assert [ban.reason for ban in site.machine.bans.active()] == ["20 wrong attempts to log in"]
     assert site.machine._db.execute("SELECT count(*) FROM wrong_secrets").fetchone() == (MAX_SECRETS,)
-
-
-async def test_every_failure_counts_until_all_members_are_upgraded(tmp_path, hashed):
-    site = Site(tmp_path, RELEASE_0_4)
-    for _ in range(2):
-        await site.log_in("old")
-    assert await site.counted() == 2 and site.machine.brute_force.repeats(9) == []
 
 
 async def test_the_panel_checks_and_counts_a_repeated_attempt_once(autojump_clock):

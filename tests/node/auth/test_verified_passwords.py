@@ -4,7 +4,6 @@ import pytest
 import trio
 
 from raftmft.core import commands as c
-from raftmft.core.levels import RELEASE_0_5
 from raftmft.node.auth import logins
 from raftmft.node.keys import verified_passwords
 from raftmft.node.keys.verified_passwords import VerifiedPasswords
@@ -24,7 +23,7 @@ def hashed(monkeypatch):
 
 @pytest.fixture
 def node(tmp_path, hashed):
-    node = Node(tmp_path, RELEASE_0_5)
+    node = Node(tmp_path)
     node.ok(c.ConfigSet("login.protocols", "all"))
     return node
 

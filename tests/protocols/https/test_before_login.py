@@ -10,7 +10,6 @@ import pytest
 import trio
 
 from raftmft.core import commands as c
-from raftmft.core.command import RELEASE_0_4
 from raftmft.core.identity.commands import Guessed
 from raftmft.core.identity.credentials.bans import parse_network
 from raftmft.core.outcome import Code
@@ -115,7 +114,7 @@ async def test_the_connection_rate_and_bans_apply_to_the_clients_of_a_proxy(auto
 
 
 async def test_a_banned_proxy_is_reported_and_a_trusted_one_is_only_delayed(tmp_path):
-    node = Node(tmp_path, RELEASE_0_4)
+    node = Node(tmp_path)
     outages = Outages("a", SimpleNamespace(on_message=lambda *_: None), bool)
     machine = node.machine
     node.ok(c.ConfigSet("guess.always", "none"))

@@ -11,7 +11,7 @@ import pytest
 
 from raftmft.core import commands as c
 from raftmft.core.branding.logo import MAX_LOGO_BYTES
-from raftmft.core.levels import RELEASE_0_6
+from raftmft.core.levels import CURRENT
 from raftmft.core.options import OPTIONS
 from raftmft.node.services.https.branding import BrandingService
 from raftmft.protocols.https import branding
@@ -49,8 +49,8 @@ def serving_routes(routes):
 def world(tmp_path):
     world = World(tmp_path)
     for member in MEMBERS:
-        world.ok(c.MemberBoot(member.id, member.id.encode(), "1.0", RELEASE_0_6))
-    world.ok(c.FeatureRaise(RELEASE_0_6))
+        world.ok(c.MemberBoot(member.id, member.id.encode(), "1.0", CURRENT.newest))
+    world.ok(c.FeatureRaise(CURRENT.newest))
     return world
 
 

@@ -7,7 +7,7 @@ from typing import Any
 
 from raftmft.core import commands as c
 from raftmft.core.identity.access.fields import Change, encode
-from raftmft.core.levels import RELEASE_0_4
+from raftmft.core.levels import CURRENT
 from raftmft.core.mail.outbox import SEALED_AS, MailMessage
 from raftmft.features.accounts.api.bulk_invitations import BulkInvitationsApi
 from raftmft.features.accounts.api.invitations import InvitationsApi
@@ -31,7 +31,7 @@ OLD_HASH = hash_password("old")
 class Site(World):
     """ann has the password "old" and an address, and newcomer has only an address. Mail can be queued."""
 
-    def __init__(self, folder: Path, level: int = RELEASE_0_4) -> None:
+    def __init__(self, folder: Path, level: int = CURRENT.newest) -> None:
         super().__init__(folder)
         for member in MEMBERS:
             self.ok(c.MemberBoot(member.id, b"n", "1", level))
@@ -39,11 +39,10 @@ class Site(World):
         self.now_ms = now_ms()  # only now, so that first_raise.py sees the same state in each test
         self.ok(c.ConfigSet("login.protocols", "all"))
         self.ok(c.UserAdd("ann", OLD_HASH))
-        if level >= RELEASE_0_4:
-            self.ok(c.ConfigSet("https.public_url", PUBLIC_URL))
-            self.ok(c.MailServerSet('{"server": "mail.example.org"}'))
-            self.change("set", "user", "ann", email="ann@example.org")
-            self.change("add", "user", "newcomer", email="new@example.org")
+        self.ok(c.ConfigSet("https.public_url", PUBLIC_URL))
+        self.ok(c.MailServerSet('{"server": "mail.example.org"}'))
+        self.change("set", "user", "ann", email="ann@example.org")
+        self.change("add", "user", "newcomer", email="new@example.org")
         self.logins, self.vault = Logins(self.state, self, "id-n1", self.key), Vault(self.state, self, self.key)
         self.https_urls = {"id-n1": OWN_URL, "id-n2": "https://a.example.org"}
         single = InvitationsApi(self.machine, self, self.vault, "id-n1", lambda: self.https_urls)

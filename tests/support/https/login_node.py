@@ -5,8 +5,8 @@ from __future__ import annotations
 from types import SimpleNamespace
 
 from raftmft.core import commands as c
-from raftmft.core.command import WEB_ACCESS
 from raftmft.core.identity.access.fields import Change, encode
+from raftmft.core.levels import CURRENT
 from raftmft.features.accounts.api.api_keys import ApiKeysApi
 from raftmft.node.auth import logins
 from raftmft.node.runtime.errors import Rejected
@@ -24,11 +24,11 @@ KEYS = "/api/v1/users/{}/api-keys"
 class Node(World, CallbackEpoch):
     """The user ann has the password "right"."""
 
-    def __init__(self, folder, level=WEB_ACCESS):
+    def __init__(self, folder):
         super().__init__(folder)
         for member in MEMBERS:
-            self.ok(c.MemberBoot(member.id, b"n", "1", level))
-        self.ok(c.FeatureRaise(level))
+            self.ok(c.MemberBoot(member.id, b"n", "1", CURRENT.newest))
+        self.ok(c.FeatureRaise(CURRENT.newest))
         self.ok(c.UserAdd("ann", "hash of right"))
         self.logins = logins.Logins(self.state, self, MEMBERS[0].id, lambda: bytes(32))
         self.worker = SimpleNamespace(sessions={}, addresses={})

@@ -20,11 +20,11 @@ GATEWAYS = "/api/v1/gateways"
 
 
 class GatewaysWorld(World):
-    def __init__(self, folder, level=CURRENT.newest):
+    def __init__(self, folder):
         super().__init__(folder)
         for member in MEMBERS:
-            self.ok(c.MemberBoot(member.id, b"nonce", "1", level))
-        self.ok(c.FeatureRaise(level))
+            self.ok(c.MemberBoot(member.id, b"nonce", "1", CURRENT.newest))
+        self.ok(c.FeatureRaise(CURRENT.newest))
         self.now_ms = now_ms()
         self.vault = Vault(self.state, self, lambda: bytes(32))
         self.links = {}

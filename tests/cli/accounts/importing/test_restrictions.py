@@ -4,13 +4,11 @@ from __future__ import annotations
 
 from copy import deepcopy
 from pathlib import Path
-from typing import Any, cast
+from typing import Any
 
 import pytest
 
-from raftmft.cli.accounts.importing.sending import send
 from raftmft.core.identity.access.patterns import name_fits
-from raftmft.errors import ConfigError
 from raftmft.features.accounts.importing.findings import Fields, Findings
 from tests.support.accounts.import_samples import HASH, SECRET, found_in, mistake_in, said
 from tests.support.accounts.sftpgo_dumps import POOL, dump, user
@@ -280,15 +278,6 @@ def test_a_subpath_becomes_a_subdirectory(tmp_path: Path, subpath: str, subdirec
 def test_a_subpath_that_cannot_be_resolved_is_withheld(tmp_path: Path, mount: Fields) -> None:
     found = through_group(tmp_path, mount, filters={"custom_placeholders": ["/", "."]})
     assert is_enabled(found) and mounts(found) == {"/pool": ("pool", "/", "none")} and "subpath" in said(found)
-
-
-def test_a_cluster_that_cannot_mount_subdirectories_is_sent_nothing(tmp_path: Path) -> None:
-    class OlderCluster:
-        def get(self, path: str) -> Fields:
-            return {"users": [], "groups": [], "folders": [], "salts": {}, "feature_level": 6}
-
-    with pytest.raises(ConfigError, match="needs feature level 7; upgrade"):
-        send(cast(Any, OlderCluster()), through_group(tmp_path, {"subpath": "/%username%"}), dry_run=False)
 
 
 def test_each_exposed_subpath_is_a_mount(tmp_path: Path) -> None:

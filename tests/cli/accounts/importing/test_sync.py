@@ -14,7 +14,6 @@ from raftmft.cli.accounts.importing.sending import ROUTE, send
 from raftmft.cli.accounts.importing.unix import Tree
 from raftmft.cli.common.client import NotFound
 from raftmft.core import commands as c
-from raftmft.core.levels import RELEASE_0_4
 from raftmft.errors import RaftmftError
 from raftmft.features.accounts.api.user_import import UserImportApi
 from raftmft.features.accounts.importing.findings import Fields
@@ -42,8 +41,6 @@ class Site(Cluster):
 
     def call(self, method: str, path: str, body: Any = None, **_: Any) -> Any:
         assert SECRET not in str(body)
-        if path.endswith("/status"):
-            return {"feature_level": self.machine.settings.level}
         api = self.api
         if path.startswith(ROUTE):
             if self.is_old:
@@ -242,15 +239,6 @@ def test_users_from_an_older_node_are_compared_and_can_be_adopted(site: Site, tm
     assert site.sync(now) == {"acme enabled": NO_RECORD} and "(gone)" in str(site.report["warnings"])
     assert site.imports(original, adopt=True) == {"deleted": DELETED}
     assert site.sync(now, complete=True) == {"acme enabled": "applied", "gone": "applied"}
-
-
-def test_below_level_14_an_import_adds_and_compares_but_does_not_sync(tmp_path: Path) -> None:
-    site = Site(tmp_path, RELEASE_0_4)
-    site.imports(dump(tmp_path, user(filters={"start_directory": "/in"})))
-    assert "/in needs feature level 14" in str(site.report["remarks"])
-    assert site.imports(dump(tmp_path, user(status=0))) == {"acme enabled": NO_RECORD}
-    with pytest.raises(RaftmftError, match="level 14"):
-        site.sync(user())
 
 
 def test_a_concurrent_change_is_not_overwritten(site: Site) -> None:

@@ -9,7 +9,6 @@ from typing import Any
 import pytest
 
 from raftmft.core import commands as c
-from raftmft.core.command import RELEASE_0_5
 from raftmft.node.host.clock import now_ms
 from raftmft.wire.worker import password_links as m
 from raftmft.wire.worker.accounts import WRONG_CODE
@@ -25,7 +24,7 @@ PASSWORD = "a long enough password"
 
 @pytest.fixture
 def site(tmp_path: Path) -> Site:
-    site = Site(tmp_path, RELEASE_0_5)
+    site = Site(tmp_path)
     site.ok(c.ConfigSet("login.protocols", "sftp"))
     return site
 

@@ -10,7 +10,6 @@ import pytest
 import trio
 
 from raftmft.core import commands as c
-from raftmft.core.command import RELEASE_0_4, RELEASE_0_5
 from raftmft.core.identity.credentials.totp import MAX_TRIES
 from raftmft.core.machine.state_machine import SWEEP_EVERY_MS
 from raftmft.core.web_accounts.password_tokens import RESET_MS, RESETS_OF_USER, RESETS_TO_ADDRESS
@@ -201,8 +200,7 @@ async def test_resets_need_the_option_a_mail_server_and_a_cluster_that_is_not_pa
     assert "has no mail server" in problem.text and await forget(site) == "permission"
 
 
-@pytest.mark.parametrize("level", [RELEASE_0_4, RELEASE_0_5])
-async def test_an_invited_user_gets_a_link_until_the_invitation_is_revoked(tmp_path: Path, level: int) -> None:
+async def test_an_invited_user_gets_a_link_until_the_invitation_is_revoked(tmp_path: Path) -> None:
     async def is_helped() -> bool:
         before = len(site.waiting())
         await forget(site, "new@example.org")
@@ -214,15 +212,12 @@ async def test_an_invited_user_gets_a_link_until_the_invitation_is_revoked(tmp_p
         site.ok(c.AdminDid("sweep", "test"))
         assert await site.ask(m.ShowPasswordLink(token, ADDRESS)) == "not_found"
 
-    site = Site(tmp_path, level)
+    site = Site(tmp_path)
     site.ok(c.ConfigSet("https.password_reset", "on"))
     assert not await is_helped()
     await site.invite("newcomer", link=True)
-    assert await is_helped() == (level == RELEASE_0_5)
+    assert await is_helped()
     await invite_and_expire()
-    if level == RELEASE_0_4:
-        assert not site.tokens()
-        return
     site.ok(c.UserInvitationWithdraw("newcomer", "root"))
     assert not await is_helped()
     await invite_and_expire()
@@ -242,7 +237,7 @@ async def test_authenticator_apps_show_the_name_of_the_site(site: Site) -> None:
 
 
 async def test_without_self_service_no_reset_is_sent_and_a_pending_link_stops_working(tmp_path: Path) -> None:
-    site = Site(tmp_path, RELEASE_0_5)
+    site = Site(tmp_path)
     site.ok(c.ConfigSet("https.password_reset", "on"))
     token = await reset_token(site)
     site.ok(change("set user ann", self_service_off=True))

@@ -6,7 +6,6 @@ from urllib.parse import parse_qsl, urlsplit
 import pytest
 
 from raftmft.core import commands as c
-from raftmft.core.command import RELEASE_0_5
 from raftmft.core.identity.access.fields import Change, encode
 from raftmft.core.state import Refuse
 from raftmft.features.accounts.impact import group_removal
@@ -44,8 +43,8 @@ users: {Local: {protocols: all, email: local@example.org}}
 
 class Site(Cluster):
     @classmethod
-    async def create(cls, folder, provider, group_map=MAP, **options):
-        site = cls(folder, **options)
+    async def create(cls, folder, provider, group_map=MAP):
+        site = cls(folder)
         site.now_ms = now_ms()
         site.provider = provider
         provider.userinfo = None
@@ -218,7 +217,7 @@ async def test_a_name_that_a_rule_or_files_refer_to_is_not_given_away(site):
     rule = {"on": ["upload"], "actions": ["copy to=/payroll/in/"]}
     await site.apply_file(json.dumps({"users": {"payroll": {}}, "rules": {"r": rule}}))
     site.change("remove", "user", "payroll")
-    site.machine._db.execute("DELETE FROM account_names WHERE name = 'payroll'")  # as if removed before level 14
+    site.machine._db.execute("DELETE FROM account_names WHERE name = 'payroll'")  # as if removed before 0.5.0
     site.change("set", "user", "Local", note="commits the deletion")
     assert "rules, files or logins refer to the name" in await site.sign_on("payroll", ["Staff"])
 
@@ -285,12 +284,11 @@ async def test_an_export_carries_the_mapping_and_its_users_to_another_cluster(si
     assert other.user("eve")["groups"] == ["sales"]
 
 
-async def test_a_mapping_needs_its_form_and_its_feature_level(tmp_path, provider):
-    site = await Site.create(tmp_path, provider, [], level=RELEASE_0_5)
+async def test_a_mapping_needs_its_form(tmp_path, provider):
+    site = await Site.create(tmp_path, provider, [])
     for group_map, reason in (
         (["staff"], "write GROUP=VALUE"),
         (["=a"], "write GROUP=VALUE"),
-        (MAP, "group_map: this needs feature level 15"),
     ):
         assert reason in (await site.api.refused("PUT", f"{V1}/user-oidc", site.settings_with(group_map)))[1]
     assert await site.sign_on("Local") == IN

@@ -14,7 +14,7 @@ import trio.testing
 from raftmft.core import commands as c
 from raftmft.core.identity.access.fields import Change, encode
 from raftmft.core.identity.credentials.totp import MAX_TRIES, NOT_ENROLLED
-from raftmft.core.levels import EXPECTED_FILES, RELEASE_0_4, WEB_ACCESS
+from raftmft.core.levels import CURRENT
 from raftmft.core.machine.state_machine import CommittedEntry
 from raftmft.core.web_accounts.sign_ins import LONGEST_MS
 from raftmft.features.accounts.api.directories import DirectoriesApi
@@ -43,13 +43,13 @@ HASH = hash_password("right")
 class Node(World):
     """ann has the password "right", and everyone may use HTTPS. The cluster's clock is `clock`."""
 
-    def __init__(self, folder: Path, level: int = WEB_ACCESS) -> None:
+    def __init__(self, folder: Path) -> None:
         self.clock = lambda: NOW_MS
         super().__init__(folder)
         share_raises(self.machine)
         for member in MEMBERS:
-            self.ok(c.MemberBoot(member.id, b"n", "1", level))
-        self.ok(c.FeatureRaise(level))
+            self.ok(c.MemberBoot(member.id, b"n", "1", CURRENT.newest))
+        self.ok(c.FeatureRaise(CURRENT.newest))
         self.clock = now_ms  # only now, so that first_raise.py sees the same state in each test
         self.apply(c.ConfigSet("login.protocols", "all"))
         self.ok(c.UserAdd("ann", HASH))
@@ -162,7 +162,7 @@ async def test_a_code_that_is_not_checked_counts_like_a_wrong_password(tmp_path:
 
 
 async def test_an_address_signs_in_in_any_letter_case_where_it_is_unambiguous(tmp_path: Path) -> None:
-    node = Node(tmp_path, RELEASE_0_4)
+    node = Node(tmp_path)
     node.ok(c.ConfigSet("guess.ban_after", "0"))
     emails = {
         "Bob@x.example": "",
@@ -193,7 +193,7 @@ async def test_an_address_signs_in_in_any_letter_case_where_it_is_unambiguous(tm
 
 
 async def test_all_spellings_of_an_address_count_together_whether_or_not_it_is_known(tmp_path: Path) -> None:
-    node = Node(tmp_path, RELEASE_0_4)
+    node = Node(tmp_path)
     node.ok(c.ConfigSet("guess.ban_after", "100"))
     node.set("ann", email="ann@x.example")
     for typed in ("ann", "ann@x.example", "ANN@x.example", "nobody@x.example", "Nobody@X.example"):
@@ -206,12 +206,6 @@ async def test_a_forged_cookie_is_refused_without_waiting(tmp_path: Path, autoju
     node = Node(tmp_path)
     assert await node.user_of(f"raftmft-{node.machine.applied + 1000}-{'a' * 43}") is None
     assert autojump_clock.current_time() == 0
-
-
-async def test_below_the_feature_level_nothing_is_proposed(tmp_path: Path) -> None:
-    node = Node(tmp_path, EXPECTED_FILES)
-    assert "needs feature level 11" in (await node.sign_in())[1]
-    assert await node.ask(m.SignOut("raftmft-1-" + "a" * 43)) is None and node.commands == []
 
 
 async def test_a_busy_session_ends_when_its_sign_in_expires(
@@ -303,7 +297,7 @@ async def test_single_sign_on_needs_a_verified_claim_that_names_a_user_and_the_u
 
 
 def with_required_factor(folder: Path) -> Node:
-    node = Node(folder, RELEASE_0_4)
+    node = Node(folder)
     node.ok(c.Arrange(encode([Change("add", "group", "staff", {"totp_required": True})])))
     node.set("ann", groups=["staff"])
     return node
@@ -377,7 +371,7 @@ async def test_a_recovery_code_signs_in_once_in_any_spelling_and_uses_up_attempt
 
 
 async def test_the_provider_fills_in_a_name_and_a_verified_free_address_after_the_second_factor(tmp_path: Path) -> None:
-    node = Node(tmp_path, RELEASE_0_4)
+    node = Node(tmp_path)
     node.ok(c.UserAdd("Bob@x.example"))
 
     async def returns(**claims: Any) -> Any:

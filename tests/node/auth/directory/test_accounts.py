@@ -11,9 +11,9 @@ import pytest
 import trio
 
 from raftmft.core import commands as c
-from raftmft.core.command import RELEASE_0_5, SHARING
 from raftmft.core.identity.access.fields import Change, encode
 from raftmft.core.identity.commands import Arrange
+from raftmft.core.levels import CURRENT
 from raftmft.errors import NotApplied
 from raftmft.features.accounts.api.directories import DirectoriesApi
 from raftmft.node.auth.directory.revocations import revoked_among
@@ -40,8 +40,8 @@ class Site(World):
     def __init__(self, folder: Path) -> None:
         super().__init__(folder)
         for member in MEMBERS:
-            self.ok(c.MemberBoot(member.id, b"n", "1", SHARING))
-        self.ok(c.FeatureRaise(SHARING))
+            self.ok(c.MemberBoot(member.id, b"n", "1", CURRENT.newest))
+        self.ok(c.FeatureRaise(CURRENT.newest))
         self.ok(Arrange(encode([Change("add", "group", name, {}) for name in ("all", "staff")]), "root"))
         self.one, self.other = (Logins(self.state, self, member.id, lambda: bytes(32)) for member in MEMBERS[:2])
         self.api = Client(DirectoriesApi(self.state, self, self.one.directories).operations())
@@ -104,9 +104,6 @@ async def test_only_a_successful_login_creates_an_account_from_the_template(site
 
 
 async def test_a_repeated_wrong_password_counts_once_for_known_and_unknown_names(site: Site, slapd: Slapd) -> None:
-    for member in MEMBERS:
-        site.ok(c.MemberBoot(member.id, b"new", "1", RELEASE_0_5))
-    site.ok(c.FeatureRaise(RELEASE_0_5))
     slapd.person("anna")
     for node in (site.one, site.other):
         for name in ("anna", "ANNA", "nobody", "Nobody"):
@@ -293,10 +290,6 @@ async def test_the_api_hides_the_bind_password_and_accepts_its_own_output(site: 
 
 
 async def test_a_cached_password_saves_the_digest_but_not_the_query(site, slapd, monkeypatch, mock_clock):
-    for member in MEMBERS:
-        site.ok(c.MemberBoot(member.id, b"upgraded", "1", RELEASE_0_5))
-    site.ok(c.FeatureRaise(RELEASE_0_5))
-    site.number += 1
     anna = slapd.person("anna")
     digests = []
     digest = Servers._digest

@@ -7,7 +7,6 @@ import trio
 import trio.testing
 
 from raftmft.core import commands as c
-from raftmft.core.command import RELEASE_0_4, RELEASE_0_5
 from raftmft.core.identity import known_networks
 from raftmft.core.identity.commands import Guessed
 from raftmft.core.identity.credentials.bans import parse_host
@@ -21,8 +20,8 @@ pytestmark = [pytest.mark.slow, pytest.mark.contract("guarantees")]
 
 
 @pytest.fixture
-def node(tmp_path, monkeypatch, request):
-    node = Node(tmp_path, getattr(request, "param", RELEASE_0_5))
+def node(tmp_path, monkeypatch):
+    node = Node(tmp_path)
     node.hashed = []
     for module in (logins, failed_logins):
         monkeypatch.setattr(module, "now_ms", lambda: node.machine.now_ms)
@@ -71,14 +70,6 @@ def test_a_manual_ban_within_an_automatic_one_blocks_everything(node):
     ban(node, "[2001:db8::1]:1")
     node.ok(c.BanAdd("2001:db8::2", 0, "", "root"))
     assert [node.machine.bans.blocks(parse_host(f"2001:db8::{n}"), node.machine.now_ms) for n in "12"] == [False, True]
-
-
-@pytest.mark.parametrize("node", [RELEASE_0_4], indirect=True)
-async def test_below_the_feature_level_an_automatic_ban_blocks_everything(node):
-    await node.log_in()
-    ban(node)
-    assert node.machine.bans.blocks(parse_host(ADDRESS), node.machine.now_ms)
-    assert not list(banned_users.attention(node.machine, node.machine.now_ms))
 
 
 async def test_only_the_ban_of_a_network_with_recent_logins_needs_attention(node, monkeypatch):

@@ -5,14 +5,13 @@ import time
 import pytest
 
 from raftmft.core import commands as c
-from raftmft.core.command import EXPECTED_FILES
 from raftmft.features.accounts.api.api_keys import ApiKeysApi
 from raftmft.features.accounts.api.directories import DirectoriesApi
 from raftmft.node.api.operations import Caller
 from raftmft.node.auth import logins
 from raftmft.node.services.https import api_keys
 from raftmft.node.services.https import logins as https_logins
-from raftmft.wire.worker.https_logins import UNAUTHENTICATED, UNAVAILABLE
+from raftmft.wire.worker.https_logins import UNAUTHENTICATED
 from tests.support.accounts.slapd import SECRET, Slapd
 from tests.support.https.login_node import KEYS, Node
 from tests.support.node.api_world import Client
@@ -40,12 +39,6 @@ def node(tmp_path, hashed):
     node = Node(tmp_path)
     node.ok(c.ConfigSet("login.protocols", "all"))
     return node
-
-
-async def test_below_the_feature_level_nothing_is_proposed(tmp_path):
-    node = Node(tmp_path, EXPECTED_FILES)
-    code, text = await node.log_in()
-    assert code == UNAVAILABLE and "feature level 11" in text and not node.commands
 
 
 async def test_a_repeated_password_is_hashed_once_until_the_stored_one_changes(node, hashed):
