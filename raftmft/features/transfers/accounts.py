@@ -121,7 +121,7 @@ class Accounts:
         return list(map(self._narrowed, self.names.periods(user)))
 
     def _narrowed(self, period: NamePeriod) -> NamePeriod:
-        """Lets the period of a user who was created below feature level 14 begin at that creation."""
+        """Lets the period of a user begin at their creation, if only the audit log has recorded that."""
         row = self._db.execute("SELECT idx + 1 FROM additions WHERE user = ?", (period.name,)).fetchone()
         return period._replace(since=row[0]) if row and not period.since else period
 

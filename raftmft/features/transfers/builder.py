@@ -9,6 +9,7 @@ from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Any
 
+from raftmft.core.audit.kinds import FEATURE_LEVEL
 from raftmft.core.audit.log import AuditLog
 from raftmft.core.audit.packs import MAX_RECORDS, Pack, PackUnreadable, ReadChunk, listed
 from raftmft.core.machine.database import open_reader
@@ -207,7 +208,7 @@ def _current_settings(state: sqlite3.Connection) -> list[str]:
     """Returns the settings for `Indexer.assume`. They may be newer than the start, which the last pass corrects."""
     settings = ClusterSettings(State(state))
     names = settings.get(f"config.{TEMPORARY_KEY}", "")
-    return [f"feature level {settings.level}", *[f"config set {TEMPORARY_KEY}={names}"] * bool(names)]
+    return [f"{FEATURE_LEVEL}{settings.level}", *[f"config set {TEMPORARY_KEY}={names}"] * bool(names)]
 
 
 def _packed(audit: AuditLog, pack: Pack, position: IndexPosition) -> list[tuple[Fields, bytes]]:

@@ -78,7 +78,7 @@ _TABLES = (
     """CREATE TABLE moves (
         source TEXT, no INTEGER, idx INTEGER, time INTEGER, user TEXT, session INTEGER, target TEXT, is_of_user INTEGER,
         PRIMARY KEY (source, idx)) WITHOUT ROWID""",
-    # The last creation of each user below feature level 14, which the state does not know (accounts.py).
+    # The last creation of each user, if the state does not know it (accounts.py).
     "CREATE TABLE additions (user TEXT PRIMARY KEY, idx INTEGER) WITHOUT ROWID",
     # features/transfers/indexing/sessions.py
     "CREATE TABLE live (session INTEGER PRIMARY KEY, ended INTEGER, state TEXT)",

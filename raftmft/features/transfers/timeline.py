@@ -98,7 +98,7 @@ def timeline_of(db: sqlite3.Connection, no: int, name: str = "") -> Timeline:
                 (owner, MAX_STEPS),
             )
         )
-    # A download also reveals its link if the file arrived later, or was selected below feature level 14.
+    # A download also reveals its link if the file arrived later, or an old log does not record its selection.
     links = sorted(trail.links | {link for one in downloads if (link := transfer_at(db, one).link)})
     for link in links[:MAX_LINKS]:
         stored.update(

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import sqlite3
 from collections.abc import Iterator
 from contextlib import suppress
@@ -21,6 +20,7 @@ from raftmft.core.rules.store import StoredRule, is_batched, kind_of
 from raftmft.core.state import Refuse
 from raftmft.features.transfers.indexing.batches import BatchMembers
 from raftmft.features.transfers.indexing.places import follow_tree
+from raftmft.features.transfers.indexing.writer import IndexerState
 from raftmft.features.transfers.lineage import Content, Lineage, Stay, downloaded, location_now
 from raftmft.features.transfers.model import DOWNLOAD, OK, Transfer, id_text
 from raftmft.features.transfers.search import transfer_at
@@ -36,7 +36,7 @@ class ResendPlan:
     """A resend. A download has no `rule`. `handled_at` is the Raft index at which the rule first got the file, or 0.
 
     `followers` are the rules that came after it, and `corrections` the later uploads to the files' locations. With
-    `has_old_correction`, one of these is from before the feature level that records deliveries.
+    `has_old_correction`, one of these is from before deliveries were recorded.
     """
 
     transfer: Transfer
@@ -113,8 +113,8 @@ class Planner:
         plan.impact.warnings += [
             f"It was already sent again at {iso(time_ms)} by {actor}." for time_ms, actor in lineage.resends[-1:]
         ]
-        recorded_since = json.loads(self._db.execute("SELECT state FROM position").fetchone()[0])["level_14_idx"]
-        plan.has_old_correction = any(one.record_index < recorded_since for one in plan.corrections)
+        coverage = IndexerState.load(self._db)
+        plan.has_old_correction = any(coverage.precedes_delivery_records(one.record_index) for one in plan.corrections)
         return plan
 
     def _only_rule(self, lineage: Lineage) -> str:

@@ -20,7 +20,6 @@ from raftmft.core.audit.kinds import (
     Unpacked,
     with_target,
 )
-from raftmft.core.command import EXPECTED_FILES
 from raftmft.features.transfers.indexing.actions import Actions
 from raftmft.features.transfers.indexing.downloads import Downloads
 from raftmft.features.transfers.indexing.places import FilePlace, Move, mark_of
@@ -92,7 +91,7 @@ class Changes:
             place = same or self._places.last(source)
             upload = place.upload if place else 0
             what = "converted" if place and not same else "copied"
-            # The `action` record that follows from level 10 knows the original better, and may add this step again.
+            # An `action` record that follows knows the original better, and may add this step again.
             self._writer.note(record, "copy", [record.no, upload, target, record.size, record.digest])
             what = "found" if record.outcome == ALREADY_THERE else what
         self._writer.attach_scan(upload, record, target)
@@ -198,7 +197,7 @@ class Changes:
             self._writer.note(record, "kept", [record.path, version])
 
     def _ends(self, record: NumberedRecord) -> tuple[str, str]:
-        """Returns the two locations of a rename or link. Below level 10, they may have to be inferred."""
+        """Returns the two locations of a rename or link. In old records, they may have to be inferred."""
         source = record.path
         target = record.target or record.path
         home = f"/{record.user}"
@@ -206,7 +205,7 @@ class Changes:
             return source, target
         if (known := self._writer.take_note(record, "locations")) is not None:
             return known[0], known[1]
-        if self._writer.state.level >= EXPECTED_FILES:
+        if self._writer.state.records_locations:
             return home + source, home + target
         mounts = self._writer.mounts
         return mounts.label(record.user, source) or home + source, mounts.label(record.user, target) or home + target

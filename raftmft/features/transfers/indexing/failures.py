@@ -1,8 +1,8 @@
 """Makes one row of the several records that can describe a failed transfer.
 
-From feature level 10, each failure has an `upload_failed` or `download_failed` record. The state machine may also write
-a record of its own: `inspect` or `retention` for a refusal, and `partial` or `read_end` when the transfer ends. These
-come in either order. Whichever is first adds the row, and the others complete it.
+Except in the oldest logs, each failure has an `upload_failed` or `download_failed` record. The state machine may also
+write a record of its own: `inspect` or `retention` for a refusal, and `partial` or `read_end` when the transfer ends.
+These come in either order. Whichever is first adds the row, and the others complete it.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from raftmft.features.transfers.indexing.values import FAILED
 from raftmft.features.transfers.indexing.writer import NumberedRecord, TransferWriter, label_of
 
 REPORT = "report"
-"""A source of a failure: the record of level 10."""
+"""A source of a failure: the `upload_failed` or `download_failed` record."""
 REFUSAL = "refusal"
 """A source of a failure: a refusal by the state machine."""
 ENDING = "ending"

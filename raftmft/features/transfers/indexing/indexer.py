@@ -29,7 +29,6 @@ from raftmft.core.audit.kinds import (
     USER_ADD,
     UserRenamed,
 )
-from raftmft.core.command import RELEASE_0_5
 from raftmft.core.identity.access.permissions import VISITOR_METHOD
 from raftmft.core.options import TEMPORARY_KEY
 from raftmft.features.transfers.indexing.actions import Actions
@@ -149,7 +148,7 @@ class Indexer:
             self._actions.requested(record)
         if renamed := UserRenamed.parse(record.target or ""):
             self._changes.user_renamed(record, *renamed)
-        elif self._writer.state.level < RELEASE_0_5 and (added := _ADDED.match(record.target or "")):
+        elif not self._writer.state.state_knows_user_creations and (added := _ADDED.match(record.target or "")):
             self._writer.db.execute("INSERT OR REPLACE INTO additions VALUES (?,?)", (added[1], record.idx))
         if (match := _ADMIN.fullmatch(record.target or "")) is None:
             return
@@ -160,9 +159,9 @@ class Indexer:
             writer.db.execute("DELETE FROM partials WHERE user = ?", (match["name"],))
         elif match["tree"]:
             self._changes.tree_removed(record, f"/:{match['name']}")
+        elif match["level"]:
+            writer.state.advance(int(match["level"]), record.idx)
         else:
-            if writer.state.level < RELEASE_0_5 <= int(match["level"] or 0):
-                writer.state.level_14_idx = record.idx
             self._set(match)
 
     def _set(self, match: re.Match[str]) -> None:

@@ -84,7 +84,7 @@ class Sessions:
 class Mounts:
     """Infers where users have mounted shared folders, from the records that have both a path and its location.
 
-    Some records have only the path: those of partial uploads, and renames and links below feature level 10.
+    Some records have only the path: those of partial uploads, and renames and links in old logs.
     """
 
     def __init__(self, db: sqlite3.Connection) -> None:

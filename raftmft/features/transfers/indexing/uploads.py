@@ -7,7 +7,6 @@ from typing import NamedTuple
 
 from raftmft.core.audit import kinds
 from raftmft.core.audit.kinds import Failure, PullOrigin
-from raftmft.core.command import EXPECTED_FILES, RELEASE_0_4
 from raftmft.core.fs.block_rollback import ROLLED_BACK
 from raftmft.core.fs.fresh_uploads import FRESH_MS
 from raftmft.core.outcome import EXISTS_SUFFIX
@@ -64,7 +63,7 @@ class Uploads:
     def opened(self, record: NumberedRecord) -> None:
         """Handles an `open` for writing."""
         writes = self._writer.session(record).writes
-        if (earlier := writes.get(record.path)) is not None and self._writer.state.level < EXPECTED_FILES:
+        if (earlier := writes.get(record.path)) is not None and not self._writer.state.records_failures:
             self._never_stored(record, record.path, Opened(*earlier), Failure("error", NOT_RECORDED))
         writes[record.path] = [record.location, record.size or 0, record.no, record.idx, record.time, record.hash.hex()]
         bounded(writes)
@@ -145,15 +144,15 @@ class Uploads:
         return True
 
     def session_ended(self, record: NumberedRecord) -> None:
-        """Adds a failed row for each file that the session has opened and not stored, unless the cluster is at level
-        10 and records these failures itself.
+        """Adds a failed row for each file that the session has opened and not stored, unless the log has records
+        of these failures.
         """
         session = self._writer.session(record)
         if record.kind != "logout":
             failure = Failure("connection lost", f"the session ended during the upload ({record.outcome})")
         else:
             failure = Failure("error", NOT_RECORDED)
-        if self._writer.state.level < EXPECTED_FILES:
+        if not self._writer.state.records_failures:
             for path, opened in session.writes.items():
                 self._never_stored(record, path, Opened(*opened), failure)
         session.writes.clear()
@@ -331,7 +330,7 @@ class Uploads:
             and not delivery
             and self._db.execute("SELECT 1 FROM sessions WHERE id = ? AND protocol = ?", (session, FTPS)).fetchone()
         ):
-            return self._writer.state.level >= RELEASE_0_4
+            return self._writer.state.joins_ftps_blocks
         return is_unfinished and not delivery and record.time - time <= FRESH_MS
 
     def _absorb_placeholder(self, record: NumberedRecord, no: int, location: str) -> None:

@@ -8,6 +8,7 @@ import sqlite3
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
+from raftmft.core.audit.coverage import LogCoverage
 from raftmft.core.names import bytes_of
 from raftmft.features.transfers.indexing.places import FilePlace, Places
 from raftmft.features.transfers.indexing.sessions import IndexedSession, Mounts, Sessions
@@ -62,21 +63,24 @@ class Scan(NamedTuple):
 
 
 @dataclass
-class IndexerState:
+class IndexerState(LogCoverage):
     """The indexer's own variables, in JSON's types.
 
     `ordinal` counts the transfers of the Raft index `idx`. `notes` has what earlier records of the Raft index
     `noted_idx` have left for later ones.
     """
 
-    level: int = 1
-    level_14_idx: int = 0
     temporary_names: str = DEFAULT
     last_directory: int = 0
     idx: int = 0
     ordinal: int = 0
     noted_idx: int = 0
     notes: dict[str, Any] = field(default_factory=dict)
+
+    @classmethod
+    def load(cls, db: sqlite3.Connection) -> IndexerState:
+        """Returns the state that the index has stored."""
+        return cls(**json.loads(db.execute("SELECT state FROM position").fetchone()[0]))
 
 
 class TransferWriter:
@@ -87,7 +91,7 @@ class TransferWriter:
         self.changed: set[int] = set()
         self.arrivals: list[tuple[int, int, str]] = []
         self._last_uses: dict[int, int] = {}
-        self.state = IndexerState(**json.loads(db.execute("SELECT state FROM position").fetchone()[0]))
+        self.state = IndexerState.load(db)
         self.places = Places(db, self.state.last_directory)
         self.sessions = Sessions(db)
         self.mounts = Mounts(db)
