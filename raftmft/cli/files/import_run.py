@@ -9,7 +9,7 @@ from typing import Any
 
 import click
 
-from raftmft.cli.common.client import Client, NoSuchRoute
+from raftmft.cli.common.client import Client
 from raftmft.cli.common.exit_codes import FAILED
 from raftmft.cli.common.inputs import as_text, is_interactive
 from raftmft.cli.common.output import print_warnings, progress, size_text
@@ -20,15 +20,12 @@ from raftmft.errors import RaftmftError
 from raftmft.text.display import counted, one_line
 
 _RESULTS = ("new", "changed", "unchanged", "superseded")
-_TOO_OLD = "this node runs an older version and cannot {}; upgrade it first"
 _PENDING = {"added": "to add", "changed": "to change", "removed": "to remove"}
 
 
 def run_import(client: Client, source: ImportSource, options: Options, output: str) -> int:
     """Runs the command, and returns its exit code."""
     started = _start(client, source, options.path, is_dry=options.is_dry or options.syncs)
-    if options.syncs and (refusal := started.get("sync_refusal", _TOO_OLD.format("remove imported files"))):
-        raise RaftmftError(refusal)
     print_warnings(started["warnings"])
     with closing(Importer(client, source, options, started)) as importer, closing(Vanished(importer)) as vanished:
         if options.syncs:
@@ -36,12 +33,9 @@ def run_import(client: Client, source: ImportSource, options: Options, output: s
         try:
             _transfer(importer, vanished)
             if not options.syncs and not importer.has_met_all_records():
-                if "sync_refusal" in started:
-                    with progress("comparing") as show:
-                        vanished.find(show)
-                    vanished.report(importer)
-                else:
-                    vanished.note_with_old_node()
+                with progress("comparing") as show:
+                    vanished.find(show)
+                vanished.report(importer)
         except RaftmftError as error:
             raise type(error)(f"the import stopped; run it again to resume: {error}") from None
         shortages = _shortages(importer, vanished, started) if options.is_dry else []
@@ -61,12 +55,8 @@ def run_import(client: Client, source: ImportSource, options: Options, output: s
 
 
 def _start(client: Client, source: ImportSource, path: str, *, is_dry: bool) -> Any:
-    try:
-        return client.call(
-            "POST", ROUTE, {"path": path, "source": as_text(os.path.abspath(source.directory)), "dry_run": is_dry}
-        )
-    except NoSuchRoute:
-        raise RaftmftError(_TOO_OLD.format("import files")) from None
+    directory = as_text(os.path.abspath(source.directory))
+    return client.call("POST", ROUTE, {"path": path, "source": directory, "dry_run": is_dry})
 
 
 def _preview(client: Client, importer: Importer, vanished: Vanished, started: dict[str, Any]) -> None:

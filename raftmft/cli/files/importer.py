@@ -99,13 +99,12 @@ class Importer:
         self._tree = started["tree"]
         self._top = bytes_of(started["path"])
         self._records = started["records"]
-        self._records_sources = started.get("sync_refusal") == ""
         self._has_retried = False
         self._replaced: Collection[bytes] = ()
         self._lock = threading.Lock()
         self._stopped = threading.Event()
         self.ids = SourceIds(source.directory, self._top)
-        self.hidden = HiddenFiles(started.get("regions", ()))
+        self.hidden = HiddenFiles(started["regions"])
         self.counts: Counter[str] = Counter()
         self.left_out = Notes()
         self.noted = Notes()
@@ -148,13 +147,13 @@ class Importer:
             self.counts["known"] == self._records and not self._has_retried and not self.left_out.count
         )
 
-    def records(self, route: str = "records") -> Iterator[Any]:
-        """Yields the items of all pages of a route that lists the records below the selected directory."""
+    def records(self) -> Iterator[Any]:
+        """Yields the records below the selected directory."""
         after = ""
         path = "/".join([self.options.path, *map(text_of, self.source.below)])
         while after is not None:
-            page = self._retried(partial(self._client.get, f"{ROUTE}/{route}", path=path, after=after))
-            yield from page[route]
+            page = self._retried(partial(self._client.get, f"{ROUTE}/records", path=path, after=after))
+            yield from page["records"]
             after = page["next"]
 
     def local(self, key: str) -> bytes:
@@ -212,8 +211,7 @@ class Importer:
                 self._send(some, is_foreign=is_foreign)
 
     def _stamp(self, found: SourceEntry) -> str:
-        source = self.ids.of(found.path) if self._records_sources else ""
-        return Stamp(found.stamp, source, stat.S_IMODE(found.status.st_mode)).text
+        return Stamp(found.stamp, self.ids.of(found.path), stat.S_IMODE(found.status.st_mode)).text
 
     def _described(self, pending: Sequence[SourceEntry]) -> Iterator[tuple[SourceEntry, SentEntry]]:
         for found in pending:

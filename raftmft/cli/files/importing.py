@@ -47,7 +47,7 @@ from raftmft.cli.common.inputs import as_text
 @click.option(
     "--any-source",
     is_flag=True,
-    help="With --sync, include what was imported from another directory or host, or by version 0.4.0.",
+    help="With --sync, include what was imported from another directory or host, or from an unrecorded source.",
 )
 @click.option("--allow-empty", is_flag=True, help="With --sync, continue even if the source is empty.")
 @click.option(

@@ -60,16 +60,6 @@ class Vanished:
                 if result != "absent":
                     self._found.add(path, reason, result=result, **entry)
 
-    def note_with_old_node(self) -> None:
-        """Does as much of `find` and `report` as a node of version 0.4.0 allows."""
-        for path in map(self._importer.local, self._importer.records("paths")):
-            if self._source.selects(path, is_directory=False) and self._source.type_at(path) == 0:
-                self._report(
-                    self._importer,
-                    {"path": text_of(path), "result": "removed", "reason": "", "detail": GONE},
-                    "pending",
-                )
-
     def is_source_empty(self) -> bool:
         """Returns whether entries would be removed although the source has no file and nothing that was imported."""
         return bool(self.counts) and not self._has_survivor and not self._source.has_files()

@@ -131,15 +131,6 @@ class ImportRecords:
             {**bounds, "end": min(before, bounds["end"]) or bounds["end"], "limit": limit},
         ).fetchall()
 
-    def page(self, tree: int, top: Path, after: bytes, limit: int) -> list[tuple[bytes, int]]:
-        """Returns the next keys at or below `top`, each with whether the cluster still has what was imported there."""
-        return self._state.db.execute(
-            "SELECT path, coalesce(i.nlink > 0 AND i.version = r.version, 0) FROM imported r LEFT JOIN inodes i ON "
-            "i.id = r.inode WHERE tree = :tree AND path > max(:after, :first) AND path < :end ORDER BY path "
-            "LIMIT :limit",
-            {**_range(tree, top), "after": after, "limit": limit},
-        ).fetchall()
-
     def keep(self, tree: int) -> None:
         """Keeps the records of a tree for KEPT_DAYS from now."""
         self._state.db.execute(

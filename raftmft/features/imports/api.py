@@ -3,7 +3,7 @@
 The command starts an import, which gives it the id of the home or folder. It compares batches of paths with the
 records, and sends the entries that are pending (wire/imports.py). A large file is first sent without its content. The
 node may then ask for its digest, to avoid a transfer, and for its content, which has a request of its own. To find
-what the source has lost, the command reads the records. The route `paths` does that for the command of version 0.4.0.
+what the source has lost, the command reads the records.
 """
 
 from __future__ import annotations
@@ -17,7 +17,6 @@ import trio
 from blake3 import blake3
 
 from raftmft.cluster.walks import QUERY_COST, Walk
-from raftmft.core import levels
 from raftmft.core.fs.attributes import MAX_TIME_S
 from raftmft.core.fs.namespace import FILE, PERMISSION_BITS
 from raftmft.core.imports.commands import ImportEntry, ImportStart
@@ -26,7 +25,6 @@ from raftmft.core.imports.records import count_records
 from raftmft.core.imports.removal import RESTORABLE_DAYS
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.names import MAX_PATH_BYTES, bytes_of, check_path, path_text, text_of
-from raftmft.core.outcome import Code
 from raftmft.core.retention.enforcement.policies import TreePolicy, period_text
 from raftmft.core.state import Refuse
 from raftmft.features.imports.removal import preview_removal, remove
@@ -129,15 +127,6 @@ class ImportsApi:
             ),
             ApiOperation(
                 "GET",
-                f"{top}/paths",
-                "List the imported entries that are unchanged in the cluster",
-                self._paths,
-                {"paths": [str], "next": (str, None)},
-                ADMIN,
-                query=(where, _AFTER),
-            ),
-            ApiOperation(
-                "GET",
                 f"{top}/records",
                 "List the records of imported entries, in descending order",
                 self._records,
@@ -157,7 +146,7 @@ class ImportsApi:
         ]
 
     async def _start(self, call: Call) -> Any:
-        await self._barrier()
+        await self._epoch.barrier()
         machine = self._machine
         path = call.body["path"]
         with _refusals():
@@ -174,13 +163,12 @@ class ImportsApi:
             warnings.append(parts[0]["problem"])
         if not call.body.get("dry_run"):
             await self._epoch.value(ImportStart(path, call.body.get("source", ""), call.actor))
-        level = machine.settings.level
         return {
             "tree": str(view.uid),
             "path": text_of(b"/".join(names)),
             "records": records,
             "regions": parts,
-            "sync_refusal": levels.not_yet(levels.RELEASE_0_5, level) if level < levels.RELEASE_0_5 else "",
+            "sync_refusal": "",  # the CLI of the previous release refuses --sync without this key
             "restorable_days": RESTORABLE_DAYS,
             "free_bytes": quota.largest_size() if quota.quota_bytes else None,
             "free_files": max(0, quota.max_files - quota.files) if quota.max_files else None,
@@ -190,7 +178,7 @@ class ImportsApi:
     async def _compare(self, call: Call) -> Any:
         body = call.body
         keys = _keys(call.body)
-        await self._barrier()
+        await self._epoch.barrier()
         return self._machine.imports.records.compare(
             _tree(body), keys, body["stamps"], restores=body.get("restore_deleted", False)
         )._asdict()
@@ -208,7 +196,7 @@ class ImportsApi:
             raise BadRequest(f"the request body is invalid: {error}") from None
         del body
         entries = [(_command(one, call), one.content) async for one in walk.over(sent, QUERY_COST // 4)]
-        await self._barrier()
+        await self._epoch.barrier()
         if call.query.get("dry_run"):
             return {
                 "results": [
@@ -232,23 +220,13 @@ class ImportsApi:
                 ),
                 call,
             )
-        await self._barrier()
+        await self._epoch.barrier()
         with _refusals():
             self._machine.imports.quota(entry.tree)  # nothing is stored for a tree that does not exist
         return await self._writer.store(entry, _received(call))
 
-    async def _paths(self, call: Call) -> Any:
-        await self._barrier()
-        with _refusals(), validating():
-            _, view, names = self._machine.browser.locate(call.query["path"])
-            rows = self._machine.imports.records.page(view.uid, names, bytes_of(call.query.get("after", "")), PAGE)
-        return {
-            "paths": [text_of(key) for key, is_intact in rows if is_intact],
-            "next": text_of(rows[-1][0]) if len(rows) == PAGE else None,
-        }
-
     async def _records(self, call: Call) -> Any:
-        await self._barrier()
+        await self._epoch.barrier()
         with _refusals(), validating():
             _, view, names = self._machine.browser.locate(call.query["path"])
             rows = self._machine.imports.records.descending(
@@ -265,18 +243,13 @@ class ImportsApi:
         tree = _tree(call.body)
         paths = [tuple(key.split(b"/")) for key in _keys(call.body)]
         candidates = list(zip(paths, call.body["stamps"], strict=True))
-        await self._barrier()
+        await self._epoch.barrier()
         with _refusals():
             for path in paths:
                 check_path(path)
             if call.body.get("dry_run"):
                 return {"results": await preview_removal(self._machine, tree, candidates)}
         return {"results": await remove(self._epoch, tree, candidates, call.actor)}
-
-    async def _barrier(self) -> None:
-        await self._epoch.barrier()
-        if (level := self._machine.settings.level) < levels.RELEASE_0_4:
-            raise Rejected(Code.CONFLICT, levels.not_yet(levels.RELEASE_0_4, level))
 
 
 @contextmanager

@@ -216,7 +216,7 @@ def test_records_are_found_by_directory_and_deleted_with_their_tree_or_in_time(r
     home = tree_of(r, "/ann")
     db = r.machine._db
     assert (count_records(db, home, ()), count_records(db, home, (b"a",))) == (4, 2)
-    assert r.machine.imports.records.page(home, (b"a",), b"", 10) == [(b"a/b", 1)]
+    assert [key for key, *_ in r.machine.imports.records.descending(home, (b"a",), b"", 10)] == [b"a/b"]
     late = entry(r, "late", where="/ann")
     r.ok(c.UserRemove("ann"))
     assert run(r, late) == Code.NO_USER
