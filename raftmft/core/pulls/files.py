@@ -121,6 +121,10 @@ class RemoteFile(NamedTuple):
             ensure_ascii=False,
         )
 
+    def encode_fully(self) -> str:
+        """Returns the JSON form with all fields."""
+        return self.encode(RELEASE_0_5)
+
     @classmethod
     def decode(cls, text: str) -> RemoteFile:
         """Reverses `encode`. Raises ValueError."""

@@ -13,7 +13,6 @@ from raftmft.core.connections.store import missing as no_connection
 from raftmft.core.connections.store import only_sends
 from raftmft.core.identity.access.catalog import missing
 from raftmft.core.identity.access.fields import USER
-from raftmft.core.levels import PULL_JOBS, RELEASE_0_4, not_yet
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.outcome import Code
 from raftmft.core.pulls.commands import PullJobRemove, PullJobSet
@@ -75,12 +74,6 @@ async def known_job(machine: Machine, epoch: Epoch, name: str) -> StoredPullJob:
     if (job := machine.pulls.job(name)) is None:
         raise Rejected(Code.NOT_FOUND, no_job(name))
     return job
-
-
-def require_level_13(machine: Machine) -> None:
-    """Raises Rejected(CONFLICT) below feature level 13."""
-    if machine.settings.level < RELEASE_0_4:
-        raise Rejected(Code.CONFLICT, not_yet(RELEASE_0_4, machine.settings.level))
 
 
 class PullJobsApi:
@@ -156,14 +149,11 @@ class PullJobsApi:
     async def _set(self, call: Call) -> Any:
         machine = self._machine
         await self._epoch.barrier()
-        if machine.settings.level < PULL_JOBS:
-            raise Rejected(Code.CONFLICT, not_yet(PULL_JOBS, machine.settings.level))
         before = await known_job(machine, self._epoch, call.path["name"]) if call.path else None
         name = before.name if before else call.body.pop("name")
-        if skips := call.body.pop("skip_existing", False):
-            require_level_13(machine)
+        skips = call.body.pop("skip_existing", False)
         with validating():
-            settings = changed(before.settings if before else None, call.body, machine.settings.level)
+            settings = changed(before.settings if before else None, call.body)
             check_no_new(before.settings if before else None, settings)
         self._check(settings, before, names_user="user" in call.body)
 
@@ -186,7 +176,7 @@ class PullJobsApi:
         doubts += await read_view(machine.path, lambda view: circulation_warnings(view, [saved]))
         shown["warnings"] = [
             *shown["problems"],
-            *impact.of_change(before, settings, machine.settings.level),
+            *impact.of_change(before, settings),
             *dict.fromkeys([*shown["warnings"], *doubts]),
         ]
         return shown if before else shown | {"skipped": skipped}
@@ -208,7 +198,6 @@ class PullJobsApi:
 
     async def _skip_existing(self, call: Call) -> Any:
         job = await known_job(self._machine, self._epoch, call.path["name"])
-        require_level_13(self._machine)
         listed = await self._service.listing(job)
         return {"files": await skip_listed(self._machine, self._epoch, job, listed, call.actor)}
 

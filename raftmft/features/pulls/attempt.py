@@ -17,7 +17,6 @@ from typing import TypeVar
 
 import trio
 
-from raftmft.core.command import RELEASE_0_5
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.names import text_of
 from raftmft.core.pulls.files import FAILED, HELD, OUTSTANDING, READ, READY, SKIPPED, TAKEN, WAITING, RemoteFile
@@ -227,10 +226,9 @@ class Attempt:
         )
         self._taker.unchanged += len(survey.respelled)
         self.report.unchanged = self._taker.unchanged
-        if self._planner.level >= RELEASE_0_5:
-            self.report.warnings = await subdirectories.of_listing(
-                self._job.name, self._settings, listing, self._directories
-            )
+        self.report.warnings = await subdirectories.of_listing(
+            self._job.name, self._settings, listing, self._directories
+        )
         for record in survey.held:
             if problem := self._planner.inspection_problem(record):
                 self.report.add_problem(text_of(record.path), problem)
@@ -240,8 +238,7 @@ class Attempt:
             if (decision := self._planner.decide(listing, key)).action != Action.IGNORE
         ]
         self.report.listed = len(decisions)
-        if self._planner.is_accounting:
-            self.report.ignored = len(listing.files) - len(decisions) + len(listing.ignored)
+        self.report.ignored = len(listing.files) - len(decisions) + len(listing.ignored)
         done = [one.file for one in decisions if one.action == Action.DONE]
         touched = [one for one in decisions if one.reason == TOUCHED]
         decisions = sorted((one for one in decisions if one.action != Action.DONE), key=oldest_first)
@@ -296,7 +293,7 @@ class Attempt:
                 self._leave_unsettled(decision.file)
             elif taken := self._recorder.record_of(decision.file):
                 self.has_unsettled |= await self._persistently(partial(self._taker.is_rewritten, decision.file, taken))
-        if rechecks and self._planner.is_accounting:
+        if rechecks:
             await self._recheck([file for file in done if not file.has_time and not file.etag])
 
     def _note_gap(self, gaps: dict[bytes, int], file: RemoteFile) -> None:
@@ -308,21 +305,19 @@ class Attempt:
 
     async def _record_ready(self, decisions: list[PullDecision]) -> None:
         """Records the next files before any of them is opened."""
-        if self._planner.is_accounting:
-            files = [one.file for one in decisions if self._state_of(one.file) not in (*READ, READY, FAILED)]
-            await self._recorder.observe(READY, files)
-            self._taker.unopened.update(file.key(self._settings.connection) for file in files)
+        files = [one.file for one in decisions if self._state_of(one.file) not in (*READ, READY, FAILED)]
+        await self._recorder.observe(READY, files)
+        self._taker.unopened.update(file.key(self._settings.connection) for file in files)
 
     async def _record_waiting(self, decisions: list[PullDecision]) -> None:
-        if self._planner.is_accounting:
-            await self._recorder.observe(
-                WAITING,
-                [
-                    one.file
-                    async for one in sliced(decisions)
-                    if one.action != Action.SKIP and self._state_of(one.file) not in (*READ, *OUTSTANDING)
-                ],
-            )
+        await self._recorder.observe(
+            WAITING,
+            [
+                one.file
+                async for one in sliced(decisions)
+                if one.action != Action.SKIP and self._state_of(one.file) not in (*READ, *OUTSTANDING)
+            ],
+        )
 
     def _state_of(self, file: RemoteFile) -> str:
         return "" if (record := self._recorder.record_of(file)) is None else record.state

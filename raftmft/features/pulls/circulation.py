@@ -17,7 +17,6 @@ from itertools import islice, product
 from posixpath import basename
 from typing import Any
 
-from raftmft.core.command import PULL_JOBS
 from raftmft.core.connections.commands import ConnectionSet
 from raftmft.core.identity.access.fields import USER
 from raftmft.core.identity.access.patterns import name_fits
@@ -79,7 +78,7 @@ Trail = tuple[tuple[str, str], ...]
 def circulation_warnings(view: ConfigView, steps: Sequence[Any], accounts: Lookup | None = None) -> list[str]:
     """Returns a line for each circle that contains an item which these commands set. They may be applied already."""
     changes = {(_KINDS[type(step)], step.name): step for step in steps if type(step) in _KINDS}
-    if view.level < PULL_JOBS or not changes:
+    if not changes:
         return []
     return list(islice(_Search(view, changes, accounts or view.catalog.show).warnings(), MAX_WARNINGS))
 

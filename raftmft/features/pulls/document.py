@@ -7,7 +7,6 @@ import json
 
 from raftmft.core.identity.access.fields import DEFAULTS, FOLDER, GROUP, USER, Change, Fields
 from raftmft.core.identity.credentials.saslprep import composed
-from raftmft.core.levels import PULL_JOBS, not_yet
 from raftmft.core.pulls.commands import PullJobRemove, PullJobSet
 from raftmft.core.pulls.jobs import NAME, NAME_RULE, JobSettings, StoredPullJob
 from raftmft.core.pulls.locations import has_other_target, moved_text
@@ -89,9 +88,7 @@ def _new_name(name: str) -> str:
 
 def _plan_one(plan: ConfigPlan, name: str, present: StoredPullJob | None, given: Fields, afterwards: Lookup) -> bool:
     """Returns whether the job is added or changed. One that is already broken stays, since an export contains it."""
-    if plan.stored.level < PULL_JOBS:
-        raise ValueError(not_yet(PULL_JOBS, plan.stored.level))
-    settings = changed(present.settings if present else None, given, plan.stored.level, is_complete=True)
+    settings = changed(present.settings if present else None, given, is_complete=True)
     if not plan.is_export or plan.stored.view.pulls.rows("SELECT 1 FROM pull_jobs LIMIT 1"):
         placeholders.check_no_new(present.settings if present else None, settings)
     _check_connection(plan, settings)
@@ -134,7 +131,7 @@ def _plan_one(plan: ConfigPlan, name: str, present: StoredPullJob | None, given:
             PullJobSet(name, present.version if present else 0, settings.encode(), binds_user, plan.actor, location),
         )
         plan.describe("change" if present else "add", KIND, name, words)
-        for line in impact.of_change(present, settings, plan.stored.level):
+        for line in impact.of_change(present, settings):
             plan.warn(f"{KIND} {name}: {line}")
     return bool(words)
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator
 
-from raftmft.core.command import RELEASE_0_4
 from raftmft.core.identity.access.selector import Selector
 from raftmft.core.names import text_of
 from raftmft.core.pulls.jobs import KEEP, SKIP, JobSettings, StoredPullJob, ancestors, below
@@ -39,7 +38,7 @@ def job_removal(pulls: PullStore, job: StoredPullJob) -> Impact:
     return impact
 
 
-def of_change(before: StoredPullJob | None, settings: JobSettings, level: int) -> Iterator[str]:
+def of_change(before: StoredPullJob | None, settings: JobSettings) -> Iterator[str]:
     """Yields what new settings do to the files that a job has already taken, or has left out."""
     if before is None:
         return
@@ -63,7 +62,7 @@ def of_change(before: StoredPullJob | None, settings: JobSettings, level: int) -
     if not before.records:
         return
     if (old.connection, old.source_path) != (settings.connection, settings.source_path):
-        if level >= RELEASE_0_4 and settings.if_unchanged == SKIP and not old.archive_paths:
+        if settings.if_unchanged == SKIP and not old.archive_paths:
             yield (
                 "unless this is the same directory, the next run reads its files, and does not store those whose "
                 "name and content are unchanged; check with raftmft job run --dry-run"

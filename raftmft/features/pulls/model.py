@@ -10,11 +10,9 @@ from typing import Annotated, ClassVar, Literal
 from pydantic import Field
 
 from raftmft.core.identity.credentials.saslprep import composed
-from raftmft.core.levels import PULL_JOBS, RELEASE_0_5, not_yet
 from raftmft.core.pulls.jobs import (
     DEFAULT_MAX_WAIT_S,
     DEFAULT_STABLE_FOR_S,
-    LEVEL_14_LISTS,
     MAX_FORMER_ARCHIVES,
     MAX_TEXT_CHARS,
     MOVE,
@@ -27,7 +25,6 @@ from raftmft.node.config.common.model import Fields, Resource
 from raftmft.node.config.common.values import Flag
 from raftmft.node.config.schedule import ScheduleText
 from raftmft.node.config.selection import Exclusions, mistaken_exclusions
-from raftmft.node.runtime import schedules
 from raftmft.text.schedules import FORMS
 
 _SETTING_OF = {"from": "source", "to": "target", "names": "patterns"}
@@ -169,10 +166,10 @@ class PullJob(Resource):
 def fields_in(settings: JobSettings) -> Fields:
     """Returns stored settings as the fields of PullJob."""
     fields = {field: getattr(settings, _SETTING_OF.get(field, field)) for field in PullJob.fields()}
-    return fields | {field: list(fields[field]) for field in LEVEL_14_LISTS}
+    return {field: list(value) if isinstance(value, tuple) else value for field, value in fields.items()}
 
 
-def changed(before: JobSettings | None, given: Fields, level: int, *, is_complete: bool = False) -> JobSettings:
+def changed(before: JobSettings | None, given: Fields, *, is_complete: bool = False) -> JobSettings:
     """Returns the settings that result from giving fields to a job, or to a new one. Raises ValueError.
 
     With `is_complete`, the other fields get their defaults. Former archives stay, because a file does not know of them.
@@ -190,16 +187,13 @@ def changed(before: JobSettings | None, given: Fields, level: int, *, is_complet
         raise ValueError(f"--move-to needs --after move, but after is {spec['after']}; give both, or omit --move-to")
     for text in mistaken_exclusions(spec["from"], spec["names"], spec["exclude"]):
         raise ValueError(text)
-    schedules.check_level(spec["schedule"], level, interval_level=PULL_JOBS)
     settings = JobSettings.of({_SETTING_OF.get(field, field): value for field, value in spec.items()})
-    if before is not None and level >= RELEASE_0_5:
+    if before is not None:
         known = (*(before.former_archives if is_complete else ()), *settings.former_archives, before.move_to)
         former = tuple(one for one in dict.fromkeys(known) if one not in ("", settings.move_to))
         settings = replace(settings, former_archives=former if settings.recursive else former[-MAX_FORMER_ARCHIVES:])
     try:
-        settings.check(level)
+        settings.check()
     except InvalidSetting as error:
         raise ValueError(f"{_FIELD_OF.get(error.field, error.field)}: {error}") from None
-    if settings.level > level:
-        raise ValueError(not_yet(settings.level, level))
     return settings

@@ -5,7 +5,6 @@ from __future__ import annotations
 from enum import StrEnum
 from typing import NamedTuple
 
-from raftmft.core.command import RELEASE_0_4, RELEASE_0_5
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.names import path_text, text_of
 from raftmft.core.protocols import PULL
@@ -81,9 +80,6 @@ class Planner:
         self.selection = PullSelection(job.settings, machine.namespace.fresh.names)
         self.failed: set[bytes] = set()
         """The keys of the files that have failed in this run, and are not tried again in it."""
-        self.level = machine.settings.level
-        self.is_accounting = self.level >= RELEASE_0_4
-        """Whether files are recorded before they are stored (core/pulls/accounting.py)."""
         self._predecessors: dict[bytes, list[FileRecord]] = {}
         self._respelled: dict[bytes, FileRecord] = {}
 
@@ -94,9 +90,7 @@ class Planner:
             await self.directories.check_archive()
         if listing.directories or (listing.files and self._settings.after != KEEP):
             await self.directories.find_neighbors()
-        survey = await Surveyor(
-            self._store, self._job, self.selection, listing, is_accounting=self.is_accounting
-        ).survey(self.directories)
+        survey = await Surveyor(self._store, self._job, self.selection, listing).survey(self.directories)
         self._predecessors = survey.predecessors
         self._respelled = survey.respelled
         return survey
@@ -173,7 +167,7 @@ class Planner:
 
     def is_touched(self, file: RemoteFile, record: FileRecord) -> bool:
         """Returns whether the ctime of a mounted file has changed since its content was read."""
-        if not file.ctime_ns or self.level < RELEASE_0_5:
+        if not file.ctime_ns:
             return False
         if not record.ctime_ns:  # an upgrade must not have all files read again
             return file.ctime_ns // 10**6 > record.time_ms or is_ahead(record.time_ms, now_ms())
@@ -219,7 +213,7 @@ class Planner:
     def is_rule_marker(self, file: RemoteFile) -> bool:
         """Returns whether a rule will take a stored file for the marker of the files before it."""
         rules = self._machine.rules
-        if self.level < RELEASE_0_5 or not rules.has(UPLOAD):
+        if not rules.has(UPLOAD):
             return False
         facts = rules.facts(user=self._settings.user, path=path_text(self.selection.local_path(file.path)))
         return any(

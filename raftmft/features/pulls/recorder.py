@@ -8,7 +8,6 @@ from typing import TypeVar
 
 import trio
 
-from raftmft.core.command import RELEASE_0_5
 from raftmft.core.names import text_of
 from raftmft.core.pulls.commands import PullLose, PullMark, PullMarkShared, PullNote, PullObserve, PullRecognize
 from raftmft.core.pulls.files import TAKEN, WAITING, FileRecord, Mark, RemoteFile
@@ -69,21 +68,14 @@ class Recorder:
         )
 
     async def note_unchanged(self, file: RemoteFile, record: FileRecord) -> None:
-        """Records that a taken file still has its content under a new ctime. Requires feature level 14."""
-        await self._epoch.value(
-            PullNote(self._run.id, self._run.attempt, file.encode(RELEASE_0_5), TAKEN, record.detail, 0)
-        )
+        """Records that a taken file still has its content under a new ctime."""
+        await self._epoch.value(PullNote(self._run.id, self._run.attempt, file.encode_fully(), TAKEN, record.detail, 0))
 
     async def note_different(self, file: RemoteFile, record: FileRecord) -> None:
         """Records that the server has other content under the key of a taken file."""
         await self.mark(Mark.DIFFERENT, [record.key])
         if file.ctime_ns:  # reading uses up nothing on a mount, so a further change is no loss
             await self.observe(WAITING, [file])
-
-    async def abandon(self, key: bytes) -> None:
-        """Deletes the partial upload of a file, if there is one."""
-        if key in self._store.partials(self._job):
-            await self.mark(Mark.ABANDONED, [key])
 
     async def mark(self, mark: Mark, keys: Sequence[bytes]) -> None:
         """Records a fact about any number of files. Without any, it proposes nothing."""

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import trio
 
-from raftmft.core.command import RELEASE_0_5
 from raftmft.core.names import text_of
 from raftmft.core.pulls.files import TAKEN, FileRecord, Mark, RemoteFile
 from raftmft.core.pulls.jobs import StoredPullJob
@@ -95,7 +94,7 @@ class Removal:
             return True
         self._unrecorded.append(record.key)
         for job, other in others:
-            if other is not None and other.key != record.key and self._planner.level >= RELEASE_0_5:
+            if other is not None and other.key != record.key:
                 self._shared.setdefault(job.id, []).append(other.key)
         self.count += 1
         if trio.current_time() - self._recorded_s >= RECORD_EVERY_S:

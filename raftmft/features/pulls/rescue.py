@@ -13,7 +13,6 @@ from typing import Any
 
 import trio
 
-from raftmft.core.command import RELEASE_0_5
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.manifest import Manifest
 from raftmft.core.pulls.commands import PullNote, PullRescue
@@ -75,7 +74,7 @@ class Rescuer:
         settings = self._settings
         metadata = RemoteFile(
             joined(settings.source_path, path), row.size, record.mtime, marker=record.marker, rescued_key=record.key
-        ).encode(RELEASE_0_5)
+        ).encode_fully()
         offer = Offer(
             record.key, b"/".join((*settings.target_path, path)), row.size, settings.if_exists == REPLACE, metadata
         )

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections import Counter
 
-from raftmft.core.levels import RELEASE_0_4
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.members.local_failures import ranked
 from raftmft.core.pulls.commands import PullBegin, PullRewind
@@ -107,7 +106,7 @@ class PullScheduler:
         async def visit(name: str) -> int:
             if (job := pulls.job(name)) is None:
                 return 0
-            if self._machine.settings.level >= RELEASE_0_4 and (command := rewind(job, now)) is not None:
+            if (command := rewind(job, now)) is not None:
                 await self._epoch.execute(command)
             elif pulls.unfinished(job.id) is None:
                 if not 0 < (next_ms := next_run(job, now)) <= now:

@@ -11,7 +11,6 @@ from typing import Any
 
 import trio
 
-from raftmft.core.command import RELEASE_0_5
 from raftmft.core.connections.commands import ConnectionSet
 from raftmft.core.outcome import Code
 from raftmft.core.pulls import commands
@@ -162,7 +161,7 @@ class PullService:
             progress,
             self._idle,
             credential_programs.answers(self._machine, self._node.settings),
-            str(self._node.data_dir.path) if self._machine.settings.level >= RELEASE_0_5 else "",
+            str(self._node.data_dir.path),
         )
 
     def _begin(self, one: Assignment, progress: PullProgress) -> _AssignedRun | None:
@@ -278,7 +277,7 @@ class _AssignedRun:
         is_refused = isinstance(error, LoginRefused)
         one = store.of_connection(self._job.settings.connection)
         result = store.refusal(ActionTarget(one.name)) if is_refused else REACHED
-        if store.exist and (is_refused or (error is None and one.refusals)):
+        if is_refused or (error is None and one.refusals):
             with suppress(RaftmftError):
                 await self._node.epoch.execute(
                     DestinationReport(one.name, result, self._run.id, sanitized(str(error or "")), needs_member=True)

@@ -75,22 +75,13 @@ def has_same_metadata(record: FileRecord, file: RemoteFile) -> bool:
 
 
 class Surveyor:
-    """Makes the survey of one listing. Without `is_accounting` (feature level 13), it only ages records."""
+    """Makes the survey of one listing."""
 
-    def __init__(
-        self,
-        store: PullStore,
-        job: StoredPullJob,
-        selection: PullSelection,
-        listing: PullListing,
-        *,
-        is_accounting: bool,
-    ) -> None:
+    def __init__(self, store: PullStore, job: StoredPullJob, selection: PullSelection, listing: PullListing) -> None:
         self._store = store
         self._job = job
         self._selection = selection
         self._listing = listing
-        self._is_accounting = is_accounting
         self._survey = PullSurvey()
         self._by_path: dict[bytes, RemoteFile] = {}
         self._names: dict[bytes, RemoteFile | None] = {}
@@ -122,7 +113,7 @@ class Surveyor:
 
     def _examine(self, record: FileRecord) -> None:
         marks = self._survey.marks
-        is_outstanding = self._is_accounting and record.state in OUTSTANDING
+        is_outstanding = record.state in OUTSTANDING
         if record.state == LOST:
             return
         if record.key in self._listing.files and record.state != ACKNOWLEDGED:
@@ -142,7 +133,7 @@ class Surveyor:
                 self._survey.lost[reason].append(record)
             else:
                 marks[Mark.DROPPED].append(record.key)
-        elif self._is_accounting and record.state in _KNOWN and _name_of(record) in self._names:
+        elif record.state in _KNOWN and _name_of(record) in self._names:
             self._unlisted.append(record)
         else:
             self._age(record)
@@ -177,7 +168,6 @@ class Surveyor:
             return
         if (
             record.state == REFUSED
-            and self._is_accounting
             and not record.missing_ms
             and (record.path not in self._by_path and self._selection.selects(record.path))
         ):

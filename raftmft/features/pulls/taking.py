@@ -7,7 +7,6 @@ from contextlib import suppress
 
 import trio
 
-from raftmft.core.command import RELEASE_0_5
 from raftmft.core.names import text_of
 from raftmft.core.pulls.files import FAILED, READ, SKIPPED, STORED, WAITING, FileRecord, RemoteFile
 from raftmft.core.pulls.jobs import KEEP, REPLACE, SKIP, StoredPullJob
@@ -105,9 +104,7 @@ class Taker:
             return True
         if times == Times.UNPROVEN and self._has_proven_times:
             times = Times.MEANINGLESS
-        if (level := self._planner.level) < RELEASE_0_5 and file.ctime_ns:  # the partial upload's ctime is unknown
-            await self._recorder.abandon(key)
-        offer = Offer(key, b"/".join(path), file.size, self._settings.if_exists == REPLACE, file.encode(level))
+        offer = Offer(key, b"/".join(path), file.size, self._settings.if_exists == REPLACE, file.encode_fully())
         was_unopened = key in self.unopened
         may_have_lost = self.may_have_lost
         self.unopened.discard(key)

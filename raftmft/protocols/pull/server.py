@@ -24,10 +24,6 @@ from raftmft.wire import pull
 from raftmft.wire.pull import Offer, PullFrameKind, Result
 
 _DISCONNECTED = (EOFError, OSError)
-_FIXED_LENGTH = (
-    "the file does not have the size that the server lists, and storing it requires feature level 13; "
-    "upgrade all members"
-)
 
 
 class PullConnection:
@@ -164,21 +160,13 @@ class PullConnection:
 
     async def _write(self, writer: ResumableWriter, data: memoryview) -> None:
         """Appends content, and ends the writer if that fails."""
-        if writer.length is not None and writer.offset + len(data) > writer.length:
-            await self._refuse_length(writer)
         try:
             await writer.write(data)
         except FILE_ERRORS as error:
             await (writer.end() if is_temporary(error) and not is_content_missing(error) else writer.discard(error))
             raise
 
-    async def _refuse_length(self, writer: ResumableWriter) -> None:
-        await writer.discard(error := RaftmftError(_FIXED_LENGTH))
-        raise error
-
     async def _publish(self, writer: ResumableWriter, spec: ResumableSpec) -> None:
-        if writer.length not in (None, writer.offset):
-            await self._refuse_length(writer)
         writer.length = writer.offset
         try:
             await writer.finish()
@@ -190,7 +178,7 @@ class PullConnection:
     async def _suspend(self, writer: ResumableWriter) -> None:
         """Keeps what has arrived.
 
-        Even with all its bytes, a file is not published before it is known to be unchanged.
+        The upload has no length until `_publish`, so this never publishes a file that may have changed.
         """
         with suppress(RaftmftError):
-            await (writer.end() if writer.offset == writer.length else writer.finish())
+            await writer.finish()
