@@ -9,7 +9,6 @@ from raftmft.core.as2.agreement import key_of
 from raftmft.core.as2.commands import As2ProfileSet
 from raftmft.core.as2.profiles import BOTH, ENCRYPTION, IDENTITY, PARTNER, SIGNING, TABLES, Partner, Profile, missing
 from raftmft.core.identity.credentials.saslprep import composed
-from raftmft.core.levels import RELEASE_0_5, not_yet
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.outcome import Code
 from raftmft.features.accounts.login_check.causes import REFUSAL, described_refusal
@@ -157,8 +156,6 @@ class ProfilesApi:
 
     async def _add(self, call: Call) -> Any:
         await self._epoch.barrier()
-        if (level := self._machine.settings.level) < RELEASE_0_5:
-            raise Rejected(Code.CONFLICT, not_yet(RELEASE_0_5, level))
         with validating():
             before = model.empty(self._kind, new_name("profile", call.body["name"]))
             profile = self._changed(before, call)
@@ -209,7 +206,7 @@ class ProfilesApi:
         return certificates.added(profile, new, now_ms())
 
     async def _save(self, before: Profile, profile: Profile, call: Call) -> Any:
-        certificates.check(profile, self._machine.settings.level)
+        certificates.check(profile)
         await self._epoch.value(As2ProfileSet(self._kind, profile.name, profile.spec(), before.version, call.actor))
         return self._shown(await self._known(profile.name)) | {"warnings": list(warnings_of(before, profile))}
 

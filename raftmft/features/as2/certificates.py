@@ -8,12 +8,10 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 import trio
-from cryptography import x509
 
 from raftmft.core.as2.agreement import sealed_as
 from raftmft.core.as2.profiles import BOTH, IDENTITY, SIGNING, Partner, Profile, ProfileCertificate, active_of
 from raftmft.core.audit.formats import iso
-from raftmft.core.levels import RELEASE_0_6, not_yet
 from raftmft.features.as2 import key_files
 from raftmft.node.config.common.model import Fields
 from raftmft.node.keys.as2_certificates import MIN_RSA_BITS, facts_of
@@ -95,14 +93,12 @@ def find(profile: Profile, fingerprint: str) -> ProfileCertificate:
     return found[0]
 
 
-def check(profile: Profile, level: int) -> None:
-    """Raises ValueError if a profile cannot have its certificates at this feature level."""
+def check(profile: Profile) -> None:
+    """Raises ValueError if a profile cannot have its certificates."""
     if len(profile.certificates) > MAX_CERTIFICATES:
         raise ValueError(f"at most {MAX_CERTIFICATES} certificates are allowed; remove those that are no longer used")
     for one in profile.certificates:
         facts = facts_of(one.der)
-        if level < RELEASE_0_6 and not _is_strictly_valid(one.der):
-            raise ValueError(f"the certificate {facts.subject} deviates from X.509, so {not_yet(RELEASE_0_6, level)}")
         if len(one.der) > MAX_CERTIFICATE_BYTES:
             raise ValueError(f"the certificate {facts.subject} exceeds {MAX_CERTIFICATE_BYTES} bytes; use another")
         if one.usage == SIGNING and one.active_ms is not None:
@@ -118,15 +114,6 @@ def check(profile: Profile, level: int) -> None:
                 f"the certificate {facts.subject} has a key of only {facts.bits} bits; ask for a stronger "
                 "one, or allow legacy algorithms for this partner"
             )
-
-
-def _is_strictly_valid(der: bytes) -> bool:
-    """Returns whether a member of version 0.5 can read a certificate."""
-    try:
-        one = x509.load_der_x509_certificate(der)
-        return all((one.subject.public_bytes(), one.issuer.public_bytes(), one.public_key()))
-    except (ValueError, TypeError, KeyError, x509.InvalidVersion):
-        return False
 
 
 def _settled(profile: Profile, now_ms: int) -> list[ProfileCertificate]:

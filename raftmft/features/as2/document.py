@@ -28,7 +28,6 @@ from raftmft.core.as2.profiles import (
 from raftmft.core.as2.registry import audited
 from raftmft.core.audit.formats import iso
 from raftmft.core.identity.access.fields import USER, Fields, told
-from raftmft.core.levels import RELEASE_0_5, not_yet
 from raftmft.features.as2 import certificates, impact, model
 from raftmft.features.as2.problems import store_of, warnings_of
 from raftmft.node.api.fields import milliseconds_of
@@ -69,8 +68,6 @@ def plan_all(plan: ConfigPlan) -> None:
 
 
 def _plan_one(plan: ConfigPlan, before: Profile, given: Fields, identities: list[str]) -> None:
-    if plan.stored.level < RELEASE_0_5:
-        raise ValueError(not_yet(RELEASE_0_5, plan.stored.level))
     kind = before.kind
     name = before.name
     is_new = not before.version
@@ -86,7 +83,7 @@ def _plan_one(plan: ConfigPlan, before: Profile, given: Fields, identities: list
         words.append("a generated certificate")
     if kind == IDENTITY and active_of(profile.certificates, plan.now_ms) is None:
         raise ValueError("no certificate would be active; give one of them active: true")
-    certificates.check(profile, plan.stored.level)
+    certificates.check(profile)
     if isinstance(profile, Partner) and isinstance(before, Partner):
         check_no_rename_undone(plan, (before.user, before.directory), (profile.user, profile.directory))
         if profile.user and not plan.exists(USER, profile.user):

@@ -54,13 +54,13 @@ async def accept(machine: Machine, epoch: Epoch, vault: specs.Opener, name: str,
     is_new = not is_known and message.yields_to(verdict.state, verdict.outcome)
     if not verdict.is_trusted:
         slot = max(kept, default=0) + 1
-        if is_new and store.has_outcomes and slot <= (MAX_UNTRUSTED if mdn.signature else 1):
+        if is_new and slot <= (MAX_UNTRUSTED if mdn.signature else 1):
             await epoch.value(As2Outcome(message.id, 0, "", UNKNOWN, "", verdict.reason, Proof(verdict.mdn), slot))
         if (event := machine.waits.find(message.event, message.id)) is not None and not event.error:
             await epoch.execute(As2MdnIgnored(event.id, message.id, verdict.detail))
         return verdict.detail
     if is_new and (verdict.outcome == MADE or verdict.detail != message.detail):
-        await epoch.value(verdict.command(store, message))
+        await epoch.value(verdict.command(message))
     return ""
 
 

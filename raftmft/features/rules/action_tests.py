@@ -16,7 +16,6 @@ import trio
 from blake3 import blake3
 
 from raftmft.core.identity.admins.commands import AdminDid
-from raftmft.core.levels import AUTOMATION, not_yet
 from raftmft.core.machine.state_machine import Machine
 from raftmft.errors import RaftmftError
 from raftmft.features.connections import endpoints
@@ -119,11 +118,8 @@ class ActionTester:
         )
 
     def _check_member(self) -> None:
-        settings = self._machine.settings
         name = self._settings.name
-        if settings.level < AUTOMATION:
-            raise ValueError(not_yet(AUTOMATION, settings.level))
-        if settings.is_paused:
+        if self._machine.settings.is_paused:
             raise ValueError("the cluster is paused after a restore and contacts no receivers; run raftmft resume")
         if any(member.name == name and not member.stores for member in self._machine.members.list()):
             raise ValueError(f"{name} stores no files and runs no actions; run the test on another member")
@@ -150,7 +146,6 @@ class ActionTester:
             raise ValueError(f"{wanted.action.name}: {specs.NO_SECRETS}")
         else:
             name, kind, options = specs.opened(wanted.stored, self._vault)
-        specs.check_level(wanted.action, self._machine.settings.level)
         if inspects and name not in INSPECTORS:
             raise ValueError(f"a rule on inspect can have only the actions {', '.join(INSPECTORS)}")
         if kind.form is None or not kind.form.test:

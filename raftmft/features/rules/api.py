@@ -219,18 +219,17 @@ class RulesApi:
         problems = [f"rule {rule.name}: {line}" for line in self._checker().diagnose(spec).problems]
         problems += await self._warnings_of_others(rule.name, spec)
         if not rule.spec and "results" not in call.body:
-            problems += specs.recommendations(spec, self._machine.settings.level)
+            problems += specs.recommendations(spec)
         return {
             "warnings": [*problems, *specs.warnings_of(spec, self._vault), *self._checker().warnings(rule.name, spec)]
         }
 
     async def _changed(self, rule: StoredRule, body: dict[str, Any]) -> specs.Spec:
-        level = self._machine.settings.level
         if body.keys().isdisjoint(specs.ACTION_LISTS.values()):
-            return await specs.changed(rule.spec, body, self._vault, level)
+            return await specs.changed(rule.spec, body, self._vault)
         if body.keys() & {*specs.ACTION_LISTS, "secrets"}:
             raise ValueError("give steps without actions and secrets, and failure_steps instead of on_failure")
-        draft = await drafts.checked(rule.spec, body, self._vault, level)
+        draft = await drafts.checked(rule.spec, body, self._vault)
         if draft.spec is None:
             raise draft.errors[0]
         return draft.spec
@@ -255,7 +254,7 @@ class RulesApi:
                 yield Invalid(connections.missing(name), "connection", number)
 
     async def _schema(self, _: Call) -> Any:
-        return schema.rule_schema(self._machine.settings.level)
+        return schema.rule_schema()
 
     async def _check(self, call: Call) -> Any:
         await self._epoch.barrier()
@@ -271,7 +270,7 @@ class RulesApi:
             )
         before = rule.spec if rule and not is_new else {}
         sealer = drafts.DryRunSealer(self._vault)
-        draft = await drafts.checked(before, call.body, sealer, self._machine.settings.level)
+        draft = await drafts.checked(before, call.body, sealer)
         for numbered in drafts.numbered_steps(before, call.body).values():
             errors += self._missing_connections(numbered)
         schedule = draft.fields.get("schedule") if "schedule" in call.body else before.get("schedule")

@@ -15,12 +15,11 @@ import trio
 from raftmft.core.as2.messages import SENDING
 from raftmft.core.audit.kinds import ActionStep
 from raftmft.core.command import Verdict
-from raftmft.core.levels import EVENT_ORDER, EXPECTED_FILES, not_yet
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.manifest import EMPTY, Manifest
 from raftmft.core.outcome import Code
 from raftmft.core.rules import retries
-from raftmft.core.rules.actions.commands import EventAction, EventEntry, EventFile, EventFileAttempt, EventResult
+from raftmft.core.rules.actions.commands import EventAction, EventEntry, EventFileAttempt, EventResult
 from raftmft.core.rules.actions.files import NO_FILE, source_of
 from raftmft.core.rules.actions.intermediates import INTERMEDIATE
 from raftmft.core.rules.actions.targets import NUMBER, OVERWRITE
@@ -91,8 +90,7 @@ def content_for_retry(machine: Machine, event: Event) -> Manifest:
     if not (kind.needs_file or has_result(name, options)) or name == "delete":
         return EMPTY
     input_step = specs.inputs_of(rule.spec)[step]
-    has_results = input_step and machine.settings.level >= EVENT_ORDER
-    result = machine.events.with_result(event, input_step) if has_results else None
+    result = machine.events.with_result(event, input_step) if input_step else None
     return (event if result is None or is_discarded(result) else result).content
 
 
@@ -204,7 +202,7 @@ class Attempt:
                     perform = As2Push(
                         self._services.epoch, self._services.vault, terms, self._event, self.input_step, self.label
                     ).perform
-                elif self._name == "push" and self._machine.deliveries.is_on:
+                elif self._name == "push":
                     perform = partial(
                         corrections.push_in_order, perform, self._services.epoch, file, self.input_step, self.label
                     )
@@ -326,16 +324,15 @@ class Attempt:
         """The event with this step's file. It never falls back to the source, which may be the clear text."""
         if not self.input_step:
             return self._machine.events.with_result(self._event, 0) or self._event
-        if (level := self._machine.settings.level) < EVENT_ORDER:
-            raise Failed(f"{self._name} needs the result of step {self.input_step}; {not_yet(EVENT_ORDER, level)}")
-        if self._machine.events.with_result(self._event, self.input_step) is None:  # that step ran below level 6
+        if self._machine.events.with_result(self._event, self.input_step) is None:
+            # An old event may have passed that step before results were recorded.
             await Attempt(self._services, self._event, self.input_step).run()
         if (result := self._machine.events.with_result(self._event, self.input_step)) is None:
             raise Failed(f"step {self.input_step} produced no result")
         return result
 
     async def _save_progress(self, text: str) -> None:
-        if self._machine.settings.level >= EVENT_ORDER and not self._discarded:  # it is a later step's progress
+        if not self._discarded:  # it is a later step's progress
             await self._services.epoch.value(EventProgress(self._event.id, self._event.turn, f"{self._name} {text}"))
 
     async def _write(self, file: Event, path: str, pieces: AsyncIterator[bytes]) -> None:
@@ -367,7 +364,7 @@ class Attempt:
             await self._services.contents.store(admitted, commit)
 
     def _is_intermediate(self) -> bool:
-        if not self._machine.file_actions.intermediates.is_on or self._event.version < 0:
+        if self._event.version < 0:
             return False
         return specs.is_intermediate(self._machine.rules.spec_of(self._event.version), self._step)
 
@@ -387,33 +384,20 @@ class Attempt:
             await self._propose(replace(action, verdict=await self._verdict(action)))
 
     async def _propose(self, action: EventAction) -> None:
-        command: EventAction | EventFile | EventFileAttempt = action
-        if self._machine.settings.level >= EXPECTED_FILES:
-            command = EventFileAttempt(
-                action.event,
-                action.turn,
-                action.verb,
-                action.target,
-                action.exists,
-                action.result,
-                action.content,
-                action.digest,
-                action.placement,
-                action.verdict,
-                self.label,
-                self.answer,
-            )
-        elif self._machine.settings.level < EVENT_ORDER:
-            command = EventFile(
-                action.event,
-                action.turn,
-                action.verb,
-                action.target,
-                action.exists == OVERWRITE,
-                action.content,
-                action.digest,
-                action.placement,
-            )
+        command = EventFileAttempt(
+            action.event,
+            action.turn,
+            action.verb,
+            action.target,
+            action.exists,
+            action.result,
+            action.content,
+            action.digest,
+            action.placement,
+            action.verdict,
+            self.label,
+            self.answer,
+        )
         while (await self._services.epoch.value(command)).get("again"):  # once for each directory that is missing
             pass
 

@@ -14,9 +14,8 @@ from dataclasses import replace
 
 import trio
 
-from raftmft.core.levels import EXPECTED_FILES
 from raftmft.core.outcome import Code
-from raftmft.core.rules.commands import EventAttempt, EventStep
+from raftmft.core.rules.commands import EventAttempt
 from raftmft.core.rules.destinations.health import KEY_REFUSED, REFUSED
 from raftmft.core.rules.events import MAX_REQUESTED_DELAY_MS, Event
 from raftmft.core.rules.file_lists import BATCH
@@ -201,13 +200,10 @@ class Delivery:
     async def _report(self, event: Event, step: EventAttempt) -> None:
         """Commits the outcome, retrying while the event's turn lasts, so that an election causes no second delivery."""
         step = replace(step, error=step.error.encode(errors="replace").decode())
-        command: EventAttempt | EventStep = step
-        if self._machine.settings.level < EXPECTED_FILES:
-            command = EventStep(step.event, step.turn, step.error, step.delay_ms)
         while (now := self._machine.events.get(event.id)) is not None and now.turn == event.turn:
             if step.error and now.member != self._me:  # this would end the turn, and the claim, of the new owner
                 return
             with suppress(RaftmftError):
-                if (await self._epoch.execute(command)).ok:
+                if (await self._epoch.execute(step)).ok:
                     return
             await trio.sleep(self.look_every_s)

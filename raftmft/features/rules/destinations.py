@@ -27,7 +27,7 @@ def with_current_login(machine: Machine, rule: str, spec: dict[str, Any], step: 
     """
     actions = spec["actions"]
     action = actions[step]
-    if not machine.events.destinations.exist or not target_of_action(action).has_login:
+    if not target_of_action(action).has_login:
         return spec
     now = current.spec if (current := machine.rules.all.get(rule)) else {}
     same = [one for one in (*now.get("actions", ()), *now.get("on_failure", ())) if one["line"] == action["line"]]

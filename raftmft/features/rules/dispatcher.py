@@ -246,7 +246,7 @@ class Dispatcher:
         return False
 
     def _due(self, rule: str, name: str, limit: int) -> tuple[int, ...]:
-        due = self._events.due(self._me, rule, now_ms(), limit, name if self._store.exist else None)
+        due = self._events.due(self._me, rule, now_ms(), limit, name)
         return tuple(number for number in due if number not in self._busy)
 
     def _urgent(self, rule: str, name: str) -> tuple[int, ...]:

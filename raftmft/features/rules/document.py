@@ -60,7 +60,6 @@ def _plan_rule(plan: ConfigPlan, name: str, given: Fields) -> specs.Spec:
             fields,
             wanted,
             plan.keyring.vault,
-            plan.stored.level,
             may_lack_secrets=not before,
             is_restored=is_restored,
         )
@@ -80,7 +79,7 @@ def _plan_rule(plan: ConfigPlan, name: str, given: Fields) -> specs.Spec:
                 f"{sources} and apply again{retry}"
             )
     if present is None and "results" not in given:
-        for line in specs.recommendations(spec, plan.stored.level):
+        for line in specs.recommendations(spec):
             plan.warn(f"rule {name}: {line}")
     check_no_rename_undone(plan, before, spec)
     if spec != before:
@@ -150,12 +149,12 @@ def _shown(spec: specs.Spec) -> Fields:
 
 def export_rules(export: Export) -> Fields:
     """Returns the section."""
-    return {name: _exported(name, rule.spec, export.stored.level) for name, rule in export.stored.rules.items()}
+    return {name: _exported(name, rule.spec) for name, rule in export.stored.rules.items()}
 
 
-def _exported(name: str, spec: specs.Spec, level: int) -> Fields:
+def _exported(name: str, spec: specs.Spec) -> Fields:
     fields = without_defaults(spec, specs.DEFAULTS) | _action_lines(name, spec)
-    if specs.default_order(spec["on"], level) != specs.DEFAULTS["order"]:  # a new cluster would use that default
+    if specs.default_order(spec["on"]) != specs.DEFAULTS["order"]:  # a new cluster would use that default
         fields.setdefault("order", specs.DEFAULTS["order"])
     return fields
 

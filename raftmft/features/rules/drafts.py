@@ -46,7 +46,7 @@ class DryRunSealer:
         return self._secrets[sealed] if sealed in self._secrets else self._vault.open(name, sealed)
 
 
-async def checked(before: Spec, given: Mapping[str, Any], vault: Sealer, level: int) -> RuleDraft:
+async def checked(before: Spec, given: Mapping[str, Any], vault: Sealer) -> RuleDraft:
     """Checks each field and step of a request by itself, and then the rule that they would make of `before`."""
     draft = RuleDraft()
     for name in (name for name in given if name not in specs.ACTION_LISTS.values()):
@@ -61,7 +61,7 @@ async def checked(before: Spec, given: Mapping[str, Any], vault: Sealer, level: 
     if not draft.errors:
         lines = {name: [one.action.line for one in listed] for name, listed in draft.actions.items()}
         try:
-            draft.spec = await specs.assembled(before, draft.fields | lines, draft.actions, vault, level)
+            draft.spec = await specs.assembled(before, draft.fields | lines, draft.actions, vault)
         except ValueError as error:
             draft.errors.append(error if isinstance(error, Invalid) else Invalid(str(error)))
     return draft

@@ -12,7 +12,6 @@ from raftmft.core.as2.messages import DELIVERED, UNKNOWN
 from raftmft.core.audit.formats import iso
 from raftmft.core.audit.packs import PackUnreadable
 from raftmft.core.identity.access.catalog import missing
-from raftmft.core.levels import EXPECTED_FILES
 from raftmft.core.outcome import Code
 from raftmft.core.rules.commands import BatchClose, EventRetry
 from raftmft.core.rules.corrections.commands import PushConfirm
@@ -174,7 +173,7 @@ class EventsApi:
             shown |= {"files": [], "next_file": None}  # its list may not be deleted completely yet
             with suppress(RaftmftError):  # without the index, the fact `names` remains
                 shown |= await self._transfers.read(partial(batches.recorded, event, call.query.get("start", 0)))
-        if self._reader is not None and event.turn and self._machine.settings.level >= EXPECTED_FILES:
+        if self._reader is not None and event.turn:
             with suppress(PackUnreadable):  # the event itself is still worth showing
                 shown["history"] = await self._reader.read(lambda audit: attempts_of(audit, event))
         return shown

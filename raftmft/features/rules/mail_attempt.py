@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 from collections.abc import Callable
 
-from raftmft.core.levels import RELEASE_0_5
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.mail.outbox import SEALED_AS, MailMessage, concerns_only_user, message_of
 from raftmft.core.rules.commands import EventProgress
@@ -56,7 +55,7 @@ class MessageAttempt:
             await self._send(message)
         except Failed as failure:
             cause = failure.cause if isinstance(failure, NotAccepted) else ""
-            if cause != self._cause and self._machine.settings.level >= RELEASE_0_5:
+            if cause != self._cause:
                 try:
                     await self._epoch.value(EventProgress(self._event.id, self._event.turn, cause))
                     self._cause = cause

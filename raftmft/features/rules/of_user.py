@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 from itertools import product
 
-from raftmft.core.command import AUTOMATION
 from raftmft.core.lookups import scope_of
 from raftmft.core.rules.registry import RuleRegistry
 from raftmft.core.rules.store import all_actions
@@ -24,8 +23,6 @@ def rules_of(view: ConfigView, user: str) -> dict[str, str]:
     """Returns the reason for each rule that the user's operations can trigger, or that writes where the user has
     access. A disabled rule is included only if it names the user or the home.
     """
-    if view.level < AUTOMATION:
-        return {}
     places = UserPlaces(view, user)
     # Targets and disabled rules are not indexed, so SQLite preselects them by their text.
     folders = places.folders if len(places.folders) <= MAX_SEARCHED_FOLDERS else [""]

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import trio
 
-from raftmft.core.command import RELEASE_0_5
 from raftmft.core.identity.access.catalog import missing
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.outcome import Code
@@ -77,7 +76,7 @@ class RulePreviews(Previews):
 
 def event_drop(view: ConfigView, number: int | None, rule: str | None, waiting: bool) -> Impact:
     """Previews dropping one event, or a rule's failed events and, with `waiting`, its waiting ones."""
-    size = "size" + " + (SELECT coalesce(sum(size), 0) FROM batches WHERE event = id)" * (view.level >= RELEASE_0_5)
+    size = "size + (SELECT coalesce(sum(size), 0) FROM batches WHERE event = id)"
     if number is not None:
         events = view.total("events WHERE id = ? AND state <> ?", number, DONE, size=size)
     else:

@@ -26,7 +26,7 @@ _AS2_RETRIES = {
 def needs_decision(machine: Machine, event: Event) -> bool:
     """Returns whether a failed push may have delivered its file, and another attempt could not find that out."""
     is_reported = event.state == FAILED and ASK_PARTNER in event.error  # the record may be of another step
-    return is_reported and machine.deliveries.is_on and bool(machine.deliveries.unconfirmed(event.id))
+    return is_reported and bool(machine.deliveries.unconfirmed(event.id))
 
 
 class RetryPreview:

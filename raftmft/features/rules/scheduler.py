@@ -16,7 +16,6 @@ import trio
 
 from raftmft.cluster.walks import QUERY_COST, Walk
 from raftmft.core.identity.access.fields import USER, moment_ms
-from raftmft.core.levels import RELEASE_0_4
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.members.certificates import LISTED
 from raftmft.core.paging import paged
@@ -233,7 +232,7 @@ def rewind(machine: Machine, rule: StoredRule, now: int) -> RuleRewind | None:
     """Returns the command that corrects a rule's mark, if it was recorded with a clock that was ahead."""
     mark = _mark(machine, rule)
     due_ms = schedules.rewound(rule.spec["schedule"], mark, now)
-    return RuleRewind(rule.name, due_ms) if due_ms != mark and machine.settings.level >= RELEASE_0_4 else None
+    return RuleRewind(rule.name, due_ms) if due_ms != mark else None
 
 
 def _mark(machine: Machine, rule: StoredRule) -> int:

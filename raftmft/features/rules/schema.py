@@ -4,9 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from raftmft.core.levels import RELEASE_0_5
 from raftmft.core.rules.triggers import INSPECT, TRIGGERS, WITH_FILE
-from raftmft.features.rules import specs
 from raftmft.features.rules.actions import forms
 from raftmft.features.rules.actions.base import ActionKind
 from raftmft.features.rules.actions.command import OUTPUT_OPTIONS
@@ -121,7 +119,7 @@ RECOMMENDED = {"order": "sender", "results": "private"}
 """What the editor suggests for a new rule. Results are visible by default, because scripts rely on their names."""
 
 
-def rule_schema(level: int = RELEASE_0_5) -> dict[str, Any]:
+def rule_schema() -> dict[str, Any]:
     """Returns the description, which has the shape SHAPE. `yes` lists the spellings that turn a flag on."""
     return {
         "triggers": [
@@ -135,10 +133,10 @@ def rule_schema(level: int = RELEASE_0_5) -> dict[str, Any]:
         ],
         "kinds": [_kind(name, KINDS[name]) for name in {**ACTIONS, **INSPECTORS}],
         "placeholders": [{"name": name, "help": text} for name, text in (PLACEHOLDER_HELP | _DERIVED_HELP).items()],
-        "defaults": Rule.defaults() if level >= RELEASE_0_5 else specs.DEFAULTS,
+        "defaults": Rule.defaults(),
         "yes": [word for word, value in FLAGS.items() if value],
         "max_actions": MAX_ACTIONS,
-        "recommended": RECOMMENDED if level >= RELEASE_0_5 else {},
+        "recommended": RECOMMENDED,
     }
 
 

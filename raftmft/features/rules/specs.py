@@ -9,45 +9,42 @@ its events wait, and an inspection lets no file pass.
 from __future__ import annotations
 
 import json
-import re
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import Any, NamedTuple
 
 from raftmft.cluster.certificates import SealBroken
-from raftmft.core.levels import (
-    EVENT_ORDER,
-    EXPECTED_FILES,
-    FULL_BACKUPS,
-    PULL_JOBS,
-    RELEASE_0_4,
-    RELEASE_0_5,
-    RELEASE_0_6,
-    WEB_ACCESS,
-    not_yet,
-)
-from raftmft.core.protocols import level_of_protocols
 from raftmft.core.rules.corrections import sources
-from raftmft.core.rules.file_lists import BATCH_FACTS, SENDERS, has_private_results
-from raftmft.core.rules.store import ACTION_FAILED, FAILURE_FACTS, NOTIFICATIONS, all_actions, failure_spec, is_batched
-from raftmft.core.rules.triggers import BACKUP_FAILED, FILE_LATE, FILE_MISSED, LINK_USED, SCHEDULE, UPLOAD_FAILED
+from raftmft.core.rules.file_lists import has_private_results
+from raftmft.core.rules.store import NOTIFICATIONS, all_actions, failure_spec, is_batched
+from raftmft.core.rules.triggers import SCHEDULE
 from raftmft.errors import RaftmftError
 from raftmft.features.rules import inputs, placeholders
-from raftmft.features.rules.actions.base import DERIVED_PLACEHOLDER, ActionKind, Invalid
-from raftmft.features.rules.actions.command import OUTPUT_OPTIONS
+from raftmft.features.rules.actions.base import ActionKind, Invalid
 from raftmft.features.rules.actions.formats import dates
 from raftmft.features.rules.model import MAX_ACTIONS, MAX_RULE_BYTES, Action, Rule, check_rule, has_senders
 from raftmft.node.config.common import references
 from raftmft.node.config.common.references import SecretReference, Values
 from raftmft.node.keys.vault import Sealer
-from raftmft.node.runtime import schedules
 
 Spec = dict[str, Any]
 DEFAULTS: Spec = Rule.defaults() | {"order": "session"}
 """The values of the fields that a stored rule lacks. A new rule gets its order from `default_order`."""
-_LEVEL_14_FIELDS = ("order", "results", "batch_marker", "batch_schedule", "on_failure")
-OPTIONAL: Spec = {name: DEFAULTS[name] for name in ("protocols", "restorable", "path", "exclude", *_LEVEL_14_FIELDS)}
-"""These defaults are not stored, so that a rule is stored as by earlier versions, and is not seen as changed."""
+OPTIONAL: Spec = {
+    name: DEFAULTS[name]
+    for name in (
+        "protocols",
+        "restorable",
+        "path",
+        "exclude",
+        "order",
+        "results",
+        "batch_marker",
+        "batch_schedule",
+        "on_failure",
+    )
+}
+"""These defaults are not stored, so that a stored rule without them is not seen as changed."""
 ACTION_LISTS = {"actions": "steps", "on_failure": "failure_steps"}
 """The fields that list actions, with the API's names for their structured form."""
 HIDDEN = "HIDDEN"
@@ -57,19 +54,6 @@ SERIES_WARNING = (
     "it; to deliver all of them, omit overwrite=yes"
 )
 _SEALED_AS = "secrets of an action"
-_LEVEL_OF_TRIGGER = {
-    BACKUP_FAILED: FULL_BACKUPS,
-    UPLOAD_FAILED: EXPECTED_FILES,
-    FILE_MISSED: EXPECTED_FILES,
-    FILE_LATE: EXPECTED_FILES,
-    LINK_USED: WEB_ACCESS,
-    ACTION_FAILED: RELEASE_0_5,
-}
-_LEVEL_14_PLACEHOLDER = re.compile(r"\{\{\s*(" + "|".join((*FAILURE_FACTS, *BATCH_FACTS)) + r")\s*\}\}")
-_SENT_NAME_PLACEHOLDER = re.compile(r"\{\{\s*sent_name\s*\}\}")
-_PROTOCOL_PLACEHOLDER = re.compile(r"\{\{\s*protocol\s*\}\}")
-_LEVEL_6_OPTIONS = {"file", "exists", "temporary", "ssh_rsa", "mdc", "proxy"}
-"""A member that knows only feature level 5 could not run an action that has one of these."""
 
 
 class Wanted(NamedTuple):
@@ -83,7 +67,7 @@ class Wanted(NamedTuple):
     stored: Spec | None = None
 
 
-async def changed(before: Spec, given: Spec, vault: Sealer, level: int) -> Spec:
+async def changed(before: Spec, given: Spec, vault: Sealer) -> Spec:
     """Returns the rule `before`, changed by the body of a request. Raises ValueError with one line.
 
     A line that is given as it is shown keeps its secrets. A secret that begins with @ must be resolved in the body's
@@ -95,7 +79,7 @@ async def changed(before: Spec, given: Spec, vault: Sealer, level: int) -> Spec:
         for name in ACTION_LISTS
         if name in fields
     }
-    return await assembled(before, fields, wanted, vault, level)
+    return await assembled(before, fields, wanted, vault)
 
 
 async def assembled(
@@ -103,7 +87,6 @@ async def assembled(
     fields: Spec,
     wanted: Mapping[str, Sequence[Wanted]],
     vault: Sealer,
-    level: int,
     *,
     may_lack_secrets: bool = False,
     is_restored: bool = False,
@@ -116,7 +99,7 @@ async def assembled(
     if fields.get("schedule") and not spec["on"]:
         spec["on"] = [SCHEDULE]
     if not before and "order" not in fields:
-        spec["order"] = default_order(spec["on"], level)
+        spec["order"] = default_order(spec["on"])
     if not 0 < len(spec["actions"]) <= MAX_ACTIONS:
         raise Invalid(
             f"a rule must have 1 to {MAX_ACTIONS} actions, like --do 'webhook url=https://example.com/in'", "steps"
@@ -131,23 +114,6 @@ async def assembled(
             for one in listed
         ]
     actions = [Action.parse(action["line"]) for action in all_actions(spec)]
-    with_secrets = [one.action for listed in wanted.values() for one in listed]  # headers may have placeholders
-    for action in (*actions, *with_secrets):
-        check_level(action, level)
-    for trigger, needed in _LEVEL_OF_TRIGGER.items():
-        if level < needed and trigger in spec["on"]:
-            raise ValueError(f"the trigger {trigger}: {not_yet(needed, level)}")
-    if spec["protocols"] and level < (needed := max(WEB_ACCESS, level_of_protocols(spec["protocols"]))):
-        raise ValueError(f"the condition protocols: {not_yet(needed, level)}")
-    if level < RELEASE_0_4 and spec["restorable"] != OPTIONAL["restorable"]:
-        raise ValueError(f"the setting restorable: {not_yet(RELEASE_0_4, level)}")
-    for name in _LEVEL_14_FIELDS:
-        if level < RELEASE_0_5 and spec[name] != OPTIONAL[name]:
-            raise Invalid(f"the setting {name}: {not_yet(RELEASE_0_5, level)}", name)
-    try:
-        schedules.check_level(spec["schedule"], level)
-    except ValueError as error:
-        raise Invalid(str(error), "schedule") from None
     check_rule(spec, actions)
     if not is_restored:
         placeholders.check_no_new(before, spec)
@@ -161,9 +127,9 @@ async def assembled(
     return spec
 
 
-def default_order(triggers: Sequence[str], level: int) -> str:
+def default_order(triggers: Sequence[str]) -> str:
     """Returns the order of a new rule that names none."""
-    return "sender" if level >= RELEASE_0_5 and has_senders(triggers) else "session"
+    return "sender" if has_senders(triggers) else "session"
 
 
 def _check_failure_inputs(spec: Spec) -> None:
@@ -185,46 +151,6 @@ def _check_failure_inputs(spec: Spec) -> None:
 def lines_of(spec: Spec) -> dict[str, list[str]]:
     """Returns the ACTION_LISTS of a rule as they are shown."""
     return {name: [action["line"] for action in spec.get(name, ())] for name in ACTION_LISTS}
-
-
-def check_level(action: Action, level: int) -> None:
-    """Raises ValueError if the action, or one of its options, needs a higher feature level."""
-    if level < EXPECTED_FILES and action.name == "report":
-        raise ValueError(f"the action report: {not_yet(EXPECTED_FILES, level)}")
-    if level < RELEASE_0_6 and action.name == "report" and action.given.get("period") == "month":
-        raise ValueError(f"report period=month: {not_yet(RELEASE_0_6, level)}")
-    if level < WEB_ACCESS and any(_PROTOCOL_PLACEHOLDER.search(value) for value in action.given.values()):
-        raise ValueError(f"the placeholder protocol: {not_yet(WEB_ACCESS, level)}")
-    if level < RELEASE_0_4 and any(_SENT_NAME_PLACEHOLDER.search(value) for value in action.given.values()):
-        raise ValueError(f"the placeholder sent_name: {not_yet(RELEASE_0_4, level)}")
-    if level < RELEASE_0_6 and SENDERS in _LEVEL_14_PLACEHOLDER.findall(action.line):
-        raise ValueError(f"the placeholder {SENDERS}: {not_yet(RELEASE_0_6, level)}")
-    if level < RELEASE_0_5 and (found := _LEVEL_14_PLACEHOLDER.search(action.line)):
-        raise ValueError(f"the placeholder {found[1]}: {not_yet(RELEASE_0_5, level)}")
-    if level < RELEASE_0_4 and action.uses_cluster_mail:
-        raise Invalid(
-            f"{action.name} needs server=; the cluster's mail server: {not_yet(RELEASE_0_4, level)}", "server"
-        )
-    if level < RELEASE_0_4 and action.name in ("zip", "unzip"):
-        raise ValueError(f"the action {action.name}: {not_yet(RELEASE_0_4, level)}")
-    if level < RELEASE_0_4 and action.name == "command" and (newer := sorted(action.given.keys() & OUTPUT_OPTIONS)):
-        raise ValueError(f"command {newer[-1]}=: {not_yet(RELEASE_0_4, level)}")
-    if level < RELEASE_0_5 and "name" in action.given and "limit" in action.kind.options:
-        raise ValueError(f"{action.name} name=: {not_yet(RELEASE_0_5, level)}")
-    if level < RELEASE_0_5:
-        addresses = f"{action.given.get('from', '')} {action.given.get('to', '')}".split()
-        if action.name in ("mail", "report") and not all(map(str.isascii, addresses)):
-            raise ValueError(f"an address that is not ASCII: {not_yet(RELEASE_0_5, level)}")
-        if action.name == "convert":
-            raise ValueError(f"the action convert: {not_yet(RELEASE_0_5, level)}")
-        if action.name == "unzip" and "password" in action.given:
-            raise ValueError(f"unzip password=: {not_yet(RELEASE_0_5, level)}")
-        if any(map(DERIVED_PLACEHOLDER.search, action.given.values())):
-            raise ValueError(f"placeholders for extensions and formatted dates: {not_yet(RELEASE_0_5, level)}")
-    if level < PULL_JOBS and "connection" in action.given:
-        raise ValueError(f"{action.name} connection=: {not_yet(PULL_JOBS, level)}")
-    if level < EVENT_ORDER and (newer := sorted(_LEVEL_6_OPTIONS & action.given.keys())):
-        raise ValueError(f"{action.name} {newer[0]}=: {not_yet(EVENT_ORDER, level)}")
 
 
 def opened(stored: Spec, vault: Sealer | None = None) -> tuple[str, ActionKind, dict[str, str]]:
@@ -273,9 +199,9 @@ def is_intermediate(spec: Spec, step: int) -> bool:
     return step in inputs.passed_on(_steps_of(spec), inputs_of(spec))
 
 
-def recommendations(spec: Spec, level: int) -> list[str]:
+def recommendations(spec: Spec) -> list[str]:
     """Advice for a new rule: at most one line, about results that could be private."""
-    if level < RELEASE_0_5 or has_private_results(spec):
+    if has_private_results(spec):
         return []
     could_be_private = private_steps(spec | {"results": "private"})
     steps = _steps_of(spec)

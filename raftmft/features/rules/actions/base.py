@@ -119,8 +119,7 @@ class ActionJob:
     such an action passes its answer to `set_answer` before its content ends.
 
     `save_progress(text)` commits up to 16,000 characters to the replicated state, or raises RaftmftError. Later
-    attempts at this action get them as `progress`, on any member and also after `event retry`. Below feature level 6
-    nothing is saved.
+    attempts at this action get them as `progress`, on any member and also after `event retry`.
 
     `endpoint(name)` returns a connection as it is now, with its secrets and checked addresses, or raises Failed.
 

@@ -82,11 +82,11 @@ class As2Push:
         if resumed:
             ids = (*ids[:2], resumed.message_id)
         while message := messages.find(OUT, *ids):
-            if message.outcome == UNKNOWN and messages.has_outcomes:
+            if message.outcome == UNKNOWN:
                 message = await self._review(subject, message, file, sender["agreement"], endpoint, job)
             if message.state in DELIVERED:
                 return _answer(message) if resumed else _checked_answer(message, file)
-            if message.outcome != REFUSED or not messages.has_outcomes:
+            if message.outcome != REFUSED:
                 break
             ids = (*ids[:2], _message_id(ids[2]))
         order = {"sender": sender, "endpoint": asdict(endpoint), "message_id": f"<{ids[2]}>", "name": name}
@@ -99,7 +99,7 @@ class As2Push:
             )
             return ""
         if self._begun:
-            await self._commit(result, self._begun, endpoint, job)
+            await self._commit(result, self._begun, endpoint)
         detail = safe_text(result.detail, endpoint)
         if message := messages.find(OUT, *ids):
             if message.state in DELIVERED:
@@ -130,7 +130,7 @@ class As2Push:
         obstacle = "" if _carries(message, file) else "the partner may have another version of this file"
         for data in messages.receipts(message).values():
             result = await trio.to_thread.run_sync(judged, data, message.message_id, message.mic, *trust)
-            await self._commit(result, message, endpoint, job)
+            await self._commit(result, message, endpoint)
             if result.forbids_repeat:
                 obstacle = safe_text(result.detail, endpoint)
         message = messages.get(message.id) or message
@@ -173,13 +173,13 @@ class As2Push:
                     case ["end", *fields]:
                         return Result(*fields)
 
-    async def _commit(self, result: Result, message: As2Message, endpoint: Endpoint, job: ActionJob) -> None:
+    async def _commit(self, result: Result, message: As2Message, endpoint: Endpoint) -> None:
         """Waits out an election, because the MDN for a repeat may prove less than this one."""
         reason = without_secrets(result.reason, (endpoint.password, endpoint.passphrase))
         result = result._replace(detail=safe_text(result.detail, endpoint), reason=reason)
         while True:
             with suppress(RaftmftError):
-                await self._epoch.execute(result.command(job.machine.as2.messages, message))
+                await self._epoch.execute(result.command(message))
                 return
             await trio.sleep(COMMIT_AGAIN_S)
 

@@ -87,7 +87,7 @@ def _check(options: Options) -> None:
     _signing_key(options["secret"].strip())
     with about("proxy"):
         parsed = proxy.parse(options["proxy"])
-    if parsed and parsed.is_socks:  # older members could not deliver its events
+    if parsed and parsed.is_socks:
         raise Invalid("proxy must be an HTTP proxy; for SOCKS5, set proxy in each host's raftmft.toml instead", "proxy")
     bodies.check(options)
     with about("ca"):

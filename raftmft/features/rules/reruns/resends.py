@@ -21,7 +21,6 @@ from raftmft.features.rules import specs
 from raftmft.features.rules.actions.files import TARGET_OPTIONS, TO, exists_of
 from raftmft.features.rules.facts import placeholder_values
 from raftmft.features.rules.reruns.plans import Planner, ResendPlan
-from raftmft.features.rules.reruns.runs import require_level
 from raftmft.features.transfers.api import ID, no_such_transfer
 from raftmft.features.transfers.search import key_of
 from raftmft.features.transfers.service import Transfers
@@ -124,7 +123,6 @@ class ResendApi(Previews):
 
         machine = self._machine
         await self._epoch.barrier()
-        require_level(machine)
         if not isinstance(plan := await self._transfers.read(make), ResendPlan):
             raise plan or no_such_transfer(transfer, machine.audit.removed)
         if plan.rule is None:

@@ -17,10 +17,8 @@ from typing import Any, NamedTuple
 from raftmft.cluster.walks import QUERY_COST, Walk
 from raftmft.core.fs.namespace import DIRECTORY, FILE
 from raftmft.core.identity.credentials.saslprep import composed
-from raftmft.core.levels import RELEASE_0_5, not_yet
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.names import path_text, text_of
-from raftmft.core.outcome import Code
 from raftmft.core.rules.reruns.commands import RuleRun, RuleRunBegin
 from raftmft.core.rules.reruns.runs import MAX_FILES, is_marker
 from raftmft.core.rules.store import StoredRule, is_batched
@@ -45,12 +43,6 @@ class RerunFile(NamedTuple):
     version: int
     location: str
     lacks_data: bool
-
-
-def require_level(machine: Machine) -> None:
-    """Raises Rejected below the feature level that runs rules on request."""
-    if (level := machine.settings.level) < RELEASE_0_5:
-        raise Rejected(Code.INVALID, not_yet(RELEASE_0_5, level))
 
 
 class RuleRuns:
@@ -87,7 +79,6 @@ class RuleRuns:
 
     async def _run(self, call: Call) -> Any:
         await self._epoch.barrier()
-        require_level(self._machine)
         try:
             return await self._page(self._machine.rule_runs.rule(composed(call.path["name"])), call.actor, **call.body)
         except Refuse as refusal:

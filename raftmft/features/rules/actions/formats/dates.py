@@ -1,6 +1,6 @@
 """The placeholders for an event's time in a time zone: {{date:FORMAT@ZONE}}, {{date@ZONE}} and {{time@ZONE}}.
 
-The zone is required, because a rule of version 0.4.0 may contain text such as {{date:%Y}}, which must remain literal.
+The zone is required, because a stored rule may contain text such as {{date:%Y}}, which must remain literal.
 A format has no quotes or backslashes, so that it is valid in every kind of template.
 """
 
