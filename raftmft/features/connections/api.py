@@ -14,7 +14,6 @@ from raftmft.core.connections.commands import ConnectionSet, ConnectionUsed
 from raftmft.core.connections.outages import MAX_PAUSE_MS
 from raftmft.core.connections.store import StoredConnection, missing
 from raftmft.core.identity.credentials.saslprep import composed
-from raftmft.core.levels import PULL_JOBS, RELEASE_0_5, not_yet
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.names import NAME_RULE, user_name_problem
 from raftmft.core.outcome import Code
@@ -184,7 +183,6 @@ class ConnectionsApi:
         stored = specs.secrets_of(before, self._vault) if before else None
         with validating():
             spec = specs.fields_from(before, call.body)
-            model.check_level(spec, self._machine.settings.level)
             if is_dry_run and model.lacks_host_key(spec):
                 draft = specs.ConnectionDraft(spec | {"secrets": []}, {})  # the test ends once it has seen the host key
             else:
@@ -252,8 +250,6 @@ class ConnectionsApi:
 
     async def _pause(self, is_paused: bool, call: Call) -> Any:
         await self._epoch.barrier()
-        if (level := self._machine.settings.level) < RELEASE_0_5:
-            raise Rejected(Code.CONFLICT, not_yet(RELEASE_0_5, level))
         connection = self._known(call.path["name"])
         duration_ms = 1000 * call.body.get("duration_s", 0)
         await self._epoch.value(ConnectionPause(connection.name, is_paused, duration_ms, call.actor))
@@ -266,8 +262,6 @@ class ConnectionsApi:
 
     async def _begin(self, call: Call) -> None:
         await self._epoch.barrier()
-        if (level := self._machine.settings.level) < PULL_JOBS:
-            raise Rejected(Code.CONFLICT, not_yet(PULL_JOBS, level))
         for secret in model.SECRETS:
             refuse_file_reference(call, secret, "raftmft connection add or set")
 

@@ -12,7 +12,6 @@ from raftmft.core.connections.commands import ConnectionSet
 from raftmft.core.connections.registry import in_use
 from raftmft.core.connections.store import missing
 from raftmft.core.identity.access.fields import Fields, told
-from raftmft.core.levels import PULL_JOBS, not_yet
 from raftmft.features.connections import as2, model, specs
 from raftmft.features.connections.impact import of_connection_change
 from raftmft.node.config.common.spelling import new_name
@@ -60,13 +59,10 @@ def check_rules(plan: ConfigPlan, rules: Mapping[str, Fields]) -> None:
 
 def _plan_one(plan: ConfigPlan, name: str, given: Fields) -> None:
     """An entry without any secret keeps the stored ones. Otherwise it lists all that the connection is to have."""
-    if plan.stored.level < PULL_JOBS:
-        raise ValueError(not_yet(PULL_JOBS, plan.stored.level))
     fields = model.ConnectionInFile.read(given)
     references = {secret: fields.pop(secret) for secret in model.SECRETS if secret in fields}
     before = plan.stored.connections.get(name)
     spec = model.changed({}, fields)
-    model.check_level(spec, plan.stored.level)
     opened = plan.keyring.peek(specs.SEALED_AS, before.sealed) if before else None
     stored = json.loads(opened) if opened else None
     secrets = {secret: plan.secret(reference) for secret, reference in references.items()}

@@ -13,7 +13,6 @@ from pydantic import Field
 
 from raftmft.core.as2 import terms
 from raftmft.core.identity.credentials.saslprep import composed
-from raftmft.core.levels import RELEASE_0_4, RELEASE_0_5, RELEASE_0_6, not_yet
 from raftmft.features.connections import pins, urls
 from raftmft.node.config.common import values
 from raftmft.node.config.common.model import Fields, Resource
@@ -52,10 +51,20 @@ APPLIES_TO = {
     **dict.fromkeys(terms.FIELDS, (AS2,)),
 }
 """The fields and secrets that only some kinds of connection have."""
-LEVEL_13_FIELDS = ("file_mode", "legacy_algorithms", "s3_sse", "s3_sse_kms_key_id", "s3_credential_process")
-"""They are stored only if they are set, so a connection without them is the same as at level 12."""
-LEVEL_14_FIELDS = ("parallel", *terms.FIELDS)
-LEVEL_15_FIELDS = ("as2_subject", "as2_headers", "azure_tenant", "azure_client_id")
+OMITTED_IF_EMPTY = (
+    "file_mode",
+    "legacy_algorithms",
+    "s3_sse",
+    "s3_sse_kms_key_id",
+    "s3_credential_process",
+    "parallel",
+    *terms.FIELDS,
+    "as2_subject",
+    "as2_headers",
+    "azure_tenant",
+    "azure_client_id",
+)
+"""These are stored only if they are set, so that a stored connection without them is not seen as changed."""
 SECRETS = {
     "password": "the password",
     "key": "the private key, for SFTP or for a client certificate",
@@ -273,20 +282,7 @@ def changed(before: Fields, fields: Fields) -> Fields:
             "legacy algorithms are allowed, but the endpoint does not use TLS; use https://, or give "
             "--no-legacy-algorithms"
         )
-    optional = LEVEL_13_FIELDS + LEVEL_14_FIELDS + LEVEL_15_FIELDS
-    return {name: value for name, value in spec.items() if value or name not in optional}
-
-
-def check_level(fields: Fields, level: int) -> None:
-    """Raises ValueError if a field is set that members of an older version would ignore."""
-    if level < RELEASE_0_4 and urls.kind_of(fields["url"]) == DIRECTORY:
-        raise ValueError(f"a mounted directory: {not_yet(RELEASE_0_4, level)}")
-    if level < RELEASE_0_6 and urls.kind_of(fields["url"], fields.get("as2_partner")) == AZURE:
-        raise ValueError(f"Azure Blob Storage: {not_yet(RELEASE_0_6, level)}")
-    for needed, names in (RELEASE_0_6, LEVEL_15_FIELDS), (RELEASE_0_5, LEVEL_14_FIELDS), (RELEASE_0_4, LEVEL_13_FIELDS):
-        for name in names:
-            if fields.get(name) and level < needed:
-                raise ValueError(f"{name}: {not_yet(needed, level)}")
+    return {name: value for name, value in spec.items() if value or name not in OMITTED_IF_EMPTY}
 
 
 def lacks_host_key(spec: Fields) -> bool:

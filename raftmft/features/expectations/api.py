@@ -15,7 +15,6 @@ from raftmft.core.expectations.registry import missing
 from raftmft.core.identity.access import catalog
 from raftmft.core.identity.access.fields import FOLDER
 from raftmft.core.identity.credentials.saslprep import composed
-from raftmft.core.levels import EXPECTED_FILES, RELEASE_0_6, not_yet
 from raftmft.core.mail.server import stored_server
 from raftmft.core.names import bytes_of
 from raftmft.core.outcome import Code
@@ -244,14 +243,11 @@ class ExpectationsApi:
 
     async def _set(self, call: Call) -> Any:
         await self._epoch.barrier()
-        if (level := self._machine.settings.level) < EXPECTED_FILES:
-            raise Rejected(Code.CONFLICT, not_yet(EXPECTED_FILES, level))
         before = await self._known(call.path["name"]) if call.path else None
         name = before.name if before else composed(call.body.pop("name"))
         is_dry_run = call.body.pop("dry_run", False)
         with validating():
             spec, file = await trio.to_thread.run_sync(_spec, before.spec if before else {}, call.body, self._clock())
-            model.check_level(spec, level)
             command = set_command(name, spec, before.version if before else 0, self._clock(), call.actor)
         terms = Terms.of(spec)
         exists = self._machine.catalog.has
@@ -340,10 +336,8 @@ class ExpectationsApi:
             return [] if stored_server(self._machine.settings) else [model.NO_MAIL_SERVER]
         if not spec["enabled"] or self._expectations.history.has_rule(Terms.of(spec)):
             return []
-        remedy = "add a rule on file-missed"
-        if self._machine.settings.level >= RELEASE_0_6:
-            remedy = f"add an address to notify ({command_for('expect set', name)} --notify ADDRESS), or {remedy}"
-        return [f"nobody will be told of a miss; {remedy}"]
+        notify = f"{command_for('expect set', name)} --notify ADDRESS"
+        return [f"nobody will be told of a miss; add an address to notify ({notify}), or add a rule on file-missed"]
 
     def _shown(self, expectation: StoredExpectation, exists: Callable[[str, str], bool]) -> dict[str, Any]:
         name = expectation.name

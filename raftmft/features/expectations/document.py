@@ -9,13 +9,12 @@ from raftmft.core.expectations import records
 from raftmft.core.expectations.commands import ExpectationSet
 from raftmft.core.expectations.store import ExpectationStore
 from raftmft.core.identity.access.fields import Fields
-from raftmft.core.levels import EXPECTED_FILES, not_yet
 from raftmft.core.mail.server import stored_server
 from raftmft.core.rules.commands import RuleSet
 from raftmft.core.rules.store import RuleStore, triggers_of
 from raftmft.core.rules.triggers import FILE_MISSED
 from raftmft.features.expectations import holiday_report, references
-from raftmft.features.expectations.model import NO_MAIL_SERVER, Expectation, changed, check_level
+from raftmft.features.expectations.model import NO_MAIL_SERVER, Expectation, changed
 from raftmft.features.expectations.schedule import set_command
 from raftmft.node.config.common.spelling import new_name
 from raftmft.node.config.impact import some_of
@@ -69,10 +68,7 @@ def _has_rule_on_misses(plan: ConfigPlan) -> bool:
 
 
 def _plan_one(plan: ConfigPlan, name: str, given: Fields, present: records.StoredExpectation | None) -> Fields:
-    if plan.stored.level < EXPECTED_FILES:
-        raise ValueError(not_yet(EXPECTED_FILES, plan.stored.level))
     spec = changed({}, given)
-    check_level(spec, plan.stored.level)
     check_no_rename_undone(plan, present and present.spec, spec)
     if present is None or spec != present.spec:
         plan.add(Phase.DEPENDENTS, set_command(name, spec, present.version if present else 0, plan.now_ms, plan.actor))

@@ -9,11 +9,9 @@ from zoneinfo import ZoneInfo
 
 from pydantic import Field
 
-from raftmft.core.command import RELEASE_0_4, RELEASE_0_6
 from raftmft.core.expectations.records import DATE_PLACEHOLDERS, MAX_COUNT, PLACEHOLDER
 from raftmft.core.expectations.registry import MAX_PERIOD_S, OMITTED_IF_EMPTY
 from raftmft.core.identity.credentials.saslprep import composed
-from raftmft.core.levels import not_yet
 from raftmft.core.names import bytes_of, text_of
 from raftmft.node.config import selection
 from raftmft.node.config.common import spelling, values
@@ -202,15 +200,6 @@ def changed(before: Fields, given: Fields) -> Fields:
         del spec["offset_days"]
     _check(spec, defaults)
     return {field: value for field, value in spec.items() if value or field not in OMITTED_IF_EMPTY}
-
-
-def check_level(spec: Fields, level: int) -> None:
-    """Raises ValueError if a member that supports only this feature level would not follow the spec."""
-    schedules.check_level(spec["schedule"], level)
-    if "offset_days" in spec and level < RELEASE_0_4:
-        raise ValueError(f"offset_days: {not_yet(RELEASE_0_4, level)}")
-    if "notify" in spec and level < RELEASE_0_6:
-        raise ValueError(f"notify: {not_yet(RELEASE_0_6, level)}")
 
 
 def _check(spec: Fields, defaults: Fields) -> None:

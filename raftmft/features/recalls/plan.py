@@ -8,7 +8,6 @@ from typing import NamedTuple
 
 from raftmft.core.fs.admission import Admission, Space, check_space
 from raftmft.core.fs.namespace import DIRECTORY, FILE, LINK
-from raftmft.core.levels import RELEASE_0_5, not_yet
 from raftmft.core.names import MAX_PATH_BYTES, path_text, text_of
 from raftmft.core.outcome import Code, Rejection
 from raftmft.core.recalls.queries import RecallLocation, RecallQueries
@@ -64,8 +63,6 @@ class RecallPlan:
 
 def make_plan(view: ConfigView, request: RecallRequest) -> RecallPlan:
     """Returns the plan. Raises Refuse if the request names nothing that can be recalled."""
-    if view.level < RELEASE_0_5:
-        raise Refuse(Code.CONFLICT, not_yet(RELEASE_0_5, view.level))
     queries = RecallQueries(view.context.state, view.fs)
     source = queries.locate(request.path)
     if request.version:

@@ -31,7 +31,6 @@ from raftmft.core.retention.commands import (
     RetentionCheck,
     RetentionSet,
     RetentionStep,
-    RetentionTick,
     TrashEvict,
 )
 from raftmft.core.retention.enforcement.policies import TICK_MS, Policies
@@ -76,7 +75,7 @@ class TreeSchedule:
         return RetentionCheck(tuple(heapq.nsmallest(TREES_AT_ONCE, self._times_s, key=self._times_s.__getitem__)))
 
     def record(self, check: RetentionCheck, value: dict[str, Any], now_s: float) -> dict[str, Any]:
-        """Records the value of a check, and returns it in the form of the value of a RetentionTick."""
+        """Records the value of a check, and returns the trees that are `due` or `full`, and the time to wait."""
         for tree in check.trees:
             del self._times_s[tree]
         self._times_s |= {tree: now_s + wait_ms / 1000 for tree, wait_ms in value["waits"]}
@@ -147,8 +146,6 @@ class RetentionDuty:
         return min(rest_s, LOOK_EVERY_S) if all(outcome.ok for outcome in outcomes) else LOOK_EVERY_S
 
     async def _find_work(self) -> dict[str, Any]:
-        if not self._retention.policies.is_level_13:
-            return await self._epoch.value(RetentionTick())
         check = self._schedule.next_check(trio.current_time())
         return self._schedule.record(check, await self._epoch.value(check), trio.current_time())
 

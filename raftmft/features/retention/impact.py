@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from raftmft.core.as2.evidence import cutoffs_ms
 from raftmft.core.as2.messages import MessageStore
-from raftmft.core.command import RELEASE_0_5
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.outcome import Code
 from raftmft.core.retention.commands import RetentionSet
@@ -113,8 +112,6 @@ def _clock_ms(view: ConfigView, now_ms: int) -> int:
 
 def _add_due_evidence(impact: Impact, view: ConfigView, now_ms: int, released_hold: int | None = None) -> None:
     """Adds the overdue AS2 evidence that no remaining hold keeps. A held body's own time is postponed every day."""
-    if view.level < RELEASE_0_5:
-        return
     bodies_due_ms, records_due_ms = cutoffs_ms(view.context.options, _clock_ms(view, now_ms))
     held_trees = "(SELECT tree FROM holds WHERE id IS NOT ?)"
     bodies = view.total(

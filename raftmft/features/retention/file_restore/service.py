@@ -6,7 +6,6 @@ from functools import partial
 
 import trio
 
-from raftmft.core import levels
 from raftmft.core.outcome import Code
 from raftmft.core.retention.restore.entries import RestoreRequest
 from raftmft.errors import NotApplied
@@ -45,8 +44,6 @@ class FileRestores:
         """Begins to plan a restore. Raises RaftmftError."""
         services = self._services
         await services.epoch.barrier()
-        if (level := services.machine.settings.level) < levels.FULL_BACKUPS:
-            raise Rejected(Code.CONFLICT, levels.not_yet(levels.FULL_BACKUPS, level))
         if request.time_ms is not None and request.time_ms > now_ms():
             raise BadRequest(
                 f"the time is in the future: it is {time_text(now_ms() // 1000 * 1000)}, and a time "
