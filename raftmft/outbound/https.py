@@ -131,7 +131,7 @@ def _context(location: str) -> ssl.SSLContext:
         context.load_verify_locations(cafile=location)
         return context
     try:
-        tls.trust(context, text_of_bytes(data, other="cp1252"))
+        tls.trust(context, text_of_bytes(data))
     except ValueError as error:
         raise OSError(f"the CA file {location} is unusable: {error}") from None
     return context

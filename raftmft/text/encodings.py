@@ -4,33 +4,50 @@ from __future__ import annotations
 
 import codecs
 import re
+from typing import NamedTuple
 
-_MARKS = (
-    (codecs.BOM_UTF8, "utf-8"),
-    (codecs.BOM_UTF32_LE, "utf-32-le"),
-    (codecs.BOM_UTF32_BE, "utf-32-be"),
-    (codecs.BOM_UTF16_LE, "utf-16-le"),
-    (codecs.BOM_UTF16_BE, "utf-16-be"),
-)
+WINDOWS_1252 = "windows-1252"
+LATIN_1 = "iso-8859-1"
+_WITHOUT_MARK = ["utf-8", WINDOWS_1252, LATIN_1]
+"""Latin-1 accepts any bytes, so the library never goes on to a statistical detector, which would misread passwords."""
+_EMPTY = (b"", codecs.BOM_UTF8, codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE, codecs.BOM_UTF32_LE, codecs.BOM_UTF32_BE)
+"""For these, the library would log a warning, or return the mark as two letters."""
 _QUOTED = re.compile(r"^(?:[ \t]*>)+[ \t]?|\x1b\[[0-9;]*[A-Za-z]", re.MULTILINE)
 
 
-def text_of_bytes(data: bytes, *, other: str | None = None) -> str:
-    r"""Decodes UTF-8, UTF-16 or UTF-32, removes the byte order mark, and converts line endings to \n.
+class Decoded(NamedTuple):
+    """A text, and the encoding that it was read in."""
 
-    UTF-32 needs a byte order mark; UTF-16 is also detected without one. Invalid UTF-8 is decoded with the code page
-    `other`, if given, which is meant for files in which only comments can contain non-ASCII characters. Otherwise,
-    invalid data raises ValueError with a one-line message.
+    text: str
+    encoding: str
+
+
+def decode(data: bytes) -> Decoded:
+    r"""Decodes a file by its byte order mark, or else as UTF-8, or else as Windows-1252, and ends its lines with \n.
+
+    A file with one of the five bytes that Windows-1252 lacks is read as Latin-1, because often only a comment has
+    them. Raises ValueError with a one-line message if the file is not text, or contradicts its byte order mark.
     """
-    mark, encoding = next(((mark, name) for mark, name in _MARKS if data.startswith(mark)), (b"", _without_mark(data)))
-    try:
-        text = data[len(mark) :].decode(encoding)
-    except UnicodeDecodeError as error:
-        if other is None or encoding != "utf-8":
-            line = data[: error.start].count(b"\n") + 1
-            raise ValueError(f"line {line} is no {encoding.upper()} text; save it as UTF-8") from None
-        text = data.decode(other, "replace")
-    return text.replace("\r\n", "\n").replace("\r", "\n")
+    from bs4.dammit import UnicodeDammit  # slow to import, and most commands and workers read no file
+
+    if data in _EMPTY:
+        return Decoded("", "utf-8")
+    result = UnicodeDammit(data, user_encodings=_WITHOUT_MARK)
+    text = result.unicode_markup or ""
+    marked = result.detector.sniffed_encoding
+    if marked and marked != result.original_encoding:
+        raise ValueError(f"it begins as {marked.upper()} text, but is damaged or mixes encodings; save it as UTF-8")
+    if "\0" in text.rstrip("\0"):  # some programs end a certificate like a C string
+        line = text.partition("\0")[0].count("\n") + 1
+        raise ValueError(
+            f"line {line} has zero bytes, as in a binary file or in UTF-16 without a byte order mark; save it as UTF-8"
+        )
+    return Decoded(text.replace("\r\n", "\n").replace("\r", "\n"), str(result.original_encoding))
+
+
+def text_of_bytes(data: bytes) -> str:
+    """Returns only the text that `decode` finds. Raises ValueError."""
+    return decode(data).text
 
 
 def unquoted(text: str) -> str:
@@ -45,12 +62,3 @@ def line_of(text: str) -> str:
     if len(filled) > 1:
         raise ValueError(f"there are {len(filled)} lines; give one line")
     return filled[0] if filled else lines[0]
-
-
-def _without_mark(data: bytes) -> str:
-    """Guesses the encoding of data without a byte order mark. In UTF-16, every other byte of ASCII text is zero."""
-    for first, encoding in ((1, "utf-16-le"), (0, "utf-16-be")):
-        zeros = data[first::2].count(0)
-        if len(data) % 2 == 0 and zeros > len(data) // 4 and data[1 - first :: 2].count(0) <= zeros // 4:
-            return encoding
-    return "utf-8"

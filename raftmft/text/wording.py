@@ -196,7 +196,6 @@ REWORDED = {
     "{} is no host: give": "{} is not a valid host: give",
     "{} is no address that other hosts could dial:": "{} is not an address that other hosts can connect to:",
     "{} is no address: give": "{} is not a valid address: give",
-    "line {} is no {} text;": "line {} is not {} text;",
 }
 """Part of a message -> its replacement. `{}` stands for a variable part, which is kept as it is."""
 

@@ -36,6 +36,7 @@ ACCEPTED = {
 }
 """The licenses under which a library may be bundled. The last four require that its source code is available."""
 SPDX = {
+    "beautifulsoup4": "MIT",
     "cronsim": "BSD-3-Clause",
     "jinja2": "BSD-3-Clause",
     "ldap3": "LGPL-3.0-or-later",

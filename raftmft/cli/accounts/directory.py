@@ -240,7 +240,7 @@ def _path(name: str) -> str:
 def _body(ca_file: str | None, bind_password_stdin: bool, **given: Any) -> dict[str, Any]:
     body = {field: value for field, value in given.items() if value not in (None, ())}
     if ca_file is not None:
-        body["ca_certificate"] = ca_file and read_text(ca_file, "the CA file", other="cp1252")
+        body["ca_certificate"] = ca_file and read_text(ca_file, "the CA file")
     if bind_password_stdin:
         body["bind_password"] = new_password()
     return body

@@ -82,7 +82,7 @@ def invite(
             )
         _invite_one(client, output, names[0], body)
     else:
-        body |= {"list": read_text(file, other="cp1252", most_bytes=MAX_LIST_BYTES)} if file else {"names": names}
+        body |= {"list": read_text(file, most_bytes=MAX_LIST_BYTES)} if file else {"names": names}
         _invite_many(client, "csv" if csv else output, body)
 
 

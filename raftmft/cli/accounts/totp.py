@@ -37,7 +37,7 @@ def enable(client: Client, output: str, name: str, seed_file: str | None) -> Non
     """
     body: dict[str, Any] = {}
     if seed_file is not None:
-        body["secret"] = read_text(seed_file, other="cp1252")
+        body["secret"] = read_text(seed_file)
     value = client.call("POST", _path(name), body)
     exit_if_json(output, value)
     click.echo(f"user {name} needs one-time codes from now on; this seed cannot be shown again", err=True)

@@ -41,7 +41,7 @@ _settings = combined(
         "mdn_ca",
         metavar="FILE",
         help="The CAs to trust for that URL, in PEM, or 'none'.",
-        callback=lambda _, __, file: file if file in (None, "", "none") else read_text(file, other="cp1252"),
+        callback=lambda _, __, file: file if file in (None, "", "none") else read_text(file),
     ),
     click.option(
         "--allow-unsigned/--no-allow-unsigned",

@@ -53,7 +53,7 @@ def set_receiver(
     with as_usage_error(ConfigError):
         body = {
             "address": address,
-            "ca": read_text(ca, other="cp1252"),
+            "ca": read_text(ca),
             "identity": identity and read_text(identity),
             "format": form,
             "after": after,

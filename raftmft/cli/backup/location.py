@@ -263,7 +263,7 @@ def _certificates(file: str) -> str:
     from raftmft.outbound.tls import certificates_in
 
     try:
-        return certificates_in(read_text(file, "the CA file", other="cp1252"))
+        return certificates_in(read_text(file, "the CA file"))
     except ValueError as error:
         raise ConfigError(f"the CA file {file}: {error}") from None
 
@@ -272,7 +272,7 @@ def _sftp(given: dict[str, Any]) -> tuple[dict[str, str], dict[str, str]]:
     options = {"ssh_rsa": "yes" if given.get("sftp_ssh_rsa") else ""}
     if host_key := given.get("sftp_host_key"):
         file = host_key.removeprefix("@")
-        pins = pins_in(host_key) or (os.path.exists(file) and pins_in(read_text(file, other="cp1252")))
+        pins = pins_in(host_key) or (os.path.exists(file) and pins_in(read_text(file)))
         if not pins:
             raise ConfigError(
                 "--sftp-host-key must be a SHA256: fingerprint, a public key as ssh-keyscan prints it, "

@@ -69,7 +69,7 @@ def set_option(client: Client, output: str, preview: Preview, key: str, value: s
     if (value is None) == (file is None):
         raise click.UsageError("give either VALUE or --file")
     if file is not None:
-        value = read_text(file, other="cp1252").strip("\n")
+        value = read_text(file).strip("\n")
         if not value.strip():
             raise click.UsageError(f'{file} is empty; to restore the default, give "" as VALUE')
     # These values are too long for the URL of a preview, which does not depend on them.

@@ -10,6 +10,7 @@ import click
 from raftmft.cli.cluster.https import print_certificate
 from raftmft.cli.common.client import Client, NodeGroup, NoSuchRoute, NotFound
 from raftmft.cli.common.impact import Preview, PreviewedCommand
+from raftmft.cli.common.inputs import as_usage_error
 from raftmft.cli.common.output import exit_if_json, print_list, print_table, print_warnings, say, second
 from raftmft.cli.common.terms import route
 from raftmft.core.identity.access.fields import USER
@@ -200,7 +201,8 @@ def _call(client: Client, method: str, path: str, body: dict[str, str] | None = 
 
 def _text_of(file: IO[bytes], owner: str) -> str:
     data = file.read(MAX_CERTIFICATES_CHARS + 1)
-    text = pem_of(data) if data.startswith(_DER_START) else text_of_bytes(data, other="latin-1")
+    with as_usage_error(ValueError, "the certificate file: "):
+        text = pem_of(data) if data.startswith(_DER_START) else text_of_bytes(data)
     if "PRIVATE KEY-----" in text:
         raise click.UsageError(f"the file contains a private key; give only the {owner}'s certificate.")
     return text

@@ -177,7 +177,7 @@ def _token(file: str) -> str:
 
     A token that was created with the cluster, as by `raftmft dev`, has no fixed format.
     """
-    text = unquoted(_own_token(Path(file)) or read_text(file, "the token file", other="cp1252"))
+    text = unquoted(_own_token(Path(file)) or read_text(file, "the token file"))
     found = set(_TOKEN.findall("".join(text.split())))
     token = found.pop() if len(found) == 1 else text.strip().removeprefix("Bearer ").strip("\"'")
     if found or len(token) > MAX_TOKEN_CHARS or not re.fullmatch(r"[!-~]+", token):
@@ -227,7 +227,7 @@ def _tls(ca_file: str | None) -> ssl.SSLContext:
     if not ca_file:
         return tls.client_context(minimum_version=ssl.TLSVersion.TLSv1_3)
     try:
-        context = tls.client_context(read_text(ca_file, other="cp1252"), minimum_version=ssl.TLSVersion.TLSv1_3)
+        context = tls.client_context(read_text(ca_file), minimum_version=ssl.TLSVersion.TLSv1_3)
     except ValueError:
         raise ConfigError(f"{ca_file} is not a PEM certificate; give a copy of a member's keys/ca.crt") from None
     subjects: list[Any] = [authority["subject"] for authority in context.get_ca_certs()]

@@ -24,7 +24,7 @@ MAX_BYTES = 1 << 62
 MAX_TEXT_BYTES = 1 << 20
 MAX_PASSWORD_BYTES = 1 << 16
 MAX_DAYS = 3660
-_CONTROL = re.compile(r"[\x00-\x08\x0a-\x1f\x7f]")
+_CONTROL = re.compile(r"[\x00-\x08\x0a-\x1f\x7f-\x9f]")
 LAST_SECOND = timedelta(days=1, seconds=-1)
 WHOLE_DAY = timedelta(days=1)
 
@@ -179,10 +179,10 @@ def read_bytes(file: str, what: str = "", *, most_bytes: int = MAX_TEXT_BYTES) -
     return data
 
 
-def read_text(file: str, what: str = "", *, other: str | None = None, most_bytes: int = MAX_TEXT_BYTES) -> str:
-    """Like `read_bytes`, but decodes the text. `other` is the fallback encoding, as in `text_of_bytes`."""
+def read_text(file: str, what: str = "", *, most_bytes: int = MAX_TEXT_BYTES) -> str:
+    """Like `read_bytes`, but decodes the text."""
     try:
-        return text_of_bytes(read_bytes(file, what, most_bytes=most_bytes), other=other)
+        return text_of_bytes(read_bytes(file, what, most_bytes=most_bytes))
     except ValueError as error:
         raise ConfigError(f"{what} {file}: {error}".strip()) from None
 
@@ -192,7 +192,7 @@ def public_keys(file: str) -> list[str]:
     from raftmft.node.keys.publickeys import read_public_keys
 
     with as_usage_error(ValueError, f"{file}: "):
-        return read_public_keys(read_text(file, other="cp1252"))
+        return read_public_keys(read_text(file))
 
 
 def public_key(file: str) -> str:

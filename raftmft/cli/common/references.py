@@ -17,17 +17,16 @@ from raftmft.node.config.common.references import ENV, SecretReference, in_field
 def option_text(option: str, reference: SecretReference) -> str:
     """Returns the value of a reference in `--do`. Raises ConfigError."""
     if reference.source != ENV:
-        return _file_text(option, reference.name)
+        return _file_text(reference.name)
     if os.path.exists(reference.key):  # a file whose name begins with "env:"
-        return _file_text(option, reference.key)
+        return _file_text(reference.key)
     if not os.environ.get(reference.name):
         raise ConfigError(f"{option}=: {reference} is empty or not set")
     return os.environ[reference.name]
 
 
-def _file_text(option: str, file: str) -> str:
-    """Comments around certificates may be in a Windows encoding. Guessing one would corrupt a password."""
-    return read_text(file, other="cp1252" if option == "ca" else None).strip("\n")
+def _file_text(file: str) -> str:
+    return read_text(file).strip("\n")
 
 
 def resolve(document: dict[str, Any], directory: Path) -> dict[str, str]:
@@ -37,12 +36,12 @@ def resolve(document: dict[str, Any], directory: Path) -> dict[str, str]:
     file that cannot be read.
     """
     values = {}
-    for option, reference in dict.fromkeys(_references(document)):  # aliases can repeat one many times
+    for reference in dict.fromkeys(_references(document)):  # aliases can repeat one many times
         if reference.source == ENV:
             if reference.name in os.environ:
                 values[reference.key] = os.environ[reference.name]
         elif not _is_absent(path := directory.absolute() / reference.name):
-            values[reference.key] = _file_text(option, str(path))
+            values[reference.key] = _file_text(str(path))
     return values
 
 
@@ -56,7 +55,7 @@ def _is_absent(path: Path) -> bool:
     return False
 
 
-def _references(document: dict[str, Any]) -> Iterator[tuple[str, SecretReference]]:
+def _references(document: dict[str, Any]) -> Iterator[SecretReference]:
     """The node reports a malformed part, and a reference in a field that takes none."""
     for section in document.values():
         yield from _in_fields(section)
@@ -67,20 +66,20 @@ def _references(document: dict[str, Any]) -> Iterator[tuple[str, SecretReference
         for key in ("actions", "on_failure")
     ):
         for line in actions if isinstance(actions, list) else [actions]:
-            for option, _, value in (word.partition("=") for word in _words(line)):
+            for value in (word.partition("=")[2] for word in _words(line)):
                 if not is_escaped(value) and (reference := in_option(value)) is not None:
-                    yield option, reference
+                    yield reference
 
 
-def _in_fields(value: Any) -> Iterator[tuple[str, SecretReference]]:
+def _in_fields(value: Any) -> Iterator[SecretReference]:
     """Finds references by their form, which no other valid value has. The models are too slow to import."""
     if isinstance(value, list):
         for item in value:
             yield from _in_fields(item)
     elif isinstance(value, dict):
-        for name, field in value.items():
+        for field in value.values():
             if (reference := in_field(field)) is not None:
-                yield name, reference
+                yield reference
             else:
                 yield from _in_fields(field)
 

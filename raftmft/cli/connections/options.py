@@ -308,7 +308,7 @@ def _client_certificate(file: str) -> str:
 def _host_key(value: str) -> str:
     file = os.path.expanduser(value.removeprefix("@"))
     names_file = value.startswith(("@", "./", "../", "~/")) or (value.endswith(".pub") and " " not in value)
-    return read_text(file, other="cp1252") if value == "-" or names_file or os.path.exists(file) else value
+    return read_text(file) if value == "-" or names_file or os.path.exists(file) else value
 
 
 def _certificates(file: str) -> str:
@@ -325,7 +325,7 @@ def _certificates(file: str) -> str:
         pkcs7.load_pem_pkcs7_certificates,
     )
     with suppress(ValueError):
-        return certificates_in(text_of_bytes(data, other="cp1252"))
+        return certificates_in(text_of_bytes(data))
     for load in loaders:
         with suppress(ValueError):
             return certificates_in("".join(one.public_bytes(Encoding.PEM).decode() for one in load(data)))
@@ -356,7 +356,7 @@ def _private_key(file: str) -> str:
         except (ValueError, UnsupportedAlgorithm):
             pass
     with suppress(ValueError):
-        text = text_of_bytes(data, other="cp1252")
+        text = text_of_bytes(data)
         if "PRIVATE KEY-----" in text or text.startswith("PuTTY"):  # the node says how to convert the latter
             return text
     raise ConfigError(f"{file} is not a private key in OpenSSH, PEM or DER format; give the file without .pub")

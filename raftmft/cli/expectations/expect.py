@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import posixpath
 import re
-from contextlib import suppress
 from datetime import date
 from typing import Any
 from urllib.parse import quote
@@ -325,10 +324,10 @@ def _body(fields: dict[str, Any], *, needed: bool = False) -> dict[str, Any]:
 
 def _holiday_text(file: str) -> str:
     data = read_bytes(file, "the holiday file", most_bytes=MAX_HOLIDAY_FILE_BYTES)
-    with suppress(UnicodeDecodeError):  # iCalendar permits folding a line inside a UTF-8 character
-        data = re.sub(rb"\r?\n[ \t](?=[\x80-\xbf])", b"", data).decode().encode()
+    # iCalendar permits folding a line inside a UTF-8 character.
+    data = re.sub(rb"(?<=[\x80-\xf4])\r?\n[ \t](?=[\x80-\xbf])", b"", data)
     try:
-        return text_of_bytes(data, other="cp1252")
+        return text_of_bytes(data)
     except ValueError as error:
         raise ConfigError(f"the holiday file {file}: {error}") from None
 

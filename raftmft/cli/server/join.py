@@ -146,5 +146,5 @@ def _token(text: str | None, token_file: str | None, data_dir: Path) -> JoinToke
             raise click.UsageError(
                 "no token specified; give --token-file or --token. Create a token with raftmft token create."
             )
-        text = read_text(token_file, "the token file", other="cp1252")
+        text = read_text(token_file, "the token file")
     return find_token(text)

@@ -70,7 +70,7 @@ def read_document(data: bytes, name: str) -> dict[str, Any]:
     try:
         if len(data) > MAX_FILE_BYTES:
             raise ValueError(f"it is over {MAX_FILE_BYTES >> 20} MiB; apply it in parts")
-        text = text_of_bytes(data, other="cp1252").replace("\u00a0", " ")  # as copied from a web page
+        text = text_of_bytes(data).replace("\u00a0", " ")  # as copied from a web page
         _measure(text)
         document = yaml.load(text, _Loader)
         if not isinstance(document, dict):

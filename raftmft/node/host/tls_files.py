@@ -43,7 +43,7 @@ def as_pem(files: IssuedCertificate) -> bytes:
         return data.startswith(b"\x30") and b"-----" not in data
 
     def text(data: bytes) -> bytes:
-        return text_of_bytes(data, other="cp1252").encode()
+        return text_of_bytes(data).encode()
 
     try:
         chain = (

@@ -14,7 +14,7 @@ export function base64Of(bytes) {
   return btoa(parts.join(""));
 }
 
-/** As in text/encodings.py. Without a byte order mark, UTF-16 is recognized by its zero bytes. */
+/** Without a byte order mark, UTF-16 is recognized by its zero bytes. */
 function encodingOf(bytes) {
   const begins = (...mark) => mark.every((byte, at) => bytes[at] === byte);
   const zeros = (first) => bytes.subarray(0, 4096).filter((byte, at) => at % 2 === first && !byte).length;

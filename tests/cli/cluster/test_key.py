@@ -159,6 +159,7 @@ def test_a_modified_export_with_a_corrected_checksum_does_not_open(monkeypatch: 
         f"{PASSPHRASE}\r\n\r\n".encode(),
         PASSPHRASE.encode("utf-8-sig"),
         f"{PASSPHRASE}\r\n".encode("utf-16"),
+        f"{PASSPHRASE}\r\n".encode("utf-32"),
         f"\n{PASSPHRASE}\n \n".encode(),
     ],
 )

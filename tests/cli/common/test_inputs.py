@@ -165,10 +165,12 @@ def test_a_password_can_be_read_from_standard_input(run: Run, monkeypatch: pytes
     [
         (b"\n", "is empty"),
         (b"", "is empty"),
-        (b"geh\xfceim\n", "not UTF-8 text"),
+        ("secret\n".encode("utf-16-le"), "UTF-16 without a byte order mark"),
+        (b"\xff\xfe", "is empty"),
+        ("grün\n".encode("cp850"), "control characters"),
         (b"one\ntwo\n", "2 lines"),
         (b"\x1b[32msecret\x1b[0m\n", "control characters"),
-        (b"secret\0\n", "control characters"),
+        (b"secret\0\n", "zero bytes"),
     ],
 )
 def test_standard_input_without_a_usable_password_is_a_usage_error(

@@ -35,7 +35,7 @@ def told(file: Path) -> str:
 
 
 def fingerprints(data: bytes) -> list[str]:
-    return [parse_key_line(line)[1] for line in read_public_keys(text_of_bytes(data, other="cp1252"))]
+    return [parse_key_line(line)[1] for line in read_public_keys(text_of_bytes(data))]
 
 
 def wrapped(text: str, width: int = 76) -> str:
@@ -48,8 +48,6 @@ FORMS: dict[str, Callable[[str], bytes]] = {
     "CRLF": lambda text: text.replace("\n", "\r\n").encode(),
     "BOM": lambda text: text.encode("utf-8-sig"),
     "UTF-16": lambda text: text.encode("utf-16"),
-    "UTF-16, no mark": lambda text: text.encode("utf-16-le"),
-    "UTF-16BE, no mark": lambda text: text.encode("utf-16-be"),
     "code page": lambda text: text.encode("cp1252"),
     "blank lines": lambda text: f"\n\n{text}\n\n".encode(),
     "wide": lambda text: text.replace(" ", "  ", 2).encode(),

@@ -59,15 +59,15 @@ def test_rendered_settings_parse_to_the_same_values(name: str, port: int) -> Non
     assert parse(render(settings), "f") == settings
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "cp1252"])
 def test_the_file_may_be_saved_by_any_editor(tmp_path: Path, encoding: str) -> None:
     (tmp_path / FILE_NAME).write_text('name = "Zürich"\nadvertise = "10.0.0.1"\n', encoding=encoding, newline="\r\n")
     assert load(tmp_path).name == "Zürich"
 
 
-def test_another_code_page_is_reported_with_its_line(tmp_path: Path) -> None:
-    (tmp_path / FILE_NAME).write_bytes(b'advertise = "10.0.0.1"\nname = "Z\xfcrich"\n')
-    with pytest.raises(ConfigError, match=f"{FILE_NAME}: line 2 is no UTF-8 text; save it as UTF-8"):
+def test_a_file_that_is_not_text_is_refused_by_name(tmp_path: Path) -> None:
+    (tmp_path / FILE_NAME).write_bytes('advertise = "10.0.0.1"\n'.encode("utf-16-le"))
+    with pytest.raises(ConfigError, match=f"{FILE_NAME}: line 1 has zero bytes, .*; save it as UTF-8"):
         load(tmp_path)
 
 

@@ -84,7 +84,7 @@ class SshdConfig:
         if depth > MAX_INCLUDE_DEPTH or not os.path.isfile(file):
             raise ConfigError(f"{file} includes itself or is not a regular file")
         criteria = outer
-        for where, line in lines_of(file, read_text(file, other="cp1252")):
+        for where, line in lines_of(file, read_text(file)):
             if not (match := _LINE.fullmatch(line)):
                 continue
             keyword = match[1].lower()

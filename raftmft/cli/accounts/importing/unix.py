@@ -145,7 +145,7 @@ def _other(found: Findings, kind: str, given: str | None, beside: Path, root: Pa
     usual = (str(path) for path in (beside / kind, root / "etc" / kind) if os.path.isfile(path))
     if (file := given or next(usual, None)) is None:
         return None
-    return _records(found, kind, file, read_text(file, other="cp1252", most_bytes=MAX_FILE_BYTES))
+    return _records(found, kind, file, read_text(file, most_bytes=MAX_FILE_BYTES))
 
 
 def _is_system(record: Record, first_id: int) -> bool:
@@ -198,7 +198,7 @@ def _keys(account: Account, root: Path, old_path: str) -> None:
         account.remark(f"{path} is left out: it is not a regular file")
         account.unread.add("keys")
         return
-    for where, line in lines_of(str(path), read_text(str(path), other="cp1252")):
+    for where, line in lines_of(str(path), read_text(str(path))):
         account.take_key(line.replace("\u00a0", " "), where)
 
 

@@ -10,7 +10,7 @@ from raftmft.features.accounts.importing.findings import Findings
 from raftmft.features.accounts.importing.passwd import looks_like
 from raftmft.features.accounts.importing.sftpgo import read_sftpgo
 from raftmft.features.accounts.importing.sheet import read_sheet
-from raftmft.text.encodings import text_of_bytes
+from raftmft.text.encodings import LATIN_1, WINDOWS_1252, decode
 
 _JSON = re.compile(r"\s*(\{|\[\s*[\[{\]]|/[/*].*\s*\{)")
 _FENCE = re.compile(r"^```[a-z]*$", re.MULTILINE)
@@ -58,26 +58,36 @@ def decoded(found: Findings, file: str, data: bytes, encoding: str | None) -> st
     if data.startswith(_PACKED):
         raise ConfigError(f"{file} is a workbook or an archive; save it as CSV, or unpack it")
     try:
-        if encoding and codecs.lookup(encoding).name in _NOT_FOR_FILES:
-            raise LookupError(encoding)
-        text = text_of_bytes(data.decode(encoding).encode() if encoding else data)
-    except LookupError:
-        raise UnknownEncoding(
-            "--encoding is not a known encoding; use a name such as cp1250, cp850 or mac-roman."
-        ) from None
+        text, used = decode(_as_utf8(file, data, encoding) if encoding else data)
     except ValueError as error:
-        if encoding:
-            raise ConfigError(f"{file} is not valid {encoding} text; give another --encoding") from None
-        # If only some lines are UTF-8, either encoding would corrupt names and passwords.
-        if b"\0" in data or any(
-            not line.isascii() and "\ufffd" not in line.decode(errors="replace") for line in data.splitlines()
-        ):
-            raise ConfigError(f"{file}: {error}") from None
-        text = text_of_bytes(data.decode("cp1252", "replace").encode())
+        raise ConfigError(f"{file}: {error}") from None
+    if used in (WINDOWS_1252, LATIN_1):
+        _check_windows_1252(file, data, used)
         found.remarks.append(
             f"{file} is not UTF-8 and is read as Windows-1252; use --encoding to choose another encoding"
         )
     if "\0" in text:
-        line = text.partition("\0")[0].count("\n") + 1
-        raise ConfigError(f"{file}, line {line}: the file contains zero bytes, so it is not text; copy the file again")
+        raise ConfigError(f"{file} ends with zero bytes, so it is damaged; copy the file again")
     return _FENCE.sub("", text.lstrip("\ufeff"))
+
+
+def _as_utf8(file: str, data: bytes, encoding: str) -> bytes:
+    try:
+        if codecs.lookup(encoding).name in _NOT_FOR_FILES:
+            raise LookupError(encoding)
+        return data.decode(encoding).encode()
+    except LookupError:
+        raise UnknownEncoding(
+            "--encoding is not a known encoding; use a name such as cp1250, cp850 or mac-roman."
+        ) from None
+    except ValueError:
+        raise ConfigError(f"{file} is not valid {encoding} text; give another --encoding") from None
+
+
+def _check_windows_1252(file: str, data: bytes, used: str) -> None:
+    """Raises ConfigError if reading the file as Windows-1252 would corrupt names and passwords."""
+    for number, line in enumerate(data.splitlines(), 1):
+        if not line.isascii() and "\ufffd" not in line.decode(errors="replace"):
+            raise ConfigError(f"{file}: line {number} is UTF-8, but other lines are not; save all of it as UTF-8")
+    if used != WINDOWS_1252:
+        raise ConfigError(f"{file} is neither Unicode nor Windows-1252; give its --encoding, such as cp850")

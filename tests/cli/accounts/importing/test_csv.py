@@ -21,7 +21,7 @@ ROWS = [
 ]
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-be", "cp1252"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "cp1252"])
 @pytest.mark.parametrize("delimiter", ",;\t|")
 @pytest.mark.parametrize("above", [[], [["User"], ["Partners; as of May, 2026", "", ""], []]])
 def test_a_table_means_the_same_however_it_was_saved(
@@ -116,7 +116,9 @@ def test_an_invalid_or_ambiguous_cell_is_reported_with_its_line_and_column(
         ("user\n", "no user"),
         ("", "has no CSV header"),
         (b"PK\x03\x04", "save it as CSV"),
-        ("user\nä\n".encode() + b"\xf6", "line 3 is no UTF-8"),
+        ("user\nä\n".encode() + b"\xf6", "line 2 is UTF-8, but other lines are not"),
+        ("user\ngrün\n".encode("cp850"), "give its --encoding"),
+        ("user\nacme\n".encode("utf-16-le"), "UTF-16 without a byte order mark"),
         ("user\n" + "a/b\n" * 25, "and 5 more mistakes"),
     ],
     ids=lambda value: str(value)[:5],
