@@ -147,6 +147,8 @@ def test_a_data_directory_opens_whole(hosts, version):
     host = Host("n1", hosts.folder / "data")
     names = ("sftp_port", "peer_port", "gossip_port", "admin_port", "https_port")
     settings = replace(load(host.data_dir), workers=1, **dict(zip(names, free_ports(len(names)), strict=True)))
+    if settings.wrap_secret:
+        settings = replace(settings, wrap_secret=f"file:{hosts.folder}/wrap.secret")
     (host.data_dir / FILE_NAME).write_text(render(settings))
     node = start(hosts, host, contents)
     assert_same_objects(node, contents)

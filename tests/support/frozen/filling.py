@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import base64
 import json
 import os
 import shlex
@@ -222,6 +223,31 @@ class Site:
         self.uploaded["caroline", "/order.edi"] = b"ISA*00"
         self.routes += ["as2/identities/us", "as2/partners/them", "as2/messages", "connections/edi"]
 
+    def add_0_6(self) -> None:
+        self.set_option("login.notice", "Authorized use only.")
+        self.set_option("password.max_age_days", 3650)
+        self.set_option("rules.allowed_hosts", "127.0.0.1")
+        own_address = f"127.0.0.1:{self.node.settings.https_port}"
+        (self.folder / "azure.key").write_bytes(base64.b64encode(os.urandom(64)))
+        self.run(
+            f"connection add lake azure:http://{own_address}/frozen/incoming "
+            f"--azure-secret-file {self.folder}/azure.key",
+            "connection set edi --as2-subject 'Order {{name}}' --as2-header 'X-Route: orders'",
+            "as2 partner set them --requested-mic",
+            "expect set orders --notify operations@example.org",
+            "group add partners",
+            "folder add exchange",
+            "folder grant exchange --group partners --rights all --subdirectory {user}",
+            "user add departed --password-stdin",
+            "group member add partners caroline departed",
+            f"user oidc set https://{own_address} --client-id files --claim email --group-map partners=sftp-users",
+        )
+        self.put("caroline", {"/exchange/offer": b"in a granted subdirectory"})
+        self.node.put("departed", {"/exchange/left": b"of a removed user"})
+        self.run("user remove departed --yes", "group add dissolved", "group remove dissolved --yes")
+        self.set_option("rules.allowed_hosts", "")
+        self.routes += ["connections/lake", "groups/partners", "folders/exchange", "user-oidc"]
+
     def add_large_files(self, can_encrypt: bool) -> None:
         """Full chunks fit into the archive only if they are unencrypted, so a backup's repository cannot have them."""
         if can_encrypt:
@@ -240,6 +266,7 @@ STEPS = {
     "0.3.0": Site.add_0_3,
     "0.4.0": Site.add_0_4,
     "0.5.0": Site.add_0_5,
+    "0.6.0": Site.add_0_6,
 }
 """A release gets its own step, and those before it."""
 

@@ -24,15 +24,16 @@ from tests.support.frozen.reading import FROZEN, PASSWORD, Node, digest
 
 WORK = Path("/tmp/raftmft-frozen")
 """The data contains paths below this directory, so it has a neutral name."""
-LEVELS = {"0.1.0": 1, "0.2.0": 5, "0.3.0": 12, "0.4.0": 13, "0.5.0": 14}
-ARCHIVED = ("data", "state.backup", "key.export", "repository", "pass", "client.key", "message.pgp")
+LEVELS = {"0.1.0": 1, "0.2.0": 5, "0.3.0": 12, "0.4.0": 13, "0.5.0": 14, "0.6.0": 15}
+ARCHIVED = ("data", "state.backup", "key.export", "repository", "pass", "client.key", "message.pgp", "wrap.secret")
 
 
 def freeze(version: str, hosts: Hosts) -> dict[str, Any]:
     """Creates the files of ARCHIVED, and returns the list of their contents."""
     has_repository = LEVELS[version] >= LEVELS["0.3.0"]
     https = ["--https-port", str(*free_ports(1))] if has_repository else []
-    host = hosts.init("node", "--name", "n1", *https)
+    (WORK / "wrap.secret").write_text(os.urandom(32).hex())
+    host = hosts.init("node", "--name", "n1", *https, "--wrap-secret", f"file:{WORK}/wrap.secret")
     hosts.start(host)
     hosts.wait_ready(host)
     node = Node(hosts, host)
